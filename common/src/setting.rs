@@ -24,8 +24,8 @@ pub struct Bytes(pub u64);
 const BYTE_UNITS: [(&str, u64); 4] = [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
 
 impl Bytes {
-    /// Refuses a number without a unit that is positive and less than `below`. The error continues a sentence whose
-    /// subject is the setting.
+    /// Rejects a size in `1..below` that has no unit, as a likely mistake. The caller puts the setting's name before
+    /// the error message.
     pub fn check_unit(text: &str, below: u64) -> Result<(), String> {
         match text.trim().parse::<u64>() {
             Ok(n) if (1..below).contains(&n) => {
@@ -86,7 +86,7 @@ impl Setting for Duration {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Retention {
-    /// Until the user deletes it.
+    /// Samples are kept until the user deletes them.
     Forever,
     /// Maximum sample age, in milliseconds.
     Millis(i64),

@@ -39,7 +39,7 @@ impl Trust {
         Trust { listed, issuers: issuers.into() }
     }
 
-    /// Returns whether `der` is trusted without a chain. Fails if it would be, but for its dates or its purpose.
+    /// Returns whether the certificate `der` is trusted without a chain. Fails if only its dates or purpose are wrong.
     fn accepts_directly(
         &self,
         der: &[u8],

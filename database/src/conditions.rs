@@ -87,8 +87,8 @@ fn damage(found: &[model::Damage]) -> Option<String> {
     Some(format!("samples on this node's disk are damaged or missing: {first}{more}"))
 }
 
-/// Counts the nodes that serve every client beside protected ones. Clients without credentials can read conditions, so
-/// the message names no address.
+/// Warns if some nodes require no credentials although others do. Clients without credentials can read the warning, so
+/// it names no address.
 fn open_nodes(view: &View) -> Option<String> {
     let (open, all) = (safety::open_nodes(view).len(), view.nodes.len());
     (open > 0).then(|| {

@@ -16,7 +16,7 @@ pub enum Error {
     /// The control plane rejected a command, or did not confirm it.
     #[error(transparent)]
     Control(#[from] cluster::node::Error),
-    /// A limit is reached for now. The field names its setting.
+    /// A limit is temporarily reached. `key` is its configuration key.
     #[error("{message}")]
     Overloaded { message: String, key: &'static str, retry_after_s: u32 },
     /// `key` is the parameter or configuration key that set the timeout.

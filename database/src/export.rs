@@ -53,7 +53,7 @@ impl Export {
         let mut scan = Scan::new(&self.selectors, range, 1, None);
         scan.labels_only = true;
         match scan.next(reader, samples) {
-            // Exceeding the limit of one series also shows that there is data.
+            // The lookup allows only one series, so a limit error also shows that there is data.
             Err(Error::Data(model::Error::Limit { .. })) => Ok(true),
             found => Ok(found?.is_some()),
         }

@@ -23,8 +23,8 @@ pub struct Gate {
 const RETRY_AFTER_S: u32 = 5;
 
 impl Gate {
-    /// Creates a gate with `size` units and the timeout `wait`. `key` is the configuration key of the size, and `full`
-    /// completes the error message "timed out after 10 s in the queue: …".
+    /// Creates a semaphore with `size` units and the timeout `wait`. `key` is the configuration key of the size, and
+    /// `full` completes the error message "timed out after 10 s in the queue: …".
     pub fn new(size: u64, wait: Duration, full: &'static str, key: &'static str) -> Gate {
         let size = size.clamp(1, Semaphore::MAX_PERMITS.min(u32::MAX as usize) as u64);
         Gate {

@@ -1,8 +1,8 @@
 //! The single entry point to a node's data: writes, queries, lookups and administration. It has no HTTP.
 //!
 //! ```text
-//! Database::write   write gate ─► decode ─► cluster's sink ─► wait until durable
-//! Database::query   query log ─► query gate ─► blocking thread ─► Reader ─► scope ─► cluster's source
+//! Database::write   concurrency limit ─► decode ─► cluster's sink ─► wait until durable
+//! Database::query   query log ─► concurrency limit ─► blocking thread ─► Reader ─► scope ─► cluster's source
 //! ```
 //!
 //! Callers never see the storage engine, a sink or a source, so they cannot bypass a [`Scope`] or a limit.

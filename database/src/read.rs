@@ -1,4 +1,4 @@
-//! The read path: the query log, the query gate, the deadline, and a blocking thread with a [`Reader`].
+//! The read path: the query log, the concurrency limit, the deadline, and a blocking thread with a [`Reader`].
 
 use crate::scope::Restricted;
 use crate::{Database, Deadline, Error, Scope, Settings};
@@ -11,8 +11,8 @@ use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 
 impl Database {
-    /// Runs `work` on a blocking thread, inside the query gate and within the deadline. With a `record`, it is listed in
-    /// the query log and can be stopped there. Dropping the future cancels the work.
+    /// Runs `work` on a blocking thread, within the query concurrency limit and the deadline. With a `record`, it is
+    /// listed in the query log and can be stopped there. Dropping the future cancels the work.
     pub async fn query<T: Send + 'static, E: From<Error> + ToString + Send + 'static>(
         self: &Arc<Self>,
         scope: Scope,
@@ -35,8 +35,8 @@ impl Database {
         }
     }
 
-    /// Runs one piece of a stream on a blocking thread, inside the query gate. A stream may take any time, so the
-    /// scope's timeout starts again with each piece, and applies only to reads from other nodes.
+    /// Produces one chunk of a streamed response on a blocking thread, within the query concurrency limit. A stream may
+    /// take any time, so the timeout starts again with each chunk, and applies only to reads from other nodes.
     pub async fn query_piece<T: Send + 'static>(
         self: &Arc<Self>,
         scope: Scope,

@@ -82,7 +82,7 @@ impl Scan {
         })
     }
 
-    /// Selects the series. A repeated selection keeps only those that are still unread.
+    /// Selects the series. After corruption this runs again, and keeps only the series that are still unread.
     fn select(&mut self, source: &dyn Source) -> Result<(), Error> {
         let set = union(source.select_all(&self.selections)?, usize::MAX)?;
         let unread: Option<HashSet<SeriesId>> =

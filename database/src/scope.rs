@@ -1,4 +1,4 @@
-//! The scope of a request, and the source that enforces it.
+//! The series that a request may access (its scope), and a wrapper that restricts reads to them.
 
 use crate::{Consistency, namespaces};
 use model::labels::METRIC_NAME;

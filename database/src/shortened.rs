@@ -1,4 +1,4 @@
-//! Announces a lowered retention or size limit while it can be undone.
+//! Warns about a lowered retention or size limit while the change can still be undone.
 
 use common::setting::{Bytes, Setting};
 
@@ -6,21 +6,21 @@ use common::time::{print_duration_ms, print_rfc3339};
 use parking_lot::Mutex;
 use storage::{Amount, Engine, Lowered, LoweredLimits};
 
-/// Running time after which the samples are counted again.
+/// Interval between counts of the samples that a lowered limit will remove.
 const RECOUNT_MS: u64 = 60_000;
 
-/// A cache of the announcement, because counting the samples reads the disk. An entry is used only while the engine
-/// still has the limits that it describes.
+/// Caches the warning about a lowered limit, because counting the affected samples reads the disk. An entry is used
+/// only while the engine still has the limits that it describes.
 #[derive(Default)]
 pub struct Shortening(Mutex<Option<(LoweredLimits, String)>>);
 
 impl Shortening {
-    /// Returns the announcement of the current limits, if there is one.
+    /// Returns the cached warning about a lowered limit, if it is still current.
     pub fn message(&self, engine: &Engine) -> Option<String> {
         self.cached(&engine.shortened()?, 2 * RECOUNT_MS)
     }
 
-    /// Renews the announcement if it is outdated, and logs a new one. Blocks.
+    /// Recomputes the warning about a lowered limit if it is outdated, and logs it the first time. Blocks.
     pub fn count(&self, engine: &Engine) {
         let Some(now) = engine.shortened().filter(|now| self.cached(now, RECOUNT_MS).is_none()) else {
             return;
@@ -40,7 +40,7 @@ impl Shortening {
     }
 }
 
-/// Returns whether two readings show the same change of a limit, at most `age_ms_max` apart.
+/// Returns whether `then` and `now` describe the same change of a limit, observed less than `age_ms_max` apart.
 fn is_alike<T: PartialEq>(then: Option<Lowered<T>>, now: Option<Lowered<T>>, age_ms_max: u64) -> bool {
     match (then, now) {
         (Some(then), Some(now)) => {

@@ -23,7 +23,7 @@ impl Database {
         Err(Error::Overloaded { message, key, retry_after_s: 1 })
     }
 
-    /// Fills `batch` with `decode` inside the write gate, stores it, and waits until it is durable.
+    /// Fills `batch` with `decode` within the write concurrency limit, stores it, and waits until it is durable.
     ///
     /// `assigned_time` is the timestamp that this node gave to samples without one; the clock check ignores those.
     pub async fn write(
@@ -60,11 +60,12 @@ impl Database {
         Ok(stored)
     }
 
-    /// Stores this node's own metrics, given as OpenMetrics text. They bypass the gate and the ingest counters.
+    /// Stores this node's own metrics, given as OpenMetrics text. They bypass the write queue and ingest counters.
     ///
-    /// Until a cluster's first write, shards are simply reassigned whenever a node joins; afterwards they must be moved.
-    /// This must not be that first write, because more nodes may be about to join. So until a client has written, the
-    /// samples go to the local engine only. Queries find those in shards that this node holds, and repair replicates them.
+    /// Until a cluster's first write, shards are simply reassigned whenever a node joins; afterwards they must be
+    /// moved. This must not be that first write, because more nodes may be about to join. So until a client has
+    /// written, the samples go to the local engine only. Queries find those in shards that this node holds, and repair
+    /// replicates them.
     pub async fn write_own_metrics(
         &self,
         text: &str,

@@ -150,14 +150,14 @@ struct Base {
     kept: bool,
 }
 
-/// A run of writes that had no current timestamps. All times are monotonic.
+/// A period of writes whose timestamps are far from the wall clock. All times are monotonic.
 #[derive(Clone, Copy)]
 struct OffClockWrites {
     since: u64,
     last: u64,
-    /// Offset of the clock from the newest sample of the latest such write. Positive if the clock is ahead.
+    /// Offset of the wall clock from the newest sample of the period's latest write. Positive if the clock is ahead.
     ahead_ms: i64,
-    /// Time at which the clock was last confirmed during the run, usually by a write with current timestamps.
+    /// Time at which the clock was last confirmed in this period, usually by a write with current timestamps.
     present: Option<u64>,
 }
 
@@ -236,8 +236,8 @@ impl Clock {
         (oldest, now.saturating_add(most))
     }
 
-    /// Returns how far the clock is behind the peer that is furthest ahead, or 0 if a majority or an administrator
-    /// backs it. A sender that is catching up may have confirmed a clock that is behind.
+    /// Returns how far the clock is behind the peer that is furthest ahead, or 0 if most nodes or an administrator
+    /// agree with it. Samples alone do not suffice: a sender's backlog can match a clock that is behind.
     fn lag_ms(&self) -> i64 {
         let lag = |evidence: &mut Evidence, now, running| {
             let peers = || evidence.recent_peers(now, running).map(|(_, ahead_ms, _)| ahead_ms);
@@ -297,7 +297,7 @@ impl Clock {
             let is_present = |t: &i64| t.abs_diff(now) <= tolerance_ms.unsigned_abs();
             let confirms = match evidence.assess(now, running, tolerance_ms) {
                 ClockTrust::Confirmed => times().any(|t| is_present(&t)),
-                // A sender that is catching up has some samples that match a slow clock, so require a majority.
+                // A sender's backlog has some samples that match a slow clock, so require most samples to match.
                 _ => 2 * times().filter(is_present).count() > times().count(),
             };
             if confirms {
@@ -333,7 +333,7 @@ impl Evidence {
         tolerance_ms: i64,
     ) -> Result<(), Error> {
         let ahead_ms = now.saturating_sub(newest);
-        // Both clocks may be off by the tolerance.
+        // This clock and the sender's may each be off by the tolerance.
         let is_future = ahead_ms < -2 * tolerance_ms;
         let doubted = matches!(self.assess(now, running, tolerance_ms), ClockTrust::Doubted(_));
         // Ignore implausible or only slightly early timestamps. Old data does not cast doubt on a confirmed clock.
@@ -401,7 +401,7 @@ impl Evidence {
         if let Some(off_clock) = self.off_clock.filter(|off_clock| off_clock.contradicts(running)) {
             return ClockTrust::Doubted(Doubt::Samples(off_clock.ahead_ms));
         }
-        // Move the base forward, so that small corrections do not accumulate into an apparent jump.
+        // Measure future jumps from now, so that small corrections do not accumulate into an apparent jump.
         self.base = self.base.map(|_| Base { wall: now, running, kept: false });
         match self.confirmed {
             true => ClockTrust::Confirmed,

@@ -6,7 +6,7 @@ use crate::{Input, Labels, MatchOp, Matcher, TimeRange, varint};
 /// the deletion are kept, regardless of their timestamps.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Deletion {
-    /// Unique, increasing number, from 1. In a snapshot, deletions that preceded it have numbers of 0 or less.
+    /// Unique, increasing number, from 1. A snapshot renumbers the deletions that preceded it to 0 and below.
     pub number: i64,
     /// A series must satisfy all matchers of one selector. No selector is empty.
     pub selectors: Vec<Vec<Matcher>>,

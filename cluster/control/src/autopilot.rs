@@ -30,9 +30,9 @@ pub(super) struct Autopilot {
     lease: Option<(u64, u64)>,
     /// Earliest time of the next placement change.
     moves_due_ms: u64,
-    /// Applied index at which the state was last found to need no adoption of a new placement.
+    /// Applied log index at which the last check found that the placement need not be replaced with the target.
     settled_at: Option<u64>,
-    /// Peer starts that are not registered yet: (time first seen, start count, boot id).
+    /// Restarts that peers announced but the Raft log has not recorded yet: (time first seen, start count, boot id).
     pub unregistered: BTreeMap<NodeId, (u64, u64, u128)>,
 }
 
@@ -51,7 +51,7 @@ impl Controller {
         }
     }
 
-    /// Returns a command that removes the oldest tombstone once every node has applied it. A node has applied all
+    /// Returns a command that removes the oldest deletion record once every node has applied it. A node has applied all
     /// deletions if it has accepted the latest epoch and reports a disk size, which shows that its storage is open.
     fn old_deletion(&self, state: &State) -> Option<Command> {
         let (id, record) = state.records(Table::Tombstones).first_key_value()?;
@@ -79,7 +79,7 @@ impl Controller {
             known.is_some_and(|known| known.profile.starts < *starts)
         };
         self.autopilot.unregistered.retain(|node, (_, starts, _)| is_news(node, starts));
-        // Wait one heartbeat interval, because a live node registers itself, with its full profile.
+        // Give the peer one heartbeat interval to register its own start, which also updates its addresses.
         let dead = |(since, ..): &(u64, u64, u128)| self.now_ms >= since + self.options.heartbeat_ms;
         if let Some((node, (_, starts, boot))) =
             self.autopilot.unregistered.iter().find(|(_, start)| dead(start))
@@ -250,8 +250,8 @@ impl Controller {
                 (complete && there).then_some(Change::CutOver { shard, since })
             }
             Phase::CutOver => {
-                // A node that has accepted the cut-over serves no reads under the old placement. Removed nodes are not
-                // awaited: once all others have accepted, only removed nodes that still run could serve such a read.
+                // A node that has accepted the cut-over serves no reads under the old placement. Do not wait for
+                // removed nodes: once all others have accepted, only those that still run could serve such a read.
                 let accepted = |node: &NodeId| match *node == self.file.node {
                     true => self.accepted() >= since,
                     false => self.detector.last_beat(*node).is_some_and(|beat| beat.epoch >= since),

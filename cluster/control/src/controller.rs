@@ -381,7 +381,7 @@ impl Controller {
 
     fn restore(&mut self, bytes: &[u8]) {
         let Some(state) = self.decode_state(bytes) else { return };
-        // Keep a newer state that was received outside the log.
+        // Keep the current state if it is newer than the snapshot. A peer may have sent it directly.
         if planted(Mistake::ViewGoesBack)
             || self.state.as_ref().is_none_or(|own| own.applied() <= state.applied())
         {
@@ -417,7 +417,7 @@ impl Controller {
             return self.stop(Stop::other("BUG: a command came before the state that it changes"));
         };
         if index <= state.applied() {
-            // The entry is already part of a state that was received outside the log.
+            // The current state, which a peer sent directly, already includes this entry.
             return;
         }
         let result = state.apply(index, &request);
@@ -443,8 +443,8 @@ impl Controller {
     fn settle(&mut self) {
         if !self.stopped {
             self.with_member(Member::lead_alone);
-            // An even number of voters needs a larger quorum without tolerating more failures. For example, growing
-            // from one to three passes through two of two. Take the next step now instead of at the next tick.
+            // An even number of voters needs a larger quorum without tolerating more failures, as when growing from one
+            // voter to three. Propose the next voter change now instead of at the next tick.
             if self.membership().voters.len().is_multiple_of(2) {
                 self.drive_voters();
             }

@@ -25,8 +25,8 @@ pub struct Options {
     pub down_ms: u64,
     /// Interval between pings to a silent peer, in ticks.
     pub ask_after_ticks: u64,
-    /// Ticks of silence after which the view shows a peer as suspect. This warns users and reads early. The leader's
-    /// decisions use `suspect_ms` and `down_ms` instead.
+    /// Ticks of silence after which the view shows a peer as suspect, so that users see it early and reads avoid the
+    /// peer. The leader's decisions use `suspect_ms` and `down_ms` instead.
     pub silent_ticks: u64,
     /// Policy for declaring an unreachable node lost, so that its replicas are rebuilt elsewhere.
     pub loss: super::loss::Policy,
@@ -94,7 +94,7 @@ pub enum Event {
     Unwelcome(Stop),
     /// A local caller proposes a command. Completes with [`Effect::Done`].
     Local {
-        /// Chosen by the caller.
+        /// Chosen by the caller, and returned in the [`Effect::Done`].
         token: u64,
         /// The idempotency token, if the caller may repeat the command.
         id: Option<u128>,
@@ -102,14 +102,14 @@ pub enum Event {
     },
     /// A caller asks this node to create a cluster instead of waiting to join one. Completes with [`Effect::Done`].
     Create {
-        /// Chosen by the caller. Must be unique among pending tokens.
+        /// Chosen by the caller, and returned in the [`Effect::Done`]. Must be unique among pending tokens.
         token: u64,
         /// Random id for the new cluster.
         cluster: u128,
     },
     /// A local caller requests a linearizable read. Completes with [`Effect::Done`] once the view is up to date.
     Read {
-        /// Chosen by the caller. Must differ from the tokens of pending [`Event::Local`]s.
+        /// Returned in the [`Effect::Done`]. Must differ from the tokens of pending [`Event::Local`]s.
         token: u64,
     },
     /// This node's latest status, to be included in heartbeats.

@@ -83,9 +83,9 @@ pub(super) struct FailureDetector {
 struct Liveness {
     /// Arrival time and content of the last heartbeat that this node received as leader.
     beat: Option<(u64, Heartbeat)>,
-    /// Extra data of the last heartbeat.
+    /// The part of the last heartbeat that only the leader receives.
     details: HeartbeatDetails,
-    /// Result of the last [`FailureDetector::count`].
+    /// Number of peers that hear from the node, as of the last [`FailureDetector::count`].
     heard: Heard,
     /// The node's entry in the leader's latest health table.
     told: Option<HealthEntry>,
@@ -229,7 +229,7 @@ impl FailureDetector {
     pub fn lost(&mut self, now_ms: u64, node: NodeId) {
         let signs = self.of_mut(node);
         signs.seen.get_or_insert((now_ms, true)).1 = true;
-        // The next connection may lead to a new process.
+        // Forget the probe result, because the next connection may lead to a new process.
         signs.evidence = None;
     }
 
@@ -260,7 +260,7 @@ impl FailureDetector {
         by_age(self.age_ms(now_ms, signs), options).max(if is_leaving { Health::Suspect } else { Health::Up })
     }
 
-    /// Returns the result of the last [`FailureDetector::count`] for a node.
+    /// Returns the number of peers that hear from a node, as of the last [`FailureDetector::count`].
     pub fn heard_of(&self, node: NodeId) -> Heard {
         self.of(node).heard
     }

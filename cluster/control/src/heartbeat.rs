@@ -170,7 +170,7 @@ impl Controller {
         details: HeartbeatDetails,
     ) {
         let node = from.and_then(|from| Some((from, self.state.as_ref()?.nodes().get(&from)?)));
-        // A heartbeat from an unidentified or unknown node is only a probe.
+        // Answer an unidentified or unknown node with an empty health table, and do not record its heartbeat.
         let Some((from, node)) = node else {
             return self.respond(id, Answer::Health(Vec::new(), Outlook::default()));
         };

@@ -34,7 +34,7 @@ pub(super) struct ProgressTracker {
     paces: BTreeMap<u64, Pace>,
     /// Copy rate of each destination node.
     fillings: BTreeMap<NodeId, Pace>,
-    /// The latest outlook, computed by this node as leader or received from the leader.
+    /// The latest progress estimates, computed by this node as leader or received from the leader.
     pub outlook: Arc<Outlook>,
 }
 
@@ -114,7 +114,7 @@ impl Controller {
         })
     }
 
-    /// Recomputes the outlook. Called once per heartbeat interval, so that rates are sampled evenly.
+    /// Recomputes the progress estimates. Called once per heartbeat interval, so that rates are sampled evenly.
     pub(super) fn update_outlook(&mut self) {
         let Some(ahead) = self.ahead() else { return };
         let Some(state) = &self.state else { return };
@@ -238,7 +238,7 @@ impl Controller {
 #[derive(Clone, Copy, Default)]
 struct RemainingWork {
     copies: u64,
-    /// Like `copies`, but a partly fetched copy counts as a fraction.
+    /// Number of remaining shard copies, with a partly fetched copy counted as a fraction.
     parts: f64,
     bytes: u64,
 }

@@ -13,7 +13,7 @@ const MEET_MS: u64 = 5_000;
 #[derive(Default)]
 pub(super) struct Meeting {
     ask_ms: u64,
-    /// `None` while a leader is known.
+    /// Time at which the state is next sent to the voters. `None` while a leader is known.
     introduce_ms: Option<u64>,
 }
 

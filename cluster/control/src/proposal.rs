@@ -30,7 +30,7 @@ pub(super) enum Owner {
     Register,
     /// This node's request to join.
     Join,
-    /// The autopilot.
+    /// The autopilot, which makes the leader's automatic changes.
     Own,
 }
 
@@ -275,7 +275,8 @@ impl Controller {
             proposal.way = Route::Call;
             proposal.tries += 1;
             let mut request = proposal.request.clone();
-            // An older release cannot resolve patches. Under such a leader, concurrent changes may overwrite each other.
+            // A leader of an older release does not know `PatchNamespace`, so send it the complete settings instead.
+            // Concurrent changes may then overwrite each other.
             if let (Target::Node(node), Some(state)) = (&target, &self.state)
                 && self.detector.evidence(*node) == Some(&Evidence::Reached)
             {

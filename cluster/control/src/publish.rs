@@ -50,8 +50,8 @@ impl Controller {
         let Some(state) = self.state.as_ref().filter(is_news) else { return };
         let epoch = state.placement().epoch();
         if epoch < self.file.epoch {
-            // The later entries were lost in a power failure, or came from the leader and were never written. A node
-            // must never return to an older epoch, so wait until the log catches up.
+            // The log is behind the epoch in the node file: entries were lost in a power failure, or the newer state
+            // came directly from the leader. A node must never return to an older epoch, so wait for the log.
             let text = format!(
                 "waiting for placement {}: this node had accepted it before, but its log only reaches {epoch}",
                 self.file.epoch
@@ -140,7 +140,7 @@ impl Controller {
         let peer = |(id, node): (&NodeId, &Node)| {
             let Profile { address, http_address, zone, capacity, starts, .. } = node.profile.clone();
             let (health, is_read_only, is_damaged) = self.observed(*id);
-            // This node's own report lags behind its probes, which `obstacle` uses directly.
+            // Leave this node out of the list: its report lags behind its probe results, which `obstacle` uses.
             let mut unreachable_from = blocked.remove(id).unwrap_or_default();
             unreachable_from.retain(|sender| *sender != self.file.node);
             let senders = up.len() - usize::from(up.contains(id));
@@ -164,7 +164,8 @@ impl Controller {
         members().map(peer).collect()
     }
 
-    /// Returns the most severe obstacle to writes to `node`, which `blocked` of the other `senders` cannot reach.
+    /// Returns the most severe reason why `node` does not take every write. Of the `senders` other nodes that are up,
+    /// `blocked` report that they cannot reach it.
     fn obstacle(&self, node: NodeId, blocked: usize, senders: usize) -> Option<Obstacle> {
         if planted(Mistake::CountUnreachable) || planted(Mistake::CountSuspect) {
             return None;

@@ -146,13 +146,13 @@ mistakes! {
     ClaimAcceptance,
     /// A copy of a data directory starts although the original still runs.
     SkipCopyCheck,
-    /// A node counts as a copy while it is heard, even if writes do not reach it.
+    /// A node's replicas count as live while it sends messages, even if writes do not reach it.
     CountUnreachable,
     /// A retry of a read-index request invalidates the earlier attempts.
     ForgetEarlierAttempts,
     /// The election timeout does not grow with the round trip.
     FixedElectionTimeout,
-    /// A patch is resolved without the log entries that precede it.
+    /// A partial namespace update is based on a state that lacks the preceding log entries.
     PatchStaleState,
     /// The id of a command is ignored, so a repeated command applies again.
     IgnoreCommandId,

@@ -1,6 +1,7 @@
 //! The interface of the cluster's state machines, which take events and return effects.
 //!
-//! A machine uses no clock, socket or file. [`cluster_node`] steps the machines and passes their effects to a performer.
+//! A machine uses no clock, socket or file. [`cluster_node`] steps the machines, and the production runtime or the
+//! simulator executes their effects.
 
 use crate::placement::NodeId;
 use crate::view::View;

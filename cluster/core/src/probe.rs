@@ -11,7 +11,7 @@ use crate::wire::{Reader, Writer};
 use model::Timestamp;
 use std::collections::BTreeSet;
 
-/// The obstacles that a node reports about itself, most severe first. Each has the flag bit of its index.
+/// The reasons that a node can report for not taking writes, most severe first. Entry `i` is sent as flag bit `i`.
 const OBSTACLES: [Obstacle; 4] =
     [Obstacle::Starting, Obstacle::Stalled, Obstacle::Stopping, Obstacle::SeriesLimit];
 const READ_ONLY: u64 = 1 << 4;

@@ -91,7 +91,7 @@ impl Problem {
         });
         let health = match peer.health {
             Health::Down => Some(Problem::Down),
-            // A node that is about to stop is suspect too, so that reads prefer other replicas.
+            // A node that is about to stop is marked suspect only to steer reads away. It still answers.
             Health::Suspect if obstacle != Some(Problem::Stopping) => Some(Problem::Silent),
             Health::Suspect | Health::Up => None,
         };
@@ -108,7 +108,7 @@ impl Problem {
         self <= Problem::ReadOnly
     }
 
-    /// Returns the predicate of a sentence about one node, and about several.
+    /// Returns the problem as a verb phrase in singular and plural, such as "is down" and "are down".
     fn predicates(self) -> (&'static str, &'static str) {
         match self {
             Problem::Down => ("is down", "are down"),
@@ -182,7 +182,7 @@ pub fn open_nodes(view: &View) -> Vec<NodeId> {
 pub struct Copies {
     /// Number of complete replicas that serve reads now.
     pub serving: usize,
-    /// Like `serving`, but without the nodes that are about to stop.
+    /// Number of complete replicas that serve reads now, excluding those on nodes that are about to stop.
     pub live: usize,
     /// Number of complete replicas according to the placement.
     pub listed: usize,
@@ -209,7 +209,8 @@ pub fn copies(view: &View) -> Vec<Copies> {
         let old = view.placement.old_replicas(Shard(shard as u16));
         let stays = replicas.iter().filter(|replica| replica.state != ReplicaState::Leaving);
         let new: Vec<NodeId> = stays.map(|replica| replica.node).collect();
-        // Returns the smallest surplus over a majority, or `None` if a set lacks one.
+        // Returns the spare replicas beyond a majority in the old or the new replica set, whichever has fewer, or
+        // `None` if either set has no majority.
         let surplus = |blocks: fn(Problem) -> bool| {
             let of_set =
                 |set: &Vec<NodeId>| count(set, blocks).checked_sub(Consistency::Majority.need(set.len()));

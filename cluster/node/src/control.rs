@@ -28,8 +28,8 @@ use tokio::sync::{mpsc, oneshot};
 pub(super) const INPUTS_MAX: usize = 4096;
 /// Maximum number of (peer, reason) pairs that are remembered so that each kind of rejected message is logged once.
 const LOGGED_MAX: usize = 1024;
-/// Maximum delay of a tick that is caught up. A longer delay shifts the schedule instead, because a burst of ticks
-/// would make every peer appear to time out.
+/// Maximum lateness of a tick that keeps the original schedule. A longer delay shifts the schedule instead, because a
+/// burst of ticks would make every peer appear to time out.
 const TICK_SLACK_MS: u64 = 10;
 /// Interval between reports of disk space and damage.
 const REPORT_MS: u64 = 2_000;
@@ -79,7 +79,7 @@ pub(super) struct Control {
     logged: BTreeSet<(Option<NodeId>, String)>,
     /// A view that is not accepted yet, because applying its series deletions failed.
     unaccepted: Option<Arc<View>>,
-    /// Applied index of the state from which the performer last received the peer list.
+    /// Applied log index of the state from which the transport last received the peer list.
     peers_at: Option<u64>,
     looked_ms: u64,
     report_at_ms: u64,
@@ -236,7 +236,7 @@ impl Control {
                     }
                 }
                 Effect::Joined(directory) => {
-                    // The directory of a fork has the id of the original cluster.
+                    // Prefer the state's cluster id: a directory copied with `--fork` keeps the original cluster's id.
                     let state = self.controller.state();
                     self.shared.open_port(state.map_or(directory.cluster, |state| state.cluster().id));
                     self.follow_peers();
@@ -293,7 +293,7 @@ impl Control {
         }
     }
 
-    /// Passes the current peer addresses to the performer. They come from the replicated state, not from the view: a
+    /// Passes the current peer addresses to the transport. They come from the replicated state, not from the view: a
     /// node whose log lacks its last known placement has no view, and must reach its peers to get one.
     fn follow_peers(&mut self) {
         let Some(state) = self.controller.state().filter(|_| self.shared.reachable_ms.get().is_some()) else {

@@ -29,7 +29,7 @@ pub(super) struct Fork {
 }
 
 impl Resuming<'_> {
-    /// Returns the fork to which the directory must be moved, if any.
+    /// Returns the separate cluster (fork) to which the data directory must be moved, if any.
     ///
     /// # Errors
     /// Fails if the directory is a copy that would disturb the original cluster.
@@ -40,7 +40,7 @@ impl Resuming<'_> {
         if let Some(name) = &options.fork
             && fork::id(state, name) != state.cluster().id
         {
-            // The option may have been given to the original by mistake, which would remove it from its cluster.
+            // `--fork` may have been given to the original node by mistake, which would remove it from its cluster.
             if registered == self.address && !is_alone {
                 return Err(Stop::other(format!(
                     "--fork is for a copy of a data directory, but this node has its usual address, {registered}; remove \
@@ -81,7 +81,7 @@ impl Resuming<'_> {
         !matches!(self.ask(address, Call::Identify).await, Ok(Answer::Node(node)) if node != self.process.node)
     }
 
-    /// Waits until a `--join` address belongs to the fork. The directory stays unchanged until then.
+    /// Waits until a `--join` address belongs to the forked cluster. The directory stays unchanged until then.
     async fn await_founder(&self, name: &str, id: u128) -> Result<(), Stop> {
         self.performer.wait(self.process);
         loop {

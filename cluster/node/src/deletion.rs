@@ -56,7 +56,7 @@ impl Node {
         let (shared, last) = (&self.shared, self.view().deleted);
         let erased = async {
             shared.view_where(|view| view.deletions.iter().all(|deletion| deletion.number > last)).await;
-            // The controller queues the compacted log before it publishes that view.
+            // The compacted Raft log was queued for writing before the view changed. Wait until it is written.
             let mut progress = shared.log_progress.subscribe();
             let (queued, _) = *progress.borrow();
             progress.wait_for(|(_, written)| *written >= queued).await.is_ok()

@@ -106,7 +106,7 @@ impl Options {
             repair: repair::Options::default(),
             bootstrap: bootstrap::Options::default(),
             bounds: Bounds::default(),
-            // Enough for a few thousand state changes.
+            // Enough disk space for a few thousand Raft log entries.
             reserve_bytes: 8 << 20,
             future_max: Duration::from_secs(600),
             rejoin: false,

@@ -175,7 +175,7 @@ mod tests {
     fn a_peer_is_behind_only_if_it_misses_the_same_epoch_for_long() {
         let at = |epoch| Some(Reply { clock: None, report: Some((epoch, Report::default())) });
         let mut target = Target::default();
-        // While shards move, a healthy peer may always be one epoch late.
+        // While shards move, a healthy peer may be one epoch behind at every probe.
         for second in 0..10 {
             assert_ne!(target.evidence(at(second), second * 1_000, second + 1), Evidence::Behind);
         }

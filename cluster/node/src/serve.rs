@@ -26,7 +26,7 @@ pub enum Declined {
 /// Callback that sends the response to a peer's request.
 pub type Respond = Box<dyn FnOnce(Result<Bytes, Declined>) + Send + Sync>;
 
-/// A weak handle through which the performer passes requests and network events to the node.
+/// A weak handle through which the transport passes requests and network events to the node.
 #[derive(Clone)]
 pub struct Port(pub(super) Weak<Shared>);
 

@@ -1,4 +1,4 @@
-//! State shared by the components of a node: the view, the performer and, once opened, the data.
+//! State shared by the components of a node: the cluster view, access to time and the network, and the local data.
 
 use super::control::Input;
 use super::hints::Hints;
@@ -240,11 +240,11 @@ impl Shared {
             }
             let deleted = self.delete(data, view.clone()).await;
             if deleted.is_err() && !planted(Mistake::AcceptFailedDeletion) {
-                // Keep the old placement but update node health, so that the status does not report a stale SAFE.
+                // Keep the old placement but update node health, so that the status cannot wrongly stay "safe".
                 self.set_view(Arc::new(self.known_view().with_health_of(&view)));
                 return deleted;
             }
-            // The deletion may have removed metadata that senders still report.
+            // The deletion may have removed metric metadata that clients still send, so forward it to peers again.
             self.resend_metadata();
         }
         self.set_view(view);

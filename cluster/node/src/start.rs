@@ -73,7 +73,7 @@ pub async fn start(
     };
     let (files, settings) = (vfs.clone(), options.clone());
     let (disk, lock) = performer.run(Thread::Any, move || lock(files, &settings)).await??;
-    // Binds blocking work to the control plane's file system and directory.
+    // Returns the control plane's file system and directory, as owned values for a blocking closure.
     let place = || (Arc::new(disk.clone()) as Arc<dyn disk::Vfs>, options.data_dir.clone());
     let known: Option<cluster_control::Directory> = existing.map(Into::into);
     let decide = |files: &Files| {
@@ -94,7 +94,7 @@ pub async fn start(
         let (performer, address, join) = (&performer, &advertised, &start.join);
         let resuming = Resuming { options: &options, performer, process, state: &state, address, join };
         if let Some(Fork { id, founds }) = resuming.check().await? {
-            // `decide` counts this start again.
+            // Undo the increment of the start count, because `decide` runs again after the fork.
             let file = NodeFile { starts: run.starts - 1, ..start.file };
             let ((control_disk, dir), incarnation) = (place(), (options.random)() as u64 | 1);
             drop(files);

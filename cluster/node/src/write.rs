@@ -117,7 +117,7 @@ impl Write {
         self.answer.take().unwrap_or_else(|| Err(stopped()))
     }
 
-    /// Steps the request with any change of view or memory pressure, and then with `event`.
+    /// Passes `event` to the write's state machine, preceded by any change of view or memory pressure.
     fn step(&mut self, event: Event) {
         let (now, view) = (Now::at(self.shared.performer.now_ms()), self.shared.known_view());
         let changed = (!Arc::ptr_eq(&view, self.request.view())).then_some(Event::ViewChanged(view));

@@ -57,7 +57,7 @@ struct Runtime {
     token: Option<Token>,
     tls: Option<Arc<Tls>>,
     address: String,
-    /// `None` once the transport has taken it.
+    /// The socket for connections from peers. `None` once the transport has taken it.
     listener: Mutex<Option<Listener>>,
     waiting: Mutex<Option<Waiting>>,
     transport: OnceLock<Arc<Transport>>,

@@ -242,7 +242,7 @@ async fn a_request_that_leaves_nothing_behind_does_not_settle_who_holds_what() {
         running.push(machine.start(|options| options.join = vec![join.clone()]).await);
     }
     until(|| running.iter().all(|running| is_whole(&running.node, 3))).await;
-    // The same holds in a cluster of several nodes.
+    // An empty write does not mark a cluster of several nodes as having data either.
     running[1].node.sink(None).append(&batch_with_key(key, &[]), None).unwrap().durable.await.unwrap();
     assert!(!running[1].node.view().has_data);
     write(&running[1].node, None, 1, NOW).await.unwrap();
@@ -632,7 +632,7 @@ async fn who_joins_waits_until_somebody_answers_and_says_for_whom() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_task_that_ends_by_a_bug_stops_the_node_and_says_so() {
     let mut machine = Machine::new(77);
-    // Only essential tasks read the clock of an idle node.
+    // Inject the panic through the clock: on an idle node, only tasks that it cannot run without read the clock.
     let must_panic = Arc::new(AtomicBool::new(false));
     let flag = must_panic.clone();
     let clock = move || match flag.swap(false, Ordering::Relaxed) {

@@ -261,9 +261,9 @@ pub(super) fn itself() -> Refused {
 
 /// The server's knowledge of its peers, against which a handshake is checked.
 pub(super) trait Known {
-    /// Records a node's run, or returns a refusal if the run is stale or conflicts with a known run.
+    /// Records a node's start count and boot id, or refuses them if they are stale or conflict with known ones.
     fn meet(&self, node: NodeId, run: Run) -> Result<(), Refused>;
-    /// Refuses a caller's new run while the node's previous run may still answer. `address` is the caller's own.
+    /// Refuses a node's new process while its previous process may still answer. `address` is the caller's own.
     fn contest(&self, _node: NodeId, _run: Run, _address: Option<&str>) -> Result<(), Refused> {
         Ok(())
     }
@@ -326,7 +326,7 @@ pub(super) fn check(
     known.meet(from, run).map(|()| from)
 }
 
-/// Returns a refusal if `run` is older than the `known` run, or has the same start count but another boot id.
+/// Returns a refusal if `run` has a lower start count than `known`, or the same count but another boot id.
 pub(super) fn outdated(node: NodeId, run: Run, known: Run) -> Option<Refused> {
     let Run { starts, boot } = run;
     let (reason, why) = match starts.cmp(&known.starts) {
@@ -347,7 +347,7 @@ pub(super) fn outdated(node: NodeId, run: Run, known: Run) -> Option<Refused> {
     Some(Refused { reason, why })
 }
 
-/// Treats this run as the latest known run of every caller.
+/// Treats this start count and boot id as the latest known ones of every caller.
 impl Known for Run {
     fn meet(&self, node: NodeId, run: Run) -> Result<(), Refused> {
         outdated(node, run, *self).map_or(Ok(()), Err)

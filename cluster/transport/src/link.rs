@@ -281,7 +281,7 @@ impl Link {
             if began.elapsed() <= GOOD {
                 tries += 1;
             }
-            // Do not report failures at fallback addresses, where another node may listen, except for real refusals.
+            // Another node may listen at a fallback address. Report a failure there only if the peer itself refused.
             let elsewhere = |refused: &Refused| matches!(refused.reason, Refusal::Node | Refusal::Cluster);
             let counts =
                 address == way.address || refused.as_ref().is_some_and(|refused| !elsewhere(refused));
@@ -350,7 +350,7 @@ impl Link {
             .await
             .map_err(|status| (format!("{address}: {}", status.message()), Refused::of(&status)))?;
         let run = handshake::answered(answers.metadata()).map_err(failed)?;
-        // Check the server's run too: a node on a stale data directory may serve before it learns that it is stale.
+        // Check the server's start count too: a node on a stale data directory may serve before it learns that.
         way.table.meet(self.node, run).map_err(|refused| failed(refused.why))?;
         let answers = answers.into_inner();
         let mut state = self.state.lock();

@@ -41,7 +41,7 @@ pub(super) struct Table {
 #[derive(Default)]
 struct Peers {
     peers: BTreeMap<NodeId, Peer>,
-    /// The latest run that each peer has reported in a handshake.
+    /// The latest start count and boot id that each peer has reported in a handshake.
     met: BTreeMap<NodeId, Run>,
     removed: BTreeSet<NodeId>,
     stopped: bool,
@@ -130,7 +130,7 @@ impl Known for Table {
         }
         peer.claim.take_if(|(boot, _)| *boot != run.boot);
         let (_, since) = peer.claim.get_or_insert((run.boot, Instant::now()));
-        // A connection to a process that died before the first claim would have failed a ping by now.
+        // If the old process had died before the new one first called, its connection would have timed out by now.
         Err(match link.is_up() && since.elapsed() > link.failure_timeout() {
             true => Refused { reason: Refusal::Copied, why: copied(node, &peer.at.address) },
             false => Refused {

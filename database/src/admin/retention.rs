@@ -14,7 +14,7 @@ impl Database {
     ) -> Result<api::Amount, Error> {
         let clock = self.engine.clock();
         if dry_run && trust_clock && clock.doubt().is_some() {
-            // Confirming the clock would let expiry begin. While it is doubted, nothing is hidden yet.
+            // Nothing is hidden while the clock is distrusted, so count what would expire once it is confirmed.
             return Ok(self.hidden_by(&self.default_namespace()).await.amount);
         }
         if trust_clock && !dry_run {

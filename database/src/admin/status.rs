@@ -114,7 +114,7 @@ fn count_copies(view: &View) -> BTreeMap<NodeId, api::CopyCounts> {
         let copies = held.entry(replica.node).or_default();
         match replica.state {
             ReplicaState::Initializing { .. } => copies.initializing += 1,
-            // An arrived replica already serves reads, so it counts as available.
+            // A new replica that is complete already serves reads, so it counts as available before its move ends.
             ReplicaState::Available | ReplicaState::Arrived => copies.available += 1,
             ReplicaState::Leaving => copies.leaving += 1,
         }

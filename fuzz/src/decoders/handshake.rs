@@ -5,7 +5,7 @@ use cluster::transport::handshake::admit;
 use cluster::transport::{Identity, Run, Token};
 
 const TOKEN: &str = "secret";
-/// The caller's latest known run.
+/// The caller's latest known start count and boot id.
 const RUN: Run = Run { starts: 3, boot: 0xb007 };
 
 fn header(line: &[u8]) -> Option<(&str, &[u8])> {

@@ -187,7 +187,7 @@ impl<N: Amount> Buckets<N> {
         }
         all.extend(mine.clone().map(|(index, _)| index));
         counts.extend(mine.map(|(_, count)| count));
-        // Share the incoming list if it is complete, because the next histogram probably uses it too.
+        // Share `indexes` if it lists all buckets, because the next histogram probably uses the same list.
         self.indexes = if all.len() == indexes.len() { indexes.clone() } else { all.into() };
         self.counts = counts;
     }

@@ -29,7 +29,7 @@ impl Bucket {
             return (value - self.lower) / (self.upper - self.lower);
         }
         // The lower bound is -Inf. With a positive upper bound, assume that the bucket starts at zero. Otherwise the
-        // distribution is unknown, and the whole bucket counts as below.
+        // distribution is unknown, and the whole bucket counts as below `value`.
         if self.upper <= 0.0 { 1.0 } else { value.max(0.0) / self.upper }
     }
 
@@ -195,7 +195,7 @@ impl FloatHistogram {
             let below = if bucket.lower < value { bucket.share_below(value) } else { 0.0 };
             let (share, lower, upper) = match part {
                 KeptSide::Below => (below, bucket.lower, bucket.upper.min(value)),
-                // As in Prometheus, observations that cannot be located do not count as above.
+                // As in Prometheus, if the bucket starts at -Inf and cannot be split, none of it counts as above.
                 KeptSide::Above if bucket.is_unbounded_below(value) => (0.0, value, value),
                 KeptSide::Above => (1.0 - below, bucket.lower.max(value), bucket.upper),
             };

@@ -52,7 +52,7 @@ pub enum ClientRequest {
     Delete {
         /// Selector number for [`Values::matchers`].
         which: u64,
-        /// Inclusive time range in milliseconds. The ledger identifies the deletion by this range.
+        /// Inclusive time range in milliseconds. The checks identify the deletion by this range.
         range: (i64, i64),
     },
     /// Starts a cluster operation.

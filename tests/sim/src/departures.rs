@@ -155,7 +155,7 @@ impl World {
         }
         self.leaving.remove(&n);
         let Departure { how, instead, .. } = self.env.swarm.departures[n].clone();
-        // Let a banished node reconnect before its machine is reused.
+        // A node that was removed while isolated gets time to reconnect before its machine is reused.
         self.replace(instead, if how == How::Banished { 30_000 } else { 10_000 });
     }
 
@@ -204,7 +204,7 @@ impl World {
         }
         let gone: BTreeSet<NodeId> = self.env.lost.keys().chain(nodes).copied().collect();
         let stays = |node: &NodeId| !gone.contains(node) && view.nodes.contains_key(node);
-        // A drained node counts: it leaves only after its data has been moved.
+        // A node that will be drained still counts as a replica: it leaves only after its data has been moved.
         let holds = |node: &&NodeId| stays(node) || how == How::Drained && nodes.contains(node);
         let enough = |all: &[NodeId]| all.iter().filter(holds).count() >= blocking(all.len());
         let shards = (0..view.shards()).map(|shard| Shard(shard as u16));

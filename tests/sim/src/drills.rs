@@ -1,4 +1,4 @@
-//! Drills that run after the cluster has recovered. With all other faults gone, they can demand exact outcomes.
+//! Scripted scenarios ("drills") that run after the random faults have ended, and can therefore demand exact outcomes.
 
 use super::REPAIR_MS;
 use super::checks::{Check, unequal};
@@ -18,9 +18,9 @@ use std::path::Path;
 
 /// The longest round trip at which commands must work.
 pub const ROUND_TRIP_MS_MAX: u64 = 1_000;
-/// Timeout for electing a leader at that round trip.
+/// Timeout for electing a leader at the longest supported round trip.
 const ELECTION_MS: u64 = 60_000;
-/// The time of a clock that stands in 2020.
+/// The time shown by a clock that is stuck in 2020.
 const OLD_CLOCK_MS: i64 = 1_600_000_000_000;
 /// The namespace that commands change. No client uses it.
 pub const NAMESPACE: &str = "other";
@@ -33,7 +33,7 @@ pub enum Drill {
     Safe,
     /// At a long round trip, concurrent commands must all apply, and a repeated one only once.
     Commands,
-    /// A sender whose clock stands years in the past writes rows. Later blocks must still be merged.
+    /// A sender whose clock is years in the past writes rows. Blocks of later times must still be compacted.
     OldClock,
 }
 
@@ -92,12 +92,12 @@ impl World {
     }
 
     fn write_with_old_clock(&mut self, machines: &[Machine]) -> Result<(), String> {
-        // Three windows in one merge cell, which is older than the clients' rows.
+        // Write three blocks that compaction should merge into one, in a time range older than the clients' rows.
         let cell_ms = 16 * SHORT_WINDOW_MS;
         let first = (EPOCH_MS - 3 * 86_400_000) / cell_ms * cell_ms;
         for window in 0..3 {
             self.demand(vec![(machines[0], self.write_of_all_series(first + window * SHORT_WINDOW_MS))])?;
-            // A row that reached a replica after the flush, as in a move, would rightly keep its cell waiting.
+            // Let the replicas converge first: a row that arrives after the flush would rightly delay compaction.
             self.run_for(500);
             self.run_until_it(self.env.schedule.now_ms() + REPAIR_MS, |world| unequal(world).is_none());
             for engine in self.processes().filter_map(|(_, process)| process.replica()) {
@@ -107,7 +107,7 @@ impl World {
         for step in 0..3 {
             self.demand(vec![(machines[0], self.write_of_all_series(OLD_CLOCK_MS + step))])?;
         }
-        // The rows stay in memory. More writes would fill the small log, and merging waits while blocks arrive.
+        // Wait without writing: more writes would fill the small log and flush blocks, which delays compaction.
         self.run_for(10_000);
         for (machine, engine) in self.processes().filter_map(|(at, process)| Some((at, process.replica()?))) {
             let mut shards = BTreeSet::new();

@@ -48,13 +48,13 @@ pub enum Intent {
     Heal(Machine),
 }
 
-/// The machines available to errands.
+/// The machines available to the simulated operator's scenarios.
 pub struct Ground<'a> {
     /// Failure domain of each machine. Extended for each [`Step::Fetch`].
     pub zones: &'a mut Vec<usize>,
     /// First start time of each machine. Extended for each [`Step::Fetch`].
     pub starts_ms: &'a mut Vec<Option<u64>>,
-    /// Machines that run from the start and take part in no departure.
+    /// Machines that run from the start and are not scheduled to leave the cluster.
     pub staying: Vec<Machine>,
     /// Number of machines that may leave without a replacement.
     pub spare: usize,

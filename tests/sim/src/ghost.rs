@@ -17,10 +17,10 @@ use storage::Engine;
 /// Values by series and timestamp.
 pub type Rows = BTreeMap<(SeriesId, i64), Value>;
 
-/// Decides, given the value found, whether a once durable row must be present or reported as damaged.
+/// Decides, given the value found, whether a row that was once durable must be present or reported as damaged.
 ///
-/// A disk with bit rot may lose a row unless an acknowledged value wins over the value found. The row may have existed
-/// only on that disk, and damage counts as repaired once the other replicas' rows are fetched.
+/// A disk with bit rot may silently lose a row unless an acknowledged value wins over the value found. An
+/// unacknowledged row may have existed only on that disk, so repair from the other replicas cannot restore it.
 pub type Owed<'a> = &'a dyn Fn(SeriesId, i64, Option<&Value>) -> bool;
 
 /// The rows that one machine has on its disk.
@@ -33,8 +33,8 @@ struct Shards {
     given_up: ShardSet,
     /// Number of the last deletion applied on this machine.
     deleted: i64,
-    /// Rows that were lost while not [`Owed`] and have not become durable again. Other replicas may acknowledge them
-    /// later.
+    /// Rows whose loss was allowed (see [`Owed`]) and that have not become durable again. Other replicas may
+    /// acknowledge them later.
     excused: BTreeSet<(SeriesId, i64)>,
 }
 
@@ -47,7 +47,7 @@ impl Ghost {
     /// Records the shards that the machine holds or is copying.
     ///
     /// Damage in other shards is never repaired. The durability check therefore skips any shard that the machine has
-    /// ever given up, which leaves the checks of client responses and of the final state.
+    /// ever given up. Client responses and the final state are still checked for such a shard.
     pub fn holds(&self, held: ShardSet) {
         let mut shards = self.1.lock();
         let before = std::mem::replace(&mut shards.held, held);

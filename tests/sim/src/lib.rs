@@ -9,7 +9,7 @@
 //!                                          └─► Faults: kill, power loss, partition, pause, clocks, disks, bit rot
 //! ```
 //!
-//! [`node`] replaces `cluster::runtime` as the performer, and [`program`] stands in for the server around the node.
+//! [`node`] replaces the production `cluster::runtime`, and [`program`] stands in for the server around the node.
 //! The simulated disks can lose power ([`disk::CrashVfs`]) and return errors ([`disk::FaultVfs`]).
 //!
 //! A run first injects faults and checks safety. It then ends all faults and checks liveness: within a time limit,

@@ -17,7 +17,7 @@ pub const EPOCH_MS: i64 = 1_780_000_000_000;
 /// A simulated disk that can return errors and loses unsynced data on power loss.
 pub struct Disk {
     vfs: FaultVfs<CrashVfs>,
-    /// Number of operations reported as complete. A simulated crash happens at or after this journal position.
+    /// Number of file operations reported as complete. A simulated power loss cannot be placed before these.
     stable: usize,
     weather: DiskWeather,
     rng: Random,
@@ -57,7 +57,7 @@ impl Disk {
         if stalled && !self.healed { stall } else { usual }
     }
 
-    /// Returns the current journal position, for [`Disk::settle`].
+    /// Returns the number of file operations so far, for [`Disk::settle`].
     pub fn position(&self) -> usize {
         self.vfs.inner().operations()
     }
@@ -67,7 +67,7 @@ impl Disk {
         self.stable = self.stable.max(position);
     }
 
-    /// Simulates a power loss and describes it. Data synced before the settled position survives; the rest is random.
+    /// Simulates a power loss and describes it. Data whose sync was reported complete survives; the rest is random.
     pub fn lose_power(&mut self) -> String {
         let journal = self.vfs.inner().journal();
         let after = self.rng.between(self.stable.min(journal.len()) as u64, journal.len() as u64) as usize;

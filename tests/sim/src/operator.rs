@@ -1,8 +1,8 @@
-//! The simulated operator. It runs its errands step by step, with the same requests as the Kubernetes operator.
+//! The simulated operator. It runs random scenarios ("errands") with the same requests as the Kubernetes operator.
 //!
 //! It bases each request on one node's possibly stale view, and binds it to that view's epoch. If a response is lost,
-//! it repeats the request or builds a new request from a newer view. It sometimes repeats a successful request too.
-//! It never causes data loss, because it applies the same safety rules as [`super::departures`].
+//! it repeats the request or builds a new request from a newer view. It sometimes repeats a successful request too. It
+//! never causes data loss, because it applies the same safety rules as [`super::departures`].
 
 use super::clients::{Answer, ClientRequest, Operation};
 use super::errand::{Intent, Step};
@@ -33,7 +33,7 @@ const LEASE_MS: u64 = 10_000;
 /// An operator request, which may be sent several times.
 #[derive(Clone, Copy, Debug)]
 pub struct Order {
-    /// Indexes of the errand and of its step.
+    /// Indexes of the scenario and of its step.
     pub step: (usize, usize),
     pub kind: Kind,
     /// Whether the departing node is unreachable.
@@ -55,7 +55,7 @@ pub struct Operated {
     pub replaced_again: u64,
     /// Requests rejected for a stale epoch.
     pub stale: u64,
-    /// Successful requests that an earlier request had already started.
+    /// Successful requests for a job that an earlier request had already started.
     pub repeated: u64,
 }
 
@@ -73,13 +73,13 @@ impl Operated {
 /// The state of the simulated operator.
 pub struct Operator {
     rng: Random,
-    /// Indexes of the current errand and of its current step.
+    /// Indexes of the current scenario and of its current step.
     step: (usize, usize),
     /// Number of the pending request, or 0 if there is none.
     number: u64,
     requests: u64,
     order: Option<Order>,
-    /// Whether the current order was already accepted and is being repeated on purpose.
+    /// Whether the current request was already accepted and is being repeated on purpose.
     granted: bool,
     /// End time of the last [`Step::Away`] outage.
     away_until_ms: u64,
@@ -93,7 +93,7 @@ impl Operator {
 }
 
 impl World {
-    /// Returns the operator's current step, or `None` if all errands are done.
+    /// Returns the operator's current step, or `None` if all scenarios are done.
     pub fn errand_left(&self) -> Option<&Step> {
         let (errand, step) = self.operator.step;
         self.env.swarm.errands.get(errand)?.get(step).map(|(_, step)| step)
@@ -152,7 +152,7 @@ impl World {
         self.turn_to(if is_last { (errand + 1, 0) } else { (errand, step + 1) });
     }
 
-    /// Skips the remaining steps of the current errand.
+    /// Skips the remaining steps of the current scenario.
     fn end_errand(&mut self) {
         self.turn_to((self.operator.step.0 + 1, 0));
     }
@@ -285,7 +285,7 @@ impl World {
             return Err(After::Later);
         }
         let lost = lost && down;
-        // A node that is already leaving was checked before.
+        // For a node that is already leaving, safety was checked when it began to leave.
         let begun = peer.state == NodeState::Draining || self.slots[machine].role == Role::Leaving;
         let how = if lost { How::Banished } else { How::Drained };
         let may = begun || self.spares(&[node], how) && (lost || self.has_room(node, coming));
@@ -304,7 +304,7 @@ impl World {
         }
     }
 
-    /// Sends the current order to a random node after `after_ms`.
+    /// Sends the current request to a random node after `after_ms`.
     fn ask(&mut self, after_ms: u64) {
         let Some(order) = self.operator.order else { return };
         let machines = self.open_to_clients();
@@ -371,7 +371,7 @@ enum After {
     Later,
     /// No longer needed: continue with the next step.
     Over,
-    /// Impossible: skip the rest of the errand.
+    /// Impossible: skip the rest of the scenario.
     Never,
 }
 

@@ -1,4 +1,4 @@
-//! Breaks each safety mechanism on purpose, and requires the check that the manual names to catch it.
+//! Injects each planted bug, and tests that the check listed for it in `docs/design/simulation.md` catches it.
 
 use crate::checks::Check;
 use crate::suite::Mistake::{self, Cluster, Storage};

@@ -11,33 +11,33 @@ pub const ALL: &[Regression] = &[
     ("the epoch of a node that joins does not go back", 25),
     // Maintenance replaces a log that hit a full disk, which makes the pending rows durable.
     ("what waits is durable when a log was replaced", 17),
-    // The leader's messages came from an unknown node, and only those messages would have introduced that node.
+    // A node ignored the leader because it did not know it, and could have learned of it only from the leader.
     ("a node that was away meets a leader that joined meanwhile", 413),
-    // A hole was identified by its start, which was already marked as repaired.
+    // A damaged range of the log grew unnoticed: it was identified by its start, which was marked as repaired.
     ("a hole of the log that grows is damage again", 705),
-    // The segment's pages were marked clean after its first sync failed, and were lost in a power loss.
+    // A new log segment's pages were marked clean after its first sync failed, and were lost in a power loss.
     ("a segment whose first sync failed gets its header once more", 1013),
     // The node still saw itself as the only replica and read locally, while others had acknowledged the first writes.
     ("a node that has not heard of the first data does not read alone", 1605),
     // A failed snapshot left a segment behind, and power failed while that segment and its predecessor were deleted.
     ("a Raft log that begins in the middle of what was said anew is read", 2085),
-    // The node's view stopped advancing, and with it the health of the other nodes.
+    // A failed deletion froze a node's view, including the health of the other nodes, so it kept reporting SAFE.
     ("a node that cannot make a deletion does not go on saying SAFE", 983),
-    // Two of the four remaining voters were dead.
+    // A voter was demoted although two of the four remaining voters were dead.
     ("a voter that the majority needs keeps its vote", 1487),
-    // The second missing segment held the rows that had repaired the first.
+    // A second log segment went missing unnoticed. It held the rows that had repaired the loss of the first.
     ("a gap of the log that grows by a segment is damage again", 2113),
-    // The sync of the fetched rows failed, and the next comparison found nothing to fetch.
+    // Damage counted as repaired although the fetched rows were not synced: the retry found nothing to fetch.
     ("damage is mended only when the rows are durable", 2399),
-    // Two wrong clocks tied with two other clocks.
+    // Valid samples were rejected when two wrong clocks tied with two other clocks.
     ("only a majority refuses the present of a peer", 685),
     // The clock became confirmed between comparing it with the samples and computing their time bounds.
     ("an unconfirmed clock refuses nothing for good", 7012),
-    // A removal does not change the epoch.
+    // A shard was cut over to a removed node, because a removal does not change the epoch.
     ("no shard is cut over to a removed node", 7348),
-    // The leader died before it had told the returning voter about the new voters.
+    // No leader was elected: the old one died before it had told a returning voter about the new voters.
     ("a voter that was away elects a node that joined meanwhile", 13420),
-    // Of four voters, the leaving voter was dead and another was removed.
+    // Of four voters, a surplus one was removed before the leaving one, which was dead.
     ("a leaving voter loses its vote before a spare one", 19098),
     // The checks expected the lost node to be dropped, although the replication factor was 5 and three nodes were left.
     ("a lost node keeps a copy that no other node can take", 34879),
@@ -45,12 +45,12 @@ pub const ALL: &[Regression] = &[
     ("a shard moves to a node that is then removed", 44784),
     // Each move of a shard with two replicas waited for three timeouts of the dead replica.
     ("a fill does not wait for a peer that is down", 47327),
-    // The check read the clock after it had been corrected.
+    // The check of a rejected write read the node's clock after it had been corrected.
     ("a refusal is judged by the clock of its moment", 52071),
-    // The log was replaced after a full disk, and the flush failed.
+    // Rows counted as durable although the log was replaced after a full disk, and their flush failed.
     ("a replica does not commit rows that no log has", 62187),
     ("a replica does not commit rows that no log has", 82714),
-    // The check saw the lost row in memory again, where a failed sync had left it.
+    // The durability check saw a row lost to bit rot in memory again, where a failed sync had left it.
     ("a rotting disk may lose a row that is acknowledged later", 62301),
     // The simulated administrator raised the replication factor to the node count while a drain was pending.
     ("a drain keeps the room that it needs", 70272),
@@ -61,6 +61,6 @@ pub const ALL: &[Regression] = &[
     ("a departure leaves a majority of the next voters", 86650),
     // A removed node accepted the write, and the check counted a majority that another write had created.
     ("a write to one copy promises no majority", 87356),
-    // The drill flushed while a node was joining, so repaired rows stayed in memory in the cell that it checks.
+    // The old-clock scenario flushed while a node was joining, so repaired rows in memory delayed compaction.
     ("the old-clock drill waits for moves", 3_989_944_309),
 ];

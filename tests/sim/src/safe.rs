@@ -50,7 +50,7 @@ impl Signs {
 /// The cached safety status of one view.
 #[derive(Default)]
 pub struct Claim {
-    /// Assessed on first use, since most views end before a node is silent for long.
+    /// Whether the view's status is SAFE. Computed lazily, since most views are replaced before this is needed.
     is_safe: OnceCell<bool>,
 }
 

@@ -301,13 +301,13 @@ impl Swarm {
             }
         }
         let drill = more.percent(50).then(|| *more.pick(&Drill::ALL));
-        // A retention would reject the old rows.
+        // With a retention, the rows of the old-clock scenario would be rejected.
         let drill = drill.filter(|drill| *drill != Drill::OldClock || retention_ms.is_none());
         let first_nodes = starts_ms.iter().flatten().count();
         // Bit rot requires three replicas of every shard, so such runs keep their replication factor.
         let mut wishes = Random::new(mix(seed ^ mix(9)));
         let mut replication = Vec::new();
-        // A drain needs a destination for every replica, and errands may leave only three nodes.
+        // A drain needs a destination for every replica, and the operator's scenarios may leave only three nodes.
         let fitting = |factor: u8| if errands.is_empty() { factor } else { factor.min(3) };
         if zones.len() >= 4 && replication_factor >= 2 && !rots && wishes.percent(30) {
             let first = *wishes.pick(&[2, 2, 4]);
@@ -341,7 +341,7 @@ impl Swarm {
                 series: rng.between(8, 40) as u16,
                 writers: rng.between(1, 3) as usize,
                 readers: rng.between(1, 2) as usize,
-                // Bugs in large clusters need simulated time more than they need requests.
+                // Send fewer requests in large clusters: finding their bugs takes simulated time rather than load.
                 interval_ms: *rng.pick(if first_nodes >= 5 { &[300, 500, 900] } else { &[100, 300, 700] }),
                 batch_series: rng.between(3, 15),
                 old: *rng.pick(&[0, 5, 30]),
@@ -356,7 +356,7 @@ impl Swarm {
     }
 }
 
-/// Returns the machines that remain available to errands, given the planned departures.
+/// Returns the machines that remain available to the operator's scenarios, given the planned departures.
 fn ground<'a>(
     zones: &'a mut Vec<usize>,
     starts_ms: &'a mut Vec<Option<u64>>,
@@ -417,7 +417,7 @@ fn wide_cluster(rng: &mut Random, faults_ms: u64, rots: bool, heals: bool) -> Ma
         let how = match kind {
             0..60 if replication_factor == 1 => How::Needed,
             _ if replication_factor == 1 => How::Drained,
-            // At most one, so that the leader does not mistake the failures for a network partition.
+            // Abandon at most one node, so that the leader does not mistake the failures for a network partition.
             15..40 if heals && replication_factor == 3 && !abandoned => How::Abandoned,
             0..50 => How::Lost,
             50..65 => How::Drained,
@@ -435,7 +435,7 @@ fn wide_cluster(rng: &mut Random, faults_ms: u64, rots: bool, heals: bool) -> Ma
         for machine in machines.iter().filter(|_| how != How::Needed) {
             match rng.below(100) {
                 0..40 if spare > 0 => spare -= 1,
-                // An abandoned node is still a member, so its address cannot be reused.
+                // A node that lost its disk but was never removed is still a member, so its address cannot be reused.
                 0..75 if how != How::Abandoned => instead.push(*machine),
                 _ => {
                     instead.push(zones.len());

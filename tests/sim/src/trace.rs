@@ -41,7 +41,7 @@ impl Trace {
         }
     }
 
-    /// Adds the log output of a process's last turn.
+    /// Adds the log output that a process has written since the last call.
     pub fn add_log(&mut self, now_ms: u64, machine: usize) {
         if self.text.is_some() {
             for line in String::from_utf8_lossy(&LOGGED.take()).lines() {

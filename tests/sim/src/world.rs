@@ -128,7 +128,7 @@ impl Env {
     }
 }
 
-/// A process's access to its machine and the rest of the simulation during one turn.
+/// A process's access to its machine and the rest of the simulation while it handles one event.
 pub struct Out<'a> {
     pub me: Machine,
     /// The incarnation of the process, which changes with every restart.
@@ -259,7 +259,7 @@ pub struct World {
     fault_count: u64,
     /// Number of nodes removed by departures.
     pub(crate) removed: u64,
-    /// The responses to the auditor's requests, by request number.
+    /// The responses to the requests sent at the end of a run, by request number.
     audited: Vec<Option<Answer>>,
 }
 
@@ -267,7 +267,7 @@ pub struct World {
 const LOG: &str = "/data/wal";
 const BLOCKS: &str = "/data/blocks";
 
-/// Client number of the auditor, which sends the requests at the end of a run.
+/// Client number of the requests that the simulator itself sends at the end of a run.
 const AUDITOR: usize = usize::MAX;
 
 impl World {
@@ -532,7 +532,7 @@ impl World {
                 let what = self.slots[machine].disk.lose_parts(&[LOG, BLOCKS]);
                 self.env.note(format_args!("{machine} has lost {what:?}"));
             }
-            // `heal` has already started the nodes that were due later.
+            // Nodes scheduled to join later were already started when the faults ended.
             Action::Enter(machine) if self.slots[machine].entered && !self.coming.contains(&machine) => {}
             Action::Enter(machine) => self.enter(machine),
             Action::Depart(n) => self.depart(n),
@@ -554,7 +554,7 @@ impl World {
                 && view.placement.moving().next().is_none()
                 && view.placement.shards().iter().all(|replicas| replicas.len() >= 3)
         };
-        // If no node runs, there is no view to judge by.
+        // Return false if no node is running, since the placement is then unknown.
         views.peek().is_some() && views.all(|view| view.is_some_and(whole))
     }
 
@@ -627,7 +627,7 @@ impl World {
         me
     }
 
-    /// Runs `act` in a turn of the machine's process, if there is a process. Schedules a restart if it stops.
+    /// Runs `act` on the machine's process, if there is one. Schedules a restart if the process stops.
     pub(crate) fn with(&mut self, machine: Machine, act: impl FnOnce(&mut Process, &mut Out<'_>)) {
         let slot = &mut self.slots[machine];
         let Some(process) = &mut slot.process else { return };

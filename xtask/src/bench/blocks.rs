@@ -66,7 +66,7 @@ fn is_merged(server: &Server) -> Result<bool> {
             .all(|line| line.ends_with(" 0")));
     }
     // A block's name begins with its start time in milliseconds. After compaction, each shard has one block for the
-    // fleet, starting at the first scrape.
+    // benchmark's series, starting at the first scrape.
     let names = files(&server.data().join("blocks"))?.into_iter().map(|(name, _)| name);
     let mut starts = names.filter_map(|name| name.split('-').next()?.parse::<u64>().ok());
     let later = FLEET.start_s + 1..FLEET.start_s + SCRAPES * SCRAPE_INTERVAL_S;

@@ -20,7 +20,7 @@ pub struct Fleet {
 }
 
 impl Fleet {
-    /// Returns a fleet whose last scrape is at the current time, like a real sender's. Older samples would be a
+    /// Returns a workload whose last scrape is at the current time, like a real sender's. Older samples would be a
     /// backfill, which Sarsen flushes immediately.
     pub fn until_now(series: u64, scrapes: u64) -> Result<Fleet> {
         Ok(Fleet { series, start_s: UNIX_EPOCH.elapsed()?.as_secs() - scrapes * SCRAPE_INTERVAL_S })

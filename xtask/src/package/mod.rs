@@ -141,7 +141,7 @@ fn make_deb(root: &Path, out: &Path) -> Result<()> {
 /// Builds one Dockerfile target into an archive for `docker load`. Needs no container engine and pulls no images.
 fn make_image(tools: &peers::Unpacked, work: &Path, image: &str, out: &Path) -> Result<()> {
     let (policy, context) = (work.join("policy.json"), work.join("context"));
-    // The policy governs signatures of input images, and the only inputs are this build's own stages.
+    // Accept unsigned input images: the only inputs are this build's own stages.
     fs::write(&policy, r#"{"default": [{"type": "insecureAcceptAnything"}]}"#)?;
     let archive = out.join(format!("{image}-{VERSION}-image.tar"));
     let mut buildah = tools.command("usr/bin/buildah");

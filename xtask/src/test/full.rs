@@ -13,7 +13,7 @@ use std::process::Command;
 
 /// The commit of the latest release. Its nodes must run in one cluster with those of this build.
 const PREVIOUS_RELEASE: &str = "5c43fb3";
-/// Number of random histories that the operator's planner goes through.
+/// Number of random event sequences on which the operator's planner is tested.
 const HISTORIES: &str = "10000";
 /// Prefix of the tests that run again with the release build.
 const RELEASE_TESTS: &str = "tests::manual::";
@@ -42,7 +42,7 @@ pub fn build_release() -> Result<PathBuf> {
     workspace::sarsen()
 }
 
-/// Returns the command that runs the random histories. For this many, optimising the operator saves time.
+/// Returns the command that tests the operator's planner on random event sequences, in a faster, optimised build.
 fn histories() -> Command {
     let mut cargo = workspace::cargo();
     cargo.args([
@@ -57,7 +57,7 @@ fn histories() -> Command {
     cargo
 }
 
-/// Builds without instrumentation, which needs no nightly compiler.
+/// Builds the fuzz targets without instrumentation, which needs no nightly compiler.
 fn build_fuzz_targets() -> Result<()> {
     let mut cargo = workspace::cargo();
     must(cargo.env("CARGO_PROFILE_DEV_DEBUG", "false").args([

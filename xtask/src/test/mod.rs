@@ -34,7 +34,7 @@ pub struct Options {
     name: Option<String>,
 }
 
-/// The package that enables the features of a whole run, so that all selections share their build artifacts.
+/// The package that enables the dependency features of the whole workspace, so that all test runs share one build.
 pub const FEATURES_PACKAGE: &str = "test-features";
 /// Packages whose tests start the programs of other packages.
 const START_PROGRAMS: [&str; 4] = ["tests", "kubernetes", "xtask", ui::PACKAGE];

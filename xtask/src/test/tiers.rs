@@ -60,12 +60,12 @@ pub fn turn() -> usize {
     count.ok().and_then(|count| count.trim().parse().ok()).unwrap_or(0)
 }
 
-/// Returns the value of `CRASH_SHARE` for a turn.
+/// Returns the value of `CRASH_SHARE`, which selects the crash points to test. `turn` is the commit count.
 pub fn crash_share(turn: usize) -> String {
     format!("{}/{CRASH_SHARES}", turn % CRASH_SHARES)
 }
 
-/// Returns the tests of the default tier. Without a turn, it has none of the rotating ones.
+/// Returns the tests that run by default. `turn`, the commit count, selects the rotating share of slow tests, if any.
 pub fn default_tier(mut tests: Vec<Test>, turn: Option<usize>) -> Vec<Test> {
     tests.retain(|test| !is_in(FULL_ONLY, test));
     let mut slow_count = 0;

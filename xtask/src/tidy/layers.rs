@@ -80,7 +80,7 @@ pub fn directions(metadata: &Value) -> Vec<String> {
         for dependency in package["dependencies"].as_array().into_iter().flatten() {
             let Some(other) = dependency["name"].as_str() else { continue };
             let is_ours = dependency["path"].is_string();
-            // The layers inside `cluster` do not make its siblings available to it.
+            // The crates in `cluster/` must not import the crates on the same layer as `cluster`.
             let is_sibling = name.starts_with("cluster") && ["ingest", "query", "storage"].contains(&other);
             if is_ours && (is_sibling || layer(other).is_none_or(|other| other >= own)) {
                 problems.push(format!(

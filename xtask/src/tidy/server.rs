@@ -5,7 +5,7 @@ use super::File;
 /// Names that HTTP handlers must not use, because they reach the data only through `database`.
 const BEHIND_DATABASE: [&str; 5] = ["Engine", "Sink", "Source", "SeriesSet", "storage"];
 
-/// The parts of `server/src` that may use `App`. The other modules are what it is composed of.
+/// The parts of `server/src` that may use `App`. The other modules are components of `App`, and must not depend on it.
 const APP_USERS: [&str; 3] = ["app.rs", "http/", "node/"];
 
 /// Crates that would bring HTTP into `database`.

@@ -40,7 +40,7 @@ impl History {
 
 impl Storage for History {
     fn initial_state(&self) -> raft::Result<RaftState> {
-        // Use the snapshot's membership: delivery restarts there, so later changes are applied again.
+        // Use the snapshot's membership: entries are applied again from there, including later membership changes.
         Ok(RaftState::new(self.durable.hard_state.clone(), self.durable.snapshot.members.clone()))
     }
 

@@ -174,7 +174,7 @@ struct Waiting {
 
 struct Read {
     token: u64,
-    /// The context of the read's requests, except for the attempt number that follows it.
+    /// Prefix of the context that identifies this read's read-index requests. The attempt number follows it.
     context: [u8; 24],
     age: u32,
     /// The read index, once known. The read completes when this index has been delivered.
@@ -190,7 +190,7 @@ pub struct Member {
     membership: Membership,
     rng: disk::Rng,
     ticks: usize,
-    /// Number of ticks per tick of the library's clock.
+    /// Factor by which the Raft library's clock is slowed down, to lengthen the election timeout.
     slowdown: usize,
     sequence: u64,
     waiting: Option<Waiting>,
@@ -359,7 +359,7 @@ impl Member {
             }
             self.unstick();
         }
-        // Keep the rate of heartbeats, because a follower may use a shorter timeout than the leader.
+        // Send heartbeats at the normal rate even if the Raft clock is slowed: a follower may time out sooner.
         if self.slowdown > 1 && self.ticks.is_multiple_of(self.options.heartbeat_ticks) {
             self.node.ping();
         }
@@ -554,8 +554,8 @@ impl Member {
         self.effects.push(Effect::Dropped { token, why });
     }
 
-    /// Sends a read-index request for `reads[place]`. The reply to any attempt completes the read. Each attempt has
-    /// its own context, because the leader would take a late acknowledgement of one for that of the next.
+    /// Sends a read-index request for `reads[place]`. The reply to any attempt completes the read. Each attempt has its
+    /// own context, so that the leader cannot count a late acknowledgement towards a later attempt.
     fn ask(&mut self, place: usize) {
         let read = &mut self.reads[place];
         if planted(Mistake::ForgetEarlierAttempts) {

@@ -65,7 +65,7 @@ pub(super) fn seal(own: &Identity, incarnations: &BTreeMap<u64, u64>, message: &
     out.u64(own.member);
     out.u64(own.incarnation);
     out.u64(message.to);
-    // 0 means unknown, such as for the leader before its first snapshot has arrived.
+    // The recipient's incarnation, or 0 if unknown, as it is until this member has received its first snapshot.
     out.u64(incarnations.get(&message.to).copied().unwrap_or(0));
     // Encoding fails only above 4 GiB, which the limits on entries and snapshots rule out.
     out.0.extend_from_slice(&message.write_to_bytes().unwrap_or_default());

@@ -299,7 +299,7 @@ impl Durable {
 
     fn push(&mut self, entry: Entry) -> Result<(), Malformed> {
         let Some(position) = entry.index.checked_sub(self.snapshot.index + 1) else {
-            // Covered by the snapshot.
+            // The snapshot already includes this entry.
             return Ok(());
         };
         if position > self.entries.len() as u64 {

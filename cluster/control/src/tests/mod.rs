@@ -111,7 +111,7 @@ fn from_one_voter_to_three_two_are_needed_of_two_for_a_moment_only() {
         voters = network.at(1).membership().voters.len();
         two_ms += u64::from(voters == 2);
     }
-    // The step takes a few messages and syncs, and does not wait for a 100 ms tick.
+    // The cluster has two voters only for a few messages and syncs, not until the next 100 ms tick.
     assert!((1..60).contains(&two_ms), "{two_ms} ms");
 }
 

@@ -340,7 +340,7 @@ impl Network {
                 }
                 Effect::Done { token, result } => {
                     if let (Some((name, deadline)), true) = (self.named.get(&token), result.is_ok()) {
-                        // At its deadline, a committed change succeeds even if this node has not applied it.
+                        // A committed change is reported as successful at its deadline, even if not yet applied here.
                         let is_seen =
                             self.at(n).view().is_some_and(|view| view.namespaces.contains_key(name));
                         assert!(is_seen || self.now >= *deadline, "an acknowledged change is not visible");
@@ -535,7 +535,7 @@ impl Network {
         self.until("there are voters enough", |network| {
             let leader = network.leader().unwrap();
             let members = network.at(leader).membership().clone();
-            // There may be more voters than the odd target, since two are never reduced to one and demotion can wait.
+            // The number of voters may exceed the target: two are never reduced to one, and demotion can wait.
             members.voters.len() >= voters && members.voters.len() + members.learners.len() == count
         });
         let view = self.view(all[0]).unwrap();

@@ -22,7 +22,7 @@ fn a_node_that_says_nothing_is_suspected_by_all_within_two_seconds_and_no_longer
     let leader = |network: &Network| network.leader().unwrap();
     let follower = |network: &Network| (1..=3).find(|n| !network.at(*n).leads()).unwrap();
     for pick in [&leader as &dyn Fn(&Network) -> u16, &follower] {
-        // Some messages take three seconds in this network. With this seed, none is in flight at the cut.
+        // Some messages take three seconds in this network. With this seed, none is in flight when the node is cut off.
         let (mut network, frozen) = frozen(30, pick);
         network.run(2_000);
         assert_eq!(shown(&network, frozen), [Health::Suspect; 2]);

@@ -237,7 +237,7 @@ fn short(reader: &mut Reader<'_>) -> Result<String, Malformed> {
     if text.len() > TEXT_BYTES_MAX { Err(reader.malformed()) } else { Ok(text) }
 }
 
-/// The format of a string of at most `TEXT_BYTES_MAX` bytes.
+/// Selects the wire encoding for a string of at most `TEXT_BYTES_MAX` bytes.
 pub(super) struct Short;
 
 layout! {

@@ -95,7 +95,7 @@ layout! { struct Outlook { copies, bytes, bytes_per_s, jobs, waits: Short, held:
 layout! { struct Filling { node, copies, bytes, eta_s: PlusOne } }
 layout! { struct Progress { id, copies, bytes, permille, bytes_per_s, eta_s: PlusOne, waits: Short } }
 
-/// The format of an optional number as a varint: 0 for `None`, or the number plus one.
+/// Selects the wire encoding for an optional number: a varint that is 0 for `None`, or the number plus one.
 struct PlusOne;
 
 layout! {

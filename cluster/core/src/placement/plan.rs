@@ -68,7 +68,7 @@ pub enum Reason {
         /// Number of replicas below the share before the plan runs.
         by: u64,
     },
-    /// The node is at its share and gives up this replica to accept another that no other node can take.
+    /// The node has exactly its fair share. It gives up this replica to make room for one that no other node can take.
     MakesRoom(NodeId),
 }
 
@@ -143,7 +143,7 @@ pub fn plan(old: &Placement, target: &Target, size: impl Fn(Shard) -> u64) -> Pl
         let shard = Shard(number as u16);
         planner.shard(shard, replicas, wanted, size(shard), &mut plan);
     }
-    // This preserves each shard's step order, because its live count does not fall until replicas are dropped.
+    // The sort keeps each shard's moves in order: its number of live replicas falls only in its last moves.
     plan.moves.sort_by_key(|step| match step.to {
         Some(_) => (false, step.waits, step.live, step.step, step.shard),
         None => (true, step.waits, 0, step.step, step.shard),

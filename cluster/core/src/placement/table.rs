@@ -155,7 +155,7 @@ impl Placement {
         }
     }
 
-    /// Returns the replica set of which every majority, taken together, has every acknowledged row.
+    /// Returns a set of replicas such that reading any majority of them finds every acknowledged row.
     pub fn holding(&self, shard: Shard) -> Vec<NodeId> {
         match self.completing(shard).is_empty() {
             true => readable(self.replicas(shard)),
@@ -163,7 +163,7 @@ impl Placement {
         }
     }
 
-    /// Returns a copy in which every move whose new replica has arrived is finished. Such a move cannot be cancelled.
+    /// Returns a copy in which every move whose new replica is complete has finished. Such a move cannot be cancelled.
     pub(super) fn settled(&self) -> Self {
         let mut next = self.clone();
         next.shards.iter_mut().filter(|replicas| has_arrived(replicas)).for_each(settle);
@@ -251,7 +251,7 @@ fn begin(replicas: &mut Vec<Replica>, from: Option<NodeId>, to: Option<NodeId>) 
     Ok(())
 }
 
-/// Returns whether a new replica has arrived, after which the move cannot be cancelled.
+/// Returns whether a move's new replica is complete, after which the move cannot be cancelled.
 fn has_arrived(replicas: &[Replica]) -> bool {
     replicas.iter().any(|r| r.state == ReplicaState::Arrived)
 }

@@ -54,7 +54,7 @@ impl State {
         }
         let id = reader.u128()?;
         let origin = if version == FORK_VERSION { Some(reader.u128()?) } else { None };
-        // The fields are read in this order.
+        // The order of the fields below is their order in the encoding.
         let state = State {
             cluster: Cluster { id, origin, shards: reader.get()? },
             replication_factor: reader.get()?,
@@ -163,7 +163,7 @@ layout! { struct Jobs { given, all } }
 layout! { struct Records { given, all } }
 layout! { struct Record { revision, bytes } }
 
-/// The format of an optional node id without a flag. 0 is never a node id.
+/// Selects the wire encoding for an optional node id, in which 0 means `None`. 0 is never a node id.
 struct ZeroIfNone;
 
 layout! {

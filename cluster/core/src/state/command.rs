@@ -78,10 +78,10 @@ pub enum Command {
     /// Records that the cluster may hold data from now on.
     NoteData,
     SetReplicationFactor {
-        /// At least 1.
+        /// The new number of replicas per shard, at least 1.
         factor: u8,
     },
-    /// Stops or resumes the autopilot's declaring nodes lost.
+    /// Stops or resumes automatically declaring unreachable nodes lost.
     PauseAutopilot {
         paused: bool,
     },

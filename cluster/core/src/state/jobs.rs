@@ -130,7 +130,7 @@ impl State {
                 self.give_up(node)?;
             }
         }
-        // Exclude superseded jobs even if the injected fault left them active, or they would block their successor.
+        // Exclude superseded jobs even if a planted bug left them active, or they would block their successor.
         let active = self.jobs.all.iter().filter(|(id, job)| job.is_active() && !outdone.contains(id));
         if active.clone().count() >= ACTIVE_MAX {
             return Err(Refusal::new(

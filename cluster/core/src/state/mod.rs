@@ -338,7 +338,7 @@ impl State {
         self.answers.iter().find(|(known, _)| *known == token).map(|(_, result)| result)
     }
 
-    /// Replaces a patch by the command that has the same effect on this state.
+    /// Converts a [`Command::PatchNamespace`] to the equivalent [`Command::ApplyNamespace`] for this state.
     pub fn resolve(&self, command: Command) -> Command {
         let Command::PatchNamespace { name, patch } = command else { return command };
         let namespace = patch.apply(self.namespaces.get(&name).copied().unwrap_or_default());

@@ -138,9 +138,9 @@ fn a_start_that_only_others_tell_of_counts_as_one_that_was_registered() {
     apply(&mut state, note(2, 7)).unwrap();
     refused(&mut state, start(2, 8), Fault::Directory(Reason::Copied), "two processes use copies");
     refused(&mut state, start(1, 1), Fault::Directory(Reason::Stale), "old copy");
-    // The process whose start was noted can still register it.
+    // A process can still register its start after a peer has recorded it with `NoteStart`.
     apply(&mut state, start(2, 7)).unwrap();
-    // A late notice has no effect.
+    // A `NoteStart` for the same or an earlier start has no effect.
     let before = state.nodes().clone();
     apply(&mut state, note(2, 9)).unwrap();
     apply(&mut state, note(1, 9)).unwrap();
@@ -433,14 +433,14 @@ fn who_comes_and_dies_is_replaced_by_another_whether_the_old_node_is_there_or_th
         [2, 4, 5].map(|n| node_state(&state, n)),
         [NodeState::Draining, NodeState::Draining, NodeState::Up]
     );
-    // A chain: the replacement is itself replaced before it is complete.
+    // Node 5, the replacement of node 2, is itself replaced before it has all its data.
     apply(&mut state, add(6)).unwrap();
     let third = start_job(&mut state, Kind::Replace { old: N(5), new: N(6) });
     assert_eq!([5, 6].map(|n| node_state(&state, n)), [NodeState::Draining, NodeState::Up]);
     assert!([second, third].iter().all(|id| state.jobs()[id].is_active()));
     assert_eq!(answered(&mut state, start(Kind::Replace { old: N(5), new: N(6) }, true)), third);
     assert_eq!((node_state(&state, 5), state.nodes()[&N(5)].gone.heir), (NodeState::Gone, Some(N(6))));
-    // The first node of the chain is lost too.
+    // Node 2, the first node to be replaced, is lost too.
     assert_eq!(answered(&mut state, start(Kind::Replace { old: N(2), new: N(5) }, false)), second);
     assert_eq!(answered(&mut state, start(Kind::Remove(N(2)), true)), second);
     assert_eq!(node_state(&state, 2), NodeState::Gone);

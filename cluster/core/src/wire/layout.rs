@@ -12,12 +12,12 @@ pub trait Wire<Format = Plain>: Sized {
     fn read_from(input: &mut Reader<'_>) -> Result<Self, Malformed>;
 }
 
-/// The default format. `u32` and `u64` are varints. Strings, lists and maps begin with their length, and options with
-/// a flag.
+/// Selects the default encoding. `u32` and `u64` are varints. Strings, lists and maps begin with their length, and
+/// options with a flag.
 pub struct Plain;
-/// The format of a `u64` as eight bytes.
+/// Selects the encoding of a `u64` as eight bytes.
 pub struct Fixed;
-/// The format of bytes that extend to the end of the message.
+/// Selects the encoding of bytes without a length: they extend to the end of the message.
 pub struct Rest;
 
 /// Implements [`Wire`] for a struct or an enum. Fields are encoded in the listed order, as `field` or `field: Format`.

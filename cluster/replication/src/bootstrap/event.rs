@@ -13,7 +13,7 @@ pub struct Options {
     pub piece_bytes: u64,
     /// Maximum number of concurrent requests to one peer.
     pub peer_max: usize,
-    /// Maximum number of pending requests and piece writes together.
+    /// Maximum total number of pending requests to peers and writes to disk.
     pub under_way_max: usize,
     /// Maximum number of concurrent block imports.
     pub imports_max: usize,

@@ -52,7 +52,7 @@ pub(super) struct Copy {
     pub stage: Stage,
     /// Byte ranges still to be requested.
     pub todo: VecDeque<Range<u64>>,
-    /// Number of pieces that are requested or being written.
+    /// Number of the block's byte ranges that are being fetched or written.
     pub under_way: usize,
     pub bytes: u64,
 }
@@ -69,7 +69,7 @@ pub(super) struct Fill {
     pub shard: Shard,
     /// Epoch at which the shard's move began.
     pub since: u64,
-    /// Unique id of this fill, so that late results from an earlier fill of the shard are ignored.
+    /// Unique id of this transfer, so that late results from an earlier transfer of the shard are ignored.
     pub number: u64,
     /// Number of other live replicas of the shard.
     pub live: usize,
@@ -82,10 +82,10 @@ pub(super) struct Fill {
     windows: Vec<Window>,
     /// Local digest of each window, taken before this round's transfers.
     digests: Vec<Digest>,
-    /// Ids of the local blocks, including those imported by this fill.
+    /// Ids of the local blocks, including those imported by this transfer.
     here: BTreeSet<u128>,
     pub copies: BTreeMap<Key, Copy>,
-    /// Keys of `copies` that have started. The others are in `waiting`.
+    /// The blocks whose transfer has started. The others are in `waiting`.
     pub begun: BTreeSet<Key>,
     pub waiting: BTreeSet<Key>,
     next: u64,
@@ -160,7 +160,7 @@ impl Fill {
         (0..self.windows.len()).for_each(|at| self.choose(at));
     }
 
-    /// Queues the missing blocks of the best offer for window `at`, unless the local data has the same digest.
+    /// Queues the missing blocks of the best peer's list for time window `at`, unless the local data is identical.
     fn choose(&mut self, at: usize) {
         let window = &mut self.windows[at];
         let Some((_, blocks)) = window.choose(self.shard) else { return };
@@ -207,7 +207,7 @@ impl Fill {
         self.copies.remove(&key)
     }
 
-    /// Discards a peer's offer for window `at`. If a block then has no source left, chooses another offer.
+    /// Stops using a peer for time window `at`. If no other peer has one of its blocks, chooses other blocks.
     pub fn drop_peer(&mut self, at: usize, peer: NodeId) {
         let Some(window) = self.windows.get_mut(at) else { return };
         window.offers.remove(&peer);
@@ -226,7 +226,7 @@ impl Fill {
         }
     }
 
-    /// Stops using a peer for this fill.
+    /// Stops using a peer for this shard's transfer.
     pub fn leave(&mut self, peer: NodeId) {
         if !self.peers.remove(&peer) {
             return;

@@ -5,7 +5,7 @@ use cluster_core::view::{Health, View};
 use model::Shard;
 use std::collections::BTreeMap;
 
-/// Interval between repeated deletions of a shard. They remove rows that arrived late or that a restart brought back.
+/// Interval at which a shard's deletion is repeated, to remove rows that arrived late or that a restart brought back.
 const AGAIN_MS: u64 = 60_000;
 
 /// Whether only other nodes hold `shard` in this view, no move is in progress, and the shard's placement last changed

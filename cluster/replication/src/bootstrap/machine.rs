@@ -16,11 +16,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Maximum number of shards filled concurrently.
+/// Maximum number of shards whose blocks are transferred concurrently.
 const FILLS_MAX: usize = 64;
-/// Maximum number of a fill's waiting blocks that one step tries to start, so that busy sources can be skipped.
+/// Maximum number of a shard's queued blocks that one step tries to start. Blocks whose peers are busy are skipped.
 const TRIED_MAX: usize = 16;
-/// Consecutive failures after which a peer is dropped from all running fills.
+/// Consecutive failures after which no running shard transfer uses the peer any more.
 const PEER_FAILURES: u32 = 3;
 /// Consecutive epoch mismatches after which a peer is dropped. The limit is high because they are usually transient.
 const MISFITS_MAX: u32 = 150;
@@ -30,17 +30,17 @@ const BACK_OFF_MS: (u64, u64) = (250, 8_000);
 const MISFIT_MS: u64 = 200;
 /// Additional time after a request's timeout before the machine itself treats the request as failed.
 const GRACE_MS: u64 = 2_000;
-/// Maximum number of times that a fill restarts listing because blocks could not be fetched.
+/// Maximum number of times that a shard transfer lists the peers' blocks again because some could not be fetched.
 const ROUNDS_MAX: u32 = 3;
-/// Delay before a fill restarts listing.
+/// Delay before a shard transfer lists the peers' blocks again.
 const ROUND_MS: u64 = 3_000;
 /// Interval between measurements of the transfer rate.
 const RATE_MS: u64 = 1_000;
 
-/// Identifies a fill: its shard and its [`Fill::number`].
+/// Identifies a shard transfer by its shard and its [`Fill::number`].
 type CopyId = (Shard, u64);
 
-/// The subject of a pending request.
+/// The data that a pending request asks for.
 #[derive(Clone, Debug)]
 enum RequestKind {
     /// A page of the block list, in the given listing round.
@@ -63,12 +63,12 @@ enum Task {
     Write(Key, NodeId, Range<u64>),
     Finish(Key),
     Abandon,
-    /// The final cleanup of a fill.
+    /// The final cleanup of a shard transfer.
     End,
 }
 
 struct Work {
-    /// `None` for the cleanup at startup, which belongs to no fill.
+    /// `None` for the cleanup at startup, which belongs to no shard transfer.
     of: Option<CopyId>,
     task: Task,
 }
@@ -86,7 +86,7 @@ struct Peer {
 struct Coming {
     /// Epoch at which the move began, which identifies the move.
     since: u64,
-    /// Bytes received, set once the fill has ended.
+    /// Bytes received, set once the shard's transfer has ended.
     ended: Option<u64>,
 }
 
@@ -106,7 +106,7 @@ pub struct Bootstrap {
     token: u64,
     /// Whether the obsolete partial imports from before the restart have been removed.
     is_swept: bool,
-    /// Totals of the fills that have ended.
+    /// Totals of the shard transfers that have ended.
     ended: Tally,
     filled: u64,
     refused: u64,
@@ -217,7 +217,7 @@ impl Bootstrap {
         self.coming.iter().map(of).collect()
     }
 
-    /// Returns the shards whose fill has not started. A stopped fill must end before its shard is filled again.
+    /// Returns the shards whose transfer has not started. A cancelled transfer must end before the next one starts.
     fn waiting(&self) -> impl Iterator<Item = Shard> {
         let begun = |shard: &Shard| self.fills.contains_key(shard);
         let waits = self.coming.iter().filter(move |(shard, coming)| coming.ended.is_none() && !begun(shard));
@@ -276,7 +276,7 @@ impl Bootstrap {
         self.view = Some(view);
     }
 
-    /// Updates the set of shards that are moving to this node, and stops the fills of moves that no longer exist.
+    /// Updates the set of shards that are moving to this node, and stops the transfers of moves that no longer exist.
     fn follow(&mut self, now_ms: u64, view: &View) {
         let placement = &view.placement;
         let mine = placement.moving().filter(|shard| placement.phase(*shard) == MovePhase::Copying(view.me));
@@ -300,7 +300,7 @@ impl Bootstrap {
         self.token
     }
 
-    /// Returns the fill identified by `of`, unless it has failed or is ending.
+    /// Returns the shard transfer identified by `of`, unless it has failed or is ending.
     fn fill(&mut self, of: CopyId) -> Option<&mut Fill> {
         let goes_on =
             |fill: &&mut Fill| fill.number == of.1 && fill.phase != Phase::Ending && fill.failure.is_none();
@@ -415,7 +415,7 @@ impl Bootstrap {
         }
     }
 
-    /// Requeues the subject of an unanswered request.
+    /// Queues an unanswered request to be sent again.
     fn restore(&mut self, question: Question) {
         let Some(fill) = self.fill(question.of) else { return };
         match &question.what {
@@ -447,13 +447,13 @@ impl Bootstrap {
         }
     }
 
-    /// Drops a peer from all running fills.
+    /// Stops using a peer in all running shard transfers.
     fn lose(&mut self, peer: NodeId) {
         self.fills.values_mut().for_each(|fill| fill.leave(peer));
     }
 
-    /// Handles a response that is malformed or does not match the peer's listing. The peer is no longer used for that
-    /// window, or for the whole fill if the response was a list.
+    /// Handles a response that is malformed or does not match the peer's block list. The peer is no longer used for
+    /// that time window, or for the whole shard if the response was a list.
     fn on_invalid_data(&mut self, question: Question, why: &str, effects: &mut Vec<Effect>) {
         let Question { of, peer, what, .. } = question;
         let Some(fill) = self.fill(of) else { return };
@@ -559,7 +559,7 @@ impl Bootstrap {
         })));
     }
 
-    /// Starts new fills and advances the running fills, beginning with the shards that have the fewest live replicas.
+    /// Starts and advances shard transfers, beginning with the shards that have the fewest live replicas.
     fn go(&mut self, now_ms: u64, effects: &mut Vec<Effect>) {
         let Some(view) = self.view.clone() else { return };
         self.budget.set(match self.is_paused {
@@ -581,7 +581,7 @@ impl Bootstrap {
             self.fills.values().map(|fill| (fill.live, fill.shard)).collect();
         order.sort_unstable();
         for (_, shard) in order {
-            // The fill is taken out of the map during `advance`, so `self.fills` then holds only the other fills.
+            // During `advance`, `self.fills` holds only the transfers of the other shards.
             let Some(mut fill) = self.fills.remove(&shard) else { continue };
             self.advance(now_ms, &view, &mut fill, effects);
             self.fills.insert(shard, fill);
@@ -637,12 +637,12 @@ impl Bootstrap {
         }
     }
 
-    /// Whether a storage operation is pending for the fill.
+    /// Whether a storage operation is pending for the shard transfer.
     fn is_busy(&self, fill: &Fill) -> bool {
         self.works.values().any(|work| work.of == Some((fill.shard, fill.number)))
     }
 
-    /// Starts removing the fill's unfinished imports, unless a storage operation is still pending for it.
+    /// Starts removing a shard transfer's partly imported blocks, unless a storage operation is still pending for it.
     fn wind_up(&mut self, fill: &mut Fill, effects: &mut Vec<Effect>) {
         let of = Some((fill.shard, fill.number));
         if self.is_busy(fill) {
@@ -719,7 +719,7 @@ impl Bootstrap {
 }
 
 impl Fill {
-    /// Requeues a tail or piece whose request failed or returned bad data.
+    /// Requeues a byte range of a block whose request failed or returned bad data.
     fn gave_back(&mut self, what: &RequestKind) {
         let (RequestKind::Tail(key) | RequestKind::Piece(key, _)) = what else { return };
         let Some(copy) = self.copies.get_mut(key) else { return };

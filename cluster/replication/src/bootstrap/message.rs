@@ -11,7 +11,7 @@ use model::{Digest, SealedBlock, Shard};
 const VERSION: u8 = 1;
 /// Maximum number of blocks in one page of a block list.
 pub(super) const PAGE_BLOCKS: usize = 1024;
-/// Maximum size of a piece or of a block's tail.
+/// Maximum number of a block's bytes in one response.
 pub const PIECE_BYTES_MAX: u64 = 4 << 20;
 /// Maximum size of a block.
 const BLOCK_BYTES_MAX: u64 = 1 << 40;

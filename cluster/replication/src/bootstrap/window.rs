@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 pub(super) struct Window {
     pub range: TimeRange,
     pub offers: BTreeMap<NodeId, Vec<SealedBlock>>,
-    /// Whether the chosen offer's content is here, either from the start or after the transfer.
+    /// Whether this node has the data of the chosen blocks, either from the start or after the transfer.
     pub is_filled: bool,
 }
 

@@ -63,7 +63,7 @@ pub fn perform(store: &Store, now: Timestamp, local: HintWork) -> Done {
 
 /// Delivery settings, fixed for the lifetime of the process.
 pub struct DeliveryOptions {
-    /// The session to put in frame headers.
+    /// Identifies this run of the process in frame headers.
     pub session: Session,
     /// The local replica, used to look up labels.
     pub replica: Arc<dyn Replica>,

@@ -35,7 +35,7 @@ pub struct Situation<'a> {
     /// Hints from before this time have expired.
     pub oldest: Timestamp,
     pub view: &'a View,
-    /// This node's session, for frame headers.
+    /// Identifies this run of the process in frame headers.
     pub session: Session,
     /// The local replica, used to look up labels.
     pub replica: &'a dyn Replica,
@@ -120,7 +120,7 @@ pub struct Replay {
     current: Current,
     /// The number of the latest deletion at the time the hints were loaded.
     deleted: i64,
-    /// Whether the pending load started before that deletion, so that its result must be discarded.
+    /// Whether the pending load started before the latest series deletion, so that its result must be discarded.
     is_outdated: bool,
     ready_ms: u64,
     refusals: u32,
@@ -192,7 +192,7 @@ impl Replay {
                 self.pause(situation);
             }
             (State::Sent { round }, Event::Reply(reply)) => match Reply::decode(reply) {
-                // Ignore replies to other rounds. Round 0 comes from a peer that could not decode the frame's header.
+                // Ignore replies to earlier frames. A peer that could not decode the header replies with round 0.
                 Ok((of, _)) if of != round && of != 0 => return None,
                 Ok((_, reply)) => self.replied(situation, round, reply),
                 Err(malformed) => self.refused(situation, &malformed.to_string()),

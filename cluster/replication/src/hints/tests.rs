@@ -67,7 +67,7 @@ fn hints_come_back_in_order_after_a_restart_and_are_gone_when_they_were_removed(
 fn at_every_crash_committed_hints_are_there_and_none_is_invented() {
     let vfs = CrashVfs::new();
     let store = open(&vfs);
-    // Per hint: the operation count from which it must exist, and the count from which it may be gone.
+    // Per hint: the number of disk operations after which it must survive a crash, and after which it may be gone.
     let mut added: Vec<(usize, usize)> = Vec::new();
     for round in 0..3 {
         (0..4).for_each(|i| add(&store, NODE, Timestamp(5), &hint(round * 4 + i)));

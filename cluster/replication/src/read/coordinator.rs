@@ -430,8 +430,8 @@ impl Reading {
         self.tried.iter().filter(|t| self.counts(t)).count()
     }
 
-    /// Returns the responses received and needed for a lost shard. If no replica sent rows, one response is reported as
-    /// missing regardless of the number of digest responses.
+    /// Returns the responses received and needed for a shard without a quorum. If no replica sent rows, one response is
+    /// reported as missing regardless of the number of digest responses.
     fn lack(&self) -> (usize, usize) {
         (self.have().min(self.need - 1), self.need)
     }

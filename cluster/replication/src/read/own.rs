@@ -25,7 +25,7 @@ pub enum OwnWork {
     Summary { shards: ShardSet, range: TimeRange },
     /// Select the matching series.
     Select {
-        /// Must list its shards.
+        /// The series to select. Its `shards` must not be `None`.
         selection: Selection,
         /// Whether to include shards that are known to be damaged.
         damaged: bool,

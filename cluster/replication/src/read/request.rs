@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Settings for the reads of one source.
+/// Settings for the quorum reads of one query.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// How many replicas must respond.
@@ -162,7 +162,7 @@ impl LocalRead {
     }
 }
 
-/// Creates the readers for one attempt.
+/// Creates the state machines for one attempt of a read: one per selector or lookup.
 pub(super) type Begin<R> = Box<dyn Fn(&Arc<View>, &Plan, &Bounds) -> Vec<R> + Send>;
 
 /// The state machine for one client read, across all its attempts.
@@ -242,14 +242,14 @@ impl<R: Reader> ClientRead<R> {
                     .filter(|reader| !reader.is_done())
                     .map(R::wake_at_ms)
                     .min()
-                    // A reader past its deadline may still be waiting for the local replica. Avoid busy-looping.
+                    // A select past its deadline may still be waiting for the local replica. Avoid busy-looping.
                     .map(|at_ms| at_ms.max(self.ticked_ms + 1))
             }
             Stage::Over => None,
         }
     }
 
-    /// Returns the readers of the last attempt, which hold the results.
+    /// Returns the selects or lookups of the last attempt, which hold the results.
     pub fn finish(self) -> Vec<R> {
         self.readers
     }
@@ -303,7 +303,7 @@ impl<R: Reader> ClientRead<R> {
         }
     }
 
-    /// If all readers are done, records the peers' latencies and decides whether to retry.
+    /// If all selects or lookups are done, records the peers' latencies and decides whether to retry.
     fn end_attempt(&mut self, now_ms: u64, effects: &mut Vec<Effect>) {
         if !matches!(self.stage, Stage::Reading(_)) || !self.readers.iter().all(R::is_done) {
             return;

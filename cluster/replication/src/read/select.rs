@@ -99,13 +99,13 @@ pub struct Select {
     fetches: BTreeMap<u32, Fetch>,
     fetch_number: u32,
     begun: bool,
-    /// Whether the local copy failed after peers were compared with its summary, so that the read must be retried.
+    /// Whether the local copy failed after peers were compared with its digests, so that the read must be retried.
     is_void: bool,
     end: Option<Result<(), Error>>,
 }
 
 enum Summary {
-    /// The summary is being computed. The listed requests are held back until it is ready.
+    /// The local shard digests are being fetched. The listed requests are held back until they are ready.
     Awaited(Vec<ReplicaRead>),
     Known(Summaries),
 }
@@ -199,7 +199,7 @@ impl Select {
         effects
     }
 
-    /// On the first step, returns the effect that computes the local summary, if peers will be compared with it.
+    /// On the first step, returns the effect that gets the local shard digests, if peers will be compared with them.
     fn summarize(&self, is_first: bool, asks: &[ReplicaRead]) -> Option<Effect> {
         let is_compared =
             self.plan.consistency != Consistency::One && asks.iter().any(|ask| ask.mode == Mode::Digests);
@@ -300,7 +300,7 @@ impl Select {
         }
     }
 
-    /// Returns the local summaries to send with a request. Only digest requests carry them.
+    /// Returns the local shard digests to send with a request. Only digest requests carry them.
     fn summaries(&self, mode: Mode, shards: &ShardSet) -> Summaries {
         match &self.summary {
             Summary::Known(known) if mode == Mode::Digests => {
@@ -331,7 +331,7 @@ impl Select {
                 coordinator::Event::Answered { number, shards, refused }
             }
             OwnAnswer::Digests(Ok(digests)) => {
-                // The stretch no longer exists if the local copy was withdrawn in the meantime.
+                // The entry for these digests is gone if the local copy has failed in the meantime.
                 if let Some(stretch) = self.stretches.get_mut(number as usize) {
                     stretch.digests = Some(digests);
                 }
@@ -467,7 +467,7 @@ impl Select {
         match self.fetches.get(&number) {
             Some(fetch) if fetch.incoming.open => {
                 let node = fetch.node;
-                // The comparison included this node's digests, so it must be redone.
+                // The failed peer's digests were part of the comparison, so it must be redone.
                 self.fetches.clear();
                 self.union = None;
                 self.share_time(now_ms);
@@ -565,8 +565,8 @@ impl Select {
         }
     }
 
-    /// Returns an error if a peer responded relative to the local summary but the local copy could not be read.
-    /// Such a response omits the data that both copies share, so it is useless on its own.
+    /// Returns an error if a peer responded relative to the local digests but the local copy could not be read. Such a
+    /// response omits the data that both copies share, so it is useless on its own.
     fn void(&self, answers: &BTreeMap<Shard, Vec<Answer>>) -> Option<Error> {
         let is_relative = |shard: Shard, answer: &Answer| {
             answer.mode == Mode::Digests

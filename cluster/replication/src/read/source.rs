@@ -97,7 +97,7 @@ impl<A: Asker> ClusterSource<A> {
         self.run(executor, begin).await.pop().expect("BUG: a lookup has no reader")
     }
 
-    /// Performs a read's effects until it finishes, and returns the readers of its last attempt.
+    /// Performs a read's effects until it finishes, and returns the selects or lookups of its last attempt.
     async fn run<R: Reader>(&self, mut executor: impl Executor, begin: Begin<R>) -> Vec<R> {
         let mut request =
             ClientRead::new(begin, self.options.clone(), self.shared.clone(), self.asker.now_ms());

@@ -17,13 +17,13 @@ use std::collections::BTreeMap;
 /// The digest of all of a shard's data in one time range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Piece {
-    /// The piece's full range, which may extend beyond the range being read.
+    /// The full range that the digest covers, which may extend beyond the range being read.
     pub range: TimeRange,
     /// The lower 64 bits of the digest.
     pub digest: u64,
 }
 
-/// The pieces of each shard, in time order. Ranges that no piece covers have no known digest.
+/// The digests of each shard's time ranges, in time order. Time that no range covers has no known digest.
 pub type Summaries = BTreeMap<Shard, Vec<Piece>>;
 
 /// Returns the summaries of the local copies of `shards`.

@@ -417,7 +417,7 @@ fn range(r: &mut Reader<'_>) -> Result<TimeRange, Malformed> {
     Ok(TimeRange::new(varint::unzigzag(r.varint()?), varint::unzigzag(r.varint()?)))
 }
 
-/// Decodes a shard's summary. Its pieces must be in time order and must not overlap.
+/// Decodes a shard's digests by time range. The ranges must be in order and must not overlap.
 fn summary(r: &mut Reader<'_>) -> Result<(Shard, Vec<Piece>), Malformed> {
     let shard = r.shard()?;
     let pieces = r.list(|r| Ok(Piece { range: range(r)?, digest: r.u64()? }))?;

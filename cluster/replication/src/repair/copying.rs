@@ -29,15 +29,15 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) struct Copying {
     /// The epoch at which the move began, which identifies the move.
     pub since: u64,
-    /// Old replicas with a completed pass.
+    /// Old replicas from which a full repair pass has fetched everything.
     pub passed: BTreeSet<NodeId>,
-    /// Old replicas whose pass is waiting for the local sync, with the token of that sync.
+    /// Old replicas whose repair pass is waiting for the local fsync, with the token of that operation.
     pub syncing: BTreeMap<NodeId, u64>,
-    /// Old replicas whose pass failed, with the number of consecutive failures and the time of the next attempt.
+    /// Old replicas whose repair pass failed, with the number of consecutive failures and the time of the next attempt.
     pub failed: BTreeMap<NodeId, (u32, u64)>,
 }
 
-/// Initial and maximum delay before retrying a failed pass.
+/// Initial and maximum delay before retrying a failed repair pass over an old replica.
 const RETRY_MS: u64 = 1_000;
 const RETRY_MAX_MS: u64 = 30_000;
 
@@ -54,7 +54,7 @@ impl Copying {
         .collect()
     }
 
-    /// Returns the old replicas for which a pass can start now. Those without a failed pass come first.
+    /// Returns the old replicas over which a repair pass can start now. Those without a failed pass come first.
     pub fn sources(&self, view: &View, shard: Shard, now_ms: u64) -> Vec<NodeId> {
         let due = |node: &NodeId| self.failed.get(node).is_none_or(|(_, due_ms)| *due_ms <= now_ms);
         let mut all = view.placement.old_replicas(shard);
@@ -64,7 +64,7 @@ impl Copying {
         all
     }
 
-    /// Handles the result of the sync that ends a pass. `well` is whether it succeeded.
+    /// Handles the result of the fsync that ends a repair pass. `well` is whether it succeeded.
     pub fn synced(&mut self, now_ms: u64, token: u64, well: bool) {
         let source = self.syncing.iter().find(|(_, work)| **work == token).map(|(node, _)| *node);
         if let Some(source) = source {
@@ -73,7 +73,7 @@ impl Copying {
         }
     }
 
-    /// Records a pass as completed if `whole`, and otherwise schedules a retry.
+    /// Records the repair pass over `source` as completed if `whole`, and otherwise schedules a retry.
     pub fn ended(&mut self, now_ms: u64, source: NodeId, whole: bool) {
         if whole {
             self.passed.insert(source);
@@ -84,14 +84,14 @@ impl Copying {
         *due_ms = now_ms + back_off(RETRY_MS, *times, RETRY_MAX_MS);
     }
 
-    /// Discards all progress. Needed after local damage, which may affect rows that the passes fetched.
+    /// Discards all progress. Needed after local damage, which may affect rows that were already fetched.
     pub fn restart(&mut self) {
         self.passed.clear();
         self.syncing.clear();
         self.failed.clear();
     }
 
-    /// Returns whether enough passes have completed, and a pass was attempted for every old replica that is up.
+    /// Returns whether enough old replicas have been fully compared, and every one that is up has been tried.
     pub fn is_complete(&self, view: &View, shard: Shard) -> bool {
         if planted(Mistake::CutOverUnpassed) {
             return true;

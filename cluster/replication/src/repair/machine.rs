@@ -24,7 +24,7 @@ const SUSPECT_TRIES: u32 = 4;
 const RETRY_MS: u64 = 5_000;
 /// Delay before retrying a pull that was rejected because the placements differ.
 const PLACEMENT_MS: u64 = 1_000;
-/// Retry delay and maximum number of retries for a copy pass's request that was rejected for a different epoch.
+/// Retry delay and maximum number of retries when a peer with another epoch rejects a request for a moving shard.
 const AGAIN_MS: u64 = 100;
 const AGAIN_MAX: u32 = 50;
 /// Interval between checks for local damage.
@@ -83,8 +83,8 @@ pub type Copied = Vec<(Shard, u64)>;
 /// A notification from another component.
 #[derive(Clone, Debug)]
 pub enum Notice {
-    /// Bootstrap has finished copying a shard's files ([`crate::bootstrap::Report::Filled`]), so its passes may start.
-    /// This may arrive before or after the view that contains the move.
+    /// Bootstrap has finished copying a shard's files ([`crate::bootstrap::Report::Filled`]), so repair may start to
+    /// fetch the rest. This may arrive before or after the view that contains the move.
     Filled {
         shard: Shard,
         /// The epoch at which the move began.
@@ -185,9 +185,9 @@ struct PausedPull {
 /// A candidate for the next pull.
 enum PullCandidate {
     Damage(Shard, NodeId),
-    /// The last field is the epoch at which the move began.
+    /// A full comparison of a moving shard with a peer. The last field is the epoch at which the move began.
     Copy(Shard, NodeId, u64),
-    /// An index into `Repair::suspects`.
+    /// A reported difference between replicas, as an index into `Repair::suspects`.
     Suspect(usize),
     Recent(Shard, NodeId),
     Old(Shard, NodeId),
@@ -211,7 +211,7 @@ pub struct Repair {
     view: Option<Arc<View>>,
     pairs: BTreeMap<(Shard, NodeId), Pair>,
     running: BTreeMap<Shard, Running>,
-    /// Suspended pulls, at most one per shard, peer and rank.
+    /// Suspended pulls, at most one per shard, peer and priority.
     resting: BTreeMap<(Shard, NodeId, Rank), PausedPull>,
     pulled: Pulled,
     pulled_since_ms: u64,
@@ -336,7 +336,7 @@ impl Repair {
         }
     }
 
-    /// Returns whether a copy's passes may start, because no more files are expected.
+    /// Returns whether repair of a moving shard may start, because no more block files are expected.
     fn is_filled(&self, shard: Shard, copying: &Copying) -> bool {
         // A node that already held the shard receives no files.
         let stays = |view: &View| !matches!(view.placement.phase(shard), Phase::Copying(_));
@@ -363,7 +363,7 @@ impl Repair {
         }
     }
 
-    /// Schedules a retry and returns `None` if a copy pass's request was rejected for a different epoch, up to
+    /// Schedules a retry and returns `None` if a request for a moving shard was rejected for a different epoch, up to
     /// [`AGAIN_MAX`] times. Otherwise returns the reply.
     fn postpone<E>(
         &self,
@@ -749,8 +749,8 @@ impl Repair {
         rank >= Rank::Recent && self.most_urgent(now).is_some_and(|wish| wish.rank() < rank)
     }
 
-    /// Returns whether a pull of `shard` from `peer` can start now. A copy waits for bootstrap, since every window
-    /// would differ before that.
+    /// Returns whether a pull of `shard` from `peer` can start now. A moving shard waits for its block files, since
+    /// every time window would differ before that.
     fn is_ready(&self, now: Now, shard: Shard, peer: NodeId) -> bool {
         self.is_up(peer)
             && !self.running.contains_key(&shard)
@@ -796,7 +796,8 @@ impl Repair {
         let ready = self.suspects.iter().enumerate().filter(|(_, s)| self.is_ready(now, s.0, s.1));
         // Reports with fewer failed attempts come first.
         if let Some((at, _)) = ready.min_by_key(|(_, (_, _, range, tries))| (*tries, Reverse(range.max))) {
-            // Reads beside writes report differences without end, and only for the ranges that they read.
+            // Under constant writes, reads keep reporting differences, but only in the ranges that they read. Do not
+            // let them starve the scheduled comparison.
             let overdue = now.ms.checked_sub(self.options.recent_interval_ms).and_then(recent);
             return overdue.or(Some(PullCandidate::Suspect(at)));
         }

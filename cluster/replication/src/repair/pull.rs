@@ -21,8 +21,8 @@ use std::collections::{BTreeMap, VecDeque};
 const COMPARE_MAX: usize = 64;
 /// Maximum number of pages of series per window. No real shard has that many series.
 const PAGES_MAX: u32 = 1 << 10;
-/// Maximum number of consecutive differing ranges that lead to no window matching its digest. A legitimate descent to
-/// a window passes through ten levels of 32 parts.
+/// Maximum number of consecutive differing ranges before one leads to a window whose rows match the peer's digest. This
+/// stops a faulty peer. Narrowing all time down to one window takes ten levels of 32 ranges.
 const BARREN_MAX: u32 = 2048;
 /// Maximum number of windows that do not match their digests before a pull stops.
 const UNLIKE_MAX: u32 = 64;
@@ -143,7 +143,7 @@ pub(super) struct Pull {
     pub tally: Tally,
     /// Ranges in which the peer reports its own copy as damaged.
     pub damaged: Vec<TimeRange>,
-    /// Number of settled windows whose rows did not match the peer's digests.
+    /// Number of windows whose rows did not match the peer's digests, excluding those that may have writes in flight.
     pub unlike: u32,
     /// Number of series that the peer listed but sent no rows for.
     pub missing: u64,

@@ -766,7 +766,7 @@ fn a_stream_of_reported_differences_does_not_starve_the_recent_round() {
         alone.step(Event::Notice(Notice::Suspect { shard: Shard(0), range: reported, peer: None }));
         alone.answer(token, &request.ask);
     }
-    // A round is due after one interval, and takes precedence after a second one.
+    // A scheduled comparison is due after one interval, and goes before reported differences after two.
     assert_eq!(rounds, [0, 120_000, 241_000]);
 }
 
@@ -925,7 +925,7 @@ fn the_passes_of_a_copy_begin_when_what_comes_as_files_has_come() {
     let begin = Change::Begin { shard, from: None, to: Some(NodeId(to as u128 + 1)) };
     let placement = view.placement.change(&[begin]).unwrap();
     let since = placement.changed(shard);
-    // A notice may arrive before the move's view. A notice for a different move is ignored.
+    // Bootstrap's `Filled` notice may arrive before the view with the move. One for a different move is ignored.
     net.step(to, Event::Notice(Notice::Filled { shard, since: since - 1 }));
     for node in 0..3 {
         let me = NodeId(node as u128 + 1);
@@ -942,7 +942,7 @@ fn the_passes_of_a_copy_begin_when_what_comes_as_files_has_come() {
     net.run(40_000);
     assert_eq!(net.nodes[to].copied, complete);
     assert_eq!(digest(&net, to), digest(&net, net.holders(shard)[0]));
-    // A restart forgets the notice.
+    // A restart forgets that bootstrap has finished.
     net.kill(to);
     net.start(to);
     net.run(40_000);

@@ -48,7 +48,7 @@ pub struct Rows<'a> {
 #[derive(Default)]
 pub struct Encoder {
     series: u64,
-    /// Finished runs of names. The `name_*` fields hold the current run, whose names are all of one kind.
+    /// Encoded series identifiers, in runs of one kind (number, id or labels). `name_*` hold the current run.
     names: Vec<u8>,
     name_run: Vec<u8>,
     name_kind: u64,

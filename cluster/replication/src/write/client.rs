@@ -24,14 +24,14 @@ use std::sync::Arc;
 pub struct ClientWrite {
     conditions: Conditions,
     pieces: Vec<PieceWrite>,
-    /// For each piece, the indices of its series in the client's batch. Empty if the batch was not split.
+    /// For each piece of a split batch, the indices of its series in the client's batch. Empty if it was not split.
     origins: Vec<Vec<u32>>,
-    /// The combined result of the pieces' first local appends.
+    /// The combined result of appending each piece of the batch locally, in its first attempt.
     summary: AppendSummary,
-    /// Number of pieces with a result. Pieces are sent one at a time, so that a write takes no more space in the peer
-    /// queues than a single piece.
+    /// Number of the batch's pieces that have a result. They are sent one at a time, so that a large write takes no
+    /// more space in the peer queues than a single frame.
     decided: usize,
-    /// The worst result of any piece so far.
+    /// The worst result of any piece of the batch so far.
     outcome: Result<(), Error>,
     gate: Gate,
 }
@@ -136,7 +136,7 @@ impl ClientWrite {
         self.pieces[of.piece].append(replica)
     }
 
-    /// Adds a piece's result to the summary, and starts replication once all local appends are done.
+    /// Records the local append of one piece of the batch, and starts replication once all pieces are appended.
     fn on_first_append(&mut self, at: usize, mut summary: AppendSummary, effects: &mut Vec<Effect>) {
         if let Some(origins) = self.origins.get(at) {
             let rejected = summary.rejected.iter_mut().map(|rejection| &mut rejection.series);
@@ -149,7 +149,7 @@ impl ClientWrite {
         if !self.pieces.iter().all(PieceWrite::is_held) {
             return;
         }
-        // A write with only rejected rows or metadata stores nothing, so it must not pin the placement.
+        // A write with only rejected rows or metadata stores nothing, so it must not mark the cluster as having data.
         let is_first = !self.conditions.view.has_data && self.pieces.iter().any(PieceWrite::stores_rows);
         if !is_first || planted(Mistake::SkipNote) {
             return self.open(effects);
@@ -172,7 +172,7 @@ impl ClientWrite {
         }
     }
 
-    /// Steps a piece. If that decides the piece, releases the next piece or responds to the client.
+    /// Advances one piece of the batch. If that gives its result, sends the next piece or responds to the client.
     fn drive(
         &mut self,
         at: usize,
@@ -208,7 +208,7 @@ impl ClientWrite {
         std::mem::take(&mut self.summary)
     }
 
-    /// Returns whether all pieces are finished and no replica is pending.
+    /// Returns whether the whole batch has a result and no replica is pending.
     pub fn is_over(&self) -> bool {
         self.pieces.iter().all(PieceWrite::is_over)
     }

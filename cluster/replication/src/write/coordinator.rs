@@ -106,7 +106,7 @@ pub struct Coordinator {
     /// The cluster view, fixed for the whole attempt.
     view: Arc<View>,
     dictionary: Arc<Dictionary>,
-    /// The header of the first frames.
+    /// The header of the initial frame to each peer.
     header: Header,
     batch: Arc<Batch>,
     /// The shards that have rows in this write, in ascending order.
@@ -221,7 +221,8 @@ impl Coordinator {
         }
         summary.rejected.splice(..0, std::mem::take(&mut self.rejected));
         for shard in self.shards.iter_mut().filter(|shard| !appended || shard.copy(me).is_none()) {
-            // Without a local result, a series is known only if its labels are validated or it has a number.
+            // Without a local append to tell, treat a series as unknown unless it has validated labels or a series
+            // number from an earlier write.
             let Some(numbers) = self.dictionary.shard(shard.shard, 0) else { continue };
             let (batch, unknown) = (&self.batch, &mut summary.unknown);
             shard.series.retain(|&index| {
@@ -297,7 +298,7 @@ impl Coordinator {
                 return None;
             }
         };
-        // A duplicate reply changes nothing: either the replica has left `Waiting`, or a new round has begun.
+        // A duplicate reply changes nothing: either it was already counted, or a newer frame has been sent.
         let peer = self.peers.get(&from).filter(|peer| peer.round == round)?;
         match reply {
             Reply::Appended { missing, unknown, refused } => {
@@ -359,7 +360,7 @@ impl Coordinator {
             }
         }
         let open: BTreeSet<Shard> = missing.iter().chain(&unknown).map(|&index| shard_of(index)).collect();
-        // All other shards in the frame are durable on the peer. Shards of earlier rounds are already settled.
+        // All other shards in the frame are durable on the peer. Shards of earlier frames already have a result.
         self.settle(from, Progress::Acknowledged, |shard| !open.contains(&shard));
         if open.is_empty() { None } else { self.repeat(from, &missing, &unknown) }
     }

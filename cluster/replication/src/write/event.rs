@@ -25,7 +25,7 @@ pub struct WriteOptions {
     pub deadline_ms: u64,
 }
 
-/// Identifies one attempt to write one piece.
+/// Identifies one attempt to write one frame-sized piece of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AttemptId {
     pub(super) piece: usize,

@@ -22,19 +22,19 @@ use std::sync::Arc;
 /// Maximum number of retries when replicas report a newer placement.
 const RETRIES_MAX: u8 = 2;
 
-/// The inputs that all pieces of a write share.
+/// The inputs shared by all pieces into which a client's batch was split.
 pub(super) struct Conditions {
     pub options: WriteOptions,
     /// The latest view given to the write.
     pub view: Arc<View>,
     pub now_ms: u64,
-    /// Whether [`Event::Deadline`](super::Event::Late) has arrived.
+    /// Whether [`Event::Deadline`](super::Event::Deadline) has arrived.
     pub is_late: bool,
-    /// Whether [`Event::MemoryPressure`](super::Event::Crowded) has arrived.
+    /// Whether [`Event::MemoryPressure`](super::Event::MemoryPressure) has arrived.
     pub is_short_of_memory: bool,
 }
 
-/// The result of a piece, returned by the one step that decides it. [`PieceWrite::finish`] must follow.
+/// The result of replicating one piece of a batch. It is `Some` exactly once, and [`PieceWrite::finish`] must follow.
 pub(super) type Decision = Option<Result<(), Error>>;
 
 /// The replication of rows that fit into one frame, across all attempts.
@@ -47,7 +47,7 @@ pub(super) struct PieceWrite {
     /// Number of rejections in the first local append.
     rejections: usize,
     stores_rows: bool,
-    /// Frames held back until the piece is released.
+    /// Frames for the peers, held back until [`PieceWrite::release`] is called.
     held: Vec<Outgoing>,
     stage: Stage,
     retries: u8,
@@ -70,7 +70,7 @@ enum Stage {
 enum Destination {
     /// This node is the only node, so its engine takes the batch unchanged.
     Local { view: Arc<View>, durable: Option<Result<(), Error>> },
-    /// The replicas of each shard.
+    /// The rows go to the replicas of each shard.
     Replicas(Box<Coordinator>),
 }
 
@@ -137,7 +137,7 @@ impl PieceWrite {
         }
     }
 
-    /// Prepares the frames after the local append, and returns the result for all shards of the piece.
+    /// Prepares the frames after the local append, and returns that append's result extended to all shards.
     ///
     /// # Errors
     /// Fails if the append failed and there is no other replica.
@@ -180,7 +180,7 @@ impl PieceWrite {
         if summary.rejected.len() > self.rejections
             || !summary.unknown.is_empty() && !planted(Mistake::ForgetUnknown)
         {
-            // Fail before sending anything: only the client can supply the labels, and it must learn of the rejections.
+            // The retry met unknown series or new rejections. Fail before sending, so that the client retries.
             self.abandon();
             return Some(Err(moved()));
         }
@@ -190,7 +190,7 @@ impl PieceWrite {
     /// Sends the held frames, or restarts if the placement has changed since the local append.
     pub fn release(&mut self, conditions: &Conditions, effects: &mut Vec<Effect>) -> Decision {
         if conditions.view.epoch() > self.view().epoch() && !planted(Mistake::KeepPlacement) {
-            // The shards may have other replicas now. A node that copies a shard relies on those having the rows.
+            // The shards may have other replicas now, and a later shard move expects the rows to be on those.
             self.restart(conditions, effects);
             return None;
         }
@@ -259,7 +259,7 @@ impl PieceWrite {
         Some(outcome)
     }
 
-    /// Ends a decided piece once no replica is pending, and stores the rows that replicas missed as hints.
+    /// Ends the write once it has a result and no replica is pending, and stores missed rows as hints.
     pub fn finish(&mut self, conditions: &Conditions, effects: &mut Vec<Effect>) {
         if self.stage != Stage::Decided {
             return;
@@ -299,7 +299,7 @@ impl PieceWrite {
         }
     }
 
-    /// Returns whether any replica has accepted, or may accept, a row of this piece.
+    /// Returns whether any replica has accepted, or may accept, any of these rows.
     pub fn stores_rows(&self) -> bool {
         self.stores_rows
     }

@@ -126,7 +126,7 @@ fn quick() -> Bounds {
     Bounds { backoff: (Duration::from_millis(5), Duration::from_millis(40)), ..Bounds::default() }
 }
 
-/// For tests that wait until a silent peer is noticed.
+/// Returns limits with a short ping timeout, for tests that wait until a silent peer is noticed.
 fn impatient() -> Bounds {
     Bounds { ping_interval: Duration::from_millis(100), ping_timeout: Duration::from_secs(2), ..quick() }
 }
@@ -476,7 +476,7 @@ fn run_of(node: u128, starts: u64, boot: u128) -> Identity {
 #[tokio::test]
 async fn a_start_is_remembered_by_who_was_called_and_an_old_copy_of_that_moment_refused() {
     let (two, mut events) = start(identity(2), quick(), &Peer::new(Manner::Echo)).await;
-    // Nothing listens there: only node 1 calls.
+    // Nothing listens at this address, so only node 1 opens connections.
     connect(&two, 1, "127.0.0.1:1");
     let attempt = async |starts, boot| {
         let (one, mut events) = start(run_of(1, starts, boot), quick(), &Peer::new(Manner::Echo)).await;
@@ -550,7 +550,7 @@ async fn a_later_start_is_refused_while_the_known_one_answers() {
     let answer = one.call(TWO, Kind::Control, Bytes::from_static(b"x"), LONG).await;
     assert_eq!(answer, Ok(Bytes::from_static(b"x")), "the original is unaffected");
 
-    // Once the original is gone, the same claim is that of a node that has moved.
+    // Once the original process is gone, the second one is accepted as the same node at a new address.
     one.stop().await;
     wait_for(&mut claims, Event::Seen(TWO)).await;
 }
@@ -597,7 +597,7 @@ async fn who_waits_says_so_until_it_is_a_member_and_whoever_meets_itself_is_told
     // A waiting node cannot tell yet whether the token is wrong.
     let (reason, why) = ask(&other).await;
     assert!(reason == Some(Refusal::Waiting) && why.contains("waits for a cluster"), "{why}");
-    // Once it is a member, it serves join requests at the same address.
+    // Once the node is a member, it serves join requests at the same address.
     drop(waiting);
     let (transport, _events) = Transport::start(
         listener,

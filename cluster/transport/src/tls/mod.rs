@@ -38,8 +38,8 @@ const WAITING: &[u8] = b"sarsen-waiting";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fallback {
     Never,
-    /// Only while the peer itself connects in plaintext with the correct token, so that nothing new is disclosed. Also
-    /// for joining with a user-chosen or older token, which may belong to a cluster without TLS.
+    /// Plaintext is used only while the peer itself connects in plaintext with the correct token, so that nothing new
+    /// is disclosed, and for joining with a user-chosen or older token, whose cluster may have no TLS.
     Proven,
     Always,
 }

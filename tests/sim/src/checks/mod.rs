@@ -199,9 +199,9 @@ pub fn follows(out: &mut Out<'_>, before: Option<&View>, view: &Arc<View>) {
             let (may, _) = readers(placement.replicas(shard), Consistency::Majority);
             may.iter().filter(|node| counts(node)).count()
         };
-        // Do not count nodes that were removed since (no move dropped them), or lost nodes (a move may drop them).
+        // The old count omits nodes removed since (no move dropped them) and lost nodes (a move may drop them).
         let had = count(then, &|node| view.nodes.get(node).is_some_and(|peer| peer.state != NodeState::Lost));
-        // Count nodes removed between the two views: the removal may have followed the move.
+        // The new count includes nodes removed between the two views: the removal may have followed the move.
         let have = count(now, &|node| !before.gone.contains_key(node));
         let wanted = view.replication_factor.min(before.replication_factor);
         // A node that skipped epochs may have missed a lower replication factor, or a move to a node that has since

@@ -81,7 +81,7 @@ enum Wrong {
     Violation(String),
 }
 
-/// Checks lookup results against the ledger.
+/// Checks lookup results against the record of sent and acknowledged rows.
 fn check_found(
     out: &Out<'_>,
     found: &BTreeSet<String>,
@@ -92,7 +92,7 @@ fn check_found(
     let mut rest = found.clone();
     for number in (0..values.len()).filter(|number| values.matches(wanted.which, *number)) {
         let labels = values.labels(number);
-        // The results that this series contributes, and whether they are attributed to it alone.
+        // The lookup results that this series contributes, and whether finding one proves that the series exists.
         let (texts, alone): (Vec<String>, bool) = match &wanted.what {
             Some(LookupKind::Names) => (labels.iter().map(|(name, _)| name.to_owned()).collect(), false),
             Some(LookupKind::Values(name)) => {
@@ -124,7 +124,7 @@ fn named_in(warnings: &[String]) -> ShardSet {
     warnings.iter().flat_map(numbers).collect()
 }
 
-/// Checks the samples of a read against the ledger. Shards named in a warning may lack samples.
+/// Checks a read against the record of sent and acknowledged rows. Shards named in a warning may lack samples.
 fn check(
     out: &Out<'_>,
     view: &View,

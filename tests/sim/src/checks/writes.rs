@@ -60,7 +60,7 @@ pub fn acknowledge(
             }
         }
     }
-    // Only rows on a majority enter the ledger: `Consistency::One` does not promise that reads see them.
+    // Record only rows on a majority as acknowledged: `Consistency::One` does not promise that reads see them.
     for (row, id, view) in &kept {
         let env = &mut *out.env;
         if env.ledger.may_be_gone(&env.values, row.series, row.t, since_ms) {
@@ -119,7 +119,7 @@ pub fn acknowledge(
         // The row must be readable even if the placement has since dropped a replica that acknowledged it.
         match super::unreadable(out.env, id.shard(view.shards()), (*id, row.t), &value) {
             None => out.env.ledger.acknowledged(&out.env.values, *row, since_ms, now),
-            // Only one replica was promised. Other writes put the row on a majority of an outdated placement.
+            // No violation: this write promised one replica, and only other writes put the row on an outdated majority.
             Some(_) if consistency == Consistency::One => {}
             Some(why) => out.env.violated(
                 Check::Readable,
@@ -129,7 +129,7 @@ pub fn acknowledge(
     }
     // By the true time, clients never send expired or future rows, so a rejection is normally a violation.
     let me = out.me;
-    // Exception: a node whose clock is behind cannot detect that if a client has sent old rows that match the clock.
+    // Allow the rejection if the node's clock is behind and old rows from a client made that clock look correct.
     let is_misled = |row: &Row, shown: i64| {
         let near = TimeRange::new(shown - FUTURE_MS as i64 / 2 - now as i64, shown + FUTURE_MS as i64 / 2);
         row.t > shown + FUTURE_MS as i64 && out.env.ledger.has_sent(near)

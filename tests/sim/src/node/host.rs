@@ -88,7 +88,7 @@ impl Performer for Host {
         address(self.0.machine)
     }
 
-    /// Does nothing, since a process without a port already refuses all calls.
+    /// Does nothing, since a simulated process refuses all calls until `open` is called.
     fn wait(&self, _: ProcessId) {}
 
     fn open(&self, _: ProcessId, _: u128, _: String, _: Vec<String>, port: Port) {

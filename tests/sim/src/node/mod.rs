@@ -1,5 +1,5 @@
-//! The simulator's performer: a process with tasks, threads and connections in simulated time. It only executes effects
-//! and contains no cluster logic.
+//! The simulated runtime of a node: a process with tasks, threads and connections in simulated time. It only executes
+//! effects and contains no cluster logic.
 
 mod calls;
 mod executor;
@@ -119,8 +119,8 @@ impl Process {
         out.timer(delay_ms, Timer::Act(number));
     }
 
-    /// Returns a random stall before a thread's next step. Returns zero until the node id is known, because a process
-    /// must learn its id in its first turn.
+    /// Returns a random delay before a thread's next step. Returns zero until the node id is known, because the
+    /// simulator needs the id as soon as the process has started.
     pub(super) fn stall_ms(&mut self) -> u64 {
         if self.program.me.is_some() && self.rng.percent(STALLS) { self.rng.below(STALL_MS_MAX) } else { 0 }
     }

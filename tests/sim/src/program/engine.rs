@@ -28,7 +28,7 @@ pub struct Engine {
     syncing: bool,
 }
 
-/// See [`crate::ghost::Owed`].
+/// Returns the predicate for whether a row that was once durable must still exist ([`crate::ghost::Owed`]).
 fn owed(out: &Out<'_>, key: SeriesKey) -> impl Fn(SeriesId, i64, Option<&Value>) -> bool {
     let (rots, values, ledger) = (out.env.rots == Some(out.me), &out.env.values, &out.env.ledger);
     move |id, t, found| {
@@ -82,7 +82,7 @@ impl Process {
         options.identity = Some(Identity { cluster, node, disk, shards });
         options.disk_reserve_bytes = 0;
         options.replay_threads = Some(1);
-        // Small segments force frequent rotation and flushes. With 2 KiB, even a node that joins early finds blocks.
+        // Small segments force frequent rotation and flushes. With 2 KiB, even an early joiner has blocks to copy.
         let small = mix(out.env.swarm.seed ^ mix(8)).is_multiple_of(2);
         let segment_bytes = if small { 2 << 10 } else { 8 << 10 };
         if mix(out.env.swarm.seed ^ mix(9)).is_multiple_of(4) || out.env.swarm.drill == Some(Drill::OldClock)
@@ -165,7 +165,7 @@ impl Process {
         if out.clock.is_far_off() {
             engine.look(out);
         }
-        // Replacing the log commits pending rows, so update the ghost state.
+        // Maintenance may have replaced a failed log, which makes pending rows durable. Record them as such.
         let _ = engine.ghosted.commit();
         self.check_status(out);
         self.after(out, MAINTAIN_MS, Process::maintain);

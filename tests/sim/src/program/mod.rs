@@ -27,7 +27,7 @@ use storage::identity::{Identity, peek};
 pub const DATA: &str = "/data";
 /// Maximum time by which a sample may be ahead of the wall clock.
 pub const FUTURE_MS: u64 = 600_000;
-/// Time span of a new block in runs that merge blocks. Five of them make up one repair window.
+/// Time span of a new block in runs that test compaction. Five such spans make up the two hours that repair compares.
 pub const SHORT_WINDOW_MS: i64 = 1_440_000;
 const READ_TIMEOUT: Duration = Duration::from_secs(8);
 /// Maximum total size of a node's hints for all its peers.

@@ -45,7 +45,7 @@ pub async fn operate(host: &Host, node: &Node, order: Order) -> Answer {
     if leaving.is_some_and(|peer| peer.health != Health::Down) {
         return Answer::Refused("it answers".into());
     }
-    // The checks match a job to its order by creation time, so that time must be unique.
+    // The checks match a job to the operator's request by creation time, so that time must be unique.
     let register = move |_: &mut Process, out: &mut Out<'_>| {
         let at_ms = (out.now_ms()..).find(|at_ms| !out.env.orders.contains_key(at_ms)).unwrap_or(0);
         out.env.orders.insert(at_ms, order);

@@ -152,7 +152,7 @@ fn what_a_crash_leaves_of_segments_that_are_removed_is_read_over() {
         let entry = Entry { index: durable.last_index() + 1, term: 1, ..Entry::default() };
         Batch { sequence: 2, records: vec![record::entry(&entry)], sync: true, whole: false }
     };
-    // The failed rewrite leaves either nothing or a prefix in the surviving segment.
+    // A failed write of the complete Raft state leaves either nothing or a prefix of it in the segment.
     for fails in [Fault::Eio, Fault::Short] {
         let vfs = std::sync::Arc::new(disk::FaultVfs::new(disk::CrashVfs::new()));
         let open = || Store::open(vfs.clone(), dir, Some(identity(1)));

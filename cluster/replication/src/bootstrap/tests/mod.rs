@@ -32,7 +32,7 @@ fn everything_comes_once_from_all_peers_at_the_same_time() {
     );
     assert_eq!(net.asked.iter().map(|asked| asked.2).sum::<u64>(), net.bytes_of(1));
     assert_eq!((progress.running, progress.waiting, progress.filled, progress.eta_ms), (0, 0, 4, Some(0)));
-    // A second fill fetches nothing.
+    // A second transfer of the same shards fetches nothing.
     let before = net.asked.len();
     net.fill_all();
     net.run_until_filled(2 * ALL.len());
@@ -147,7 +147,7 @@ fn peers_that_go_away_are_left_for_others_and_their_return_is_used() {
     net.away = vec![NodeId(1), NodeId(2)];
     net.run_until_filled(ALL.len());
     assert!(is_whole(&net.filled) && net.is_equal_to(3));
-    // With no reachable peer, the fill ends with a failure. A later move can try again.
+    // With no reachable peer, the transfer fails. A later move can try again.
     let mut net = Net::new(7);
     net.populate(6, 400 << 10);
     net.away = vec![NodeId(1), NodeId(2), NodeId(3)];
@@ -324,7 +324,7 @@ fn a_fill_that_is_stopped_leaves_nothing_and_can_begin_again() {
     net.run(100);
     assert!(net.me.imports().0 > 0);
     net.cancel(&ALL);
-    // Start a new move immediately, while responses and storage operations of the cancelled fill are pending.
+    // Start a new move immediately, while responses and storage operations of the cancelled transfer are pending.
     net.bring(&[Shard(2)]);
     net.run_until_filled(1);
     net.run(5_000);

@@ -61,7 +61,7 @@ pub struct Net {
     pub options: Options,
     /// The peer of each pending request, by token.
     open: BTreeMap<u64, NodeId>,
-    /// Peer, shard and length of every requested piece, in order.
+    /// Peer, shard and length of every requested byte range, in order.
     pub asked: Vec<(NodeId, Shard, u64)>,
     pub filled: Vec<Filled>,
     /// Time and shard of every deletion.
@@ -243,7 +243,7 @@ impl Net {
                 assert!(count <= self.options.peer_max, "{count} questions to one peer");
             }
         }
-        // Partial imports from before a restart remain until the fill ends.
+        // Partial imports from before a restart remain until the shard's transfer ends.
         let imports_max = 2 * self.options.imports_max * self.life as usize;
         assert!(self.me.imports().0 <= imports_max, "{} imports", self.me.imports().0);
         let progress = self.bootstrap.progress();
@@ -291,7 +291,7 @@ impl Net {
         }
     }
 
-    /// Runs until `count` fills have been reported.
+    /// Runs until `count` shard transfers have been reported as ended.
     pub fn run_until_filled(&mut self, count: usize) {
         let end = self.ms + 600_000;
         while self.filled.len() < count {

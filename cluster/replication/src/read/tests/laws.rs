@@ -107,7 +107,7 @@ proptest! {
             let (shards, _) = shards.unwrap_or_else(|| panic!("{warning}"));
             named.extend(shards.split(|c: char| !c.is_ascii_digit()).filter_map(|number| number.parse::<u16>().ok()));
         }
-        // The converse need not hold: a node may have responded before it failed.
+        // A shard without a quorum need not be named in a warning: a node may have responded before it failed.
         prop_assert!(named.iter().all(|shard| lacking.contains(shard)), "{:?} of {:?}", named, lacking);
         for ((labels, time), bits) in &expected {
             let is_there = partial.get(&(labels.clone(), *time)) == Some(bits);

@@ -141,7 +141,7 @@ fn two_nodes_gone_are_named() {
     world.fates = BTreeMap::from([(NodeId(2), Fate::Gone), (NodeId(3), Fate::Gone)]);
     let (source, _) = source(world);
     let error = source.select(&selection()).err().unwrap().to_string();
-    // The read fails at the first lost shard, so the number of shards in the message varies.
+    // The read fails at the first shard without a quorum, so the number of shards in the message varies.
     assert!(error.starts_with("shard") && error.contains("1 of the 2 replicas that are needed"), "{error}");
     assert!(error.contains("node-2:7421 (connection refused)"), "{error}");
 }
