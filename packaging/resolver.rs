@@ -1,7 +1,7 @@
-//! Name lookups in a static program. The programs that run outside a container share this file.
+//! Host name resolution in a statically linked binary. Shared by the programs that run outside a container.
 
-/// Keeps a static C library to its built-in sources of names. It would otherwise load the modules that `/etc/nsswitch.conf` names, and
-/// crash in them. Call it first in `main`.
+/// Restricts a statically linked glibc to its built-in NSS services. It would otherwise load the modules listed in
+/// `/etc/nsswitch.conf`, and crash in them. Call this first in `main`.
 pub fn use_built_in_sources() {
     #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
     #[expect(
@@ -13,7 +13,7 @@ pub fn use_built_in_sources() {
         unsafe extern "C" {
             fn __nss_configure_lookup(database: *const c_char, sources: *const c_char) -> c_int;
         }
-        // It fails only for a database that it does not know.
+        // The call fails only for an unknown NSS database name.
         unsafe { __nss_configure_lookup(database.as_ptr(), sources.as_ptr()) };
     }
 }

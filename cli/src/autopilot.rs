@@ -45,7 +45,8 @@ pub fn inactive_reasons(autopilot: &api::Autopilot) -> Vec<String> {
                 .to_owned(),
         );
     }
-    // If both a pause and a lease block healing, `held` names only the pause, so report the lease too.
+    // Automatic healing can be blocked by both a pause and an external lease holder. The node's explanation (`held`)
+    // then names only the pause, so report the lease too.
     if let Some(lease) = autopilot.lease.as_ref().filter(|_| held.is_none() || paused) {
         let api::Lease { holder, ttl_s } = lease;
         reasons.push(format!(
@@ -68,7 +69,7 @@ mod tests {
                 .join("\n")
         };
         assert_eq!(told(false, &Value::Null, None), "");
-        // The default value, as read from a node of an older version.
+        // Older nodes send no autopilot status, which deserializes to the default value.
         assert_eq!(inactive_reasons(&api::Autopilot::default()), [""; 0]);
         insta::assert_snapshot!(told(true, &lease, None), @r"
         paused: no node is declared lost, however long it is down; resume with `sarsen cluster autopilot resume`

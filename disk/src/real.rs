@@ -27,7 +27,7 @@ fn at<T>(op: &'static str, path: &Path, result: io::Result<T>) -> Result<T> {
     result.map_err(|source| Error::Io { op, path: path.to_owned(), source })
 }
 
-/// Retries `wake_committer` while it is interrupted by signals.
+/// Retries a system call while it is interrupted by signals (`EINTR`).
 fn uninterrupted<T>(mut wake_committer: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     loop {
         match wake_committer() {

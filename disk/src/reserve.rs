@@ -1,8 +1,8 @@
 //! Reserved disk space for writes that must succeed when the disk is full.
 //!
-//! [`ReserveVfs`] preallocates a reserve file and shrinks it piece by piece when a write fails for lack of space. It
+//! [`ReserveVfs`] preallocates a reserve file and shrinks it in small steps when a write fails for lack of space. It
 //! also closes that file to free one file descriptor when the process runs out. It is meant for small, important files.
-//! Other writers can take at most one piece at a time, in the moment between its release and the retry.
+//! Other writers can take only the space of one step, between the shrinking and the retry of the write.
 
 use crate::vfs::{Entry, File, OpenMode, Result, Space, Vfs};
 use parking_lot::Mutex;
@@ -50,7 +50,7 @@ impl Reserve {
         Ok(())
     }
 
-    /// Releases one piece of the reserve. Returns whether any space was released.
+    /// Shrinks the reserve file by one step. Returns whether any disk space was freed.
     fn release_space(&self) -> bool {
         let mut held = self.file.lock();
         if held.is_none() {
@@ -76,7 +76,7 @@ impl Reserve {
         }
     }
 
-    /// Runs `act`. While it fails for lack of space, releases a piece of the reserve and retries.
+    /// Runs `act`. While it fails for lack of space, shrinks the reserve file by one step and retries.
     fn with<T>(&self, act: impl Fn() -> Result<T>) -> Result<T> {
         loop {
             match self.with_descriptor(&act) {
@@ -186,7 +186,7 @@ mod tests {
         let held = || full.open(path, OpenMode::Read).unwrap().len().unwrap();
         assert_eq!(held(), 3 * PIECE);
         let file = vfs.open(Path::new("/node"), OpenMode::Create).unwrap();
-        // Simulate another program taking the first piece that is released.
+        // Fail twice, as if another program took the space freed by the first shrinking of the reserve file.
         full.add(Rule::new(Operation::Write, Fault::Enospc).path("node").nth(1));
         full.add(Rule::new(Operation::Write, Fault::Enospc).path("node").nth(2));
         file.write_all_at(b"kept", 0).unwrap();

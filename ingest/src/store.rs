@@ -92,7 +92,8 @@ pub fn store(
     let series_checked = checked.len() as u64;
     if !checked.is_empty() {
         if checked.len() == batch.series.len() {
-            // Nothing was stored, so drop the future. It may hold the batch and force `make_mut` to copy it.
+            // No samples were stored, so drop the durability future. It may hold a reference to the batch, which would
+            // force `Arc::make_mut` to copy the batch.
             durable = Stored::nothing().durable;
         }
         let key = sink.key();

@@ -53,7 +53,7 @@ pub struct Context {
     pub observer: Observer,
     pub metrics: Arc<Metrics>,
     pub events: Events,
-    /// Each cluster's deferrals from the previous reconcile, so that a deferral produces only one Event.
+    /// Each cluster's postponed work from the previous reconcile, so that each postponement produces only one Event.
     pub deferred: Mutex<HashMap<Key, BTreeSet<(String, &'static str)>>>,
     /// Retry state of rejected actions.
     pub refusals: Arc<Refusals>,
@@ -192,7 +192,7 @@ async fn reconcile(guarded: Arc<Guarded>, context: Arc<Context>) -> Result<Actio
     let (outcome, done) = act(&context, &key, cluster, &observed, &plan).await;
     publish_events(&context, &key, cluster, &plan, &done).await;
     context.store_health(&key, plan.health.take());
-    // A request that got no response may have succeeded, so its instance name stays reserved.
+    // A create request that got no response may have succeeded, so its instance name must not be reused.
     if outcome != Outcome::Failed {
         plan.release_unused_names(&done);
     }
@@ -216,12 +216,12 @@ enum Outcome {
     Done,
     /// An action was planned from stale state. The remaining actions were skipped.
     Outdated,
-    /// A request got no usable response, which skips the remaining actions, or there was a name conflict.
+    /// An object's name was already taken, or a request got no usable response. The latter skips the remaining actions.
     Failed,
 }
 
-/// Executes the plan. Returns the outcome and the indices of the successful actions. After a rejection, skips later
-/// actions with the same subject.
+/// Executes the plan. Returns the outcome and the indices of the successful actions. After an action is rejected, skips
+/// later actions of the same kind on the same target.
 async fn act(
     context: &Context,
     key: &Key,
@@ -329,7 +329,7 @@ async fn report_unparsable(context: &Context, guarded: &Guarded, why: String) ->
     write_status::<SarsenCluster>(&context.client, &namespace, &observed.name, &status).await
 }
 
-/// Publishes the plan's Events, and an Event for each new deferral.
+/// Publishes the plan's Events, and an Event for each newly postponed action.
 async fn publish_events(
     context: &Context,
     key: &Key,

@@ -9,7 +9,7 @@ use kube::runtime::events::{Event, Recorder, Reporter};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 
-/// Maximum number of cached topics. When the cache is cleared, a repeated message creates a new Event.
+/// Maximum number of entries in the Event deduplication cache, which is cleared when it is full.
 const TOPICS_MAX: usize = 10_000;
 
 /// The deduplication key: object UID, name of the related object, and reason.
@@ -19,7 +19,7 @@ type Topic = (Option<String>, Option<String>, String);
 pub struct Events {
     client: Client,
     reporter: Reporter,
-    /// The last message of each topic, and the recorder that counts its repetitions.
+    /// The last message for each deduplication key, and the recorder that counts its repetitions.
     last: Mutex<HashMap<Topic, (Option<String>, Recorder)>>,
 }
 

@@ -1,7 +1,7 @@
 //! Exponential backoff for actions that the API server or the database rejected.
 //!
-//! Each subject has its own backoff, so a rejected action does not delay other actions. The state is kept only in
-//! memory: a restarted operator retries immediately.
+//! Each kind of action on each target has its own backoff, so a rejected action does not delay other actions. The state
+//! is kept only in memory: a restarted operator retries immediately.
 
 use crate::observe::Key;
 use crate::plan::{Action, Ms, Refusal, Subject};
@@ -32,8 +32,8 @@ impl Refusals {
         known.map(|(subject, tried)| (subject.clone(), tried.refusal.clone())).collect()
     }
 
-    /// Records a rejection and returns whether it is the first for this subject and spec generation. `lasts` is true
-    /// for a permanent error.
+    /// Records a rejection and returns whether it is the first for this action and spec generation. `lasts` is true for
+    /// a permanent error.
     pub fn add(
         &self,
         key: &Key,
@@ -59,7 +59,7 @@ impl Refusals {
         tries == 1
     }
 
-    /// Drops the rejections whose subject is not in `wanted`, because the action succeeded or is no longer planned.
+    /// Drops the rejections of actions that are not in `wanted`, because they succeeded or are no longer planned.
     pub fn keep(&self, key: &Key, wanted: &BTreeSet<Subject>) {
         let mut all = self.0.lock();
         if let Some(known) = all.get_mut(key) {
@@ -92,7 +92,7 @@ mod tests {
             refusals.add(&key, action, (generation, 0), "quota", false);
             refusals.of(&key)[&action.subject()].again
         };
-        // Each attempt uses a different instance name, but all attempts have the same subject.
+        // Each attempt uses a different instance name, but all attempts share one backoff.
         let one: Vec<Ms> = (1..12).map(|n| waits(&claim(&format!("metrics-a-{n}")), 1)).collect();
         assert_eq!(one[..4], [1_000, 2_000, 4_000, 8_000]);
         assert_eq!(one.last(), Some(&LONGEST));

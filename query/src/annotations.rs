@@ -51,7 +51,7 @@ pub enum Merging {
     Aggregation,
 }
 
-/// The deduplicated notes for one series.
+/// The distinct conditions found in one series that will become warnings or infos.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Notes(BTreeSet<Note>);
 
@@ -100,7 +100,7 @@ impl Annotations {
         self.infos.insert((text.into(), span));
     }
 
-    /// Adds an annotation for each note about the samples of `metric` in the expression at `span`.
+    /// Adds a warning or info for each condition found in the samples of `metric`, in the expression at `span`.
     pub fn note(&mut self, span: Span, metric: &str, notes: &Notes) {
         for note in &notes.0 {
             let during = |merging: &Merging| match merging {

@@ -90,7 +90,7 @@ pub struct App {
     pub clock: model::Clock,
     pub resources: Arc<Resources>,
     pub buffers: Pool<(Vec<u8>, Arc<Batch>)>,
-    /// Cache of the series that senders repeat.
+    /// Cache from label bytes to series ids, for series that remote write senders repeat.
     pub seen: Seen,
     pub metrics: Metrics,
     pub started: Instant,

@@ -8,8 +8,9 @@ use std::time::{Duration, Instant};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Creates the node's clock, initially unconfirmed. `future_max` is how far in the future a sample may be. Clocks
-/// count as agreeing within half of that, because a sender's clock may be off in the opposite direction.
+/// Creates the node's clock, whose time is not yet confirmed by other sources. `future_max` is how far in the future a
+/// sample may be. Two clocks count as agreeing within half of that, because a sender's clock may be off in the opposite
+/// direction.
 pub fn machine(future_max: Duration) -> Clock {
     let began = Instant::now();
     let running = move || u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
@@ -24,7 +25,7 @@ pub fn message(doubt: Doubt) -> String {
     )
 }
 
-/// Logs when the clock becomes doubted or stops being doubted.
+/// Logs when other evidence starts or stops contradicting the system clock.
 pub async fn watch(clock: Clock) {
     let mut doubted = None;
     loop {

@@ -34,7 +34,8 @@ fn known(error: &(dyn std::error::Error + 'static)) -> Option<Reason> {
     if let Some(error) = error.downcast_ref::<storage::Error>() {
         return Some(match error {
             storage::Error::Corrupt { .. } => Reason::Disk,
-            // The directory is locked by another process or has a different version. Neither makes it foreign.
+            // The data directory is locked by another process or has a different format version. Neither deserves the
+            // exit code for another node's data.
             storage::Error::Refused { .. } => Reason::Other,
             storage::Error::Disk(error) => Reason::of_disk(error),
             storage::Error::Limit { .. } => Reason::Other,

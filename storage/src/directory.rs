@@ -40,7 +40,7 @@ impl Directory {
         Error::Refused { dir: self.path.clone(), why: why.into() }
     }
 
-    /// Reads the note `name` and parses its body.
+    /// Reads the small checksummed state file `name` and parses its body.
     pub fn read_note<T>(&self, name: &str, parse: fn(&str) -> Option<T>) -> Result<Note<T>> {
         let Some(bytes) = note::read(&*self.vfs, &self.path.join(name))? else { return Ok(Note::Missing) };
         let text = std::str::from_utf8(&bytes).ok();
@@ -48,7 +48,7 @@ impl Directory {
         Ok(body.and_then(parse).map_or(Note::Corrupt, Note::Valid))
     }
 
-    /// Atomically and durably replaces the note `name`.
+    /// Atomically and durably replaces the small checksummed state file `name`.
     pub fn write_note(&self, name: &str, body: &str) -> Result<()> {
         let text = note::render(&format!("sarsen {name}"), body);
         Ok(disk::replace_file(&*self.vfs, &self.path, name, text.as_bytes())?)

@@ -5,10 +5,10 @@ use crate::Result;
 use disk::{OpenMode, Vfs};
 use std::path::Path;
 
-/// Maximum number of bytes read from a note; far above any real size.
+/// Maximum number of bytes read from a state file; far above any real size.
 const BYTES_MAX: u64 = 1 << 30;
 
-/// The result of reading a note.
+/// The result of reading a small checksummed state file.
 pub(crate) enum Note<T> {
     Missing,
     /// The file has a bad checksum, title or body.
@@ -30,7 +30,7 @@ pub(crate) fn render(title: &str, body: &str) -> String {
     format!("{text}crc32 = {:08x}\n", crc32fast::hash(text.as_bytes()))
 }
 
-/// Returns the body of a note, or `None` if its checksum or title is wrong.
+/// Returns the body of a state file, or `None` if its checksum or title line is wrong.
 pub(crate) fn parse<'a>(title: &str, text: &'a str) -> Option<&'a str> {
     let (before, sum) = text.split_at(text.rfind("crc32 = ")?);
     if sum != format!("crc32 = {:08x}\n", crc32fast::hash(before.as_bytes())) {
@@ -39,7 +39,7 @@ pub(crate) fn parse<'a>(title: &str, text: &'a str) -> Option<&'a str> {
     before.strip_prefix(title)?.strip_prefix('\n')
 }
 
-/// Returns the bytes of a note, or `None` if the file does not exist.
+/// Returns the bytes of a state file, or `None` if the file does not exist.
 pub(crate) fn read(vfs: &dyn Vfs, path: &Path) -> Result<Option<Vec<u8>>> {
     let Some(file) = disk::if_exists(vfs.open(path, OpenMode::Read))? else { return Ok(None) };
     let mut bytes = vec![0; file.len()?.min(BYTES_MAX) as usize];

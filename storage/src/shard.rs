@@ -31,14 +31,14 @@ pub(crate) struct State {
     pub head: Head,
     /// The WAL that this shard's records are appended to.
     pub log: Arc<Log>,
-    /// Current WAL generation. A shard's records are logged in generation order.
+    /// Current WAL generation, within which series numbers are valid. A shard's records are logged in generation order.
     pub generation: u32,
-    /// WAL series number for the next series defined in this generation.
+    /// Number to assign to the next series whose labels are written to the WAL.
     pub next_number: u32,
     /// End position of this shard's last WAL record.
     pub logged: Option<Position>,
     pub blocks: Blocks,
-    /// Running time at which a block was last added, not counting compaction.
+    /// Uptime at which a block was last added, not counting compaction.
     pub blocks_since_ms: u64,
     /// Digest cache. Appends invalidate the entries that they affect.
     pub digests: Digests,
@@ -102,7 +102,8 @@ impl State {
         blocks.iter().all(|block| self.blocks.iter().any(|other| Arc::ptr_eq(block, other)))
     }
 
-    /// Invalidates the digests of `range` after a change that [`crate::head::Minutes`] has not counted.
+    /// Invalidates the digests of `range` after a change that the per-minute digests ([`crate::head::Minutes`]) do not
+    /// reflect.
     pub fn changed(&mut self, now: i64, range: TimeRange) {
         self.digests.changed(range);
         self.head.minutes.mark_mixed(now, range);

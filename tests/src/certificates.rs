@@ -43,7 +43,7 @@ impl Authority {
         let key = KeyPair::generate().expect("a key");
         let v3 = params(name, days).signed_by(&key, &self.issuer).expect("a certificate");
         let parts = der_children(v3.der());
-        // The fields between the version and the extensions.
+        // Keep only the certificate fields between the version and the extensions, since v1 has neither.
         let signed = der(0x30, &der_children(parts[0])[1..7].concat());
         let signature = [&[0], &*self.issuer.key().sign(&signed).expect("a signature")].concat();
         let v1 = der(0x30, &[&signed, parts[1], &der(0x03, &signature)].concat());
@@ -54,8 +54,8 @@ impl Authority {
         Issued { certificate, key: key.serialize_pem() }
     }
 
-    /// Creates a self-signed certificate for `name`, which is marked as an authority or as none. `openssl req -x509`
-    /// makes the first kind.
+    /// Creates a self-signed certificate for `name`, marked as a CA or explicitly as not a CA. `openssl req -x509`
+    /// marks its certificates as CAs.
     pub fn self_signed(name: &str, days: i64, is_authority: bool) -> Authority {
         let mut params = params(name, days);
         params.is_ca =

@@ -192,7 +192,8 @@ impl Member {
 impl Launch {
     fn common(&mut self, settings: &Settings, token: Option<&str>) {
         let mut set = |name: &str, value: &str| self.environment.push((name.into(), value.into()));
-        // Self-scraping would keep the replicas' newest data different. The test machine's disk may be nearly full.
+        // Disable self-scraping, which would keep the replicas' newest data different. Lower the free space limit,
+        // because the test machine's disk may be nearly full.
         set("SARSEN_SELF_SCRAPE_INTERVAL", "0");
         set("SARSEN_LIMITS_DISK_FREE_MIN", "1MiB");
         if let Some(token) = token {

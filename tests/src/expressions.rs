@@ -17,7 +17,8 @@ pub fn string(random: &mut Random) -> String {
 /// Returns a random regular expression, which is sometimes invalid.
 pub fn expression(random: &mut Random) -> String {
     let mut text = alternatives(random, 3);
-    // Insert a stray metacharacter. Prometheus 2 adds anchors before parsing, so nothing may consume the final anchor.
+    // Insert a stray metacharacter, but never at the end or after `\Q`. Prometheus 2 appends `$` before parsing, and
+    // the inserted character must not consume it.
     if random.percent(15) && !text.is_empty() && !text.contains("\\Q") {
         let marks = ["(", ")", "[", "]", "{", "}", "*", "+", "?", "|", "\\", ",", ":", "(?", "[[:", "\\x{"];
         let places: Vec<usize> = text.char_indices().map(|(at, _)| at).collect();

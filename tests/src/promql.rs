@@ -196,7 +196,8 @@ fn floats(random: &mut Random, depth: u32) -> Query {
         }
         12..15 => {
             let operator = one_of(random, &["sum", "avg", "min", "max", "count", "group", "stddev"]);
-            // Prometheus 2.42 gives 0 for a single NaN or infinity, and Prometheus 3 gives NaN. Selectors are finite.
+            // Apply `stddev` only to selectors, whose values are finite. For a single NaN or infinity, Prometheus 2.42
+            // gives 0 and Prometheus 3 gives NaN.
             let depth = if operator == "stddev" { 1 } else { depth };
             Query::new(
                 Kind::Floats,

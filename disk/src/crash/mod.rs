@@ -333,7 +333,7 @@ impl Vfs for CrashVfs {
     fn unique(&self) -> u64 {
         let mut world = self.world.lock();
         world.drawn += 1;
-        // `next_node` grows as files are created, so the disk left by a crash continues with different numbers.
+        // Mix in the next inode number, so that a disk recovered from a crash does not repeat earlier random values.
         Rng(world.next_node << 32 ^ world.drawn).next_u64()
     }
 }

@@ -147,7 +147,7 @@ mod tests {
         }
         file.write(reach(4, 400)).unwrap();
         assert_eq!(read(&vfs, dir).unwrap(), Some(reach(5, 500)));
-        // The fifth write went to the second slot.
+        // Writes alternate between the file's two slots. Corrupt the second slot, which holds the newest value.
         vfs.open(&path(dir), OpenMode::Write).unwrap().write_all_at(b"torn", SLOT_DISTANCE + 20).unwrap();
         assert_eq!(read(&vfs, dir).unwrap(), Some(reach(4, 400)));
         // The file is still usable after the torn write.

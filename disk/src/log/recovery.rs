@@ -120,7 +120,7 @@ pub(super) fn recover(
     };
     segments.push(SegmentInfo { segment: writer.place().segment, bytes: writer.end() });
     if home.options.reach {
-        // Overwriting the marker loses nothing: missing segments now show as a gap before the new segment.
+        // Overwriting the end marker hides no data loss: missing segments now show as a gap in the segment numbers.
         match EndMarkerFile::open(home, EndMarker { place: writer.place(), position: end }) {
             Ok(file) => *home.reach.lock() = Some(file),
             // The log works without the end marker.
@@ -144,8 +144,8 @@ enum Tail {
 }
 
 impl Tail {
-    /// Reports segments that the end marker lists but that are missing, and continues the log after them. Their files
-    /// can then be restored, and until they are, every recovery finds the gap.
+    /// Reports final segments that the end marker file records but that are missing, and continues the log with a
+    /// higher segment number. The missing files can thus be restored later. Until then, every recovery reports the gap.
     fn skip_missing(
         self,
         known: EndMarker,
@@ -251,7 +251,8 @@ fn read_last(
             return Ok(Tail::Create { place: SegmentId { segment: place.segment.next(), ..place }, base });
         }
     }
-    // Without the header the segment's base is unknown, so the marker's position cannot be mapped to an offset.
+    // The end marker holds a position in the whole log. Mapping it to a file offset requires the segment's start
+    // position, which is unknown if the header is damaged.
     let known = known.filter(|_| matches!(found.header, HeaderState::Good(_)));
     let known_durable = match known {
         Some(known) if known.place.segment > place.segment => Durable::All(None),

@@ -169,7 +169,8 @@ pub(super) fn walk(
                     Read::Payload(frame) => Some(offset + frame.bytes()),
                     _ => None,
                 };
-                // Past the expected end, only intact frames count. They exist if the file was lost and later restored.
+                // Past the segment's expected length, invalid bytes are not reported as damage. Intact frames can exist
+                // there if the file was lost and later restored.
                 let is_behind = expected.is_some_and(|expected| offset >= expected);
                 if is_behind || is_zero(frames.bytes, offset, frames.limit)? {
                     break;

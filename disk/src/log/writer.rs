@@ -98,7 +98,8 @@ impl Writer {
         let path = home.path(place);
         let file = home.vfs.open(&path, OpenMode::Write)?;
         if torn {
-            // Fsynced below, before any new frame is written, so that the torn commit cannot reappear after one.
+            // Truncate the torn tail. This is fsynced before any new frame is written, so that the discarded frames
+            // cannot reappear after a crash.
             file.set_len(end)?;
         }
         // After a failed fsync, Linux keeps the pages but marks them clean, so a later fsync succeeds without writing

@@ -151,7 +151,7 @@ fn explore(name: &str, options: &Options, steps: &[Step], exploration: &Explorat
             let again = Exploration { subsets_max: 8, samples: 4, seed: states };
             for second in crash.vfs.journal().states(&again) {
                 let seen = done.check(&Crash { after: crash.after, ..second }, options);
-                // Records delivered by the first recovery may be lost: they are durable only once it returns.
+                // A crash during recovery may lose unsynced records that it had already delivered.
                 assert!(seen <= end, "{crash}, then during recovery: {seen} records, and {end} before");
                 states += 1;
             }

@@ -27,9 +27,9 @@ pub enum Value<'a> {
 #[derive(Default)]
 pub struct Families {
     out: Vec<u8>,
-    /// The name and type number of the open family.
+    /// The name and type number of the metric family being written.
     open: (String, u64),
-    /// The fields of the open family.
+    /// The encoded fields of the metric family being written.
     family: Vec<u8>,
 }
 
@@ -107,7 +107,8 @@ fn histogram(out: &mut Vec<u8>, histogram: &Histogram) {
             deltas(out, 10, negative);
             deltas(out, 13, positive);
         }
-        // Readers take a histogram without float counts for an integer histogram, whose spans need deltas.
+        // Omit the spans of an empty float histogram. Decoders would treat it as an integer histogram, and expect
+        // bucket deltas for its spans.
         Counts::Float { count: 0.0, zero: 0.0, .. } => (negative_spans, positive_spans) = (&[], &[]),
         Counts::Float { zero, positive, negative, .. } => {
             double(out, 8, *zero);

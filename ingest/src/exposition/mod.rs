@@ -131,12 +131,12 @@ pub fn parse(
     resume(body, format, options, &mut Progress::default(), batch, key, limits)
 }
 
-/// The parser's state between the pieces of a body.
+/// The parser state that carries over when a request body is parsed in several chunks.
 #[derive(Clone, Default)]
 pub(crate) struct Progress {
     /// Number of lines parsed.
     pub lines: u64,
-    /// Whether another piece follows the one being parsed.
+    /// Whether another chunk of the body follows the chunk being parsed.
     pub continues: bool,
     /// Whether the last non-blank line was `# EOF`.
     is_closed: bool,

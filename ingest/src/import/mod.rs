@@ -24,8 +24,8 @@ const PIECE_BYTES: usize = 1 << 20;
 pub struct Import {
     /// Amount of text per batch. A batch extends to the next line end.
     pub piece_bytes: usize,
-    /// Lines of Prometheus text to add to the last batch, unless the body is rejected entirely. If this is set, the body
-    /// may be empty.
+    /// Extra lines of Prometheus text to import after the body, unless the body is rejected entirely. If this is set,
+    /// the body may be empty.
     pub trailer: Option<String>,
     syntax: Syntax,
     options: Options,
@@ -33,9 +33,9 @@ pub struct Import {
     pieces: Pieces,
     /// Number of bytes pushed.
     received: u64,
-    /// The state at the start of the current piece.
+    /// The parser state at the start of the current chunk of the body.
     before: Position,
-    /// The state at the end of the current piece, once it has been decoded.
+    /// The parser state at the end of the current chunk of the body, once that chunk has been decoded.
     after: Position,
     is_last: bool,
 }
@@ -53,7 +53,7 @@ enum Syntax {
     JsonLines,
 }
 
-/// The state that carries over from one piece to the next.
+/// The parser state that carries over from one chunk of the body to the next.
 #[derive(Clone, Default)]
 struct Position {
     progress: Progress,
@@ -114,7 +114,7 @@ impl Import {
         }
     }
 
-    /// Moves to the next piece. Returns false if more bytes are needed, or after the last piece.
+    /// Moves to the next chunk of the body. Returns false if more bytes are needed, or after the last chunk.
     pub fn advance(&mut self) -> Result<bool, Refusal> {
         if self.is_last {
             return Ok(false);
@@ -144,7 +144,7 @@ impl Import {
         Ok(true)
     }
 
-    /// Returns whether the current piece is the last.
+    /// Returns whether the current chunk is the last of the body.
     pub fn is_last(&self) -> bool {
         self.is_last
     }
@@ -154,10 +154,11 @@ impl Import {
         self.after.progress.lines
     }
 
-    /// Replaces the content of `batch` with the current piece. May be repeated, to retry a failed write.
+    /// Decodes the current chunk of the body into `batch`, replacing its content. May be repeated, to retry a failed
+    /// write.
     ///
-    /// A body without samples is reported as a problem, because `curl -d` strips newlines and thereby turns a file
-    /// that begins with a comment into one long comment.
+    /// A body without samples is reported as a problem, because `curl -d` strips newlines and thereby turns a file that
+    /// begins with a comment into one long comment.
     pub fn decode(&mut self, batch: &mut Batch, key: SeriesKey) -> Result<Decoded, Refusal> {
         batch.clear();
         let (options, limits, mut at) = (&self.options, &self.limits, self.before.clone());
@@ -185,7 +186,7 @@ impl Import {
         Ok(decoded)
     }
 
-    /// Completes the last batch: reports a body without samples, and adds the trailer.
+    /// Completes the last batch: reports a body without samples, and adds the extra lines in `self.trailer`.
     fn finish(
         &self,
         at: &Position,
@@ -208,7 +209,8 @@ impl Import {
                 format!("no samples in {bytes} bytes; send files with `curl --data-binary`, because `-d` strips newlines")
             });
             if !at.has_line_ends {
-                // The help text would contain the whole rest of the file.
+                // Without line ends, a `# HELP` comment would have swallowed the rest of the file, so drop the
+                // metadata.
                 batch.metadata.clear();
             }
         }

@@ -6,16 +6,16 @@ use crate::{Refusal, limits};
 use encoding_rs::{Decoder, DecoderResult};
 use std::ops::Range;
 
-/// A buffer of received text: the current piece, followed by the text that is in no piece yet.
+/// A buffer of received text: the current piece (a run of complete lines), followed by text not yet split off.
 #[derive(Default)]
 pub(super) struct Pieces {
     text: Vec<u8>,
-    /// Position of the current piece in `text`.
+    /// Byte range in `text` of the run of lines being decoded.
     piece: Range<usize>,
-    /// Number of bytes after the current piece in which the next piece cannot end.
+    /// Number of bytes after `piece` that the search for the next split point can skip.
     searched: usize,
     source: Source,
-    /// Whether the stream has had an LF. Until then, pieces end at a CR.
+    /// Whether the stream has contained an LF. Until then, the text is split at CRs.
     has_line_feed: bool,
     is_complete: bool,
 }
@@ -40,7 +40,7 @@ impl Pieces {
         self.text.get(self.piece.clone()).unwrap_or_default()
     }
 
-    /// Returns the text after the current piece.
+    /// Returns the buffered text after the run of lines being decoded.
     pub fn rest(&self) -> &[u8] {
         self.text.get(self.piece.end..).unwrap_or_default()
     }
@@ -91,8 +91,8 @@ impl Pieces {
         Ok(())
     }
 
-    /// Moves to the next piece, which ends at the first line end after `piece_bytes` or with the stream. Returns false
-    /// if more text is needed. Fails if that line end is more than `line_bytes_max` away.
+    /// Moves to the next run of lines, which ends at the first line end after `piece_bytes` or with the stream. Returns
+    /// false if more text is needed. Fails if that line end is more than `line_bytes_max` away.
     pub fn advance(&mut self, piece_bytes: usize, line_bytes_max: usize) -> Result<bool, Refusal> {
         if matches!(self.source, Source::Unknown) {
             return Ok(false);

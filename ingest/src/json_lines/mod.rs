@@ -109,7 +109,7 @@ fn read(line: &[u8], rows: &mut Rows<'_>) -> Result<Result<(), (Fault, u64)>, Re
             spelled = number::to_valid_json(text);
             match serde_json::from_str(&spelled) {
                 Ok(series) => series,
-                // Report the first error, which refers to the original line.
+                // The rewritten line is invalid too. Report the error for the line as the client sent it.
                 Err(_) => return Ok(Err((Fault::Json(error), 1))),
             }
         }

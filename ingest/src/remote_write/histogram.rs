@@ -58,7 +58,7 @@ impl Buckets {
         let mut span = Span::default();
         while !message.is_done() {
             match message.key()? {
-                // The keys are `varint(1)` and `varint(2)`.
+                // 0x08 and 0x10 are the protobuf keys of the varint fields 1 and 2.
                 0x08 => span.offset = message.sint32()?,
                 0x10 => span.length = message.varint()? as u32,
                 key => message.unknown(key, 1 << 1 | 1 << 2)?,

@@ -229,8 +229,8 @@ impl Visitor<'_> {
         Ok(())
     }
 
-    /// Handles a label that is not adjacent to the previous label: saves the range `labels` in `pieces` unless it is
-    /// empty, and restarts it at `label`.
+    /// Handles a label whose bytes are not adjacent to the previous label's: saves the byte range `labels` of the
+    /// preceding labels, unless it is empty, and starts a new range with `label`.
     #[cold]
     fn save_label_range(&mut self, labels: &mut Range<usize>, label: Range<usize>) -> Result<(), Refusal> {
         let piece = std::mem::replace(labels, label);

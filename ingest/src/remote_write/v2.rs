@@ -532,10 +532,10 @@ impl std::fmt::Display for RefsText<'_> {
 /// Size in bytes of the fixed-length copy used for short symbols.
 const WORD: usize = 32;
 
-/// Number of bytes that [`assemble`] may write past the labels: a label's tags and lengths, and two words.
+/// Number of bytes that [`assemble`] may write past the labels: a label's tags and lengths, and two fixed-size copies.
 const SLACK: usize = 6 + 2 * WORD;
 
-/// Protobuf tags of a label and, below, of its name and value.
+/// Protobuf tag of a label field.
 const LABEL_TAG: u8 = 0x0a;
 const NAME_TAG: u8 = 0x0a;
 const VALUE_TAG: u8 = 0x12;

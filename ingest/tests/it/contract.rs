@@ -461,7 +461,7 @@ fn reserved_schemas_are_brought_down_to_eight() {
         let sink = Memory::default();
         assert_eq!(send(&sink, protocol, &[with_histogram(fine.clone())]).status, 204);
         let stored = sink.histogram("latency", 1000).unwrap();
-        // Index 4 of schema 10 ends where index 1 of schema 8 does; 5, 6 and 7 lie in index 2.
+        // The resolution is reduced from schema 10 to 8: bucket 4 becomes bucket 1, and buckets 5 to 7 become bucket 2.
         assert_eq!((stored.schema, stored.positive_spans), (8, vec![Span { offset: 1, length: 2 }]));
         assert_eq!(
             stored.counts,

@@ -11,7 +11,7 @@ const NOW: i64 = 1_797_555_618_000;
 /// A request: its `Content-Type` and its body.
 pub type Sent = (Option<&'static str>, Vec<u8>);
 
-/// Pushes `body` in chunks of `chunk` bytes and stores every piece.
+/// Imports `body`, pushing `chunk` bytes at a time and storing every decoded batch.
 pub fn run(mut import: Import, body: &[u8], chunk: usize) -> (Memory, Reply) {
     let (sink, mut all) = (Memory::default(), Stored::nothing());
     let outcome = body.chunks(chunk).chain([&[][..]]).try_for_each(|bytes| {

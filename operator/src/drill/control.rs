@@ -60,7 +60,7 @@ async fn reconcile(
         context.count(drill, &status);
         return Ok(Action::requeue(if has_finalizer(drill) { BUSY } else { IDLE }));
     }
-    // A stale cache could cause a PVC to be marked for a run that has already ended.
+    // Acting on a stale cached drill could disrupt an instance for a run that has already ended.
     if !context.is_current(drill).await? {
         return Ok(Action::requeue(BUSY));
     }
@@ -110,7 +110,7 @@ impl Context {
         Ok(found.is_some_and(|found| found.resource_version() == drill.resource_version()))
     }
 
-    /// Returns the name of another drill on the same cluster that has marked PVCs or is about to.
+    /// Returns the name of another drill on the same cluster that is taking instances down or is about to.
     fn other(&self, drill: &SarsenDrill) -> Option<String> {
         let all = self.all.state();
         let is_running = |other: &&SarsenDrill| {
@@ -168,8 +168,8 @@ impl Context {
         Ok(())
     }
 
-    /// Marks the PVCs of `instances`, or removes all of the drill's marks if it is `None`. Bypasses the cache, which
-    /// may not have a recent mark yet.
+    /// Annotates the PVCs of `instances` as targets of the drill, or removes all of its annotations if `instances` is
+    /// `None`. Bypasses the cache, which may not have a recent annotation yet.
     async fn mark(&self, drill: &SarsenDrill, key: &Key, instances: Option<&[String]>) -> Result<(), Error> {
         let api = Api::<PersistentVolumeClaim>::namespaced(self.shared.client.clone(), &key.namespace);
         let ours = ListParams::default().labels(&format!("{}={}", names::CLUSTER, key.name));

@@ -87,7 +87,7 @@ fn invalid_values_are_rejected_by_name() {
         ("resources.requests.cpus=1", "cpus"),
         ("resources.requests.cpu=-1", "/resources/requests/cpu"),
         ("resources.cpu=fast", "/resources/cpu"),
-        // This means 256 bytes, but the user probably meant MiB.
+        // A memory limit without a unit means 256 bytes, but the user probably meant MiB.
         ("resources.limits.memory=256", "/resources/limits/memory"),
         ("resources.memoryMax=256MB", "/resources/memoryMax"),
     ] {

@@ -144,7 +144,7 @@ impl Context {
         }
     }
 
-    /// Removes the finalizer. Publishes the verdict as an Event if the object is being deleted.
+    /// Removes the finalizer. If the object is being deleted, publishes the outcome (`verdict`) as an Event.
     async fn release(
         &self,
         object: &SarsenNamespace,
@@ -174,7 +174,7 @@ impl Context {
     }
 }
 
-/// Converts a failed request into a verdict. Only a 4xx response counts as a rejection.
+/// Converts a failed request into an `Applied` condition. Only a 4xx response counts as a rejection.
 fn verdict(error: database::Error) -> Verdict {
     match error {
         database::Error::Refused { message, status, .. } if status.is_client_error() => {

@@ -53,23 +53,23 @@ pub struct Verdict {
 }
 
 impl Verdict {
-    /// Returns the verdict for settings that are in effect.
+    /// Returns the `Applied` condition for settings that are in effect.
     pub fn applied() -> Verdict {
         Verdict { applied: Some(true), reason: "Applied", message: "the settings are applied".into() }
     }
 
-    /// Returns the verdict for a request that the database rejected permanently.
+    /// Returns the `Applied` condition for a request that the database rejected permanently.
     pub fn refused(why: String) -> Verdict {
         Verdict { applied: Some(false), reason: "Refused", message: why }
     }
 
-    /// Returns the verdict for an unavailable database.
+    /// Returns the `Applied` condition for an unavailable database.
     pub fn unreachable(why: String) -> Verdict {
         Verdict { applied: None, reason: "DatabaseSilent", message: why }
     }
 }
 
-/// Returns the next step, and the verdict to report if that step succeeds.
+/// Returns the next step, and the `Applied` condition to report if that step succeeds.
 pub fn decide(input: &Input) -> (Step, Verdict) {
     let object = input.object;
     let has_finalizer = has_finalizer(object);

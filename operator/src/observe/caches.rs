@@ -51,7 +51,7 @@ pub struct Triggers {
 }
 
 impl Caches {
-    /// Sets up watches for the namespace, and for the cluster-scoped kinds that `sight` permits.
+    /// Sets up watches for the namespace, and for the cluster-scoped kinds that the operator may read.
     pub fn watch(client: &Client, namespace: &str, capabilities: Capabilities) -> (Caches, Triggers) {
         let mut triggers = Triggers::default();
         let caches = Caches {

@@ -344,7 +344,7 @@ mod tests {
         assert_eq!(waits("SchedulingGated").unschedulable, None);
     }
 
-    /// Returns the trouble of a pod whose container has the given current and last states.
+    /// Returns the problem detected for a pod whose container has the given current and last states.
     fn troubled(state: Value, last: Value) -> Option<Trouble> {
         let mut object = ready();
         let container = &mut object["status"]["containerStatuses"][1];

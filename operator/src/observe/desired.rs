@@ -78,7 +78,8 @@ impl Observer {
                 "ConfigMap" => hash_of(&configs, name),
                 "Service" => hash_of(&services, name),
                 "PodDisruptionBudget" => {
-                    // Compare the contents too, because an edited budget could allow unsafe evictions.
+                    // Compare the PodDisruptionBudget's spec as well as its hash: a manual edit could allow unsafe
+                    // evictions.
                     let kept = |one: &&Arc<_>| render::is_budget(one, cluster, budget);
                     hash_of(&budgets, name).filter(|_| budgets.iter().any(|one| kept(&one)))
                 }

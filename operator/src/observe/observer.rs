@@ -54,7 +54,8 @@ pub struct ClusterCache {
     answered: Option<String>,
     /// When the lease was last renewed.
     lease: Option<Instant>,
-    /// Applied hash of the object of each unwatched kind. `None` if there is no object; no entry if that is unknown.
+    /// For each kind without a watch cache, the content hash of the cluster's object as last applied. `None` if there
+    /// is no such object; no entry if that is unknown.
     pub(super) unwatched: BTreeMap<String, Option<String>>,
     /// Names of the Secrets that are known to exist and have the required keys.
     pub(super) secrets: BTreeSet<String>,
@@ -112,7 +113,7 @@ impl Observer {
         describe_changes(cluster, &objects, &wanted, &mut pods);
         self.memory.lock().insert(key, memory);
         let secret = Api::<core::Secret>::namespaced(self.client.clone(), &namespace);
-        // The Secret is read only until the first pod exists. Pods mount it, so they imply that it was created.
+        // Check for the join token's Secret only until the first pod exists. Pods are created after that Secret.
         let has_token =
             !pods.is_empty() || secret.get_metadata_opt(&render::names::secret(&name)).await?.is_some();
         Ok(Observed {

@@ -134,8 +134,8 @@ impl Action {
         }
     }
 
-    /// Returns the key for tracking rejections. New instances share one subject per group, because each attempt may use
-    /// a different instance name.
+    /// Returns the key for tracking rejections. New instances share one key per group, because each attempt may use a
+    /// different instance name.
     pub fn subject(&self) -> Subject {
         let about = match self {
             Action::AddFinalizer | Action::RemoveFinalizer | Action::CreateToken => "",

@@ -39,7 +39,7 @@ fn leave(draft: &mut Draft, instance: &Instance, why: Leaving) {
     let Some((id, node)) = instance.node else {
         match why {
             Leaving::Abandoned => discard(draft, instance, "it never held data"),
-            // The node never joined, or has left the placement without a record.
+            // The node never joined, or left the database before the operator could record that on its PVC.
             Leaving::ScaleIn => depart(draft, instance),
         }
         return;

@@ -27,7 +27,7 @@ use std::collections::BTreeSet;
 pub fn is_founded(draft: &Draft) -> bool {
     let is_noted = |instance: &Instance| match instance.claim.map(|claim| (&claim.contents, &claim.volume)) {
         Some((Contents::Of(_), _)) => true,
-        // The volume may have been restored from a backup.
+        // The operator did not create this PVC. It may hold data restored from a backup.
         Some((Contents::Unknown, Some(_))) => !waits(instance),
         _ => false,
     };
@@ -75,20 +75,21 @@ pub fn is_discardable(draft: &Draft) -> bool {
     };
     draft.instances.all.values().any(|instance| {
         let is_lost = draft.evidence.contains_key(instance.name) && !instance.is_up();
-        // Abandoning an instance is final, because other instances may have been abandoned with it.
+        // Giving up an instance cannot be undone, because the operator may already be deleting other instances of the
+        // same creation attempt.
         (is_lost && is_needed(instance)) || (is_abandoned(instance) && instance.is_placed())
     })
 }
 
-/// Returns whether instances of an abandoned attempt are still running. No instance is created meanwhile, because it
-/// would join that attempt.
+/// Returns whether instances of an abandoned attempt to create the database are still running. No instance is created
+/// meanwhile, because it would join that attempt's cluster.
 pub fn is_ending(draft: &Draft) -> bool {
     draft.is_discardable
         && draft.instances.all.values().any(|instance| is_abandoned(instance) && answers(instance))
 }
 
-/// Returns whether the PVCs of abandoned instances may be deleted. Until then they mark the attempt as void, including
-/// for instances that come back later.
+/// Returns whether the PVCs of an abandoned attempt to create the database may be deleted. Until then they record that
+/// the attempt was abandoned, in case an unreachable instance of that attempt comes back.
 pub fn is_over(draft: &Draft) -> bool {
     !draft.instances.all.values().any(|instance| {
         let has_volume = instance.claim.is_some_and(|claim| claim.volume.is_some());
@@ -157,7 +158,7 @@ pub fn advance(draft: &mut Draft) {
         }
         return;
     }
-    // An instance of the previous creator's database may still come back.
+    // Do not create a second database while an instance of the abandoned first attempt may still come back.
     if instances().any(|instance| creates(instance) && is_abandoned(instance)) && !is_over(draft) {
         return;
     }

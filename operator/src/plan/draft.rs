@@ -116,7 +116,7 @@ impl<'a> Draft<'a> {
         self.plan.deferrals.push(Deferral { instance: instance.into(), reason, message: message.into() });
     }
 
-    /// Returns whether all gates pass. Records the first failing gate as a deferral.
+    /// Returns whether all preconditions in `gates` hold. Records the first failure as the reason for postponing.
     pub fn may(&mut self, instance: &str, gates: impl IntoIterator<Item = Gate>) -> bool {
         let Some((reason, message)) = gates.into_iter().find_map(Result::err) else { return true };
         self.defer(instance, reason, message);

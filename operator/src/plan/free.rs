@@ -58,7 +58,7 @@ fn free(draft: &mut Draft, instance: &Instance) {
         return;
     }
     let mut gates = vec![gates::mode(spec, false)];
-    // An instance without data needs no safety gates, and must not delay the creation of the database.
+    // An instance without data needs no safety checks, and must not delay the creation of the database.
     if replace::may_hold_data(draft, instance) {
         gates.extend([
             gates::database(observed).map(drop),
@@ -78,8 +78,8 @@ fn free(draft: &mut Draft, instance: &Instance) {
     }
 }
 
-/// Adds the manual override to a failed gate's message. It suggests force-deleting the pod, because a replacement would
-/// needlessly copy all the data.
+/// Adds advice to the message of a failed precondition: the user can force-delete the pod. It does not suggest a
+/// replacement, which would needlessly copy all the data.
 fn with_override(gate: Gate, instance: &Instance, machine: &str) -> Gate {
     let advice = format!("if machine {machine} is permanently down, {}", manual_override(instance));
     gate.map_err(|(reason, message)| match reason {

@@ -134,7 +134,7 @@ pub fn infrastructure(spec: &ClusterSpec, instances: &Instances, requested: bool
     for instance in there {
         let Some(machine) = instances.machine(instance) else { continue };
         machines.insert(machine);
-        // If the user has declared an instance lost, the cause is known.
+        // An instance that the user asked to replace is a known loss, so it does not suggest a network failure.
         let is_declared_lost = instance.claim.is_some_and(|claim| claim.replace);
         if instances.machine_is_away(instance) && !instance.is_up() && !is_declared_lost {
             away.insert(machine);

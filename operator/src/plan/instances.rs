@@ -136,7 +136,7 @@ impl<'a> Instance<'a> {
         self.claim?.replaces.as_ref()
     }
 
-    /// Returns whether the instance is a database node past standby, so that it holds or has held shards.
+    /// Returns whether the instance has joined the database and is no longer a standby, so it holds or has held shards.
     pub fn is_placed(&self) -> bool {
         self.node.is_some_and(|(_, node)| node.state != NodeState::Standby)
     }

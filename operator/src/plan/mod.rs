@@ -74,7 +74,7 @@ pub struct Plan {
     pub status: ClusterStatus,
     /// Latest time for the next reconcile, even if no watched object changes.
     pub again: Option<Ms>,
-    /// Subjects of actions that were omitted because they are backing off after a rejection.
+    /// Kinds and targets of the actions that were omitted because they are backing off after a rejection.
     pub held: BTreeSet<Subject>,
     /// Health summary for the drill controller. `None` if no node responds.
     pub health: Option<drill::HealthSummary>,
@@ -162,8 +162,8 @@ fn advance(draft: &mut Draft) {
     }
 }
 
-/// Records each instance's node ID, cluster ID and machine on its PVC, while they can still be observed. The cluster ID
-/// marks the database as founded, so it is not recorded earlier.
+/// Records each instance's node ID, cluster ID and machine on its PVC, while they can still be observed. A recorded
+/// cluster ID means that the volume may hold client data, so it is recorded only once clients may write.
 fn identity(draft: &mut Draft) {
     let observed = draft.observed;
     let database = observed.database.as_ref().filter(|_| draft.is_founded);

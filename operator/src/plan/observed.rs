@@ -359,7 +359,8 @@ pub struct Node {
     pub instance: String,
     pub state: NodeState,
     pub health: Health,
-    /// Number of other live nodes that recently heard from this node, and the number that could have.
+    /// Number of other live nodes that recently heard from this node, and the total number of nodes that could report
+    /// on it.
     pub seen_by: Option<(u32, u32)>,
     /// Number of bytes that the node still has to copy.
     pub bytes_left: u64,

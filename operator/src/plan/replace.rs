@@ -99,7 +99,7 @@ pub fn advance(draft: &mut Draft) {
 }
 
 fn begin(draft: &mut Draft, old: &Instance) {
-    // The instance already has a replacement. In a void creation attempt there is no data to take over, so continue.
+    // The instance already has a replacement. Skip it, unless the attempt to create the database is being discarded.
     if draft.instances.successor(old.name).is_some() && !draft.is_discardable {
         return;
     }
@@ -114,7 +114,8 @@ fn begin(draft: &mut Draft, old: &Instance) {
     }
 }
 
-/// Checks the gates of a replacement, starting with `mode`. `requested` is true if the user asked for it.
+/// Checks the preconditions for replacing an instance. `mode` is the result of the `failurePolicy.mode` check, which is
+/// reported first. `requested` is true if the user asked for the replacement.
 fn may_replace(draft: &mut Draft, old: &Instance, mode: gates::Gate, requested: bool) -> bool {
     let (observed, spec) = (draft.observed, draft.spec);
     let advice = "or annotate the claims of the lost instances with sarsen.dev/replace=true";
@@ -140,8 +141,8 @@ pub fn make(draft: &mut Draft, old: &Instance, why: &str) {
     }
 }
 
-/// Returns whether the instance is in the placement and may hold data. Assumes that it does if the database is
-/// unreachable, unless the creation attempt is void.
+/// Returns whether the instance is assigned shards and may hold data. Assumes that it does if the database is
+/// unreachable, unless the attempt to create the database is being discarded.
 pub fn may_hold_data(draft: &Draft, instance: &Instance) -> bool {
     !draft.is_discardable && (draft.observed.database.is_none() || instance.is_placed())
 }
@@ -201,7 +202,8 @@ fn before_commit(draft: &mut Draft, new: &Instance, old: &Instance) {
         return;
     };
     let is_down = node.health == Health::Down;
-    // A planned replacement drains a live instance. An unreachable instance may return until it counts as lost.
+    // A replacement to grow a volume drains a reachable instance. An unreachable instance may still return, so wait
+    // until it counts as lost.
     let is_due = (planned && !is_down) || lost(draft, old).is_some();
     // Nothing needs to be done while a reachable old instance is being drained.
     if (is_committed && !is_down) || !is_due || node.health == Health::Suspect || draft.is_disruptive() {

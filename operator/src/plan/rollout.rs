@@ -73,7 +73,8 @@ fn waits(draft: &mut Draft) -> Option<(Reason, String)> {
         (Span::seconds(u64::from(rollout.min_ready_seconds)), rollout.max_unavailable_in_group as usize);
     let next =
         in_order(draft).find(|instance| is_outdated(draft.observed, instance) && instance.is_healthy())?;
-    // An instance that may be lost does not count as unavailable here. The quorum gate checks each shard without it.
+    // An instance that may be lost does not block the rollout here. A separate check ensures that every shard keeps a
+    // majority without it.
     let counts = |instance: &Instance| {
         let holds = match instance.role {
             Role::Member => true,

@@ -159,7 +159,8 @@ pub fn gates(draft: &mut Draft) {
                 && !database.is_being_filled(id)
                 && (serves || database.initializing(id) == 0)
         });
-        // An open gate stays open while the node is briefly unreachable, because the pod is unready then anyway.
+        // A true readiness gate stays true while the node is briefly unreachable, because the pod is unready then
+        // anyway.
         let open = match pod.gate {
             Some(true) => holds,
             // The PVC must record the cluster ID before clients can write.

@@ -33,7 +33,8 @@ fn try_heal(draft: &mut Draft) -> Gate {
     let Grace::After(grace) = spec.failure_policy.zone_loss_grace else {
         return wait(format!("group {group} is unavailable, and failurePolicy.zoneLossGrace is Never"));
     };
-    // The grace period starts when the last instance became suspect. An instance without evidence failed only recently.
+    // The grace period starts at the latest recorded failure in the group. Keep waiting if an instance's failure is not
+    // recorded yet.
     let since: Option<Vec<_>> = silent.iter().map(|it| Some(it.claim?.suspect.as_ref()?.since)).collect();
     let Some(since) = since.and_then(|since| since.into_iter().max()) else { return Ok(()) };
     if !draft.has_elapsed(since, grace) {

@@ -58,7 +58,7 @@ fn text(cluster: &SarsenCluster) -> String {
     settings.insert("replication_factor".into(), cluster.spec.replication_factor.into());
     if security::web_config(cluster).is_some() {
         settings.insert("web_config_file".into(), format!("{MOUNT}/{WEB_FILE}").into());
-        // Replaces the `preStop` hook that calls `/drain`, which cannot authenticate.
+        // With authentication or TLS, a `preStop` hook cannot call `/drain`, so the node flushes on shutdown instead.
         settings.insert("shutdown_flush".into(), true.into());
     }
     serde_saphyr::to_string(&settings).expect("BUG: cannot serialize settings")

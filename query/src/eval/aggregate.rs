@@ -202,7 +202,7 @@ impl Evaluator<'_> {
         let mut vector = self.eval_vector(&aggregate.expr, steps)?;
         let limit = aggregate.op == AggregateOp::Limitk;
         if !limit {
-            // A step that selects nothing ignores nothing.
+            // As in Prometheus, a step that selects no series does not report ignored histograms.
             let mut histograms = vector.iter().flat_map(|s| &s.column.histograms);
             if histograms.any(|(step, _)| parameter[*step as usize] >= 1.0) {
                 self.ignored_histograms(aggregate);

@@ -361,7 +361,7 @@ impl Matcher<'_> {
                     (None, Some(_)) => (Side::Series(i), Side::Filled),
                     (None, None) => continue,
                 };
-                // Operands that the operator does not take are no match.
+                // A pair whose types the operator does not support is not counted as a match.
                 let Ok(result) = self.apply(step, pair) else { continue };
                 if std::mem::replace(&mut met, true) && one_to_one {
                     // Fail even if a comparison would filter out one match, so that the error is independent of values.

@@ -46,7 +46,8 @@ impl Trace {
 /// The start time of a subexpression and the read totals at that time.
 pub struct TraceStart(Instant, Read);
 
-/// Queries nest deeply, so only `explained` may keep a stack frame while subexpressions are evaluated.
+/// Queries nest deeply, so stack space is scarce: of these methods, only `explained` may stay on the stack while
+/// subexpressions are evaluated.
 impl Evaluator<'_> {
     /// Runs `evaluate` and, if tracing is enabled, records its cost for `span`. `series` counts the result's series.
     pub fn explained<T>(

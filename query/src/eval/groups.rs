@@ -136,7 +136,7 @@ impl<'a, A: State> Groups<'a, A> {
         }
     }
 
-    /// Returns the result series. Calls `report` with a metric name and the notes from summing histograms.
+    /// Returns the result series. Calls `report` with a metric name and the warnings and infos from summing histograms.
     pub fn finish(self, report: impl Fn(&str, &Notes)) -> Vec<Series> {
         let finish = |group: Group<A>| {
             let mut column = Column {

@@ -14,7 +14,7 @@ pub fn is_ordered(expr: &Expr) -> bool {
         Kind::Paren(inner) | Kind::Unary(_, inner) => is_ordered(inner),
         Kind::Binary(binary) => is_binary_ordered(binary),
         Kind::Aggregate(aggregate) => {
-            // Groups are ordered by their first members.
+            // An aggregation keeps the order of its input: groups are ordered by their first series.
             matches!(aggregate.op, AggregateOp::Topk | AggregateOp::Bottomk) || is_ordered(&aggregate.expr)
         }
         Kind::Call(call) => match call.function.order {

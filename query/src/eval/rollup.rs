@@ -235,7 +235,7 @@ impl<'a> Evaluator<'a> {
         if !notes.is_empty() {
             self.annotations.lock().note(rollup.span, name, notes);
         }
-        // The names of native histograms have no suffix.
+        // Check the name only for float results, because native histogram names have no counter suffix.
         if rollup.function.wants_counter
             && !name.is_empty()
             && !looks_like_counter(name)

@@ -64,7 +64,8 @@ impl Samples {
         self.resets.clear();
     }
 
-    /// Appends a histogram from a subquery. Resets are detected again, since its hint refers to another predecessor.
+    /// Appends a histogram computed by a subquery. Its counter reset hint refers to a different preceding sample, so
+    /// the reset is detected again.
     pub fn push_computed(&mut self, time: i64, histogram: &Arc<FloatHistogram>) {
         let before = self.histograms.values.last();
         let was_reset = before.is_some_and(|before| histogram.was_reset_since(before));

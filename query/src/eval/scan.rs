@@ -89,7 +89,8 @@ impl Evaluator<'_> {
                     let column = &mut columns[at];
                     compute(&mut state, index, column)?;
                     size_max = size_max.max(column.size());
-                    // Histograms can be far larger than those that determined the batch's length.
+                    // Charge buffered histograms to the memory budget: they can be far larger than estimated when
+                    // sizing the batch.
                     if batch.len() > 1 && !column.histograms.is_empty() {
                         held.join(self.budget.hold(column.size())?);
                     }

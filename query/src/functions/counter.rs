@@ -167,7 +167,8 @@ impl Rate {
         if origin.is_some() {
             resets = &resets[1..];
         }
-        // Unlike `idelta`, `delta` does not also report the histograms as counters.
+        // For incompatible buckets, `delta` emits only this warning. `idelta` also warns that the histograms are not
+        // gauges.
         if !self.counter && !levels[first].is_compatible(&levels[last]) {
             notes.add(Note::MixedLayouts);
             return None;
@@ -357,9 +358,9 @@ struct ChangeCounter {
     is_anchored: bool,
     /// Whether a restart indicated by start timestamps also counts.
     use_starts: bool,
-    /// Returns whether a pair of adjacent floats counts.
+    /// Returns whether two adjacent floats count as a change or reset.
     floats: fn(f64, f64) -> bool,
-    /// Returns whether the histogram at an index and its predecessor count.
+    /// Returns whether the histogram at an index counts as a change or reset from its predecessor.
     histograms: fn(&Samples, usize) -> bool,
     /// Cumulative count at each sample, with floats and histograms merged in time order.
     counts: Vec<u32>,

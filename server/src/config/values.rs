@@ -53,7 +53,7 @@ impl Setting for Name {
 
     fn parse(text: &str) -> Option<Self> {
         let is_valid = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
-        // `--fork no` must not start a fork called "no".
+        // Reject booleans, so that a user who writes `--fork no` does not fork the cluster under the name "no".
         let is_switch = bool::parse(text).is_some();
         (!text.is_empty() && text.chars().all(is_valid) && !is_switch).then(|| Name(text.to_owned()))
     }

@@ -98,7 +98,7 @@ impl Read {
         Ok(response)
     }
 
-    /// Responds with a stream of any length. The timeout applies to each piece.
+    /// Responds with a stream of any length. The timeout applies to each chunk, not to the whole response.
     pub async fn stream(self, gzip: Option<gzip::Stream>, pieces: impl Pieces) -> Result<Response, ApiError> {
         let guard = self.request.extensions.get::<Client>().map(Client::abort_on_disconnect);
         pieces::respond(self.db, self.scope, guard, gzip, pieces).await

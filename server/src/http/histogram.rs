@@ -78,7 +78,7 @@ mod tests {
         );
     }
 
-    /// A deliberate difference: Prometheus omits this bucket.
+    /// Unlike Prometheus, Sarsen deliberately lists a zero bucket with a negative count.
     #[test]
     fn a_zero_bucket_with_a_negative_count_is_listed() {
         let histogram = Histogram {

@@ -20,7 +20,7 @@ use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
-/// Maximum input bytes to decompress at once. Gzip expands by at most 1,032 times, so this yields about one piece.
+/// Maximum input bytes to decompress at once. Gzip expands by at most 1,032 times, so this yields about 1 MiB.
 const COMPRESSED_BYTES: usize = 1 << 10;
 
 /// Maximum time that an import keeps retrying one batch while the node is busy.
@@ -68,7 +68,7 @@ pub async fn lines(State(app): State<Arc<App>>, request: Request<Body>) -> Respo
     run(upload.map_err(Failure::Api), &parts.headers, body).await
 }
 
-/// Receives and stores the body, and responds with an account of it.
+/// Receives and stores the body, and responds with the outcome.
 async fn run(upload: Result<Upload<'_>, Failure>, headers: &HeaderMap, body: Body) -> Response {
     let mut upload = match upload {
         Ok(upload) => upload,
@@ -97,8 +97,8 @@ struct Upload<'a> {
     import: Import,
     /// The timestamp of samples that have none.
     assigned_time: Option<Timestamp>,
-    /// Whether the body is in an exposition format. Those may be buffered, and are mostly sent by clients that do not
-    /// wait long.
+    /// Whether the body is in a Prometheus exposition format. Such bodies may be buffered whole, and mostly come from
+    /// clients with short timeouts.
     is_text: bool,
     batch: Arc<Batch>,
     /// One permit for each [`BODY_UNIT_BYTES`] of buffered text.
@@ -109,7 +109,8 @@ struct Upload<'a> {
 }
 
 impl<'a> Upload<'a> {
-    /// `import` creates the decoder, which takes over the scope's labels and adds them while it parses.
+    /// Starts an upload. The callback `import` creates the decoder, which adds the request's extra labels while it
+    /// parses.
     fn new(
         app: &'a App,
         mut writer: RequestWriter<'a>,
@@ -152,7 +153,7 @@ impl<'a> Upload<'a> {
         self.store_pieces().await
     }
 
-    /// Buffers decompressed bytes, and stores the pieces that they complete.
+    /// Buffers decompressed bytes, and stores each batch of lines that is now complete.
     async fn take(&mut self, bytes: &[u8]) -> Result<(), Failure> {
         if bytes.is_empty() {
             return Ok(());
@@ -160,7 +161,7 @@ impl<'a> Upload<'a> {
         self.import.push(bytes)?;
         self.store_pieces().await?;
         if self.is_text {
-            // The gate is guaranteed to hold one body of the maximum size, but no more.
+            // Reserve no more than the maximum body size: the shared memory budget may be too small for more.
             let held = (self.import.waiting() as u64).min(self.app.config.limits.write_body_bytes_max.0);
             let units = held.div_ceil(BODY_UNIT_BYTES) as usize;
             self.memory.truncate(units);
@@ -176,14 +177,15 @@ impl<'a> Upload<'a> {
             let stored = self.store().await?;
             self.stored.add(stored);
             self.lines = self.import.lines();
-            // A piece without samples awaits nothing, and a run of those would occupy the thread.
+            // Storing a batch without samples never yields, so many such batches in a row would block the runtime's
+            // thread.
             tokio::task::yield_now().await;
         }
         Ok(())
     }
 
-    /// Stores the current piece, retrying while the node is busy. Failing instead would force the sender to restart a
-    /// long upload.
+    /// Stores the current batch of lines, retrying while the node is busy. Failing instead would force the sender to
+    /// restart a long upload.
     async fn store(&mut self) -> Result<Stored, Failure> {
         let is_short_text = self.is_text && self.lines == 0 && self.import.is_last();
         let until = Instant::now() + if is_short_text { Duration::ZERO } else { RETRY_TIMEOUT };

@@ -19,18 +19,19 @@ use tokio_stream::wrappers::ReceiverStream;
 
 pub const PIECE_BYTES: usize = 1 << 20;
 
-/// Number of bytes held back from each piece. Two, because a JSON line is still valid without its line break.
+/// Number of trailing bytes of each chunk that are sent only with the next chunk, so that a truncated response ends in
+/// an invalid record. One is too few, because a JSON line is still valid without its line break.
 const HELD_BYTES: usize = 2;
 
 pub trait Pieces: Send + 'static {
     /// Description of the response, for log messages.
     const NAME: &str;
 
-    /// Returns the next piece, and whether it is the last. May block.
+    /// Returns the next chunk of the response, and whether it is the last. May block.
     fn next(&mut self, reader: &Reader) -> Result<(Vec<u8>, bool), Error>;
 }
 
-/// Streams all pieces as a response. An error in the first piece is returned, so it can set the HTTP status. A later
+/// Streams all chunks as a response. An error in the first chunk is returned, so it can set the HTTP status. A later
 /// error aborts the body, so that the client cannot mistake it for complete. Stops when the client disconnects.
 pub async fn respond<P: Pieces>(
     db: Arc<Database>,

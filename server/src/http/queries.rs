@@ -12,7 +12,7 @@ use database::query_log::shorten;
 use model::Timestamp;
 use std::sync::Arc;
 
-/// `GET /api/v1/status/queries`. Needs no query permit, so it works even when the query gate is full.
+/// `GET /api/v1/status/queries`. Bypasses the query concurrency limit, so it works even when that limit is reached.
 pub async fn list(State(app): State<Arc<App>>) -> Response {
     answer(&app.resources.query_log.list())
 }

@@ -27,7 +27,7 @@ pub async fn buildinfo() -> Response {
     ))
 }
 
-/// `/api/v1/status/runtimeinfo`. The fields that describe Go's runtime have the values of an unconfigured one.
+/// `/api/v1/status/runtimeinfo`. The fields that describe Go's runtime have Go's default values.
 pub async fn runtimeinfo(State(app): State<Arc<App>>) -> Response {
     let (is_loaded, loaded_at) = app.config.last_load();
     let hostname = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
@@ -78,7 +78,7 @@ pub async fn flags(State(app): State<Arc<App>>) -> Response {
 /// `/api/v1/status/tsdb`
 pub fn tsdb(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
     let db = context.unrestricted()?;
-    // These select series in VictoriaMetrics.
+    // Reject VictoriaMetrics's filter parameters, which this route would otherwise silently ignore.
     if let Some(name) = ["match[]", "date", "focusLabel"].into_iter().find(|name| params.get(name).is_some())
     {
         let text = "this route covers all series in memory; /api/v1/status/cardinality takes `match[]`, `time` and `label`";

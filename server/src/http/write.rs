@@ -78,7 +78,7 @@ pub(super) enum Failure {
     Refused(Refusal),
     /// The database could not store the data.
     Store(model::Error),
-    /// Any other error, such as a full gate or a body that could not be received.
+    /// Any other error, such as an exceeded concurrency limit or a body that could not be received.
     Api(ApiError),
 }
 

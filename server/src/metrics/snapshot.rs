@@ -244,7 +244,8 @@ impl Snapshot {
         }
     }
 
-    /// Heartbeats do not carry memory usage, so the web UI finds that of other nodes here, by the `node` label.
+    /// Adds the metrics of the machine. Heartbeats do not carry memory usage, so the web UI queries these metrics by
+    /// their `node` label to show it for other nodes.
     fn machine(&mut self, status: &Status, clock: &Clock, resident_bytes: Option<u64>) {
         let view = &status.view;
         let report =

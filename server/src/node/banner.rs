@@ -52,7 +52,7 @@ fn text(config: &Config, scheme: &str, address: SocketAddr, view: &View, token: 
     text
 }
 
-/// Returns the flags that protect another node as this one is protected, each with a leading space.
+/// Returns the flags that give another node this node's TLS and authentication settings, each with a leading space.
 fn protection(config: &Config) -> String {
     let mut flags = String::new();
     for (line, (key, mut value)) in config::entries().zip(config.values()) {

@@ -115,8 +115,9 @@ fn save_token(
     Ok(())
 }
 
-/// Waits until this node is assigned shards, the cluster has data, or the timeout expires. Serving earlier could let
-/// the cluster's first write fix a placement that excludes this node. A standby node gets no shards and does not wait.
+/// Waits until this node is assigned shards, the cluster has data, or the timeout expires. If it served earlier, the
+/// cluster's first write could finalize a shard assignment that excludes this node. A standby node gets no shards and
+/// does not wait.
 async fn await_shards(app: &App, cluster: &cluster::node::Node) {
     if app.config.standby {
         return;

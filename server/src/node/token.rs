@@ -37,7 +37,8 @@ impl Token {
     /// literally, because the user cannot know it yet.
     pub fn argument(&self, dir: &Path) -> String {
         match self {
-            // A configured token is saved to the file too, and another shell would not have this one's variables.
+            // Refer to the token file even for a configured token, because another shell may lack the environment
+            // variable.
             Token::Given(_) | Token::Saved(_) => {
                 format!("\"$(cat {})\"", shell_word(&path(dir).to_string_lossy()))
             }
@@ -134,7 +135,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let [old, new] = ["old", "new"].map(|text| Secret::parse(text).unwrap());
         save(dir.path(), &old).unwrap();
-        // A second name for the file shows whether it is modified in place.
+        // A hard link shows whether the file is replaced or modified in place.
         fs::hard_link(path(dir.path()), dir.path().join("link")).unwrap();
         save(dir.path(), &new).unwrap();
         assert!(is_saved(dir.path(), &new));

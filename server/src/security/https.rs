@@ -63,9 +63,9 @@ enum Version {
 pub struct Https {
     pub config: Arc<ServerConfig>,
     client_auth: ClientAuth,
-    /// The names of which a client's certificate needs one. `None` allows all, and an empty list allows none.
+    /// Allowed subject alternative names of client certificates. `None` allows all, and an empty list allows none.
     allowed_names: Option<Vec<String>>,
-    /// Settings that are valid, but keep clients out.
+    /// Warnings about settings that are valid but prevent clients from connecting.
     pub(super) warnings: Vec<&'static str>,
 }
 

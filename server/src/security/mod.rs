@@ -126,7 +126,7 @@ impl Security {
                 )
             })
         };
-        // Clients without credentials can read conditions, so the sentence is fixed.
+        // Unauthenticated clients can read this message, so it must not include the error's details.
         let load_error = self.load_error.lock().is_some().then(|| {
         "changed certificates or credentials cannot be used, and the previous ones remain in use; the node's log has the cause"
             .to_owned()

@@ -63,7 +63,7 @@ pub struct Web {
     pub https: Option<Https>,
     /// Headers added to every response.
     pub headers: HeaderMap,
-    /// Settings that are valid, but probably not meant.
+    /// Warnings about settings that are valid but probably unintended.
     pub warnings: Vec<&'static str>,
     allows_plain: bool,
     /// Whether there are users but no `user_roles`, which makes every user an admin.
@@ -219,7 +219,8 @@ impl File {
                 // A plain Prometheus file assigns no roles, so every user is an admin.
                 None => Some(Role::Admin.into()),
             };
-            // Check the hash first: only then is the name known to be a name.
+            // Validate the password hash before quoting the user name in an error. In a malformed entry, the name may
+            // be a misplaced secret.
             accounts
                 .add_user(name.clone(), hash.value.clone(), roles.unwrap_or_default())
                 .with_context(|| place(path, hash))?;

@@ -80,7 +80,8 @@ fn request() -> impl Strategy<Value = (Vec<u8>, String)> {
     ];
     let body = prop::collection::vec(select(parts), 0..6);
     let query = select(vec![("a", "a"), ("{a=\"<\"}", "%7Ba=%22%3C%22%7D")]);
-    // `None` is a body with a length; otherwise the text after the last chunk's size.
+    // `None` sends a `Content-Length` body. `Some` sends a chunked body, and holds the text after the last chunk's
+    // size.
     let chunked = select(vec![None, Some("\r\n\r\n"), Some(";a=b\r\nTrailer: x\r\n\r\n")]);
     (body, query, chunked, select(vec!["\r\n", "\n"]), select(vec!["", "\r\n"])).prop_map(
         |(parts, (query, escaped), chunked, eol, extra)| {
@@ -111,7 +112,8 @@ fn pipelined_requests_arrive_unchanged_however_they_are_cut() {
         for cut in cuts {
             stream.write_all(&bytes[sent..cut]).unwrap();
             sent = cut;
-            // Waiting for the responses makes the server read up to the cut before it gets more.
+            // Wait for the responses so far, which makes the server read up to the split point before more bytes
+            // arrive.
             while let Some((request, echo)) = waiting.next_if(|(request, _)| answered + request.len() <= sent) {
                 prop_assert_eq!(read_response(&mut stream), (200, echo.clone()));
                 answered += request.len();

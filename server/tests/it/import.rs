@@ -63,7 +63,7 @@ fn an_import_that_breaks_off_says_how_far_it_came() {
 #[test]
 fn protobuf_that_begins_like_gzip_is_stored() {
     let node = Node::start();
-    // The first byte is the length of the family, 31.
+    // The first byte is the message length, 31, which is also the first byte of gzip's magic number.
     let body = [b"\x1f\x0a\x0ename_of_length\x18\x01\x22\x0b\x12\x09\x09", &1f64.to_le_bytes()[..]].concat();
     assert_eq!(
         node.post("/metrics/job/a", &[("Content-Type", "application/vnd.google.protobuf")], &body).status,

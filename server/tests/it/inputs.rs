@@ -88,7 +88,8 @@ fn urls_and_forms_are_as_long_as_dashboards_write_them() {
         let names: Vec<String> = (0..count).map(|pod| format!("pod-{pod:010}")).collect();
         format!("up{{job=~\"prom|{}\"}}", names.join("|"))
     };
-    // Send 6,000 pods in a form and 60,000 in a URL. The URL with 3,900 is too long for hyper only after escaping.
+    // Send a regex with 6,000 pod names in a form, and one with 60,000 in a URL. With 3,900 names, the URL is too long
+    // for hyper only after escaping.
     let kind = "Content-Type: application/x-www-form-urlencoded\r\n";
     let form = format!("time={time}&query={}", pods(6_000));
     let (status, text) = connection.ask("POST", b"/api/v1/query", kind, form.as_bytes());

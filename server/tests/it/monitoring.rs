@@ -51,7 +51,8 @@ fn dashboards_and_alerts_work_on_the_metrics_of_a_real_cluster() {
     let alerts = alerts();
     for (_, expr) in &alerts {
         for matchers in query::parser::parse(expr).unwrap().selectors() {
-            // A healthy node has no series for failed requests, so only equalities are checked by value.
+            // Only check that the labels of non-equality matchers exist, because a healthy node has no series that
+            // match selectors for failed requests.
             let matchers = matchers.iter().map(|matcher| match matcher.op {
                 model::MatchOp::Equal => format!("{}={:?}", matcher.name, matcher.value),
                 _ => format!("{}!=\"\"", matcher.name),

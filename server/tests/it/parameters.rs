@@ -42,7 +42,7 @@ fn example(path: &str) -> (String, bool) {
         "cluster/autopilot" => ("?paused=true", false),
         "cluster/lease" => ("?holder=x&ttl_s=600", false),
         "cluster/throttle" => ("?bytes_per_second=1000", false),
-        // A new route is tested here, as one without a dry run.
+        // Routes not listed above are tested too, and are assumed not to support `dry_run`.
         _ => ("", false),
     };
     let values =
@@ -66,7 +66,7 @@ fn state(node: &Node) -> Value {
     ])
 }
 
-/// Starts a node with one current sample and one that awaits its purge.
+/// Starts a node with one current sample and one that has expired but is not deleted yet.
 fn filled() -> Node {
     let node = Node::with(&[("SARSEN_SELF_SCRAPE_INTERVAL", "0"), ("SARSEN_HTTP_DELETE_SERIES", "yes")]);
     let now = server::time::now().0;

@@ -1,4 +1,4 @@
-//! Mistyped values, and text that a terminal would obey.
+//! Tests that mistyped values are rejected, and that terminal escape sequences in output are neutralized.
 
 use crate::node::{Node, request, sarsen};
 use ingest::remote_write::encode::Series;

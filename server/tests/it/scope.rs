@@ -1,4 +1,4 @@
-//! Walks the table of routes: the parameters of other databases that restrict or label series are obeyed or refused.
+//! Tests that every route either obeys or rejects the parameters that other databases use to filter or label series.
 
 use crate::node::{Node, request};
 use crate::parameters::{METHODS, routes_of, with, write_example};

@@ -31,7 +31,7 @@ pub enum Mistake {
     DeleteBlocksOnly,
     /// A deletion skips the blocks.
     DeleteHeadOnly,
-    /// Compaction skips all cells from the head's oldest row on, so one sender with an old clock stops it.
+    /// Compaction skips every time range from the oldest in-memory sample on, so one sender with a slow clock stops it.
     WaitForOldestRow,
 }
 

@@ -50,7 +50,8 @@ impl Files {
     pub fn new(vfs: Arc<dyn Vfs>, cache_bytes: u64) -> Arc<Files> {
         let parts = (cache_bytes / PART_BYTES_MIN).clamp(1, 64);
         let options = OptionsBuilder::new()
-            // The cache would round the count up to a power of two. Round down to keep the shards large enough.
+            // The cache would round its shard count up to a power of two. Round down to keep the cache shards large
+            // enough.
             .shards(1 << parts.ilog2())
             .weight_capacity(cache_bytes)
             .build()

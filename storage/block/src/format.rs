@@ -225,7 +225,8 @@ impl Footer {
         footer_len(self.version)
     }
 
-    /// Returns a fingerprint made of the tail's checksums. With the id and the length, it identifies the file.
+    /// Returns a fingerprint made of the checksums at the end of the file. With the block id and the file length, it
+    /// identifies the file.
     pub fn seal(&self) -> u64 {
         u64::from(self.checksums) << 32 | u64::from(crc32fast::hash(&self.encode()))
     }

@@ -210,7 +210,7 @@ impl Reader {
         match self.files.open(self.pages, &self.meta().path) {
             Ok(file) => Ok(file),
             Err(e) => match self.detached.get() {
-                // The file was detached and deleted after the first check.
+                // Another thread deleted the file in the meantime, but kept a handle open for running queries.
                 Some(Some(file)) => Ok(file.clone()),
                 _ => Err(self.failed(0, e)),
             },

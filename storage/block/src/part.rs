@@ -32,11 +32,11 @@ pub(super) const SYNC_BYTES: u64 = 32 << 20;
 /// Read size in bytes for scanning an existing part file.
 const READ: usize = 32 * PAGE;
 
-/// An incomplete imported block. Pieces may be written from any thread.
+/// A block file that is partly copied from another node. Its pages may be written from any thread.
 pub struct Part {
     path: PathBuf,
     footer: Footer,
-    /// The tail without the footer; starts with the page checksums.
+    /// The page checksums and window digests from the end of the file.
     checksums: Vec<u8>,
     file: Box<dyn File>,
     /// Whether each page is present in the file.
@@ -83,7 +83,7 @@ impl Part {
         let begun = file.allocate(block.bytes).and_then(|()| {
             file.write_all_at(tail, block.tail_at())?;
             if block.bytes < SYNC_BYTES {
-                // A small block is cheaper to copy again than to fsync here.
+                // Skip the fsync for a small block: copying it again after a crash is cheaper.
                 return Ok(());
             }
             file.sync_data()?;
@@ -175,7 +175,7 @@ impl Part {
         Ok(outcome?)
     }
 
-    /// Returns whether a write or fsync has failed. If so, the part must not be finished.
+    /// Returns whether a write or fsync has failed. If so, the import must not be completed.
     pub fn has_failed(&self) -> bool {
         self.failed.load(Relaxed)
     }

@@ -240,7 +240,7 @@ impl Reader {
         Ok(())
     }
 
-    /// Returns the texts of [`Reader::each_text`] whose posting lists intersect `series`.
+    /// Returns the values of the label `name`, or the label names if `name` is `None`, that occur in `series`.
     fn texts_among(&self, name: Option<&str>, series: &[u32]) -> Result<Vec<String>> {
         let mut texts = Vec::new();
         self.each_text(name, |text, list| {

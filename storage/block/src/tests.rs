@@ -332,7 +332,7 @@ fn a_page_of_another_file_is_corrupt() {
     let ours = build(&small());
     let (theirs, _) = in_memory(Header { id: 7, ..header() }, WINDOW_MS, fill(&small())).unwrap();
     let body = open(&ours).unwrap().footer().body_len();
-    // Same body with the other file's tail. The page checksums differ only because of the block id.
+    // Combine one file's pages with the other file's checksums and footer. The checksums differ only by the block id.
     let mixed = [&ours[..body], &theirs[body..]].concat();
     assert_eq!(ours[..body], theirs[..body]);
     let reader = open(&mixed).unwrap();

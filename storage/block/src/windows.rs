@@ -114,7 +114,7 @@ impl Reader {
         let digest = Digest(up_to(entries, last_window).0.wrapping_sub(before.0));
         let is_whole = (first == span.min.0 || first.rem_euclid(window_ms) == 0)
             && (last == span.max.0 || last.rem_euclid(window_ms) == window_ms - 1);
-        // If the windows are empty, any part of them is empty too.
+        // A range that covers only part of a window has a known digest only if the windows have no samples.
         (is_whole || digest == Digest::default()).then_some(digest)
     }
 }

@@ -43,7 +43,7 @@ pub(super) enum Origin {
     /// Another node that already accepted the rows. No row is rejected for its timestamp, because the reply
     /// acknowledges all of them. The labels of new series are untrusted and are hashed again.
     Replica {
-        /// Number of the last deletion that the sender had applied.
+        /// Sequence number of the last series deletion that the sending node had applied.
         deleted: i64,
     },
 }
@@ -314,7 +314,8 @@ fn load_labels<'a>(batch: &Batch, series: impl Iterator<Item = &'a BatchSeries>)
     std::hint::black_box(lines.fold(0, |sum, line| sum ^ line[0]));
 }
 
-/// Logs a definition of the series, assigning its number in the current WAL generation.
+/// Writes the labels of a series to the WAL, and assigns the number by which later records refer to it. The number is
+/// valid until the next WAL `generation` starts.
 pub(super) fn define(
     head: &mut crate::head::Head,
     slot: u32,

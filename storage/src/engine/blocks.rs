@@ -34,7 +34,7 @@ pub(super) enum Disposal {
     Quarantine(Shard),
 }
 
-/// The files in `blocks/`. A block that leaves its shard's list becomes obsolete in the same step.
+/// Manages the block files in `blocks/`. Removing a block from its shard also schedules its file for removal.
 pub(super) struct BlockStore {
     pub files: Arc<block::Files>,
     pub contents: Contents,
@@ -43,7 +43,7 @@ pub(super) struct BlockStore {
     clock: Clock,
     window_ms: i64,
     random: Arc<dyn Fn() -> u128 + Send + Sync>,
-    /// The files that are waiting for the next sweep.
+    /// Obsolete block files that the next maintenance run will delete or quarantine.
     obsolete: Mutex<BTreeMap<PathBuf, Disposal>>,
 }
 
@@ -83,7 +83,7 @@ impl BlockStore {
         }
     }
 
-    /// Cancels the pending removal of a file.
+    /// Cancels the pending removal of a block file.
     pub fn keep(&self, path: &Path) {
         self.obsolete.lock().remove(path);
     }
@@ -137,12 +137,13 @@ impl BlockStore {
 }
 
 impl Engine {
-    /// Deletes or quarantines the obsolete block files.
+    /// Deletes or quarantines the files of blocks that were replaced, expired or damaged.
     pub(super) fn sweep(&self, _only_maintenance: &Maintenance) -> Result<()> {
         if self.blocks.obsolete.lock().is_empty() {
             return Ok(());
         }
-        // A full disk must not prevent freeing space. The files may then be reported as missing after a crash.
+        // Update the file manifest first, unless the disk is full, which must not prevent freeing space. In that case
+        // the deleted files may be reported as missing after a crash.
         self.list_contents_if_room()?;
         // Damage must be recorded durably before a damaged file is moved.
         self.damage.save()?;

@@ -62,7 +62,8 @@ impl Engine {
         ))
     }
 
-    /// Returns the number of the last deletion of which no file has samples, labels or selectors, like those before it.
+    /// Returns the highest deletion number up to which all deletions are physically complete: no file contains their
+    /// samples, labels or selectors.
     pub fn cleaned(&self) -> i64 {
         self.deleted.read().cleaned()
     }
@@ -78,11 +79,12 @@ impl Engine {
         let mut blocks = shard.blocks();
         blocks.retain(|block| !block.deletions().is_empty() && block.damaged().is_none());
         blocks.sort_by_key(|block| block.meta().bytes);
-        // Drop each reader after its turn, because it keeps the old file's space in use.
+        // Consume the list, so that each block's reader is dropped once it is rewritten. An open reader keeps the old
+        // file's disk space in use.
         for block in blocks {
             match self.clean_block(shard, block, effort, go_on, done) {
                 Ok(Merge::Cancelled) => return Ok(Merge::Cancelled),
-                // Maintenance salvages a corrupt block.
+                // Skip a corrupt block. The next maintenance run recovers its readable series.
                 Ok(Merge::Finished) | Err(Error::Corrupt { .. }) => {}
                 Err(Error::Disk(error)) if error.is_full() && !error.is_out_of_files() => {}
                 Err(error) => return Err(error),

@@ -35,7 +35,7 @@ pub struct Compacted {
     pub bytes: u64,
 }
 
-/// Whether the caller's `go_on` has stopped the work.
+/// Whether a merge ran to completion or was cancelled by the caller's `go_on` callback.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Merge {
     Finished,
@@ -91,7 +91,7 @@ impl Engine {
                 match self.merge(shard, &blocks, go_on, &mut done) {
                     Ok(Merge::Finished) => {}
                     Ok(Merge::Cancelled) => return Ok(done),
-                    // The next maintenance run salvages the damaged block.
+                    // Skip the damaged block. The next maintenance run recovers its readable series.
                     Err(Error::Corrupt { .. }) => break,
                     Err(e) => return Err(e),
                 }
@@ -105,7 +105,7 @@ impl Engine {
         Ok(done)
     }
 
-    /// Returns whether the shard has received no new block recently, or has too many to wait for that.
+    /// Returns whether the shard may be compacted: it has received no new block recently, or it has too many blocks.
     fn is_quiet(&self, state: &State) -> bool {
         self.clock.running_ms().saturating_sub(state.blocks_since_ms) >= self.options.compaction_quiet_ms
             || state.blocks.len() > BLOCKS_MAX
@@ -193,7 +193,7 @@ impl Engine {
             builder.add(self.key.id(labels.as_bytes()), &labels, &merged)?;
         }
         drop(inputs);
-        // Block deletions, so that a deletion sees either the inputs or the output, and never misses the new file.
+        // Hold off series deletions, so that a deletion sees either the input blocks or the merged block.
         let _deleted = self.deleted.read();
         if !shard.state.lock().has_blocks(blocks) {
             return Ok(Some(0));

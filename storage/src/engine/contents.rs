@@ -39,7 +39,7 @@ pub(super) struct Contents(Mutex<Option<Written>>);
 struct Written {
     log: u64,
     first: SegmentNumber,
-    /// Each shard's block list. A list is replaced on every change, so pointer equality detects changes.
+    /// Each shard's block list. Every change allocates a new list, so pointer equality detects changes.
     blocks: Vec<Weak<Blocks>>,
 }
 
@@ -58,7 +58,8 @@ pub(super) struct Found<'a> {
     /// Block files that exist but cannot be opened.
     pub unreadable: &'a [(Shard, PathBuf)],
     pub ledger: &'a Ledger,
-    /// Blocks that end before this timestamp may have expired. On a full disk they are deleted without being unlisted.
+    /// Blocks that end before this timestamp may have expired. On a full disk they are deleted but stay in the
+    /// manifest.
     pub removable: i64,
 }
 
@@ -75,7 +76,7 @@ fn render<'a>(
     body
 }
 
-/// Writes the contents list of `dir`: the WAL id, its first required segment, and the blocks of every shard.
+/// Writes the file manifest of `dir`: the WAL id, its first required segment, and the blocks of every shard.
 pub(super) fn write(
     dir: &Directory,
     (log, first): (u64, SegmentNumber),
@@ -101,8 +102,8 @@ impl List {
         (render(list.log, list.first, names) == body).then_some(list)
     }
 
-    /// Reads the list of `dir`. Returns `None` if it is corrupt or absent. It is absent if an older version wrote the
-    /// directory, or if the operator removed it to accept a data loss.
+    /// Reads the file manifest of `dir`. Returns `None` if it is corrupt or absent. It is absent if an older version
+    /// wrote the directory, or if an administrator removed it to accept a data loss.
     pub fn open(dir: &Directory) -> Result<Option<List>> {
         Ok(dir.read_note(FILE, List::parse)?.valid())
     }
@@ -112,7 +113,8 @@ impl List {
         self.missing_log(found.log).into_iter().chain(self.missing_blocks(found)).collect()
     }
 
-    /// The description is compared with the saved one ([`Ledger::remove_if_changed`]), so its wording must not change.
+    /// Returns a damage report if the first WAL segments are missing. Its wording must not change, because it is
+    /// compared with the saved report ([`Ledger::remove_if_changed`]).
     fn missing_log(&self, log: &Log) -> Option<Finding> {
         let segments = log.segments();
         let first = segments.first().map(|info| info.segment);
@@ -131,7 +133,7 @@ impl List {
         })
     }
 
-    /// Returns one finding for each shard with missing blocks.
+    /// Returns one damage report for each shard with missing blocks.
     fn missing_blocks(&self, found: &Found<'_>) -> Vec<Finding> {
         let opened = found.blocks.iter().enumerate().flat_map(|(shard, blocks)| {
             blocks.iter().map(move |block| (Shard(shard as u16), block.meta().file_name()))
@@ -164,7 +166,7 @@ impl List {
     }
 }
 
-/// Returns the finding for segments that are missing in the middle or at the end of the WAL. The wording must not
+/// Returns the damage report for segments that are missing in the middle or at the end of the WAL. The wording must not
 /// change; see [`List::missing_log`].
 pub(super) fn missing_segments((first, last): (SegmentNumber, SegmentNumber), source: String) -> Finding {
     let what = format!(
@@ -219,16 +221,17 @@ impl Engine {
         }
     }
 
-    /// Logs that the last flush is recorded in the list. Older versions read the marker as a no-op checkpoint.
+    /// Appends a WAL marker stating that the file manifest reflects the last flush. Older versions read the marker as a
+    /// no-op checkpoint.
     pub(super) fn log_listed(&self, log: &Log) -> Result<()> {
         let mut record = Vec::new();
         wal::encode_checkpoint(wal::LISTED, &mut record);
         self.wal.append(log, &record)
     }
 
-    /// Writes the list at startup, so that the files found now are required from here on.
+    /// Writes the file manifest at startup, so that the files found now are required from here on.
     pub(super) fn create_list(&self, is_flush_listed: bool) -> Result<()> {
-        // On a full disk reads still work, and maintenance writes the list once there is space.
+        // On a full disk reads still work, and maintenance writes the manifest once there is space.
         if self.list_contents_if_room()? && !is_flush_listed {
             self.log_listed(&self.wal.log())?;
             self.commit()?;

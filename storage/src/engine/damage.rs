@@ -26,9 +26,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
 const FILE: &str = "damage";
-/// Maximum number of ledger entries. Beyond it, the open entries collapse into one for all shards and all time.
+/// Maximum number of recorded damage locations. Beyond it, the unrepaired entries collapse into one for all shards and
+/// all time.
 const ENTRIES_MAX: usize = 4096;
-/// Exclusive upper bound of entry numbers, which leaves 16 bits for the shard in a damage number.
+/// Exclusive upper bound of entry numbers. A 64-bit damage id consists of an entry number and a 16-bit shard number.
 const NUMBERS_MAX: u64 = 1 << 48;
 /// Maximum length of an entry's description in bytes.
 const WHAT_MAX: usize = 512;
@@ -175,7 +176,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// Returns whether there is an entry for `source`, open or not.
+    /// Returns whether there is an entry for `source`, repaired or not.
     pub fn has_entry(&self, source: &str) -> bool {
         self.entries.iter().any(|entry| entry.source == source)
     }
@@ -187,7 +188,7 @@ impl Ledger {
         }
         self.dirty = true;
         if self.entries.len() >= ENTRIES_MAX {
-            // One entry for everything is safe: repair then compares all data with the peers.
+            // Collapse the entries into one for all shards and all time. Repair then compares all data with the peers.
             self.entries.retain(|entry| !entry.is_open());
             self.entries.truncate(ENTRIES_MAX / 2);
             self.add(Finding {
@@ -235,7 +236,7 @@ impl Ledger {
         self.dirty |= self.entries.len() < before;
     }
 
-    /// Returns a query warning for each open entry that affects the range `visible` in the shards `asked`.
+    /// Returns a query warning for each unrepaired entry that affects the range `visible` in the shards `asked`.
     fn warnings(&self, visible: TimeRange, asked: Option<&ShardSet>) -> Vec<String> {
         let concerns = |entry: &&Entry| {
             let shard = match (&entry.shards, asked) {
@@ -247,7 +248,7 @@ impl Ledger {
         self.entries.iter().filter(concerns).map(|e| format!("samples may be missing: {}", e.what)).collect()
     }
 
-    /// Returns one [`Damage`] per open entry and affected shard.
+    /// Returns one [`Damage`] per unrepaired entry and affected shard.
     fn damages(&self, shards: u32) -> Vec<Damage> {
         let mut all = Vec::new();
         for entry in self.entries.iter().filter(|entry| entry.is_open()) {
@@ -268,7 +269,7 @@ impl Ledger {
         let folder = dir.path.join(quarantine::FOLDER);
         let wanted: Vec<String> = self.entries.iter().filter_map(|e| quarantined_name(&e.source)).collect();
         for file in dir.list(&folder)? {
-            // If the ledger itself was corrupt, no file is known to be repaired.
+            // If the damage records were themselves corrupt, keep all quarantined files: none is known to be repaired.
             if !self.has_entry(FILE) && !wanted.contains(&file.name) {
                 dir.vfs.remove(&folder.join(&file.name))?;
             }
@@ -276,7 +277,8 @@ impl Ledger {
         Ok(())
     }
 
-    /// Marks a damage number as repaired. Returns the name of the quarantined file if it can now be deleted.
+    /// Marks the entry and shard encoded in `number` as repaired. Returns the name of the quarantined file if it can
+    /// now be deleted.
     fn mark_repaired(&mut self, number: u64, shards: u32) -> Option<String> {
         let (number, shard) = (number >> 16, model::Shard(number as u16));
         let at = self.entries.iter().position(|entry| entry.number == number)?;
@@ -292,7 +294,8 @@ impl Ledger {
             return None;
         }
         let file = quarantined_name(&entry.source);
-        // Keep a WAL entry, because the hole may remain in the WAL for some time.
+        // Keep the entry for WAL damage even after repair, because the corrupt range may remain in the WAL for some
+        // time.
         if file.is_some() || !entry.source.starts_with("log/") {
             self.entries.remove(at);
         }
@@ -333,7 +336,7 @@ impl DamageLog {
         self.ledger.lock().damages(self.shards)
     }
 
-    /// Returns the description of each open entry.
+    /// Returns the description of each unrepaired entry.
     pub fn descriptions(&self) -> Vec<String> {
         self.ledger.lock().entries.iter().filter(|e| e.is_open()).map(|e| e.what.clone()).collect()
     }
@@ -381,7 +384,7 @@ impl DamageLog {
         file.map_or(Ok(()), |file| quarantine::remove(&self.dir, &folder.join(file)))
     }
 
-    /// Closes the entries whose time range ends before `cut_off`.
+    /// Treats the entries whose time range ends before the retention `cut_off` as repaired.
     pub fn expire(&self, cut_off: i64) -> Result<()> {
         let ledger = self.ledger.lock();
         if !ledger.entries.iter().any(|entry| entry.is_open() && entry.range.max.0 < cut_off) {
@@ -402,7 +405,7 @@ pub(super) fn damaged_blocks(shards: &[ShardStore]) -> Vec<Damaged<'_>> {
     damaged
 }
 
-/// The end of a damaged block's description.
+/// The advice that ends the error message for a damaged block.
 pub(super) const BLOCK_ADVICE: &str = "missing from query results until repair fetches them from other replicas, or you restore the file from a backup and restart the server (to accept the loss, remove the file `damage`)";
 
 fn finding(shard: &ShardStore, block: &block::Reader) -> Finding {

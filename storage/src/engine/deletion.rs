@@ -1,13 +1,13 @@
 //! Series deletion. It removes the existing samples that match; samples written later are kept.
 //!
 //! ```text
-//! now    log ─▶ remove from heads, hide in blocks ([`crate::block`]) ─▶ write the note    (appends are blocked)
+//! now    log ─▶ remove from heads, hide in blocks ([`crate::block`]) ─▶ save the state    (appends are blocked)
 //! later  remove the deleted samples from all files ([`super::clean`])
 //! ```
 //!
 //! Invariants:
-//! * A deletion takes effect once. It is reapplied after a crash before the note was written, which is safe because no
-//!   row is accepted between the WAL record and the note.
+//! * A deletion takes effect once. It is reapplied after a crash before its state was saved, which is safe because no
+//!   row is accepted between the WAL record and that save.
 //! * Appends, flushes, compactions, imports and salvaging hold a read lock on [`Engine::deleted`] while they move rows
 //!   that a deletion could not see.
 
@@ -59,7 +59,8 @@ impl Engine {
             .for_snapshot())
     }
 
-    /// Drops fully applied deletions from the note, because their selectors may contain sensitive data.
+    /// Drops fully applied deletions from the `deletions` state file, because their selectors may contain sensitive
+    /// data.
     pub(super) fn forget_deletions(&self) -> Result<()> {
         if self.deleted.read().is_settled() {
             return Ok(());
@@ -75,7 +76,7 @@ impl Engine {
     }
 
     fn delete_in(&self, shard: &ShardStore, new: &[Arc<Deletion>]) -> Result<()> {
-        // An import may contain deleted series, and its series are unknown until it is complete.
+        // Abort block copies from other nodes. They may contain deleted series, and cannot be filtered until complete.
         self.discard_imports(shard, None)?;
         let now = self.clock.now().0;
         let mut state = shard.state.lock();
@@ -102,7 +103,7 @@ impl Engine {
         let add = remove.iter().map(with_deletions).collect();
         state.change_blocks(now, Change { remove: remove.clone(), add, differs: None });
         drop(state);
-        // Queries on the old readers must keep working even after the files are deleted.
+        // Running queries that use the replaced block readers must keep working even after the files are deleted.
         remove.iter().for_each(block::Reader::detach);
         Ok(())
     }

@@ -36,12 +36,12 @@ pub(crate) struct Digests {
     longest: u64,
     /// A range known to overlap no cached window, so that consecutive writes to it skip the search.
     gap: Option<TimeRange>,
-    /// Request counter, used for scan tickets and for LRU eviction.
+    /// Request counter. It provides the ids of scans, and the access times for LRU eviction.
     asked: u64,
 }
 
 struct Window {
-    /// Identifies the scan that may store its result here.
+    /// Id of the only scan that may store its result here.
     ticket: u64,
     /// Value of the request counter at the last access.
     used: u64,
@@ -97,7 +97,7 @@ impl Digests {
         known.digest
     }
 
-    /// Registers a scan of `window` and returns its ticket. A later change in the window invalidates the ticket.
+    /// Registers a scan of `window` and returns its id. A later write to the window invalidates the id.
     fn begin(&mut self, window: TimeRange) -> u64 {
         self.asked += 1;
         let (key, asked) = ((window.min, window.max), self.asked);
@@ -114,7 +114,7 @@ impl Digests {
         asked
     }
 
-    /// Caches the result of a scan, unless its ticket was invalidated.
+    /// Caches the result of a scan, unless the window was written to since the scan started.
     fn finish(&mut self, window: TimeRange, ticket: u64, digest: Digest) {
         let known = self.windows.get_mut(&(window.min, window.max));
         if let Some(known) = known.filter(|known| known.ticket == ticket) {
@@ -256,8 +256,8 @@ impl KnownDigests<'_> {
         (sum, unknown)
     }
 
-    /// Splits `range` into pieces with known digests, in time order. Gaps between pieces are unknown. A piece at either
-    /// end of the shard's data is extended to the end of `range`.
+    /// Splits `range` into subranges with known digests, in time order. The digests of the gaps between them are
+    /// unknown. A subrange at either end of the shard's data is extended to the end of `range`.
     fn summary(&mut self, range: TimeRange) -> Vec<(TimeRange, Digest)> {
         let Some(within) = self.within(range, self.window_ms) else {
             return vec![(range, Digest::default())];
@@ -276,11 +276,12 @@ impl KnownDigests<'_> {
                 next.peek().is_none_or(|part| !part.overlaps(window))
             };
             join(windows.filter(is_known).collect(), &mut pieces);
-            // The window in which the per-minute digests start may be known only through them.
+            // If the last window has no known digest, fall back to the per-minute digests that start inside it.
             let is_last_known = unknown.last().is_none_or(|last| last.max < whole.max);
             at = if is_last_known { whole.max.0.saturating_add(1) } else { minutes_from };
         }
-        // Stop at the end of the ring, because one sample from the far future can be millions of minutes away.
+        // Stop at the last minute with a digest, because one sample from the far future can be millions of minutes
+        // away.
         let last = ceil(self.bounds.max.0, MINUTE_MS).min(self.state.head.minutes.counted_until());
         let (mut minutes, until) = (Vec::new(), range.max.0.min(last));
         while at <= until {
@@ -294,7 +295,8 @@ impl KnownDigests<'_> {
             (piece, counted.unwrap_or_else(|| self.sum_known(piece).0))
         };
         let mut pieces: Vec<(TimeRange, Digest)> = pieces.into_iter().map(digest).collect();
-        // There are no samples outside the bounds, so extending the outer pieces does not change their digests.
+        // There are no samples outside the bounds, so extending the first and last subrange does not change their
+        // digests.
         if let Some((first, _)) = pieces.first_mut().filter(|(first, _)| first.min <= self.bounds.min) {
             first.min.0 = first.min.0.min(floor(range.min.0, MINUTE_MS));
         }
@@ -305,18 +307,18 @@ impl KnownDigests<'_> {
     }
 }
 
-/// Returns the first millisecond of the cell that contains `t`.
+/// Rounds the timestamp `t` down to the first millisecond of its aligned interval.
 fn floor(t: i64, cell_ms: i64) -> i64 {
     t.saturating_sub(t.rem_euclid(cell_ms))
 }
 
-/// Returns the last millisecond of the cell that contains `t`.
+/// Rounds the timestamp `t` up to the last millisecond of its aligned interval.
 fn ceil(t: i64, cell_ms: i64) -> i64 {
     floor(t, cell_ms).saturating_add(cell_ms - 1)
 }
 
-/// Joins adjacent cells into pieces of 1, 1, 2, 4, ... cells, going back in time. Replicas mostly differ in recent
-/// data, and only differing pieces are compared in more detail.
+/// Merges adjacent time intervals into groups of 1, 1, 2, 4, ... intervals, going back in time. Replicas mostly differ
+/// in recent data, and only groups whose digests differ are compared in more detail.
 fn join(cells: Vec<TimeRange>, pieces: &mut Vec<TimeRange>) {
     let first = pieces.len();
     let (mut length, mut room) = (1usize, 1);

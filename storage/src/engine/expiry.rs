@@ -19,7 +19,8 @@ pub struct Amount {
     pub oldest: Option<Timestamp>,
 }
 
-/// The limits that were lowered during the last grace period. At least one field is `Some`.
+/// The retention limits that were lowered recently and whose excess data is not deleted yet. At least one field is
+/// `Some`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LoweredLimits {
     /// The retention in milliseconds. The data beyond it is already hidden.
@@ -33,7 +34,7 @@ pub struct LoweredLimits {
 pub struct Lowered<T> {
     /// The previous limit; `None` means unlimited.
     pub was: Option<T>,
-    /// Running time until the files are deleted.
+    /// Remaining uptime until the files are deleted.
     pub left_ms: u64,
     /// Timestamp before which data is beyond the new limit.
     pub before: Timestamp,
@@ -61,7 +62,7 @@ impl Engine {
             let (count, size) =
                 (remove.len() as u64, remove.iter().map(|block| block.meta().bytes).sum::<u64>());
             let change = Change { remove, differs: Some(before), ..Change::default() };
-            // If compaction replaced one of them meanwhile, the next maintenance run tries again.
+            // If compaction replaced one of the expired blocks meanwhile, the next maintenance run tries again.
             if self.blocks.change(shard, change, Disposal::Delete, |_| ()).is_some() {
                 bytes += size;
                 done.expired += count;
@@ -73,7 +74,7 @@ impl Engine {
     }
 
     /// Deletes the data beyond the retention and the size limit without the grace period, and returns its amount. Does
-    /// nothing while the clock is doubted.
+    /// nothing while the system clock is suspected to be wrong.
     pub fn purge(&self) -> Result<Amount> {
         let mut maintenance = self.tasks.maintenance.lock();
         let Some(cut_off) = self.retention.trusted_cut_off() else { return Ok(Amount::default()) };

@@ -27,7 +27,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 /// Maximum number of blocks per shard and flush. If the data spans more windows, the blocks cover longer ranges.
 const BLOCKS_MAX: usize = 16;
-/// Unsynced WAL bytes that trigger a commit during a carry-over.
+/// Unsynced WAL bytes that trigger a commit while in-memory samples are rewritten to a new WAL segment.
 const CARRY_BYTES: usize = 8 << 20;
 
 /// A flush boundary, in both sample time and WAL position.
@@ -39,18 +39,19 @@ struct Cut {
     segment: SegmentNumber,
     /// First WAL generation that is still needed after the flush.
     generation: u32,
-    /// Wall-clock time of the cut.
+    /// Wall-clock time at which the WAL was rotated for this flush.
     at: Timestamp,
 }
 
 /// State kept between maintenance runs.
 pub(super) struct Maintenance {
     generation: u32,
-    /// A cut that has not been flushed yet.
+    /// A flush for which the WAL has been rotated, but whose blocks are not written yet.
     pending: Option<Cut>,
     /// The latest boundary that was flushed.
     flushed: i64,
-    /// Wall-clock time of the last flushed cut, or of startup; used to estimate the age of the WAL.
+    /// Wall-clock time of the WAL rotation for the last completed flush, or of startup. Used to estimate the age of the
+    /// WAL.
     log_since: Timestamp,
 }
 
@@ -59,7 +60,8 @@ impl Maintenance {
         Maintenance { generation, pending: None, flushed: i64::MIN, log_since: now }
     }
 
-    /// Starts a new WAL generation and returns its number.
+    /// Returns the number of a new WAL generation. Each generation logs series labels anew, so that older segments can
+    /// be deleted.
     pub fn next_generation(&mut self) -> u32 {
         self.generation += 1;
         self.generation
@@ -103,7 +105,7 @@ enum Step {
     Nothing,
     Cut(i64),
     Flush,
-    /// Cut and flush everything immediately.
+    /// Rotate the WAL and flush all samples immediately.
     FlushAll,
 }
 
@@ -128,7 +130,7 @@ impl View {
         if full || long_log || old_log || again {
             return Step::FlushAll;
         }
-        // Samples from the future must not close a window early.
+        // Samples from the future must not cause the current time window to be flushed early.
         let newest = newest.min(self.now);
         let boundary = newest.div_euclid(self.window).saturating_mul(self.window);
         if self.pending.is_none_or(|pending| pending < boundary)
@@ -228,9 +230,10 @@ impl Engine {
         }
     }
 
-    /// Step 1: starts a new WAL segment and generation, and carries over the samples at or after `before`.
+    /// First step of a flush: starts a new WAL segment, and logs the in-memory samples at or after `before` again, so
+    /// that older segments can be deleted after the flush.
     fn cut(&self, maintenance: &mut Maintenance, before: i64) -> Result<Cut> {
-        // Block deletions: samples carried over after a deletion's record must not include the deleted ones.
+        // Hold off series deletions. Otherwise deleted samples could be logged again after the deletion's WAL record.
         let _deleted = self.deleted.read();
         let log = self.wal.log();
         let segment = self.wal.rotate(&log)?;
@@ -291,7 +294,7 @@ impl Engine {
         self.log_rows(shard, state, writer, record)
     }
 
-    /// Step 2: writes the blocks of the pending cut and truncates the WAL.
+    /// Second step of a flush, after the WAL rotation: writes the blocks and truncates the WAL.
     fn flush(&self, maintenance: &mut Maintenance, done: &mut Maintained) -> Result<()> {
         let Some(cut) = maintenance.pending else { return Ok(()) };
         for shard in &self.shards {
@@ -303,7 +306,7 @@ impl Engine {
         wal::encode_checkpoint(cut.generation, &mut record);
         self.wal.append(&log, &record)?;
         self.log_listed(&log)?;
-        // Carried-over samples must be durable before their original segments are deleted.
+        // The samples that were logged again must be durable before their original segments are deleted.
         self.commit()?;
         let before = log.segments().len();
         log.remove_before(cut.segment)?;
@@ -319,7 +322,7 @@ impl Engine {
 
     /// Writes a shard's samples before `before` to blocks, and atomically replaces them in the head with those blocks.
     fn flush_shard(&self, shard: &crate::shard::ShardStore, before: i64) -> Result<u64> {
-        // Block deletions, which cannot handle frozen samples.
+        // Hold off series deletions, which cannot remove samples that are being flushed.
         let _deleted = self.deleted.read();
         let (frozen, mut series) = {
             let mut state = shard.state.lock();
@@ -381,8 +384,8 @@ impl Engine {
         let clamp = |t: i128| t.clamp(i128::from(i64::MIN), i128::from(i64::MAX)) as i64;
         let mut samples = Samples::default();
         for group in groups(shift) {
-            // Cover only the windows with samples. Otherwise a few wrong clocks would put the current samples into a
-            // block that is longer than any compaction cell.
+            // Cover only the windows with samples. Otherwise a few senders with wrong clocks would put the current
+            // samples into a block whose time range is too long to ever be compacted.
             let (first, last) = (i128::from(group[0]), i128::from(group[group.len() - 1]));
             let (first, last) = (clamp(first * length), clamp((last + 1) * length - 1));
             let range = TimeRange::new(first.max(removable), last);
@@ -422,7 +425,7 @@ mod tests {
     #[test]
     fn a_window_is_cut_when_data_reaches_its_end_and_flushed_a_quarter_later() {
         let early = View { now: 1001, head: Some((950, 999)), ..VIEW };
-        // Data has not reached the boundary at 1000. The clock alone does not trigger a cut.
+        // No sample has reached the window boundary at 1000. The clock alone does not start a flush.
         assert_eq!(View { flushed: 900, ..early }.decide(), Step::Nothing);
         let reached = View { now: 1001, head: Some((950, 1000)), ..VIEW };
         assert_eq!(reached.decide(), Step::Cut(1000));

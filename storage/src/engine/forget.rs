@@ -11,13 +11,13 @@ use model::{Error, Forgotten, Shard};
 impl Engine {
     /// See [`model::Replica::forget`].
     pub(super) fn forget_shard(&self, shard: Shard) -> std::result::Result<Forgotten, Error> {
-        // A full disk is no obstacle, because this frees space.
+        // Proceed even if the disk is full, because dropping a shard frees space.
         if let Some(reason) = self.failed() {
             return Err(Error::ReadOnly { reason });
         }
         let shard = self.shard(shard)?;
         let busy = || Error::Busy(model::Busy::Maintenance);
-        // Exclude flushes: a running flush holds head slots and blocks that are not listed yet.
+        // Fail if a flush is running: it refers to this shard's in-memory series, and would add blocks afterwards.
         let _maintenance = self.tasks.maintenance.try_lock().ok_or_else(busy)?;
         let remove = shard.blocks();
         let blocks = remove.len() as u64;

@@ -17,15 +17,16 @@
 use model::TimeRange;
 use std::cmp::Reverse;
 
-/// Length of a first-level cell, in windows.
+/// Time range that the first compaction level merges, in flush windows.
 const FIRST: i64 = 16;
-/// Maximum length of a cell, in windows.
+/// Maximum time range that a compaction merges, in flush windows.
 const LONGEST: i64 = 16 * 32;
-/// A cell is at most `1 / PARTS_OF_RETENTION` of the retention, because a block is deleted only when all of it expired.
+/// A compacted block spans at most `1 / PARTS_OF_RETENTION` of the retention, because a block is deleted only when all
+/// of it has expired.
 const PARTS_OF_RETENTION: i64 = 8;
-/// A block is rewritten when the smaller blocks in its cell total at least `1 / REWRITE_RATIO` of its size.
+/// A block is rewritten when the smaller blocks in its compaction range total at least `1 / REWRITE_RATIO` of its size.
 const REWRITE_RATIO: u64 = 4;
-/// Number of blocks with the same time range from which they are merged without waiting for their cell.
+/// Number of blocks with the same time range at which they are merged even though more blocks are expected.
 const SAME_RANGE_MAX: usize = 8;
 /// Minimum size counted for a block, which accounts for the fixed cost of each block.
 const SMALL_BYTES: u64 = 64 << 10;
@@ -37,17 +38,18 @@ pub(super) struct Candidate {
     pub bytes: u64,
 }
 
-/// Returns the cell lengths in milliseconds, ascending. A `retention_ms` of `i64::MAX` means forever.
+/// Returns the length of each compaction level's time ranges in milliseconds, ascending. A `retention_ms` of `i64::MAX`
+/// means forever.
 pub(super) fn cells(window_ms: i64, retention_ms: i64) -> Vec<i64> {
     let longest = (retention_ms / PARTS_OF_RETENTION / window_ms).min(LONGEST);
-    // Use powers of two, so that shorter cells nest in longer ones.
+    // Use powers of two, so that shorter compaction ranges nest in longer ones.
     let power = |windows: i64| if windows < 2 { 1 } else { 1 << windows.ilog2() };
     let (first, last) = (power(longest.min(FIRST)), power(longest));
     let lengths = if last < 4 * first { vec![last] } else { vec![first, last] };
     lengths.into_iter().filter(|&length| length > 1).map(|length| length * window_ms).collect()
 }
 
-/// Returns the indices of the blocks to merge next. `waits` returns whether more blocks are expected in a cell.
+/// Returns the indices of the blocks to merge next. `waits` returns whether more blocks are expected in a time range.
 pub(super) fn choose(
     blocks: &[Candidate],
     cells: &[i64],
@@ -64,7 +66,8 @@ pub(super) fn choose(
     cells.iter().find_map(of_cell).or_else(|| choose_group(blocks, Some, SAME_RANGE_MAX))
 }
 
-/// Groups the blocks by the range that `group` maps their own to, and chooses within a group of at least `count_min`.
+/// Groups the blocks by the result of `group` for their time range. Returns the blocks to merge from one group that has
+/// at least `count_min` blocks.
 fn choose_group(
     blocks: &[Candidate],
     group: impl Fn(TimeRange) -> Option<TimeRange>,
@@ -78,7 +81,7 @@ fn choose_group(
     groups.filter(|group| group.len() >= count_min).find_map(|group| choose_by_size(blocks, group))
 }
 
-/// Returns the largest block of a cell that is worth rewriting, together with all smaller ones.
+/// Returns the largest block of a group that is worth rewriting, together with all smaller blocks of the group.
 fn choose_by_size(blocks: &[Candidate], cell: &[(TimeRange, usize)]) -> Option<Vec<usize>> {
     let bytes = |number: usize| blocks.get(number).map_or(0, |block| block.bytes.max(SMALL_BYTES));
     let mut cell: Vec<usize> = cell.iter().map(|&(_, number)| number).collect();

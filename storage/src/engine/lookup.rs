@@ -28,7 +28,7 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Weak};
 
-/// Maximum number of series for which reading their labels is cheaper than reading every text's posting list.
+/// Maximum number of series for which reading their labels is cheaper than reading every posting list.
 const FEW: usize = 64;
 
 /// Cache key: a label query without its time range.
@@ -93,7 +93,7 @@ impl Texts {
         number
     }
 
-    /// Returns the marked texts in sorted order, up to `limit`.
+    /// Returns the strings that are flagged as part of the result, in sorted order, up to `limit`.
     fn marked(&mut self, marks: &[bool], limit: Option<usize>) -> Limited<String> {
         if self.sorted.len() < self.ends.len() {
             let mut sorted = std::mem::take(&mut self.sorted);
@@ -116,26 +116,26 @@ impl Texts {
     }
 }
 
-/// The cached texts of a head.
+/// The cached label names or values of one shard's in-memory series.
 #[derive(Default)]
 struct HeadTexts {
     /// Id of the head index that `texts` refers to.
     index: u64,
-    /// Text number of each label name, or of each value of the queried name, in index order.
+    /// Interned string id of each label name, or of each value of the queried name, in index order.
     texts: Vec<u32>,
 }
 
-/// The cached texts of a block.
+/// The cached label names or values of a block.
 struct CachedBlock {
     block: Weak<block::Reader>,
     texts: BlockTexts,
 }
 
 enum BlockTexts {
-    /// Text numbers only. Sufficient when the query range covers the whole block.
+    /// Interned string ids only. Sufficient when the query range covers the whole block.
     Plain(Box<[u32]>),
-    /// Text numbers with the time spans of the series that have them. Overlapping spans of a text are merged, which
-    /// does not change which ranges overlap them.
+    /// Interned string ids with the time spans of the series that have them. Overlapping spans of one string are
+    /// merged, which does not change query results.
     Timed(Box<[(u32, TimeRange)]>),
 }
 
@@ -152,7 +152,7 @@ pub(super) struct CachedTexts {
 }
 
 impl CachedTexts {
-    /// Marks the texts that a head has in the range.
+    /// Flags the label names or values that a shard's in-memory series have in the query's time range.
     fn mark_head(
         &mut self,
         key: &LookupKey,
@@ -197,7 +197,7 @@ impl CachedTexts {
         Ok(())
     }
 
-    /// Marks the texts that a block has in the range.
+    /// Flags the label names or values that a block has in the query's time range.
     fn mark_block(
         &mut self,
         key: &LookupKey,
@@ -323,7 +323,7 @@ impl Cached for CachedTexts {
                 }
             }
         }
-        // Reset the entry when most of its texts belong to removed blocks.
+        // Reset the cache entry when most of its strings belong to removed blocks.
         if is_used.iter().filter(|is_used| **is_used).count() * 2 < is_used.len() {
             *self = CachedTexts::default();
             return Some(0);
@@ -342,7 +342,7 @@ impl Engine {
         })
     }
 
-    /// Returns, for each cached text, whether it currently occurs in the query's range.
+    /// Returns, for each cached label name or value, whether it currently occurs in the query's range.
     fn mark(&self, key: &LookupKey, query: &LabelQuery, found: &mut CachedTexts) -> Result<Vec<bool>> {
         let (range, mut marks) = (self.visible(query.range), Vec::new());
         if range.min <= range.max {

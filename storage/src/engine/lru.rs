@@ -112,7 +112,7 @@ mod tests {
         assert_eq!(touch(&cache, 1, 30), 2);
         assert_eq!(touch(&cache, 4, 101), 1);
         assert_eq!(touch(&cache, 4, 40), 1);
-        // That exceeded the limit, and evicted entry 2 as the least recently used.
+        // Adding entry 4 exceeded the limit, and evicted entry 2 as the least recently used.
         assert_eq!([1, 3, 4].map(|key| touch(&cache, key, 20)), [3, 2, 2]);
         assert_eq!(touch(&cache, 2, 20), 1);
     }

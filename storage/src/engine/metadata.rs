@@ -1,4 +1,4 @@
-//! The metadata of metric families. It is kept in memory, and logged again in each WAL generation.
+//! The metadata of metric families. It is kept in memory, and logged again before old WAL segments are deleted.
 //!
 //! Invariant: a change is logged under the lock, so the WAL has the changes in the order in which they were applied.
 

@@ -183,7 +183,7 @@ impl Engine {
         // Wait for running maintenance, so that no block is left half written.
         let _maintenance = self.tasks.maintenance.lock();
         let outcome = self.wal.close().and(self.save_exemplars());
-        // An engine that is read-only or whose disk has failed cannot save.
+        // Save the retention state, unless the engine is read-only or its disk has failed.
         outcome.and(if self.failed().is_some() { Ok(()) } else { self.retention.save() })
     }
 

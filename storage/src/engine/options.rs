@@ -17,13 +17,13 @@ pub struct Options {
     pub retention_ms: Option<i64>,
     /// Maximum total size of the blocks. See [`super::Engine::set_size_limit`].
     pub retention_bytes: Option<u64>,
-    /// Running time for which samples must be expired, or a lower size limit must be set, before they are deleted.
+    /// Uptime for which samples must be expired, or a lower size limit must be set, before they are deleted.
     pub retention_grace_ms: u64,
     /// Maximum distance into the future of an accepted sample.
     pub future_max_ms: i64,
     /// Time range covered by a flushed block, aligned to the epoch.
     pub block_window_ms: i64,
-    /// Running time without a new block before a shard is compacted. Backfills write to the same windows repeatedly.
+    /// Uptime without a new block before a shard is compacted. Backfills write to the same windows repeatedly.
     pub compaction_quiet_ms: u64,
     /// Maximum number of series in the heads.
     pub series_max: u64,
@@ -103,7 +103,7 @@ pub struct Progress {
 pub struct Stats {
     /// Series in memory.
     pub series: u64,
-    /// Samples in memory, including duplicates in side buffers.
+    /// Samples in memory, including out-of-order duplicates that are not merged yet.
     pub head_samples: u64,
     /// Approximate memory usage of all heads.
     pub head_bytes: u64,

@@ -53,7 +53,8 @@ pub(super) fn remove(dir: &Directory, path: &Path) -> Result<()> {
 }
 
 impl Engine {
-    /// Replaces damaged blocks with salvaged copies and quarantines their files. Also closes expired damage entries.
+    /// Replaces damaged blocks with copies of their readable series, and quarantines their files. Also drops the
+    /// records of damage to data that has expired.
     pub(super) fn quarantine(&self, maintenance: &Maintenance) -> Result<()> {
         self.damage.expire(self.retention.removable())?;
         let damaged = damage::damaged_blocks(&self.shards);
@@ -61,10 +62,10 @@ impl Engine {
             return Ok(());
         }
         self.damage.record(&damaged);
-        // The damage must be durable before any block is replaced.
+        // The record of the damage must be durable before any block is replaced.
         self.damage.save()?;
         for (shard, block) in damaged {
-            // Block deletions until the salvaged block has replaced the damaged one.
+            // Hold off series deletions until the recovered block has replaced the damaged one.
             let _deleted = self.deleted.read();
             let salvaged = self.salvage(shard, &block)?;
             let change = Change {

@@ -97,7 +97,7 @@ pub(super) fn combine(
             }
             let all: Vec<&Samples> = parts[..=blocks.len()].iter().chain(&side).collect();
             merge::merge(&all, into);
-            // Side buffer runs are decoded whole, so they may extend beyond the range.
+            // Compressed out-of-order samples are decoded in whole runs, so they may extend beyond the range.
             into.restrict(range);
             Ok(())
         }),

@@ -148,11 +148,12 @@ impl Engine {
                 removable,
             }),
         };
-        // If the start of the WAL is missing, the contents list has already reported it.
+        // If the start of the WAL is missing, the check against the file manifest has already reported it.
         let first = log.segments().first().map(|info| info.segment).unwrap_or_default();
         let is_reported = missing.iter().any(|finding| finding.shard.is_none());
         for range in recovered.corrupt.iter().filter(|range| !(is_reported && range.segment < first)) {
-            // The key includes the end offset, so a repaired hole that has grown counts as new damage.
+            // The damage key includes the end offset, so a corrupt range that has grown since its repair counts as new
+            // damage.
             let source = format!("log/{}/{}-{}", range.segment.0, range.from, range.to);
             match recovered.missing.iter().find(|gap| (gap.0, 0) == (range.segment, range.from)) {
                 Some(gap) => missing.push(contents::missing_segments(*gap, source)),
@@ -168,12 +169,14 @@ impl Engine {
         if planted(Mistake::TakeMissingForEmpty) {
             missing.clear();
         }
-        // A gap that has grown keeps its start and its key, but may have swallowed the rows that repaired it.
+        // A run of missing WAL segments that has grown keeps its damage key, but may now include the segments that held
+        // the repaired rows. Report it as new damage.
         missing
             .iter()
             .filter(|finding| finding.shard.is_none())
             .for_each(|gap| ledger.remove_if_changed(gap));
-        // Without a list, the operator has accepted the loss or an older version has already run with it.
+        // Refuse to start only if there is a file manifest. Without one, an administrator has accepted the data loss,
+        // or an older version has already run with it.
         if options.alone && list.is_some() && !is_read_only {
             let news = missing.iter().filter(|finding| !ledger.has_entry(&finding.source));
             let news: Vec<&str> = news.map(|finding| &*finding.what).collect();

@@ -1,20 +1,20 @@
 //! Time-based retention. Expired samples are hidden immediately and deleted after a grace period.
 //!
 //! ```text
-//!  cut-off readings  │ minimum │ minimum │  …  │ minimum │ now     the last `retention_grace` of running time
+//!  cut-off history   │ minimum │ minimum │  …  │ minimum │ now     the last `retention_grace` of uptime
 //!                    └─────────┴─────────┴─ … ─┴─────────┘
-//!  deleted: before the minimum of all readings     hidden from reads: before the current cut-off
+//!  deleted: before the minimum of the history      hidden from reads: before the current cut-off
 //! ```
 //!
 //! A wrong clock or retention setting can be corrected, but deleting a file cannot be undone. So a file is deleted only
-//! if it was expired throughout the grace period. Downtime and time with a doubted clock are not counted.
+//! if it was expired throughout the grace period. Downtime and time with a suspect clock are not counted.
 //!
 //! The same holds for the size limit ([`super::size`]): the highest limit of the grace period is in force.
 //!
-//! The readings are persisted, so that a frequently restarted node also frees space:
+//! This history is persisted, so that a frequently restarted node also frees space:
 //!
 //! ```text
-//! <dir>/retention   a note (`crate::note`) with its write time and the readings: docs/format/retention.md
+//! <dir>/retention   a state file (`crate::note`) with its write time and the history: docs/format/retention.md
 //! ```
 
 use super::Options;
@@ -28,24 +28,24 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 
 const FILE: &str = "retention";
-/// Number of readings that the grace period is divided into.
+/// Number of intervals that the grace period is divided into. The retention history has one entry per interval.
 const READINGS: u64 = 24;
-/// Maximum running time between saves of the readings.
+/// Maximum uptime between saves of the retention history.
 const SAVE_MS: u64 = 15 * 60_000;
-/// Minimum running time between saves of the readings.
+/// Minimum uptime between saves of the retention history.
 const SAVE_MIN_MS: u64 = 5_000;
 
-/// The most conservative values observed during one interval of running time.
+/// One entry of the retention history: the settings that kept the most data during one interval of uptime.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct SampleCursor {
     /// Earliest retention cut-off.
     cut_off: i64,
-    /// The highest limits.
+    /// The longest retention and the largest size limit during the interval.
     limits: Limits,
     ran_ms: u64,
 }
 
-/// The settings whose lowering removes data.
+/// The retention period and the size limit. Lowering either removes data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Limits {
     /// `i64::MAX` means forever.
@@ -60,11 +60,11 @@ impl Limits {
     }
 }
 
-/// The readings that cover the last grace period.
+/// The history of retention cut-offs and limits during the last grace period.
 #[derive(Debug, Default)]
 struct Expiry {
     readings: VecDeque<SampleCursor>,
-    /// Running time of the last observation.
+    /// Uptime at which the history was last updated.
     counted_ms: u64,
     unsaved_ms: u64,
     /// Whether a limit was raised or first set since the last save. That is saved at once, to survive a crash.
@@ -72,8 +72,8 @@ struct Expiry {
 }
 
 impl Expiry {
-    /// Restores the saved readings and tells `clock` when the directory was last in use. Without a note, the newest
-    /// sample provides that time.
+    /// Loads the saved retention history, and tells `clock` when the data directory was last in use. If no history was
+    /// saved, the newest sample provides that time.
     fn open(dir: &Directory, options: &Options, clock: &Clock, shards: &[ShardStore]) -> Result<Expiry> {
         let newest = |shard: &ShardStore| {
             let state = shard.state.lock();
@@ -92,7 +92,8 @@ impl Expiry {
             retention_ms: options.retention_ms.unwrap_or(i64::MAX),
             bytes: options.retention_bytes.unwrap_or(u64::MAX),
         };
-        // If the previous size limit is unknown, data beyond the configured one shows that it was higher.
+        // If no size limit was recorded and the data exceeds the configured limit, assume that there was no limit
+        // before, so that the grace period applies.
         let total =
             |bytes: fn(&State) -> u64| shards.iter().map(|shard| bytes(&shard.state.lock())).sum::<u64>();
         let in_blocks = total(|state| state.blocks.iter().map(|block| block.meta().bytes).sum());
@@ -132,12 +133,13 @@ impl Expiry {
         Some((at, Expiry { readings, ..Expiry::default() }))
     }
 
-    /// Records the current cut-off and limits. Without a cut-off the clock is doubted, and the elapsed time is ignored.
+    /// Records the current retention cut-off and limits. `cut_off` is `None` while the system clock is suspect; that
+    /// time does not count toward the grace period.
     fn record(&mut self, running_ms: u64, cut_off: Option<i64>, limits: Limits, grace_ms: u64) {
         let elapsed_ms = running_ms.saturating_sub(std::mem::replace(&mut self.counted_ms, running_ms));
         let piece_ms = grace_ms.div_ceil(READINGS);
         let (cut_off, elapsed_ms) = match cut_off {
-            // A long gap between observations counts as at most one interval.
+            // A long gap between updates advances the grace period by at most one history interval.
             Some(cut_off) => (cut_off, elapsed_ms.min(piece_ms)),
             None => (self.readings.back().map_or(i64::MIN, |last| last.cut_off), 0),
         };
@@ -173,7 +175,8 @@ impl Expiry {
         }
     }
 
-    /// If `limit` was higher than `now` during the grace period, returns its highest value and the running time left.
+    /// If `limit` was higher during the grace period than its current value `now`, returns its highest value and the
+    /// uptime until the current value takes effect.
     fn lowered<T: Ord + Copy>(&self, limit: fn(&Limits) -> T, now: T, grace_ms: u64) -> Option<(T, u64)> {
         let limits = || self.readings.iter().map(|reading| limit(&reading.limits));
         let last = limits().rposition(|limit| limit > now)?;
@@ -195,7 +198,7 @@ pub(super) struct Retention {
     expiry: Mutex<Expiry>,
 }
 
-/// The highest value of a lowered limit during the grace period, and the running time until it no longer applies.
+/// The highest value of a lowered limit during the grace period, and the uptime until that value no longer applies.
 type Previous<T> = Option<(T, u64)>;
 
 impl Retention {
@@ -216,7 +219,8 @@ impl Retention {
         })
     }
 
-    /// Returns the timestamp before which the previous run may have deleted data, capped at the cut-off at `now`.
+    /// Returns the timestamp before which the previous process may have deleted data, but no later than the retention
+    /// cut-off at time `now`.
     pub fn removable_at_start(dir: &Directory, options: &Options, now: i64) -> Result<i64> {
         let (_, expiry) = dir.read_note(FILE, Expiry::parse)?.valid().unwrap_or_default();
         let cut_off = options.retention_ms.map_or(i64::MIN, |retention| now.saturating_sub(retention));
@@ -254,7 +258,7 @@ impl Retention {
         Some(self.ms()).filter(|ms| *ms < i64::MAX)
     }
 
-    /// Returns the oldest timestamp within the retention, or `None` while the clock is doubted.
+    /// Returns the oldest timestamp within the retention, or `None` while the system clock is suspected to be wrong.
     pub fn trusted_cut_off(&self) -> Option<i64> {
         self.clock.cut_off(self.finite_ms())
     }
@@ -264,7 +268,8 @@ impl Retention {
         self.trusted_cut_off().unwrap_or(i64::MIN)
     }
 
-    /// Returns the timestamp before which data may be deleted, or `i64::MIN` while the clock is doubted.
+    /// Returns the timestamp before which data may be deleted, or `i64::MIN` while the system clock is suspected to be
+    /// wrong.
     pub fn removable(&self) -> i64 {
         if planted(Mistake::RemoveAtOnce) {
             return self.clock.now().0.saturating_sub(self.ms());
@@ -277,7 +282,7 @@ impl Retention {
         self.clock.bounds(self.finite_ms(), self.future_max_ms)
     }
 
-    /// Records the current cut-off, and periodically saves the readings.
+    /// Adds the current cut-off to the retention history, and periodically saves the history to disk.
     pub fn observe(&self) -> Result<()> {
         let (limits, cut_off, grace_ms) = (self.limits(), self.trusted_cut_off(), self.grace_ms);
         let mut expiry = self.expiry.lock();
@@ -291,7 +296,7 @@ impl Retention {
     }
 
     fn write(&self, expiry: &mut Expiry) -> Result<()> {
-        // Do not save a doubted time: it would make the correct time look wrong after a restart.
+        // Do not save a time that may be wrong: it would make the correct time look wrong after a restart.
         if expiry.unsaved_ms > 0 && self.clock.doubt().is_none() {
             self.dir.write_note(FILE, &expiry.render(self.clock.now()))?;
             (expiry.unsaved_ms, expiry.is_raised) = (0, false);
@@ -325,7 +330,7 @@ mod tests {
         Limits { retention_ms, bytes: u64::MAX }
     }
 
-    /// Simulates `hours` hours with an observation every five minutes and an advancing cut-off.
+    /// Simulates `hours` hours, recording an advancing retention cut-off every five minutes.
     fn run(expiry: &mut Expiry, hours: u64, cut_off: i64, retention_ms: i64) {
         for step in 0..hours * 12 {
             let running_ms = expiry.counted_ms + HOUR / 12;

@@ -18,10 +18,11 @@ use std::sync::Arc;
 
 /// Maximum number of concurrent imports. Each holds an open file and 5 bytes per page.
 const IMPORTS_MAX: usize = 256;
-/// Maximum size of a block's tail in bytes, enough for a 32 GiB block.
+/// Maximum size in bytes of a block's checksums and footer, enough for a 32 GiB block.
 const TAIL_MAX: usize = 4 << 20;
 
-/// One import. Piece writes take the read lock; starting and finishing take the write lock. `None` if not running.
+/// One block being copied from a peer, or `None` if the copy is not running. Writing pages takes the read lock;
+/// starting and finishing take the write lock.
 type Open = Arc<RwLock<Option<Part>>>;
 
 /// Running imports, by shard and block id.
@@ -94,7 +95,7 @@ impl Engine {
                 imports.range((number, first)..=(number, last)).map(|(key, _)| key.1).collect();
             ids.into_iter().filter_map(|id| imports.remove(&(number, id))).collect()
         };
-        // Taking the write lock waits for piece writes in progress.
+        // Taking the write lock waits for page writes in progress.
         open.iter().for_each(|open| drop(open.write().take()));
         let entries = self.dir.list(&dir)?;
         let ending = only.map_or(PART.to_owned(), |id| format!("-{id:032x}{PART}"));
@@ -155,14 +156,15 @@ impl SealedBlocks for Engine {
         let part = part.as_ref().filter(|part| !part.has_failed()).ok_or_else(not_begun)?;
         let written = part.write(at, piece);
         if part.has_failed() {
-            // The OS page cache may show bytes that never reach the disk, even after a process restart.
+            // Discard the file after a failed write or fsync. Resuming is unsafe even after a process restart, because
+            // the OS page cache may show bytes that never reach the disk.
             part.discard(&*self.dir.vfs)?;
         }
         Ok(written?)
     }
 
     fn finish_import(&self, shard: Shard, id: u128) -> Result<(), Error> {
-        // Block deletions, which abandon all imports because they cannot filter incomplete files.
+        // Hold off series deletions. They cannot filter an incomplete file, so they would abort this import.
         let _deleted = self.deleted.read();
         if self.find_block(shard, id)?.is_some() {
             return Ok(());

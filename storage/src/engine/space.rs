@@ -8,7 +8,8 @@ use crate::shard::ShardStore;
 const FLOOR_BYTES_MAX: u64 = 16 << 20;
 
 impl Engine {
-    /// Returns the part of the reserve that even cleaning leaves free, for the small files that record its progress.
+    /// Returns the free space in bytes that even the removal of deleted samples must leave, for the small files that
+    /// record its progress.
     pub(super) fn free_floor(&self) -> u64 {
         (self.options.disk_reserve_bytes / 2).min(FLOOR_BYTES_MAX)
     }
@@ -19,7 +20,8 @@ impl Engine {
             let state = shard.state.lock();
             (state.head.rows_bytes() + state.head.index.bytes()) as u64
         };
-        // The last segment returns its unused space before the next one is allocated.
+        // Count only the used bytes of the last WAL segment: its preallocated space is freed before the next is
+        // allocated.
         let last = self.wal.log().segments().last().map_or(0, |segment| segment.bytes);
         self.dir.has_room(self.shards.iter().map(of_head).sum::<u64>() + last, self.free_floor())
     }
@@ -54,7 +56,7 @@ impl Engine {
             let mut state = shard.state.lock();
             state.log = log.clone();
             state.logged = None;
-            // Series definitions may have been lost in the failure, so start a new generation.
+            // Series labels may have been lost in the failed WAL write. Starting a new WAL generation logs them again.
             state.generation = generation;
             state.next_number = 0;
         }

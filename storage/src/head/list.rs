@@ -1,16 +1,16 @@
 //! The series of a head, indexed by slot.
 //!
-//! Series are stored in fixed-size pieces, so growing the list neither copies all series nor doubles its capacity.
+//! Series are stored in fixed-size arrays, so growing the list neither copies all series nor doubles its capacity.
 
 use super::series::Series;
 use std::ops::{Index, IndexMut};
 
-/// Number of series per piece: 8 KiB, which is exactly a jemalloc size class.
+/// Number of series per array: 8 KiB, which is exactly a jemalloc size class.
 const PIECE: usize = 64;
 
 #[derive(Default)]
 pub struct SeriesList {
-    /// All pieces but the last are full.
+    /// All arrays but the last are full.
     pieces: Vec<Vec<Series>>,
 }
 
@@ -24,7 +24,7 @@ impl SeriesList {
         match self.pieces.last_mut().filter(|last| last.len() < PIECE) {
             Some(last) => last.push(series),
             None => {
-                // The first piece grows gradually, because a small head never fills it.
+                // The first array grows gradually, because a shard with few series never fills it.
                 let room = if self.pieces.is_empty() { 1 } else { PIECE };
                 let mut piece = Vec::with_capacity(room);
                 piece.push(series);

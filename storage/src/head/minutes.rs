@@ -42,7 +42,7 @@ pub struct Minutes {
     floor: i64,
     /// Latest minute in the ring.
     newest: i64,
-    /// First and last minute of the rows that were too far in the future to be counted.
+    /// First and last minute of the rows that were too far in the future to be added to a digest.
     uncounted: (i64, i64),
     /// Rows at or before this timestamp may already be in a block.
     sealed: i64,
@@ -65,13 +65,13 @@ fn slot_of(minute: i64) -> usize {
 }
 
 impl Minutes {
-    /// Records that blocks contain uncounted rows up to timestamp `last`.
+    /// Records that blocks contain rows up to timestamp `last` that are not included in the per-minute digests.
     pub fn start_after(&mut self, last: i64) {
         self.floor = self.floor.max(minute_of(last) + 1);
         self.seal(last);
     }
 
-    /// Records that the counted rows up to timestamp `last` have been flushed to blocks.
+    /// Records that the rows up to timestamp `last`, which the digests include, have been flushed to blocks.
     pub fn seal(&mut self, last: i64) {
         self.sealed = self.sealed.max(last);
     }
@@ -104,14 +104,15 @@ impl Minutes {
         self.newest = minute;
     }
 
-    /// Marks the minutes in `range` as mixed, after a change that was not counted.
+    /// Invalidates the digests of the minutes in `range`, after a change that they do not reflect.
     pub fn mark_mixed(&mut self, now: i64, range: TimeRange) {
         let (first, last) = (minute_of(range.min.0), minute_of(range.max.0));
         if last > self.newest {
             self.advance(now, last);
         }
         if last > self.newest {
-            // The range ends too far in the future, so all of it beyond the ring is uncounted.
+            // The range ends too far in the future for the ring buffer, so mark the minutes beyond the buffer as
+            // unknown.
             self.uncounted.0 = self.uncounted.0.min(first.max(self.newest.saturating_add(1)));
         }
         for minute in first.max(self.newest.saturating_sub(MINUTES - 1))..=last.min(self.newest) {
@@ -145,7 +146,8 @@ impl Minutes {
         self.first().saturating_mul(MINUTE_MS)
     }
 
-    /// Returns the last timestamp of the ring's newest minute. Later minutes are empty or uncounted.
+    /// Returns the last timestamp of the newest minute in the ring buffer. Later minutes are empty or have no known
+    /// digest.
     pub fn counted_until(&self) -> i64 {
         self.newest.saturating_mul(MINUTE_MS).saturating_add(MINUTE_MS - 1)
     }

@@ -45,7 +45,7 @@ pub struct Head {
     pub index: Index,
     /// Reusable buffers for compression.
     pub scratch: Scratch,
-    /// Approximate heap bytes used by open rows, chunks and side buffers.
+    /// Approximate heap bytes used by samples.
     pub sample_bytes: usize,
     /// The greatest timestamp ever appended.
     pub newest: Option<i64>,
@@ -172,7 +172,8 @@ impl Head {
         self.spans.add(range);
     }
 
-    /// Freezes the samples before `before` in all series, for a flush.
+    /// Sets aside the samples earlier than `before` in all series, so that a flush can write them while appends
+    /// continue.
     pub fn freeze(&mut self, before: i64) -> Vec<(u32, Frozen)> {
         let Head { series, scratch, sample_bytes, .. } = self;
         let mut all = Vec::new();
@@ -186,7 +187,7 @@ impl Head {
     }
 
     /// Removes the samples that match `deletion`, and returns whether a matching series is now empty. Its labels stay
-    /// in the index until [`Head::drop_empty`]. No samples may be frozen.
+    /// in the index until [`Head::drop_empty`]. Must not be called during a flush.
     pub fn delete(&mut self, deletion: &Deletion, now: i64) -> Result<bool> {
         let (is_touched, mut has_empty) = (self.may_overlap(deletion.range), false);
         for selector in &deletion.selectors {
@@ -213,7 +214,8 @@ impl Head {
         }
     }
 
-    /// Removes the frozen samples. Returns them so that the caller can free them after releasing the lock.
+    /// Removes the samples that a flush has written. Returns them so that the caller can free them after releasing the
+    /// lock.
     pub fn forget(&mut self, frozen: &[(u32, Frozen)]) -> Garbage {
         let mut garbage = Garbage::default();
         for &(slot, frozen) in frozen {
@@ -306,7 +308,7 @@ mod tests {
             let mut head = Head::default();
             (0..created).for_each(|n| assert_eq!(head.create(id(n), labels(n).as_bytes()), n));
             let mut slots = Vec::new();
-            // A sender can start anywhere: after the previous one, before it, or at series that do not exist.
+            // A batch can start at any series: after the previous batch, before it, or at series that do not exist.
             for (from, count) in senders {
                 head.locate((from..from + count).map(id), &mut slots);
                 let expected: Vec<_> = (from..from + count).map(|n| (n < created).then_some(n)).collect();
@@ -335,7 +337,7 @@ mod tests {
             let taken = frozen.first().and_then(|&(slot, frozen)| head.series[slot as usize].frozen(frozen));
             let expected = |ts: &mut dyn Iterator<Item = i64>| ts.map(|t| (t, (t as f64).to_bits())).collect::<BTreeMap<_, _>>();
             prop_assert_eq!(content(taken), expected(&mut first.iter().copied().filter(|&t| t < cut)));
-            // Samples that arrive while the block is being written, some of them before the cut.
+            // Samples that arrive while the block is being written, some of them older than the flush boundary.
             let meanwhile: Vec<i64> = meanwhile.iter().map(|t| t + shift).collect();
             meanwhile.iter().for_each(|&t| append(&mut head, t));
             let all = || first.iter().chain(&meanwhile).copied();

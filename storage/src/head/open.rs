@@ -11,9 +11,10 @@
 
 use model::TimeRange;
 
-/// Maximum number of open rows before they are sealed into a chunk. Compression pays off from about this length.
+/// Maximum number of buffered rows before they are compressed into a chunk. Compression pays off from about this
+/// length.
 const ROWS_MAX: u8 = 128;
-/// Size of the inline step buffer in bytes, chosen so that a series fills exactly two cache lines.
+/// Size in bytes of the inline buffer of delta-encoded rows, chosen so that a series fills exactly two cache lines.
 const TAIL: usize = 54;
 const INTERVAL_BYTES: [usize; 4] = [0, 1, 2, 4];
 
@@ -31,9 +32,9 @@ pub struct Open {
     span: u32,
     rows: u8,
     tail_len: u8,
-    /// The newest steps. Until this buffer is full, an append touches no other memory.
+    /// The newest delta-encoded rows. Until this buffer is full, an append touches no other memory.
     tail: [u8; TAIL],
-    /// Older steps, moved out of `tail`.
+    /// Older delta-encoded rows, moved out of `tail`.
     spilled: Box<[u8]>,
 }
 

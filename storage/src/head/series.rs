@@ -8,7 +8,7 @@ use model::{Histogram, Samples, SeriesId, TimeRange, value};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Number of newest open rows searched for a duplicate of an out-of-order row. This catches a sender's retries.
+/// Number of newest rows searched for a duplicate of an out-of-order row. This catches a sender's retries.
 const REPEATED_ROWS: usize = 16;
 
 /// The result of appending a row.
@@ -24,15 +24,15 @@ pub enum Outcome {
 #[repr(C)]
 pub struct Series {
     pub id: SeriesId,
-    /// WAL generation in which the series was last defined.
+    /// WAL generation in which the series' labels were last logged. Each generation logs them anew.
     pub generation: u32,
-    /// WAL series number within `generation`.
+    /// Number by which WAL records of `generation` refer to the series.
     pub number: u32,
     rest: Option<Box<Overflow>>,
     open: Open,
 }
 
-/// A series' samples other than its open rows. Allocated lazily, because new and ended series have none.
+/// A series' compressed chunks and out-of-order buffer. Allocated lazily, because new and ended series have neither.
 #[derive(Default)]
 struct Overflow {
     /// Sorted by time and disjoint.
@@ -50,7 +50,7 @@ pub struct Scratch {
     bytes: Vec<u8>,
 }
 
-/// The part of a series that is being flushed: the number of leading sealed chunks and side buffer runs.
+/// The part of a series that is being flushed, as counts of its leading chunks and of its leading out-of-order runs.
 #[derive(Clone, Copy, Default)]
 pub struct Frozen {
     pub chunks: u32,
@@ -80,7 +80,7 @@ impl Series {
         self.open.bytes()
     }
 
-    /// Returns whether a float goes to the open rows: it is in order and has no start timestamp.
+    /// Returns whether a float can take the fast append path: it is in order and has no start timestamp.
     #[inline]
     pub fn is_in_order(&self, t: i64, start: i64) -> bool {
         self.open.is_next(t) && start == 0
@@ -122,7 +122,7 @@ impl Series {
         Outcome::Taken
     }
 
-    /// Compresses the open rows earlier than `before` into a chunk.
+    /// Compresses the buffered in-order rows earlier than `before` into a chunk.
     fn seal(&mut self, before: i64, scratch: &mut Scratch, bytes: &mut usize) {
         if self.open.bounds().is_none_or(|(first, _)| first >= before) {
             return;
@@ -156,7 +156,7 @@ impl Series {
         }
     }
 
-    /// Returns whether `range` overlaps the series' time bounds. Checks the open rows first to avoid a cache miss.
+    /// Returns whether `range` overlaps the series' time bounds. Checks the newest rows first to avoid a cache miss.
     pub fn overlaps(&self, range: TimeRange) -> bool {
         let overlaps = |(first, last)| TimeRange::new(first, last).overlaps(&range);
         self.open.bounds().is_some_and(overlaps) || self.bounds().is_some_and(overlaps)
@@ -201,7 +201,7 @@ impl Series {
         Frozen { chunks: chunks as u32, runs: runs as u32 }
     }
 
-    /// Returns a snapshot of the frozen samples.
+    /// Returns a snapshot of the samples that are being flushed.
     pub fn frozen(&self, frozen: Frozen) -> Option<Snapshot> {
         if frozen.chunks == 0 && frozen.runs == 0 {
             return None;
@@ -227,7 +227,7 @@ impl Series {
         }
     }
 
-    /// Removes the samples in `range`. No samples may be frozen.
+    /// Removes the samples in `range`. Must not be called during a flush.
     pub fn delete(&mut self, range: TimeRange, scratch: &mut Scratch) {
         let Some(all) = self.snapshot(TimeRange::ALL) else { return };
         let (mut straight, mut side) = (Samples::default(), Vec::new());
@@ -262,7 +262,7 @@ impl Series {
             + rest.side.as_ref().map_or(0, |side| side.bytes())
     }
 
-    /// Returns the number of samples. Duplicates in the side buffer may be counted more than once.
+    /// Returns the number of samples. Out-of-order duplicates may be counted more than once.
     pub fn samples(&self) -> usize {
         self.open.len()
             + self.rest.as_ref().map_or(0, |rest| rest.sealed_rows)
@@ -282,7 +282,7 @@ pub struct Snapshot {
     chunks: Box<[Chunk]>,
     open: Open,
     runs: Vec<Arc<Run>>,
-    /// Uncompressed samples from the side buffer.
+    /// Uncompressed samples from the side buffer, which holds everything but in-order plain floats.
     loose: Samples,
 }
 
@@ -312,7 +312,7 @@ impl Snapshot {
         }
     }
 
-    /// Returns whether the snapshot has samples from the side buffer.
+    /// Returns whether the snapshot has out-of-order samples, histograms or start timestamps.
     pub fn has_side(&self) -> bool {
         !self.runs.is_empty() || !self.loose.is_empty()
     }

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 pub struct Wal {
     pub health: Health,
-    /// The current log. Rows are appended to the handle in their shard's state, which is replaced under its lock.
+    /// The current log. Each shard appends rows through its own reference, which is replaced under the shard's lock.
     log: RwLock<Arc<Log>>,
     options: log::Options,
     /// Interval between fsyncs. 0 means that each write waits for its fsync.
@@ -135,7 +135,7 @@ impl Wal {
         Ok(log)
     }
 
-    /// Ends an interruption, and switches the commit loop to the reopened log.
+    /// Resumes after a WAL write failed on a full disk, and switches the commit loop to the reopened log.
     pub fn resume(&self, shortage: Option<String>) {
         self.health.resume(shortage);
         let _closing = self.closing.lock();

@@ -95,7 +95,8 @@ impl Health {
         matches!(*state, Some(ReadOnly::Interrupted(_)))
     }
 
-    /// Ends an interruption. The engine stays read-only if the reopened WAL has failed permanently meanwhile.
+    /// Resumes after a WAL write failed on a full disk. The engine stays read-only if the reopened WAL has failed
+    /// permanently meanwhile.
     pub(super) fn resume(&self, shortage: Option<String>) {
         let mut state = self.state.lock();
         if matches!(*state, Some(ReadOnly::Interrupted(_))) {

@@ -10,8 +10,8 @@ const METADATA: u8 = 2;
 const CHECKPOINT: u8 = 3;
 const DELETION: u8 = 4;
 
-/// Special checkpoint generation, meaning that the previous checkpoint is recorded in the directory's contents list.
-/// Real generations start at 1.
+/// Special value for the generation field of a checkpoint record. It means that the data directory's file manifest
+/// reflects the previous checkpoint. Real generations start at 1.
 pub const LISTED: u32 = 0;
 
 /// Metric type that marks a family's metadata as removed. Older releases read it as an unknown type without help.
@@ -42,7 +42,8 @@ pub struct RowsWriter {
 }
 
 impl RowsWriter {
-    /// Defines a series. Numbers must be consecutive within a record.
+    /// Adds the labels of a series under a number that later rows refer to. Numbers must be consecutive within a
+    /// record.
     pub fn define(&mut self, number: u32, labels: &[u8]) {
         if self.definitions_count == 0 {
             self.first = number;
@@ -178,7 +179,7 @@ pub enum Record<'a> {
     Metadata(Vec<Metadata>),
     /// Families whose metadata was removed.
     MetadataRemoval(Vec<String>),
-    /// Records of generations below this one are obsolete.
+    /// A checkpoint: records with a lower generation number than this are obsolete.
     Checkpoint(u32),
     /// Deletes the matching samples that were logged before this record.
     Deletion(Deletion),
@@ -193,9 +194,9 @@ pub fn shard_of(record: &[u8]) -> Option<Shard> {
 /// The rows of one shard. The whole record is validated before any row is returned.
 pub struct Rows<'a> {
     pub shard: Shard,
-    /// The generation in which the series numbers are defined.
+    /// The WAL generation of this record. Series numbers are valid only within one generation.
     pub generation: u32,
-    /// Series number of the first definition.
+    /// Number of the first series whose labels this record contains.
     pub first: u32,
     definitions: &'a [u8],
     base: i64,

@@ -20,7 +20,7 @@ fn a_series_is_created_only_from_labels_that_were_checked() {
     checked.series[0].checked = true;
     let appended = engine.append(&Arc::new(checked), Some(&[0])).unwrap();
     assert_eq!((appended.unknown, appended.written.floats), (vec![], 1));
-    // The series now exists, so unchecked labels are accepted.
+    // The series now exists, so a batch whose labels were not validated is accepted.
     let appended = Rows::default().floats(&*engine, &a, &[(2, 2.0)]).unchecked().append(&engine);
     assert_eq!((appended.unknown, appended.written.floats), (vec![], 1));
     assert_eq!(floats(&engine, &a), [(1, 1.0), (2, 2.0)]);

@@ -1,4 +1,4 @@
-//! Tests that a deleted label value leaves all answers at once, and all files with cleaning.
+//! Tests that a deleted label value disappears from all query results at once, and from all files after cleaning.
 
 use crate::world::*;
 use disk::crash::{Exploration, Survivors};
@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use storage::Engine;
 
-/// Shares no prefix with another symbol, so blocks store it whole.
+/// A label value to search files for. It shares no prefix with another value, so prefix compression leaves it whole.
 const SECRET: &str = "zq-hunter2";
 
 fn world(vfs: &CrashVfs) -> World {
@@ -31,7 +31,8 @@ fn families(engine: &Engine) -> Vec<String> {
     engine.metadata(None).unwrap().into_iter().map(|metadata| metadata.family).collect()
 }
 
-/// Puts the secret into a block, the WAL, an idle series, help and an exemplar, beside series that are to stay.
+/// Writes the secret label value into a block, the WAL, an idle series, a help text and an exemplar. Also writes
+/// unrelated series that must survive its deletion.
 fn fill(engine: &Engine) {
     let others =
         |t| (0..20).fold(Rows::default(), |rows, i| rows.floats(engine, &labels("m", i), &[(t, 1.0)]));
@@ -110,7 +111,7 @@ fn a_deleted_value_leaves_statistics_and_help_at_once_and_all_files_with_cleanin
     engine.clean(&mut || true).unwrap();
     assert_eq!((leaks(&vfs), engine.cleaned()), (vec![], 1));
     assert_hidden(&engine, "after cleaning");
-    // Only the number remains, and it still keeps out rows from before the deletion.
+    // Only the deletion's sequence number is kept, which suffices to reject replicated rows from before the deletion.
     let late = Arc::new(Rows::default().floats(&*engine, &leaked("m"), &[(5, 1.0)]).0);
     assert!(engine.append_replicated(&late, None, 0).is_err());
 }
@@ -208,7 +209,7 @@ fn after_a_crash_a_deletion_counts_as_cleaned_only_if_no_file_has_the_value() {
     drop(filled(&first));
     let restart = |vfs: &CrashVfs| {
         let mut world = world(vfs);
-        // Continue the block ids, which a new world would repeat.
+        // Reuse the block id generator, because a new test fixture would repeat earlier ids.
         world.options.random = first.options.random.clone();
         world.open()
     };

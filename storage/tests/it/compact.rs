@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 use storage::{Compacted, Engine};
 
-/// Number of windows in a first-level compaction cell.
+/// Number of flush windows that the first compaction level merges.
 const CELL: i64 = 16;
 
 fn world(vfs: Arc<dyn Vfs>, shards: u32) -> World {

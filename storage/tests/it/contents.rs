@@ -73,7 +73,7 @@ fn refusal(world: &mut World) -> String {
 }
 
 /// Removes files with `take` and checks three cases: a single node refuses to start until the files are restored, a
-/// replicated node reports damage, and removing the contents list accepts the loss.
+/// replicated node reports damage, and removing the file manifest accepts the loss.
 fn check(what: &str, names: &str, take: impl Fn(&Path)) {
     let mut filled = filled();
     let dir = filled.world.options.dir.clone();
@@ -183,7 +183,8 @@ fn parts_of_a_directory_from_different_moments_are_noticed() {
             engine.flush_all().unwrap();
             fill(&engine, &filled.world, 2);
             drop(engine);
-            // Simulate a copy that was made partly before and partly after a flush, with either contents list.
+            // Simulate a copy that was made partly before and partly after a flush, with either version of the file
+            // manifest.
             fs::remove_dir_all(dir.join(older)).unwrap();
             copy(&before.join(older), &dir.join(older));
             if list == older {
@@ -236,7 +237,7 @@ fn a_list_that_an_older_program_has_left_behind_is_made_anew() {
     let dir = filled.world.options.dir.clone();
     let before = dir.with_extension("before");
     copy(&dir, &before);
-    // Simulate an older version: it deletes an expired block and flushes, and logs no marker after its checkpoint.
+    // Simulate an older version, which deletes an expired block and flushes without updating the file manifest.
     let engine = filled.world.open();
     let expired = engine.blocks()[0].path.clone();
     engine.flush_all().unwrap();

@@ -29,7 +29,7 @@ enum Acknowledge {
     BeforeCommit,
 }
 
-/// The record of a workload. Its positions are counts of file system operations.
+/// The history of a workload. A position in it is the number of file system operations so far.
 struct History {
     vfs: CrashVfs,
     world: World,

@@ -147,7 +147,7 @@ fn a_flipped_bit_in_any_section_is_set_aside_and_heals() {
             assert!(left > 0, "what else is in the block can be read");
         }
 
-        // The damage survives a restart with the same number.
+        // After a restart, the damage is still reported with the same id.
         drop(engine);
         let engine = world.open();
         assert_eq!(engine.damage(), damages);

@@ -112,7 +112,7 @@ fn blocks_with_something_deleted_are_not_given_to_other_nodes() {
         before.iter().all(|block| !SealedBlocks::read(&*engine, shard, block.id, 0, &mut [0; 8]).unwrap())
     );
     engine.compact(&mut || true).unwrap();
-    // One block was rewritten. The other had no matching series and is offered again unchanged.
+    // One block was rewritten. The other had no matching series, so peers can copy it again unchanged.
     assert_eq!(all(&engine).iter().filter(|block| before.contains(block)).count(), before.len() - 1);
     assert_eq!(all(&engine).len(), before.len());
 }

@@ -136,7 +136,7 @@ fn tell(story: &Story) -> (World, Arc<Engine>) {
             }
             Event::Compact => {
                 engine.flush_all().unwrap();
-                // Advance the clock past the end of the longest compaction cell.
+                // Advance the clock far enough for every compaction level to be due.
                 world.set_now(600 * WINDOW);
                 engine.compact(&mut || true).unwrap();
             }

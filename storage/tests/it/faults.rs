@@ -270,7 +270,8 @@ fn a_damaged_middle_of_the_log_is_reported_and_the_rest_is_kept() {
 fn samples_of_a_series_whose_definition_was_damaged_are_counted_and_never_given_to_another() {
     let mut world = World::real();
     world.options.shards = 1;
-    // "second" is number 0 in the first generation, and "first" is number 0 in the next.
+    // WAL records refer to series by number, and the numbering restarts when the engine is reopened. The series
+    // "second" gets number 0 now, and the series "first" gets number 0 after the restart.
     write(&world.open(), &labels("second", 0), &[(1, -1.0)]);
     let engine = world.open();
     write(&engine, &labels("first", 0), &[(1, 1.0)]);
@@ -282,7 +283,7 @@ fn samples_of_a_series_whose_definition_was_damaged_are_counted_and_never_given_
     let wal = world.options.dir.join("wal");
     let first = std::fs::read_dir(wal).unwrap().map(|e| e.unwrap().path()).min().unwrap();
     let mut bytes = std::fs::read(&first).unwrap();
-    // Corrupt the record that defines "first".
+    // Corrupt the WAL record that holds the labels of the series "first".
     let at = bytes.windows(5).position(|w| w == b"first").unwrap();
     bytes[at] ^= 1;
     std::fs::write(&first, bytes).unwrap();

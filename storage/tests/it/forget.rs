@@ -91,7 +91,7 @@ fn a_block_that_comes_back_before_its_file_is_removed_stays() {
     let shard = Shard(2);
     let blocks = engine.list(shard).unwrap();
     let before = digests(&engine);
-    // Read the body and tail of each block, as a peer would send them.
+    // Read each block file in the two parts that a peer would send: its pages, and its checksums and footer.
     let files: Vec<(Vec<u8>, Vec<u8>)> = blocks
         .iter()
         .map(|block| {

@@ -37,7 +37,7 @@ fn an_engine_that_was_not_closed_comes_back_with_all_kinds_of_samples() {
     assert_eq!(read_all(&engine), before);
     assert_eq!(engine.metadata(Some("a")).unwrap(), [family]);
     assert_eq!(engine.stats().suspect, [""; 0]);
-    // Restart again, this time with records of two generations and a clean shutdown.
+    // Restart again, this time after a clean shutdown and with WAL records from two runs of the engine.
     write(&engine, &a, &[(5000, 1.0)]);
     let before = read_all(&engine);
     engine.close().unwrap();

@@ -73,7 +73,7 @@ fn series_that_fell_silent_leave_memory_and_come_back_when_they_speak() {
     }
     let stats = engine.stats();
     assert_eq!((stats.series, stats.series_dropped), (1, 50));
-    // Dropped series are still readable, but an append with unchecked labels reports them as unknown.
+    // Series dropped from memory are still readable, but an append with unvalidated labels reports them as unknown.
     assert_eq!(read_all(&engine).len(), 51);
     let again = Rows::default().floats(&*engine, &labels("short", 7), &[(2950, 1.0)]);
     assert_eq!(again.unchecked().append(&engine).unknown, [0]);
@@ -332,7 +332,7 @@ fn a_purge_does_not_wait() {
     assert!(floats(&engine, &labels("late", 0)).is_empty());
 }
 
-/// Like [`World::open`], but with a clock that can be doubted.
+/// Like [`World::open`], but with a clock that detects implausible time changes.
 fn doubting(world: &World) -> (Arc<Engine>, Clock) {
     let (now, ran) = (world.now.clone(), Arc::new(AtomicU64::new(0)));
     let wall = Arc::new(move || Timestamp(now.load(Relaxed)));
@@ -364,7 +364,7 @@ fn a_doubted_clock_hides_refuses_and_removes_nothing() {
             assert_eq!(engine.purge().unwrap(), storage::Amount::default());
             engine.close().unwrap();
             drop(engine);
-            // The wrong time must not have been saved, or the correct time would now be doubted.
+            // The wrong time must not have been saved, or the correct time would now look wrong.
             world.set_now(NOW + HOUR);
             let (engine, clock) = doubting(&world);
             assert_eq!(clock.standing(), ClockTrust::Unconfirmed);
@@ -407,7 +407,7 @@ fn a_lowered_size_limit_is_announced_and_can_be_taken_back_for_the_grace() {
     assert_eq!(engine.shortened(), None);
     drop(engine);
     world.options.retention_bytes = Some(50);
-    // The grace continues across restarts.
+    // The grace period before deletion continues across restarts.
     for _ in 0..2 {
         run(&world, &world.open(), 11 * HOUR, HOUR / 2);
     }
@@ -436,7 +436,7 @@ fn a_size_limit_has_its_grace_after_a_crash_and_a_purge_does_not_wait() {
             world.options.retention_bytes = earlier;
             run(&world, &world.open(), 2 * DAY, HOUR / 2);
         }
-        // This run without a limit is too short for a periodic save.
+        // Run without a size limit, but too briefly for the periodic save of the retention state.
         world.options.retention_bytes = None;
         let engine = world.open();
         let rows = hourly(&engine, 100);

@@ -16,7 +16,7 @@ const RESERVE: u64 = 40 << 10;
 struct Small {
     vfs: FaultVfs<CrashVfs>,
     capacity: AtomicU64,
-    /// The least free space before any rename or removal.
+    /// The lowest free space seen, sampled before each rename or removal.
     least: AtomicU64,
 }
 
@@ -134,7 +134,7 @@ fn cleaning_uses_the_reserve_but_not_all_of_it() {
     for is_requested in [true, false] {
         let (disk, _world, engine) = filled(100);
         fill_up(&disk, &engine);
-        // The new blocks together need more than is free.
+        // Rewriting all blocks at once would need more space than is free.
         delete(&engine, 1, "[0-3]");
         if is_requested {
             engine.clean(&mut || true).unwrap();

@@ -6,11 +6,11 @@ use model::{Replica, Shard, TimeRange};
 use std::sync::Arc;
 use storage::{Engine, Stats};
 
-/// The first window of the present, at the start of a compaction cell.
+/// The number of the current time window. It is aligned to the time ranges that compaction merges.
 const NOW: i64 = 1 << 20;
 const WINDOWS: i64 = 100;
 
-/// Maps the correct time to the time that a sender shows.
+/// Maps the correct time to the time on a sender's faulty clock.
 type Clock = fn(i64) -> i64;
 
 fn world() -> World {
@@ -22,8 +22,8 @@ fn world() -> World {
     world
 }
 
-/// Runs a correct sender beside senders whose timestamps `wrong` derives from the correct one. Compacts only while all
-/// have rows in memory.
+/// Runs one sender with a correct clock, and others whose timestamps `wrong` derives from the correct time. Compaction
+/// runs only while every sender has rows in memory.
 fn run(wrong: impl Fn(i64) -> Vec<i64>) -> (Arc<Engine>, Stats) {
     let world = world();
     let engine = world.open();
@@ -58,7 +58,7 @@ fn blocks_are_merged_beside_a_sender_with_a_wrong_clock() {
     for (name, clock) in clocks {
         let (engine, stats) = run(|t| vec![clock(t)]);
         assert_eq!(present_blocks(&engine), alone.blocks, "{name}");
-        // A flush can find the wrong sender's rows in two windows.
+        // Each flush can write two extra blocks, because the faulty sender's rows may span two windows.
         assert!(stats.blocks <= 3 * alone.blocks, "{name}: {stats:?}");
     }
 }
@@ -92,7 +92,7 @@ fn an_old_row_in_memory_does_not_hide_the_stored_digests_of_later_blocks() {
     assert_eq!(known, [Some(engine.digest(Shard(0), window).unwrap())]);
 }
 
-/// A summary that visited every minute up to the sample would never return.
+/// Computing a shard's digest summary must not visit every minute up to a far-future sample, or it would never end.
 #[test]
 fn a_summary_ends_before_a_sample_of_the_far_future() {
     let engine = world().open();

@@ -37,7 +37,8 @@ pub fn run(case: &Case, database: &Database) -> Result<()> {
             run_instant(case, database, &case.expr, at, !boundaries)?;
             if let Some(pinned) = expr.and_then(|expr| pinned::pin(&expr, at)) {
                 let text = pinned.to_string();
-                // After pinning, only duration expressions can still refer to the query's range or step.
+                // Once the selectors have a fixed `@` time, only duration expressions can still refer to the query's
+                // range or step.
                 let as_range = !pinned::asks_for_the_query(&pinned);
                 for other in other_times(at) {
                     run_instant(case, database, &text, other, as_range)
@@ -49,7 +50,7 @@ pub fn run(case: &Case, database: &Database) -> Result<()> {
     }
 }
 
-/// Returns the times at which a pinned expression is evaluated again.
+/// Returns the other times at which an expression is evaluated once its selectors have a fixed `@` time.
 fn other_times(at: i64) -> Vec<i64> {
     if at == 0 { vec![-1_000, 0, 1_000] } else { vec![-10 * at, 0, at / 5, at, 10 * at] }
 }

@@ -93,7 +93,8 @@ fn a_node_that_was_away_brings_nothing_back() {
     }
 }
 
-/// Shares no prefix with another label value, so blocks store it whole. No file is compressed.
+/// A label value to search files for. It shares no prefix with another value, so prefix compression leaves it whole. No
+/// file is otherwise compressed.
 const SECRET: &str = "zq-hunter2";
 
 /// Returns the files below `dir` that contain the secret, plainly or in hexadecimal.
@@ -112,7 +113,7 @@ fn leaks(dir: &Path) -> Vec<String> {
     found
 }
 
-/// Writes the secret as a label value and as help.
+/// Writes the secret string as a label value and as a metric's help text.
 fn leak(client: &Client) {
     let rows = format!("m{{password=\"{SECRET}\"}} 1\n");
     let answer = client.send("POST", "/api/v1/import/prometheus", &[], rows.as_bytes());

@@ -17,7 +17,8 @@ use tests::namespaces::{inside, run};
 /// The join token of the recorded clusters.
 const TOKEN: &str = "released";
 
-/// The bucket bounds that the releases printed, each with the bound of Prometheus that replaces it.
+/// Histogram bucket bounds that earlier releases rounded differently, each with the current value, which matches
+/// Prometheus.
 const CORRECTED_BOUNDS: [(&str, &str); 3] = [
     (r#""0.7071067811865476""#, r#""0.7071067811865475""#),
     (r#""1.4142135623730951""#, r#""1.414213562373095""#),

@@ -235,7 +235,7 @@ fn a_list_that_loses_its_last_entry_admits_no_client() {
     let case = Case::start(&listed);
     let [reader, other] = ["reader", "other"].map(|name| case.authority.issue(name, 1));
     assert!(case.admits(&reader) && !case.admits(&other));
-    // A file that is cut before the list is not applied.
+    // A configuration file that is truncated before the list of allowed clients is not applied.
     save(case.path("web.yml").into(), &format!("{TLS}{VERIFIED}"));
     case.await_log("confirm it");
     assert!(case.admits(&reader) && !case.admits(&other));
@@ -246,7 +246,7 @@ fn a_list_that_loses_its_last_entry_admits_no_client() {
         if emptied.contains("sans") {
             case.change(&config);
         } else {
-            // Not even a confirmed reload opens the port.
+            // An empty list of allowed clients admits nobody, even after an explicit reload with SIGHUP.
             save(case.path("web.yml").into(), &config);
             case.node.process.signal(libc::SIGHUP);
             case.await_log("configuration reload");
@@ -363,7 +363,7 @@ fn the_printed_join_command_starts_an_equally_protected_node() {
         line.map(str::to_owned).ok_or(output)
     });
     assert!(flags.iter().all(|[flag, _]| printed.contains(&format!("{flag} "))), "{printed}");
-    // Replace only the suggested ports, which other tests may use.
+    // Run the printed command as is, except for its ports, which other tests may use.
     let (port, mut words) = (free_port(), printed.split(' ').map(str::to_owned).collect::<Vec<_>>());
     for (flag, port) in [("--cluster-listen", 0), ("--http-listen", port)] {
         let at = words.iter().position(|word| word == flag).unwrap();

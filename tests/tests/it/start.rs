@@ -217,7 +217,7 @@ fn a_lowered_size_limit_is_announced_and_can_be_taken_back() {
     let dir = folder();
     let start = now_ms() - 3_600_000;
     let mut sarsen = Sarsen::start_silent(dir.path(), free_port());
-    // Values that do not compress make 2 MB of blocks.
+    // Write incompressible values, which produce 2 MB of blocks.
     let series = |k: i64| {
         let noise = |series: Series, i: i64| series.sample(start + i, ((k * 5_000 + i) as f64).sin());
         (0..5_000).fold(Series::named("noise", "k", &k.to_string()), noise)

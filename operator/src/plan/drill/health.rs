@@ -41,7 +41,7 @@ pub struct HealthSummary {
     pub zone_loss_grace: Grace,
 }
 
-/// A group that a drill can target.
+/// A group of instances that a failure drill can take down.
 #[derive(Clone, Debug, PartialEq)]
 pub struct GroupHealth {
     pub group: String,
@@ -52,7 +52,7 @@ pub struct GroupHealth {
 }
 
 impl HealthSummary {
-    /// Carries over the last time with a leader from the previous snapshot.
+    /// Keeps the time at which a leader was last seen from the previous snapshot, if that time is later.
     pub fn after(mut self, before: Option<&HealthSummary>) -> HealthSummary {
         self.leader_seen_at = self.leader_seen_at.max(before.map_or(0, |before| before.leader_seen_at));
         self

@@ -47,13 +47,13 @@ pub enum Step {
     Begin(Box<DrillRun>),
     /// Add the finalizer.
     Hold,
-    /// Mark the PVCs of the listed instances.
+    /// Annotate the PVCs of the listed instances, so that the operator takes their pods down.
     Mark(Vec<String>),
-    /// Remove all marks of the drill.
+    /// Remove the drill's annotations from all PVCs.
     Restore,
     /// Compare the replicas' digests and pass the result to [`verify`].
     Verify,
-    /// Remove all marks of the drill, then the finalizer.
+    /// Remove the drill's annotations from all PVCs, then remove the finalizer.
     Release,
 }
 
@@ -154,8 +154,8 @@ pub fn event_for(before: &DrillStatus, after: &DrillStatus) -> Option<Event> {
     Some(Event { about: String::new(), action: None, warning, reason, message: run.message.clone() })
 }
 
-/// Returns whether the marks may be removed. In a paused cluster only marked instances get their pods recreated, so the
-/// marks must stay until those pods exist.
+/// Returns whether the drill's annotations may be removed from the PVCs. While the cluster is paused, only annotated
+/// instances get their pods recreated, so the annotations must stay until those pods exist.
 fn may_release(input: &Input) -> bool {
     let is_mine =
         |name: &String, health: &HealthSummary| health.marked.get(name) == Some(&input.drill.name_any());

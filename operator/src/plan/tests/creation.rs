@@ -270,7 +270,7 @@ fn no_second_cluster_is_created_while_any_claim_may_belong_to_one() {
             },
             false,
         ),
-        // No PVC records a database. In the next row, one node is also slow to respond.
+        // No PVC is annotated with a cluster ID. The next test case also has a node that is slow to respond.
         (|observed| forgets(observed, 0, Contents::Nothing), true),
         (
             |observed| {

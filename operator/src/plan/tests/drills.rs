@@ -153,7 +153,7 @@ fn an_unrelated_failure_ends_a_drill_and_restores_its_pods() {
         story.power("db-b-1", false);
         story.until_drilled();
         let run = story.world.drill_run().unwrap();
-        // Two of three replicas are down, although only briefly.
+        // The drill is interrupted, because a second failure briefly took two of three replicas down.
         assert!(matches!(run.result, DrillResult::Interrupted), "{run:?}");
         assert!(run.message.contains("db-b-1"), "{run:?}");
         let done = story.until("the pod to be back", |world, _| world.runs("db-a-1"));

@@ -82,7 +82,7 @@ fn trouble(world: &mut World, dice: &mut Dice) {
         9 | 10 if may_lose => {
             for disk in world.disks.values_mut().filter(|disk| disk.machine == name) {
                 disk.data = None;
-                // In one of the two cases, the volume's directory is deleted too.
+                // One variant of this fault also deletes the volume's directory.
                 disk.missing |= what == 10 && disk.network.is_none();
             }
             for pod in world.pods.values_mut().filter(|pod| pod.machine.as_deref() == Some(&name)) {

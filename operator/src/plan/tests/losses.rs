@@ -1,4 +1,4 @@
-//! Tests loss detection, the gates of a replacement, and failures during a replacement.
+//! Tests loss detection, the preconditions of a replacement, and failures during a replacement.
 
 use super::super::*;
 use super::spec;
@@ -195,7 +195,8 @@ fn without_the_id_of_a_machine_the_uid_of_its_node_object_tells_whether_it_is_an
     assert_eq!(newcomers(&story.steps(10)), [(HEIR, VICTIM, "NodeGone")]);
 }
 
-/// The gates of a replacement: the deferral reason, whether the replace annotation overrides it, and the setup.
+/// One row per precondition of a replacement: the reported reason for waiting, whether the user's replace annotation
+/// overrides it, and the setup.
 pub const GATES: [(Reason, bool, Change); 9] = [
     (Reason::Manual, true, |story| story.world.spec.failure_policy.mode = FailureMode::Manual),
     (Reason::Off, false, |story| story.world.spec.failure_policy.mode = FailureMode::Off),

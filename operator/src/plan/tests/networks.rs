@@ -159,7 +159,8 @@ fn each_gate_of_a_replacement_is_one_of_freeing_a_pod() {
         let done = story.steps(40);
         assert!(is_quiet(&done), "{reason:?}: {done:?}");
         let plan = story.step();
-        // Without a response from the database, there is no evidence that the machine is more than slow.
+        // While the database does not respond, the operator cannot tell a lost machine from a slow one, and reports
+        // nothing.
         let is_told = defers(&plan, VICTIM, reason) || story.observe().database.is_none();
         assert!(is_told, "{reason:?}: {:?}", plan.deferrals);
     }

@@ -49,7 +49,8 @@ impl Story {
     pub fn step(&mut self) -> Plan {
         self.world.tick(&mut self.dice);
         let plan = plan(&self.observe());
-        // Heal requests are exempt, because they remove nothing from a reachable node.
+        // A plan may have only one destructive action. Requests to rebuild the replicas of unreachable nodes are
+        // exempt.
         let heals = |action: &&Action| matches!(action, Action::Admin(Request::Heal { .. }));
         let destructive = plan.actions.iter().filter(|action| action.is_destructive() && !heals(action));
         assert!(destructive.count() <= 1, "more than one thing is taken away: {:?}", plan.actions);

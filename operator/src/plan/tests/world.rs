@@ -327,7 +327,7 @@ impl World {
                 pod.answer = Some(match self.disk_of(name).and_then(|disk| disk.data.as_ref()) {
                     Some(node) if !self.db.nodes.contains_key(node) => Membership::Joined("another".into()),
                     Some(_) => Membership::Joined(self.db.id.clone()),
-                    // An empty node has learned of the cluster from the other nodes.
+                    // A node with an empty disk learns the cluster ID from the other nodes.
                     None if self.responds() => Membership::Joined(self.db.id.clone()),
                     None => Membership::Waiting,
                 });

@@ -42,7 +42,7 @@ const QUERIES: &[&str] = &[
 ];
 
 fn float() -> impl Strategy<Value = String> {
-    // Terms of very different size defeat compensated summation.
+    // Adding values of very different magnitude makes even a compensated sum depend on the order.
     let values = ["1e100", "-1e100", "1e50", "-1e50", "0.1", "0.7", "-3.3", "1e308", "-1e308", "_"];
     prop::sample::select(values.to_vec()).prop_map(String::from)
 }
@@ -138,7 +138,7 @@ fn a_many_to_many_error_names_the_first_two_series_by_labels() {
 #[test]
 fn a_sum_of_incompatible_histograms_names_the_same_metric_on_any_number_of_threads() {
     let custom = "{{schema:-53 count:1 custom_values:[1] buckets:[1]}}";
-    // With two threads, the first incompatible series is either inside the second part or at its start.
+    // With two threads, the first incompatible series is either the second thread's first series or a later one.
     for exponential in [2, 3] {
         let source = ["a", "b", "c", "d"].iter().enumerate().fold(Memory::default(), |source, (i, name)| {
             source.load(&format!(r#"{name}{{i="{i}"}} {}"#, if i < exponential { "{{}}" } else { custom }))

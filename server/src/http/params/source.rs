@@ -29,7 +29,8 @@ impl Params {
         Params::decode(target::query(&request.extensions, &request.uri).as_bytes())
     }
 
-    /// Returns the parameters in the URL and the body. As in Go, a declared form of a `POST` or `PUT` takes precedence.
+    /// Returns the parameters in the URL and the body. As in Go, the body of a `POST` or `PUT` takes precedence if its
+    /// `Content-Type` is a form.
     pub async fn receive(app: &App, request: &Parts, body: Body) -> Result<Params, ApiError> {
         let limits = &app.config.limits;
         let bounds = Bounds {

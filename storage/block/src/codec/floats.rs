@@ -92,8 +92,8 @@ fn correction(value: f64, integer: i64, e: u8) -> i64 {
     value.to_bits().wrapping_sub((to_float(integer) / power(e)).to_bits()) as i64
 }
 
-/// Returns the exponent that best encodes sampled differences as decimals with corrections, or `None` if raw float bits
-/// are no larger.
+/// Returns the decimal exponent that best encodes a sample of `values` as decimals plus rounding corrections, or `None`
+/// if raw float bits are no larger.
 fn nearest_exponent(values: &[f64]) -> Option<u8> {
     let is_step = |[a, b]: &&[f64; 2]| a != b && a.is_finite() && b.is_finite();
     let parts = values.chunks(values.len().div_ceil(PROBES).max(2));
@@ -375,7 +375,7 @@ mod tests {
         values[100] = -0.0;
         values[479] = f64::INFINITY;
         values[200] = std::f64::consts::PI;
-        // Ten bytes per exception, plus two irregular differences in the counter.
+        // Allow ten bytes for each value that is not a decimal, plus the two irregular deltas that it causes.
         assert!(round_trip(&values) < plain + 4 * 14 + 64);
     }
 
@@ -387,7 +387,8 @@ mod tests {
 
     #[test]
     fn corrections_and_graded_streams_read_as_the_format_says() {
-        // Tenths: 1 plus the graded 0, 1, 2, 11 with floor 1. Corrections: 0 plus the flat bits 0, 0, 1, 0.
+        // The decimals, in tenths, are 1 plus the offsets 0, 1, 2, 11 in the variable-length code. The rounding
+        // corrections are 0, 0, 1, 0, packed at one bit each.
         let bytes = [0x81, 0x60, 2, 1, 0b0010_1101, 0b0001_1100, 0, 0, 1, 0b0100];
         let mut values = Vec::new();
         assert_eq!(decode(&bytes, 4, &mut values), Some(&[][..]));

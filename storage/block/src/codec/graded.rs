@@ -14,14 +14,14 @@ use super::bits::{Writer, bit_len};
 /// Maximum value width in bits, so that one load reads a value at any bit offset.
 const WIDTH_MAX: u32 = 56;
 
-/// Returns the best floor and the resulting stream size in bits, where `lengths[n]` is the number of `n`-bit values.
-/// Returns `None` if the values are too wide.
+/// Returns the best minimum value width (`floor`) and the resulting stream size in bits, where `lengths[n]` is the
+/// number of `n`-bit values. Returns `None` if the values are too wide.
 pub fn plan(lengths: &[u16]) -> Option<(u32, usize)> {
     if lengths.len() > WIDTH_MAX as usize + 1 {
         return None;
     }
     let count: usize = lengths.iter().map(|&n| usize::from(n)).sum();
-    // Count and total bit length of the values that do not fit into the floor.
+    // Count and total bit length of the values that are longer than `floor` bits.
     let (mut longer, mut longer_bits) = (0, 0);
     let sizes = lengths.iter().enumerate().rev().map(|(floor, &n)| {
         let bits = 8 + (count - longer) * (1 + floor) + 2 * longer_bits - longer * floor;
@@ -32,7 +32,7 @@ pub fn plan(lengths: &[u16]) -> Option<(u32, usize)> {
     sizes.min_by_key(|&(_, bits)| bits)
 }
 
-/// Appends `values`, using the floor returned by [`plan`].
+/// Appends `values`, using the minimum value width (`floor`) returned by [`plan`].
 pub fn encode(values: &[u64], floor: u32, out: &mut Vec<u8>) {
     out.push(floor as u8);
     let mut writer = Writer::new(out);

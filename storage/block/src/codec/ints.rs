@@ -41,7 +41,8 @@ const PATCHED: u8 = 1;
 const BLOCKS: u8 = 2;
 const GRADED: u8 = 3;
 
-/// Graded streams are slower to decode, so their size is inflated by `1 / GRADED_PENALTY` when layouts are compared.
+/// The variable-length code ([`graded`]) is slower to decode, so its size is inflated by `1 / GRADED_PENALTY` when
+/// layouts are compared.
 const GRADED_PENALTY: usize = 32;
 
 /// Number of values in a sub-block.
@@ -80,8 +81,9 @@ fn encode_with(first: i64, values: &[i64], buffers: [&mut [i64]; 3], out: &mut V
     let d1 = d1.split_at(n - 1).0;
     let d2 = d2.split_at(n.saturating_sub(2)).0;
 
-    // Skip a transform whose range is wider than that of the differences: outliers that could be patched appear in
-    // both. The exception is a steady climb with a few breaks, whose second differences are zero except for outliers.
+    // Try plain values and second differences only if their range is not much wider than that of the first differences,
+    // because an outlier shows up in all three. Also try second differences if many are zero, as for a steadily rising
+    // counter with a few jumps.
     let (all, steps, bends) = (Range::of(q), Range::of(d1), Range::of(d2));
     let steady = || 4 * d2.iter().filter(|&&d| d == 0).count() > n;
     let plain = (all.bits() <= steps.bits() + 2).then(|| Plan::best(PLAIN, q, &all));
@@ -203,10 +205,10 @@ struct Plan {
 #[derive(Clone, Copy)]
 struct Layout {
     width: u32,
-    /// Bit length of the largest value. Greater than `width` if there are patches.
+    /// Bit length of the largest value. Greater than `width` if the high bits of outliers are stored separately.
     widest: u32,
     patches: usize,
-    /// Whether the stream is graded, in which case `width` is its floor.
+    /// Whether the stream uses the variable-length code ([`graded`]), in which case `width` is the minimum value width.
     is_graded: bool,
     bits: usize,
 }
@@ -329,7 +331,8 @@ impl Plan {
 }
 
 impl Layout {
-    /// Returns the smallest of the flat, patched and graded layouts for `count` values with these bit lengths.
+    /// Returns the smallest layout for `count` values with these bit lengths: fixed width, fixed width with outliers
+    /// stored separately, or variable length.
     fn of(lengths: &[u16; 65], count: usize) -> Layout {
         let widest = lengths.iter().rposition(|&n| n > 0).unwrap_or(0) as u32;
         let width = width_for(widest);
@@ -340,7 +343,7 @@ impl Layout {
         for width in (0..widest.min(57)).rev() {
             patches += usize::from(lengths.get(width as usize + 1).copied().unwrap_or(0));
             if widest > 57 && width == 56 {
-                // All values of 57 bits or more become patches at this step.
+                // At this width, all values of 57 bits or more become outliers that are stored separately.
                 patches = lengths.iter().skip(57).map(|&n| usize::from(n)).sum();
             }
             // The size is not rounded to bytes. Two bytes of slack cover the padding.

@@ -87,7 +87,7 @@ impl Automaton for Walk<'_, '_> {
             (WalkState::State(state), Machine::Table(table)) => {
                 table.is_match_state(table.next_eoi_state(state)) != self.negated
             }
-            // The words are sorted, so an exact match is first in the range.
+            // The literals are sorted, so an exact match is first in the range.
             (WalkState::Words { from, to, read }, Machine::Words(words)) => {
                 words[from..to].first().is_some_and(|word| word.len() == read) != self.negated
             }

@@ -1,10 +1,10 @@
 //! Persistent deletion state: which deletions were applied, and which blocks and WAL segments still need them.
 //!
 //! ```text
-//! <dir>/deletions   a note (`crate::note`): docs/format/deletions.md
+//! <dir>/deletions   a checksummed state file (`crate::note`): docs/format/deletions.md
 //! ```
 //!
-//! Invariant: a block that is not in the note contains no samples that an applied deletion removed.
+//! Invariant: a block that is not in this file contains no samples that an applied deletion removed.
 
 use crate::directory::Directory;
 use crate::engine::blocks::BlockStore;
@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 const FILE: &str = "deletions";
 
-/// The contents of the `deletions` note.
+/// The contents of the `deletions` state file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::engine) struct DeletionState {
     /// Number of the last applied deletion.
@@ -78,7 +78,8 @@ impl DeletionState {
         Some(state)
     }
 
-    /// Loads the note of `dir` and attaches the pending deletions to `blocks`. Reports a corrupt note in `lost`.
+    /// Loads the `deletions` file of `dir` and attaches the pending deletions to `blocks`. Reports a corrupt file in
+    /// `lost`.
     pub fn open(
         dir: &Directory,
         blocks: &mut [Vec<Arc<block::Reader>>],
@@ -94,7 +95,8 @@ impl DeletionState {
             lost.push((FILE.to_owned(), what.to_owned()));
             DeletionState::default()
         });
-        // A snapshot of an older release names WAL segments of its original, which say nothing about its own WAL.
+        // Snapshots made by older releases kept the WAL segment numbers of the original directory, which do not apply
+        // to the snapshot's own WAL. Deletions from before a snapshot have numbers of 0 or less.
         state.logged.retain(|number, _| *number > 0);
         for block in blocks.iter_mut().flatten().filter(|_| !planted(Mistake::ForgetDeletions)) {
             if state.blocks.contains_key(&block.meta().id) {
@@ -152,7 +154,7 @@ impl DeletionState {
             blocks.extend(unclean.map(|(block, first)| (block.meta().id, first.number - 1)));
         }
         // Obsolete files are loaded again after a crash and quarantined files may be put back, so they need entries
-        // too. A block moves from its shard to the obsolete files to quarantine, so this order cannot miss it.
+        // too. A block goes from live to obsolete to quarantined, so listing them in that order cannot miss one.
         for id in store.unlisted_ids()? {
             let free = self.blocks.get(&id).copied().unwrap_or(self.applied);
             let known = blocks.entry(id).or_insert(free);

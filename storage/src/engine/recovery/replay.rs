@@ -52,12 +52,12 @@ pub(super) struct Replayed {
     /// Indexed by shard.
     pub heads: Vec<Head>,
     pub metadata: BTreeMap<String, Metadata>,
-    /// The highest generation seen.
+    /// The highest WAL generation seen. Each generation numbers its series anew.
     pub generation: u32,
-    /// Number of rows whose series definition is missing, by generation. Generations ended by a checkpoint are omitted,
-    /// because their rows were flushed or logged again.
+    /// Number of rows that refer to a series whose labels are missing from the WAL, by WAL generation. Generations
+    /// before a checkpoint are omitted, because their rows were flushed or logged again.
     pub orphans: BTreeMap<u32, u64>,
-    /// Whether the last flush is recorded in the contents list.
+    /// Whether the data directory's file manifest reflects the last flush.
     pub is_listed: bool,
     /// Positions of malformed records.
     pub malformed: BTreeSet<RecordPosition>,
@@ -225,7 +225,7 @@ impl Replayed {
         let mut heads: Vec<_> = parts.into_iter().map(|part| part.shards.into_iter()).collect();
         let count = heads.len();
         all.heads.extend((0..shards).filter_map(|shard| heads[shard % count].next()).map(|shard| shard.head));
-        // Deleted series keep their slots until now, because later records may refer to them by number.
+        // Remove deleted series only now, because later WAL records could still have referred to them by number.
         all.heads.iter_mut().for_each(|head| _ = head.drop_empty());
         all
     }

@@ -62,7 +62,7 @@ fn an_installed_operator_is_upgraded_and_hands_over_to_another() {
     kubernetes.freeze("sarsen", &second, true);
     another(&second);
 
-    // The next leader replaces a lost machine. `lose` stands for `docker stop`.
+    // The next operator leader replaces a lost machine. Simulate the loss instead of running `docker stop`.
     terminal.run(page.through("machine="));
     kubernetes.lose(terminal.check("echo $machine", "").trim(), Disk::Gone);
     terminal.run(page.rest());

@@ -29,7 +29,7 @@ fn mask_variable_parts(text: &str) -> String {
         (r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ", "TIME"),
         (r"(Resource Version|Placement Epoch): +\d+", "$1:  N"),
         (r"\b(\d+m)?\d+s\b", "AGE"),
-        // The column width depends on the masked value.
+        // Normalize the padding after a masked age, because it depends on the original value.
         (r"AGE {2,}", "AGE   "),
     ] {
         text = Regex::new(pattern).expect("a pattern").replace_all(&text, with).into_owned();

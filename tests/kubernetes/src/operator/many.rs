@@ -329,7 +329,7 @@ fn many_databases_at_rest_cost_next_to_nothing() {
             count => Err(count.to_string()),
         })
     };
-    // The status that says "Ready" triggers one more reconcile, and Events follow it.
+    // Let the operator settle: writing the "Ready" status triggers one more reconcile, and Events follow it.
     await_rounds(2);
 
     control.forget_requests();

@@ -118,7 +118,7 @@ fn a_fourth_group_comes_and_goes_with_its_claims_if_one_says_so() {
             true => Err("it is there".into()),
             false => Ok(()),
         });
-        // The removal is rejected while the status still counts a leaving instance.
+        // Removing the group from the spec is rejected while the status still counts a leaving instance, so retry.
         until("the empty group to be removed", HEALED, || case.try_change(json!({"groups": three})));
         case.await_status("three groups", |status| {
             status["groups"].as_array().is_some_and(|groups| groups.len() == 3)

@@ -82,7 +82,7 @@ fn copies_start_as_a_separate_cluster_on_request() {
     let mut nodes = vec![copy_of(dir.path(), 1, &[], &flags)];
     let join = [nodes[0].address.clone()];
     nodes.extend([0, 2].map(|number| copy_of(dir.path(), number, &join, &flags)));
-    // The order of the starts does not matter.
+    // Start the nodes in reverse order, to show that the order does not matter.
     nodes.iter_mut().rev().for_each(Member::spawn);
     nodes.iter_mut().for_each(Member::await_ready);
     let mut fork = Cluster { nodes, token: original.token.clone() };
@@ -92,7 +92,7 @@ fn copies_start_as_a_separate_cluster_on_request() {
 
     import(&original.nodes[1], "in_original 1\n");
     import(&fork.nodes[1], "in_fork 1\n");
-    // The flag may stay in the configuration, and the fork grows like any cluster.
+    // `--fork` may stay in the configuration across restarts, and nodes can join the forked cluster as usual.
     roll(&mut fork, &[], |node| node);
     fork.add(&dir.path().join("fork"), "", &Settings::default()).await_ready();
     roll(&mut fork, &[], |node| node);

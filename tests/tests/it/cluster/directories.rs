@@ -109,7 +109,7 @@ fn an_old_backup_of_a_directory_is_refused() {
     for starts in [2, 3] {
         cluster.nodes[1].start();
         cluster.await_safe();
-        // A stale directory is detected by the start count that the cluster has committed.
+        // The cluster records how often each node has started, which reveals an outdated copy of a data directory.
         until("the start to be agreed on", PATIENCE, || {
             let status = cluster.nodes[0].status()?;
             let nodes = status["nodes"].as_array().ok_or("no nodes")?;
@@ -130,7 +130,8 @@ fn an_old_copy_is_refused_although_the_start_after_it_was_never_agreed_on() {
     let mut cluster = filled(dir.path());
     cluster.nodes[1].terminate();
     copy(&dir.path().join("node1/data"), &dir.path().join("backup"));
-    // Keep the next start uncommitted: a lone node has no leader, and two nodes need at least a second to elect one.
+    // Keep the cluster from recording node 1's next start: a lone node has no leader, and two nodes need at least a
+    // second to elect one.
     cluster.nodes[2].kill();
     until("there to be no leader", PATIENCE, || {
         let status = cluster.nodes[0].status()?;
@@ -142,7 +143,8 @@ fn an_old_copy_is_refused_although_the_start_after_it_was_never_agreed_on() {
     cluster.nodes[1].kill();
     fs::remove_dir_all(dir.path().join("node1/data")).expect("a folder can be removed");
     copy(&dir.path().join("backup"), &dir.path().join("node1/data"));
-    // The backup reaches the same start count as the killed process, so it is reported as a duplicate (exit code 13).
+    // Starting from the backup repeats the killed process's start counter, so the node is refused as a duplicate (exit
+    // code 13).
     let said = cluster.nodes[1].refused(13);
     assert!(said.contains("old copy"), "{said}");
 }
@@ -200,7 +202,8 @@ fn the_first_node_founds_no_other_cluster_when_its_volume_is_not_mounted() {
     cluster.nodes[0].kill();
     let (data, away) = (dir.path().join("node0/data"), dir.path().join("node0/away"));
     RealVfs.rename(&data, &away).expect("a folder can be renamed");
-    // The node's usual command line is the one that created the cluster. Clients keep writing to the node meanwhile.
+    // Restart the node without its data, with the command line that originally created the cluster. Clients keep
+    // writing to it meanwhile.
     for _ in 0..2 {
         let client = cluster.nodes[0].client.clone();
         let over = std::sync::atomic::AtomicBool::new(false);

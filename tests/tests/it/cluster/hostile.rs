@@ -76,7 +76,7 @@ fn who_is_no_peer_or_sends_no_frames_is_refused_counted_logged_once_and_changes_
         token: cluster.token.clone(),
     };
     let longest = 16 << 20;
-    // The start of a rows frame with number 1 and a timeout of 1 s, followed by zeros.
+    // The start of a replication frame with request number 1 and a timeout of 1 s, followed by zeros.
     let oversized = [&[2, 1, 0xe8, 7][..], &[0; 30_000]].concat();
     let one = |change: &dyn Fn(&mut Hello)| {
         let mut hello = good.clone();
