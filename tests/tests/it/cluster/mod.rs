@@ -51,14 +51,17 @@ fn import(node: &Member, text: &str) {
     });
 }
 
-/// Waits until each load has `more` additional acknowledged writes.
+/// Waits until each load has `more` additional acknowledged writes. The timeout applies to each write, not to their rate.
 fn progress(loads: &[Load], more: i64) {
-    let before: Vec<i64> = loads.iter().map(Load::acknowledged).collect();
-    tests::until::until("writes to go on", PATIENCE, || {
-        let done = loads.iter().zip(&before).filter(|(load, before)| load.acknowledged() >= **before + more);
-        let done = done.count();
-        if done == loads.len() { Ok(()) } else { Err(format!("{done} of {} writers", loads.len())) }
-    });
+    let targets: Vec<i64> = loads.iter().map(|load| load.acknowledged() + more).collect();
+    for (load, target) in loads.iter().zip(targets) {
+        for request in load.acknowledged()..target {
+            tests::until::until("the next write to be acknowledged", PATIENCE, || {
+                let is_done = load.acknowledged() > request;
+                if is_done { Ok(()) } else { Err(format!("writer {} is at request {request}", load.name)) }
+            });
+        }
+    }
 }
 
 /// Asserts that every node returns all acknowledged samples, and only samples that were sent.
