@@ -28,9 +28,9 @@ fn at<T>(op: &'static str, path: &Path, result: io::Result<T>) -> Result<T> {
 }
 
 /// Retries a system call while it is interrupted by signals (`EINTR`).
-fn uninterrupted<T>(mut wake_committer: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+fn uninterrupted<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     loop {
-        match wake_committer() {
+        match call() {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             result => return result,
         }

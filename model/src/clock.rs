@@ -324,7 +324,7 @@ impl Evidence {
         self.admin_confirmed.is_some_and(|at| running.saturating_sub(at) <= FUTURE_WAIT_MS)
     }
 
-    /// Records a write without current timestamps. Returns [`Error::Busy`] if the sender should retry later.
+    /// Records a write whose timestamps are all far from this machine's time. Returns [`Error::Busy`] if the sender should retry later.
     fn record_off_clock_write(
         &mut self,
         now: i64,

@@ -72,7 +72,7 @@ impl Resuming<'_> {
         if planted(Mistake::SkipCopyCheck) {
             return false;
         }
-        // The address may lead to this process, which must then answer instead of letting the call time out.
+        // `address` may point at this very process, so start answering peers first. Otherwise the call times out.
         self.performer.wait(self.process);
         if self.ask(address, Call::Whose).await != Ok(Answer::Cluster(self.state.cluster().id)) {
             return false;

@@ -30,7 +30,7 @@ impl Shared {
 
     /// Delays the cluster's first write so that peers of an existing cluster can connect. Fails if the node must stop.
     pub async fn await_callers(&self) -> Result<(), ()> {
-        // No other node can know a port that the operating system has just assigned.
+        // Skip the delay if the operating system chose the port: no existing peer can know it.
         let is_known = self.options.advertise.is_some() || !self.options.listen.ends_with(":0");
         if is_known && self.view().is_some_and(|view| self.may_be_accidental(&view)) {
             let since_ms = self.reachable_ms.get().copied().unwrap_or_else(|| self.performer.now_ms());
@@ -60,7 +60,7 @@ impl Shared {
         } else if !self.claimed.swap(true, Ordering::Relaxed) {
             tracing::error!(
                 "{known}: two clusters claim this address. Writes to this node do not reach the other cluster; stop \
-                 this node and put the directory back, or give one of them another address"
+                 this node and restore its original data directory, or give it another address"
             );
         }
     }

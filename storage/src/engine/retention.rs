@@ -37,7 +37,7 @@ const SAVE_MIN_MS: u64 = 5_000;
 
 /// One entry of the retention history: the settings that kept the most data during one interval of uptime.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct SampleCursor {
+struct HistoryEntry {
     /// Earliest retention cut-off.
     cut_off: i64,
     /// The longest retention and the largest size limit during the interval.
@@ -63,7 +63,7 @@ impl Limits {
 /// The history of retention cut-offs and limits during the last grace period.
 #[derive(Debug, Default)]
 struct Expiry {
-    readings: VecDeque<SampleCursor>,
+    readings: VecDeque<HistoryEntry>,
     /// Uptime at which the history was last updated.
     counted_ms: u64,
     unsaved_ms: u64,
@@ -113,7 +113,7 @@ impl Expiry {
 
     fn render(&self, now: Timestamp) -> String {
         let reading =
-            |SampleCursor { cut_off, limits: Limits { retention_ms, bytes }, ran_ms }: &SampleCursor| {
+            |HistoryEntry { cut_off, limits: Limits { retention_ms, bytes }, ran_ms }: &HistoryEntry| {
                 format!("reading = {cut_off} {retention_ms} {ran_ms} {bytes}\n")
             };
         format!("time = {now}\n{}", self.readings.iter().map(reading).collect::<String>())
@@ -127,7 +127,7 @@ impl Expiry {
             let (cut_off, retention_ms) = (numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?);
             let (ran_ms, bytes) =
                 (numbers.next()?.parse().ok()?, numbers.next().unwrap_or("0").parse().ok()?);
-            Some(SampleCursor { cut_off, limits: Limits { retention_ms, bytes }, ran_ms })
+            Some(HistoryEntry { cut_off, limits: Limits { retention_ms, bytes }, ran_ms })
         };
         let readings = lines.map(reading).collect::<Option<_>>()?;
         Some((at, Expiry { readings, ..Expiry::default() }))
@@ -151,7 +151,7 @@ impl Expiry {
                 last.limits = last.limits.max(limits);
                 last.ran_ms += elapsed_ms;
             }
-            None => self.readings.push_back(SampleCursor { cut_off, limits, ran_ms: elapsed_ms }),
+            None => self.readings.push_back(HistoryEntry { cut_off, limits, ran_ms: elapsed_ms }),
         }
         while self.readings.front().is_some_and(|first| self.ran_ms() - first.ran_ms >= grace_ms) {
             self.readings.pop_front();
@@ -307,7 +307,7 @@ impl Retention {
     /// Treats `cut_off` and the current limits as if they had applied for the whole grace period.
     pub fn skip_grace(&self, cut_off: i64) {
         let mut expiry = self.expiry.lock();
-        expiry.readings = [SampleCursor { cut_off, limits: self.limits(), ran_ms: self.grace_ms }].into();
+        expiry.readings = [HistoryEntry { cut_off, limits: self.limits(), ran_ms: self.grace_ms }].into();
         expiry.unsaved_ms += 1;
     }
 
@@ -382,8 +382,8 @@ mod tests {
     #[test]
     fn the_format_page_shows_the_text_that_is_written_and_it_is_read_again() {
         let mut expiry = Expiry::default();
-        expiry.readings.push_back(SampleCursor { cut_off: i64::MIN, limits: limits(i64::MAX), ran_ms: HOUR });
-        expiry.readings.push_back(SampleCursor {
+        expiry.readings.push_back(HistoryEntry { cut_off: i64::MIN, limits: limits(i64::MAX), ran_ms: HOUR });
+        expiry.readings.push_back(HistoryEntry {
             cut_off: 1_697_408_000_000,
             limits: Limits { retention_ms: 2_592_000_000, bytes: 50 << 30 },
             ran_ms: 5_000,

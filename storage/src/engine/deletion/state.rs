@@ -96,7 +96,7 @@ impl DeletionState {
             DeletionState::default()
         });
         // Snapshots made by older releases kept the WAL segment numbers of the original directory, which do not apply
-        // to the snapshot's own WAL. Deletions from before a snapshot have numbers of 0 or less.
+        // to the snapshot's own WAL. Drop them for deletions that predate the snapshot (id 0 or less).
         state.logged.retain(|number, _| *number > 0);
         for block in blocks.iter_mut().flatten().filter(|_| !planted(Mistake::ForgetDeletions)) {
             if state.blocks.contains_key(&block.meta().id) {
