@@ -376,7 +376,7 @@ mod tests {
         assert_eq!(find(&view, "abc1").unwrap(), NodeId(0xabc1));
         assert_eq!(find(&view, "abc").unwrap(), NodeId(0xabc), "an id in full");
         for (given, is_ambiguous, words) in [
-            ("ab", true, "write more of the id"),
+            ("ab", true, "give more of the id"),
             ("", false, "there are abc (node-abc:7421), abc1"),
             ("9", false, "no node \"9\""),
         ] {

@@ -246,7 +246,7 @@ fn a_list_that_loses_its_last_entry_admits_no_client() {
         if emptied.contains("sans") {
             case.change(&config);
         } else {
-            // An empty list of allowed clients admits nobody, even after an explicit reload with SIGHUP.
+            // An empty list of allowed clients admits no client, even after an explicit reload with SIGHUP.
             save(case.path("web.yml").into(), &config);
             case.node.process.signal(libc::SIGHUP);
             case.await_log("configuration reload");
