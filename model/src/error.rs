@@ -128,6 +128,8 @@ pub enum Busy {
     NoLeaderForFirstWrite,
     #[error("the control plane has no leader to confirm that the cluster is still empty")]
     NoLeaderForFirstRead,
+    #[error("the node's memory is in use by other work (`limits.memory_bytes_max`)")]
+    Memory,
 }
 
 impl Busy {
