@@ -52,6 +52,7 @@ pub struct NodeStatus {
     /// User and system CPU time of the process.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cpu_seconds: Option<f64>,
+    pub memory: Memory,
     /// Absent until the storage engine is open.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub storage: Option<Storage>,
@@ -70,6 +71,28 @@ pub struct Condition {
     pub condition: String,
     /// Description of the problem, its cause and its fix.
     pub text: String,
+}
+
+/// A node's memory budget and its use.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default, rename_all = "camelCase")]
+pub struct Memory {
+    /// Bytes that all shares together may use. 0 if the node reports no budget.
+    pub budget_bytes: u64,
+    pub shares: Vec<MemoryShare>,
+}
+
+/// The memory that a node uses for one purpose.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default, rename_all = "camelCase")]
+pub struct MemoryShare {
+    /// `head`, `caches`, `maintenance`, `writes` or `queries`.
+    pub name: String,
+    pub used_bytes: u64,
+    /// Bytes that this share may use. The limits of all shares add up to more than the budget.
+    pub limit_bytes: u64,
 }
 
 /// Statistics of a node's storage engine.
