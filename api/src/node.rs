@@ -56,6 +56,9 @@ pub struct NodeStatus {
     /// Absent until the storage engine is open.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub storage: Option<Storage>,
+    /// Present while the node refuses the new series of a metric.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub explosion: Option<Explosion>,
     /// Present only during startup.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub progress: Option<StartProgress>,
@@ -93,6 +96,18 @@ pub struct MemoryShare {
     pub used_bytes: u64,
     /// Bytes that this share may use. The limits of all shares add up to more than the budget.
     pub limit_bytes: u64,
+}
+
+/// A metric that has grown until the node refuses its new series.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Explosion {
+    pub metric: String,
+    /// The label with the most distinct values among the metric's newest series.
+    pub label: String,
+    /// Number of the metric's series in this node's memory.
+    pub series: u64,
 }
 
 /// Statistics of a node's storage engine.

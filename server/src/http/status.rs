@@ -199,6 +199,7 @@ pub async fn node(State(app): State<Arc<App>>, params: Params) -> Result<Respons
             read_only: stats.read_only,
             suspect: stats.suspect,
         }),
+        explosion: None,
         progress: start_progress(&phase),
         clock: clock::describe(&app.clock),
     }))

@@ -2,6 +2,7 @@
 
 use crate::identity::Identity;
 use disk::log;
+use model::memory::Ledger;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,9 +26,12 @@ pub struct Options {
     pub block_window_ms: i64,
     /// Running time without a new block before a shard is compacted. Backfills write to the same windows repeatedly.
     pub compaction_quiet_ms: u64,
-    /// Maximum number of series in the heads.
+    /// The node's memory budget. The engine counts its memory there, and derives the limits of its heads, its WAL
+    /// buffers and its background work from it.
+    pub ledger: Ledger,
+    /// Maximum number of active series.
     pub series_max: u64,
-    /// Total head memory above which the heads are flushed early.
+    /// Total head memory above which the heads are flushed early. A small budget in `ledger` lowers it.
     pub head_bytes_max: u64,
     /// Total size of the block page cache and the label and selector caches.
     pub block_cache_bytes: u64,
@@ -71,6 +75,7 @@ impl Options {
             future_max_ms: 10 * 60_000,
             block_window_ms: 2 * 3_600_000,
             compaction_quiet_ms: 10 * 60_000,
+            ledger: Ledger::unlimited(),
             series_max: 10_000_000,
             head_bytes_max: 4 << 30,
             block_cache_bytes: 256 << 20,
