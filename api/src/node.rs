@@ -91,7 +91,7 @@ pub struct Memory {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct MemoryShare {
-    /// `head`, `caches`, `maintenance`, `writes` or `queries`.
+    /// `head`, `caches`, `maintenance`, `writes`, `queries` or `other`.
     pub name: String,
     pub used_bytes: u64,
     /// Bytes that this share may use. The limits of all shares add up to more than the budget.

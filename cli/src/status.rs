@@ -4,6 +4,14 @@ use crate::args::Remote;
 use crate::{Output, cluster, http, print_json, read, table};
 use serde_json::Value;
 
+/// Describes the use of the memory budget. Returns `None` for a node of a release without one.
+fn budget(memory: &api::Memory) -> Option<String> {
+    let used = table::bytes(memory.shares.iter().map(|share| share.used_bytes).sum());
+    let share = |share: &api::MemoryShare| format!("{} {}", share.name, table::bytes(share.used_bytes));
+    let shares = memory.shares.iter().map(share).collect::<Vec<_>>().join(", ");
+    (memory.budget_bytes > 0).then(|| format!("{used} of {}: {shares}", table::bytes(memory.budget_bytes)))
+}
+
 pub fn run(remote: &Remote) -> anyhow::Result<()> {
     let mut data = http::status(&remote.url, "/api/v1/status/node")?;
     let node: api::NodeStatus = read(&data)?;
@@ -36,6 +44,7 @@ pub fn run(remote: &Remote) -> anyhow::Result<()> {
         ("durability", durability.to_string()),
         ("memory", table::bytes(node.resident_bytes.unwrap_or(0))),
     ];
+    rows.extend(budget(&node.memory).map(|text| ("budget", text)));
     rows.extend(cluster.iter().flat_map(cluster::healing));
     if let Some(storage) = node.storage {
         let blocks = format!("{} ({})", storage.blocks, table::bytes(storage.block_bytes));

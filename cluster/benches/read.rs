@@ -202,6 +202,7 @@ fn main() {
         range: TimeRange::new(0, STEP_MS * ROWS as i64),
         series_max: 500_000,
         shards: None,
+        account: Default::default(),
     };
     let all = Selection { shards: Some(ShardSet::all(SHARDS)), ..selection.clone() };
 
@@ -267,7 +268,7 @@ fn majority(
                 let theirs = View { me: to, ..(**view).clone() };
                 let mut chunks = Vec::new();
                 let began = Instant::now();
-                serve(&theirs, other, &request, 1, &|| 0, &mut |chunk| {
+                serve(&theirs, other, &request, 1, &Default::default(), &|| 0, &mut |chunk| {
                     chunks.push(chunk);
                     Ok(())
                 })

@@ -2,11 +2,10 @@
 
 use crate::{Error, Reader};
 use model::labels::METRIC_NAME;
-use model::{LabelQuery, Labels, MatchOp, Matcher, TimeRange, Timestamp};
+use model::{Labels, MatchOp, Matcher, Source, TimeRange, Timestamp};
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
-use std::sync::atomic::Ordering;
 
 const HOUR_MS: i64 = 3_600_000;
 const GROUP_METRICS_MAX: usize = 256;
@@ -42,7 +41,7 @@ fn count_hour(
 ) -> Result<Census, Error> {
     let limits = &reader.settings;
     let range = TimeRange::new(end.saturating_sub(HOUR_MS), end);
-    let lookup = |selectors, limit| LabelQuery { selectors, range, limit: Some(limit), shards: None };
+    let lookup = |selectors, limit| reader.lookup(selectors, range, limit);
     let names = reader.label_values(METRIC_NAME, &lookup(selectors.to_vec(), limits.lookup_names_max))?;
     warnings.extend(names.warnings);
     if names.truncated {
@@ -51,10 +50,7 @@ fn count_hour(
     let mut census = Census::default();
     let mut groups: Vec<&[String]> = names.items.chunks(GROUP_METRICS_MAX).collect();
     while let Some(group) = groups.pop() {
-        if reader.cancel.load(Ordering::Relaxed) {
-            return Err(model::Error::Canceled.into());
-        }
-        let found = reader.series(&lookup(narrow(selectors, group)?, limits.query.series_max))?;
+        let found = reader.source.series(&lookup(narrow(selectors, group)?, limits.query.series_max))?;
         if found.truncated && group.len() > 1 {
             groups.extend(group.chunks(group.len().div_ceil(2)));
             continue;
@@ -64,7 +60,13 @@ fn count_hour(
             warnings.push(format!("only {count} series of {metric} are counted (`limits.query_series_max`)"));
         }
         warnings.extend(found.warnings);
+        // The labels, the tables that borrow from them, and the values that the census copies.
+        let bytes =
+            found.items.iter().map(|labels| 2 * labels.memory() + ENTRY_BYTES * labels.iter().count());
+        let (room, before) = (reader.account().reserve(bytes.sum::<usize>() as u64)?, census.bytes);
         census.add(&found.items);
+        drop(room);
+        reader.account().keep((census.bytes - before) as u64)?;
         let (max, got) = (limits.query_fetch_bytes_max, census.bytes as u64);
         if got > max {
             let key = "limits.query_fetch_bytes_max";

@@ -23,7 +23,7 @@ pub struct Gate {
 const RETRY_AFTER_S: u32 = 5;
 
 impl Gate {
-    /// Creates a gate with `size` units and the timeout `wait`. `key` is the configuration key of the size, and `full`
+    /// Creates a gate with `size` places and the timeout `wait`. `key` is the configuration key of the size, and `full`
     /// completes the error message "timed out after 10 s in the queue: …".
     pub fn new(size: u64, wait: Duration, full: &'static str, key: &'static str) -> Gate {
         let size = size.clamp(1, Semaphore::MAX_PERMITS.min(u32::MAX as usize) as u64);
@@ -38,16 +38,15 @@ impl Gate {
         }
     }
 
-    /// Acquires `units`, capped at the gate's size. Dropping the permit releases them.
-    pub async fn enter(&self, units: u64) -> Result<OwnedSemaphorePermit, Error> {
-        let units = units.min(self.size) as u32;
-        if let Ok(permit) = Arc::clone(&self.permits).try_acquire_many_owned(units) {
+    /// Takes a place. Dropping the permit releases it.
+    pub async fn enter(&self) -> Result<OwnedSemaphorePermit, Error> {
+        if let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() {
             return Ok(permit);
         }
         self.waiting.fetch_add(1, Ordering::Relaxed);
         // The guard decrements the counter even if this future is dropped while waiting.
         let _waiting = WaitingGuard(&self.waiting);
-        match tokio::time::timeout(self.wait, Arc::clone(&self.permits).acquire_many_owned(units)).await {
+        match tokio::time::timeout(self.wait, Arc::clone(&self.permits).acquire_owned()).await {
             Ok(permit) => Ok(permit.expect("BUG: the semaphore is never closed")),
             Err(_) => {
                 self.refused.fetch_add(1, Ordering::Relaxed);
@@ -59,7 +58,7 @@ impl Gate {
         }
     }
 
-    /// Returns the number of units in use.
+    /// Returns the number of places in use.
     pub fn taken(&self) -> u64 {
         self.size - self.permits.available_permits() as u64
     }
@@ -89,20 +88,20 @@ mod tests {
     #[tokio::test]
     async fn one_too_many_waits_and_is_sent_away_with_a_time_to_come_back() {
         let gate = Gate::new(2, Duration::from_millis(5), "queries", "limits.x");
-        let held = gate.enter(2).await.unwrap();
-        let error = gate.enter(1).await.unwrap_err();
+        let held = (gate.enter().await.unwrap(), gate.enter().await.unwrap());
+        let error = gate.enter().await.unwrap_err();
         assert!(matches!(error, Error::Overloaded { retry_after_s: RETRY_AFTER_S, .. }));
         assert!(error.to_string().contains("limits.x"), "{error}");
         assert_eq!((gate.taken(), gate.waiting(), gate.refused()), (2, 0, 1));
         drop(held);
-        assert!(gate.enter(1).await.is_ok());
+        assert!(gate.enter().await.is_ok());
     }
 
     #[tokio::test]
     async fn one_that_gives_up_leaves_the_line() {
         let gate = Gate::new(1, Duration::from_secs(60), "x", "limits.x");
-        let _held = gate.enter(1).await.unwrap();
-        let waits = tokio::time::timeout(Duration::from_millis(1), gate.enter(1)).await;
+        let _held = gate.enter().await.unwrap();
+        let waits = tokio::time::timeout(Duration::from_millis(1), gate.enter()).await;
         assert!(waits.is_err());
         assert_eq!(gate.waiting(), 0);
     }

@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! Database::write   write gate ─► decode ─► cluster's sink ─► wait until durable
-//! Database::query   query log ─► query gate ─► blocking thread ─► Reader ─► scope ─► cluster's source
+//! Database::track   query log, and the end of all work of a read request
+//! Database::query   query gate ─► blocking thread ─► Reader ─► scope ─► cluster's source
 //! ```
 //!
 //! Callers never see the storage engine, a sink or a source, so they cannot bypass a [`Scope`] or a limit.
@@ -33,8 +34,9 @@ pub use error::Error;
 pub use export::Export;
 pub use gate::Gate;
 pub use read::Reader;
-pub use resources::{BODY_UNIT_BYTES, Resources, Settings};
+pub use resources::{Resources, Settings};
 pub use scan::Scan;
 pub use scope::{Deadline, Scope};
 pub use storage::{Cardinality, Stats};
 pub use workers::Workers;
+pub use write::block_if;

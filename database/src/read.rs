@@ -3,63 +3,63 @@
 use crate::scope::Restricted;
 use crate::{Database, Deadline, Error, Scope, Settings};
 use cluster::node::ReadOptions;
-use model::{Exemplar, LabelQuery, Labels, Limited, Matcher, Metadata, Source, TimeRange, Timestamp};
+use model::{
+    Account, Exemplar, LabelQuery, Labels, Limited, Matcher, Metadata, Source, TimeRange, Timestamp,
+};
 use query::{Answer, Params};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::timeout_at;
 
 impl Database {
-    /// Runs `work` on a blocking thread, inside the query gate and within the deadline. With a `record`, it is listed in
-    /// the query log and can be stopped there. Dropping the future cancels the work.
-    pub async fn query<T: Send + 'static, E: From<Error> + ToString + Send + 'static>(
+    /// Runs a whole read request, which is listed in the query log and can be stopped there. It also stops if its
+    /// memory is revoked. Once this future ends or is dropped, all work in `account` is canceled.
+    pub async fn track<T, E: From<Error> + ToString>(
+        &self,
+        account: Account,
+        record: api::QueryRecord,
+        request: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
+        let account = CancelOnDrop(account);
+        let request = async {
+            tokio::select! {
+                biased;
+                result = request => result,
+                error = account.0.ended() => Err(Error::from(error).into()),
+            }
+        };
+        self.resources.query_log.track(record, request).await
+    }
+
+    /// Runs `work` on a blocking thread, inside the query gate and within the deadline. Call this within
+    /// [`Database::track`], which stops work that has missed its deadline.
+    pub async fn query<T: Send + 'static, E: From<Error> + Send + 'static>(
         self: &Arc<Self>,
         scope: Scope,
-        record: Option<api::QueryRecord>,
         work: impl FnOnce(&Reader) -> Result<T, E> + Send + 'static,
     ) -> Result<T, E> {
-        let limit = self.settings().query_timeout;
-        let deadline = scope.deadline.unwrap_or_else(|| Deadline::after(limit));
-        let evaluation = async {
-            let permit = self.resources.queries.enter(1).await?;
-            let reader = self.reader(scope, deadline).await?;
-            let Deadline { start, timeout } = deadline;
-            let key = if timeout < limit { "timeout" } else { "limits.query_timeout" };
-            let result = tokio::time::timeout_at(start + timeout, reader.run(Some(permit), work)).await;
-            result.unwrap_or(Err(Error::Timeout { timeout, key }))?
-        };
-        match record {
-            Some(record) => self.resources.query_log.track(record, evaluation).await,
-            None => evaluation.await,
-        }
-    }
-
-    /// Runs one piece of a stream on a blocking thread, inside the query gate. A stream may take any time, so the
-    /// scope's timeout starts again with each piece, and applies only to reads from other nodes.
-    pub async fn query_piece<T: Send + 'static>(
-        self: &Arc<Self>,
-        scope: Scope,
-        work: impl FnOnce(&Reader) -> Result<T, Error> + Send + 'static,
-    ) -> Result<T, Error> {
-        let permit = self.resources.queries.enter(1).await?;
-        let timeout = scope.deadline.map_or(self.settings().query_timeout, |deadline| deadline.timeout);
-        self.reader(scope, Deadline::after(timeout)).await?.run(Some(permit), work).await?
-    }
-
-    pub(crate) async fn reader(self: &Arc<Self>, scope: Scope, deadline: Deadline) -> Result<Reader, Error> {
         scope.check_namespace()?;
-        self.cluster.before_read(deadline.remaining()).await?;
+        let settings = self.settings();
+        let deadline = scope.deadline.unwrap_or_else(|| Deadline::after(settings.query_timeout));
+        let Deadline { start, timeout } = deadline;
+        let key = if timeout < settings.query_timeout { "timeout" } else { "limits.query_timeout" };
+        let late = |_| Error::Timeout { timeout, key };
+        let permit = timeout_at(start + timeout, self.resources.queries.enter()).await.map_err(late)??;
+        self.cluster.before_read(deadline.remaining()).await.map_err(Error::from)?;
         let Scope { consistency, partial, .. } = scope;
         let source =
             self.cluster.source(ReadOptions { consistency, partial, timeout: Some(deadline.remaining()) });
-        Ok(Reader {
-            settings: self.settings(),
-            queued: deadline.start.elapsed(),
-            source: Restricted { scope, source },
-            cancel: Arc::default(),
-            database: self.clone(),
-        })
+        let source = Restricted { scope, source };
+        let reader = Reader { settings, queued: start.elapsed(), source, database: self.clone() };
+        // The permit moves to the thread, so that abandoned work counts until it actually stops.
+        let task = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            work(&reader)
+        });
+        timeout_at(start + timeout, task).await.map_err(late)?.map_err(|_| {
+            self.resources.metrics.query_panics.inc();
+            Error::Panicked
+        })?
     }
 }
 
@@ -70,27 +70,21 @@ pub struct Reader {
     /// Time between the start of the request and that of its evaluation.
     pub queued: Duration,
     pub(crate) source: Restricted,
-    /// Set when the read is abandoned: the client disconnected, or the query timed out or was stopped.
-    pub(crate) cancel: Arc<AtomicBool>,
     pub(crate) database: Arc<Database>,
 }
 
 impl Reader {
-    /// Runs `work` on a blocking thread. The permit moves there, so that abandoned work counts until it actually stops.
-    pub(crate) async fn run<T: Send + 'static>(
-        self,
-        permit: Option<OwnedSemaphorePermit>,
-        work: impl FnOnce(&Reader) -> T + Send + 'static,
-    ) -> Result<T, Error> {
-        let (_cancel, resources) = (CancelOnDrop(self.cancel.clone()), self.database.resources.clone());
-        let task = tokio::task::spawn_blocking(move || {
-            let _permit = permit;
-            work(&self)
-        });
-        task.await.map_err(|_| {
-            resources.metrics.query_panics.inc();
-            Error::Panicked
-        })
+    pub fn scope(&self) -> &Scope {
+        &self.source.scope
+    }
+
+    pub fn account(&self) -> &Account {
+        &self.source.scope.account
+    }
+
+    /// Builds a lookup of at most `limit` items in this request's account.
+    pub fn lookup(&self, selectors: Vec<Vec<Matcher>>, range: TimeRange, limit: usize) -> LabelQuery {
+        LabelQuery { selectors, range, limit: Some(limit), shards: None, account: self.account().clone() }
     }
 
     /// Returns the whole database, unless the scope excludes some series.
@@ -114,7 +108,7 @@ impl Reader {
         attempt: impl Fn(&query::Engine, &Params) -> Result<Answer, query::Error>,
     ) -> Result<Answer, Error> {
         let engine = query::Engine::new(self.settings.query.clone());
-        let params = Params { cancel: Some(self.cancel.clone()), ..params };
+        let params = Params { account: self.account().clone(), ..params };
         let answer = retry_after_damage(|_| Ok(attempt(&engine, &params)?))?;
         self.count_query(answer.samples_read);
         Ok(answer)
@@ -126,19 +120,23 @@ impl Reader {
     }
 
     pub fn series(&self, query: &LabelQuery) -> Result<Limited<Labels>, Error> {
-        Ok(self.source.series(query)?)
+        let found = self.source.series(query)?;
+        self.keep(&found.items, Labels::memory).map(|()| found)
     }
 
     pub fn label_names(&self, query: &LabelQuery) -> Result<Limited<String>, Error> {
-        Ok(self.source.label_names(query)?)
+        let found = self.source.label_names(query)?;
+        self.keep(&found.items, String::len).map(|()| found)
     }
 
     pub fn label_values(&self, name: &str, query: &LabelQuery) -> Result<Limited<String>, Error> {
-        Ok(self.source.label_values(name, query)?)
+        let found = self.source.label_values(name, query)?;
+        self.keep(&found.items, String::len).map(|()| found)
     }
 
     pub fn metadata(&self, family: Option<&str>) -> Result<Vec<Metadata>, Error> {
-        Ok(self.source.metadata(family)?)
+        let found = self.source.metadata(family)?;
+        self.keep(&found, |one| one.family.len() + one.help.len() + one.unit.len()).map(|()| found)
     }
 
     pub fn exemplars(
@@ -146,7 +144,13 @@ impl Reader {
         selectors: &[Vec<Matcher>],
         range: TimeRange,
     ) -> Result<Limited<Exemplar>, Error> {
-        Ok(self.source.exemplars(selectors, range)?)
+        let found = self.source.exemplars(selectors, range)?;
+        self.keep(&found.items, |one| one.labels.memory()).map(|()| found)
+    }
+
+    /// Counts a result until the request ends.
+    fn keep<T>(&self, items: &[T], heap_bytes: impl Fn(&T) -> usize) -> Result<(), Error> {
+        Ok(self.account().keep((size_of_val(items) + items.iter().map(heap_bytes).sum::<usize>()) as u64)?)
     }
 }
 
@@ -161,10 +165,10 @@ pub(crate) fn retry_after_damage<T>(
     }
 }
 
-struct CancelOnDrop(Arc<AtomicBool>);
+struct CancelOnDrop(Account);
 
 impl Drop for CancelOnDrop {
     fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
+        self.0.cancel();
     }
 }

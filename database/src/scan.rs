@@ -3,9 +3,11 @@
 use crate::read::retry_after_damage;
 use crate::scope::union;
 use crate::{Error, Reader};
-use model::{Labels, Matcher, Samples, Selection, SeriesId, SeriesSet, ShardSet, Source, TimeRange};
+use model::{
+    Account, Labels, Matcher, Reservation, Samples, Selection, SeriesId, SeriesSet, ShardSet, Source,
+    TimeRange,
+};
 use std::collections::HashSet;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 /// A cursor over the series that match any of several selectors. Successive calls may use different readers.
 ///
@@ -17,12 +19,16 @@ pub struct Scan {
     pub labels_only: bool,
     /// Whether to continue with [`Scan::warnings`], instead of failing, if no replica has the corrupt data.
     pub accepts_loss: bool,
-    selections: Vec<Selection>,
+    selectors: Vec<Vec<Matcher>>,
+    series_max: usize,
+    shards: Option<ShardSet>,
     range: TimeRange,
     /// `None` until the first call.
     set: Option<Box<dyn SeriesSet>>,
     /// Stack of the unread series: their labels if sorted, and their index in `set`.
     pending: Vec<(Option<Labels>, usize)>,
+    /// Memory of `pending`, and of the union of several sets.
+    memory: Option<Reservation>,
 }
 
 impl Scan {
@@ -33,16 +39,24 @@ impl Scan {
         series_max: usize,
         shards: Option<ShardSet>,
     ) -> Scan {
-        let selection = |matchers| Selection { matchers, range, series_max, shards: shards.clone() };
-        let selections = selectors.iter().cloned().map(selection).collect();
-        let (is_sorted, labels_only, accepts_loss) = (false, false, false);
-        Scan { is_sorted, labels_only, accepts_loss, selections, range, set: None, pending: Vec::new() }
+        Scan {
+            is_sorted: false,
+            labels_only: false,
+            accepts_loss: false,
+            selectors: selectors.to_vec(),
+            series_max,
+            shards,
+            range,
+            set: None,
+            pending: Vec::new(),
+            memory: None,
+        }
     }
 
     /// Reads the next series that has samples into `samples`, and returns its labels. Returns `None` at the end.
     #[inline]
     pub fn next(&mut self, reader: &Reader, samples: &mut Samples) -> Result<Option<Labels>, Error> {
-        self.next_from(&reader.source, &reader.cancel, samples)
+        self.next_from(&reader.source, reader.account(), samples)
     }
 
     pub fn warnings(&self) -> &[String] {
@@ -52,12 +66,12 @@ impl Scan {
     fn next_from(
         &mut self,
         source: &dyn Source,
-        cancel: &AtomicBool,
+        account: &Account,
         samples: &mut Samples,
     ) -> Result<Option<Labels>, Error> {
         retry_after_damage(|damage| {
             if self.set.is_none() || damage.is_some() {
-                self.select(source)?;
+                self.select(source, account)?;
             }
             if let Some(damage) = damage.filter(|_| !self.accepts_loss && !self.warnings().is_empty()) {
                 return Err(damage);
@@ -65,9 +79,7 @@ impl Scan {
             let set = self.set.as_ref().expect("BUG: nothing is selected");
             samples.clear();
             while let Some((labels, index)) = self.pending.last_mut() {
-                if cancel.load(Ordering::Relaxed) {
-                    return Err(model::Error::Canceled.into());
-                }
+                account.check()?;
                 if !self.labels_only {
                     set.read(*index, self.range, samples)?;
                 }
@@ -83,8 +95,19 @@ impl Scan {
     }
 
     /// Selects the series. A repeated selection keeps only those that are still unread.
-    fn select(&mut self, source: &dyn Source) -> Result<(), Error> {
-        let set = union(source.select_all(&self.selections)?, usize::MAX)?;
+    fn select(&mut self, source: &dyn Source, account: &Account) -> Result<(), Error> {
+        let selection = |matchers: &Vec<Matcher>| Selection {
+            matchers: matchers.clone(),
+            range: self.range,
+            series_max: self.series_max,
+            shards: self.shards.clone(),
+            account: account.clone(),
+        };
+        let sets = source.select_all(&self.selectors.iter().map(selection).collect::<Vec<_>>())?;
+        let series_bytes = if sets.len() > 1 { 96 } else { 32 };
+        let series_count: usize = sets.iter().map(|set| set.len()).sum();
+        self.memory = Some(account.reserve(series_bytes * series_count as u64)?);
+        let set = union(sets, usize::MAX)?;
         let unread: Option<HashSet<SeriesId>> =
             self.set.as_ref().map(|old| self.pending.iter().map(|(_, index)| old.id(*index)).collect());
         let indexes = (0..set.len())
@@ -168,7 +191,7 @@ mod tests {
         let (mut scan, mut names) = (Scan::new(&[Vec::new()], TimeRange::ALL, 10, None), String::new());
         configure(&mut scan);
         loop {
-            match scan.next_from(&source, &AtomicBool::new(false), &mut Samples::default()) {
+            match scan.next_from(&source, &Account::default(), &mut Samples::default()) {
                 Ok(Some(labels)) => names += labels.metric_name().unwrap(),
                 Ok(None) => return names,
                 Err(Error::Data(Corrupt { .. })) => return names + "!",

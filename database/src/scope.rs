@@ -3,8 +3,8 @@
 use crate::{Consistency, namespaces};
 use model::labels::METRIC_NAME;
 use model::{
-    Error, Exemplar, LabelQuery, Labels, Limited, MatchOp, Matcher, Metadata, Samples, Selection, SeriesId,
-    SeriesSet, Source, TimeRange, Timestamp,
+    Account, Error, Exemplar, LabelQuery, Labels, Limited, MatchOp, Matcher, Metadata, Samples, Selection,
+    SeriesId, SeriesSet, Source, TimeRange, Timestamp,
 };
 use std::borrow::Cow;
 use std::collections::HashSet;
@@ -34,6 +34,8 @@ pub struct Scope {
     pub labels: Vec<(String, String)>,
     /// Selectors of which a series must match at least one to be read. Empty means no restriction.
     pub filters: Vec<Vec<Matcher>>,
+    /// The request's memory, and the signal that stops its work.
+    pub account: Account,
 }
 
 /// The end of the time that a request may take.
@@ -57,7 +59,8 @@ impl Default for Scope {
     /// Returns the scope of all series in the default namespace.
     fn default() -> Scope {
         let (namespace, labels, filters) = (namespaces::DEFAULT.into(), Vec::new(), Vec::new());
-        Scope { namespace, consistency: None, deadline: None, partial: false, labels, filters }
+        let account = Account::default();
+        Scope { namespace, consistency: None, deadline: None, partial: false, labels, filters, account }
     }
 }
 
@@ -108,12 +111,13 @@ impl Scope {
     }
 
     fn lookup(&self, query: &LabelQuery) -> Result<LabelQuery, Error> {
-        let LabelQuery { selectors, range, limit, shards } = query;
+        let LabelQuery { selectors, range, limit, shards, account } = query;
         Ok(LabelQuery {
             selectors: self.narrow(selectors)?,
             range: *range,
             limit: *limit,
             shards: shards.clone(),
+            account: account.clone(),
         })
     }
 }
@@ -139,8 +143,14 @@ impl Source for Restricted {
         let each = self.scope.filters.len().max(1);
         let selectors: Vec<_> = selections.iter().map(|selection| selection.matchers.clone()).collect();
         let narrow = |(index, matchers): (usize, Vec<Matcher>)| {
-            let Selection { range, series_max, shards, .. } = &selections[index / each];
-            Selection { matchers, range: *range, series_max: *series_max, shards: shards.clone() }
+            let Selection { range, series_max, shards, account, .. } = &selections[index / each];
+            Selection {
+                matchers,
+                range: *range,
+                series_max: *series_max,
+                shards: shards.clone(),
+                account: account.clone(),
+            }
         };
         let narrowed: Vec<_> = self.scope.narrow(&selectors)?.into_iter().enumerate().map(narrow).collect();
         let mut sets = self.source.select_all(&narrowed)?.into_iter();
@@ -167,7 +177,13 @@ impl Source for Restricted {
         let mut found = self.source.metadata(family)?;
         if !self.scope.is_everything() {
             let range = TimeRange { min: Timestamp::MIN, max: Timestamp::MAX };
-            let query = LabelQuery { selectors: Vec::new(), range, limit: None, shards: None };
+            let query = LabelQuery {
+                selectors: Vec::new(),
+                range,
+                limit: None,
+                shards: None,
+                account: self.scope.account.clone(),
+            };
             let names = self.label_values(METRIC_NAME, &query)?.items;
             let families: HashSet<&str> = names
                 .iter()

@@ -1,15 +1,17 @@
 //! The write path: decode, append, wait for the fsync.
 //!
-//! Decoding and appending run on the caller's runtime thread. A batch takes well under a millisecond and holds no lock
-//! for long, so handing it to another thread would cost as much as it saves.
+//! A typical batch takes well under a millisecond and holds no lock for long, so it is decoded and appended on the
+//! caller's runtime thread. For a large one, the runtime first moves its other tasks away from that thread.
 
+use crate::resources::Backoff;
 use crate::{Database, Deadline, Error, Scope};
 use ingest::store::Decoded;
 use ingest::{Refusal, Stored, exposition};
-use model::{Batch, SeriesKey, Sink, Timestamp};
+use model::{Batch, Busy, SeriesKey, Sink, Timestamp};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::time::Instant;
 
 impl Database {
@@ -26,36 +28,50 @@ impl Database {
     /// Fills `batch` with `decode` inside the write gate, stores it, and waits until it is durable.
     ///
     /// `assigned_time` is the timestamp that this node gave to samples without one; the clock check ignores those.
+    /// `is_large` says that decoding may take long. If memory is short, `decode` is called again after a delay.
     pub async fn write(
         &self,
         scope: &Scope,
         batch: &mut Arc<Batch>,
         assigned_time: Option<Timestamp>,
-        decode: impl FnOnce(&mut Batch, SeriesKey, &ingest::Limits) -> Result<Decoded, Refusal>,
+        is_large: bool,
+        mut decode: impl FnMut(&mut Batch, SeriesKey, &ingest::Limits) -> Result<Decoded, Refusal>,
     ) -> Result<Stored, Error> {
         scope.check_namespace()?;
         let (start, settings, sink) = (Instant::now(), self.settings(), self.cluster.sink(scope.consistency));
-        let permit = self.resources.writes.enter(1).await?;
-        let appended = catch_unwind(AssertUnwindSafe(|| {
-            // If the sink still holds a reference to the batch, allocate a new one.
-            if Arc::get_mut(batch).is_none() {
-                *batch = Arc::default();
+        let mut backoff = Backoff::new(settings.write_queue_timeout);
+        let (mut stored, _batch_memory) = loop {
+            let permit = self.resources.writes.enter().await?;
+            let limits = ingest::Limits { account: scope.account.nested(), ..settings.ingest.clone() };
+            let append = || {
+                // If the sink still holds a reference to the batch, allocate a new one.
+                if Arc::get_mut(batch).is_none() {
+                    *batch = Arc::default();
+                }
+                let rows = Arc::get_mut(batch).expect("BUG: the batch is shared");
+                // Keep `bytes`: decompression overwrites it, and would have to zero-fill it again if it were cleared.
+                rows.clear_rows();
+                let decoded = decode(rows, sink.key(), &limits)?;
+                ingest::add_labels(rows, &scope.labels, sink.key(), &limits)?;
+                self.engine.clock().compare(rows, assigned_time)?;
+                Ok(ingest::store(&*sink, batch, decoded, &limits)?)
+            };
+            let appended = block_if(is_large, || catch_unwind(AssertUnwindSafe(append)));
+            drop(permit);
+            match appended.unwrap_or(Err(Error::Panicked)) {
+                Err(Error::Decode(refusal)) if refusal.is_temporary() => *batch = Arc::default(),
+                appended => break (appended?, limits.account),
             }
-            let rows = Arc::get_mut(batch).expect("BUG: the batch is shared");
-            // Keep `bytes`: decompression overwrites it, and would have to zero-fill it again if it were cleared.
-            rows.clear_rows();
-            let decoded = decode(rows, sink.key(), &settings.ingest)?;
-            ingest::add_labels(rows, &scope.labels, sink.key(), &settings.ingest)?;
-            self.engine.clock().compare(rows, assigned_time)?;
-            Ok(ingest::store(&*sink, batch, decoded, &settings.ingest)?)
-        }));
-        drop(permit);
-        let mut stored = appended.unwrap_or(Err(Error::Panicked))?;
+            drop(limits);
+            if !backoff.wait().await {
+                return Err(model::Error::Busy(Busy::Memory).into());
+            }
+        };
         let durable = std::mem::replace(&mut stored.durable, Box::pin(async { Ok(()) }));
         let timeout = scope.deadline.map_or(settings.write_timeout, Deadline::remaining);
         let durable = tokio::time::timeout(timeout, durable).await;
         self.latencies.record(start.elapsed());
-        durable.unwrap_or(Err(model::Error::Busy(model::Busy::WriteTimeout)))?;
+        durable.unwrap_or(Err(model::Error::Busy(Busy::WriteTimeout)))?;
         self.resources.metrics.stored(&stored);
         Ok(stored)
     }
@@ -83,4 +99,10 @@ impl Database {
         }
         Ok(stored.durable.await?)
     }
+}
+
+/// Runs `work` on this thread. If it `is_long`, the runtime's other tasks continue on another thread meanwhile.
+pub fn block_if<T>(is_long: bool, work: impl FnOnce() -> T) -> T {
+    let can_hand_over = || Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread;
+    if is_long && can_hand_over() { tokio::task::block_in_place(work) } else { work() }
 }

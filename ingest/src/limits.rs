@@ -1,9 +1,10 @@
 //! Per-request limits and their configuration keys.
 
 use crate::Refusal;
+use model::Account;
 
 /// Limits of one write request. The server fills them from its configuration.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct Limits {
     /// Maximum size of a body as received. Key [`BODY_BYTES_MAX`].
     pub body_bytes_max: usize,
@@ -23,6 +24,8 @@ pub struct Limits {
     pub metadata_bytes_max: usize,
     /// Maximum length of a line of imported text. Key [`LINE_BYTES_MAX`].
     pub line_bytes_max: usize,
+    /// The account that keeps the memory of the decoded batch.
+    pub account: Account,
 }
 
 pub const BODY_BYTES_MAX: &str = "limits.write_body_bytes_max";
@@ -38,6 +41,9 @@ pub const LINE_BYTES_MAX: &str = "limits.import_line_bytes_max";
 /// lengths, must fit in 32 bits.
 const ADDRESSABLE: usize = 1 << 30;
 
+/// Bytes reserved per decoded byte: columns grow by doubling, and the log and the replicas get copies.
+const COPIES: u64 = 2;
+
 impl Default for Limits {
     fn default() -> Limits {
         Limits {
@@ -50,6 +56,7 @@ impl Default for Limits {
             label_value_bytes_max: 4096,
             metadata_bytes_max: 1024,
             line_bytes_max: 10 << 20,
+            account: Account::default(),
         }
     }
 }
@@ -93,9 +100,14 @@ impl Limits {
         )
     }
 
+    /// Reserves the memory for `bytes` of decoded data.
+    pub(crate) fn reserve(&self, bytes: usize) -> Result<(), Refusal> {
+        reserve(&self.account, bytes)
+    }
+
     pub(crate) fn budget(&self) -> Budget {
         let max = self.batch_bytes_max.min(ADDRESSABLE);
-        Budget { left: max, max }
+        Budget { left: 0, granted: 0, max, account: self.account.clone() }
     }
 }
 
@@ -121,8 +133,12 @@ impl Exceeded {
 /// One byte on the wire can expand to a hundred bytes of columns, so limiting the body size is not enough.
 #[derive(Debug)]
 pub(crate) struct Budget {
+    /// The part of `granted` that is not taken yet.
     left: usize,
+    /// Bytes reserved in `account` so far.
+    granted: usize,
     max: usize,
+    account: Account,
 }
 
 impl Budget {
@@ -133,15 +149,26 @@ impl Budget {
                 self.left = left;
                 Ok(())
             }
-            None => Err(self.exhausted(bytes)),
+            None => self.extend(bytes),
         }
     }
 
     #[cold]
-    fn exhausted(&self, bytes: usize) -> Refusal {
-        let got = (self.max - self.left).saturating_add(bytes);
-        over(400, "memory for the request's series and samples, in bytes,", got, self.max, BATCH_BYTES_MAX)
+    fn extend(&mut self, bytes: usize) -> Result<(), Refusal> {
+        let got = (self.granted - self.left).saturating_add(bytes);
+        if got > self.max {
+            let what = "memory for the request's series and samples, in bytes,";
+            return Err(over(400, what, got, self.max, BATCH_BYTES_MAX));
+        }
+        let granted = self.max.min(got + got / 8 + (16 << 10));
+        reserve(&self.account, granted - self.granted)?;
+        (self.left, self.granted) = (granted - got, granted);
+        Ok(())
     }
+}
+
+fn reserve(account: &Account, bytes: usize) -> Result<(), Refusal> {
+    account.keep(COPIES * bytes as u64).map_err(Refusal::of_account)
 }
 
 #[cold]

@@ -21,6 +21,17 @@ impl Refusal {
         Refusal { status, message: message.into(), limit: None }
     }
 
+    /// Creates the refusal for memory that a request's account denied.
+    pub fn of_account(error: Error) -> Refusal {
+        let status = if matches!(error, Error::Limit { .. }) { 400 } else { 503 };
+        Refusal { status, message: error.to_string(), limit: Some(model::memory::KEY) }
+    }
+
+    /// Returns whether the same request can succeed later.
+    pub fn is_temporary(&self) -> bool {
+        self.status == 503
+    }
+
     pub(crate) fn bad(message: impl Into<String>) -> Refusal {
         Refusal::new(400, message)
     }

@@ -72,6 +72,17 @@ impl Batch {
         self.exemplars.clear();
     }
 
+    /// Returns the approximate memory of the batch in bytes, including unused capacity.
+    pub fn memory(&self) -> usize {
+        let columns = self.timestamps.capacity() + self.values.capacity() + self.starts.capacity();
+        self.bytes.capacity()
+            + 8 * columns
+            + self.series.capacity() * size_of::<BatchSeries>()
+            + self.histograms.capacity() * size_of::<HistogramRow>()
+            + self.metadata.capacity() * size_of::<Metadata>()
+            + self.exemplars.capacity() * size_of::<Exemplar>()
+    }
+
     /// Returns the label bytes of a series.
     #[inline]
     pub fn labels(&self, series: &BatchSeries) -> &[u8] {

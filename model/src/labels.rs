@@ -174,6 +174,11 @@ fn text(bytes: &[u8]) -> &str {
 }
 
 impl Labels {
+    /// Returns the memory that a separate copy takes, in bytes.
+    pub fn memory(&self) -> usize {
+        size_of::<Labels>() + 32 + self.0.len()
+    }
+
     /// Copies bytes that must be canonical ([`is_canonical`]). Only debug builds check this.
     pub fn from_canonical(bytes: &[u8]) -> Labels {
         debug_assert!(is_canonical(bytes), "BUG: label bytes are not canonical");

@@ -1,5 +1,6 @@
 //! Label matchers.
 
+use crate::Account;
 use crate::regex::{self, Anchored};
 use std::fmt;
 use std::sync::Arc;
@@ -37,6 +38,16 @@ impl Matcher {
         Matcher::with(name.into(), op, value.into(), Anchored::new)
     }
 
+    /// Like `new`, for a matcher in a request, whose account keeps the memory of the regular expression.
+    pub fn within(
+        name: String,
+        op: MatchOp,
+        value: String,
+        account: &Account,
+    ) -> Result<Matcher, regex::Error> {
+        Matcher::with(name, op, value, |value| Anchored::within(value, account))
+    }
+
     /// Like `new`, for a matcher read from disk. Also accepts the expressions that earlier releases allowed.
     pub(crate) fn stored(name: &str, op: MatchOp, value: &str) -> Result<Matcher, regex::Error> {
         Matcher::with(name.to_owned(), op, value.to_owned(), Anchored::stored)
@@ -46,7 +57,7 @@ impl Matcher {
         name: String,
         op: MatchOp,
         value: String,
-        compile: fn(&str) -> Result<Anchored, regex::Error>,
+        compile: impl FnOnce(&str) -> Result<Anchored, regex::Error>,
     ) -> Result<Matcher, regex::Error> {
         let regex = match op {
             MatchOp::Equal | MatchOp::NotEqual => None,
@@ -74,6 +85,11 @@ impl Matcher {
     /// Returns whether a series without this label satisfies the matcher.
     pub fn matches_missing(&self) -> bool {
         self.matches("")
+    }
+
+    /// Returns the memory in bytes that the matcher can grow to, including its regular expression.
+    pub fn memory(&self) -> usize {
+        size_of::<Matcher>() + self.name.len() + self.value.len() + self.regex().map_or(0, Anchored::memory)
     }
 
     /// Returns the compiled expression of a `=~` or `!~` matcher.

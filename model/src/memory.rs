@@ -6,7 +6,7 @@
 //! ```text
 //! total above 12/16 of the budget   caches shrink                                 Pressure::Caches
 //!             13/16                 the head flushes and releases idle series     Pressure::Head
-//!             14/16                 the largest query fails                       Account::revoked
+//!             14/16                 the largest query fails                       Account::check
 //!             15/16                 new series and maintenance wait
 //!             16/16                 write requests wait
 //! ```
@@ -15,8 +15,10 @@
 //! all threads, so reserve per request, batch or column, never per sample.
 
 use crate::{Busy, Error};
+use std::cmp::Reverse;
+use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::task::{Poll, Waker};
 
 /// The configuration key from which the budget is derived.
@@ -35,11 +37,13 @@ pub enum Share {
     Writes,
     /// Parameters, regular expressions, columns, fetched rows and answers of read requests.
     Queries,
+    /// Measured memory that no reservation explains, such as connection buffers and fragmentation.
+    Other,
 }
 
 impl Share {
-    pub const ALL: [Share; 5] =
-        [Share::Head, Share::Caches, Share::Maintenance, Share::Writes, Share::Queries];
+    pub const ALL: [Share; 6] =
+        [Share::Head, Share::Caches, Share::Maintenance, Share::Writes, Share::Queries, Share::Other];
 
     pub fn as_str(self) -> &'static str {
         match self {
@@ -48,27 +52,20 @@ impl Share {
             Share::Maintenance => "maintenance",
             Share::Writes => "writes",
             Share::Queries => "queries",
+            Share::Other => "other",
         }
     }
 
-    /// Maximum size of the share, in sixteenths of the budget.
-    fn limit(self) -> u64 {
+    /// Returns the maximum size of the share, and the total of all shares above which it cannot grow. Both are in
+    /// sixteenths of the budget.
+    fn bounds(self) -> (u64, u64) {
         match self {
-            Share::Head => 8,
-            Share::Caches => 2,
-            Share::Maintenance => 4,
-            Share::Writes => 8,
-            Share::Queries => 10,
-        }
-    }
-
-    /// The total of all shares above which this one cannot grow, in sixteenths of the budget.
-    fn ceiling(self) -> u64 {
-        match self {
-            Share::Caches => 12,
-            Share::Queries => 14,
-            Share::Head | Share::Maintenance => 15,
-            Share::Writes => 16,
+            Share::Head => (8, 15),
+            Share::Caches => (2, 12),
+            Share::Maintenance => (4, 15),
+            Share::Writes => (8, 16),
+            Share::Queries => (10, 14),
+            Share::Other => (16, 16),
         }
     }
 }
@@ -117,7 +114,7 @@ impl Ledger {
 
     /// Returns the maximum number of bytes that `share` can reserve.
     pub fn limit(&self, share: Share) -> u64 {
-        self.sixteenths(share.limit())
+        self.sixteenths(share.bounds().0)
     }
 
     pub fn used(&self, share: Share) -> u64 {
@@ -132,13 +129,13 @@ impl Ledger {
     /// Returns the number of bytes that `share` can reserve now.
     pub fn available(&self, share: Share) -> u64 {
         let own = self.limit(share).saturating_sub(self.used(share));
-        own.min(self.sixteenths(share.ceiling()).saturating_sub(self.total()))
+        own.min(self.sixteenths(share.bounds().1).saturating_sub(self.total()))
     }
 
     pub fn pressure(&self) -> Pressure {
         match self.total() {
             total if total > self.sixteenths(13) => Pressure::Head,
-            total if total > self.sixteenths(Share::Caches.ceiling()) => Pressure::Caches,
+            total if total > self.sixteenths(12) => Pressure::Caches,
             _ => Pressure::None,
         }
     }
@@ -149,15 +146,19 @@ impl Ledger {
             ledger: self.clone(),
             share,
             used: AtomicU64::new(0),
-            is_revoked: AtomicBool::new(false),
+            is_responding: AtomicBool::new(false),
+            end: OnceLock::new(),
             waker: Mutex::new(None),
         });
         if share == Share::Queries {
             let mut queries = lock(&self.0.queries);
-            queries.retain(|query| query.strong_count() > 0);
+            if queries.len() == queries.capacity() {
+                queries.retain(|query| query.strong_count() > 0);
+            }
             queries.push(Arc::downgrade(&balance));
         }
-        Account(balance)
+        let kept = Arc::new(Mutex::new(Reservation { balance: balance.clone(), bytes: 0 }));
+        Account { balance, kept }
     }
 
     /// Reserves `bytes` in an account of their own. Fails like [`Reservation::grow`].
@@ -174,57 +175,90 @@ impl Ledger {
         self.0.budget / 16 * count
     }
 
-    /// Returns the number of bytes by which `share` is over its limit or the total is over the share's ceiling.
-    fn excess(&self, share: Share) -> u64 {
-        let own = self.used(share).saturating_sub(self.limit(share));
-        own.max(self.total().saturating_sub(self.sixteenths(share.ceiling())))
+    /// Returns the number of bytes by which `share` or the total exceeds the `bounds`.
+    fn excess(&self, share: Share, (limit, ceiling): (u64, u64)) -> u64 {
+        let own = self.used(share).saturating_sub(self.sixteenths(limit));
+        own.max(self.total().saturating_sub(self.sixteenths(ceiling)))
     }
 
-    /// Revokes the largest queries until the others fit.
-    fn revoke_excess(&self) {
-        let mut excess = self.excess(Share::Queries);
+    fn queries(&self) -> Vec<Arc<Balance>> {
+        lock(&self.0.queries).iter().filter_map(Weak::upgrade).collect()
+    }
+
+    /// Revokes the largest queries until the others fit, after the share `cause` has grown.
+    ///
+    /// Small queries are spared, because failing them would free almost nothing. A response that has begun can only be
+    /// cut off, so it is revoked last, and never for another query.
+    fn revoke_excess(&self, cause: Share) {
+        let mut excess = self.excess(Share::Queries, Share::Queries.bounds());
         if excess == 0 {
             return;
         }
-        let mut queries: Vec<_> = lock(&self.0.queries).iter().filter_map(Weak::upgrade).collect();
-        // Revoked queries come first, because their memory is about to be released.
-        queries.sort_by_cached_key(|query| (query.is_revoked.load(Relaxed), query.used.load(Relaxed)));
-        for query in queries.iter().rev() {
+        let mut queries = self.queries();
+        // Queries that have already ended come first, because their memory is about to be released.
+        queries.sort_by_cached_key(|query| {
+            Reverse((query.end.get().is_some(), !query.is_responding.load(Relaxed), query.used.load(Relaxed)))
+        });
+        for query in queries {
             let used = query.used.load(Relaxed);
-            // Small queries go on: failing them would free almost nothing.
-            if excess == 0 || (used <= self.small() && !query.is_revoked.load(Relaxed)) {
-                break;
-            }
-            excess = excess.saturating_sub(used);
-            query.is_revoked.store(true, Relaxed);
-            if let Some(waker) = lock(&query.waker).take() {
-                waker.wake();
+            let is_spared =
+                used <= self.0.budget / 256 || cause == Share::Queries && query.is_responding.load(Relaxed);
+            if excess > 0 && (query.end.get().is_some() || !is_spared) {
+                excess = excess.saturating_sub(used);
+                query.end_with(Error::Busy(Busy::Memory));
             }
         }
     }
-
-    /// Size up to which a request counts as small.
-    fn small(&self) -> u64 {
-        self.0.budget / 256
-    }
 }
 
-/// The memory of one request. Clones share the count. The default is unlimited.
-#[derive(Clone, Debug)]
-pub struct Account(Arc<Balance>);
+/// The memory of one request, and the signal that stops it. Clones share both. The default is unlimited.
+#[derive(Clone)]
+pub struct Account {
+    balance: Arc<Balance>,
+    kept: Arc<Mutex<Reservation>>,
+}
 
 #[derive(Debug)]
 struct Balance {
     ledger: Ledger,
     share: Share,
     used: AtomicU64,
-    is_revoked: AtomicBool,
+    is_responding: AtomicBool,
+    /// The reason why the request must stop.
+    end: OnceLock<Error>,
     waker: Mutex<Option<Waker>>,
+}
+
+impl Balance {
+    #[inline]
+    fn check(&self) -> Result<(), Error> {
+        self.end.get().map_or(Ok(()), |error| Err(error.clone()))
+    }
+
+    fn end_with(&self, error: Error) {
+        self.end.get_or_init(|| error);
+        if let Some(waker) = lock(&self.waker).take() {
+            waker.wake();
+        }
+    }
+
+    /// Returns the [`Share::bounds`] for this account at the size `bytes`. A large write leaves room for the others.
+    fn bounds(&self, bytes: u64) -> (u64, u64) {
+        let (limit, ceiling) = self.share.bounds();
+        let is_large_write = self.share == Share::Writes && bytes > self.ledger.budget() / 32;
+        if is_large_write { (limit - 1, ceiling - 1) } else { (limit, ceiling) }
+    }
 }
 
 impl Default for Account {
     fn default() -> Account {
-        Ledger::unlimited().account(Share::Queries)
+        Ledger::unlimited().account(Share::Other)
+    }
+}
+
+impl fmt::Debug for Account {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Account({} bytes)", self.used())
     }
 }
 
@@ -236,29 +270,58 @@ impl Account {
         Ok(reservation)
     }
 
+    /// Reserves `bytes` until the last clone of this account is dropped. Fails like [`Reservation::grow`].
+    pub fn keep(&self, bytes: u64) -> Result<(), Error> {
+        lock(&self.kept).grow(bytes)
+    }
+
+    /// Returns an account for one attempt of the same request. It releases the bytes that it keeps on its own.
+    pub fn nested(&self) -> Account {
+        Account { balance: self.balance.clone(), kept: Arc::new(Mutex::new(self.charge(0))) }
+    }
+
     /// Counts `bytes`, even if they exceed the budget.
     pub fn charge(&self, bytes: u64) -> Reservation {
-        let mut reservation = Reservation { account: self.clone(), bytes: 0 };
+        let mut reservation = Reservation { balance: self.balance.clone(), bytes: 0 };
         reservation.set(bytes);
         reservation
     }
 
     pub fn used(&self) -> u64 {
-        self.0.used.load(Relaxed)
+        self.balance.used.load(Relaxed)
     }
 
-    /// Fails if this is a query that must end to free its memory.
+    /// Fails if the request must stop: it was canceled, or revoked to free its memory.
+    #[inline]
     pub fn check(&self) -> Result<(), Error> {
-        if self.0.is_revoked.load(Relaxed) { Err(Error::Busy(Busy::Memory)) } else { Ok(()) }
+        self.balance.check()
+    }
+
+    /// Makes every further check and reservation fail with [`Error::Canceled`].
+    pub fn cancel(&self) {
+        self.balance.end_with(Error::Canceled);
     }
 
     /// Waits until [`Account::check`] fails, and returns its error. Only the latest waiter is woken.
-    pub async fn revoked(&self) -> Error {
+    pub async fn ended(&self) -> Error {
         std::future::poll_fn(|context| {
-            *lock(&self.0.waker) = Some(context.waker().clone());
+            *lock(&self.balance.waker) = Some(context.waker().clone());
             self.check().err().map_or(Poll::Pending, Poll::Ready)
         })
         .await
+    }
+
+    /// Declares that a streamed response begins, after which other queries cannot displace this one. Fails if streams
+    /// would then hold more than three quarters of the queries' share, so that slow readers cannot take all of it.
+    pub fn begin_response(&self) -> Result<(), Error> {
+        let ledger = &self.balance.ledger;
+        let streams = ledger.queries().into_iter().filter(|query| query.is_responding.load(Relaxed));
+        let others: u64 = streams.map(|query| query.used.load(Relaxed)).sum();
+        if others > 0 && others + self.used() > ledger.limit(Share::Queries) / 4 * 3 {
+            return Err(Error::Busy(Busy::Memory));
+        }
+        self.balance.is_responding.store(true, Relaxed);
+        self.check()
     }
 }
 
@@ -266,7 +329,7 @@ impl Account {
 #[derive(Debug)]
 #[must_use = "the bytes are released when the reservation is dropped"]
 pub struct Reservation {
-    account: Account,
+    balance: Arc<Balance>,
     bytes: u64,
 }
 
@@ -275,41 +338,40 @@ impl Reservation {
         self.bytes
     }
 
-    pub fn account(&self) -> &Account {
-        &self.account
-    }
-
     /// Reserves `bytes` more. Fails with [`Error::Limit`] if the account alone would exceed the limit of its share,
-    /// and with [`Busy::Memory`] if others are using the memory. A failure leaves the reservation unchanged.
+    /// with [`Busy::Memory`] if others are using the memory, and like [`Account::check`]. A failure leaves the
+    /// reservation unchanged.
     pub fn grow(&mut self, bytes: u64) -> Result<(), Error> {
-        let (ledger, share) = (&self.account.0.ledger, self.account.0.share);
-        let (max, got) = (ledger.limit(share), self.account.used().saturating_add(bytes));
+        let got = self.balance.used.load(Relaxed).saturating_add(bytes);
+        let (limit, ceiling) = self.balance.bounds(got);
+        let max = self.balance.ledger.sixteenths(limit);
+        self.balance.check()?;
         if got > max {
             return Err(Error::Limit { what: "bytes of memory for one request", key: KEY, max, got });
         }
-        self.account.check()?;
         let before = self.bytes;
         self.count(before + bytes);
-        let ledger = &self.account.0.ledger;
-        let fits = match share {
-            // A query may use the memory of the larger ones that it displaces, but never more than the budget.
-            Share::Queries => {
-                ledger.revoke_excess();
-                let is_covered = self.account.check().is_ok() && ledger.total() <= ledger.sixteenths(15);
-                ledger.excess(share) == 0 || is_covered
-            }
-            // A cache displaces nothing, and neither does a share that is over its own limit.
-            _ if share == Share::Caches || ledger.used(share) > max => ledger.excess(share) == 0,
-            _ => {
-                ledger.revoke_excess();
-                ledger.excess(share) == 0
-            }
-        };
-        if !fits {
-            self.count(before);
-            return Err(Error::Busy(Busy::Memory));
+        let Balance { ledger, share, .. } = &*self.balance;
+        // A cache displaces nothing, and neither does a share that is over its own limit.
+        if *share == Share::Queries || *share != Share::Caches && ledger.used(*share) <= max {
+            ledger.revoke_excess(*share);
         }
-        Ok(())
+        // A query may overdraw a little, while the larger ones that it displaced release their memory.
+        let overdraft = u64::from(*share == Share::Queries);
+        let fits = ledger.excess(*share, (limit + overdraft, ceiling + overdraft)) == 0;
+        let outcome = if fits { self.balance.check() } else { Err(Error::Busy(Busy::Memory)) };
+        outcome.inspect_err(|_| self.count(before))
+    }
+
+    /// Grows to at least `bytes`, and somewhat beyond, so that a call for each series rarely reaches the ledger. Fails
+    /// like [`Reservation::grow`].
+    #[inline]
+    pub fn cover(&mut self, bytes: usize) -> Result<(), Error> {
+        let bytes = bytes as u64;
+        if bytes <= self.bytes {
+            return Ok(());
+        }
+        self.grow((bytes - self.bytes).saturating_add((bytes / 16).clamp(4 << 10, 1 << 20)))
     }
 
     /// Releases `bytes`, or everything if less is reserved.
@@ -332,23 +394,16 @@ impl Reservation {
         let grows = bytes > self.bytes;
         self.count(bytes);
         if grows {
-            self.account.0.ledger.revoke_excess();
+            self.balance.ledger.revoke_excess(self.balance.share);
         }
-    }
-
-    /// Takes over the bytes of another reservation of the same account.
-    pub fn absorb(&mut self, mut other: Reservation) {
-        assert!(Arc::ptr_eq(&self.account.0, &other.account.0), "BUG: reservations of different accounts");
-        self.bytes += std::mem::take(&mut other.bytes);
     }
 
     fn count(&mut self, bytes: u64) {
         // Atomic addition wraps, so this subtracts when the reservation shrinks.
         let change = bytes.wrapping_sub(std::mem::replace(&mut self.bytes, bytes));
         if change != 0 {
-            let balance = &self.account.0;
-            balance.used.fetch_add(change, Relaxed);
-            balance.ledger.0.used[balance.share as usize].fetch_add(change, Relaxed);
+            self.balance.used.fetch_add(change, Relaxed);
+            self.balance.ledger.0.used[self.balance.share as usize].fetch_add(change, Relaxed);
         }
     }
 }
@@ -361,4 +416,102 @@ impl Drop for Reservation {
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A sixteenth of the budget in these tests.
+    const PART: u64 = 1 << 20;
+
+    fn ledger() -> Ledger {
+        Ledger::new(16 * PART)
+    }
+
+    fn is_busy<T>(result: Result<T, Error>) -> bool {
+        matches!(result, Err(Error::Busy(Busy::Memory)))
+    }
+
+    #[test]
+    fn reservations_are_counted_until_they_are_dropped() {
+        let ledger = ledger();
+        let account = ledger.account(Share::Queries);
+        let mut first = account.reserve(100).unwrap();
+        account.keep(7).unwrap();
+        first.shrink(40);
+        first.cover(50).unwrap();
+        assert_eq!((account.used(), ledger.used(Share::Queries), ledger.total()), (67, 67, 67));
+        drop(account);
+        assert_eq!(ledger.total(), 60);
+        drop(first);
+        assert_eq!(ledger.total(), 0);
+    }
+
+    #[test]
+    fn only_a_request_that_can_never_fit_fails_permanently() {
+        let ledger = ledger();
+        assert!(matches!(ledger.reserve(Share::Head, 9 * PART), Err(Error::Limit { key: KEY, .. })));
+        let _held = ledger.reserve(Share::Head, 5 * PART).unwrap();
+        assert!(is_busy(ledger.reserve(Share::Head, 5 * PART)));
+        assert_eq!((ledger.total(), ledger.available(Share::Head)), (5 * PART, 3 * PART));
+    }
+
+    #[test]
+    fn relief_comes_in_order() {
+        let ledger = ledger();
+        let (large, small) = (ledger.account(Share::Queries), ledger.account(Share::Queries));
+        large.keep(4 * PART).unwrap();
+        small.keep(PART).unwrap();
+        let mut other = ledger.charge(Share::Other, 7 * PART);
+        assert_eq!(ledger.pressure(), Pressure::None);
+        other.set(7 * PART + 1);
+        assert!(ledger.pressure() == Pressure::Caches && is_busy(ledger.reserve(Share::Caches, 1)));
+        other.set(8 * PART + 1);
+        assert!(ledger.pressure() == Pressure::Head && large.check().is_ok());
+        other.set(9 * PART + 1);
+        assert!(is_busy(large.check()) && small.check().is_ok() && ledger.reserve(Share::Head, 1).is_ok());
+        other.set(10 * PART + 1);
+        assert!(is_busy(ledger.reserve(Share::Head, 1)) && ledger.reserve(Share::Writes, 1).is_ok());
+    }
+
+    #[test]
+    fn the_largest_query_fails_whichever_asks() {
+        let ledger = ledger();
+        let [first, second, third] = [(); 3].map(|()| ledger.account(Share::Queries));
+        first.keep(7 * PART).unwrap();
+        second.keep(3 * PART + 1).unwrap();
+        assert!(is_busy(first.check()));
+        drop(first);
+        assert!(is_busy(third.keep(7 * PART)) && second.check().is_ok());
+    }
+
+    #[test]
+    fn a_stream_is_cut_off_only_for_other_shares() {
+        let ledger = ledger();
+        let [stream, second, query] = [(); 3].map(|()| ledger.account(Share::Queries));
+        stream.keep(7 * PART).unwrap();
+        stream.begin_response().unwrap();
+        second.keep(PART).unwrap();
+        assert!(is_busy(second.begin_response()));
+        drop(second);
+        assert!(is_busy(query.keep(3 * PART + 1)) && stream.check().is_ok());
+        let _head = ledger.charge(Share::Head, 8 * PART);
+        assert!(is_busy(stream.check()));
+    }
+
+    #[test]
+    fn large_writes_leave_room_for_small_ones() {
+        let ledger = ledger();
+        let _large = ledger.reserve(Share::Writes, 7 * PART).unwrap();
+        assert!(is_busy(ledger.reserve(Share::Writes, PART)));
+        assert!(ledger.reserve(Share::Writes, PART / 2).is_ok());
+    }
+
+    #[test]
+    fn a_canceled_request_can_reserve_nothing() {
+        let account = Account::default();
+        account.cancel();
+        assert!(matches!(account.reserve(1), Err(Error::Canceled)));
+    }
 }

@@ -1,6 +1,6 @@
 //! The read interface.
 
-use crate::{Error, Exemplar, Histogram, Labels, Matcher, Metadata, SeriesId, ShardSet, TimeRange};
+use crate::{Account, Error, Exemplar, Histogram, Labels, Matcher, Metadata, SeriesId, ShardSet, TimeRange};
 use std::sync::Arc;
 
 /// Provides series and their samples. Methods block, so they must be called from threads that may block.
@@ -43,6 +43,8 @@ pub struct Selection {
     pub series_max: usize,
     /// Restricts the selection to these shards. `None` selects all shards.
     pub shards: Option<ShardSet>,
+    /// The request that pays for the memory, and that can cancel the work.
+    pub account: Account,
 }
 
 /// The parameters of a label or series lookup.
@@ -56,6 +58,8 @@ pub struct LabelQuery {
     pub limit: Option<usize>,
     /// Restricts the lookup to these shards. `None` selects all shards.
     pub shards: Option<ShardSet>,
+    /// The request that pays for the memory, and that can cancel the work.
+    pub account: Account,
 }
 
 /// A result list that may have been truncated at a limit.
@@ -117,6 +121,12 @@ impl Samples {
 
     pub fn is_empty(&self) -> bool {
         self.timestamps.is_empty() && self.histograms.is_empty()
+    }
+
+    /// Returns the memory that the samples take, in bytes.
+    pub fn memory(&self) -> usize {
+        let histograms: usize = self.histograms.iter().map(|(.., histogram)| histogram.memory()).sum();
+        16 * self.timestamps.len() + 8 * self.starts.len() + histograms
     }
 
     /// Removes the samples outside `range`.

@@ -3,15 +3,12 @@
 use crate::annotations::Annotations;
 use crate::ast::{Expr, Kind};
 use crate::eval::budget::Budget;
-use crate::eval::{
-    self, ByStep, Evaluator, PlanNode, Samples, Series, Steps, TotalsOnly, Trace, is_absent, strip_parens,
-};
-use crate::parser;
+use crate::eval::{self, ByStep, Evaluator, PlanNode, Series, Steps, TotalsOnly, Trace, strip_parens};
+use crate::{Points, parser};
 use model::histogram::FloatHistogram;
-use model::{Labels, Source, Timestamp};
+use model::{Account, Labels, Source, Timestamp};
 use parking_lot::Mutex;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 /// Settings shared by all queries of an engine.
 #[derive(Clone, Debug)]
@@ -57,8 +54,8 @@ impl Default for Options {
 pub struct Params {
     /// Overrides [`Options::lookback_ms`].
     pub lookback_ms: Option<i64>,
-    /// Cancellation flag, set by the caller when the client disconnects or the deadline passes.
-    pub cancel: Option<Arc<AtomicBool>>,
+    /// The request, which pays for the memory and can cancel the query. It keeps the memory of the answer.
+    pub account: Account,
     /// Whether to report the cost of each subexpression in [`Answer::explained`].
     pub explain: bool,
     /// Whether to report per-step sample counts in [`Answer::by_step`].
@@ -104,8 +101,26 @@ pub enum Value {
     String(i64, String),
     /// One sample per series, at the evaluation time. Preserves the order produced by `sort` or `topk`.
     Vector(Vec<(Labels, i64, Point)>),
-    /// Series sorted by labels, each with its points sorted by time.
-    Matrix(Vec<(Labels, Vec<(i64, Point)>)>),
+    /// Series sorted by labels.
+    Matrix(Vec<(Labels, Points)>),
+}
+
+impl Value {
+    /// Returns the memory in bytes.
+    fn memory(&self) -> usize {
+        let sample = |(labels, _, point): &(Labels, i64, Point)| match point {
+            Point::Float(_) => labels.memory(),
+            Point::Histogram(histogram) => labels.memory() + eval::column::histogram_bytes(histogram),
+        };
+        match self {
+            Value::Scalar(..) => 0,
+            Value::String(_, text) => text.len(),
+            Value::Vector(vector) => size_of_val(&vector[..]) + vector.iter().map(sample).sum::<usize>(),
+            Value::Matrix(matrix) => {
+                matrix.iter().map(|(labels, points)| labels.memory() + points.memory()).sum()
+            }
+        }
+    }
 }
 
 /// A query error. The `server` crate maps the variants to HTTP statuses.
@@ -120,12 +135,21 @@ pub enum Error {
     /// The evaluation failed, for example many-to-many matching: 422 `execution`.
     #[error("{0}")]
     Execution(String),
-    /// The query was canceled through [`Params::cancel`].
+    /// The query was canceled through [`Params::account`].
     #[error("query was canceled")]
     Canceled,
     /// The data source failed or a limit was exceeded.
     #[error(transparent)]
-    Source(#[from] model::Error),
+    Source(model::Error),
+}
+
+impl From<model::Error> for Error {
+    fn from(error: model::Error) -> Error {
+        match error {
+            model::Error::Canceled => Error::Canceled,
+            error => Error::Source(error),
+        }
+    }
 }
 
 impl Engine {
@@ -141,10 +165,10 @@ impl Engine {
         at: Timestamp,
         params: &Params,
     ) -> Result<Answer, Error> {
-        let expr = parser::parse(text)?;
+        let expr = parser::parse_within(text, &params.account)??;
         let evaluator = self.evaluator(source, text, &expr, params, Steps::once(at.0), 0);
         let value = instant_value(&evaluator, &expr, at.0)?;
-        Ok(finish(evaluator, value))
+        finish(evaluator, value)
     }
 
     /// Evaluates a range query at `start`, `start + step_ms`, … up to and including `end`.
@@ -173,12 +197,12 @@ impl Engine {
                 grouped(self.options.steps_max)
             )));
         }
-        let expr = parser::parse(text)?;
+        let expr = parser::parse_within(text, &params.account)??;
         let steps = Steps { start: start.0, step: step_ms, count: count as usize };
         let mut evaluator = self.evaluator(source, text, &expr, params, steps, step_ms);
         evaluator.query_end = end.0;
         let value = range_value(&evaluator, &expr, steps)?;
-        Ok(finish(evaluator, value))
+        finish(evaluator, value)
     }
 
     fn evaluator<'a>(
@@ -199,7 +223,8 @@ impl Engine {
             query,
             query_step,
             query_end: query.end(),
-            budget: Budget::new(self.options.samples_max),
+            budget: Budget::new(self.options.samples_max, &params.account),
+            operands: Mutex::default(),
             annotations: Mutex::new(Annotations::default()),
             selected: Mutex::default(),
             totals_only: TotalsOnly::of(expr),
@@ -209,20 +234,22 @@ impl Engine {
     }
 }
 
-fn finish(evaluator: Evaluator, value: Value) -> Answer {
+fn finish(evaluator: Evaluator, value: Value) -> Result<Answer, Error> {
     let (warnings, infos) = evaluator.annotations.into_inner().into_texts(evaluator.text);
     let (samples_read, samples_peak) = (evaluator.budget.read().samples, evaluator.budget.peak());
     let explained = evaluator.trace.and_then(Trace::finish);
     let by_step = evaluator.by_step.map(ByStep::finish).unwrap_or_default();
-    Answer { value, warnings, infos, samples_read, samples_peak, explained, by_step }
+    drop((evaluator.operands, evaluator.budget, evaluator.selected));
+    evaluator.params.account.keep(value.memory() as u64)?;
+    Ok(Answer { value, warnings, infos, samples_read, samples_peak, explained, by_step })
 }
 
 fn instant_value(evaluator: &Evaluator, expr: &Expr, at: i64) -> Result<Value, Error> {
     if matches!(strip_parens(expr).kind, Kind::Matrix(_) | Kind::Subquery(_)) {
-        let mut matrix: Vec<(Labels, Vec<(i64, Point)>)> = evaluator
+        let mut matrix: Vec<(Labels, Points)> = evaluator
             .range_vector(expr, at)?
             .into_iter()
-            .map(|(labels, samples)| (labels, points_of_samples(&samples)))
+            .map(|(labels, samples)| (labels, Points::of_samples(samples)))
             .collect();
         matrix.sort_by(|a, b| a.0.cmp(&b.0));
         return Ok(Value::Matrix(matrix));
@@ -253,14 +280,14 @@ fn range_value(evaluator: &Evaluator, expr: &Expr, steps: Steps) -> Result<Value
     match evaluator.eval(expr, steps)? {
         eval::Value::String(_) => wrong("string"),
         eval::Value::Scalar(column) => {
-            let points = steps.iter().zip(column).map(|(t, v)| (t, Point::Float(v))).collect();
+            let points = steps.iter().zip(column).collect();
             Ok(Value::Matrix(vec![(Labels::default(), points)]))
         }
         eval::Value::Vector(vector) => {
             let mut series = final_names(vector)?;
             series.sort_by(|a, b| a.labels.cmp(&b.labels));
-            let points = |s| evaluator.check_canceled().map(|()| points_of_column(steps, s));
-            Ok(Value::Matrix(series.into_iter().map(points).collect::<Result<_, _>>()?))
+            let points = |series: Series| (series.labels, Points::of_column(steps, series.column));
+            Ok(Value::Matrix(series.into_iter().map(points).collect()))
         }
     }
 }
@@ -271,30 +298,6 @@ fn final_names(vector: Vec<Series>) -> Result<Vec<Series>, Error> {
         return Ok(vector);
     }
     eval::output::merge_duplicates(vector.into_iter().map(eval::without_metadata).collect())
-}
-
-fn points_of_samples(samples: &Samples) -> Vec<(i64, Point)> {
-    let Samples { floats, histograms, .. } = samples;
-    let is_mixed = !histograms.times.is_empty();
-    let floats = floats.times.iter().zip(&floats.values).map(|(t, v)| (*t, Point::Float(*v)));
-    let histograms =
-        histograms.times.iter().zip(&histograms.values).map(|(t, h)| (*t, Point::Histogram(h.clone())));
-    let mut points: Vec<(i64, Point)> = floats.chain(histograms).collect();
-    if is_mixed {
-        points.sort_by_key(|(t, _)| *t);
-    }
-    points
-}
-
-fn points_of_column(steps: Steps, series: Series) -> (Labels, Vec<(i64, Point)>) {
-    let floats = series.column.floats.iter().enumerate().filter(|(_, v)| !is_absent(**v));
-    let mut points: Vec<(i64, Point)> = floats.map(|(i, v)| (steps.at(i), Point::Float(*v))).collect();
-    if !series.column.histograms.is_empty() {
-        let histograms = series.column.histograms.iter();
-        points.extend(histograms.map(|(i, h)| (steps.at(*i as usize), Point::Histogram(h.clone()))));
-        points.sort_by_key(|(t, _)| *t);
-    }
-    (series.labels, points)
 }
 
 /// Formats a number with thousands separators, as in `11,000`.

@@ -11,9 +11,11 @@ mod eval;
 mod functions;
 pub mod number;
 pub mod parser;
+mod points;
 mod pretty;
 mod print;
 
 pub use engine::{Answer, Engine, Error, Options, Params, Point, Value};
 pub use eval::PlanNode;
 pub use functions::{Argument, FUNCTIONS, Function};
+pub use points::Points;

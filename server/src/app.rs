@@ -1,22 +1,19 @@
 //! State shared by all requests: configuration, the lifecycle phase, the database and metrics.
 
-use crate::config::{Auto, Bytes, Config};
+use crate::config::{Bytes, Config};
 use crate::metrics::{Metrics, NodeState};
 use crate::pool::Pool;
-use crate::process::{cpus, memory_share};
+use crate::process::cpus;
 use crate::reload::LiveConfig;
 use crate::security::Security;
-use crate::{clock, systemd};
+use crate::{clock, memory, systemd};
 use database::conditions::{Condition, Conditions};
-use database::{BODY_UNIT_BYTES, Database, Gate, Resources, Settings};
+use database::{Database, Gate, Resources, Settings};
 use ingest::remote_write::Seen;
-use model::Batch;
+use model::{Account, Ledger, Share};
 use parking_lot::RwLock;
 use std::sync::{Arc, OnceLock};
 use tokio::time::Instant;
-
-/// Memory per sample held by a query: a timestamp and a value.
-pub const SAMPLE_BYTES: u64 = 16;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Phase {
@@ -89,7 +86,7 @@ pub struct App {
     pub security: Arc<Security>,
     pub clock: model::Clock,
     pub resources: Arc<Resources>,
-    pub buffers: Pool<(Vec<u8>, Arc<Batch>)>,
+    pub buffers: Pool,
     /// Cache of the series that senders repeat.
     pub seen: Seen,
     pub metrics: Metrics,
@@ -101,22 +98,15 @@ pub struct App {
     database: OnceLock<Arc<Database>>,
 }
 
-/// Maximum size of a pooled buffer and its batch. Larger ones are freed, so a huge request cannot pin its memory.
-const BUFFER_BYTES_MAX: usize = 16 << 20;
-
 impl App {
     pub fn new(config: Config) -> App {
         let config = Arc::new(LiveConfig::new(config));
         let (limits, live) = (&config.limits, config.clone());
         let writers = limits.write_concurrency_max.or(|| 4 * cpus());
-        let bodies = match limits.write_bytes_in_flight_max {
-            Auto::Set(bytes) => bytes.0,
-            Auto::Auto => (4 * cpus() * (16 << 20)).min(memory_share(8)),
-        };
-        // The budget must fit one maximum-size body, or such a body could never be received.
-        let bodies = bodies.max(limits.write_body_bytes_max.0).div_ceil(BODY_UNIT_BYTES);
+        let ledger = memory::ledger(limits);
+        let shared = ledger.clone();
         let resources = Resources {
-            settings: Box::new(move || settings(&live)),
+            settings: Box::new(move || settings(&live, &shared)),
             queries: Gate::new(
                 limits.query_concurrency_max.or(|| (2 * cpus()).max(4)),
                 limits.query_queue_timeout,
@@ -129,23 +119,14 @@ impl App {
                 "too many concurrent writes",
                 "limits.write_concurrency_max",
             ),
-            bodies: Gate::new(
-                bodies,
-                limits.write_queue_timeout,
-                "the memory for write bodies is exhausted, counted in units of 64 KiB",
-                "limits.write_bytes_in_flight_max",
-            ),
+            ledger: ledger.clone(),
             query_log: Default::default(),
             metrics: Default::default(),
         };
         App {
             clock: clock::machine(limits.future_max),
-            buffers: Pool::new(count(writers), |(body, batch): &(Vec<u8>, Arc<Batch>)| {
-                let columns = batch.timestamps.capacity() + batch.values.capacity() + batch.starts.capacity();
-                let series = batch.series.capacity() * size_of::<model::BatchSeries>();
-                body.capacity() + batch.bytes.capacity() + columns * 8 + series <= BUFFER_BYTES_MAX
-            }),
-            seen: Seen::default(),
+            buffers: Pool::new(count(writers), ledger.clone()),
+            seen: Seen::new(ledger),
             security: Arc::default(),
             metrics: Metrics::new(&resources),
             resources: Arc::new(resources),
@@ -250,7 +231,7 @@ fn count(n: u64) -> usize {
     usize::try_from(n).unwrap_or(usize::MAX)
 }
 
-fn settings(config: &Config) -> Settings {
+fn settings(config: &Config, ledger: &Ledger) -> Settings {
     let (limits, size) = (&config.limits, |bytes: Bytes| count(bytes.0));
     Settings {
         ingest: ingest::Limits {
@@ -263,9 +244,10 @@ fn settings(config: &Config) -> Settings {
             label_value_bytes_max: size(limits.label_value_bytes_max),
             metadata_bytes_max: size(limits.metadata_bytes_max),
             line_bytes_max: size(limits.import_line_bytes_max),
+            account: Account::default(),
         },
         query: query::Options {
-            samples_max: limits.query_samples_max.min(memory_share(4) / SAMPLE_BYTES),
+            samples_max: limits.query_samples_max,
             series_max: count(limits.query_series_max),
             // Prometheus limits the intervals between points, but the engine counts the points.
             steps_max: limits.query_steps_max.saturating_add(1),
@@ -276,6 +258,11 @@ fn settings(config: &Config) -> Settings {
             start_timestamps: config.query_start_timestamps,
             delayed_name_removal: false,
         },
+        write_bytes_in_flight_max: limits
+            .write_bytes_in_flight_max
+            .or(|| Bytes(ledger.limit(Share::Writes) / 8 * 3))
+            .0,
+        write_queue_timeout: limits.write_queue_timeout,
         write_timeout: limits.write_timeout,
         query_timeout: limits.query_timeout,
         query_fetch_bytes_max: limits.query_fetch_bytes_max.0,

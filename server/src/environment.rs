@@ -38,7 +38,7 @@ pub fn log(config: &Config) {
     tracing::info!(
         version = VERSION,
         cpus = process::cpus(),
-        memory_bytes = process::memory_bytes().unwrap_or(0),
+        memory_bytes = crate::memory::limit_bytes(&config.limits),
         files_max,
         "starting"
     );

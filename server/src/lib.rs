@@ -11,6 +11,7 @@ pub mod exit;
 pub mod generate;
 pub mod http;
 pub mod log;
+mod memory;
 pub mod metrics;
 pub mod node;
 pub mod pool;

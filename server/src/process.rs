@@ -29,10 +29,6 @@ impl Usage {
         let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_ascii_whitespace().collect();
         let field = |number: usize| fields.get(number - 3)?.parse::<u64>().ok();
         let status = std::fs::read_to_string("/proc/self/status").ok()?;
-        let kib = |key: &str| {
-            let line = status.lines().find_map(|l| l.strip_prefix(key))?;
-            line.trim_start_matches(':').split_ascii_whitespace().next()?.parse::<u64>().ok()
-        };
         let limits = std::fs::read_to_string("/proc/self/limits").ok()?;
         let max_fds = limits
             .lines()
@@ -41,7 +37,7 @@ impl Usage {
             .unwrap_or(0);
         Some(Usage {
             cpu_seconds: (field(14)? + field(15)?) as f64 / TICKS,
-            resident_bytes: kib("VmRSS")? * 1024,
+            resident_bytes: kib(&status, "VmRSS:")? * 1024,
             virtual_bytes: field(23)?,
             threads: field(20)?,
             start_seconds: boot_seconds()? + field(22)? as f64 / TICKS,
@@ -62,9 +58,14 @@ pub fn cpus() -> u64 {
     *CPUS.get_or_init(|| std::thread::available_parallelism().map_or(1, |n| n.get() as u64))
 }
 
-/// Returns the memory available to this process divided by `parts`, in bytes, or `u64::MAX` if it is unknown.
-pub fn memory_share(parts: u64) -> u64 {
-    memory_bytes().map_or(u64::MAX, |bytes| bytes / parts)
+/// Returns the resident memory that is not backed by files, which the kernel cannot reclaim.
+pub fn anonymous_bytes() -> Option<u64> {
+    kib(&std::fs::read_to_string("/proc/self/status").ok()?, "RssAnon:").map(|kib| kib * 1024)
+}
+
+/// Returns the number after `key` in a file such as `/proc/meminfo`.
+fn kib(text: &str, key: &str) -> Option<u64> {
+    text.lines().find_map(|line| line.strip_prefix(key))?.split_ascii_whitespace().next()?.parse().ok()
 }
 
 /// Returns the memory available to this process: the smaller of physical memory and the cgroup limit. Cached.
@@ -72,8 +73,7 @@ pub fn memory_bytes() -> Option<u64> {
     static BYTES: OnceLock<Option<u64>> = OnceLock::new();
     *BYTES.get_or_init(|| {
         let meminfo = std::fs::read_to_string("/proc/meminfo").ok()?;
-        let line = meminfo.lines().find_map(|l| l.strip_prefix("MemTotal:"))?;
-        let machine = line.split_ascii_whitespace().next()?.parse::<u64>().ok()? * 1024;
+        let machine = kib(&meminfo, "MemTotal:")? * 1024;
         Some(crate::cgroup::memory_bytes(Path::new("/")).map_or(machine, |limit| limit.min(machine)))
     })
 }

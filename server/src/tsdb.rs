@@ -45,11 +45,18 @@ fn open(dir: &Path) -> anyhow::Result<Arc<storage::Engine>> {
 
 fn dump(data: &Offline, selector: Option<&str>, range: TimeRange) -> anyhow::Result<()> {
     let matchers = match selector {
-        Some(text) => crate::http::params::selector(text).map_err(|e| anyhow::anyhow!(e.message))?,
+        Some(text) => crate::http::params::selector(text, &Default::default())
+            .map_err(|e| anyhow::anyhow!(e.message))?,
         None => vec![Matcher::new(model::labels::METRIC_NAME, MatchOp::Matches, ".*")?],
     };
     let engine = open(&data.data_dir)?;
-    let set = engine.select(&Selection { matchers, range, series_max: usize::MAX, shards: None })?;
+    let set = engine.select(&Selection {
+        matchers,
+        range,
+        series_max: usize::MAX,
+        shards: None,
+        account: Default::default(),
+    })?;
     let mut order: Vec<_> = (0..set.len()).map(|i| (set.labels(i), i)).collect();
     order.sort();
     let mut out = std::io::BufWriter::new(std::io::stdout().lock());

@@ -115,7 +115,13 @@ fn main() {
     let all = TimeRange::ALL;
     // This range starts inside the first window, like a dashboard's "last N hours".
     let last = TimeRange::new(FIRST + 10 * 60_000, end);
-    let query = |range, selectors| LabelQuery { selectors, range, limit: None, shards: None };
+    let query = |range, selectors| LabelQuery {
+        selectors,
+        range,
+        limit: None,
+        shards: None,
+        account: Default::default(),
+    };
     for (name, range) in [("all", all), ("cut", last)] {
         let query = query(range, vec![]);
         time(&format!("names, {name}"), || engine.label_names(&query).unwrap().items.len());
@@ -155,7 +161,13 @@ fn main() {
     ];
     let mut samples = Samples::default();
     for (what, matchers) in selections {
-        let selection = Selection { matchers, range: last, series_max: usize::MAX, shards: None };
+        let selection = Selection {
+            matchers,
+            range: last,
+            series_max: usize::MAX,
+            shards: None,
+            account: Default::default(),
+        };
         time(&format!("select {what}"), || engine.select(&selection).unwrap().len());
         time(&format!("select and read {what}"), || {
             let set = engine.select(&selection).unwrap();

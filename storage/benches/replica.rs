@@ -73,7 +73,8 @@ fn fill(engine: &Engine, series: usize, replicated: bool) -> f64 {
 fn select(engine: &Engine, samples: u64, with_digests: bool) {
     let range = TimeRange::new(FIRST, FIRST + SCRAPES * 15_000);
     let matchers = vec![Matcher::equal("job", "node-exporter")];
-    let selection = Selection { matchers, range, series_max: usize::MAX, shards: None };
+    let selection =
+        Selection { matchers, range, series_max: usize::MAX, shards: None, account: Default::default() };
     let set = engine.select(&selection).unwrap();
     let (mut into, mut count, mut sum) = (Samples::default(), 0, Digest::default());
     for i in 0..set.len() {

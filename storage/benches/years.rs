@@ -41,7 +41,8 @@ fn open(dir: &Path, shards: u32) -> Arc<Engine> {
 fn last_hour_us(engine: &Engine) -> f64 {
     let range = TimeRange::new(NOW.load(Relaxed) - HOUR, NOW.load(Relaxed));
     let matchers = vec![Matcher::equal("__name__", "node_metric_family_0_total")];
-    let selection = Selection { matchers, range, series_max: usize::MAX, shards: None };
+    let selection =
+        Selection { matchers, range, series_max: usize::MAX, shards: None, account: Default::default() };
     let read = |_| {
         let (began, mut samples) = (Instant::now(), Samples::default());
         let set = engine.select(&selection).unwrap();

@@ -51,6 +51,8 @@ pub struct Options {
     pub hints: hints::Options,
     /// Maximum bytes of rows fetched from peers that one query may hold in memory.
     pub fetch_bytes_max: u64,
+    /// The node's memory budget.
+    pub ledger: model::Ledger,
     pub repair: repair::Options,
     pub bootstrap: bootstrap::Options,
     /// Limits and timeouts of the transport between nodes.
@@ -103,6 +105,7 @@ impl Options {
             read_timeout: Duration::from_secs(30),
             read_threads: CPUS.div_ceil(2).min(4),
             fetch_bytes_max: 1 << 30,
+            ledger: model::Ledger::unlimited(),
             repair: repair::Options::default(),
             bootstrap: bootstrap::Options::default(),
             bounds: Bounds::default(),

@@ -166,7 +166,16 @@ impl Serving {
         };
         match kind {
             Kind::Read => {
-                let _ = read::serve(view, replica, body, options.read_threads, &|| performer.now_ms(), emit);
+                let account = options.ledger.account(model::Share::Queries);
+                let _ = read::serve(
+                    view,
+                    replica,
+                    body,
+                    options.read_threads,
+                    &account,
+                    &|| performer.now_ms(),
+                    emit,
+                );
             }
             Kind::Repair => {
                 let served = repair::serve(view, replica, from, body, &mut |chunk| emit(chunk).unwrap_or(()));

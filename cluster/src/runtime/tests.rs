@@ -178,6 +178,7 @@ async fn read(node: &Arc<Node>, options: ReadOptions) -> Result<(usize, Vec<Stri
             range: TimeRange { min: Timestamp(0), max: Timestamp(NOW + 1_000_000) },
             series_max: 10_000,
             shards: None,
+            account: Default::default(),
         };
         let set = source.select(&selection)?;
         let mut samples = Samples::default();

@@ -1,31 +1,27 @@
 //! Deletion of series.
 
-use crate::{Database, Deadline, Error, Reader, Scan, Scope};
+use crate::{Database, Error, Reader, Scan, Scope};
 use model::{Deletion, Matcher, Samples, TimeRange};
-use std::sync::Arc;
 
-impl Database {
+impl Reader {
     /// Counts the series and samples that [`Database::delete`] would delete.
-    pub async fn count_deletion(
-        self: &Arc<Self>,
-        scope: Scope,
+    pub fn count_deletion(
+        &self,
         selectors: &[Vec<Matcher>],
         range: TimeRange,
     ) -> Result<api::Matched, Error> {
-        narrow(&scope, selectors)?;
+        narrow(self.scope(), selectors)?;
         let mut scan = Scan::new(selectors, range, usize::MAX, None);
-        let count = move |reader: &Reader| {
-            let (mut found, mut samples) = (api::Matched { series: 0, samples: 0 }, Samples::default());
-            while scan.next(reader, &mut samples)?.is_some() {
-                found.series += 1;
-                found.samples += (samples.timestamps.len() + samples.histograms.len()) as u64;
-            }
-            Ok(found)
-        };
-        let deadline = scope.deadline.unwrap_or_else(|| Deadline::after(self.settings().query_timeout));
-        self.reader(scope, deadline).await?.run(None, count).await?
+        let (mut found, mut samples) = (api::Matched { series: 0, samples: 0 }, Samples::default());
+        while scan.next(self, &mut samples)?.is_some() {
+            found.series += 1;
+            found.samples += (samples.timestamps.len() + samples.histograms.len()) as u64;
+        }
+        Ok(found)
     }
+}
 
+impl Database {
     /// Deletes the existing samples of the matching series on all nodes. Returns the addresses of the live nodes that
     /// have not applied the deletion yet.
     pub async fn delete(

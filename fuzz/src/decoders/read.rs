@@ -46,11 +46,22 @@ impl Run {
     fn new(lookup: bool) -> Run {
         let (view, bounds) = (Arc::new(super::view(READER)), Bounds { fetch_bytes_max: 1 << 20 });
         let machine = if lookup {
-            let query =
-                LabelQuery { selectors: vec![matchers()], range: RANGE, limit: Some(100), shards: None };
+            let query = LabelQuery {
+                selectors: vec![matchers()],
+                range: RANGE,
+                limit: Some(100),
+                shards: None,
+                account: Default::default(),
+            };
             Machine::Lookup(Box::new(Lookup::new(view, LookupKind::Series, query, plan(), bounds)))
         } else {
-            let selection = Selection { matchers: matchers(), range: RANGE, series_max: 100, shards: None };
+            let selection = Selection {
+                matchers: matchers(),
+                range: RANGE,
+                series_max: 100,
+                shards: None,
+                account: Default::default(),
+            };
             Machine::Select(Box::new(Select::new(view, selection, plan(), bounds)))
         };
         let mut run = Run { machine, asked: Vec::new() };
@@ -158,7 +169,15 @@ pub fn seeds() -> Vec<Vec<u8>> {
                 Ok(())
             };
             let view = super::view(to.0);
-            let _ = serve(&view, &*replicas[to.0 as usize - 1], &request, 1, &|| 1, &mut emit);
+            let _ = serve(
+                &view,
+                &*replicas[to.0 as usize - 1],
+                &request,
+                1,
+                &Default::default(),
+                &|| 1,
+                &mut emit,
+            );
             seeds.push(request);
             served += 1;
         }

@@ -14,7 +14,7 @@ use crate::exposition::{self, Format, Options, Progress, protobuf};
 use crate::problems::Reason;
 use crate::store::Decoded;
 use crate::{Limits, Refusal, json_lines};
-use model::{Batch, SeriesKey};
+use model::{Account, Batch, SeriesKey};
 use pieces::Pieces;
 
 /// Default amount of text per batch.
@@ -106,11 +106,11 @@ impl Import {
         Ok(())
     }
 
-    /// Returns the number of bytes that wait to be decoded.
-    pub fn waiting(&self) -> usize {
+    /// Returns the memory of the buffered text, in bytes.
+    pub fn memory(&self) -> usize {
         match &self.syntax {
-            Syntax::Protobuf { body, .. } => body.len(),
-            Syntax::Text { .. } | Syntax::JsonLines => self.pieces.rest().len(),
+            Syntax::Protobuf { body, .. } => body.capacity(),
+            Syntax::Text { .. } | Syntax::JsonLines => self.pieces.memory(),
         }
     }
 
@@ -183,6 +183,19 @@ impl Import {
         }
         self.after = at;
         Ok(decoded)
+    }
+
+    /// Like [`Import::decode`], and keeps the memory of the batch in `account`.
+    pub fn decode_within(
+        &mut self,
+        batch: &mut Batch,
+        key: SeriesKey,
+        account: &Account,
+    ) -> Result<Decoded, Refusal> {
+        let before = std::mem::replace(&mut self.limits.account, account.clone());
+        let decoded = self.decode(batch, key);
+        self.limits.account = before;
+        decoded
     }
 
     /// Completes the last batch: reports a body without samples, and adds the trailer.

@@ -50,6 +50,10 @@ impl Pieces {
         self.is_complete
     }
 
+    pub fn memory(&self) -> usize {
+        self.text.capacity()
+    }
+
     pub fn is_utf16(&self) -> bool {
         matches!(self.source, Source::Utf16 { .. })
     }

@@ -5,7 +5,7 @@ use crate::Refusal;
 use crate::limits::over;
 use crate::remote_write::encode;
 use crate::remote_write::wire::{Cursor, len, varint};
-use model::{MatchOp, Matcher, TimeRange};
+use model::{Account, MatchOp, Matcher, TimeRange, regex};
 
 /// A `prometheus.ReadRequest`.
 #[derive(Clone, Debug, PartialEq)]
@@ -39,14 +39,22 @@ const PARTS_MAX: usize = 10_000;
 
 impl Request {
     /// Decodes a body of at most `bytes_max` bytes after decompression. `key` is that limit's configuration key.
-    pub fn decode(body: &[u8], bytes_max: usize, key: &'static str) -> Result<Request, Refusal> {
+    /// `account` keeps the memory of the request.
+    pub fn decode(
+        body: &[u8],
+        bytes_max: usize,
+        key: &'static str,
+        account: &Account,
+    ) -> Result<Request, Refusal> {
         let corrupt = |error: snap::Error| Refusal::bad(format!("snappy: corrupt input ({error})"));
         let bytes = snap::raw::decompress_len(body).map_err(corrupt)?;
         if bytes > bytes_max {
             return Err(over(400, "bytes of the decoded read request", bytes, bytes_max, key));
         }
+        // One byte of the message becomes at most one response type, in a vector that grows by doubling.
+        account.keep(16 * bytes as u64).map_err(Refusal::of_account)?;
         let message = snap::raw::Decoder::new().decompress_vec(body).map_err(corrupt)?;
-        Request::read(Cursor::new(&message))
+        Request::read(Cursor::new(&message), account)
     }
 
     /// Encodes a request body, for tests.
@@ -75,13 +83,13 @@ impl Request {
         encode::compress(&out)
     }
 
-    fn read(mut message: Cursor) -> Result<Request, Refusal> {
+    fn read(mut message: Cursor, account: &Account) -> Result<Request, Refusal> {
         let (mut queries, mut accepted, mut parts) = (Vec::new(), Vec::new(), PARTS_MAX);
         while !message.is_done() {
             match message.key()? {
                 QUERIES => {
                     count(&mut parts)?;
-                    queries.push(query(message.message()?, &mut parts)?);
+                    queries.push(query(message.message()?, &mut parts, account)?);
                 }
                 ACCEPTED => accepted.push(message.varint()?),
                 ACCEPTED_PACKED => {
@@ -123,7 +131,7 @@ fn count(parts: &mut usize) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn query(mut message: Cursor, parts: &mut usize) -> Result<Query, Refusal> {
+fn query(mut message: Cursor, parts: &mut usize, account: &Account) -> Result<Query, Refusal> {
     const START: u32 = varint(1);
     const END: u32 = varint(2);
     const MATCHERS: u32 = len(3);
@@ -135,7 +143,7 @@ fn query(mut message: Cursor, parts: &mut usize) -> Result<Query, Refusal> {
             END => end = message.varint()? as i64,
             MATCHERS => {
                 count(parts)?;
-                matchers.push(matcher(message.message()?)?);
+                matchers.push(matcher(message.message()?, account)?);
             }
             HINTS => hints = Hints::read(message.message()?)?,
             key => message.unknown(key, 1 << 1 | 1 << 2 | 1 << 3 | 1 << 4)?,
@@ -149,7 +157,7 @@ fn query(mut message: Cursor, parts: &mut usize) -> Result<Query, Refusal> {
     Ok(Query { range, matchers, labels_only: hints.labels_only })
 }
 
-fn matcher(mut message: Cursor) -> Result<Matcher, Refusal> {
+fn matcher(mut message: Cursor, account: &Account) -> Result<Matcher, Refusal> {
     const OP: u32 = varint(1);
     const NAME: u32 = len(2);
     const VALUE: u32 = len(3);
@@ -173,7 +181,10 @@ fn matcher(mut message: Cursor) -> Result<Matcher, Refusal> {
         std::str::from_utf8(bytes).map_err(|_| Refusal::bad("a matcher's name or value is not valid UTF-8"))
     };
     let (name, value) = (text(name)?, text(value)?);
-    Matcher::new(name, op, value).map_err(|error| Refusal::bad(format!("matcher of {name:?}: {error}")))
+    Matcher::within(name.to_owned(), op, value.to_owned(), account).map_err(|error| match error {
+        regex::Error::Account(refused) => Refusal::of_account(refused),
+        error => Refusal::bad(format!("matcher of {name:?}: {error}")),
+    })
 }
 
 /// The fields of `ReadHints` that Sarsen uses.

@@ -20,6 +20,7 @@ pub fn decompress(body: &[u8], into: &mut Vec<u8>, limits: &Limits) -> Result<()
         let what = "the compression ratio";
         return Err(over(400, what, ratio, limits.decoded_ratio_max, DECODED_RATIO_MAX));
     }
+    limits.reserve(declared)?;
     // Do not clear first: existing bytes will be overwritten, so only the added part needs zeroing.
     into.resize(declared, 0);
     match snap::raw::Decoder::new().decompress(body, into) {
@@ -32,4 +33,9 @@ pub fn decompress(body: &[u8], into: &mut Vec<u8>, limits: &Limits) -> Result<()
             Err(corrupt(&error))
         }
     }
+}
+
+/// Returns the size that `body` claims to have after decompression, or 0 if it is malformed.
+pub fn declared_len(body: &[u8]) -> usize {
+    snap::raw::decompress_len(body).unwrap_or(0)
 }

@@ -8,7 +8,7 @@ mod v1;
 mod v2;
 pub(crate) mod wire;
 
-pub use body::decompress;
+pub use body::{declared_len, decompress};
 pub use seen::Seen;
 pub use v1::decode_v1;
 pub use v2::decode_v2;

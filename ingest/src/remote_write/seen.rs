@@ -6,13 +6,16 @@
 
 use foldhash::quality::RandomState;
 use hashbrown::HashTable;
-use model::{Batch, SeriesId, SeriesKey};
+use model::{Batch, Ledger, Pressure, Reservation, SeriesId, SeriesKey, Share};
 use parking_lot::{RwLock, RwLockReadGuard};
 use std::hash::BuildHasher;
 use std::time::{Duration, Instant};
 
 /// Maximum number of cached series. Further series take the slow path.
 const SERIES_MAX: usize = 1 << 21;
+
+/// Memory per entry, with the average spare capacity of its vectors and table.
+const ENTRY_BYTES: usize = 48;
 
 /// Age at which the cache is cleared, to free the entries of series that have ended.
 const AGE_MAX: Duration = Duration::from_secs(3600);
@@ -23,6 +26,7 @@ pub struct Seen {
     /// Randomly seeded per process, so that a sender cannot precompute colliding labels.
     hasher: RandomState,
     memory: RwLock<Entries>,
+    ledger: Ledger,
 }
 
 struct Entries {
@@ -33,12 +37,13 @@ struct Entries {
     ids: Vec<SeriesId>,
     /// A hash table of indexes into `hashes` and `ids`.
     places: HashTable<u32>,
+    reservation: Reservation,
 }
 
 impl Entries {
-    fn new(key: SeriesKey) -> Entries {
-        let (hashes, ids) = (Vec::new(), Vec::new());
-        Entries { key, since: Instant::now(), hashes, ids, places: HashTable::new() }
+    fn new(key: SeriesKey, ledger: &Ledger) -> Entries {
+        let (hashes, ids, reservation) = (Vec::new(), Vec::new(), ledger.charge(Share::Caches, 0));
+        Entries { key, since: Instant::now(), hashes, ids, places: HashTable::new(), reservation }
     }
 
     fn place(&self, hash: u64) -> Option<usize> {
@@ -49,13 +54,22 @@ impl Entries {
 
 impl Default for Seen {
     fn default() -> Seen {
-        Seen { hasher: RandomState::default(), memory: RwLock::new(Entries::new(SeriesKey([0; 4]))) }
+        Seen::new(Ledger::unlimited())
     }
 }
 
 impl Seen {
+    /// Creates a cache that takes at most a quarter of the caches' share, and is emptied under memory pressure.
+    pub fn new(ledger: Ledger) -> Seen {
+        let memory = RwLock::new(Entries::new(SeriesKey([0; 4]), &ledger));
+        Seen { hasher: RandomState::default(), memory, ledger }
+    }
+
     /// Takes the read lock for the lookups of one request. Entries cached under a different `key` are not used.
     pub(super) fn read(&self, key: SeriesKey) -> SeenReader<'_> {
+        if self.ledger.pressure() != Pressure::None && !self.memory.read().hashes.is_empty() {
+            *self.memory.write() = Entries::new(key, &self.ledger);
+        }
         let memory = Some(self.memory.read()).filter(|memory| memory.key == key);
         SeenReader { hasher: &self.hasher, memory, next: 0 }
     }
@@ -63,19 +77,20 @@ impl Seen {
     /// Caches the given series of `batch`. Their label bytes must be consecutive, complete `labels` fields.
     pub(super) fn learn(&self, key: SeriesKey, batch: &Batch, series: &[u32]) {
         let is_old = |memory: &Entries| memory.key != key || memory.since.elapsed() > AGE_MAX;
-        let is_full = |memory: &Entries| memory.hashes.len() == SERIES_MAX && !is_old(memory);
+        let series_max = SERIES_MAX.min((self.ledger.limit(Share::Caches) / 4 / ENTRY_BYTES as u64) as usize);
+        let is_full = |memory: &Entries| memory.hashes.len() == series_max && !is_old(memory);
         // With a full cache, every request has uncached series. Avoid the write lock, which would block all readers.
-        if is_full(&self.memory.read()) {
+        if self.ledger.pressure() != Pressure::None || is_full(&self.memory.read()) {
             return;
         }
         let mut memory = self.memory.write();
         if is_old(&memory) {
-            *memory = Entries::new(key);
+            *memory = Entries::new(key, &self.ledger);
         }
         for series in series.iter().filter_map(|&index| batch.series.get(index as usize)) {
             let hash = self.hasher.hash_one(batch.labels(series));
             let place = memory.hashes.len();
-            if place == SERIES_MAX {
+            if place == series_max || memory.reservation.cover(ENTRY_BYTES * (place + 1)).is_err() {
                 return;
             }
             // Another connection may have added the series in the meantime.

@@ -139,7 +139,7 @@ impl Chunk {
 
 fn decode(request: &impl Message) -> Result<Request, String> {
     let body = snap::raw::Encoder::new().compress_vec(&request.encode_to_vec()).unwrap();
-    Request::decode(&body, 1 << 20, KEY).map_err(|refusal| refusal.message)
+    Request::decode(&body, 1 << 20, KEY, &Default::default()).map_err(|refusal| refusal.message)
 }
 
 fn ask(op: i32, value: &str) -> ReadRequest {
@@ -158,7 +158,8 @@ fn every_kind_of_matcher_is_read() {
             labels_only: false,
         }];
         assert_eq!(decode(&ask(number as i32, "a.*")).unwrap().queries, expected);
-        let back = Request::decode(&Request::encode(&expected, &[]), 1 << 20, KEY).unwrap();
+        let back =
+            Request::decode(&Request::encode(&expected, &[]), 1 << 20, KEY, &Default::default()).unwrap();
         assert_eq!(back.queries, expected);
     }
 }
@@ -197,7 +198,10 @@ fn what_makes_no_sense_or_is_too_much_is_refused_in_words() {
     assert!(decode(&many).unwrap_err().contains("10000"));
     let long = decode(&ask(0, &"a".repeat(2 << 20))).unwrap_err();
     assert!(long.contains(KEY), "{long}");
-    assert!(Request::decode(b"\xff\xff", 100, KEY).is_err() && Request::decode(b"", 100, KEY).is_err());
+    assert!(
+        Request::decode(b"\xff\xff", 100, KEY, &Default::default()).is_err()
+            && Request::decode(b"", 100, KEY, &Default::default()).is_err()
+    );
 }
 
 fn labels() -> Labels {

@@ -2,8 +2,9 @@
 
 use super::Error;
 use super::automaton::Automaton;
-use super::parse::parse;
+use super::parse::{self, parse};
 use super::words::words;
+use crate::Account;
 use regex_automata::dfa::{StartKind, dense};
 use regex_syntax::hir::Hir;
 use std::sync::OnceLock;
@@ -24,31 +25,44 @@ enum Kind {
 /// A fully built DFA transition table.
 pub type Table = dense::DFA<Vec<u32>>;
 
-/// Maximum size of a DFA table. Most take a few kilobytes. An expression that exceeds the limit is matched against each
-/// value individually instead.
-const TABLE_BYTES_MAX: usize = 1 << 20;
-
 impl Anchored {
     pub fn new(expression: &str) -> Result<Anchored, Error> {
-        Anchored::of(parse(expression, &|_, _| false)?.hir, expression)
+        Anchored::within(expression, &Account::default())
+    }
+
+    /// Compiles an expression for a request, whose account keeps the memory.
+    pub fn within(expression: &str, account: &Account) -> Result<Anchored, Error> {
+        let room = account.reserve(parse::memory(expression))?;
+        let anchored = Anchored::of(parse(expression, &|_, _| false)?.hir, expression, account)?;
+        drop(room);
+        account.keep(anchored.memory() as u64)?;
+        Ok(anchored)
     }
 
     /// Compiles an expression read from disk. Earlier releases accepted some that Go rejects, such as `a**`.
     pub fn stored(expression: &str) -> Result<Anchored, Error> {
         Anchored::new(expression).or_else(|error| {
             let mut parser = regex_syntax::ParserBuilder::new().dot_matches_new_line(true).build();
-            Anchored::of(parser.parse(expression).map_err(|_| error)?, expression)
+            Anchored::of(parser.parse(expression).map_err(|_| error)?, expression, &Account::default())
         })
     }
 
-    fn of(hir: Hir, expression: &str) -> Result<Anchored, Error> {
+    fn of(hir: Hir, expression: &str, account: &Account) -> Result<Anchored, Error> {
         Ok(Anchored(match words(&hir, expression.len()) {
             Some(words) => Kind::Words(words),
             None => {
-                let automaton = Box::new(Automaton::new(hir, expression)?);
+                let automaton = Box::new(Automaton::new(hir, expression, account)?);
                 Kind::Automaton { automaton, table: OnceLock::new() }
             }
         }))
+    }
+
+    /// Returns the memory in bytes that the expression can grow to.
+    pub fn memory(&self) -> usize {
+        match &self.0 {
+            Kind::Words(words) => words.iter().map(|word| size_of::<String>() + 8 + word.len()).sum(),
+            Kind::Automaton { automaton, .. } => automaton.memory() + automaton.table_bytes_max(),
+        }
     }
 
     /// Returns whether all of `value` matches.
@@ -80,13 +94,14 @@ impl Anchored {
 }
 
 fn build_table(automaton: &Automaton) -> Option<Table> {
+    let bytes_max = automaton.table_bytes_max();
     // An index stores untranslated strings, so it cannot be traversed with a reduced alphabet.
-    if automaton.alphabet.is_some() || automaton.program().memory_usage() > TABLE_BYTES_MAX {
+    if automaton.alphabet.is_some() || automaton.program().memory_usage() > bytes_max {
         return None;
     }
     let config = dense::Config::new()
         .start_kind(StartKind::Anchored)
-        .dfa_size_limit(Some(TABLE_BYTES_MAX))
-        .determinize_size_limit(Some(4 * TABLE_BYTES_MAX));
+        .dfa_size_limit(Some(bytes_max))
+        .determinize_size_limit(Some(4 * bytes_max));
     dense::Builder::new().configure(config).build_from_nfa(automaton.program()).ok()
 }

@@ -2,6 +2,7 @@
 
 use super::Error;
 use super::alphabet::Alphabet;
+use crate::Account;
 use regex_automata::hybrid::dfa::{Cache, DFA};
 use regex_automata::nfa::thompson::{Compiler, Config, NFA, WhichCaptures};
 use regex_automata::util::pool::Pool;
@@ -24,20 +25,31 @@ type MakeCache = Box<dyn Fn() -> Cache + Send + Sync + UnwindSafe + RefUnwindSaf
 /// Maximum size of a compiled expression. An alternation of 20,000 host names containing dots takes 23 MB.
 const PROGRAM_BYTES_MAX: usize = 32 << 20;
 
+/// Size limit of the first attempt to compile. Each further attempt reserves eight times as much.
+const PROGRAM_BYTES_FIRST: usize = 64 << 10;
+
 impl Automaton {
     /// Compiles `hir`. `expression` is its source text, for error messages.
-    pub fn new(hir: Hir, expression: &str) -> Result<Automaton, Error> {
+    pub fn new(hir: Hir, expression: &str, account: &Account) -> Result<Automaton, Error> {
         let whole = Hir::concat(vec![Hir::look(Look::Start), hir, Hir::look(Look::End)]);
         let (alphabet, small) = Alphabet::shrink(&whole).unzip();
         let captures = match whole.properties().explicit_captures_len() {
             0 => WhichCaptures::None,
             _ => WhichCaptures::All,
         };
-        let config = Config::new().which_captures(captures).nfa_size_limit(Some(PROGRAM_BYTES_MAX));
-        let program = Compiler::new().configure(config).build_from_hir(small.as_ref().unwrap_or(&whole));
-        let program = program.map_err(|_| Error::too_large(expression))?;
+        let mut limit = PROGRAM_BYTES_FIRST;
+        let program = loop {
+            // The compiler's states, their spare capacity, and the program.
+            let _room = account.reserve(3 * limit as u64)?;
+            let config = Config::new().which_captures(captures).nfa_size_limit(Some(limit));
+            match Compiler::new().configure(config).build_from_hir(small.as_ref().unwrap_or(&whole)) {
+                Ok(program) => break program,
+                Err(_) if limit < PROGRAM_BYTES_MAX => limit *= 8,
+                Err(_) => return Err(Error::too_large(expression)),
+            }
+        };
         // For a large program, grow the cache to the minimum that it needs instead of failing.
-        let config = DFA::config().skip_cache_capacity_check(true);
+        let config = DFA::config().cache_capacity(cache_bytes(&program)).skip_cache_capacity_check(true);
         let states = DFA::builder().configure(config).build_from_nfa(program);
         let states = states.map_err(|_| Error::too_large(expression))?;
         let of = states.clone();
@@ -56,4 +68,19 @@ impl Automaton {
     pub fn program(&self) -> &NFA {
         self.states.get_nfa()
     }
+
+    /// Returns the maximum size of a full DFA table for this expression. Most take a few kilobytes.
+    pub fn table_bytes_max(&self) -> usize {
+        (2 * cache_bytes(self.program())).min(1 << 20)
+    }
+
+    /// Returns the memory in bytes that the automaton can grow to while one thread uses it.
+    pub fn memory(&self) -> usize {
+        2 * self.program().memory_usage() + cache_bytes(self.program())
+    }
+}
+
+/// Returns the size of a cache of DFA states. It follows the program's, so that many short expressions stay small.
+fn cache_bytes(program: &NFA) -> usize {
+    (32 * program.memory_usage()).clamp(32 << 10, 2 << 20)
 }

@@ -15,17 +15,20 @@ mod words;
 pub use anchored::{Anchored, Table};
 pub use rewrite::Rewrite;
 
-/// An invalid expression. The message matches Go's.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("error parsing regexp: {what}: `{text}`")]
-pub struct Error {
-    what: &'static str,
-    text: String,
+/// The reason why an expression cannot be compiled.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum Error {
+    /// The expression is invalid. The message matches Go's.
+    #[error("error parsing regexp: {what}: `{text}`")]
+    Invalid { what: &'static str, text: String },
+    /// The request's account refused the memory.
+    #[error(transparent)]
+    Account(#[from] crate::Error),
 }
 
 impl Error {
     fn new(what: &'static str, text: &str) -> Error {
-        Error { what, text: text.to_owned() }
+        Error::Invalid { what, text: text.to_owned() }
     }
 
     fn too_large(expression: &str) -> Error {

@@ -29,6 +29,15 @@ const SIZE_MAX: u64 = (128 << 20) / 40;
 /// Maximum total number of ranges in all character classes (16 MiB). Go allows eight times as many.
 const RANGES_MAX: usize = 2 << 20;
 
+/// Estimates the memory for parsing `expression` and for the copies of its tree, in bytes.
+pub fn memory(expression: &str) -> u64 {
+    let operators = expression.bytes().filter(|byte| b"\\.+*?([{|^$".contains(byte)).count();
+    // A class such as `\pL` has up to 800 ranges. Without case, every letter becomes a class.
+    let classes = expression.matches("\\p").count() + expression.matches("\\P").count();
+    let folded = if expression.contains("(?") { expression.len() } else { 0 };
+    (16 * expression.len() + 384 * (operators + folded) + 16 * RANGES_MAX.min(800 * classes)) as u64
+}
+
 /// Parses an expression. By default, `.` matches newlines, and `^` and `$` match only at the ends of the text.
 pub fn parse<'e>(expression: &'e str, asked: &CaptureFilter<'_>) -> Result<Parsed<'e>, Error> {
     let flags = Flags { fold: false, lines: false, dot_all: true, lazy: false };

@@ -3,7 +3,8 @@
 use super::Error;
 use super::automaton::Automaton;
 use super::class::{is_letter_or_digit, read};
-use super::parse::parse;
+use super::parse::{self, parse};
+use crate::{Account, Reservation};
 use regex_automata::nfa::thompson::pikevm::{Cache, PikeVM};
 use regex_automata::util::primitives::NonMaxUsize;
 use regex_automata::{Anchored, Input};
@@ -20,6 +21,7 @@ pub struct Rewrite<'t> {
     /// Start and end offset of each group.
     slots: Vec<Option<NonMaxUsize>>,
     template: Vec<TemplateItem<'t>>,
+    _memory: Reservation,
 }
 
 enum TemplateItem<'t> {
@@ -33,7 +35,8 @@ enum TemplateItem<'t> {
 const SLOT_BYTES_MAX: usize = 64 << 20;
 
 impl<'t> Rewrite<'t> {
-    pub fn new(expression: &str, template: &'t str) -> Result<Rewrite<'t>, Error> {
+    pub fn new(expression: &str, template: &'t str, account: &Account) -> Result<Rewrite<'t>, Error> {
+        let mut memory = account.reserve(parse::memory(expression) + 64 * template.len() as u64)?;
         let template = split(template);
         let asked: HashSet<&str> = template.iter().filter_map(|token| token.err()).collect();
         let is_asked =
@@ -55,14 +58,16 @@ impl<'t> Rewrite<'t> {
         };
         let template = template.into_iter().map(part).collect();
 
-        let automaton = Automaton::new(parsed.hir, expression)?;
+        let automaton = Automaton::new(parsed.hir, expression, account)?;
         let program = automaton.program();
         let slots = vec![None; 2 * parsed.groups.len()];
-        if program.states().len() * size_of_val(&*slots) > SLOT_BYTES_MAX {
+        let slot_bytes = program.states().len() * size_of_val(&*slots);
+        if slot_bytes > SLOT_BYTES_MAX {
             return Err(Error::too_large(expression));
         }
+        memory.grow((automaton.memory() + 2 * slot_bytes) as u64)?;
         let finder = PikeVM::new_from_nfa(program.clone()).map_err(|_| Error::too_large(expression))?;
-        Ok(Rewrite { cache: finder.create_cache(), automaton, finder, slots, template })
+        Ok(Rewrite { cache: finder.create_cache(), automaton, finder, slots, template, _memory: memory })
     }
 
     /// Returns the pieces of the expanded template, or `None` unless all of `value` matches.

@@ -1,10 +1,11 @@
 //! Go's behavior was taken from Prometheus 2.42 and, for unanchored expressions, from a node exporter.
 
 use super::{Anchored, Rewrite};
+use crate::{Account, Ledger, Share};
 
 fn check(expression: &str, matching: &[&str], others: &[&str]) {
     let compiled = Anchored::new(expression).unwrap_or_else(|e| panic!("{expression:?}: {e}"));
-    let mut rewrite = Rewrite::new(expression, "$0").unwrap();
+    let mut rewrite = Rewrite::new(expression, "$0", &Account::default()).unwrap();
     let all = matching.iter().map(|value| (value, true)).chain(others.iter().map(|value| (value, false)));
     for (value, expected) in all {
         assert_eq!(compiled.is_match(value), expected, "{expression:?} on {value:?}");
@@ -154,7 +155,10 @@ fn what_go_refuses_is_refused_in_its_words() {
 #[test]
 fn templates_are_gos() {
     let rewrite = |expression: &str, template: &str, value: &str| {
-        Rewrite::new(expression, template).unwrap().apply(value).map(|pieces| pieces.concat())
+        Rewrite::new(expression, template, &Account::default())
+            .unwrap()
+            .apply(value)
+            .map(|pieces| pieces.concat())
     };
     let is = |expression: &str, template: &str, value: &str, expected: &str| {
         assert_eq!(
@@ -180,7 +184,7 @@ fn templates_are_gos() {
     is(&many, "$1,$2,$3,$31", "èbc", ",,,c");
     is(&"(a?)".repeat(5000), "$1,$2,$3,$5000", "aa", "a,a,,");
     assert_eq!(rewrite("b", "x", "abc"), None);
-    let mut reused = Rewrite::new("(a)|(b)", "$1,$2").unwrap();
+    let mut reused = Rewrite::new("(a)|(b)", "$1,$2", &Account::default()).unwrap();
     assert_eq!(["a", "b", "a"].map(|value| reused.apply(value).unwrap().concat()), ["a,", ",b", "a,"]);
 }
 
@@ -216,12 +220,12 @@ fn large_expressions_compile_and_match() {
     );
     let letters = |n: usize| "é".repeat(n / 2) + &"z".repeat(n - n / 2);
     check(r"\pL{1000}", &[&letters(1000)], &[&letters(999), &letters(1001), &(letters(999) + "1")]);
-    let mut rewrite = Rewrite::new(r"(\pL{500})ж([^ж\PL]{0,100})(?i:Ü.)", "$2").unwrap();
+    let mut rewrite = Rewrite::new(r"(\pL{500})ж([^ж\PL]{0,100})(?i:Ü.)", "$2", &Account::default()).unwrap();
     let value = letters(500) + "жaéüж";
     assert_eq!(rewrite.apply(&value), Some(vec!["aé"]));
     // Offsets for 10,000 groups in each of 20,000 NFA states would take gigabytes.
     let groups: String = (1..=10_000).map(|group| format!("${group}")).collect();
-    assert!(Rewrite::new(&"(a)".repeat(10_000), &groups).is_err());
+    assert!(Rewrite::new(&"(a)".repeat(10_000), &groups, &Account::default()).is_err());
     check(&r"\pL{2}\b\B|".repeat(1000), &[""], &["a"]);
 }
 
@@ -231,7 +235,7 @@ fn the_deepest_expressions_fit_on_a_stack() {
     check(&nested("(?:", ")*", 998), &["", "éé"], &["a"]);
     check(&nested("(a|b", ")+", 240), &["aaa"], &["é"]);
     check(&nested("(", ")", 998), &["é"], &["a"]);
-    let mut rewrite = Rewrite::new(&nested(r"(\pL", ")?", 330), "$1$2").unwrap();
+    let mut rewrite = Rewrite::new(&nested(r"(\pL", ")?", 330), "$1$2", &Account::default()).unwrap();
     assert_eq!(rewrite.apply("ab"), Some(vec!["ab", "b"]));
 }
 
@@ -247,4 +251,14 @@ fn time_grows_with_the_length_of_an_expression() {
     for text in ["[", "[[:a]", "[:", "{", "a{1", "(?i)", "|", "(?:", "\\Q", "[^é]", "(?i)[B-\\x{10FFFF}]"] {
         let _ = Anchored::new(&text.repeat(100_000 / text.len()));
     }
+}
+
+#[test]
+fn compiled_expressions_are_kept_in_their_account() {
+    let account = Ledger::new(16 << 20).account(Share::Queries);
+    let small = Anchored::within("a.*", &account).unwrap();
+    assert_eq!(account.used(), small.memory() as u64);
+    let large = Anchored::within(&"[a-z]{1000}".repeat(300), &account);
+    assert!(matches!(large, Err(Error::Account(crate::Error::Limit { .. }))));
+    assert_eq!(account.used(), small.memory() as u64);
 }

@@ -297,9 +297,11 @@ impl Evaluator<'_> {
         let vector = self.eval_vector(&aggregate.expr, steps)?;
         let mut output = Output::new(steps.count, &self.budget);
         let mut counts: Vec<HashMap<usize, f64>> = vec![HashMap::new(); steps.count];
-        let mut order = Vec::new();
+        let (mut order, mut memory) = (Vec::new(), self.params.account.charge(0));
         for series in &vector {
             self.check_canceled()?;
+            // An entry in `order` and one in `counts`, each with spare capacity.
+            memory.cover(64 * (order.len() + steps.count))?;
             let mut last: Option<(u64, usize)> = None;
             for (step, counts) in counts.iter_mut().enumerate() {
                 let Some(point) = series.column.point(step) else { continue };

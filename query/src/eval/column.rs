@@ -104,6 +104,11 @@ impl Column {
         self.floats.len() + self.histograms.iter().map(|(_, histogram)| histogram.size()).sum::<usize>()
     }
 
+    /// Returns the memory of the histograms, in bytes.
+    pub fn histogram_bytes(&self) -> usize {
+        self.histograms.iter().map(|(_, histogram)| histogram_bytes(histogram)).sum()
+    }
+
     pub fn histogram(&self, step: usize) -> Option<&Arc<FloatHistogram>> {
         if self.histograms.is_empty() {
             return None;
@@ -193,6 +198,16 @@ pub enum Value {
     /// An instant vector. Series without any value are omitted.
     Vector(Vec<Series>),
     String(String),
+}
+
+/// Returns the memory of a histogram in a column, in bytes.
+pub fn histogram_bytes(histogram: &FloatHistogram) -> usize {
+    16 * histogram.size() + 64
+}
+
+/// Returns the memory of a series with `labels` apart from its column, in bytes, including its place in a hash table.
+pub fn series_bytes(labels: &Labels) -> usize {
+    size_of::<Series>() + 64 + labels.memory()
 }
 
 /// Returns the metric name for use in messages, or an empty string if there is none.

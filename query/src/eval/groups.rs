@@ -188,7 +188,7 @@ impl<A: State> Group<A> {
             Some(summed) => summed.add(histogram, metric),
             empty => {
                 let sum = HistogramSum::new(histogram, is_mean);
-                self.held.join(budget.hold(sum.size())?);
+                self.held.join(budget.hold_with(sum.size(), 8 * sum.size() + size_of::<HistogramSlot>())?);
                 *empty = Some(Box::new(HistogramSlot { sum, first: metric.clone(), incompatible: None }));
             }
         }
@@ -207,12 +207,15 @@ impl<A: State> Collector for Groups<'_, A> {
         let at = match self.index.get(&self.key[..]) {
             Some(at) => *at,
             None => {
+                let slots = self.steps * size_of::<Option<A>>().saturating_sub(size_of::<f64>());
+                let bytes = slots + 2 * (size_of::<Group<A>>() + self.key.len());
+                let held = self.budget.hold_with(self.steps, bytes)?;
                 self.groups.push(Group {
                     labels: Labels::from_canonical(&self.key),
                     drop_name: drop_name && !dropped,
                     slots: vec![None; self.steps],
                     histograms: Vec::new(),
-                    held: self.budget.hold(self.steps)?,
+                    held,
                 });
                 self.index.insert(self.key.as_slice().into(), self.groups.len() - 1);
                 self.groups.len() - 1

@@ -46,13 +46,12 @@ pub use select::Pick;
 use crate::annotations::Annotations;
 use crate::ast::{At, Duration, Expr, Kind, UnaryOp};
 use crate::engine::{Error, Options, Params};
-use budget::Budget;
+use budget::{Budget, Held};
 use model::histogram::FloatHistogram;
 use model::{Labels, Source};
 use parking_lot::Mutex;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
 /// The state of one running query.
 pub struct Evaluator<'a> {
@@ -69,6 +68,8 @@ pub struct Evaluator<'a> {
     pub(crate) query_step: i64,
     pub(crate) query_end: i64,
     pub(crate) budget: Arc<Budget>,
+    /// The memory, apart from columns, of the values whose parent node is still being evaluated.
+    pub(crate) operands: Mutex<Vec<Held>>,
     pub(crate) annotations: Mutex<Annotations>,
     pub(crate) selected: Mutex<Vec<select::Selected>>,
     /// Records the cost of each subexpression, if requested.
@@ -115,7 +116,7 @@ impl<'a> Evaluator<'a> {
     /// Evaluates `expr` at all `steps`.
     pub fn eval(&self, expr: &Expr, steps: Steps) -> Result<Value, Error> {
         self.check_canceled()?;
-        let began = self.begin_part();
+        let (began, outer_operands) = (self.begin_part(), self.operands.lock().len());
         let value = if steps.count > 1 && is_invariant(expr) {
             self.spread(self.eval_node(expr, Steps { count: 1, ..steps })?, steps.count)?
         } else {
@@ -123,7 +124,25 @@ impl<'a> Evaluator<'a> {
         };
         let series = if let Value::Vector(vector) = &value { vector.len() } else { 0 };
         self.end_part(began, expr.span, series);
+        self.replace_operands(outer_operands, &value)?;
         Ok(value)
+    }
+
+    /// Releases all but the first `kept` operands, and counts `value` as the next.
+    fn replace_operands(&self, kept: usize, value: &Value) -> Result<(), Error> {
+        self.operands.lock().truncate(kept);
+        self.hold_operand(match value {
+            Value::Scalar(column) => size_of_val(&column[..]),
+            Value::String(text) => text.len(),
+            Value::Vector(vector) => vector.iter().map(|series| column::series_bytes(&series.labels)).sum(),
+        })
+    }
+
+    /// Reserves `bytes` until the node that is being evaluated has its value.
+    pub fn hold_operand(&self, bytes: usize) -> Result<(), Error> {
+        let held = self.budget.hold_with(0, bytes)?;
+        self.operands.lock().push(held);
+        Ok(())
     }
 
     fn eval_node(&self, expr: &Expr, steps: Steps) -> Result<Value, Error> {
@@ -181,7 +200,7 @@ impl<'a> Evaluator<'a> {
             Value::Vector(mut vector) => {
                 for series in &mut vector {
                     let mut column = series.column.spread(count);
-                    column.held = self.budget.hold(count)?;
+                    column.held = self.budget.hold_with(count, size_of_val(&column.histograms[..]))?;
                     series.column = column;
                 }
                 Value::Vector(vector)
@@ -254,12 +273,9 @@ impl<'a> Evaluator<'a> {
         }
     }
 
-    /// Returns an error if the query has been canceled.
+    /// Returns an error if the query has been canceled, or must free its memory.
     pub fn check_canceled(&self) -> Result<(), Error> {
-        match &self.params.cancel {
-            Some(cancel) if cancel.load(Relaxed) => Err(Error::Canceled),
-            _ => Ok(()),
-        }
+        Ok(self.params.account.check()?)
     }
 
     /// Splits `0..count` into one contiguous range per thread and calls `run` for each. Uses several threads only if

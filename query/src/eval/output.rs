@@ -1,5 +1,6 @@
 //! Collects the series of a result and keeps label sets unique.
 
+use super::column::{histogram_bytes, series_bytes};
 use super::{Column, Series, budget::Budget, same_labelset};
 use crate::engine::{Error, Point};
 use model::Labels;
@@ -14,6 +15,8 @@ pub struct Output {
     series: Vec<Series>,
     /// For each series, the `writer` id passed to the last successful [`Output::set`].
     writer: Vec<usize>,
+    /// Memory of the histograms that were set since the last series was created.
+    histogram_bytes: usize,
 }
 
 impl Output {
@@ -24,6 +27,7 @@ impl Output {
             index: HashMap::new(),
             series: Vec::new(),
             writer: Vec::new(),
+            histogram_bytes: 0,
         }
     }
 
@@ -33,7 +37,8 @@ impl Output {
             return Ok(*slot);
         }
         let mut column = Column::absent(self.steps);
-        column.held = self.budget.hold(self.steps)?;
+        let bytes = series_bytes(&labels) + std::mem::take(&mut self.histogram_bytes);
+        column.held = self.budget.hold_with(self.steps, bytes)?;
         let slot = self.series.len();
         self.index.insert(labels.clone(), slot);
         self.series.push(Series { labels, drop_name, column });
@@ -52,6 +57,7 @@ impl Output {
         match point {
             Point::Float(value) => column.floats[step] = value,
             Point::Histogram(histogram) => {
+                self.histogram_bytes += histogram_bytes(&histogram);
                 let at = column.histograms.partition_point(|(s, _)| *s < step as u32);
                 column.histograms.insert(at, (step as u32, histogram));
             }

@@ -265,6 +265,7 @@ impl<'a> Evaluator<'a> {
                     self.check_canceled()?;
                     let (mut read, mut samples) = (model::Samples::default(), Samples::default());
                     held.push(self.read(&*set, index, range, &mut read)?);
+                    held.push(self.budget.hold_with(0, size_of::<(Labels, Samples)>() + read.memory())?);
                     samples.take(&mut read, Detail::Whole);
                     if !samples.is_empty() {
                         all.push((set.labels(index), samples));
@@ -276,6 +277,7 @@ impl<'a> Evaluator<'a> {
                 let ends = self.evaluation_times(subquery.at, self.offset(&subquery.offset)?, steps);
                 let width = self.positive_millis(&subquery.range)?;
                 let (inner, series) = self.subquery(subquery, ends, width)?;
+                let _copies = self.budget.hold_with(0, 2 * size_of::<f64>() * inner.count * series.len())?;
                 let convert = |series: Series| {
                     let mut samples = Samples::default();
                     to_samples(inner, &series.column, &mut samples);

@@ -8,6 +8,7 @@
 //! order within a batch, and then passed on in sorted order.
 
 use super::budget::Held;
+use super::column::series_bytes;
 use super::{Column, Evaluator, Series};
 use crate::engine::Error;
 use model::{Labels, SeriesSet};
@@ -20,6 +21,9 @@ const BATCH_SAMPLES: usize = 1 << 17;
 
 /// Receives series one at a time as they are computed.
 pub trait Collector: Send {
+    /// Whether every series is kept with its labels.
+    const KEEPS_SERIES: bool = false;
+
     /// Consumes one series. `column` is the caller's scratch buffer; take its contents to keep them.
     fn push(&mut self, labels: Labels, drop_name: bool, column: &mut Column) -> Result<(), Error>;
 }
@@ -45,9 +49,11 @@ impl<'a> Collect<'a> {
 }
 
 impl Collector for Collect<'_> {
+    const KEEPS_SERIES: bool = true;
+
     fn push(&mut self, labels: Labels, drop_name: bool, column: &mut Column) -> Result<(), Error> {
         let mut column = std::mem::take(column);
-        column.held = self.evaluator.budget.hold(column.size())?;
+        column.held = self.evaluator.budget.hold_with(column.size(), column.histogram_bytes() / 2)?;
         self.series.push(Series { labels, drop_name, column });
         Ok(())
     }
@@ -66,8 +72,12 @@ impl Evaluator<'_> {
         sink: impl Fn() -> S + Sync,
         compute: impl Fn(&mut T, usize, &mut Column) -> Result<(), Error> + Sync,
     ) -> Result<Vec<S>, Error> {
+        let _order = self.budget.hold_with(0, set.len() * size_of::<(Labels, usize)>())?;
         let mut series: Vec<(Labels, usize)> =
             (0..set.len()).map(|index| (set.labels(index), index)).collect();
+        if S::KEEPS_SERIES {
+            self.hold_operand(series.iter().map(|(labels, _)| series_bytes(labels)).sum())?;
+        }
         // Any fixed order will do. For 3,200 series with 7 labels, sorting by bytes took 0.1 µs per series, and sorting
         // label by label 0.7 µs.
         series.sort_unstable_by(|a, b| a.0.as_bytes().cmp(b.0.as_bytes()));
@@ -91,7 +101,7 @@ impl Evaluator<'_> {
                     size_max = size_max.max(column.size());
                     // Histograms can be far larger than those that determined the batch's length.
                     if batch.len() > 1 && !column.histograms.is_empty() {
-                        held.join(self.budget.hold(column.size())?);
+                        held.join(self.budget.hold_with(column.size(), column.histogram_bytes() / 2)?);
                     }
                 }
                 drop(held);

@@ -32,6 +32,9 @@ pub enum Pick {
 /// In-memory size of a float sample: a timestamp and a value.
 const SAMPLE_BYTES: usize = 16;
 
+/// Size above which the working copies of a series are counted. Smaller series avoid the shared counter.
+const LARGE_SERIES_BYTES: usize = 64 << 10;
+
 impl Evaluator<'_> {
     /// Returns the series that match `matchers` in `range`. The result is cached for the rest of the query.
     pub fn select(&self, matchers: &[Matcher], range: TimeRange) -> Result<Arc<dyn SeriesSet>, Error> {
@@ -40,7 +43,8 @@ impl Evaluator<'_> {
             return Ok(known.set.clone());
         }
         let series_max = self.options.series_max;
-        let selection = Selection { matchers: matchers.to_vec(), range, series_max, shards: None };
+        let account = self.params.account.clone();
+        let selection = Selection { matchers: matchers.to_vec(), range, series_max, shards: None, account };
         let set: Arc<dyn SeriesSet> = Arc::from(self.source.select(&selection)?);
         if set.len() > series_max {
             return Err(Error::Source(model::Error::Limit {
@@ -72,7 +76,9 @@ impl Evaluator<'_> {
             let histograms = into.histograms.iter().map(|(timestamp, ..)| *timestamp);
             by_step.count(into.timestamps.iter().copied().chain(histograms), range.max.0);
         }
-        Ok(self.budget.hold(bytes / SAMPLE_BYTES)?)
+        // The timestamps, and the copies that functions make.
+        let extra = if bytes > LARGE_SERIES_BYTES { bytes + histograms } else { 0 };
+        Ok(self.budget.hold_with(bytes / SAMPLE_BYTES, extra)?)
     }
 
     /// Evaluates an instant selector at all steps.

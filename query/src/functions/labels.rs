@@ -3,7 +3,7 @@
 use crate::engine::Error;
 use crate::eval::{Arguments, Evaluator, Series, fail, output};
 use model::labels::METRIC_NAME;
-use model::regex::Rewrite;
+use model::regex::{self, Rewrite};
 
 /// Returns whether `name` is a valid label name. U+FFFD is rejected because it stands in for invalid UTF-8.
 pub fn is_label_name(name: &str) -> bool {
@@ -21,18 +21,18 @@ fn replace_in(args: &Arguments, mut vector: Vec<Series>) -> Result<Vec<Series>, 
     let evaluator = args.evaluator;
     let (target, replacement) = (&args.string(1)?, &args.string(2)?);
     let (source, pattern) = (&args.string(3)?, &args.string(4)?);
-    let mut rewrite = Rewrite::new(pattern, replacement)
-        .map_err(|e| Error::Execution(format!("invalid regular expression in label_replace(): {e}")))?;
+    let mut rewrite =
+        Rewrite::new(pattern, replacement, &evaluator.params.account).map_err(|error| match error {
+            regex::Error::Account(refused) => refused.into(),
+            error => Error::Execution(format!("invalid regular expression in label_replace(): {error}")),
+        })?;
     if !is_label_name(target) {
         return fail(format!("invalid destination label name in label_replace(): {target}"));
     }
     for series in &mut vector {
         evaluator.check_canceled()?;
         let Some(pieces) = rewrite.apply(series.labels.get(source).unwrap_or("")) else { continue };
-        let len: usize = pieces.iter().map(|piece| piece.len()).sum();
-        let _room = evaluator.budget.hold(len / size_of::<f64>())?;
-        let text = pieces.concat();
-        set(evaluator, series, target, &text)?;
+        set(evaluator, series, target, &pieces, "")?;
     }
     output::merge_duplicates(vector)
 }
@@ -50,16 +50,25 @@ pub fn join(args: &Arguments) -> Result<Vec<Series>, Error> {
     for series in &mut vector {
         evaluator.check_canceled()?;
         let values: Vec<&str> = sources.iter().map(|s| series.labels.get(s).unwrap_or("")).collect();
-        let text = values.join(separator);
-        set(evaluator, series, target, &text)?;
+        set(evaluator, series, target, &values, separator)?;
     }
     output::merge_duplicates(vector)
 }
 
-fn set(evaluator: &Evaluator, series: &mut Series, label: &str, value: &str) -> Result<(), Error> {
+/// Sets `label` to the `pieces`, joined by `separator`.
+fn set(
+    evaluator: &Evaluator,
+    series: &mut Series,
+    label: &str,
+    pieces: &[&str],
+    separator: &str,
+) -> Result<(), Error> {
+    let len = pieces.iter().map(|piece| piece.len()).sum::<usize>()
+        + separator.len() * pieces.len().saturating_sub(1);
     // Each nested call can double a label value, so charge it to the budget at one sample per 8 bytes.
-    series.column.held.join(evaluator.budget.hold(value.len() / size_of::<f64>())?);
-    series.labels = series.labels.with(label, value);
+    series.column.held.join(evaluator.budget.hold_with(len / size_of::<f64>(), label.len())?);
+    let _copies = evaluator.budget.hold_with(0, 2 * len)?;
+    series.labels = series.labels.with(label, &pieces.join(separator));
     if label == METRIC_NAME {
         // An explicitly set name is not dropped.
         series.drop_name = false;

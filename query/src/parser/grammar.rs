@@ -11,7 +11,7 @@ use super::token::{Keyword, Token, TokenKind};
 use crate::ast::*;
 use crate::functions;
 use model::labels::{METRIC_NAME, Quoted};
-use model::{MatchOp, Matcher};
+use model::{Account, MatchOp, Matcher, regex};
 
 /// Maximum nesting depth of parentheses, calls, unary operators and right operands.
 pub const NESTING_MAX: u32 = 256;
@@ -33,6 +33,9 @@ pub(super) struct Parser<'a> {
     nesting: u32,
     /// Whether the parser is inside an aggregation's arguments. Used as context in error messages.
     in_aggregation: bool,
+    account: &'a Account,
+    /// The error of `account`, if that ended the parse.
+    pub refused: Option<model::Error>,
 }
 
 type Result<T> = std::result::Result<T, Fault>;
@@ -40,8 +43,8 @@ type Result<T> = std::result::Result<T, Fault>;
 const DURATION_EXPECTED: &str = "number, duration, step(), or range()";
 
 impl<'a> Parser<'a> {
-    pub fn new(text: &'a str, tokens: &'a Tokens) -> Parser<'a> {
-        Parser { text, tokens, at: 0, nesting: 0, in_aggregation: false }
+    pub fn new(text: &'a str, tokens: &'a Tokens, account: &'a Account) -> Parser<'a> {
+        Parser { text, tokens, at: 0, nesting: 0, in_aggregation: false, account, refused: None }
     }
 
     /// Parses the whole input as one expression.
@@ -377,8 +380,12 @@ impl<'a> Parser<'a> {
                 return Err(self.unexpected(CONTEXT, "string"));
             }
             let value = self.string()?;
-            let matcher =
-                Matcher::new(name, op, value).map_err(|e| Fault::new(label.span.start, e.to_string()))?;
+            let matcher = Matcher::within(name, op, value, self.account).map_err(|error| {
+                if let regex::Error::Account(refused) = &error {
+                    self.refused = Some(refused.clone());
+                }
+                Fault::new(label.span.start, error.to_string())
+            })?;
             matchers.push(matcher);
             if !self.accept(TokenKind::Comma) && self.peek() != TokenKind::RightBrace {
                 return Err(self.unexpected(CONTEXT, "\",\" or \"}\""));

@@ -15,6 +15,7 @@ mod token;
 pub use grammar::{HEIGHT_MAX, NESTING_MAX};
 
 use crate::ast::Expr;
+use model::Account;
 use std::fmt;
 
 /// A parse error, worded as in Prometheus.
@@ -78,15 +79,26 @@ impl Fault {
     }
 }
 
+/// Memory of the syntax tree per token, in bytes. About every second token becomes a node or a matcher.
+const TREE_BYTES_PER_TOKEN: usize = 128;
+
 /// Parses and type-checks an expression.
 pub fn parse(text: &str) -> Result<Expr, Error> {
+    parse_within(text, &Account::default()).expect("BUG: an unlimited account refused memory")
+}
+
+/// Like [`parse`], for a request whose account keeps the memory of the tree. The outer error is the account's.
+pub fn parse_within(text: &str, account: &Account) -> Result<Result<Expr, Error>, model::Error> {
     if u32::try_from(text.len()).is_err() {
-        return Err(Error { position: None, message: "expression is longer than 4 GiB".into() });
+        return Ok(Err(Error { position: None, message: "expression is longer than 4 GiB".into() }));
     }
+    let _tokens = account.reserve((2 * size_of::<token::Token>() * text.len()) as u64)?;
     let tokens = lexer::tokens(text);
-    let parsed = grammar::Parser::new(text, &tokens).whole();
-    let checked = parsed.and_then(|mut expr| check::check(&mut expr, text).map(|_| expr));
-    checked.map_err(|fault| fault.in_text(text))
+    // Selections and their errors copy the text of the matchers.
+    account.keep((TREE_BYTES_PER_TOKEN * tokens.tokens.len() + 4 * text.len()) as u64)?;
+    let mut parser = grammar::Parser::new(text, &tokens, account);
+    let checked = parser.whole().and_then(|mut expr| check::check(&mut expr, text).map(|_| expr));
+    parser.refused.map_or_else(|| Ok(checked.map_err(|fault| fault.in_text(text))), Err)
 }
 
 #[cfg(test)]

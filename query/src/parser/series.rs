@@ -94,7 +94,7 @@ impl<'a> Line<'a> {
         let end = self.end_of_metric();
         let text = &self.text[..end];
         let tokens = lexer::tokens(text);
-        let expr = grammar::Parser::new(text, &tokens).whole()?;
+        let expr = grammar::Parser::new(text, &tokens, &model::Account::default()).whole()?;
         self.at = end;
         let Kind::Vector(selector) = expr.kind else { return self.fault("expected a series") };
         if selector.matchers.iter().any(|m| m.op != MatchOp::Equal) {

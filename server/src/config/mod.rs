@@ -57,7 +57,8 @@ fn unknown(key: &str) -> String {
 
 /// Sizes for which a forgotten unit loses data or cripples the node, each with the smallest number that needs no unit.
 /// Other sizes can be small on purpose, and a request that exceeds one is told so.
-const UNIT_NEEDED_BELOW: [(&str, u64); 10] = [
+const UNIT_NEEDED_BELOW: [(&str, u64); 11] = [
+    ("limits.memory_bytes_max", 16 << 20),
     ("retention_bytes", 1 << 20),
     ("limits.wal_bytes_max", 16 << 10),
     ("limits.block_cache_bytes_max", 16 << 10),
@@ -251,6 +252,9 @@ settings! {
 settings! {
     /// Resource limits. An error names the exceeded limit, its value and its key.
     Limits {
+        /// Memory that this process may use. Three quarters of it are the [budget](../operate/sizing.md#memory) for data and requests.
+        /// `auto`: the limit of its cgroup, or else the machine's memory.
+        memory_bytes_max: Auto<Bytes> = "auto",
         /// Maximum number of open connections. At the limit, the oldest closes after its current request.
         connections_max: u64 = "10000",
         /// How long a new connection may take to send its first bytes.
@@ -270,8 +274,7 @@ settings! {
         write_decoded_ratio_max: u64 = "100",
         /// Maximum memory for the decoded samples of one write.
         write_batch_bytes_max: Bytes = "128MiB",
-        /// Maximum total size of the write bodies being received. `auto`: 16 MiB for each of 4 times the CPUs, at most an eighth of the
-        /// memory.
+        /// Memory of writes in flight above which bodies larger than 1 MiB wait. `auto`: three eighths of the share for writes.
         write_bytes_in_flight_max: Auto<Bytes> = "auto",
         /// Maximum number of writes decoded and appended concurrently. `auto`: 4 times the CPUs.
         write_concurrency_max: Auto<u64> = "auto",
@@ -316,7 +319,7 @@ settings! {
         query_concurrency_max: Auto<u64> = "auto",
         /// How long a query may wait in the queue before it fails with 503.
         query_queue_timeout: Duration = "10s",
-        /// Maximum number of samples that one query holds in memory. Capped at a quarter of the memory, at 16 bytes each.
+        /// Maximum number of samples that one query holds in memory.
         query_samples_max: u64 = "50000000",
         /// Maximum number of series that one selector may match.
         query_series_max: u64 = "500000",

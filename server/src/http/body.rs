@@ -5,24 +5,25 @@ use super::error::ApiError;
 use axum::body::{Body, HttpBody};
 use axum::http::{HeaderMap, header};
 use bytes::Bytes;
-use database::{BODY_UNIT_BYTES, Gate};
+use database::Resources;
+use model::{Account, Reservation};
 use std::pin::Pin;
 use std::time::Duration;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 /// Grace period before the minimum upload rate is enforced.
 const GRACE: Duration = Duration::from_secs(10);
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 pub struct Bounds<'a> {
     pub bytes_max: u64,
     /// Configuration key of `bytes_max`, for error messages.
     pub key: &'static str,
     /// Minimum average upload rate after the grace period, in bytes per second.
     pub rate_min: u64,
-    /// Memory budget shared by all bodies, in units of [`BODY_UNIT_BYTES`].
-    pub memory: Option<&'a Gate>,
+    pub account: &'a Account,
+    /// For a write, which waits for memory instead of failing at once.
+    pub waits_in: Option<&'a Resources>,
 }
 
 /// A streaming request body that fails if the sender is slower than the minimum rate.
@@ -61,7 +62,7 @@ impl Incoming {
     }
 }
 
-/// Reads a whole body into `into`. The returned permits account for its memory; keep them as long as the bytes.
+/// Reads a whole body into `into`. The reservation counts its memory; keep it as long as the bytes.
 ///
 /// Memory is reserved as bytes arrive, so an inflated `Content-Length` cannot exhaust it.
 pub async fn receive(
@@ -69,7 +70,7 @@ pub async fn receive(
     body: Body,
     into: &mut Vec<u8>,
     bounds: Bounds<'_>,
-) -> Result<Vec<OwnedSemaphorePermit>, ApiError> {
+) -> Result<Reservation, ApiError> {
     let too_large =
         |got| ApiError::too_large("bytes of the request's body", bounds.key, bounds.bytes_max, got);
     let announced = headers.get(header::CONTENT_LENGTH).and_then(|v| v.to_str().ok()?.parse::<u64>().ok());
@@ -77,28 +78,26 @@ pub async fn receive(
         return Err(too_large(bytes));
     }
     into.clear();
-    let mut permits: Vec<OwnedSemaphorePermit> = Vec::new();
-    let mut held = 0u64;
+    let mut memory = bounds.account.charge(0);
     let mut incoming = Incoming::new(body, bounds.rate_min);
     while let Some(data) = incoming.next().await? {
         let len = (into.len() + data.len()) as u64;
         if len > bounds.bytes_max {
             return Err(too_large(len));
         }
-        if let Some(memory) = bounds.memory.filter(|_| len > held) {
+        if len > memory.bytes() {
             // Reserve up to the announced length, but at most twice the bytes received. This keeps waits rare without
             // trusting the header.
-            let wanted = announced.unwrap_or(len).min(len * 2).max(len) - held;
-            let units = wanted.div_ceil(BODY_UNIT_BYTES);
-            permits.push(memory.enter(units).await?);
-            held += units * BODY_UNIT_BYTES;
-        }
-        if into.capacity() == 0 {
-            into.reserve(announced.unwrap_or(0).min(len * 2) as usize);
+            let wanted = announced.unwrap_or(bounds.bytes_max).min(len * 2).max(len);
+            match bounds.waits_in {
+                Some(resources) => resources.reserve_body(&mut memory, wanted).await?,
+                None => memory.resize(wanted)?,
+            }
+            into.reserve_exact(wanted as usize - into.len());
         }
         into.extend_from_slice(&data);
     }
-    Ok(permits)
+    Ok(memory)
 }
 
 /// Returns a retryable 503 error. Senders drop data on a 4xx, which a network problem must not cause.
@@ -113,8 +112,8 @@ mod tests {
     use super::*;
     use axum::http::StatusCode;
 
-    fn bounds(memory: Option<&Gate>) -> Bounds<'_> {
-        Bounds { bytes_max: 1000, key: "limits.x", rate_min: 1024, memory }
+    fn bounds(account: &Account) -> Bounds<'_> {
+        Bounds { bytes_max: 1000, key: "limits.x", rate_min: 1024, account, waits_in: None }
     }
 
     #[tokio::test]
@@ -122,10 +121,11 @@ mod tests {
         let mut into = Vec::new();
         let mut headers = HeaderMap::new();
         let body = || Body::from(vec![7u8; 1001]);
-        let error = receive(&headers, body(), &mut into, bounds(None)).await.unwrap_err();
+        let error = receive(&headers, body(), &mut into, bounds(&Account::default())).await.unwrap_err();
         assert_eq!(error.status(), StatusCode::PAYLOAD_TOO_LARGE);
         headers.insert(header::CONTENT_LENGTH, 2_000_000_000u32.into());
-        let error = receive(&headers, Body::empty(), &mut into, bounds(None)).await.unwrap_err();
+        let error =
+            receive(&headers, Body::empty(), &mut into, bounds(&Account::default())).await.unwrap_err();
         assert!(
             error.message.contains("limits.x") && error.message.contains("2000000000"),
             "{}",
@@ -137,7 +137,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_body_that_never_comes_times_out() {
         let never = axum::body::Body::new(Stalled);
-        let error = receive(&HeaderMap::new(), never, &mut Vec::new(), bounds(None)).await.unwrap_err();
+        let error = receive(&HeaderMap::new(), never, &mut Vec::new(), bounds(&Account::default()))
+            .await
+            .unwrap_err();
         assert_eq!((error.status(), error.retry_after_s), (StatusCode::SERVICE_UNAVAILABLE, Some(1)));
     }
 
@@ -156,12 +158,11 @@ mod tests {
 
     #[tokio::test]
     async fn memory_of_bodies_is_counted_while_they_are_held() {
-        let gate = Gate::new(4, Duration::from_millis(1), "bodies", "limits.x");
-        let mut into = Vec::new();
-        let permits =
-            receive(&HeaderMap::new(), Body::from("abc"), &mut into, bounds(Some(&gate))).await.unwrap();
-        assert_eq!((into.as_slice(), gate.taken()), (&b"abc"[..], 1));
-        drop(permits);
-        assert_eq!(gate.taken(), 0);
+        let (account, mut into) = (Account::default(), Vec::new());
+        let memory =
+            receive(&HeaderMap::new(), Body::from("abc"), &mut into, bounds(&account)).await.unwrap();
+        assert_eq!((into.as_slice(), account.used()), (&b"abc"[..], into.capacity() as u64));
+        drop(memory);
+        assert_eq!(account.used(), 0);
     }
 }

@@ -12,7 +12,7 @@ pub fn cardinality(context: &Context, params: &Params) -> Result<Vec<u8>, ApiErr
     let limit = params.limit()?.unwrap_or(LIMIT_DEFAULT);
     let end = params.optional_time("time")?.unwrap_or(context.now);
     let (report, warnings) =
-        context.reader.cardinality(&params.selectors()?, end, params.get("label"), limit)?;
+        context.reader.cardinality(&params.selectors(context.account())?, end, params.get("label"), limit)?;
     json::success(&Notes { warnings, ..Notes::default() }, |json| {
         json.value(&report);
         Ok(context.check_answer(json.0.len())?)

@@ -1,25 +1,25 @@
 //! Prometheus-compatible series deletion: `POST /api/v1/admin/tsdb/delete_series` and `/clean_tombstones`.
 
 use super::admin::CommandId;
+use super::endpoint::Read;
 use super::error::{ApiError, Kind};
 use super::json::{self, Notes, answer};
 use super::json_response;
-use super::params::{NoParams, Params};
+use super::params::NoParams;
 use super::scope;
 use crate::app::App;
 use axum::extract::State;
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use std::sync::Arc;
 
 /// Deletes the existing samples of the matching series on all nodes. With `dry_run=true` it only counts them.
 pub async fn delete_series(
     State(app): State<Arc<App>>,
-    headers: HeaderMap,
     id: CommandId,
-    params: Params,
+    read: Read,
 ) -> Result<Response, ApiError> {
-    let db = app.database()?;
+    let (db, params) = (app.database()?, &read.params);
     params.only(&[&["match[]", "start", "end", "dry_run"][..], &scope::PARAMS].concat())?;
     // An unset shell variable must not widen the range or turn the dry run off.
     if let Some(name) =
@@ -27,23 +27,29 @@ pub async fn delete_series(
     {
         return Err(ApiError::parameter(name, "it is empty; give it a value or omit it"));
     }
-    if let Some(header) = scope::tenant_header(&headers) {
+    if let Some(header) = scope::tenant_header(&read.request.headers) {
         let text = format!(
             "the header `{header}` would not limit the deletion, because all tenants share the same series; omit it"
         );
         return Err(ApiError::bad_data(text));
     }
-    let selectors = params.selectors()?;
-    if selectors.is_empty() {
+    if !params.has("match[]") {
         return Err(ApiError::bad_data("no match[] parameter provided"));
     }
-    let scope = scope::of_read(&params, &headers, app.config.limits.labels_per_series_max)?;
     let range = params.lookup_range()?;
     if range.max < range.min {
         return Err(ApiError::bad_data("end timestamp must not be before start time"));
     }
-    if params.flag("dry_run")? {
-        return Ok(answer(&db.count_deletion(scope, &selectors, range).await?));
+    let is_dry_run = params.flag("dry_run")?;
+    // The series may be being deleted because a label contains a secret.
+    let prepared = read.evaluate_privately(move |context, params| {
+        let selectors = params.selectors(context.account())?;
+        let matched = is_dry_run.then(|| context.reader.count_deletion(&selectors, range)).transpose()?;
+        Ok((selectors, matched))
+    });
+    let (scope, (selectors, matched)) = prepared.await?;
+    if let Some(matched) = matched {
+        return Ok(answer(&matched));
     }
     refuse_unless_allowed(&app)?;
     let late = db.delete(id.bytes(), &scope, &selectors, range).await?;

@@ -1,22 +1,31 @@
 //! Common handling for routes that read series: parameters, the scope and compression.
+//!
+//! Each request is one unit of work, from compiling its selectors to sending its last piece. It has one account in the
+//! ledger and one entry in the query log, and a disconnect, a deadline or a lack of memory stops all of it.
 
 use super::error::{ApiError, Kind};
 use super::params::Params;
-use super::pieces::{self, Pieces};
+use super::pieces::{self, Answer, Content};
 use super::socket::Client;
+use super::text::{self, Text};
 use super::{gzip, queries, scope};
 use crate::app::App;
 use axum::extract::{FromRequest, Request};
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, header};
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use database::{Database, Deadline, Reader, Scope};
-use model::Timestamp;
+use model::{Account, Reservation, Share, Timestamp};
+use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::mpsc;
 
 /// A read endpoint's handler. Runs on a blocking thread and returns the complete response body.
 pub type Handler = fn(&Context, &Params) -> Result<Vec<u8>, ApiError>;
+
+/// Like [`Handler`], for a body that is formatted as it is sent.
+pub type TextHandler = fn(&Context, &Params) -> Result<Text, ApiError>;
 
 pub struct Context<'a> {
     pub app: &'a App,
@@ -24,6 +33,8 @@ pub struct Context<'a> {
     pub request: &'a Parts,
     /// Arrival time of the request.
     pub now: Timestamp,
+    /// Memory of a body that is formatted whole.
+    buffer: RefCell<Reservation>,
 }
 
 impl Context<'_> {
@@ -34,14 +45,25 @@ impl Context<'_> {
         self.reader.unrestricted().ok_or_else(|| ApiError::bad_data(text))
     }
 
-    /// Returns an error if a response of `bytes` bytes exceeds the response size limit.
+    pub fn account(&self) -> &Account {
+        self.reader.account()
+    }
+
+    /// Reserves the memory for a body of `bytes` that is formatted whole, including its spare capacity.
+    pub fn reserve_answer(&self, bytes: usize) -> Result<(), model::Error> {
+        self.buffer.borrow_mut().cover(2 * bytes)
+    }
+
+    /// Like [`Context::reserve_answer`], and fails if `bytes` exceed the response size limit.
     pub fn check_answer(&self, bytes: usize) -> Result<(), model::Error> {
-        let (max, got) = (self.app.config.limits.query_response_bytes_max.0, bytes as u64);
-        if got <= max {
-            return Ok(());
-        }
-        let key = "limits.query_response_bytes_max";
-        Err(model::Error::Limit { what: "bytes of one answer", key, max, got })
+        text::check_size(bytes, self.app.config.limits.query_response_bytes_max.0)?;
+        self.reserve_answer(bytes)
+    }
+
+    /// Wraps a body that is formatted whole.
+    pub fn whole(&self, body: Vec<u8>) -> Result<Text, ApiError> {
+        self.buffer.borrow_mut().set(0);
+        Ok(Text::whole(body, self.account())?)
     }
 }
 
@@ -62,18 +84,21 @@ impl FromRequest<Arc<App>> for Read {
         // A node that is starting answers before it reads the body.
         app.database()?;
         let (parts, body) = request.into_parts();
-        let params = Params::receive(app, &parts, body).await?;
-        Read::new(app.clone(), parts, params)
+        let account = app.resources.ledger.account(Share::Queries);
+        let params = Params::receive(app, &parts, body, &account).await?;
+        Read::new(app.clone(), parts, params, account)
     }
 }
 
 impl Read {
-    pub fn new(app: Arc<App>, request: Parts, params: Params) -> Result<Read, ApiError> {
+    pub fn new(app: Arc<App>, request: Parts, params: Params, account: Account) -> Result<Read, ApiError> {
         let (db, limits) = (app.database()?.clone(), &app.config.limits);
+        account.keep(params.memory() as u64)?;
         let scope = Scope {
             deadline: Some(Deadline::after(timeout(&params, limits.query_timeout)?)),
             consistency: params.consistency(&request.headers)?,
             partial: params.partial()?,
+            account,
             ..scope::of_read(&params, &request.headers, limits.labels_per_series_max)?
         };
         Ok(Read { request, params, app, db, scope, now: crate::time::now() })
@@ -81,41 +106,87 @@ impl Read {
 
     /// Responds with the output of `handler`, which has the type `content_type`.
     pub async fn answer(self, content_type: &'static str, handler: Handler) -> Result<Response, ApiError> {
-        let gzip = gzip::accepted(&self.request.headers);
-        let record = queries::record(&self.request, &self.params, self.now);
-        let evaluation = self.evaluate(record, move |context, params| {
-            let body = handler(context, params)?;
-            Ok(if gzip { gzip::compress(body) } else { (body, false) })
-        });
-        let (body, compressed) = evaluation.await?;
-        let mut response = ([(header::CONTENT_TYPE, content_type)], body).into_response();
-        if compressed {
-            response.headers_mut().insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
-        }
-        if gzip {
-            response.headers_mut().insert(header::VARY, HeaderValue::from_static("Accept-Encoding"));
-        }
-        Ok(response)
+        self.answer_text(content_type, move |context, params| context.whole(handler(context, params)?)).await
     }
 
-    /// Responds with a stream of any length. The timeout applies to each piece.
-    pub async fn stream(self, gzip: Option<gzip::Stream>, pieces: impl Pieces) -> Result<Response, ApiError> {
-        let guard = self.request.extensions.get::<Client>().map(Client::abort_on_disconnect);
-        pieces::respond(self.db, self.scope, guard, gzip, pieces).await
-    }
-
-    /// Runs `work` with [`Database::query`].
-    pub async fn evaluate<T: Send + 'static>(
+    /// Like [`Read::answer`], for a [`TextHandler`].
+    pub async fn answer_text(
         self,
-        record: Option<api::QueryRecord>,
-        work: impl FnOnce(&Context, &Params) -> Result<T, ApiError> + Send + 'static,
-    ) -> Result<T, ApiError> {
-        let Read { request, params, app, db, scope, now } = self;
-        let _guard = request.extensions.get::<Client>().map(Client::abort_on_disconnect);
-        db.query(scope, record, move |reader| {
-            work(&Context { app: &app, reader, request: &request, now }, &params)
+        content_type: &'static str,
+        handler: impl FnOnce(&Context, &Params) -> Result<Text, ApiError> + Send + 'static,
+    ) -> Result<Response, ApiError> {
+        self.respond(move |context, params| {
+            let mut answer = Answer::new(content_type, Content::Text(handler(context, params)?));
+            if gzip::accepted(&context.request.headers) {
+                answer.gzip_bytes_min = Some(gzip::BYTES_MIN);
+                answer.headers.insert(header::VARY, HeaderValue::from_static("Accept-Encoding"));
+            }
+            Ok(answer)
         })
         .await
+    }
+
+    /// Responds with the answer of `handler`, which runs on a blocking thread inside the query gate.
+    pub async fn respond(
+        self,
+        handler: impl FnOnce(&Context, &Params) -> Result<Answer, ApiError> + Send + 'static,
+    ) -> Result<Response, ApiError> {
+        let guard = self.request.extensions.get::<Client>().map(Client::abort_on_disconnect);
+        let record = queries::record(&self.request, &self.params, self.now);
+        let (db, account) = (self.db.clone(), self.scope.account.clone());
+        let (sender, receiver) = mpsc::channel(1);
+        // In a task of its own, the request can free its memory while the connection waits for a slow client.
+        tokio::spawn(async move {
+            let request = async {
+                let begin = move |context: &Context, params: &Params| {
+                    Ok(handler(context, params)?.begin(context.reader)?)
+                };
+                match self.run(begin).await? {
+                    (_, (piece, None)) => Ok(piece),
+                    (scope, (piece, Some(rest))) => Ok(rest.send(piece, &db, &scope, &sender).await?),
+                }
+            };
+            let last: Result<_, ApiError> = tokio::select! {
+                last = db.track(account, record, request) => last,
+                () = sender.closed() => return,
+            };
+            drop(guard);
+            // This fails only if the client has left.
+            let _ = sender.send(last).await;
+        });
+        pieces::respond(receiver).await
+    }
+
+    /// Runs `work` on a blocking thread inside the query gate, and returns the request's scope with its result. The
+    /// query log does not show the selectors.
+    pub async fn evaluate_privately<T: Send + 'static>(
+        self,
+        work: impl FnOnce(&Context, &Params) -> Result<T, ApiError> + Send + 'static,
+    ) -> Result<(Scope, T), ApiError> {
+        let record = api::QueryRecord {
+            query: String::new(),
+            ..queries::record(&self.request, &self.params, self.now)
+        };
+        let (db, account) = (self.db.clone(), self.scope.account.clone());
+        db.track(account, record, self.run(work)).await
+    }
+
+    async fn run<T: Send + 'static>(
+        self,
+        work: impl FnOnce(&Context, &Params) -> Result<T, ApiError> + Send + 'static,
+    ) -> Result<(Scope, T), ApiError> {
+        let Read { request, mut params, app, db, mut scope, now } = self;
+        if scope::has_filters(&params) {
+            let compile = move |reader: &Reader| {
+                scope::filters(&params, reader.account()).map(|filters| (filters, params))
+            };
+            (scope.filters, params) = db.query(scope.clone(), compile).await?;
+        }
+        let work = move |reader: &Reader| {
+            let buffer = RefCell::new(reader.account().charge(0));
+            work(&Context { app: &app, reader, request: &request, now, buffer }, &params)
+        };
+        db.query(scope.clone(), work).await.map(|result| (scope, result))
     }
 }
 

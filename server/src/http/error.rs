@@ -78,6 +78,11 @@ impl ApiError {
         ApiError::bad_data(format!("invalid parameter \"{name}\": {message}"))
     }
 
+    /// Rewords a 400 error as one about the parameter `name`. Other errors stay as they are.
+    pub fn in_parameter(self, name: &str) -> ApiError {
+        if self.kind == Kind::BadData { ApiError::parameter(name, self.message) } else { self }
+    }
+
     /// Creates a 413 error that names the limit, its value and its configuration key.
     pub fn too_large(what: &'static str, key: &'static str, max: u64, got: u64) -> ApiError {
         ApiError {
@@ -140,6 +145,7 @@ impl From<database::Error> for ApiError {
         match error {
             Data(error) => error.into(),
             Control(error) => error.into(),
+            Decode(refusal) if refusal.is_temporary() => ApiError::busy(message, 1).by(Rejected("busy")),
             Decode(refusal) => {
                 ApiError { rejected: refusal.limit.map(Rejected::by), ..ApiError::bad_data(message) }
             }

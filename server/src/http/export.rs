@@ -3,29 +3,27 @@
 use super::endpoint::Read;
 use super::error::ApiError;
 use super::gzip;
-use super::json::{Json, put_float};
+use super::json::{Json, escaped_bytes_max, put_float};
 use super::params::Params;
-use super::pieces::{PIECE_BYTES, Pieces};
-use axum::http::{HeaderValue, header};
+use super::pieces::{Answer, Content, PIECE_BYTES, Pieces};
 use axum::response::Response;
 use database::{Error, Export, Reader};
-use model::{Labels, Samples};
+use model::{Account, Labels, Samples};
 
 /// Maximum number of samples per line, because importers limit line length. `max_rows_per_line` can reduce it.
 const ROWS: usize = 10_000;
 
+/// Maximum length of a value and its timestamp.
+const ROW_BYTES_MAX: usize = 48;
+
 /// Streams the series that match any `match[]`, between `start` and `end`.
 pub async fn export(read: Read) -> Result<Response, ApiError> {
-    let lines = Lines::new(&read.params)?;
-    let gzip = gzip::accepted(&read.request.headers).then(gzip::Stream::default);
-    let is_gzip = gzip.is_some();
-    let mut response = read.stream(gzip, lines).await?;
-    let headers = response.headers_mut();
-    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/stream+json; charset=utf-8"));
-    if is_gzip {
-        headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
-    }
-    Ok(response)
+    read.respond(|context, params| {
+        let lines = Content::Pieces(Box::new(Lines::new(params, context.account())?));
+        let gzip_bytes_min = gzip::accepted(&context.request.headers).then_some(0);
+        Ok(Answer { gzip_bytes_min, ..Answer::new("application/stream+json; charset=utf-8", lines) })
+    })
+    .await
 }
 
 /// An export in progress, formatted as JSON lines.
@@ -38,10 +36,8 @@ struct Lines {
 }
 
 impl Pieces for Lines {
-    const NAME: &str = "an export";
-
     fn next(&mut self, reader: &Reader) -> Result<(Vec<u8>, bool), Error> {
-        let mut json = Json::default();
+        let (mut json, mut memory) = (Json::default(), reader.account().charge(0));
         while json.0.len() < PIECE_BYTES {
             let Some(labels) = self.export.next(reader, &mut self.samples)? else {
                 if let histograms @ 1.. = self.histograms_skipped {
@@ -53,6 +49,11 @@ impl Pieces for Lines {
                 return Ok((json.0, true));
             };
             self.histograms_skipped += self.samples.histograms.len() as u64;
+            let rows = self.samples.timestamps.len();
+            let line_bytes = escaped_bytes_max(labels.as_bytes().len()) + 64;
+            memory.cover(
+                json.0.len() + ROW_BYTES_MAX * rows + line_bytes * rows.div_ceil(self.rows_per_line),
+            )?;
             self.write(&labels, &mut json);
         }
         Ok((json.0, false))
@@ -60,8 +61,8 @@ impl Pieces for Lines {
 }
 
 impl Lines {
-    fn new(params: &Params) -> Result<Lines, ApiError> {
-        let selectors = params.selectors()?;
+    fn new(params: &Params, account: &Account) -> Result<Lines, ApiError> {
+        let selectors = params.selectors(account)?;
         if selectors.is_empty() {
             return Err(ApiError::bad_data("no match[] parameter provided"));
         }

@@ -2,9 +2,10 @@
 
 use super::endpoint::{Context, Read};
 use super::error::ApiError;
-use super::json::put_float;
+use super::json::{Json, put_float};
 use super::params::Params;
 use super::query::lookback_ms;
+use super::text::{Frame, Text};
 use axum::http::{HeaderMap, HeaderValue, header};
 use axum::response::Response;
 use database::Scan;
@@ -52,7 +53,7 @@ struct Family {
 pub async fn federate(read: Read) -> Result<Response, ApiError> {
     let mut response = match prefers_protobuf(accept(&read.request.headers)) {
         true => read.answer(encode::CONTENT_TYPE, protobuf).await?,
-        false => read.answer(TEXT, text).await?,
+        false => read.answer_text(TEXT, text).await?,
     };
     response.headers_mut().append(header::VARY, HeaderValue::from_static("Accept"));
     Ok(response)
@@ -76,15 +77,27 @@ fn prefers_protobuf(accept: &str) -> bool {
     is_protobuf
 }
 
-fn text(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
-    let mut text = Text { out: Vec::new(), names: Names::of(context) };
+fn text(context: &Context, params: &Params) -> Result<Text, ApiError> {
+    // The first series of each family carries the family's name and type.
+    let mut items = Vec::new();
     for (name, Family { known, series }) in families(context, params)? {
         let is_native = series.iter().all(|newest| matches!(newest.value, Value::Histogram(_)));
-        text.family(&name, if is_native { MetricType::Histogram } else { known });
-        series.iter().for_each(|newest| text.sample(newest));
-        context.check_answer(text.out.len())?;
+        let mut family = Some((name, if is_native { MetricType::Histogram } else { known }));
+        items.extend(series.into_iter().map(|newest| (family.take(), newest)));
     }
-    Ok(text.out)
+    let names = Names::of(context);
+    let write = move |out: &mut Json, (family, newest): &(Option<(String, MetricType)>, Newest)| {
+        let mut lines = Lines { out: &mut out.0, names };
+        if let Some((name, known)) = family {
+            lines.family(name, *known);
+        }
+        lines.sample(newest);
+    };
+    // At most four lines, in which escapes can double the labels.
+    let bytes_max = |(_, newest): &(_, Newest)| 4 * (2 * newest.labels.as_bytes().len() + 100);
+    let frame =
+        Frame { bytes_max: Some(context.app.config.limits.query_response_bytes_max.0), ..Frame::default() };
+    Ok(Text::list(frame, items, bytes_max, write, context.account())?)
 }
 
 fn protobuf(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
@@ -105,7 +118,7 @@ fn protobuf(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
 
 /// Returns the newest samples by family. Omits series that are stale or have no sample within the lookback window.
 fn families(context: &Context, params: &Params) -> Result<BTreeMap<String, Family>, ApiError> {
-    let selectors = params.selectors().map_err(|error| ApiError::parameter("match[]", error.message))?;
+    let selectors = params.selectors(context.account()).map_err(|error| error.in_parameter("match[]"))?;
     let options = &context.reader.settings.query;
     // VictoriaMetrics takes a time range here, too.
     let max = params.optional_time("end")?.unwrap_or(context.now).0;
@@ -120,16 +133,22 @@ fn families(context: &Context, params: &Params) -> Result<BTreeMap<String, Famil
     let mut families: BTreeMap<String, Family> = BTreeMap::new();
     let types: BTreeMap<String, MetricType> =
         context.reader.metadata(None)?.into_iter().map(|known| (known.family, known.metric_type)).collect();
+    let (mut bytes, mut memory) = (0, context.account().charge(0));
     while let Some(labels) = scan.next(context.reader, &mut samples)? {
         let (Some(name), Some((timestamp, value))) = (labels.metric_name(), newest(&samples)) else {
             continue;
         };
+        let histogram = if let Value::Histogram(histogram) = &value { histogram.memory() } else { 0 };
+        bytes += 3 * size_of::<Newest>() + labels.memory() + histogram;
+        memory.cover(bytes)?;
         let family = families.entry(family(name, &types).to_owned()).or_insert_with_key(|name| Family {
             known: types.get(name).copied().unwrap_or_default(),
             series: Vec::new(),
         });
         family.series.push(Newest { labels, timestamp, value });
     }
+    drop((scan, memory));
+    context.account().keep(bytes as u64)?;
     for family in families.values_mut() {
         family.series.sort_unstable_by(|a, b| (a.name(), &a.labels).cmp(&(b.name(), &b.labels)));
     }
@@ -184,12 +203,12 @@ impl Names {
     }
 }
 
-struct Text {
-    out: Vec<u8>,
+struct Lines<'a> {
+    out: &'a mut Vec<u8>,
     names: Names,
 }
 
-impl Text {
+impl Lines<'_> {
     fn raw(&mut self, text: &str) {
         self.out.extend_from_slice(text.as_bytes());
     }
@@ -246,7 +265,7 @@ impl Text {
             self.quoted(value);
         }
         self.raw("} ");
-        put_float(&mut self.out, value);
+        put_float(self.out, value);
         self.raw(&format!(" {}\n", newest.timestamp));
     }
 }

@@ -6,7 +6,7 @@ use flate2::write::GzEncoder;
 use std::io::Write;
 
 /// Minimum body size to compress. Below it, compression costs more than it saves.
-const BYTES_MIN: usize = 1024;
+pub const BYTES_MIN: usize = 1024;
 
 /// Returns whether `Accept-Encoding` lists gzip with a non-zero quality value.
 pub fn accepted(headers: &HeaderMap) -> bool {
@@ -17,16 +17,6 @@ pub fn accepted(headers: &HeaderMap) -> bool {
             coding.trim().eq_ignore_ascii_case("gzip") && !refused
         })
     })
-}
-
-/// Compresses `body` if it is large enough. Returns the bytes and whether they are compressed.
-pub fn compress(body: Vec<u8>) -> (Vec<u8>, bool) {
-    if body.len() < BYTES_MIN {
-        return (body, false);
-    }
-    let mut encoder = GzEncoder::new(Vec::with_capacity(body.len() / 8), Compression::fast());
-    encoder.write_all(&body).expect("BUG: writing to memory failed");
-    (encoder.finish().expect("BUG: writing to memory failed"), true)
 }
 
 /// Incremental compressor for a streamed response.
@@ -71,11 +61,11 @@ mod tests {
     #[test]
     fn long_bodies_shrink_and_read_back() {
         let body = b"abc".repeat(1000);
-        let (small, compressed) = compress(body.clone());
-        assert!(compressed && small.len() < 100);
+        let mut stream = Stream::default();
+        let small = [stream.compress(&body[..1000], false), stream.compress(&body[1000..], true)].concat();
+        assert!(small.len() < 100);
         let mut back = Vec::new();
         flate2::read::GzDecoder::new(&small[..]).read_to_end(&mut back).unwrap();
         assert_eq!(back, body);
-        assert_eq!(compress(b"short".to_vec()), (b"short".to_vec(), false));
     }
 }

@@ -10,18 +10,20 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::http::{HeaderMap, Request, header};
 use axum::response::Response;
-use database::{BODY_UNIT_BYTES, Error};
+use database::Error;
 use flate2::write::MultiGzDecoder;
 use ingest::{Import, Refusal, Stored, exposition};
-use model::{Batch, Timestamp};
+use model::{Batch, Reservation, Timestamp};
 use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 /// Maximum input bytes to decompress at once. Gzip expands by at most 1,032 times, so this yields about one piece.
 const COMPRESSED_BYTES: usize = 1 << 10;
+
+/// Size above which text is not decoded between other requests. Extra labels can make every short line expensive.
+const LARGE_BYTES: u64 = 4 << 10;
 
 /// Maximum time that an import keeps retrying one batch while the node is busy.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
@@ -44,7 +46,7 @@ pub(super) async fn import_exposition(
 ) -> Response {
     let (parts, body) = request.into_parts();
     let begin = || {
-        let params = Params::of_url(&parts);
+        let params = Params::of_url(&parts)?;
         let writer = RequestWriter::open(app, &parts, &params, &exposition_params(), labels)?;
         let mut options =
             exposition::Options { default_timestamp: crate::time::now().0, ..Default::default() };
@@ -63,7 +65,8 @@ pub(super) async fn import_exposition(
 /// `POST /api/v1/import`: imports JSON lines, optionally gzipped.
 pub async fn lines(State(app): State<Arc<App>>, request: Request<Body>) -> Response {
     let (parts, body) = request.into_parts();
-    let writer = RequestWriter::open(&app, &parts, &Params::of_url(&parts), &write::PARAMS, Vec::new());
+    let writer = Params::of_url(&parts)
+        .and_then(|params| RequestWriter::open(&app, &parts, &params, &write::PARAMS, Vec::new()));
     let upload = writer.map(|writer| Upload::new(&app, writer, Import::json_lines));
     run(upload.map_err(Failure::Api), &parts.headers, body).await
 }
@@ -100,9 +103,8 @@ struct Upload<'a> {
     /// Whether the body is in an exposition format. Those may be buffered, and are mostly sent by clients that do not
     /// wait long.
     is_text: bool,
-    batch: Arc<Batch>,
-    /// One permit for each [`BODY_UNIT_BYTES`] of buffered text.
-    memory: Vec<OwnedSemaphorePermit>,
+    /// Memory of the buffered text.
+    memory: Reservation,
     stored: Stored,
     /// Number of lines whose samples are in `stored`.
     lines: u64,
@@ -116,8 +118,8 @@ impl<'a> Upload<'a> {
         import: impl FnOnce(Vec<(String, String)>, ingest::Limits) -> Import,
     ) -> Upload<'a> {
         let import = import(std::mem::take(&mut writer.scope.labels), writer.db.settings().ingest);
-        let (batch, memory, stored) = (Arc::default(), Vec::new(), Stored::nothing());
-        Upload { app, writer, import, assigned_time: None, is_text: false, batch, memory, stored, lines: 0 }
+        let (memory, stored) = (writer.scope.account.charge(0), Stored::nothing());
+        Upload { app, writer, import, assigned_time: None, is_text: false, memory, stored, lines: 0 }
     }
 
     async fn receive(&mut self, headers: &HeaderMap, body: Body) -> Result<(), Failure> {
@@ -158,17 +160,8 @@ impl<'a> Upload<'a> {
             return Ok(());
         }
         self.import.push(bytes)?;
-        self.store_pieces().await?;
-        if self.is_text {
-            // The gate is guaranteed to hold one body of the maximum size, but no more.
-            let held = (self.import.waiting() as u64).min(self.app.config.limits.write_body_bytes_max.0);
-            let units = held.div_ceil(BODY_UNIT_BYTES) as usize;
-            self.memory.truncate(units);
-            while self.memory.len() < units {
-                self.memory.push(self.app.resources.bodies.enter(1).await?);
-            }
-        }
-        Ok(())
+        self.app.resources.reserve_body(&mut self.memory, self.import.memory() as u64).await?;
+        self.store_pieces().await
     }
 
     async fn store_pieces(&mut self) -> Result<(), Failure> {
@@ -188,9 +181,13 @@ impl<'a> Upload<'a> {
         let is_short_text = self.is_text && self.lines == 0 && self.import.is_last();
         let until = Instant::now() + if is_short_text { Duration::ZERO } else { RETRY_TIMEOUT };
         loop {
-            let decode = |rows: &mut Batch, key, _: &ingest::Limits| self.import.decode(rows, key);
-            match self.writer.db.write(&self.writer.scope, &mut self.batch, self.assigned_time, decode).await
-            {
+            let is_large = self.memory.bytes() > LARGE_BYTES;
+            let decode = |rows: &mut Batch, key, limits: &ingest::Limits| {
+                self.import.decode_within(rows, key, &limits.account)
+            };
+            let RequestWriter { db, scope } = &self.writer;
+            let outcome = db.write(scope, &mut Arc::default(), self.assigned_time, is_large, decode).await;
+            match outcome {
                 Err(Error::Data(model::Error::Busy(cause)))
                     if Instant::now() + Duration::from_secs(cause.retry_after_s().into()) < until =>
                 {

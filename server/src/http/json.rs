@@ -1,13 +1,15 @@
 //! Writes query results in Prometheus's JSON format.
 //!
-//! The JSON is written directly into one buffer, because a matrix can have millions of points and the numbers need
+//! The JSON is written directly into buffers, because a matrix can have millions of points and the numbers need
 //! special formats: timestamps in seconds with three decimals or none, and values quoted in Go's shortest notation.
 
 use super::error::ApiError;
 use super::histogram;
+use super::text::{Frame, Text};
 use axum::response::{IntoResponse, Response};
-use model::{Exemplar, Labels, Metadata};
-use query::{Point, Value, number};
+use model::histogram::FloatHistogram;
+use model::{Account, Exemplar, Labels, Metadata};
+use query::{Point, Points, Value, number};
 
 /// A buffer of JSON text. It does not enforce a size limit itself.
 #[derive(Debug, Default)]
@@ -113,15 +115,9 @@ impl Json {
         self
     }
 
-    fn point(&mut self, millis: i64, point: &Point) -> &mut Self {
-        match point {
-            Point::Float(value) => self.pair(millis, *value),
-            Point::Histogram(h) => {
-                self.raw("[").timestamp(millis).raw(",");
-                histogram::write(self, h);
-                self.raw("]")
-            }
-        }
+    fn histogram(&mut self, millis: i64, histogram: &FloatHistogram) -> &mut Self {
+        histogram::write(self.raw("[").timestamp(millis).raw(","), histogram);
+        self.raw("]")
     }
 }
 
@@ -143,8 +139,22 @@ pub fn success(
     data: impl FnOnce(&mut Json) -> Result<(), ApiError>,
 ) -> Result<Vec<u8>, ApiError> {
     let mut json = Json::default();
-    json.raw("{\"status\":\"success\",\"data\":");
-    data(&mut json)?;
+    data(json.raw(SUCCESS))?;
+    end_success(&mut json, notes);
+    Ok(json.0)
+}
+
+/// The start of a success response, up to its `data`.
+const SUCCESS: &str = "{\"status\":\"success\",\"data\":";
+
+/// Returns the frame of a success response whose `data` is a list between `start` and `end`.
+pub fn success_frame(start: &str, mut end: Json, notes: &Notes) -> Frame {
+    end_success(&mut end, notes);
+    Frame { start: Json([SUCCESS, start].concat().into()), separator: ",", end, bytes_max: None }
+}
+
+/// Appends the remainder of a success response after its `data`.
+fn end_success(json: &mut Json, notes: &Notes) {
     for (key, texts, kind) in [("warnings", &notes.warnings, "warning"), ("infos", &notes.infos, "info")] {
         if texts.is_empty() {
             continue;
@@ -157,75 +167,85 @@ pub fn success(
         });
     }
     json.raw("}");
-    Ok(json.0)
 }
 
-/// Appends a query result as `"resultType":…,"result":…`. Fails once the buffer exceeds `bytes_max`.
-pub fn result(json: &mut Json, value: &Value, bytes_max: u64) -> Result<(), ApiError> {
-    let check = |json: &Json| {
-        if json.0.len() as u64 <= bytes_max {
-            return Ok(());
-        }
-        Err(ApiError::from(model::Error::Limit {
-            what: "bytes of one answer",
-            key: "limits.query_response_bytes_max",
-            max: bytes_max,
-            got: json.0.len() as u64,
-        }))
+/// Maximum length of a point such as `[1435781451.781,"0.1"],`.
+const PAIR_BYTES_MAX: usize = 56;
+
+/// Returns an upper bound for the length of `bytes` of text or labels in JSON. A control character takes six bytes.
+pub fn escaped_bytes_max(bytes: usize) -> usize {
+    6 * bytes + 2
+}
+
+/// Returns an upper bound for the length of a histogram in JSON. It has at most two buckets per unit of its size.
+fn histogram_bytes_max(histogram: &FloatHistogram) -> usize {
+    4 * PAIR_BYTES_MAX * (histogram.size() + 1)
+}
+
+/// Returns the success response for a query's result, or fails if it exceeds `bytes_max`. `fields` are further fields
+/// of its `data`, each after a comma.
+pub fn result(
+    value: Value,
+    fields: &Json,
+    notes: &Notes,
+    bytes_max: u64,
+    account: &Account,
+) -> Result<Text, model::Error> {
+    let frame = |kind: &str| {
+        let end = Json([b"]", &fields.0[..], b"}"].concat());
+        let start = format!("{{\"resultType\":\"{kind}\",\"result\":[");
+        Frame { bytes_max: Some(bytes_max), ..success_frame(&start, end, notes) }
     };
-    json.raw("\"resultType\":\"");
-    match value {
-        Value::Scalar(t, v) => {
-            // Prometheus encodes only scalars and strings with Go's standard JSON, so no zero padding or exponents.
-            json.raw("scalar\",\"result\":[").seconds(*t).raw(",\"");
-            match v.is_finite() {
-                true => json.raw(&v.to_string()),
-                false => {
-                    put_float(&mut json.0, *v);
-                    json
-                }
-            }
-            .raw("\"]");
-        }
-        Value::String(t, text) => {
-            json.raw("string\",\"result\":[").seconds(*t).raw(",").string(text).raw("]");
-        }
+    let series_bytes_max = |labels: &Labels| escaped_bytes_max(labels.as_bytes().len()) + 64;
+    let (kind, time, text) = match value {
+        // Prometheus encodes only scalars and strings with Go's standard JSON, so no zero padding or exponents.
+        Value::Scalar(time, value) if value.is_finite() => ("scalar", time, value.to_string()),
+        Value::Scalar(time, value) => ("scalar", time, number::plain(value)),
+        Value::String(time, text) => ("string", time, text),
         Value::Vector(samples) => {
-            json.raw("vector\",\"result\":[");
-            for (i, (labels, t, point)) in samples.iter().enumerate() {
-                json.raw(if i > 0 { ",{\"metric\":" } else { "{\"metric\":" }).labels(labels);
-                json.raw(match point {
-                    Point::Float(_) => ",\"value\":",
-                    Point::Histogram(_) => ",\"histogram\":",
-                });
-                json.point(*t, point).raw("}");
-                check(json)?;
-            }
-            json.raw("]");
+            let bytes_max = |(labels, _, point): &(Labels, i64, Point)| match point {
+                Point::Float(_) => series_bytes_max(labels) + PAIR_BYTES_MAX,
+                Point::Histogram(histogram) => series_bytes_max(labels) + histogram_bytes_max(histogram),
+            };
+            return Text::list(frame("vector"), samples, bytes_max, sample, account);
         }
-        Value::Matrix(series) => {
-            json.raw("matrix\",\"result\":[");
-            for (i, (labels, points)) in series.iter().enumerate() {
-                json.raw(if i > 0 { ",{\"metric\":" } else { "{\"metric\":" }).labels(labels);
-                let floats = || points.iter().filter(|(_, p)| matches!(p, Point::Float(_)));
-                let histograms = || points.iter().filter(|(_, p)| matches!(p, Point::Histogram(_)));
-                if floats().next().is_some() {
-                    json.raw(",\"values\":").list(floats(), |json, (t, p)| {
-                        json.point(*t, p);
-                    });
-                }
-                if histograms().next().is_some() {
-                    json.raw(",\"histograms\":").list(histograms(), |json, (t, p)| {
-                        json.point(*t, p);
-                    });
-                }
-                json.raw("}");
-                check(json)?;
-            }
-            json.raw("]");
+        Value::Matrix(matrix) => {
+            let bytes_max = |(labels, points): &(Labels, Points)| {
+                let histograms = points.histograms().iter().map(|(_, one)| histogram_bytes_max(one));
+                series_bytes_max(labels) + PAIR_BYTES_MAX * points.floats_max() + histograms.sum::<usize>()
+            };
+            return Text::list(frame("matrix"), matrix, bytes_max, series, account);
         }
+    };
+    let write = move |json: &mut Json, text: &String| {
+        json.seconds(time).raw(",").string(text);
+    };
+    let frame = Frame { bytes_max: None, ..frame(kind) };
+    Text::list(frame, vec![text], |text| escaped_bytes_max(text.len()) + PAIR_BYTES_MAX, write, account)
+}
+
+fn sample(json: &mut Json, (labels, time, point): &(Labels, i64, Point)) {
+    json.raw("{\"metric\":").labels(labels);
+    match point {
+        Point::Float(value) => json.raw(",\"value\":").pair(*time, *value),
+        Point::Histogram(histogram) => json.raw(",\"histogram\":").histogram(*time, histogram),
     }
-    Ok(())
+    .raw("}");
+}
+
+fn series(json: &mut Json, (labels, points): &(Labels, Points)) {
+    json.raw("{\"metric\":").labels(labels);
+    if points.floats().next().is_some() {
+        json.raw(",\"values\":").list(points.floats(), |json, (time, value)| {
+            json.pair(time, value);
+        });
+    }
+    if !points.histograms().is_empty() {
+        json.raw(",\"histograms\":").list(points.histograms(), |json, (time, histogram)| {
+            json.histogram(*time, histogram);
+        });
+    }
+    json.raw("}");
 }
 
 /// Appends `{"family":[{"type":…,"help":…,"unit":…}],…}`. `items` must be sorted by family.
@@ -420,9 +440,12 @@ mod tests {
     #[test]
     fn an_answer_over_the_limit_names_the_key() {
         let labels = Labels::from_pairs([("a", "b")]).unwrap();
-        let value = Value::Matrix(vec![(labels, (0..100).map(|i| (i, Point::Float(0.5))).collect())]);
-        let error = result(&mut Json::default(), &value, 100).unwrap_err();
-        assert!(error.message.contains("limits.query_response_bytes_max"), "{}", error.message);
-        assert!(result(&mut Json::default(), &value, 10_000).is_ok());
+        let value = Value::Matrix(vec![(labels, (0..100).map(|i| (i, 0.5)).collect())]);
+        let answer =
+            |max| result(value.clone(), &Json::default(), &Notes::default(), max, &Account::default());
+        assert!(
+            answer(100).is_err_and(|error| error.to_string().contains("limits.query_response_bytes_max"))
+        );
+        assert!(answer(10_000).is_ok());
     }
 }

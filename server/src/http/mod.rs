@@ -39,6 +39,7 @@ pub mod serve;
 mod socket;
 pub mod status;
 mod target;
+mod text;
 mod tree;
 mod write;
 
@@ -52,7 +53,7 @@ use axum::middleware;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, delete, get, post};
 use database::Database;
-use endpoint::{Handler, Read};
+use endpoint::{Handler, Read, TextHandler};
 use error::ApiError;
 use params::NoParams;
 use std::sync::Arc;
@@ -68,6 +69,10 @@ pub fn routes() -> Vec<(&'static str, Access, MethodRouter<Arc<App>>)> {
     let answer = |content_type, handler: Handler| move |read: Read| read.answer(content_type, handler);
     let read_only = |handler: Handler| get(answer(JSON, handler));
     let read = |handler: Handler| read_only(handler).post(answer(JSON, handler));
+    let stream = |handler: TextHandler| {
+        let answer = move |read: Read| read.answer_text(JSON, handler);
+        get(answer).post(answer)
+    };
     let lines = |handler: Handler| get(answer(search::LINES, handler)).post(answer(search::LINES, handler));
     let drain = |app: State<Arc<App>>, _: NoParams| health::drain(app);
     let pushes = || post(push::push).put(push::push).delete(push::forget);
@@ -94,14 +99,14 @@ pub fn routes() -> Vec<(&'static str, Access, MethodRouter<Arc<App>>)> {
         ("/api/v1/read", post(read::remote_read)),
         ("/api/v1/prom/remote/read", post(read::remote_read)),
         ("/api/v1/export", get(export::export).post(export::export)),
-        ("/api/v1/query", read(query::instant)),
-        ("/api/v1/query_range", read(query::range)),
+        ("/api/v1/query", stream(query::instant)),
+        ("/api/v1/query_range", stream(query::range)),
         ("/api/v1/query_exemplars", read(query::exemplars)),
         ("/api/v1/format_query", read(query::format)),
         ("/api/v1/parse_query", read(query::parse)),
-        ("/api/v1/series", read(lookup::series)),
-        ("/api/v1/labels", read(lookup::labels)),
-        ("/api/v1/label/{name}/values", read(lookup::label_values)),
+        ("/api/v1/series", stream(lookup::series)),
+        ("/api/v1/labels", stream(lookup::labels)),
+        ("/api/v1/label/{name}/values", stream(lookup::label_values)),
         ("/api/v1/metadata", read_only(lookup::metadata)),
         ("/api/v1/search/metric_names", lines(search::metric_names)),
         ("/api/v1/search/label_names", lines(search::label_names)),

@@ -12,7 +12,7 @@ use super::error::ApiError;
 use crate::time;
 use axum::http::HeaderMap;
 use database::Consistency;
-use model::{Matcher, TimeRange, Timestamp};
+use model::{Account, Matcher, TimeRange, Timestamp};
 use query::ast::Kind as ExprKind;
 use std::collections::BTreeMap;
 use std::num::IntErrorKind;
@@ -22,6 +22,12 @@ pub const CONSISTENCY: &str = "x-sarsen-consistency";
 
 /// Parameters that may have several values.
 const LISTS: [&str; 3] = ["match", "extra_label", "extra_filters"];
+
+/// Maximum number of parameters in a URL, and in a body.
+const PARAMS_MAX: usize = 50_000;
+
+/// Maximum number of selectors in one parameter such as `match[]`.
+const SELECTORS_MAX: usize = 10_000;
 
 /// Maximum number of characters of an unknown name that are compared and shown.
 const NAME_CHARS_MAX: usize = 60;
@@ -162,10 +168,26 @@ impl Params {
         text.map(parse).transpose().map_err(|why| ApiError::parameter("consistency", why))
     }
 
-    /// Parses every `match[]` parameter.
-    pub fn selectors(&self) -> Result<Vec<Vec<Matcher>>, ApiError> {
-        self.all("match[]").map(selector).collect()
+    /// Returns the values of a parameter that takes selectors. Fails if there are too many.
+    pub fn selector_texts(&self, name: &str) -> Result<impl Iterator<Item = &str>, ApiError> {
+        check_count("selectors in one request", self.all(name).count(), SELECTORS_MAX)?;
+        Ok(self.all(name))
     }
+
+    /// Parses every `match[]` parameter. `account` keeps the memory.
+    pub fn selectors(&self, account: &Account) -> Result<Vec<Vec<Matcher>>, ApiError> {
+        self.selector_texts("match[]")?.map(|text| selector(text, account)).collect()
+    }
+
+    /// Returns the memory of the names and values, in bytes.
+    pub fn memory(&self) -> usize {
+        self.0.iter().map(|pair| 2 * size_of_val(pair) + pair.0.len() + pair.1.len()).sum()
+    }
+}
+
+fn check_count(what: &'static str, got: usize, max: usize) -> Result<(), ApiError> {
+    let error = model::Error::Limit { what, key: model::error::FIXED, max: max as u64, got: got as u64 };
+    if got > max { Err(ApiError::bad_data(error.to_string())) } else { Ok(()) }
 }
 
 fn stem(name: &str) -> &str {
@@ -210,19 +232,21 @@ fn cannot_parse(name: &str, text: &str, what: &str) -> ApiError {
 }
 
 /// Parses a series selector that may match every series, such as `{env!="test"}`.
-pub fn filter(text: &str) -> Result<Vec<Matcher>, ApiError> {
-    selector(text).or_else(|error| {
+pub fn filter(text: &str, account: &Account) -> Result<Vec<Matcher>, ApiError> {
+    selector(text, account).or_else(|error| {
         // The parser demands a matcher that excludes the empty string, so one is added and removed again.
-        let extended =
-            text.trim_start().strip_prefix('{').and_then(|rest| selector(&format!("{{a='a',{rest}")).ok());
+        let extended = text
+            .trim_start()
+            .strip_prefix('{')
+            .and_then(|rest| selector(&format!("{{a='a',{rest}"), account).ok());
         extended.map(|mut matchers| matchers.split_off(1)).ok_or(error)
     })
 }
 
 /// Parses one `match[]` value. The error has no "invalid parameter" prefix; callers such as `series` add it.
-pub fn selector(text: &str) -> Result<Vec<Matcher>, ApiError> {
+pub fn selector(text: &str, account: &Account) -> Result<Vec<Matcher>, ApiError> {
     let empty = || ApiError::bad_data("match[] must contain at least one non-empty matcher");
-    let expr = query::parser::parse(text).map_err(|e| {
+    let expr = query::parser::parse_within(text, account)?.map_err(|e| {
         // Prometheus words these errors differently for `match[]` than for a query.
         if e.message.ends_with("at least one non-empty matcher") {
             empty()

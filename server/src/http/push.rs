@@ -14,6 +14,7 @@ use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use ingest::Refusal;
+use std::collections::HashSet;
 use std::sync::Arc;
 
 /// `PUT` or `POST /metrics/job/<job>/<label>/<value>…`: stores the samples, adding the path's labels to every series.
@@ -53,7 +54,7 @@ fn group(path: &str) -> Result<Vec<(String, String)>, Refusal> {
         );
         return Err(refused(text));
     }
-    let mut labels: Vec<(String, String)> = Vec::new();
+    let (mut labels, mut names) = (Vec::new(), HashSet::new());
     for [name, value] in pairs {
         let (name, value) = (decoded(name)?, decoded(value)?);
         let (name, value) = match name.strip_suffix("@base64") {
@@ -66,7 +67,7 @@ fn group(path: &str) -> Result<Vec<(String, String)>, Refusal> {
         if name.is_empty() || name.starts_with("__") {
             return Err(refused(format!("improper label name {name:?} in the path")));
         }
-        if labels.iter().any(|(other, _)| *other == name) {
+        if !names.insert(name.clone()) {
             return Err(refused(format!("label {name:?} appears twice in the path")));
         }
         labels.push((name, value));

@@ -30,15 +30,15 @@ pub async fn stop(
     Err(ApiError::new(Kind::NotFound, format!("query {id:?} is not running on this node; it may have ended")))
 }
 
-/// Builds the query log entry for a request. Returns `None` if it has neither an expression nor a selector.
-pub fn record(request: &Parts, params: &Params, now: Timestamp) -> Option<api::QueryRecord> {
+/// Builds the query log entry for a request.
+pub fn record(request: &Parts, params: &Params, now: Timestamp) -> api::QueryRecord {
     let query = match params.get("query") {
         Some(expression) => shorten(expression),
-        None => shorten(&params.all("match[]").collect::<Vec<_>>().join(" or ")),
+        None => shorten(&params.all("match[]").take(1000).collect::<Vec<_>>().join(" or ")),
     };
     let time = |name| params.optional_time(name).ok().flatten();
     let client = request.headers.get(header::USER_AGENT).and_then(|agent| agent.to_str().ok());
-    (!query.is_empty()).then(|| api::QueryRecord {
+    api::QueryRecord {
         path: shorten(request.uri.path()),
         query,
         range_seconds: time("start")
@@ -47,5 +47,5 @@ pub fn record(request: &Parts, params: &Params, now: Timestamp) -> Option<api::Q
         client: shorten(client.unwrap_or_default()),
         started_ms: now.0,
         ..Default::default()
-    })
+    }
 }

@@ -5,9 +5,12 @@ use super::endpoint::Context;
 use super::error::ApiError;
 use super::json::{self, Json, Notes};
 use super::params::Params;
+use super::text::Text;
 use super::tree;
 use crate::time;
 use model::{Limited, TimeRange};
+use query::ast::Expr;
+use query::parser::parse_within;
 use query::{Answer, Point, Value};
 use std::time::Instant;
 
@@ -15,7 +18,7 @@ use std::time::Instant;
 pub const TRUNCATED: &str = "results truncated due to limit";
 
 /// `/api/v1/query`
-pub fn instant(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
+pub fn instant(context: &Context, params: &Params) -> Result<Text, ApiError> {
     let limit = params.limit()?;
     let at = params.optional_time("time")?.unwrap_or(context.now);
     let text = text(context, params)?;
@@ -26,7 +29,7 @@ pub fn instant(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> 
 }
 
 /// `/api/v1/query_range`
-pub fn range(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
+pub fn range(context: &Context, params: &Params) -> Result<Text, ApiError> {
     let limit = params.limit()?;
     let start = params.required_time("start")?;
     let end = params.required_time("end")?;
@@ -60,13 +63,16 @@ pub fn exemplars(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError
     if range.max < range.min {
         return Err(ApiError::bad_data("end timestamp must not be before start timestamp"));
     }
-    let expr = query::parser::parse(text(context, params)?).map_err(|e| ApiError::bad_data(e.to_string()))?;
+    let expr = parse_within(text(context, params)?, context.account())?
+        .map_err(|e| ApiError::bad_data(e.to_string()))?;
     let selectors = expr.selectors();
     let found = if selectors.is_empty() {
         Limited::default()
     } else {
         context.reader.exemplars(&selectors, range)?
     };
+    let series = found.items.chunk_by(|a, b| a.series == b.series).map(|all| all[0].series.memory());
+    context.reserve_answer(series.chain(found.items.iter().map(|one| 2 * one.labels.memory())).sum())?;
     json::success(&Notes { warnings: found.warnings, ..Notes::default() }, |json| {
         json::exemplars(json, &found.items);
         Ok(context.check_answer(json.0.len())?)
@@ -75,7 +81,7 @@ pub fn exemplars(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError
 
 /// `/api/v1/format_query`
 pub fn format(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
-    let expr = query::parser::parse(text(context, params)?).map_err(|e| ApiError::parameter("query", e))?;
+    let expr = parse_for_printing(context, params)?;
     json::success(&Notes::default(), |json| {
         json.string(&expr.pretty());
         Ok(())
@@ -84,11 +90,25 @@ pub fn format(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
 
 /// `/api/v1/parse_query`
 pub fn parse(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
-    let expr = query::parser::parse(text(context, params)?).map_err(|e| ApiError::parameter("query", e))?;
+    let expr = parse_for_printing(context, params)?;
     json::success(&Notes::default(), |json| {
         json.raw(&tree::json(&expr).to_string());
         Ok(())
     })
+}
+
+/// Parses the query, and reserves the memory for printing its tree.
+fn parse_for_printing(context: &Context, params: &Params) -> Result<Expr, ApiError> {
+    /// A node or matcher becomes a map of JSON values, or a line with up to a thousand spaces of indentation.
+    const NODE_BYTES: usize = 1 << 10;
+    fn nodes(expr: &Expr) -> usize {
+        1 + expr.children().into_iter().map(nodes).sum::<usize>()
+    }
+    let text = text(context, params)?;
+    let expr = parse_within(text, context.account())?.map_err(|error| ApiError::parameter("query", error))?;
+    let matchers: usize = expr.selectors().iter().map(Vec::len).sum();
+    context.reserve_answer(NODE_BYTES * (nodes(&expr) + matchers) + json::escaped_bytes_max(text.len()))?;
+    Ok(expr)
 }
 
 fn text<'a>(context: &Context, params: &'a Params) -> Result<&'a str, ApiError> {
@@ -119,7 +139,7 @@ fn settings(params: &Params) -> Result<query::Params, ApiError> {
     let lookback_ms = lookback_ms(params)?;
     let explain = params.get("explain").is_some_and(|value| !matches!(value, "" | "0" | "false"));
     let by_step = params.get("stats") == Some("all");
-    Ok(query::Params { lookback_ms, cancel: None, explain, by_step })
+    Ok(query::Params { lookback_ms, explain, by_step, ..Default::default() })
 }
 
 fn respond(
@@ -128,7 +148,7 @@ fn respond(
     mut answer: Answer,
     limit: Option<usize>,
     started: Instant,
-) -> Result<Vec<u8>, ApiError> {
+) -> Result<Text, ApiError> {
     let seconds = started.elapsed().as_secs_f64();
     if cut(&mut answer.value, limit) {
         answer.warnings.push(TRUNCATED.to_string());
@@ -141,19 +161,15 @@ fn respond(
     let notes =
         Notes { warnings: std::mem::take(&mut answer.warnings), infos: std::mem::take(&mut answer.infos) };
     let bytes_max = context.app.config.limits.query_response_bytes_max.0;
-    json::success(&notes, |json| {
-        json.raw("{");
-        json::result(json, &answer.value, bytes_max)?;
-        // As in Prometheus, an empty `stats` parameter is ignored.
-        if params.get("stats").is_some_and(|stats| !stats.is_empty()) {
-            stats(json, context.reader.queued.as_secs_f64(), seconds, &answer);
-        }
-        if let Some(part) = &answer.explained {
-            json.raw(",\"explain\":").value(&explain(part));
-        }
-        json.raw("}");
-        Ok(())
-    })
+    let mut fields = Json::default();
+    // As in Prometheus, an empty `stats` parameter is ignored.
+    if params.get("stats").is_some_and(|stats| !stats.is_empty()) {
+        stats(&mut fields, context.reader.queued.as_secs_f64(), seconds, &answer);
+    }
+    if let Some(part) = &answer.explained {
+        fields.raw(",\"explain\":").value(&explain(part));
+    }
+    Ok(json::result(answer.value, &fields, &notes, bytes_max, context.account())?)
 }
 
 /// Converts a query's execution profile to its API form.
@@ -202,9 +218,7 @@ fn round(value: &mut Value, digits: i64) {
     match value {
         Value::Scalar(_, value) => float(value),
         Value::Vector(items) => items.iter_mut().for_each(|(.., one)| point(one)),
-        Value::Matrix(items) => {
-            items.iter_mut().flat_map(|(_, points)| points).for_each(|(_, one)| point(one))
-        }
+        Value::Matrix(items) => items.iter_mut().flat_map(|(_, points)| points.floats_mut()).for_each(float),
         Value::String(..) => {}
     }
 }

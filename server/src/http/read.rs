@@ -7,20 +7,23 @@ use super::body::{self, Bounds};
 use super::endpoint::{Context, Read};
 use super::error::{ApiError, Kind};
 use super::params::Params;
-use super::pieces::{PIECE_BYTES, Pieces};
+use super::pieces::{Answer, Content, PIECE_BYTES, Pieces};
 use super::write;
-use crate::app::{App, SAMPLE_BYTES};
+use crate::app::App;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::{HeaderValue, Request, StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use database::{Error, Reader, Scan};
 use ingest::remote_read::{self, Frames, Query, ResponseType, Results};
-use model::Samples;
+use model::{Samples, Share};
 use std::sync::Arc;
 
 /// Configuration key that limits the request size. A read request is the equivalent of a query's text.
 const REQUEST_BYTES_MAX: &str = "limits.query_text_bytes_max";
+
+/// Memory per sample: a timestamp and a value.
+const SAMPLE_BYTES: u64 = 16;
 
 const STREAM: &str = "application/x-streamed-protobuf; proto=prometheus.ChunkedReadResponse";
 
@@ -37,32 +40,32 @@ pub async fn remote_read(State(app): State<Arc<App>>, request: Request<Body>) ->
 
 async fn begin(app: Arc<App>, request: Request<Body>) -> Result<Response, ApiError> {
     let (parts, body) = request.into_parts();
-    let params = Params::of_url(&parts);
-    let read = Read::new(app.clone(), parts, params)?;
+    let (params, account) = (Params::of_url(&parts)?, app.resources.ledger.account(Share::Queries));
+    let read = Read::new(app.clone(), parts, params, account.clone())?;
     let limits = &app.config.limits;
-    let bytes_max = limits.query_text_bytes_max.0;
-    let bounds = Bounds { bytes_max, key: REQUEST_BYTES_MAX, rate_min: limits.body_rate_min.0, memory: None };
+    let (bytes_max, rate_min) = (limits.query_text_bytes_max.0, limits.body_rate_min.0);
+    let bounds = Bounds { bytes_max, key: REQUEST_BYTES_MAX, rate_min, account: &account, waits_in: None };
     let mut bytes = Vec::new();
-    body::receive(&read.request.headers, body, &mut bytes, bounds).await?;
+    let memory = body::receive(&read.request.headers, body, &mut bytes, bounds).await?;
     let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
-    let request = remote_read::Request::decode(&bytes, bytes_max, REQUEST_BYTES_MAX).map_err(Error::from)?;
-    let response_type = request.response_type().map_err(Error::from)?;
-    match response_type {
-        ResponseType::Samples => {
-            let body = read.evaluate(None, move |context, _| samples(context, &request.queries)).await?;
-            let headers = [
-                (header::CONTENT_TYPE, HeaderValue::from_static("application/x-protobuf")),
-                (header::CONTENT_ENCODING, HeaderValue::from_static("snappy")),
-            ];
-            Ok((headers, body).into_response())
+    read.respond(move |context, _| {
+        let request = remote_read::Request::decode(&bytes, bytes_max, REQUEST_BYTES_MAX, context.account());
+        drop((bytes, memory));
+        let request = request.map_err(Error::from)?;
+        match request.response_type().map_err(Error::from)? {
+            ResponseType::Samples => {
+                let body = Content::Text(context.whole(samples(context, &request.queries)?)?);
+                let mut answer = Answer::new("application/x-protobuf", body);
+                answer.headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("snappy"));
+                Ok(answer)
+            }
+            ResponseType::StreamedXorChunks => {
+                let stream = Stream { queries: request.queries, ..Stream::default() };
+                Ok(Answer::new(STREAM, Content::Pieces(Box::new(stream))))
+            }
         }
-        ResponseType::StreamedXorChunks => {
-            let stream = Stream { queries: request.queries, ..Stream::default() };
-            let mut response = read.stream(None, stream).await?;
-            response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(STREAM));
-            Ok(response)
-        }
-    }
+    })
+    .await
 }
 
 /// Returns the scan for one query. Clients need the series in label order for merging.
@@ -100,12 +103,15 @@ fn samples(context: &Context, queries: &[Query]) -> Result<Vec<u8>, ApiError> {
         scan.accepts_loss = true;
         while let Some(labels) = scan.next(reader, &mut samples)? {
             check(&mut held, &samples, reader.settings.query.samples_max)?;
+            context.reserve_answer(results.bytes() + samples.memory())?;
             results.push(&labels, &samples);
             context.check_answer(results.bytes())?;
         }
         log_warnings(&scan);
     }
     reader.count_query(held);
+    // Finishing copies and compresses the message.
+    context.reserve_answer(results.bytes() / 2 * 3)?;
     Ok(results.finish())
 }
 
@@ -119,16 +125,15 @@ struct Stream {
 }
 
 impl Pieces for Stream {
-    const NAME: &str = "a remote read";
-
     fn next(&mut self, reader: &Reader) -> Result<(Vec<u8>, bool), Error> {
-        let mut frames = Frames::default();
+        let (mut frames, mut memory) = (Frames::default(), reader.account().charge(0));
         while frames.0.len() < PIECE_BYTES
             && let Some(query) = self.queries.get(self.current)
         {
             let scan = self.scan.get_or_insert_with(|| scan(reader, query));
             if let Some(labels) = scan.next(reader, &mut self.samples)? {
                 check(&mut 0, &self.samples, reader.settings.query.samples_max)?;
+                memory.cover(frames.0.len() + 2 * self.samples.memory())?;
                 frames.push(self.current, &labels, &self.samples);
             } else {
                 log_warnings(scan);

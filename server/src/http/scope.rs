@@ -6,7 +6,7 @@ use super::error::ApiError;
 use super::params::{self, Params};
 use axum::http::HeaderMap;
 use database::Scope;
-use model::Error;
+use model::{Account, Error, Matcher};
 use std::collections::HashSet;
 use std::sync::Once;
 
@@ -69,6 +69,10 @@ pub fn of_write(
     labels_max: u64,
 ) -> Result<Scope, ApiError> {
     check_headers(headers)?;
+    if labels.len() as u64 > labels_max {
+        let (what, key, got) = ("labels in the path", ingest::limits::LABELS_MAX, labels.len() as u64);
+        return Err(ApiError::bad_data(Error::Limit { what, key, max: labels_max, got }.to_string()));
+    }
     for (name, value) in extra_labels(params, labels_max)? {
         labels.retain(|(other, _)| *other != name);
         labels.push((name, value));
@@ -76,17 +80,25 @@ pub fn of_write(
     Ok(Scope { labels, ..Scope::default() })
 }
 
-/// Returns the scope of a read or deletion. Refuses names similar to [`PARAMS`], because a typo would expose all series.
+/// Returns the scope of a read or deletion, still without its [`filters`]. Refuses names similar to [`PARAMS`], because
+/// a typo would expose all series.
 pub fn of_read(params: &Params, headers: &HeaderMap, labels_max: u64) -> Result<Scope, ApiError> {
     check_headers(headers)?;
     let is_similar = |name: &str| name.get(..5).is_some_and(|start| start.eq_ignore_ascii_case("extra"));
     if let Some(name) = params.names().find(|name| is_similar(name) && !params::is_among(name, &PARAMS)) {
         return Err(params::unknown(name, &PARAMS));
     }
-    let labels = extra_labels(params, labels_max)?;
-    let filters = params.all(FILTERS).map(params::filter).collect::<Result<_, _>>();
-    let filters = filters.map_err(|error| ApiError::parameter(FILTERS, error.message))?;
-    Ok(Scope { labels, filters, ..Scope::default() })
+    Ok(Scope { labels: extra_labels(params, labels_max)?, ..Scope::default() })
+}
+
+pub fn has_filters(params: &Params) -> bool {
+    params.has(FILTERS)
+}
+
+/// Compiles the filters of a read. That can take long, so it is done inside the query gate.
+pub fn filters(params: &Params, account: &Account) -> Result<Vec<Vec<Matcher>>, ApiError> {
+    let filters = params.selector_texts(FILTERS)?.map(|text| params::filter(text, account));
+    filters.collect::<Result<_, _>>().map_err(|error| error.in_parameter(FILTERS))
 }
 
 /// Refuses a body that adds filters to those in the URL. Filters are alternatives, so a client could otherwise see

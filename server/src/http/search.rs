@@ -29,13 +29,18 @@ pub fn metric_names(context: &Context, params: &Params) -> Result<Vec<u8>, ApiEr
         known = context.reader.metadata(None)?.into_iter().map(|one| (one.family.clone(), one)).collect();
     }
     let search = Search::new(params)?;
-    search.write(context.reader.label_values(METRIC_NAME, &query(context, params)?)?, &["name"], &known)
+    search.write(
+        context,
+        context.reader.label_values(METRIC_NAME, &query(context, params)?)?,
+        &["name"],
+        &known,
+    )
 }
 
 /// `/api/v1/search/label_names`
 pub fn label_names(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
     let search = Search::new(params)?;
-    search.write(context.reader.label_names(&query(context, params)?)?, &["name"], &HashMap::new())
+    search.write(context, context.reader.label_names(&query(context, params)?)?, &["name"], &HashMap::new())
 }
 
 /// `/api/v1/search/label_values`
@@ -44,13 +49,17 @@ pub fn label_values(context: &Context, params: &Params) -> Result<Vec<u8>, ApiEr
     // Prometheus's key is `value`. Clients of earlier releases read `name`.
     let keys = ["value", "name"];
     let search = Search::new(params)?;
-    search.write(context.reader.label_values(label, &query(context, params)?)?, &keys, &HashMap::new())
+    search.write(
+        context,
+        context.reader.label_values(label, &query(context, params)?)?,
+        &keys,
+        &HashMap::new(),
+    )
 }
 
 fn query(context: &Context, params: &Params) -> Result<LabelQuery, ApiError> {
     let limit = context.reader.settings.lookup_names_max;
-    let (selectors, range) = (params.selectors()?, params.lookup_range()?);
-    Ok(LabelQuery { selectors, range, limit: Some(limit), shards: None })
+    Ok(context.reader.lookup(params.selectors(context.account())?, params.lookup_range()?, limit))
 }
 
 /// Returns the similarity of a search word and a name, from 0 to 1.
@@ -133,12 +142,17 @@ impl Search {
     /// Writes the matching names, each under all of `keys`.
     fn write(
         &self,
+        context: &Context,
         names: Limited<String>,
         keys: &[&str],
         known: &HashMap<String, Metadata>,
     ) -> Result<Vec<u8>, ApiError> {
-        let mut found: Vec<(f64, String)> =
-            names.items.into_iter().filter_map(|name| Some((self.score(&name)?, name))).collect();
+        let mut found: Vec<(f64, String)> = Vec::new();
+        for name in names.items {
+            // Comparing long words with long names takes milliseconds.
+            context.account().check()?;
+            found.extend(self.score(&name).map(|score| (score, name)));
+        }
         if self.by_score {
             // Among equal scores, rank the shorter name higher, because less of it is unmatched.
             found.sort_by(|(a, x), (b, y)| {
@@ -150,6 +164,11 @@ impl Search {
         }
         let has_more = names.truncated || found.len() > self.limit;
         found.truncate(self.limit);
+        let described =
+            |name: &String| known.get(name).map_or(0, |known| known.help.len() + known.unit.len());
+        context.reserve_answer(
+            found.iter().map(|(_, name)| keys.len() * (name.len() + 64) + described(name)).sum(),
+        )?;
         let mut json = Json::default();
         for batch in found.chunks(self.batch).chain(found.is_empty().then_some(&found[..])) {
             json.raw("{\"results\":").list(batch, |json, (score, name)| {

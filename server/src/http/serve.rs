@@ -20,6 +20,7 @@ use hyper::server::conn::http1::Builder;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
+use model::Ledger;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,6 +38,8 @@ const EVICTION_INTERVAL: Duration = Duration::from_millis(100);
 pub struct Options {
     /// Provides the TLS configuration, if TLS is enabled.
     pub security: Arc<Security>,
+    /// Counts the memory of long request heads.
+    pub ledger: Ledger,
     /// Maximum number of open connections. Further clients wait in the listen backlog until one closes.
     pub connections_max: u64,
     /// Timeout for the first byte of a connection, including the TLS handshake if there is one.
@@ -54,6 +57,7 @@ impl Options {
     pub fn of(config: &Config) -> Options {
         Options {
             security: Arc::default(),
+            ledger: Ledger::unlimited(),
             connections_max: environment::connections_max(config),
             header_timeout: config.limits.header_timeout,
             idle_timeout: config.limits.idle_timeout,
@@ -116,7 +120,7 @@ pub async fn serve(
                 () = &mut leave => return,
             };
             let (read, write) = split(Lingering::new(socket, unread.clone()));
-            let stream = join(Targets::new(read, framing.clone()), write);
+            let stream = join(Targets::new(read, framing.clone(), options.ledger.clone()), write);
             let service = service_fn(move |mut request: Request<Incoming>| {
                 request.extensions_mut().insert(client.clone());
                 request.extensions_mut().insert(caller.clone());

@@ -173,7 +173,7 @@ pub async fn node(State(app): State<Arc<App>>, params: Params) -> Result<Respons
     let (phase, conditions) = (app.phase(), app.conditions());
     let facts = app.node().map(|node| node.facts());
     Ok(answer(&api::NodeStatus {
-        memory: api::Memory::default(),
+        memory: crate::memory::describe(&app.resources.ledger),
         version: VERSION.to_owned(),
         state: api::Phase::from_word(phase.word()),
         reason: phase.reason_with(&conditions),

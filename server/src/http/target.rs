@@ -18,6 +18,7 @@
 
 use axum::http::{Extensions, Uri};
 use bytes::{Buf, Bytes};
+use model::{Ledger, Reservation, Share};
 use parking_lot::Mutex;
 use std::borrow::Cow;
 use std::io;
@@ -31,6 +32,9 @@ pub const LINE_BYTES_MAX: usize = 1 << 20;
 
 /// Maximum length of a percent-encoded target that is passed to hyper unshortened.
 const TARGET_BYTES_MAX: usize = 60_000;
+
+/// Size of a request head above which its memory is reserved.
+const LONG_HEAD_BYTES: usize = 16 << 10;
 
 /// A query string that is too long for hyper. Holds `None` if the request line exceeded [`LINE_BYTES_MAX`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -124,11 +128,27 @@ pub struct Targets<S> {
     rewritten: Bytes,
     /// Bytes that were received and not yet looked at.
     received: Bytes,
+    /// Number of bytes in the current request line and head so far.
+    head_bytes: usize,
+    memory: Option<Reservation>,
+    ledger: Ledger,
 }
 
 impl<S: AsyncRead + Unpin> Targets<S> {
-    pub fn new(stream: S, framing: Framing) -> Targets<S> {
-        Targets { stream, framing, line: Vec::new(), rewritten: Bytes::new(), received: Bytes::new() }
+    pub fn new(stream: S, framing: Framing, ledger: Ledger) -> Targets<S> {
+        let (line, rewritten, received) = Default::default();
+        Targets { stream, framing, line, rewritten, received, head_bytes: 0, memory: None, ledger }
+    }
+
+    /// Reserves the memory for a head of `bytes` and its copies. An error closes the connection.
+    fn count_head(&mut self, bytes: usize) -> io::Result<()> {
+        self.head_bytes = bytes;
+        if bytes <= LONG_HEAD_BYTES {
+            self.memory = None;
+            return Ok(());
+        }
+        let memory = self.memory.get_or_insert_with(|| self.ledger.charge(Share::Queries, 0));
+        memory.cover(2 * bytes).map_err(io::Error::other)
     }
 
     /// Reads a request line into `line`. Stops early at EOF or at input that is not HTTP, which hyper handles.
@@ -152,6 +172,7 @@ impl<S: AsyncRead + Unpin> Targets<S> {
             let end = self.received.iter().position(|&b| b == b'\n').map(|at| at + 1);
             self.line.extend_from_slice(&self.received.split_to(end.unwrap_or(self.received.len())));
             self.line.truncate(LINE_BYTES_MAX + 1);
+            self.count_head(self.line.len())?;
             if end.is_some() {
                 break;
             }
@@ -163,7 +184,9 @@ impl<S: AsyncRead + Unpin> Targets<S> {
 impl<S: AsyncRead + Unpin> AsyncRead for Targets<S> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        if this.framing.0.lock().part == Part::Line {
+        let (part, filled) = (this.framing.0.lock().part, buf.filled().len());
+        if part == Part::Line {
+            this.count_head(this.line.len())?;
             ready!(this.poll_line(cx))?;
             let (line, query) = rewritten(std::mem::take(&mut this.line));
             this.rewritten = line.into();
@@ -179,6 +202,9 @@ impl<S: AsyncRead + Unpin> AsyncRead for Targets<S> {
         } else {
             let count = this.framing.advance(&buffered[..buffered.len().min(buf.remaining())]);
             buf.put_slice(&buffered.split_to(count));
+        }
+        if part == Part::Head {
+            this.count_head(this.head_bytes + buf.filled().len() - filled)?;
         }
         Poll::Ready(Ok(()))
     }

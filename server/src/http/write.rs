@@ -14,7 +14,7 @@ use axum::response::{IntoResponse, Response};
 use database::{Database, Error, Scope};
 use ingest::remote_write::{self, Protocol};
 use ingest::{Refusal, Reply, Stored};
-use model::Batch;
+use model::{Batch, Share};
 use std::sync::Arc;
 
 /// The parameters of every write. The last six have no effect on a write: vmagent sends one, and proxies add the
@@ -29,6 +29,9 @@ pub(super) const PARAMS: [&str; 8] = [
     "partial_response",
     "deny_partial_response",
 ];
+
+/// Decompressed size above which a write is not decoded between other requests. It takes a few milliseconds.
+const LARGE_BYTES: usize = 4 << 20;
 
 /// `POST /api/v1/write`
 pub async fn remote_write(State(app): State<Arc<App>>, request: Request<Body>) -> Response {
@@ -108,22 +111,24 @@ impl From<Refusal> for Failure {
 async fn receive(app: &App, request: Request<Body>, protocol: Protocol) -> Result<Stored, Failure> {
     let (parts, body) = request.into_parts();
     let RequestWriter { db, scope } =
-        RequestWriter::open(app, &parts, &Params::of_url(&parts), &PARAMS, Vec::new())?;
-    let (mut buffer, mut batch) = app.buffers.take();
+        RequestWriter::open(app, &parts, &Params::of_url(&parts)?, &PARAMS, Vec::new())?;
+    let mut buffers = app.buffers.take();
     let limits = &app.config.limits;
     let bounds = Bounds {
         bytes_max: limits.write_body_bytes_max.0,
         key: ingest::limits::BODY_BYTES_MAX,
         rate_min: limits.body_rate_min.0,
-        memory: Some(&app.resources.bodies),
+        account: &scope.account,
+        waits_in: Some(&app.resources),
     };
-    let memory = body::receive(&parts.headers, body, &mut buffer, bounds).await?;
+    let memory = body::receive(&parts.headers, body, &mut buffers.body, bounds).await?;
     let decode = |rows: &mut Batch, key, limits: &ingest::Limits| {
-        remote_write::decompress(&buffer, &mut rows.bytes, limits)?;
+        remote_write::decompress(&buffers.body, &mut rows.bytes, limits)?;
         remote_write::decode(protocol, rows, key, &app.seen, limits)
     };
-    let stored = db.write(&scope, &mut batch, None, decode).await;
-    app.buffers.give((buffer, batch));
+    let is_large = remote_write::declared_len(&buffers.body) > LARGE_BYTES;
+    let stored = db.write(&scope, &mut buffers.batch, None, is_large, decode).await;
+    app.buffers.give(buffers);
     drop(memory);
     Ok(stored?)
 }
@@ -150,7 +155,8 @@ impl RequestWriter<'_> {
         params.only(known)?;
         let scope =
             scope::of_write(params, &request.headers, labels, app.config.limits.labels_per_series_max)?;
-        Ok(RequestWriter { db, scope: Scope { consistency, ..scope } })
+        let account = app.resources.ledger.account(Share::Writes);
+        Ok(RequestWriter { db, scope: Scope { consistency, account, ..scope } })
     }
 }
 

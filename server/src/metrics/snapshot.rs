@@ -7,7 +7,8 @@ use cluster::safety;
 use cluster::transport::{Kind, Refusal};
 use common::credentials::Expiry;
 use database::conditions::{Condition, Conditions};
-use database::{BODY_UNIT_BYTES, Database, Resources};
+use database::{Database, Resources};
+use model::Share;
 use model::clock::{Clock, Doubt};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, MetricEncoder};
@@ -108,7 +109,7 @@ impl Snapshot {
     }
 
     fn requests(&mut self, node: &NodeState) {
-        let Resources { queries, writes, bodies, .. } = node.resources;
+        let Resources { queries, writes, ledger, .. } = node.resources;
         collect! { self;
             /// Whether the node is ready for requests, as reported by /-/ready
             Gauge sarsen_ready = u8::from(node.is_ready);
@@ -124,8 +125,14 @@ impl Snapshot {
             Gauge sarsen_writes_waiting = writes.waiting();
             /// Writes rejected because they timed out in the queue
             Counter sarsen_writes_refused = writes.refused();
-            /// Memory reserved for the bodies of in-flight writes
-            Gauge sarsen_write_bodies_bytes = bodies.taken() * BODY_UNIT_BYTES;
+            /// Memory reserved for the bodies and batches of in-flight writes
+            Gauge sarsen_write_bodies_bytes = ledger.used(Share::Writes);
+            /// Memory that all shares together may use
+            Gauge sarsen_memory_budget_bytes = ledger.budget();
+            /// Memory in use, by share of the budget
+            Gauge sarsen_memory_used_bytes{share} = Share::ALL.map(|share| ([share.as_str()], ledger.used(share)));
+            /// Memory that each share of the budget may use
+            Gauge sarsen_memory_limit_bytes{share} = Share::ALL.map(|share| ([share.as_str()], ledger.limit(share)));
             /// Log lines that could not be written to standard error
             Counter sarsen_log_lines_dropped = stderr::dropped();
         }

@@ -24,7 +24,7 @@ pub use open::{Open, open, storage_options};
 use crate::app::App;
 use crate::config::{Config, Listen, Sources};
 use crate::http::serve;
-use crate::{clock, environment, http, reload, security, systemd};
+use crate::{clock, environment, http, memory, reload, security, systemd};
 use anyhow::Context;
 use database::{Database, Workers};
 use std::net::SocketAddr;
@@ -43,11 +43,18 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
     tokio::spawn(security::watch(app.security.clone(), app.config.clone()));
     reload::on_sighup(app.config.clone(), app.security.clone())?;
     environment::log(&app.config);
+    let ledger = app.resources.ledger.clone();
+    let watcher = std::thread::Builder::new().name("memory".to_owned());
+    watcher.spawn(move || memory::watch(&ledger)).context("starting threads")?;
     let (stop, stopped) = watch::channel(false);
     let serving = tokio::spawn(serve::serve(
         listener,
         http::router(app.clone()),
-        serve::Options { security: app.security.clone(), ..serve::Options::of(&app.config) },
+        serve::Options {
+            security: app.security.clone(),
+            ledger: app.resources.ledger.clone(),
+            ..serve::Options::of(&app.config)
+        },
         until(stopped.clone()),
     ));
 

@@ -9,7 +9,7 @@
 use super::token::{self, Token};
 use crate::app::App;
 use crate::config::{Auto, Bytes, Config, Listen, Secret};
-use crate::{VERSION, process, time};
+use crate::{VERSION, memory, process, time};
 use anyhow::{Context, bail};
 use cluster::control::NodeReport;
 use cluster::view::{Namespace, View};
@@ -190,6 +190,7 @@ fn cluster_options(
     options.hints.node_bytes_max = options.hints.bytes_max / 2;
     options.hints.age_max_ms = config.hints_expire.as_millis() as u64;
     options.fetch_bytes_max = config.limits.query_fetch_bytes_max.0;
+    options.ledger = app.resources.ledger.clone();
     options.repair.recent_interval_ms = config.repair_interval.as_millis() as u64;
     options.future_max = config.limits.future_max;
     options.clock = app.clock.clone();
@@ -233,6 +234,7 @@ fn open_engine(
     options.alone = view.nodes.len() == 1 || view.replication_factor == 1;
     options.retention_bytes = namespaces::size_limit(app.config.retention_bytes.0, view);
     options.identity = Some(identity);
+    options.ledger = app.resources.ledger.clone();
     let logged = Mutex::new(Instant::now());
     let progress = |p: storage::Progress| {
         app.progress(p.phase, p.done_bytes, p.total_bytes);
@@ -253,7 +255,7 @@ pub fn storage_options(
     vfs: &dyn Vfs,
 ) -> anyhow::Result<storage::Options> {
     let limits = &config.limits;
-    let memory = process::memory_bytes().unwrap_or(4 << 30);
+    let memory = memory::limit_bytes(limits);
     let total = vfs.space(&config.data_dir)?.total;
     let mut options = storage::Options::new(&config.data_dir, random);
     options.future_max_ms = time::millis(limits.future_max);

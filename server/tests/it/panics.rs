@@ -75,7 +75,13 @@ fn a_panic_in_the_middle_of_an_append_ends_the_process_and_loses_nothing_acknowl
     let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
 
     let engine = open(dir.path());
-    let selection = Selection { matchers: vec![], range: TimeRange::ALL, series_max: 10, shards: None };
+    let selection = Selection {
+        matchers: vec![],
+        range: TimeRange::ALL,
+        series_max: 10,
+        shards: None,
+        account: Default::default(),
+    };
     let found = engine.select(&selection).unwrap();
     let mut samples = Samples::default();
     let mut found: Vec<String> = (0..found.len())

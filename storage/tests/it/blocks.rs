@@ -38,7 +38,13 @@ fn first(engine: &Engine) -> Meta {
 }
 
 fn select(engine: &Engine, range: TimeRange) -> Result<Box<dyn SeriesSet>, Error> {
-    engine.select(&Selection { matchers: vec![], range, series_max: usize::MAX, shards: None })
+    engine.select(&Selection {
+        matchers: vec![],
+        range,
+        series_max: usize::MAX,
+        shards: None,
+        account: Default::default(),
+    })
 }
 
 /// Returns the number of unreadable series, and checks that all other series return only samples that were written.

@@ -50,8 +50,13 @@ fn flip(vfs: &dyn Vfs, path: &Path, at: u64, bit: u8) {
 
 /// Reads everything and returns the number of corruption errors. Checks that all returned samples are in `before`.
 fn errors(engine: &Engine, before: &BTreeMap<Labels, Plain>) -> usize {
-    let selection =
-        Selection { matchers: vec![], range: TimeRange::ALL, series_max: usize::MAX, shards: None };
+    let selection = Selection {
+        matchers: vec![],
+        range: TimeRange::ALL,
+        series_max: usize::MAX,
+        shards: None,
+        account: Default::default(),
+    };
     let set = match engine.select(&selection) {
         Ok(set) => set,
         Err(Error::Corrupt { .. }) => return 1,

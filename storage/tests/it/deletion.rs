@@ -36,7 +36,8 @@ fn delete(engine: &Engine, deletion: Arc<Deletion>) {
 
 /// Returns the results of the series, label values and label names queries.
 fn names(engine: &Engine, range: TimeRange) -> (Vec<Labels>, Vec<String>, Vec<String>) {
-    let query = LabelQuery { selectors: vec![], range, limit: None, shards: None };
+    let query =
+        LabelQuery { selectors: vec![], range, limit: None, shards: None, account: Default::default() };
     let series = engine.series(&query).unwrap().items;
     (series, engine.label_values("i", &query).unwrap().items, engine.label_names(&query).unwrap().items)
 }

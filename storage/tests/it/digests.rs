@@ -339,13 +339,20 @@ fn only_the_shards_that_are_asked_for_answer() {
             range: TimeRange::ALL,
             series_max: usize::MAX,
             shards: only.clone(),
+            account: Default::default(),
         };
         let set = engine.select(&selection).unwrap();
         let mine = (0..40).map(series).chain([labels("head", 1)]);
         let mine: Vec<_> = mine.filter(|l| engine.key().id(l.as_bytes()).shard(4) == shard).collect();
         assert_eq!(set.len(), mine.len());
         assert!((0..set.len()).all(|i| set.id(i).shard(4) == shard));
-        let query = model::LabelQuery { selectors: vec![], range: TimeRange::ALL, limit: None, shards: only };
+        let query = model::LabelQuery {
+            selectors: vec![],
+            range: TimeRange::ALL,
+            limit: None,
+            shards: only,
+            account: Default::default(),
+        };
         assert_eq!(engine.series(&query).unwrap().items.len(), mine.len());
         let values = engine.label_values("i", &query).unwrap().items;
         assert!(mine.iter().all(|l| values.contains(&l.get("i").unwrap().to_string())));

@@ -296,7 +296,13 @@ fn samples_of_a_series_whose_definition_was_damaged_are_counted_and_never_given_
 }
 
 fn warnings(engine: &storage::Engine, range: model::TimeRange) -> Vec<String> {
-    let selection = model::Selection { matchers: vec![], range, series_max: 10, shards: None };
+    let selection = model::Selection {
+        matchers: vec![],
+        range,
+        series_max: 10,
+        shards: None,
+        account: Default::default(),
+    };
     model::Source::select(engine, &selection).unwrap().warnings().to_vec()
 }
 
@@ -350,8 +356,13 @@ fn a_damaged_block_gives_an_error_and_never_other_samples() {
         vfs.add(Rule::new(Operation::Read, Fault::Flip).path(".block").percent(30));
         world.vfs = Arc::new(vfs);
         let engine = world.open();
-        let selection =
-            model::Selection { matchers: vec![], range: model::TimeRange::ALL, series_max: 10, shards: None };
+        let selection = model::Selection {
+            matchers: vec![],
+            range: model::TimeRange::ALL,
+            series_max: 10,
+            shards: None,
+            account: Default::default(),
+        };
         let read = model::Source::select(&*engine, &selection).and_then(|set| {
             let mut samples = model::Samples::default();
             (0..set.len()).try_for_each(|i| set.read(i, model::TimeRange::ALL, &mut samples))?;

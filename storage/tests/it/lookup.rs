@@ -81,7 +81,13 @@ fn a_range_selects_the_series_that_have_samples_in_it() {
     let found = read(&engine, &[], TimeRange::new(103, 104));
     assert_eq!(found.len(), 2);
     assert!(found.contains_key(&all[3]) && found.contains_key(&all[4]));
-    let query = LabelQuery { selectors: vec![], range: TimeRange::new(103, 104), limit: None, shards: None };
+    let query = LabelQuery {
+        selectors: vec![],
+        range: TimeRange::new(103, 104),
+        limit: None,
+        shards: None,
+        account: Default::default(),
+    };
     let zoned = LabelQuery { selectors: vec![vec![Matcher::equal("zone", "z1")]], ..query.clone() };
     for flushed in [false, true] {
         if flushed {
@@ -114,7 +120,13 @@ fn more_series_than_the_query_may_have_is_an_error_that_names_the_limit() {
     world.set_now(WINDOW);
     let engine = world.open();
     hosts(&engine);
-    let selection = Selection { matchers: vec![], range: TimeRange::ALL, series_max: 29, shards: None };
+    let selection = Selection {
+        matchers: vec![],
+        range: TimeRange::ALL,
+        series_max: 29,
+        shards: None,
+        account: Default::default(),
+    };
     match engine.select(&selection) {
         Err(Error::Limit { max: 29, got: 30, .. }) => {}
         Err(e) => panic!("another error: {e}"),
@@ -130,7 +142,13 @@ fn names_values_and_series_are_sorted_and_cut_at_the_limit() {
     let engine = world.open();
     let mut all = hosts(&engine);
     all.sort();
-    let query = |selectors, limit| LabelQuery { selectors, range: TimeRange::ALL, limit, shards: None };
+    let query = |selectors, limit| LabelQuery {
+        selectors,
+        range: TimeRange::ALL,
+        limit,
+        shards: None,
+        account: Default::default(),
+    };
     for flushed in [false, true] {
         if flushed {
             engine.flush_all().unwrap();
@@ -291,8 +309,13 @@ fn same_answers(steps: &[Step], cache_bytes: u64) -> Result<(), TestCaseError> {
                 let asked =
                     shards.map(|shard| [Shard(shard), Shard(3 - shard)].into_iter().collect::<ShardSet>());
                 let selectors = selectors(*number);
-                let query =
-                    LabelQuery { selectors: selectors.clone(), range, limit: *limit, shards: asked.clone() };
+                let query = LabelQuery {
+                    selectors: selectors.clone(),
+                    range,
+                    limit: *limit,
+                    shards: asked.clone(),
+                    account: Default::default(),
+                };
                 let found = look_up(&engines[0], &query);
                 prop_assert_eq!(&found, &look_up(&engines[1], &query));
                 for matchers in &selectors {

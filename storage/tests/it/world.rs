@@ -191,7 +191,13 @@ pub fn plain(samples: &Samples) -> Plain {
 
 /// Returns the samples in `range` of all matching series, by labels.
 pub fn read(engine: &Engine, matchers: &[Matcher], range: TimeRange) -> BTreeMap<Labels, Plain> {
-    let selection = Selection { matchers: matchers.to_vec(), range, series_max: usize::MAX, shards: None };
+    let selection = Selection {
+        matchers: matchers.to_vec(),
+        range,
+        series_max: usize::MAX,
+        shards: None,
+        account: Default::default(),
+    };
     let set = engine.select(&selection).unwrap();
     let mut all = BTreeMap::new();
     let mut samples = Samples::default();

@@ -7,7 +7,6 @@
 use model::{Batch, BatchSeries, Labels, Sink, Timestamp};
 use query::{Options, Params};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 const INTERVAL_MS: i64 = 15_000;
@@ -98,8 +97,7 @@ fn main() {
         "histogram_quantile(0.9, label_replace(many, \"le\", \"$1\", \"core\", \"(.*)\"))",
         "count_values(\"v\", many)",
     ] {
-        let cancel = Arc::new(AtomicBool::new(false));
-        let params = Params { cancel: Some(cancel.clone()), ..Params::default() };
+        let params = Params::default();
         let (answer, late) = std::thread::scope(|scope| {
             let (done, ended) = std::sync::mpsc::channel();
             let (engine, storage, params) = (&engine, &storage, &params);
@@ -109,7 +107,7 @@ fn main() {
             });
             let early = ended.recv_timeout(Duration::from_millis(150));
             let asked = Instant::now();
-            cancel.store(true, Relaxed);
+            params.account.cancel();
             let (answer, ended) = early.or_else(|_| ended.recv()).expect("the query sends its answer");
             (answer, ended.saturating_duration_since(asked))
         });

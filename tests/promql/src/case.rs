@@ -74,6 +74,7 @@ fn in_a_range(case: &Case, database: &Database, text: &str, at: i64) -> Result<(
     let answer = ask_range(database, text, at - MINUTE, at + MINUTE, MINUTE)?;
     let Value::Matrix(series) = &answer.value else { bail!("not a matrix: {:?}", answer.value) };
     ensure!(series.is_sorted_by(|a, b| a.0 < b.0), "series are not sorted by labels, or not unique");
+    let series: Vec<_> = series.iter().map(|(labels, points)| (labels.clone(), points.to_vec())).collect();
     let middle: Vec<_> = series
         .iter()
         .filter_map(|(labels, points)| Some((labels, &points.iter().find(|(t, _)| *t == at)?.1)))

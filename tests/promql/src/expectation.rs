@@ -191,7 +191,9 @@ impl Expectation {
                         self.steps.context("unexpected range vector, without `expect range vector`")?
                     }
                 };
-                self.check_matrix(got, steps)?;
+                let got: Vec<_> =
+                    got.iter().map(|(labels, points)| (labels.clone(), points.to_vec())).collect();
+                self.check_matrix(&got, steps)?;
             }
         }
         Ok(())
@@ -410,12 +412,8 @@ mod tests {
         let mut expected = Expectation::default();
         expected.add("a 1 _ 3", when).unwrap();
         let labels = script::series("a").unwrap().labels;
-        let matrix = |points: &[(i64, f64)]| {
-            Value::Matrix(vec![(
-                labels.clone(),
-                points.iter().map(|(t, v)| (*t, Point::Float(*v))).collect(),
-            )])
-        };
+        let matrix =
+            |points: &[(i64, f64)]| Value::Matrix(vec![(labels.clone(), points.iter().copied().collect())]);
         expected.check_value(&matrix(&[(0, 1.0), (20, 3.0)]), when).unwrap();
         expected.check_value(&matrix(&[(0, 1.0), (10, 3.0)]), when).unwrap_err();
         expected.check_value(&matrix(&[(0, 1.0)]), when).unwrap_err();

@@ -137,6 +137,7 @@ impl Ghosted {
             range: TimeRange::ALL,
             series_max: usize::MAX,
             shards: None,
+            account: Default::default(),
         };
         let Ok(set) = self.engine.select(&selection) else { return Ok(None) };
         let mut there = Rows::new();

@@ -2,11 +2,11 @@
 
 use super::answer::{ChunkOutcome, Incoming};
 use super::coordinator::{self, Coordinator, FailureReason, Mode, Outcome, Plan, ReplicaRead};
-use super::select::{Bounds, Effect, Event, over_bytes};
+use super::select::{Bounds, Effect, Event, count_received};
 use super::wire::{Body, Chunk, LookupKind, Question};
 use cluster_core::faults::{Mistake, planted};
 use cluster_core::view::View;
-use model::{Error, LabelQuery, Labels, Limited, ShardSet, labels};
+use model::{Account, Error, LabelQuery, Labels, Limited, Reservation, ShardSet, labels};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -19,6 +19,7 @@ pub struct Lookup {
     bounds: Bounds,
     coordinator: Coordinator,
     received: u64,
+    memory: Reservation,
     incoming: BTreeMap<u32, (Incoming, Collected)>,
     end: Option<Result<Limited<Vec<u8>>, Error>>,
 }
@@ -38,12 +39,13 @@ impl Lookup {
         let shards = query.shards.as_ref().unwrap_or(&all);
         let plan = Plan { digests: false, ..plan };
         let coordinator = Coordinator::new(&view, shards, plan.clone());
-        let incoming = BTreeMap::new();
-        Lookup { view, what, query, plan, bounds, coordinator, received: 0, incoming, end: None }
+        let (incoming, memory) = (BTreeMap::new(), query.account.charge(0));
+        Lookup { view, what, query, plan, bounds, coordinator, received: 0, memory, incoming, end: None }
     }
 
     /// Handles an event and returns the effects to perform.
     pub fn step(&mut self, now_ms: u64, event: Event) -> Vec<Effect> {
+        self.end = self.end.take().or_else(|| self.account().check().err().map(Err));
         if self.end.is_some() {
             return Vec::new();
         }
@@ -75,6 +77,10 @@ impl Lookup {
     /// Returns the time at which the next [`Event::Tick`] is due.
     pub fn wake_at_ms(&self) -> u64 {
         self.coordinator.wake_at_ms().unwrap_or(u64::MAX).min(self.plan.deadline_ms)
+    }
+
+    pub(super) fn account(&self) -> &Account {
+        &self.query.account
     }
 
     /// Returns whether the result is available.
@@ -128,10 +134,8 @@ impl Lookup {
     }
 
     fn chunk(&mut self, number: u32, bytes: &[u8]) -> Option<coordinator::Event> {
-        self.received += bytes.len() as u64;
-        let max = self.bounds.fetch_bytes_max;
-        if self.received > max {
-            self.end = Some(Err(over_bytes(max, self.received)));
+        if let Err(error) = count_received(&mut self.received, bytes.len(), &self.bounds, &mut self.memory) {
+            self.end = Some(Err(error));
             return None;
         }
         let (incoming, got) = self.incoming.get_mut(&number).filter(|(incoming, _)| incoming.open)?;

@@ -18,7 +18,7 @@ use cluster_core::machine::{Machine, Now};
 use cluster_core::placement::NodeId;
 use cluster_core::quorum::Consistency;
 use cluster_core::view::View;
-use model::Replica;
+use model::{Account, Replica};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -67,6 +67,8 @@ pub trait Reader {
     fn is_done(&self) -> bool;
     /// Returns whether the attempt failed because a replica has a different placement.
     fn is_behind(&self) -> bool;
+    /// Returns the account of the request.
+    fn account(&self) -> &Account;
 }
 
 macro_rules! reader {
@@ -83,6 +85,9 @@ macro_rules! reader {
             }
             fn is_behind(&self) -> bool {
                 <$name>::is_behind(self)
+            }
+            fn account(&self) -> &Account {
+                <$name>::account(self)
             }
         }
     )*};
@@ -137,7 +142,7 @@ pub struct LocalRead {
 enum LocalAccess {
     Direct(OwnAsk),
     /// An encoded request, which the local replica serves as it would for a peer.
-    Served(Vec<u8>),
+    Served(Vec<u8>, Account),
 }
 
 impl LocalRead {
@@ -153,9 +158,9 @@ impl LocalRead {
             LocalAccess::Direct(ask) => {
                 Event::Own(token, ask.perform(&view, replica, threads, &|| now_ms() >= deadline_ms))
             }
-            LocalAccess::Served(question) => {
+            LocalAccess::Served(question, account) => {
                 // `serve` fails only if the reader has stopped or the deadline has passed.
-                let _ = serve(&view, replica, &question, 1, now_ms, &mut emit);
+                let _ = serve(&view, replica, &question, 1, &account, now_ms, &mut emit);
                 Event::Failed(token, "the answer ended".to_owned())
             }
         }
@@ -291,7 +296,7 @@ impl<R: Reader> ClientRead<R> {
             effects.push(match effect {
                 select::Effect::Own(ask) => work(ask.number, LocalAccess::Direct(ask)),
                 select::Effect::Send { number, to, request, .. } if to == view.me => {
-                    work(number, LocalAccess::Served(request))
+                    work(number, LocalAccess::Served(request, self.readers[reader].account().clone()))
                 }
                 select::Effect::Send { number, to, request, timeout_ms } => {
                     *self.shared.0.lock().load.entry(to).or_default() += 1;

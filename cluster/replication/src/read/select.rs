@@ -20,7 +20,7 @@ use cluster_core::faults::{Mistake, planted};
 use cluster_core::placement::NodeId;
 use cluster_core::quorum::Consistency;
 use cluster_core::view::View;
-use model::{Error, Selection, SeriesId, Shard, ShardSet, TimeRange};
+use model::{Account, Busy, Error, Reservation, Selection, SeriesId, Shard, ShardSet, TimeRange};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
@@ -88,6 +88,8 @@ pub struct Select {
     coordinator: Coordinator,
     unpacker: Unpacker,
     received: u64,
+    /// Memory of the received chunks and of the tables that index them.
+    memory: Reservation,
     /// Cached digests of the local shards, taken before the shards are read.
     summary: Summary,
     /// Results of local selects. Usually there is one; damaged shards are read separately.
@@ -144,6 +146,7 @@ impl Select {
         Select {
             coordinator: Coordinator::new(&view, shards, plan.clone()),
             unpacker: Unpacker::new(view.key, view.shards()),
+            memory: selection.account.charge(0),
             view,
             selection,
             plan,
@@ -164,6 +167,7 @@ impl Select {
 
     /// Handles an event and returns the effects to perform.
     pub fn step(&mut self, now_ms: u64, event: Event) -> Vec<Effect> {
+        self.end = self.end.take().or_else(|| self.account().check().err().map(Err));
         if self.end.is_some() {
             return Vec::new();
         }
@@ -225,6 +229,10 @@ impl Select {
         self.plan.deadline_ms.min(fetch.heard_ms.saturating_add(hedge_delay))
     }
 
+    pub(super) fn account(&self) -> &Account {
+        &self.selection.account
+    }
+
     /// Returns whether [`Select::finish`] can be called.
     pub fn is_done(&self) -> bool {
         self.end.is_some()
@@ -271,6 +279,8 @@ impl Select {
             shards: self.view.shards(),
             warnings: union.warnings,
             differing: union.differing,
+            account: self.selection.account,
+            _memory: self.memory,
         })
     }
 
@@ -337,7 +347,9 @@ impl Select {
                 }
                 return Vec::new();
             }
-            OwnAnswer::Select(Err(error @ Error::Limit { .. })) => {
+            OwnAnswer::Select(Err(
+                error @ (Error::Limit { .. } | Error::Busy(Busy::Memory) | Error::Canceled),
+            )) => {
                 self.end = Some(Err(error));
                 return Vec::new();
             }
@@ -362,12 +374,8 @@ impl Select {
 
     /// Counts received bytes. If they exceed the limit, fails the read and returns false.
     fn count(&mut self, bytes: usize) -> bool {
-        self.received += bytes as u64;
-        let within = self.received <= self.bounds.fetch_bytes_max;
-        if !within {
-            self.end = Some(Err(over_bytes(self.bounds.fetch_bytes_max, self.received)));
-        }
-        within
+        let counted = count_received(&mut self.received, bytes, &self.bounds, &mut self.memory);
+        counted.map_err(|error| self.end = Some(Err(error))).is_ok()
     }
 
     fn over_series(&mut self, max: u64, got: u64) {
@@ -744,11 +752,18 @@ fn requests(groups: Vec<Group>) -> Vec<Vec<Group>> {
     requests
 }
 
-pub(super) fn over_bytes(max: u64, got: u64) -> Error {
-    Error::Limit {
-        what: "bytes fetched from other nodes by one query",
-        key: "limits.query_fetch_bytes_max",
-        max,
-        got,
+/// Adds a chunk of `bytes` to `received`, and reserves the memory for all chunks and for the values parsed from them.
+pub(super) fn count_received(
+    received: &mut u64,
+    bytes: usize,
+    bounds: &Bounds,
+    memory: &mut Reservation,
+) -> Result<(), Error> {
+    *received += bytes as u64;
+    let (max, got) = (bounds.fetch_bytes_max, *received);
+    if got > max {
+        let (what, key) = ("bytes fetched from other nodes by one query", "limits.query_fetch_bytes_max");
+        return Err(Error::Limit { what, key, max, got });
     }
+    memory.cover(2 * got as usize)
 }

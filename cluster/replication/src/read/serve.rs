@@ -8,7 +8,10 @@ use super::wire::{Body, CHUNK_BYTES, Chunk, Group, LookupKind, Question, push_di
 use crate::rows::Encoder;
 use cluster_core::faults::{Mistake, planted};
 use cluster_core::view::View;
-use model::{Batch, Error, Replica, Samples, Selection, SeriesSet, Shard, ShardSet, TimeRange, exemplar};
+use model::{
+    Account, Batch, Error, Replica, Samples, Selection, SeriesSet, Shard, ShardSet, TimeRange, exemplar,
+    memory,
+};
 use std::collections::BTreeMap;
 
 /// Signals that the receiver wants no more chunks, or that the request timed out.
@@ -27,12 +30,14 @@ pub fn serve(
     replica: &dyn Replica,
     request: &[u8],
     threads: usize,
+    account: &Account,
     now_ms: &(dyn Fn() -> u64 + Sync),
     emit: Emit<'_>,
 ) -> Result<(), Stop> {
-    let request = match Question::decode(request) {
-        Ok(request) => request,
-        Err(error) => return emit(Chunk::Refused(FailureReason::Malformed(error.to_string())).encode()),
+    let request = match Question::decode_within(request, account) {
+        Ok(Ok(request)) => request,
+        Err(error) => return emit(Chunk::Refused(FailureReason::Failed(error.to_string())).encode()),
+        Ok(Err(error)) => return emit(Chunk::Refused(FailureReason::Malformed(error.to_string())).encode()),
     };
     let epoch = view.epoch();
     let is_placed = !matches!(request.body, Body::Metadata { .. } | Body::Exemplars { .. });
@@ -42,12 +47,14 @@ pub fn serve(
         return emit(Chunk::Refused(why).encode());
     }
     let deadline = now_ms().saturating_add(request.timeout_ms);
-    let expired = move || now_ms() >= deadline;
+    let expired = move || now_ms() >= deadline || account.check().is_err();
     let mut answer = Answer { view, replica, threads, expired: &expired, emit };
     match answer.body(request.body) {
         Ok(()) => Ok(()),
         Err(End::Stop) => Err(Stop),
-        Err(End::Error(Error::Limit { max, got, .. })) => (answer.emit)(Chunk::Limit { max, got }.encode()),
+        Err(End::Error(Error::Limit { key, max, got, .. })) if key != memory::KEY => {
+            (answer.emit)(Chunk::Limit { max, got }.encode())
+        }
         Err(End::Error(error)) => {
             (answer.emit)(Chunk::Refused(FailureReason::Failed(error.to_string())).encode())
         }

@@ -1,10 +1,12 @@
 //! The result of a select: the local series plus the rows received from other replicas.
 
 use super::answer::Packed;
-use super::packed::Unpacker;
+use super::packed::{ROWS_MAX, Unpacker};
 use crate::rows;
 use cluster_core::faults::{Mistake, planted};
-use model::{Error, Labels, Samples, SeriesId, SeriesKey, SeriesSet, ShardSet, TimeRange, merge};
+use model::{
+    Account, Error, Labels, Reservation, Samples, SeriesId, SeriesKey, SeriesSet, ShardSet, TimeRange, merge,
+};
 use std::cell::RefCell;
 use std::sync::Arc;
 
@@ -26,6 +28,8 @@ pub struct Set {
     pub(super) shards: u32,
     pub(super) warnings: Vec<String>,
     pub(super) differing: ShardSet,
+    pub(super) account: Account,
+    pub(super) _memory: Reservation,
 }
 
 /// The location in `Set::chunks` of one fetched section of a series.
@@ -42,6 +46,9 @@ impl FetchedRows {
         FetchedRows { series, chunk: packed.chunk + chunks_before as u32, at: packed.at, len: packed.len }
     }
 }
+
+/// Size of a series above which decoding it is counted, and its buffers are not kept.
+const LARGE_SERIES_BYTES: usize = 1 << 20;
 
 thread_local! {
     /// Scratch buffers for decoding the parts of a series before merging them.
@@ -109,6 +116,10 @@ impl SeriesSet for Set {
                 Ok(())
             }
             _ => PARTS.with_borrow_mut(|all| {
+                // Each row is in its part and in the merged result.
+                let bytes = 2 * 16 * ROWS_MAX * parts.len();
+                let _room =
+                    (bytes > LARGE_SERIES_BYTES).then(|| self.account.reserve(bytes as u64)).transpose()?;
                 let count = parts.len() + usize::from(own.is_some());
                 all.resize_with(all.len().max(count), Samples::default);
                 for (part, samples) in parts.iter().zip(&mut all[..]) {
@@ -121,6 +132,9 @@ impl SeriesSet for Set {
                     first_wins(&mut all[..count]);
                 }
                 merge::merge(&all[..count].iter().collect::<Vec<_>>(), into);
+                if into.memory() > LARGE_SERIES_BYTES {
+                    all.clear();
+                }
                 Ok(())
             }),
         }

@@ -9,8 +9,8 @@ use super::coordinator::{FailureReason, Mode};
 use super::summary::{Compared, Piece, Summaries};
 use cluster_core::wire::{Malformed, Reader, Writer};
 use model::{
-    Exemplar, LabelQuery, MatchOp, Matcher, Metadata, MetricType, Selection, SeriesId, Shard, ShardSet,
-    TimeRange, exemplar, varint,
+    Account, Exemplar, LabelQuery, MatchOp, Matcher, Metadata, MetricType, Selection, SeriesId, Shard,
+    ShardSet, TimeRange, exemplar, regex, varint,
 };
 
 /// Format version, the first byte of every request.
@@ -208,13 +208,27 @@ impl Question {
 
     /// Decodes untrusted bytes.
     pub fn decode(bytes: &[u8]) -> Result<Question, Malformed> {
+        Question::decode_within(bytes, &Account::default()).expect("BUG: an unlimited account refused memory")
+    }
+
+    /// Like [`Question::decode`], for a request that is served in `account`. The outer error is the account's.
+    pub(super) fn decode_within(
+        bytes: &[u8],
+        account: &Account,
+    ) -> Result<Result<Question, Malformed>, model::Error> {
+        let mut room = Room { matchers: MATCHERS_MAX, bytes: MATCHER_BYTES_MAX, account, refused: None };
+        let question = Question::read(bytes, &mut room);
+        room.refused.map_or(Ok(question), Err)
+    }
+
+    fn read(bytes: &[u8], room: &mut Room) -> Result<Question, Malformed> {
         let mut r = Reader::new(bytes, "read request");
         let bad = r.malformed();
         if bytes.len() > CHUNK_BYTES_MAX || r.u8()? != VERSION {
             return Err(bad);
         }
         let (epoch, timeout_ms) = (r.u64()?, r.varint()?);
-        let mut room = Room { matchers: MATCHERS_MAX, bytes: MATCHER_BYTES_MAX };
+        let account = room.account.clone();
         let body = match r.u8()? {
             b'S' => {
                 let flags = r.u8()?;
@@ -222,12 +236,12 @@ impl Question {
                 let shards = Some(shards(&mut r)?);
                 let range = range(&mut r)?;
                 let series_max = usize::try_from(r.varint()?).map_err(|_| bad.clone())?;
-                let matchers = matchers(&mut r, &mut room)?;
+                let matchers = matchers(&mut r, room)?;
                 let summaries: Summaries = r.list(summary)?.into_iter().collect();
                 if flags > 3 || !summaries.is_empty() && mode == Mode::Whole {
                     return Err(bad);
                 }
-                let selection = Selection { matchers, range, series_max, shards };
+                let selection = Selection { matchers, range, series_max, shards, account };
                 Body::Select { selection, mode, damaged: flags & 2 == 2, summaries }
             }
             b'F' => Body::Fetch { range: range(&mut r)?, groups: r.list(group)? },
@@ -243,8 +257,8 @@ impl Question {
                 let range = range(&mut r)?;
                 let limit =
                     r.varint()?.checked_sub(1).map(usize::try_from).transpose().map_err(|_| bad.clone())?;
-                let selectors = selectors(&mut r, &mut room)?;
-                Body::Lookup { what, query: LabelQuery { selectors, range, limit, shards }, damaged }
+                let selectors = selectors(&mut r, room)?;
+                Body::Lookup { what, query: LabelQuery { selectors, range, limit, shards, account }, damaged }
             }
             b'M' => {
                 let (is_one, family) = (r.bool()?, r.string()?);
@@ -255,7 +269,7 @@ impl Question {
             }
             b'X' => {
                 let range = range(&mut r)?;
-                Body::Exemplars { selectors: selectors(&mut r, &mut room)?, range }
+                Body::Exemplars { selectors: selectors(&mut r, room)?, range }
             }
             _ => return Err(bad),
         };
@@ -438,12 +452,15 @@ fn group(r: &mut Reader<'_>) -> Result<Group, Malformed> {
 }
 
 /// The remaining budget for a request's matchers.
-struct Room {
+struct Room<'a> {
     matchers: usize,
     bytes: usize,
+    account: &'a Account,
+    /// The error of `account`, if that ended the decoding.
+    refused: Option<model::Error>,
 }
 
-impl Room {
+impl Room<'_> {
     fn take(&mut self, bytes: usize) -> Option<()> {
         self.matchers = self.matchers.checked_sub(1)?;
         self.bytes = self.bytes.checked_sub(bytes)?;
@@ -465,7 +482,7 @@ fn put_matchers(out: &mut Writer, matchers: &[Matcher]) {
     }
 }
 
-/// Decodes matchers. Regular expressions are sent as text and compiled here, within the limits of [`Matcher::new`].
+/// Decodes matchers. Regular expressions are sent as text and compiled here, within the limits of [`Matcher::within`].
 fn matchers(r: &mut Reader<'_>, room: &mut Room) -> Result<Vec<Matcher>, Malformed> {
     let count = r.count()?;
     let mut matchers = Vec::new();
@@ -479,7 +496,12 @@ fn matchers(r: &mut Reader<'_>, room: &mut Room) -> Result<Vec<Matcher>, Malform
         };
         let (name, value) = (r.string()?, r.string()?);
         room.take(name.len() + value.len()).ok_or(r.malformed())?;
-        matchers.push(Matcher::new(name, op, value).map_err(|_| r.malformed())?);
+        matchers.push(Matcher::within(name, op, value, room.account).map_err(|error| {
+            if let regex::Error::Account(refused) = error {
+                room.refused = Some(refused);
+            }
+            r.malformed()
+        })?);
     }
     Ok(matchers)
 }

@@ -115,7 +115,9 @@ fn floats(answer: Answer) -> Matrix {
     match answer.value {
         Value::Matrix(matrix) => matrix
             .into_iter()
-            .map(|(l, points)| (l.to_string(), points.into_iter().map(|(t, p)| (t, float(p))).collect()))
+            .map(|(l, points)| {
+                (l.to_string(), points.to_vec().into_iter().map(|(t, p)| (t, float(p))).collect())
+            })
             .collect(),
         Value::Vector(vector) => {
             vector.into_iter().map(|(l, t, p)| (l.to_string(), vec![(t, float(p))])).collect()

@@ -1,8 +1,6 @@
 //! Tests of whole queries: evaluation times, limits and annotations.
 
 use super::*;
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 fn counter() -> Memory {
     let values: Vec<f64> = (0..60).map(f64::from).collect();
@@ -30,7 +28,7 @@ fn a_pinned_selector_is_the_same_at_every_step() {
 fn an_instant_query_of_a_range_vector_gives_its_samples() {
     match instant(&counter(), "c[20s]", 35_000).unwrap().value {
         Value::Matrix(matrix) => {
-            let times: Vec<i64> = matrix[0].1.iter().map(|(t, _)| *t).collect();
+            let times: Vec<i64> = matrix[0].1.floats().map(|(t, _)| t).collect();
             assert_eq!(times, [20_000, 30_000]);
         }
         other => panic!("{other:?}"),
@@ -129,9 +127,28 @@ fn what_a_query_holds_is_given_back_as_it_goes() {
 
 #[test]
 fn a_canceled_query_stops() {
-    let params = Params { cancel: Some(Arc::new(AtomicBool::new(true))), ..Params::default() };
+    let params = Params::default();
+    params.account.cancel();
     let got = Engine::new(Options::default()).instant(&counter(), "c", Timestamp(0), &params);
     assert!(matches!(got, Err(Error::Canceled)));
+}
+
+#[test]
+fn a_query_that_needs_too_much_memory_fails_and_releases_it() {
+    let ledger = model::Ledger::new(4 << 20);
+    let joined = format!("label_join(c, 'a', '{}'{})", "x".repeat(5000), ", '__name__'".repeat(1000));
+    let nested = format!("{}time(){}", "time() + (".repeat(40), ")".repeat(40));
+    let expressions = vec!["c{a=~'[a-z]{1000}.*'}"; 20].join(" or ");
+    let rewritten = format!("label_replace(c, 'a', '', 'b', '{}')", "[a-z]{1000}".repeat(100));
+    for text in [joined, nested, expressions, rewritten] {
+        let params = Params { account: ledger.account(model::Share::Queries), ..Params::default() };
+        let (start, end) = (Timestamp(0), Timestamp(10_000));
+        let got = Engine::new(Options::default()).range(&counter(), &text, start, end, 1, &params);
+        let key = model::memory::KEY;
+        assert!(got.is_err_and(|error| error.to_string().contains(key)), "{}", &text[..30]);
+        drop(params);
+        assert_eq!(ledger.total(), 0);
+    }
 }
 
 #[test]

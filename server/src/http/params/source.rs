@@ -3,7 +3,7 @@
 //! The body is read for every method, and JSON is recognized by its content, because `curl -d` declares every body as
 //! a form. JSON is flattened: an array repeats its name, and `{"a":{"b":1}}` is `a.b=1`.
 
-use super::Params;
+use super::{PARAMS_MAX, Params, check_count};
 use crate::app::App;
 use crate::http::body::{self, Bounds};
 use crate::http::error::ApiError;
@@ -11,6 +11,8 @@ use crate::http::{scope, target};
 use axum::body::Body;
 use axum::http::request::Parts;
 use axum::http::{Method, header};
+use database::block_if;
+use model::Account;
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use std::fmt;
 
@@ -18,39 +20,54 @@ use std::fmt;
 const JSON_VALUES_MAX: usize = 10_000;
 const JSON_NAME_BYTES_MAX: usize = 256;
 
+/// Size above which a body is not parsed between other requests.
+const LARGE_BYTES: usize = 256 << 10;
+
+const PARAMS: &str = "parameters in one request";
+
 impl Params {
     /// Parses a query string or a URL-encoded form.
-    pub(super) fn decode(text: &[u8]) -> Params {
-        Params(form_urlencoded::parse(text).into_owned().collect())
+    pub(super) fn decode(text: &[u8]) -> Result<Params, ApiError> {
+        let pairs: Vec<_> = form_urlencoded::parse(text).into_owned().take(PARAMS_MAX + 1).collect();
+        check_count(PARAMS, pairs.len(), PARAMS_MAX).map(|()| Params(pairs))
     }
 
     /// Returns the parameters in the URL, for routes whose body is data.
-    pub fn of_url(request: &Parts) -> Params {
+    pub fn of_url(request: &Parts) -> Result<Params, ApiError> {
         Params::decode(target::query(&request.extensions, &request.uri).as_bytes())
     }
 
     /// Returns the parameters in the URL and the body. As in Go, a declared form of a `POST` or `PUT` takes precedence.
-    pub async fn receive(app: &App, request: &Parts, body: Body) -> Result<Params, ApiError> {
+    pub async fn receive(
+        app: &App,
+        request: &Parts,
+        body: Body,
+        account: &Account,
+    ) -> Result<Params, ApiError> {
         let limits = &app.config.limits;
         let bounds = Bounds {
             bytes_max: limits.query_form_bytes_max.0,
             key: "limits.query_form_bytes_max",
             rate_min: limits.body_rate_min.0,
-            memory: None,
+            account,
+            waits_in: None,
         };
         let mut bytes = Vec::new();
-        body::receive(&request.headers, body, &mut bytes, bounds).await?;
+        let _body = body::receive(&request.headers, body, &mut bytes, bounds).await?;
+        // Each byte is copied, and may become a replacement character of three bytes.
+        let _values = account.reserve(3 * bytes.len() as u64)?;
+        let is_large = bytes.len() > LARGE_BYTES;
         let kind = request.headers.get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
         let kind = kind.unwrap_or_default();
         let is = |media: &str| kind.split(';').next().unwrap_or_default().trim().eq_ignore_ascii_case(media);
         let is_multipart = is("multipart/form-data");
         let body = match bytes.trim_ascii_start() {
             [] => Params::default(),
-            [b'{', ..] => json(&bytes)?,
+            [b'{', ..] => block_if(is_large, || json(&bytes))?,
             _ if is_multipart => multipart(kind, &bytes).await?,
-            _ => Params::decode(&bytes),
+            _ => block_if(is_large, || Params::decode(&bytes))?,
         };
-        let url = Params::of_url(request);
+        let url = Params::of_url(request)?;
         scope::refuse_widening(&url, &body)?;
         let is_form = (is_multipart || is("application/x-www-form-urlencoded"))
             && [Method::POST, Method::PUT].contains(&request.method);
@@ -69,6 +86,7 @@ async fn multipart(kind: &str, body: &[u8]) -> Result<Params, ApiError> {
     while let Some(part) = parts.next_field().await.map_err(wrong)? {
         let name = part.name().unwrap_or_default().to_owned();
         pairs.push((name, part.text().await.map_err(wrong)?));
+        check_count(PARAMS, pairs.len(), PARAMS_MAX)?;
     }
     Ok(Params(pairs))
 }

@@ -4,6 +4,7 @@ use super::{Params, boolean};
 use crate::app::App;
 use crate::http::error::ApiError;
 use axum::extract::{FromRequest, Request};
+use model::Share;
 use serde::de::value::{Error, MapDeserializer};
 use serde::de::{DeserializeOwned, Deserializer, Error as _, IntoDeserializer, Visitor};
 use serde::{Deserialize, forward_to_deserialize_any};
@@ -23,7 +24,7 @@ impl FromRequest<Arc<App>> for Params {
 
     async fn from_request(request: Request, app: &Arc<App>) -> Result<Params, ApiError> {
         let (parts, body) = request.into_parts();
-        Params::receive(app, &parts, body).await
+        Params::receive(app, &parts, body, &app.resources.ledger.account(Share::Queries)).await
     }
 }
 
@@ -128,7 +129,7 @@ mod tests {
 
     #[test]
     fn values_are_read_as_the_types_of_their_fields() {
-        let parse = |text: &str| Params::decode(text.as_bytes()).parse::<OperationRequest>();
+        let parse = |text: &str| Params::decode(text.as_bytes()).unwrap().parse::<OperationRequest>();
         let (node, by) = (Some("007".into()), Some(String::new()));
         let expected = OperationRequest { node, by, factor: Some(3), dry_run: true, ..Default::default() };
         assert_eq!(parse("node=007&factor=3&dry_run=1&dry_run=1&epoch=null&by=").unwrap(), expected);

@@ -326,8 +326,13 @@ pub fn content(world: &World) -> Result<(), String> {
             };
             let shards: ShardSet = [shard].into_iter().collect();
             let matchers = env.values.matchers(0);
-            let selection =
-                Selection { matchers, range: TimeRange::ALL, series_max: usize::MAX, shards: Some(shards) };
+            let selection = Selection {
+                matchers,
+                range: TimeRange::ALL,
+                series_max: usize::MAX,
+                shards: Some(shards),
+                account: Default::default(),
+            };
             let set = engine.select(&selection).map_err(|e| e.to_string())?;
             let mut all = BTreeMap::new();
             for index in 0..set.len() {

@@ -107,7 +107,7 @@ fn answers_damaged(view: &View, replica: &dyn Replica, body: &[u8]) -> Option<St
         chunks += 1;
         Ok(())
     };
-    let _ = serve(view, replica, &request.encode(), 1, &|| 0, &mut emit);
+    let _ = serve(view, replica, &request.encode(), 1, &Default::default(), &|| 0, &mut emit);
     // Refusing all shards takes two chunks: the header and the end marker.
     (chunks > 2).then_some(text)
 }

@@ -153,12 +153,24 @@ impl Api {
             timeout: None,
         });
         let Some(what) = &wanted.what else {
-            let selections = [Selection { matchers, range, series_max: 100_000, shards: None }];
+            let selections = [Selection {
+                matchers,
+                range,
+                series_max: 100_000,
+                shards: None,
+                account: Default::default(),
+            }];
             let Some(source) = source else { return replica.select(&selections[0]).map(Found::Samples) };
             let mut sets = source.select_on(ReadExecutor::new(host), &selections).await?;
             return Ok(Found::Samples(Box::new(sets.remove(0))));
         };
-        let query = LabelQuery { selectors: vec![matchers], range, limit: None, shards: None };
+        let query = LabelQuery {
+            selectors: vec![matchers],
+            range,
+            limit: None,
+            shards: None,
+            account: Default::default(),
+        };
         let lookup = match source {
             Some(source) => Some(source.lookup_on(ReadExecutor::new(host), what.clone(), &query).await),
             None => None,

@@ -84,7 +84,8 @@ impl World {
             chunks.push_back(Ok(chunk));
             Ok(())
         };
-        serve(&self.view_of(node), &self.nodes[&node], request, 1, &|| 0, &mut emit).unwrap_or(());
+        serve(&self.view_of(node), &self.nodes[&node], request, 1, &Default::default(), &|| 0, &mut emit)
+            .unwrap_or(());
         if let Some((liar, tamper)) = self.tamper
             && liar == node
         {
@@ -119,7 +120,8 @@ impl World {
         order: &mut dyn FnMut(usize) -> usize,
     ) -> Result<Set, Error> {
         let matchers = vec![Matcher::equal("__name__", "m")];
-        let selection = Selection { matchers, range: RANGE, series_max: 1000, shards: None };
+        let selection =
+            Selection { matchers, range: RANGE, series_max: 1000, shards: None, account: Default::default() };
         let mut select =
             Select::new(Arc::new(self.view.clone()), selection, plan, Bounds { fetch_bytes_max });
         self.drive(&mut select, order);
@@ -133,7 +135,8 @@ impl World {
         plan: Plan,
         order: &mut dyn FnMut(usize) -> usize,
     ) -> Lookup {
-        let query = LabelQuery { selectors: vec![], range: RANGE, limit, shards: None };
+        let query =
+            LabelQuery { selectors: vec![], range: RANGE, limit, shards: None, account: Default::default() };
         let bounds = Bounds { fetch_bytes_max: 1 << 20 };
         let mut lookup = Lookup::new(Arc::new(self.view.clone()), what, query, plan, bounds);
         self.drive(&mut lookup, order);
@@ -350,6 +353,7 @@ fn a_long_series_travels_in_small_chunks() {
         range: RANGE,
         series_max: 10,
         shards: Some([Shard(0)].into_iter().collect()),
+        account: Default::default(),
     };
     let body = Body::Select { selection, mode: Mode::Whole, damaged: false, summaries: Summaries::new() };
     let request = Question { epoch: world.view.epoch(), timeout_ms: 1000, body }.encode();

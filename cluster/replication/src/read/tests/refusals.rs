@@ -153,7 +153,8 @@ fn who_is_silent_is_hedged_and_not_waited_for() {
 /// Runs a select until it sends its first fetch. Returns the select and the fetch's number, target and request.
 fn fetching(world: &World) -> (Select, u32, NodeId, Vec<u8>) {
     let matchers = vec![Matcher::equal("__name__", "m")];
-    let selection = Selection { matchers, range: RANGE, series_max: 1000, shards: None };
+    let selection =
+        Selection { matchers, range: RANGE, series_max: 1000, shards: None, account: Default::default() };
     let plan = Plan { deadline_ms: 60_000, ..world.plan() };
     let bounds = Bounds { fetch_bytes_max: 1 << 20 };
     let mut select = Select::new(Arc::new(world.view.clone()), selection, plan, bounds);
@@ -218,10 +219,16 @@ fn requests_round_trip_and_every_cut_is_refused() {
         range: TimeRange::ALL,
         series_max: 500_000,
         shards: Some(shards.clone()),
+        account: Default::default(),
     };
     let exemplars = Body::Exemplars { selectors: vec![matchers.clone(), vec![]], range: RANGE };
-    let query =
-        LabelQuery { selectors: vec![matchers, vec![]], range: RANGE, limit: Some(0), shards: Some(shards) };
+    let query = LabelQuery {
+        selectors: vec![matchers, vec![]],
+        range: RANGE,
+        limit: Some(0),
+        shards: Some(shards),
+        account: Default::default(),
+    };
     let group =
         Group { shard: Shard(9), labels: true, series: vec![model::SeriesId(1), model::SeriesId(u128::MAX)] };
     for body in [
@@ -247,7 +254,13 @@ fn requests_round_trip_and_every_cut_is_refused() {
 #[test]
 fn digests_of_an_own_copy_that_was_given_up_meanwhile_are_passed_over() {
     let world = World::new(3, 3, 4);
-    let selection = Selection { matchers: vec![], range: RANGE, series_max: 10, shards: None };
+    let selection = Selection {
+        matchers: vec![],
+        range: RANGE,
+        series_max: 10,
+        shards: None,
+        account: Default::default(),
+    };
     let bounds = Bounds { fetch_bytes_max: 1 << 20 };
     let mut select = Select::new(Arc::new(world.view.clone()), selection, world.plan(), bounds);
     select.step(0, Event::Tick);

@@ -79,6 +79,7 @@ fn selection() -> Selection {
         range: RANGE,
         series_max: 2000,
         shards: None,
+        account: Default::default(),
     }
 }
 
@@ -111,7 +112,13 @@ fn nobody_is_asked_for_what_is_past_its_retention_and_there_is_nothing() {
     let (source, asker) = source_since(world(), 15);
     let past = Selection { range: TimeRange::new(0, 14), ..selection() };
     assert!(source.select(&past).unwrap().is_empty());
-    let query = LabelQuery { selectors: vec![], range: past.range, limit: None, shards: None };
+    let query = LabelQuery {
+        selectors: vec![],
+        range: past.range,
+        limit: None,
+        shards: None,
+        account: Default::default(),
+    };
     assert!(source.series(&query).unwrap().items.is_empty());
     assert!(source.label_names(&query).unwrap().items.is_empty());
     assert!(source.label_values("s", &query).unwrap().items.is_empty());
@@ -128,7 +135,13 @@ fn one_node_gone_or_silent_is_not_noticed() {
         world.fates.insert(NodeId(2), fate);
         let (source, _) = source(world);
         assert_eq!(content(&*source.select(&selection()).unwrap()).len(), 2001, "{fate:?}");
-        let query = LabelQuery { selectors: vec![], range: RANGE, limit: None, shards: None };
+        let query = LabelQuery {
+            selectors: vec![],
+            range: RANGE,
+            limit: None,
+            shards: None,
+            account: Default::default(),
+        };
         assert_eq!(source.series(&query).unwrap().items.len(), 1000);
         assert_eq!(source.label_values("s", &query).unwrap().items.len(), 1000);
         assert_eq!(source.label_names(&query).unwrap().items, ["__name__", "s"]);

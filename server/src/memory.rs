@@ -1,0 +1,57 @@
+//! Derives the memory budget from the process's limit, and compares the ledger with the memory really in use.
+
+use crate::config::{Bytes, Limits};
+use crate::process;
+use model::{Ledger, Share};
+use std::time::Duration;
+
+/// Assumed speed at which a process can touch new memory, in bytes per millisecond.
+const GROWTH_BYTES_PER_MS: u64 = 4 << 20;
+
+/// Returns the memory that the process may use.
+pub fn limit_bytes(limits: &Limits) -> u64 {
+    limits.memory_bytes_max.or(|| Bytes(process::memory_bytes().unwrap_or(4 << 30))).0
+}
+
+/// Creates the node's ledger. A quarter of the memory is left for the program, its stacks and the kernel's buffers.
+pub fn ledger(limits: &Limits) -> Ledger {
+    Ledger::new(limit_bytes(limits) / 4 * 3)
+}
+
+pub fn describe(ledger: &Ledger) -> api::Memory {
+    let describe = |share: Share| api::MemoryShare {
+        name: share.as_str().to_owned(),
+        used_bytes: ledger.used(share),
+        limit_bytes: ledger.limit(share),
+    };
+    api::Memory { budget_bytes: ledger.budget(), shares: Share::ALL.map(describe).into() }
+}
+
+/// Watches the resident memory for the life of the process. Blocks.
+///
+/// The allocator keeps freed pages for ten seconds, in each of its arenas. When memory gets scarce they are returned
+/// to the kernel at once. Any remainder that no reservation explains is counted as [`Share::Other`], so that a wrong
+/// estimate leads to the usual relief instead of the kernel's OOM killer.
+pub fn watch(ledger: &Ledger) {
+    let (budget, mut other) = (ledger.budget(), ledger.charge(Share::Other, 0));
+    while let Some(mut resident) = process::anonymous_bytes() {
+        let explained = || ledger.total().saturating_sub(other.bytes()) + budget / 12;
+        let (before, mut unexplained) = (explained(), 0);
+        if resident > before.max(budget / 4 * 3) {
+            purge();
+            resident = process::anonymous_bytes().unwrap_or(resident);
+            unexplained = resident.saturating_sub(before.max(explained()));
+        }
+        other.set(unexplained);
+        let safe_ms = budget.saturating_sub(resident) / GROWTH_BYTES_PER_MS;
+        std::thread::park_timeout(Duration::from_millis(safe_ms.clamp(10, 1000)));
+    }
+}
+
+/// Returns the allocator's unused pages to the kernel.
+#[expect(unsafe_code, reason = "the name ends in NUL, and this command reads and writes no value")]
+fn purge() {
+    // Index 4096 stands for all arenas.
+    let (name, none) = (c"arena.4096.purge", std::ptr::null_mut());
+    unsafe { tikv_jemalloc_sys::mallctl(name.as_ptr(), none, none.cast(), none, 0) };
+}
