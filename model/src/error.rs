@@ -101,6 +101,10 @@ pub enum Busy {
         "the samples are from the future by this machine's clock, and it is not yet known which clock is wrong"
     )]
     ClockUncertain,
+    #[error(
+        "the write must wait until a flush or other work has released memory (`limits.memory_bytes_max`)"
+    )]
+    HeadFull,
     #[error("the disk is behind with the write-ahead log")]
     LogBacklog,
     #[error("the disks did not confirm this write in time (`limits.write_timeout`)")]

@@ -1,7 +1,7 @@
 //! The operations that a cluster needs from one node's engine, in addition to [`Sink`] and [`Source`].
 
 use crate::{
-    Appended, Batch, Deletion, Digest, Error, SealedBlocks, SeriesId, Shard, Sink, Source, TimeRange,
+    Appended, Batch, Deletion, Digest, Error, Ledger, SealedBlocks, SeriesId, Shard, Sink, Source, TimeRange,
 };
 use std::sync::Arc;
 
@@ -20,6 +20,16 @@ pub trait Replica: Sink + Source {
         only: Option<&[u32]>,
         deleted: i64,
     ) -> Result<Appended, Error>;
+
+    /// Like [`Replica::append_replicated`], for rows that fill a gap. Their series take no place under the series limit.
+    fn append_repaired(&self, batch: &Arc<Batch>, deleted: i64) -> Result<Appended, Error> {
+        self.append_replicated(batch, None, deleted)
+    }
+
+    /// Returns the ledger in which work on this replica counts its memory.
+    fn ledger(&self) -> Ledger {
+        Ledger::unlimited()
+    }
 
     /// Returns the number of the last deletion that was durably applied.
     fn deleted(&self) -> i64;
@@ -69,7 +79,7 @@ pub trait Replica: Sink + Source {
         false
     }
 
-    /// Returns whether the replica currently rejects new series because it holds the maximum number.
+    /// Returns whether the replica currently rejects all new series, or those of a fast growing metric.
     fn is_at_series_limit(&self) -> bool {
         false
     }

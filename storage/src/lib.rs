@@ -23,8 +23,8 @@ mod wal;
 
 pub use ::block::{self, Error, Result, codec, faults};
 pub use engine::{
-    Amount, Cardinality, Compacted, Durability, Engine, Lowered, LoweredLimits, Maintained, Options,
-    Progress, ScrubProgress, Snapshot, Stats, pace,
+    Amount, Cardinality, Compacted, Durability, Engine, Explosion, Lowered, LoweredLimits, Maintained,
+    Options, Progress, ScrubProgress, SeriesLimit, Snapshot, Stats, pace,
 };
 pub use identity::Identity;
 

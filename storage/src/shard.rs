@@ -5,7 +5,7 @@
 //! a shard lock.
 
 use crate::block;
-use crate::engine::Digests;
+use crate::engine::{Counted, Digests};
 use crate::head::Head;
 use disk::log::{Log, Position};
 use model::TimeRange;
@@ -29,6 +29,8 @@ impl ShardStore {
 /// The state protected by a shard's lock.
 pub(crate) struct State {
     pub head: Head,
+    /// The part of the node's totals that `head` accounts for.
+    pub counted: Counted,
     /// The WAL that this shard's records are appended to.
     pub log: Arc<Log>,
     /// Current WAL generation. A shard's records are logged in generation order.
@@ -95,6 +97,11 @@ impl State {
             self.changed(now, range);
         }
         true
+    }
+
+    /// Returns the greatest timestamp in the head and the blocks.
+    pub fn newest(&self) -> Option<i64> {
+        self.blocks.iter().map(|block| block.meta().span.max.0).chain(self.head.newest).max()
     }
 
     /// Returns whether all of `blocks` are still in the shard's block list.

@@ -1,11 +1,11 @@
 //! Writes a block.
 
 use super::format::{FORMAT_VERSION, Footer, HEAD_LEN, MAGIC};
-use super::output::{DeferredSection, Output};
+use super::output::{DeferredSection, Output, Synced};
+use super::pending::Pending;
 use super::series::{self, Offsets, Pair};
 use super::windows::{self, WindowDigests};
-use super::{Header, Meta, column, extras, index, order, symbols};
-use crate::codec::{CHUNK_MAX, floats};
+use super::{Header, Meta, index, order, symbols};
 use crate::{Error, Result};
 use disk::Vfs;
 use foldhash::{HashMap, HashMapExt};
@@ -13,36 +13,57 @@ use model::{Labels, Samples, SeriesId, SeriesKey, TimeRange, varint};
 use std::collections::hash_map::Entry;
 use std::path::{Path, PathBuf};
 
-/// Streams series into a block file. Sample data is written as it is added; labels and offsets stay in memory.
+/// Peak memory per series, label of a series, and distinct label, while the index is encoded.
+const SERIES_BYTES: usize = 256;
+const PAIR_BYTES: usize = 24;
+const LABEL_BYTES: usize = 256;
+/// Number of copies of a label's text while the index is encoded, including the spare capacity of their buffers.
+const TEXT_COPIES: usize = 6;
+
+/// Streams series into a block file. Sample data is written after each series; labels and offsets stay in memory.
 pub struct Builder<'a> {
     header: Header,
     path: PathBuf,
     output: Output<'a>,
     times: DeferredSection<'a>,
-    columns: Columns,
+    /// Offsets of the timestamp columns, by the hashes of their directory and their chunks. The columns of a long block
+    /// are too large to keep in memory for comparison.
+    columns: HashMap<[SeriesId; 2], usize>,
     extras: DeferredSection<'a>,
-    symbols: HashMap<Box<str>, u32>,
-    /// Labels and offsets of each series. Symbols are numbered in order of first appearance until `finish` sorts them.
+    symbols: HashMap<Box<str>, Symbol>,
+    /// Labels and offsets of each series. Symbols are numbered in order of first appearance until `stage` sorts them.
     series: Vec<(Vec<Pair>, Offsets)>,
+    /// Memory that encoding the index will take.
+    index_bytes: usize,
     last: Option<Labels>,
+    /// The samples of the series `last`, if it has any.
+    pending: Option<Pending>,
     span: TimeRange,
     samples: u64,
     histograms: u64,
     chunks: u64,
     window_ms: i64,
     windows: WindowDigests,
-    chunk: Vec<u8>,
-    lengths: Vec<u8>,
 }
 
-/// Deduplicates timestamp columns by a keyed 128-bit hash, like series ids. The columns of a long block are too large
-/// to keep in memory for comparison.
-struct Columns {
-    key: SeriesKey,
-    places: HashMap<SeriesId, usize>,
-    bytes: Vec<u8>,
-    /// Timestamps and offset of the previous series' column, which the next series usually shares.
-    last: (Vec<i64>, usize),
+struct Symbol {
+    number: u32,
+    /// The label name under which the symbol was last used as a value. Each name adds a key to the index.
+    name: Option<u32>,
+}
+
+/// A complete block under a temporary name. The file is deleted on drop.
+pub struct Staged<'a> {
+    file: Synced<'a>,
+    meta: Meta,
+}
+
+impl Staged<'_> {
+    /// Durably gives the block its name.
+    pub fn publish(self) -> Result<Meta> {
+        self.file.rename(&self.meta.path)?;
+        Ok(self.meta)
+    }
 }
 
 impl<'a> Builder<'a> {
@@ -57,25 +78,20 @@ impl<'a> Builder<'a> {
             header,
             output,
             times: DeferredSection::new(vfs, path.with_extension("times.tmp")),
-            columns: Columns {
-                key: SeriesKey::of_cluster(header.id),
-                places: HashMap::new(),
-                bytes: Vec::new(),
-                last: (Vec::new(), 0),
-            },
+            columns: HashMap::new(),
             extras: DeferredSection::new(vfs, path.with_extension("extras.tmp")),
             path,
             symbols: HashMap::new(),
             series: Vec::new(),
+            index_bytes: 0,
             last: None,
+            pending: None,
             span: TimeRange::new(i64::MAX, i64::MIN),
             samples: 0,
             histograms: 0,
             chunks: 0,
             window_ms,
             windows: WindowDigests::new(window_ms),
-            chunk: Vec::new(),
-            lengths: Vec::new(),
         })
     }
 
@@ -86,97 +102,115 @@ impl<'a> Builder<'a> {
         self.extras.keep_free(bytes);
     }
 
-    /// Adds the next series in [`order`]. `id` is the hash of its labels. Timestamps must be strictly ascending and
-    /// within the header's range. A series without samples is skipped.
+    /// Adds samples of the next series in [`order`], or later samples of the previous series. `id` is the hash of the
+    /// labels. Timestamps must be strictly ascending and within the header's range. A series without samples is skipped.
     pub fn add(&mut self, id: SeriesId, labels: &Labels, samples: &Samples) -> Result<()> {
-        assert!(
-            self.last.as_ref().is_none_or(|last| order(last, labels).is_lt()),
-            "BUG: {labels} was added to a block after {:?}",
-            self.last
-        );
-        self.last = Some(labels.clone());
-        if samples.is_empty() {
-            return Ok(());
-        }
-        if self.series.len() >= u32::MAX as usize {
-            return Err(too_large("series of one block", self.series.len() as u64));
-        }
-        let mut places = Offsets::default();
-        let base = self.header.range.min.0;
-        if let (Some(&first), Some(&last)) = (samples.timestamps.first(), samples.timestamps.last()) {
-            assert!(samples.timestamps.is_sorted_by(|a, b| a < b), "BUG: {labels} has unsorted samples");
-            assert_eq!(samples.timestamps.len(), samples.values.len(), "BUG: columns of different length");
-            self.widen(first, last);
-            places.column = Some(self.columns.place(&samples.timestamps, base, &mut self.times)?);
-            places.values = self.add_values(&samples.values)?;
-        }
-        if let (Some(first), Some(last)) = (samples.histograms.first(), samples.histograms.last()) {
+        if self.last.as_ref() != Some(labels) {
             assert!(
-                samples.histograms.is_sorted_by(|a, b| a.0 < b.0),
-                "BUG: {labels} has unsorted histograms"
+                self.last.as_ref().is_none_or(|last| order(last, labels).is_lt()),
+                "BUG: {labels} was added to a block after {:?}",
+                self.last
             );
-            self.widen(first.0, last.0);
+            self.end_series()?;
+            self.last = Some(labels.clone());
         }
-        if extras::needed(samples) {
-            places.extras = Some(self.extras.put(|out| extras::encode(samples, base, out))?);
-        }
-        let mut pairs = Vec::new();
-        for (name, value) in labels.iter() {
-            pairs.push((self.intern(name)?, self.intern(value)?));
-        }
-        self.series.push((pairs, places));
-        self.windows.add(id, samples);
-        self.samples += (samples.timestamps.len() + samples.histograms.len()) as u64;
-        self.histograms += samples.histograms.len() as u64;
-        self.chunks += samples.timestamps.len().div_ceil(CHUNK_MAX) as u64;
-        Ok(())
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.series.is_empty()
-    }
-
-    fn widen(&mut self, first: i64, last: i64) {
+        let Samples { timestamps, histograms, .. } = samples;
+        let first = timestamps.first().into_iter().chain(histograms.first().map(|h| &h.0)).min();
+        let last = timestamps.last().into_iter().chain(histograms.last().map(|h| &h.0)).max();
+        let (Some(&first), Some(&last)) = (first, last) else { return Ok(()) };
+        let mut pending = match self.pending.take() {
+            Some(pending) => pending,
+            None => self.begin_series(labels)?,
+        };
+        let is_sorted = timestamps.is_sorted_by(|a, b| a < b) && pending.last.replace(last) < Some(first);
+        assert!(is_sorted, "BUG: {labels} has unsorted samples");
+        assert!(histograms.is_sorted_by(|a, b| a.0 < b.0), "BUG: {labels} has unsorted histograms");
+        assert_eq!(timestamps.len(), samples.values.len(), "BUG: columns of different length");
         let range = self.header.range;
         assert!(
             range.contains(first) && range.contains(last),
             "BUG: samples outside of the block's {range:?}"
         );
-        self.span = TimeRange::new(self.span.min.0.min(first), self.span.max.0.max(last));
+        self.span = self.span.hull(TimeRange::new(first, last));
+        pending.push(samples, range.min.0);
+        self.pending = Some(pending);
+        self.windows.add(id, samples);
+        self.samples += (timestamps.len() + histograms.len()) as u64;
+        self.histograms += histograms.len() as u64;
+        Ok(())
     }
 
-    /// Writes the lengths of all value chunks but the last, then the chunks. Returns their range in the section.
-    fn add_values(&mut self, values: &[f64]) -> Result<std::ops::Range<usize>> {
-        let Builder { output, chunk: chunks, lengths, .. } = self;
-        let at = output.len() as usize - HEAD_LEN;
-        chunks.clear();
-        lengths.clear();
-        let mut last = 0;
-        for (number, chunk) in values.chunks(CHUNK_MAX).enumerate() {
-            if number > 0 {
-                varint::put(lengths, (chunks.len() - last) as u64);
-                last = chunks.len();
-            }
-            floats::encode(chunk, chunks);
+    pub fn is_empty(&self) -> bool {
+        self.samples == 0
+    }
+
+    /// Estimates the peak memory needed to finish the block now, apart from a few MiB of buffers.
+    pub fn memory(&self) -> usize {
+        self.index_bytes + self.pending.as_ref().map_or(0, Pending::memory)
+    }
+
+    fn begin_series(&mut self, labels: &Labels) -> Result<Pending> {
+        if self.series.len() >= u32::MAX as usize {
+            return Err(too_large("series of one block", self.series.len() as u64));
         }
-        output.put(lengths)?;
-        output.put(chunks)?;
-        Ok(at..output.len() as usize - HEAD_LEN)
+        let mut pending = Pending::default();
+        for (name, value) in labels.iter() {
+            let number = self.intern(name, None)?;
+            pending.labels.push((number, self.intern(value, Some((number, name.len())))?));
+        }
+        self.index_bytes += SERIES_BYTES + PAIR_BYTES * pending.labels.len();
+        Ok(pending)
     }
 
-    fn intern(&mut self, text: &str) -> Result<u32> {
-        if let Some(&number) = self.symbols.get(text) {
-            return Ok(number);
+    /// Writes the pending series, if there is one.
+    fn end_series(&mut self) -> Result<()> {
+        let Some(mut pending) = self.pending.take() else { return Ok(()) };
+        let (base, mut places) = (self.header.range.min.0, Offsets::default());
+        pending.end(base);
+        if let Some(directory) = pending.column.directory(base) {
+            let (key, parts) =
+                (SeriesKey::of_cluster(self.header.id), [&directory[..], &pending.column.chunks]);
+            places.column = Some(match self.columns.entry(parts.map(|part| key.id(part))) {
+                Entry::Occupied(known) => *known.get(),
+                Entry::Vacant(new) => *new.insert(self.times.put(&parts)?.start),
+            });
+            let at = self.output.len() as usize - HEAD_LEN;
+            self.output.put(&pending.lengths)?;
+            self.output.put(&pending.values)?;
+            places.values = at..self.output.len() as usize - HEAD_LEN;
+        }
+        places.extras = pending.extras.finish(|parts| self.extras.put(parts)).transpose()?;
+        self.chunks += pending.chunks;
+        self.series.push((pending.labels, places));
+        Ok(())
+    }
+
+    /// Returns the symbol number of a label name, or of a value together with the number and length of its name.
+    fn intern(&mut self, text: &str, name: Option<(u32, usize)>) -> Result<u32> {
+        let bytes = LABEL_BYTES + TEXT_COPIES * (text.len() + name.map_or(0, |name| name.1));
+        let name = name.map(|name| name.0);
+        if let Some(symbol) = self.symbols.get_mut(text) {
+            if name.is_some() && std::mem::replace(&mut symbol.name, name) != name {
+                self.index_bytes += bytes;
+            }
+            return Ok(symbol.number);
         }
         let count = self.symbols.len();
         let number = u32::try_from(count)
             .map_err(|_| too_large("label names and values of one block", count as u64))?;
-        self.symbols.insert(text.into(), number);
+        self.symbols.insert(text.into(), Symbol { number, name });
+        self.index_bytes += bytes;
         Ok(number)
     }
 
     /// Completes the file and makes it durable. An interrupted call leaves only `.tmp` files or the complete block.
     pub fn finish(self) -> Result<Meta> {
+        self.stage()?.publish()
+    }
+
+    /// Completes the file under its temporary name, and frees the builder's memory.
+    pub fn stage(mut self) -> Result<Staged<'a>> {
+        self.end_series()?;
         let Builder { header, path, mut output, times, extras, symbols, series, .. } = self;
         let mut ends = vec![output.len()];
         times.move_to(&mut output)?;
@@ -185,7 +219,8 @@ impl<'a> Builder<'a> {
         ends.push(output.len());
 
         // Renumber the symbols in sorted order, so that similar symbols are adjacent.
-        let mut sorted: Vec<(&str, u32)> = symbols.iter().map(|(text, &number)| (&**text, number)).collect();
+        let mut sorted: Vec<(&str, u32)> =
+            symbols.iter().map(|(text, symbol)| (&**text, symbol.number)).collect();
         sorted.sort_unstable();
         let mut numbers = vec![0; sorted.len()];
         sorted.iter().enumerate().for_each(|(new, &(_, old))| numbers[old as usize] = new as u32);
@@ -193,6 +228,9 @@ impl<'a> Builder<'a> {
         let mut table_of_symbols = Vec::new();
         symbols::encode(&texts, &mut table_of_symbols)
             .ok_or_else(|| too_large("bytes of labels in one block", u64::MAX))?;
+        output.put(&table_of_symbols)?;
+        ends.push(output.len());
+        drop(table_of_symbols);
 
         let (mut labels, places): (Vec<Vec<Pair>>, Vec<Offsets>) = series.into_iter().unzip();
         for pair in labels.iter_mut().flatten() {
@@ -201,7 +239,7 @@ impl<'a> Builder<'a> {
         let (shapes, table, groups) = series_table(&labels, &places)
             .ok_or_else(|| too_large("bytes of the series table of one block", u64::MAX))?;
         let (fst, postings) = index::encode(&texts, &labels);
-        for section in [table_of_symbols, shapes, table, groups, fst, postings] {
+        for section in [shapes, table, groups, fst, postings] {
             output.put(&section)?;
             ends.push(output.len());
         }
@@ -218,34 +256,15 @@ impl<'a> Builder<'a> {
             samples: self.samples,
             histograms: self.histograms,
             chunks: self.chunks,
-            columns: self.columns.places.len() as u64,
+            columns: self.columns.len() as u64,
             digest: Some(self.windows.total()),
             window_ms: self.window_ms,
             windows: (windows.len() / windows::ENTRY) as u64,
             checksums: crc32fast::hash(&tail),
         };
         tail.extend(footer.encode());
-        let len = output.finish(&tail, &path)?;
-        Ok(footer.meta(&path, len as usize))
-    }
-}
-
-impl Columns {
-    /// Returns the offset of the column with these timestamps, appending the column if it is new.
-    fn place(&mut self, timestamps: &[i64], base: i64, times: &mut DeferredSection<'_>) -> Result<usize> {
-        if self.last.0 == timestamps {
-            return Ok(self.last.1);
-        }
-        self.bytes.clear();
-        self.bytes.extend(timestamps.iter().flat_map(|t| t.to_le_bytes()));
-        let at = match self.places.entry(self.key.id(&self.bytes)) {
-            Entry::Occupied(known) => *known.get(),
-            Entry::Vacant(new) => *new.insert(times.put(|out| column::encode(timestamps, base, out))?.start),
-        };
-        self.last.0.clear();
-        self.last.0.extend_from_slice(timestamps);
-        self.last.1 = at;
-        Ok(at)
+        let meta = footer.meta(&path, output.len() as usize + tail.len());
+        Ok(Staged { file: output.finish(&tail)?, meta })
     }
 }
 

@@ -12,24 +12,41 @@ use crate::codec::{CHUNK_MAX, times};
 use model::{Input, TimeRange, varint};
 use std::ops::Range;
 
-/// Appends a column of sorted timestamps.
-pub(super) fn encode(timestamps: &[i64], base: i64, out: &mut Vec<u8>) {
-    let (Some(&first), Some(&last)) = (timestamps.first(), timestamps.last()) else { return };
-    varint::put(out, timestamps.len() as u64);
-    varint::put(out, varint::zigzag(first.wrapping_sub(base)));
-    let mut before = first;
-    for chunk in timestamps.chunks(CHUNK_MAX).skip(1) {
-        varint::put(out, chunk[0].wrapping_sub(before) as u64);
-        before = chunk[0];
+/// Encodes a column chunk by chunk.
+#[derive(Default)]
+pub(super) struct Encoder {
+    /// First timestamp and encoded length of each chunk.
+    entries: Vec<(i64, usize)>,
+    count: usize,
+    last: i64,
+    pub chunks: Vec<u8>,
+}
+
+impl Encoder {
+    /// Appends a chunk of sorted timestamps, which must be full unless it is the last.
+    pub fn push(&mut self, chunk: &[i64]) {
+        let at = self.chunks.len();
+        times::encode(chunk, chunk[0], &mut self.chunks);
+        self.entries.push((chunk[0], self.chunks.len() - at));
+        (self.count, self.last) = (self.count + chunk.len(), chunk[chunk.len() - 1]);
     }
-    varint::put(out, last.wrapping_sub(before) as u64);
-    let mut chunks = Vec::new();
-    for chunk in timestamps.chunks(CHUNK_MAX) {
-        let at = chunks.len();
-        times::encode(chunk, chunk[0], &mut chunks);
-        varint::put(out, (chunks.len() - at) as u64);
+
+    /// Returns the directory, which precedes the chunks, or `None` if the column is empty.
+    pub fn directory(&self, base: i64) -> Option<Vec<u8>> {
+        let (mut out, mut before) = (Vec::new(), self.entries.first()?.0);
+        varint::put(&mut out, self.count as u64);
+        varint::put(&mut out, varint::zigzag(before.wrapping_sub(base)));
+        for next in self.entries[1..].iter().map(|entry| entry.0).chain([self.last]) {
+            varint::put(&mut out, next.wrapping_sub(before) as u64);
+            before = next;
+        }
+        self.entries.iter().for_each(|entry| varint::put(&mut out, entry.1 as u64));
+        Some(out)
     }
-    out.append(&mut chunks);
+
+    pub fn memory(&self) -> usize {
+        self.entries.capacity() * size_of::<(i64, usize)>() + self.chunks.capacity()
+    }
 }
 
 /// One chunk of a column.

@@ -11,49 +11,76 @@
 //! Histograms use the canonical encoding of `model::Histogram`.
 
 use crate::codec::{CHUNK_MAX, ints, times};
-use model::{Histogram, Input, Samples, TimeRange, varint};
+use model::{Histogram, Input, TimeRange, varint};
 use std::sync::Arc;
 
 /// Maximum number of histograms in a chunk.
-const HISTOGRAMS_MAX: usize = 120;
+pub(super) const HISTOGRAMS_MAX: usize = 120;
 
-/// Returns whether `samples` has histograms or start timestamps.
-pub(super) fn needed(samples: &Samples) -> bool {
-    !samples.histograms.is_empty() || samples.starts.iter().any(|&start| start != 0)
+/// Encodes the extras of one series chunk by chunk.
+#[derive(Default)]
+pub(super) struct Encoder {
+    /// Empty until a float has a start timestamp.
+    starts: Vec<u8>,
+    float_chunks: usize,
+    histograms: Vec<u8>,
+    histogram_chunks: u64,
 }
 
-/// Appends the extras of one series.
-pub(super) fn encode(samples: &Samples, base: i64, out: &mut Vec<u8>) {
-    let mut bytes = Vec::new();
-    let put = |bytes: &mut Vec<u8>, out: &mut Vec<u8>| {
-        varint::put(out, bytes.len() as u64);
-        out.append(bytes);
-    };
-    let with_starts = samples.starts.iter().any(|&start| start != 0);
-    out.push(u8::from(with_starts));
-    if with_starts {
-        for chunk in samples.starts.chunks(CHUNK_MAX) {
-            ints::encode(chunk, &mut bytes);
-            put(&mut bytes, out);
+/// Moves `bytes` to the end of `out`, prefixed with their length.
+fn put(bytes: &mut Vec<u8>, out: &mut Vec<u8>) {
+    varint::put(out, bytes.len() as u64);
+    out.append(bytes);
+}
+
+impl Encoder {
+    /// Appends the start timestamps of a chunk of `count` floats. Those missing at the end of `starts` are unset.
+    pub fn push_starts(&mut self, starts: &[i64], count: usize) {
+        let before = self.float_chunks;
+        self.float_chunks += 1;
+        if self.starts.is_empty() && starts.iter().all(|&start| start == 0) {
+            return;
         }
+        let (mut padded, mut bytes) = ([0; CHUNK_MAX], Vec::new());
+        for _ in 0..if self.starts.is_empty() { before } else { 0 } {
+            ints::encode(&padded, &mut bytes);
+            put(&mut bytes, &mut self.starts);
+        }
+        padded[..starts.len()].copy_from_slice(starts);
+        ints::encode(&padded[..count], &mut bytes);
+        put(&mut bytes, &mut self.starts);
     }
-    let chunks = samples.histograms.chunks(HISTOGRAMS_MAX);
-    varint::put(out, chunks.len() as u64);
-    for chunk in chunks {
+
+    /// Appends a chunk of at most [`HISTOGRAMS_MAX`] sorted histograms.
+    pub fn push_histograms(&mut self, chunk: &[(i64, i64, Arc<Histogram>)], base: i64) {
         let timestamps: Vec<i64> = chunk.iter().map(|h| h.0).collect();
         let starts: Vec<i64> = chunk.iter().map(|h| h.1).collect();
         let (first, last) = (timestamps[0], timestamps[timestamps.len() - 1]);
+        let (mut bytes, mut histogram) = (Vec::new(), Vec::new());
         varint::put(&mut bytes, chunk.len() as u64);
         varint::put(&mut bytes, varint::zigzag(first.wrapping_sub(base)));
         varint::put(&mut bytes, last.wrapping_sub(first) as u64);
         times::encode(&timestamps, first, &mut bytes);
         ints::encode(&starts, &mut bytes);
-        let mut histogram = Vec::new();
         for (_, _, h) in chunk {
             h.encode(&mut histogram);
             put(&mut histogram, &mut bytes);
         }
-        put(&mut bytes, out);
+        put(&mut bytes, &mut self.histograms);
+        self.histogram_chunks += 1;
+    }
+
+    /// Calls `write` with the consecutive parts of the extras, unless the series has none.
+    pub fn finish<T>(&self, write: impl FnOnce(&[&[u8]]) -> T) -> Option<T> {
+        (!self.starts.is_empty() || self.histogram_chunks > 0).then(|| {
+            let mut count = Vec::new();
+            varint::put(&mut count, self.histogram_chunks);
+            write(&[&[u8::from(!self.starts.is_empty())], &self.starts, &count, &self.histograms])
+        })
+    }
+
+    pub fn memory(&self) -> usize {
+        self.starts.capacity() + self.histograms.capacity()
     }
 }
 
@@ -99,6 +126,13 @@ impl<'a> Extras<'a> {
     /// Returns the range from the first to the last histogram.
     pub fn span(&self) -> Option<TimeRange> {
         Some(TimeRange::new(self.histograms.first()?.first, self.histograms.last()?.last))
+    }
+
+    /// Returns the first timestamp and the estimated decoded size of each histogram chunk that overlaps `range`.
+    pub fn histogram_sizes(&self, range: TimeRange) -> impl Iterator<Item = (i64, usize)> {
+        let chunks = self.histograms.iter().filter(move |c| range.overlaps(&TimeRange::new(c.first, c.last)));
+        // A bucket takes at least one byte when encoded, and eight when decoded.
+        chunks.map(|chunk| (chunk.first, chunk.count * (size_of::<Histogram>() + 64) + 8 * chunk.rest.len()))
     }
 
     /// Appends the histograms in `range`.

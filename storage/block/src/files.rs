@@ -7,6 +7,7 @@
 use bytes::Bytes;
 use disk::{File, OpenMode, Vfs};
 use memmap2::MmapMut;
+use model::{Ledger, Pressure, Reservation, Share};
 use parking_lot::Mutex;
 use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
@@ -40,6 +41,9 @@ impl Weighter<Place, Bytes> for Length {
 pub struct Files {
     vfs: Arc<dyn Vfs>,
     checked: Cache<Place, Bytes, Length>,
+    ledger: Ledger,
+    /// The size of `checked`.
+    reservation: Mutex<Reservation>,
     /// Open files by block number, most recently used last.
     open: Mutex<Vec<(u64, Arc<dyn File>)>>,
     numbers: AtomicU64,
@@ -48,6 +52,11 @@ pub struct Files {
 impl Files {
     /// Creates a page cache with a capacity of `cache_bytes`.
     pub fn new(vfs: Arc<dyn Vfs>, cache_bytes: u64) -> Arc<Files> {
+        Files::with_ledger(vfs, cache_bytes, Ledger::unlimited())
+    }
+
+    /// Like [`Files::new`], for a cache that is counted in `ledger` and does not grow under memory pressure.
+    pub fn with_ledger(vfs: Arc<dyn Vfs>, cache_bytes: u64, ledger: Ledger) -> Arc<Files> {
         let parts = (cache_bytes / PART_BYTES_MIN).clamp(1, 64);
         let options = OptionsBuilder::new()
             // The cache would round the count up to a power of two. Round down to keep the shards large enough.
@@ -57,7 +66,15 @@ impl Files {
             .expect("BUG: the capacity is set");
         let checked =
             Cache::with_options(options, Length, DefaultHashBuilder::default(), DefaultLifecycle::default());
-        Arc::new(Files { vfs, checked, open: Mutex::default(), numbers: AtomicU64::new(1) })
+        let reservation = Mutex::new(ledger.charge(Share::Caches, 0));
+        Arc::new(Files {
+            vfs,
+            checked,
+            ledger,
+            reservation,
+            open: Mutex::default(),
+            numbers: AtomicU64::new(1),
+        })
     }
 
     pub(super) fn vfs(&self) -> &dyn Vfs {
@@ -78,7 +95,16 @@ impl Files {
     }
 
     pub(super) fn keep(&self, block: u64, place: Range<usize>, bytes: &Bytes) {
-        self.checked.insert((block, place), bytes.clone());
+        if self.ledger.pressure() == Pressure::None {
+            self.checked.insert((block, place), bytes.clone());
+            self.reservation.lock().set(self.checked.weight());
+        }
+    }
+
+    /// Empties the page cache.
+    pub fn clear(&self) {
+        self.checked.clear();
+        self.reservation.lock().set(self.checked.weight());
     }
 
     /// Returns the block's cached file handle, opening the file if necessary.

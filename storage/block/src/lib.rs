@@ -35,10 +35,12 @@ mod lists;
 mod output;
 mod pages;
 mod part;
+mod pending;
 pub mod postings;
 mod reader;
 mod samples;
 mod series;
+mod slices;
 mod symbols;
 #[cfg(test)]
 mod tests;
@@ -46,7 +48,7 @@ mod tombstones;
 mod verify;
 mod windows;
 
-pub use builder::Builder;
+pub use builder::{Builder, Staged};
 pub use cursor::LabelCursor;
 pub use error::{Error, Result};
 pub use files::Files;
@@ -54,6 +56,7 @@ pub use format::{FORMAT_VERSION, Section, later_version};
 pub use part::Part;
 pub use reader::{Reader, Stats, found_damaged};
 pub use samples::SampleCursor;
+pub use slices::{FLOAT_BYTES, Slices};
 
 use model::{Digest, Labels, Shard, TimeRange};
 use std::cmp::Ordering;

@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 /// Size of one write in bytes.
 const WRITE: usize = 32 * PAGE;
 /// Maximum bytes of a deferred section kept in memory before it spills to a file.
-const DEFERRED_BYTES_MAX: usize = 8 << 20;
+const DEFERRED_BYTES_MAX: usize = 1 << 20;
 
 /// A temporary file that is deleted on drop unless it was renamed.
 struct Temporary<'a> {
@@ -94,8 +94,13 @@ impl<'a> Output<'a> {
     }
 
     pub fn put(&mut self, bytes: &[u8]) -> Result<()> {
-        self.buffer.extend_from_slice(bytes);
-        if self.buffer.len() >= WRITE { self.write(self.buffer.len() / PAGE * PAGE) } else { Ok(()) }
+        for piece in bytes.chunks(WRITE) {
+            self.buffer.extend_from_slice(piece);
+            if self.buffer.len() >= WRITE {
+                self.write(self.buffer.len() / PAGE * PAGE)?;
+            }
+        }
+        Ok(())
     }
 
     fn write(&mut self, len: usize) -> Result<()> {
@@ -120,17 +125,25 @@ impl<'a> Output<'a> {
         Ok(std::mem::take(&mut self.checksums))
     }
 
-    /// Appends `tail`, fsyncs the file, and durably renames it to `path`. Returns the file size.
-    pub fn finish(mut self, tail: &[u8], path: &Path) -> Result<u64> {
+    /// Appends `tail` and fsyncs the file.
+    pub fn finish(mut self, tail: &[u8]) -> Result<Synced<'a>> {
         let file = self.file.append(tail)?;
         if !planted(Mistake::ShowUnwritten) {
             file.sync_data()?;
         }
-        // The contents must be durable before the rename, and the rename before the block is used.
-        drop(self.file.file.take());
-        self.file.vfs.rename(&self.file.path, path)?;
-        self.file.vfs.sync_dir(path.parent().unwrap_or(Path::new("")))?;
-        Ok(self.file.len)
+        Ok(Synced(self.file))
+    }
+}
+
+/// A temporary file whose contents are complete and durable.
+pub(super) struct Synced<'a>(Temporary<'a>);
+
+impl Synced<'_> {
+    /// Durably renames the file to `path`.
+    pub fn rename(mut self, path: &Path) -> Result<()> {
+        drop(self.0.file.take());
+        self.0.vfs.rename(&self.0.path, path)?;
+        Ok(self.0.vfs.sync_dir(path.parent().unwrap_or(Path::new("")))?)
     }
 }
 
@@ -150,16 +163,21 @@ impl<'a> DeferredSection<'a> {
         self.file.free_min = bytes;
     }
 
-    /// Appends the output of `encode` and returns its byte range in the section.
-    pub fn put(&mut self, encode: impl FnOnce(&mut Vec<u8>)) -> Result<Range<usize>> {
-        let from = self.memory.len();
-        encode(&mut self.memory);
-        let place = self.file.len as usize + from..self.file.len as usize + self.memory.len();
-        if self.memory.len() > DEFERRED_BYTES_MAX {
-            self.file.append(&self.memory)?;
-            self.memory.clear();
+    /// Appends `parts` and returns their byte range in the section.
+    pub fn put(&mut self, parts: &[&[u8]]) -> Result<Range<usize>> {
+        let from = self.len();
+        for piece in parts.iter().flat_map(|part| part.chunks(DEFERRED_BYTES_MAX)) {
+            if self.memory.len() + piece.len() > DEFERRED_BYTES_MAX {
+                self.file.append(&self.memory)?;
+                self.memory.clear();
+            }
+            self.memory.extend_from_slice(piece);
         }
-        Ok(place)
+        Ok(from..self.len())
+    }
+
+    fn len(&self) -> usize {
+        self.file.len as usize + self.memory.len()
     }
 
     /// Appends the whole section to `output`.

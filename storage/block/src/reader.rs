@@ -130,6 +130,13 @@ impl Reader {
         self.footer.series as u32
     }
 
+    /// Returns the memory that a label cursor and a sample cursor on this block keep loaded.
+    pub fn cursor_bytes(&self) -> usize {
+        let whole = [Section::Symbols, Section::Shapes, Section::Groups];
+        let whole: usize = whole.into_iter().map(|section| self.footer.section(section).len()).sum();
+        (whole + 8 * PAGE).min(self.meta.bytes as usize)
+    }
+
     /// Returns the series that satisfy all matchers, in ascending order.
     pub fn select(&self, matchers: &[Matcher]) -> Result<Vec<u32>> {
         resolve(self, matchers)

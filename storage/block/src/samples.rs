@@ -7,11 +7,15 @@ use super::column::{self, Column};
 use super::format::Section;
 use super::reader::Reader;
 use super::series::{Entries, GROUP, Offsets};
+use super::slices::{FLOAT_BYTES, Slices};
 use crate::Result;
 use crate::codec::{floats, ints};
 use bytes::Bytes;
 use model::{Input, Samples, TimeRange};
 use std::ops::Range;
+
+/// Maximum size of the extras that a cursor keeps after it has passed them. Extras are loaded for a whole series.
+const KEPT_BYTES_MAX: usize = 512 << 10;
 
 /// The verified pages most recently used for one section.
 #[derive(Default)]
@@ -117,6 +121,9 @@ impl SampleCursor {
             block.hidden_ranges(series)?.iter().for_each(|hidden| out.cut_out(floats, histograms, *hidden));
             Ok(())
         });
+        if range.max >= block.meta().span.max {
+            self.release_extras();
+        }
         if result.is_err() {
             out.timestamps.truncate(floats);
             out.values.truncate(floats);
@@ -153,6 +160,42 @@ impl SampleCursor {
                 .ok_or_else(|| block.malformed(Section::Extras, place.start, "histograms"))?;
         }
         Ok(())
+    }
+
+    /// Records the decoded size of a series' chunks that overlap `range`, without decoding them.
+    pub fn measure(
+        &mut self,
+        block: &Reader,
+        series: u32,
+        range: TimeRange,
+        into: &mut Slices,
+    ) -> Result<()> {
+        self.switch_to(block);
+        let places = self.table.entry(block, series)?;
+        let column =
+            places.column.map(|at| block.column(&mut self.times, at)).transpose()?.unwrap_or_default();
+        for chunk in &column.chunks[column.overlapping(range)] {
+            into.add(chunk.first, chunk.count * FLOAT_BYTES);
+        }
+        if let Some(place) = &places.extras {
+            let extras = block.extras(&mut self.extras, place.clone(), column.chunks.len())?;
+            extras.histogram_sizes(range).for_each(|(t, bytes)| into.add(t, bytes));
+        }
+        self.release_extras();
+        Ok(())
+    }
+
+    /// Returns the slices of time in which a whole series can be read in bounded memory.
+    pub fn slices(&mut self, block: &Reader, series: u32) -> Result<impl Iterator<Item = TimeRange> + use<>> {
+        let mut slices = Slices::default();
+        self.measure(block, series, TimeRange::ALL, &mut slices)?;
+        Ok(slices.split(TimeRange::ALL))
+    }
+
+    fn release_extras(&mut self) {
+        if self.extras.bytes.len() > KEPT_BYTES_MAX {
+            self.extras = LoadedPages::default();
+        }
     }
 
     /// Returns the range from the first to the last sample of a series.

@@ -88,7 +88,11 @@ impl Reader {
                 let is_covered = hidden.iter().any(|range| range.min <= span.min && span.max <= range.max);
                 if !is_covered && hidden.len() > 1 {
                     left.clear();
-                    reading.read(self, number, TimeRange::ALL, &mut left)?;
+                    for slice in reading.slices(self, number)? {
+                        if left.is_empty() {
+                            reading.read(self, number, slice, &mut left)?;
+                        }
+                    }
                 }
                 is_covered || (hidden.len() > 1 && left.is_empty())
             };

@@ -1,15 +1,17 @@
 //! The write path: the engine's implementation of [`Sink`].
 
+use super::admission::Verdict;
+use super::budget::Level;
 use super::{Durability, Engine};
 use crate::critical::Critical;
 use crate::faults::{Mistake, planted};
-use crate::head::{Outcome, Series};
+use crate::head::{Outcome, Series, Tick};
 use crate::shard::State;
 use crate::wal::RowsWriter;
 use disk::log::Position;
 use model::{
-    Appended, Batch, BatchSeries, DigestKey, Durable, Error, Exemplar, Metadata, RejectReason, Rejection,
-    SeriesKey, Shard, Sink, TimeRange, Written,
+    Appended, Batch, BatchSeries, Busy, DigestKey, Durable, Error, Exemplar, Metadata, RejectReason,
+    Rejection, SeriesKey, Shard, Sink, TimeRange, Written, value,
 };
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -17,6 +19,9 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// Approximate size in bytes at which a shard's rows are split into another WAL record.
 pub(super) const RECORD_BYTES: usize = 1 << 20;
+
+/// Size of the buffers above which a thread does not keep them.
+const SCRATCH_BYTES_MAX: usize = RECORD_BYTES / 2;
 
 /// Per-thread reusable buffers for appends.
 #[derive(Default)]
@@ -45,6 +50,8 @@ pub(super) enum Origin {
     Replica {
         /// Number of the last deletion that the sender had applied.
         deleted: i64,
+        /// Whether the rows fill a gap. They then do not make their series active.
+        is_repair: bool,
     },
 }
 
@@ -53,6 +60,11 @@ struct AppendResults {
     now: i64,
     accept: std::ops::RangeInclusive<i64>,
     origin: Origin,
+    /// The oldest timestamp that makes a series active.
+    current_since: i64,
+    active_until: Tick,
+    /// Whether a series was skipped because memory is short.
+    must_wait: bool,
     written: Written,
     out_of_order: u64,
     created: u64,
@@ -92,8 +104,11 @@ impl Engine {
     ) -> Result<Appended, Error> {
         let _critical = Critical::begin("an append");
         let log = self.wal.admit()?;
+        if self.budget.is_above(Level::Full) {
+            return Err(Error::Busy(Busy::HeadFull));
+        }
         let deletion_state = self.deleted.read();
-        if let Origin::Replica { deleted } = origin {
+        if let Origin::Replica { deleted, .. } = origin {
             deletion_state.admit(deleted)?;
         }
         let now = self.clock.now().0;
@@ -109,6 +124,9 @@ impl Engine {
             // A full flush covers timestamps before `i64::MAX`, so a sample at `i64::MAX` could never be flushed.
             accept: oldest..=newest.min(i64::MAX - 1),
             origin,
+            current_since: self.admission.current_since(now),
+            active_until: self.admission.active_until(),
+            must_wait: false,
             written: Written::default(),
             out_of_order: 0,
             created: 0,
@@ -116,12 +134,20 @@ impl Engine {
             rejected: Vec::new(),
             upto: None,
         };
-        let appended =
-            SCRATCH.with_borrow_mut(|scratch| self.append_all(batch, only, scratch, &mut outcomes));
+        let appended = SCRATCH.with_borrow_mut(|scratch| {
+            let appended = self.append_all(batch, only, scratch, &mut outcomes);
+            if scratch.record.capacity() + size_of_val(&scratch.order[..]) > SCRATCH_BYTES_MAX {
+                *scratch = Scratch::default();
+            }
+            appended
+        });
         // Wake the commit thread once, so that all shards share an fsync. Records may be pending even after an error.
         log.wake_committer();
-        appended?;
         self.count(&outcomes);
+        appended?;
+        if outcomes.must_wait {
+            return Err(Error::Busy(Busy::HeadFull));
+        }
         if planted(Mistake::DropByOwnClock) {
             outcomes.rejected.clear();
         }
@@ -163,6 +189,8 @@ impl Engine {
                     self.log_rows(shard.number, &mut state, writer, record)?;
                 }
             }
+            let State { head, counted, .. } = &mut *state;
+            self.budget.update(head, counted);
             self.log_rows(shard.number, &mut state, writer, record)?;
             // Wait for the fsync even for duplicate rows, because the original write may not be durable yet.
             outcomes.upto = outcomes.upto.max(state.logged);
@@ -202,11 +230,11 @@ impl Engine {
             return;
         }
         // An earlier entry of this batch may have created the series since it was looked up.
-        let slot = match located.or_else(|| state.head.find(series.id)) {
+        let found = located.or_else(|| state.head.find(series.id));
+        match found {
             Some(slot) if series.checked && !state.head.has_labels(slot, batch.labels(series)) => {
                 return outcomes.reject_all(batch, series, index, RejectReason::IdCollision);
             }
-            Some(slot) => slot,
             None if !series.checked => {
                 outcomes.forget(index);
                 outcomes.unknown.push(index);
@@ -215,19 +243,20 @@ impl Engine {
             None if outcomes.origin != Origin::Writer && !self.has_valid_id(batch, series) => {
                 return outcomes.reject_all(batch, series, index, RejectReason::IdCollision);
             }
-            None => {
-                let limit = self.options.series_max;
-                let room = |n: u64| (n < limit).then_some(n + 1);
-                if self.counters.series.fetch_update(Relaxed, Relaxed, room).is_err() {
-                    return outcomes.reject_all(batch, series, index, RejectReason::SeriesLimit);
+            _ => {}
+        }
+        let slot = match found {
+            Some(slot) if state.head.is_active(slot) => {
+                if !outcomes.is_repair() {
+                    let until = if has_ended(batch, series) { 0 } else { outcomes.active_until };
+                    state.head.set_active(slot, until);
                 }
-                outcomes.created += 1;
-                let labels = batch.labels(series);
-                let slot = state.head.create(series.id, labels);
-                let created = &mut state.head.series[slot as usize];
-                define_as(created, labels, state.generation, &mut state.next_number, writer);
                 slot
             }
+            _ => match self.admit(state, batch, index, found, writer, outcomes) {
+                Some(slot) => slot,
+                None => return,
+            },
         };
         let State { head, generation, next_number, digests, .. } = state;
         if head.series[slot as usize].generation != *generation {
@@ -277,6 +306,53 @@ impl Engine {
         }
     }
 
+    /// Returns the slot of a new or idle series, unless its rows are refused or must wait.
+    fn admit(
+        &self,
+        state: &mut State,
+        batch: &Batch,
+        index: u32,
+        found: Option<u32>,
+        writer: &mut RowsWriter,
+        outcomes: &mut AppendResults,
+    ) -> Option<u32> {
+        let (series, State { head, counted, generation, next_number, .. }) =
+            (&batch.series[index as usize], state);
+        let is_current = outcomes.is_current(batch, series);
+        let verdict = match found {
+            _ if !is_current => self.admission.admit_backfill(&self.budget),
+            // Another node sends only the id of a known series.
+            Some(slot) => self.admission.admit(&self.budget, counted, head.labels(slot).as_bytes()),
+            None => self.admission.admit(&self.budget, counted, batch.labels(series)),
+        };
+        match verdict {
+            Verdict::Admit => {}
+            Verdict::Wait => outcomes.must_wait = true,
+            Verdict::Refuse => outcomes.reject_all(batch, series, index, RejectReason::SeriesLimit),
+        }
+        if verdict != Verdict::Admit {
+            return None;
+        }
+        let slot = found.unwrap_or_else(|| {
+            outcomes.created += 1;
+            self.counters.series.fetch_add(1, Relaxed);
+            let slot = head.create(series.id, batch.labels(series));
+            define_as(
+                &mut head.series[slot as usize],
+                batch.labels(series),
+                *generation,
+                next_number,
+                writer,
+            );
+            slot
+        });
+        if is_current {
+            head.set_active(slot, outcomes.active_until);
+        }
+        self.budget.update(head, counted);
+        Some(slot)
+    }
+
     /// Returns whether labels received from another node are canonical and hash to the claimed id.
     fn has_valid_id(&self, batch: &Batch, series: &BatchSeries) -> bool {
         let labels = batch.labels(series);
@@ -303,6 +379,16 @@ impl Engine {
             };
             add(counter, u64::from(r.rows));
         }
+    }
+}
+
+/// Returns whether the last row of a series is a stale marker.
+#[inline]
+fn has_ended(batch: &Batch, series: &BatchSeries) -> bool {
+    match (batch.values[series.floats()].last(), batch.histograms[series.histograms()].last()) {
+        (Some(&bits), None) => bits == value::STALE_NAN_BITS,
+        (None, Some(row)) => value::is_stale(row.histogram.sum),
+        _ => false,
     }
 }
 
@@ -364,6 +450,19 @@ fn group(batch: &Batch, only: Option<&[u32]>, shards: u32, starts: &mut Vec<u32>
 }
 
 impl AppendResults {
+    fn is_repair(&self) -> bool {
+        matches!(self.origin, Origin::Replica { is_repair: true, .. })
+    }
+
+    /// Returns whether the rows of a series make it active.
+    fn is_current(&self, batch: &Batch, series: &BatchSeries) -> bool {
+        let histograms = batch.histograms[series.histograms()].iter().map(|row| &row.timestamp);
+        let mut times = batch.timestamps[series.floats()].iter().chain(histograms).rev();
+        !self.is_repair()
+            && !has_ended(batch, series)
+            && times.any(|t| *t >= self.current_since && self.accept.contains(t))
+    }
+
     /// Rejects the rows outside the accepted time range and returns their number.
     #[inline]
     fn reject_out_of_bounds(&mut self, batch: &Batch, series: &BatchSeries, index: u32) -> u32 {

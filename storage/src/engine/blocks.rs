@@ -13,6 +13,7 @@
 //!
 //! Lock order: maintenance ▸ obsolete files ▸ shard.
 
+use super::budget::Budget;
 use super::contents::Contents;
 use super::flush::Maintenance;
 use super::sealed::Imports;
@@ -20,7 +21,7 @@ use super::{Engine, Options, quarantine};
 use crate::directory::Directory;
 use crate::shard::{Change, ShardStore, State};
 use crate::{Result, block};
-use model::{Clock, Shard, TimeRange};
+use model::{Clock, Ledger, Shard, TimeRange};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -39,20 +40,34 @@ pub(super) struct BlockStore {
     pub files: Arc<block::Files>,
     pub contents: Contents,
     pub imports: Imports,
-    dir: Directory,
+    pub ledger: Ledger,
+    /// Memory of a builder at which its block is completed.
+    pub builder_bytes_max: usize,
+    /// Ids of the blocks that reached that size. Merging them would only produce them again.
+    pub full: Mutex<BTreeSet<u128>>,
+    pub dir: Directory,
     clock: Clock,
-    window_ms: i64,
+    pub window_ms: i64,
     random: Arc<dyn Fn() -> u128 + Send + Sync>,
     /// The files that are waiting for the next sweep.
     obsolete: Mutex<BTreeMap<PathBuf, Disposal>>,
 }
 
 impl BlockStore {
-    pub fn new(dir: &Directory, files: Arc<block::Files>, clock: &Clock, options: &Options) -> BlockStore {
+    pub fn new(
+        dir: &Directory,
+        files: Arc<block::Files>,
+        clock: &Clock,
+        options: &Options,
+        budget: &Budget,
+    ) -> BlockStore {
         BlockStore {
             files,
             contents: Contents::default(),
             imports: Imports::default(),
+            ledger: budget.ledger.clone(),
+            builder_bytes_max: budget.work_bytes_max(),
+            full: Mutex::default(),
             dir: dir.clone(),
             clock: clock.clone(),
             window_ms: options.block_window_ms,
@@ -65,11 +80,6 @@ impl BlockStore {
     pub fn builder(&self, shard: Shard, range: TimeRange, level: u8) -> Result<block::Builder<'_>> {
         let header = block::Header { shard, range, level, id: (self.random)() };
         block::Builder::new(&*self.dir.vfs, &self.dir.blocks(shard), header, self.window_ms)
-    }
-
-    /// Makes a block durable and opens it. Returns `None` if it has no series.
-    pub fn finish(&self, builder: block::Builder<'_>) -> Result<Option<Arc<block::Reader>>> {
-        (!builder.is_empty()).then(|| self.open(&builder.finish()?.path)).transpose()
     }
 
     pub fn open(&self, path: &Path) -> Result<Arc<block::Reader>> {

@@ -8,16 +8,20 @@
 //! they are replaced. If an input was removed meanwhile (expired, damaged, or its shard was given up), the output is
 //! discarded.
 //!
+//! Memory is bounded: a series is merged in slices of time, a merge takes only as many inputs as fit, and its output
+//! is split if necessary ([`super::writer`]).
+//!
 //! Replicas compact independently. They are compared by per-window digests, which do not depend on block boundaries.
 
 use super::blocks::Disposal;
 use super::clean::Effort;
 use super::levels::{self, Candidate};
+use super::writer::BlockWriter;
 use super::{Engine, Result};
 use crate::faults::{Mistake, planted};
 use crate::shard::{Change, ShardStore, State};
 use crate::{Error, block, merge};
-use model::{Labels, Samples, TimeRange};
+use model::{Labels, Pressure, Samples, Share, TimeRange};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -66,16 +70,35 @@ impl<'a> Input<'a> {
         Ok(())
     }
 
-    fn take(&mut self, into: &mut Samples) -> Result<()> {
-        self.samples.read(self.block, self.next, TimeRange::ALL, into)?;
+    fn advance(&mut self) -> Result<()> {
         self.next += 1;
         self.load_labels()
     }
 }
 
+/// Replaces the contents of `into` with the samples in `slice` of the inputs' next series.
+fn merge_slice(inputs: &mut [&mut Input<'_>], slice: TimeRange, into: &mut Samples) -> Result<()> {
+    let mut parts = vec![Samples::default(); inputs.len()];
+    for (input, part) in inputs.iter_mut().zip(&mut parts) {
+        input.samples.read(input.block, input.next, slice, part)?;
+    }
+    if planted(Mistake::MergeTheFirstOnly) {
+        parts.iter_mut().skip_while(|part| part.is_empty()).skip(1).for_each(Samples::clear);
+    }
+    merge::merge(&parts.iter().collect::<Vec<_>>(), into);
+    if planted(Mistake::MergeFloatsOnly) {
+        into.histograms.clear();
+    }
+    Ok(())
+}
+
+fn cursor_bytes(blocks: &[Arc<block::Reader>]) -> usize {
+    blocks.iter().map(|block| block.cursor_bytes()).sum()
+}
+
 impl Engine {
     /// Merges blocks until no merge is due, and rewrites blocks with deleted samples. This blocks for a long time, so
-    /// run it on a dedicated low-priority thread. `go_on` is called before each series; returning `false` cancels the
+    /// run it on a dedicated low-priority thread. `go_on` is called before each slice; returning `false` cancels the
     /// current merge and leaves its inputs unchanged.
     pub fn compact(&self, go_on: &mut dyn FnMut() -> bool) -> Result<Compacted> {
         let _one_at_a_time = self.tasks.compaction.lock();
@@ -84,6 +107,7 @@ impl Engine {
             while let Some(blocks) = self.due(shard) {
                 let bytes = blocks.iter().map(|block| block.meta().bytes).sum();
                 if self.wal.health.check_writable().is_err()
+                    || self.budget.ledger.pressure() >= Pressure::Head
                     || !self.dir.has_room(bytes, self.options.disk_reserve_bytes)?
                 {
                     break;
@@ -119,7 +143,9 @@ impl Engine {
             let state = shard.state.lock();
             self.is_quiet(&state).then(|| (state.blocks.to_vec(), state.head.spans().clone()))?
         };
-        blocks.retain(|block| block.damaged().is_none());
+        let full = self.blocks.full.lock();
+        blocks.retain(|block| block.damaged().is_none() && !full.contains(&block.meta().id));
+        drop(full);
         let candidate = |block: &Arc<block::Reader>| {
             let meta = block.meta();
             Candidate { range: meta.range, bytes: meta.bytes }
@@ -130,10 +156,16 @@ impl Engine {
             false => cell.contains(now) || in_head.overlaps(cell),
         };
         let chosen = levels::choose(&candidates, &cells, waits)?;
-        Some(chosen.into_iter().filter_map(|number| blocks.get(number).cloned()).collect())
+        let mut chosen: Vec<_> =
+            chosen.into_iter().filter_map(|number| blocks.get(number).cloned()).collect();
+        // The largest come first. They wait for the next merge if the cursors of all would not fit.
+        while chosen.len() > 2 && cursor_bytes(&chosen) > self.budget.work_bytes_max() {
+            chosen.remove(0);
+        }
+        Some(chosen)
     }
 
-    /// Merges `blocks` into one, and counts that in `done` and in the statistics.
+    /// Merges `blocks`, and counts that in `done` and in the statistics.
     pub(super) fn merge(
         &self,
         shard: &ShardStore,
@@ -141,31 +173,32 @@ impl Engine {
         go_on: &mut dyn FnMut() -> bool,
         done: &mut Compacted,
     ) -> Result<Merge> {
-        let Some(bytes) = self.merge_blocks(shard, blocks, go_on)? else { return Ok(Merge::Cancelled) };
+        let Some(new) = self.merge_blocks(shard, blocks, go_on)? else { return Ok(Merge::Cancelled) };
+        let bytes: u64 = new.iter().map(|block| block.meta().bytes).sum();
         done.merged += blocks.len() as u64;
-        done.written += u64::from(bytes > 0);
+        done.written += new.len() as u64;
         done.bytes += bytes;
         self.counters.blocks_merged.fetch_add(blocks.len() as u64, Relaxed);
         self.counters.merged_bytes.fetch_add(bytes, Relaxed);
         Ok(Merge::Finished)
     }
 
-    /// Merges `blocks` into one. Returns its size in bytes (0 if there is no output), or `None` if cancelled.
+    /// Merges `blocks`. Returns the output, usually one block, or `None` if cancelled.
     fn merge_blocks(
         &self,
         shard: &ShardStore,
         blocks: &[Arc<block::Reader>],
         go_on: &mut dyn FnMut() -> bool,
-    ) -> Result<Option<u64>> {
+    ) -> Result<Option<Vec<Arc<block::Reader>>>> {
         let ranges = blocks.iter().map(|block| block.meta().range);
         let range = ranges.reduce(TimeRange::hull).expect("BUG: a merge without blocks");
         let level = blocks.iter().map(|block| block.meta().level).max().unwrap_or(0).saturating_add(1);
         let kept = TimeRange::new(self.retention.removable().max(range.min.0).min(range.max.0), range.max.0);
-        let mut builder = self.blocks.builder(shard.number, range, level)?;
-        builder.keep_free(self.free_floor());
+        let mut writer = BlockWriter::new(&self.blocks, shard.number, range, level);
+        writer.free_min = self.free_floor();
+        let cursors = self.budget.ledger.charge(Share::Maintenance, cursor_bytes(blocks) as u64);
         let mut inputs = blocks.iter().map(Input::new).collect::<Result<Vec<_>>>()?;
-        let (mut parts, mut merged) = (Vec::new(), Samples::default());
-        parts.resize_with(inputs.len(), Samples::default);
+        let mut merged = Samples::default();
         loop {
             let counted = if planted(Mistake::MergeKnownSeries) { 1 } else { inputs.len() };
             let next = inputs[..counted]
@@ -173,34 +206,31 @@ impl Engine {
                 .filter_map(|input| input.next_labels.as_ref())
                 .min_by(|a, b| block::order(a, b));
             let Some(labels) = next.cloned() else { break };
-            if !go_on() {
-                return Ok(None);
+            let id = self.key.id(labels.as_bytes());
+            let mut holding: Vec<_> =
+                inputs.iter_mut().filter(|input| input.next_labels.as_ref() == Some(&labels)).collect();
+            let mut slices = block::Slices::default();
+            for input in &mut holding {
+                input.samples.measure(input.block, input.next, kept, &mut slices)?;
             }
-            for (input, part) in inputs.iter_mut().zip(&mut parts) {
-                part.clear();
-                if input.next_labels.as_ref() == Some(&labels) {
-                    input.take(part)?;
+            for slice in slices.split(kept) {
+                if !go_on() {
+                    return Ok(None);
                 }
+                merge_slice(&mut holding, slice, &mut merged)?;
+                writer.add(id, &labels, &merged)?;
             }
-            if planted(Mistake::MergeTheFirstOnly) {
-                parts.iter_mut().skip_while(|part| part.is_empty()).skip(1).for_each(Samples::clear);
-            }
-            merge::merge(&parts.iter().collect::<Vec<_>>(), &mut merged);
-            merged.restrict(kept);
-            if planted(Mistake::MergeFloatsOnly) {
-                merged.histograms.clear();
-            }
-            builder.add(self.key.id(labels.as_bytes()), &labels, &merged)?;
+            holding.into_iter().try_for_each(Input::advance)?;
         }
-        drop(inputs);
+        drop((inputs, cursors));
         // Block deletions, so that a deletion sees either the inputs or the output, and never misses the new file.
         let _deleted = self.deleted.read();
         if !shard.state.lock().has_blocks(blocks) {
-            return Ok(Some(0));
+            return Ok(Some(Vec::new()));
         }
-        let new = self.blocks.finish(builder)?;
-        self.replace_inputs(shard, blocks, new.as_ref(), kept);
-        Ok(Some(new.map_or(0, |block| block.meta().bytes)))
+        let new = writer.finish()?;
+        self.replace_inputs(shard, blocks, &new, kept);
+        Ok(Some(new))
     }
 
     /// Replaces `blocks` with `new`, or discards `new` if one of them is no longer listed.
@@ -208,14 +238,14 @@ impl Engine {
         &self,
         shard: &ShardStore,
         blocks: &[Arc<block::Reader>],
-        new: Option<&Arc<block::Reader>>,
+        new: &[Arc<block::Reader>],
         kept: TimeRange,
     ) {
         let first = blocks.iter().map(|block| block.meta().span.min).min();
         // The output differs from the inputs only by the expired samples that were dropped.
         let differs =
             first.filter(|first| *first < kept.min).map(|_| TimeRange::new(i64::MIN, kept.min.0 - 1));
-        let change = Change { remove: blocks.to_vec(), add: new.cloned().into_iter().collect(), differs };
+        let change = Change { remove: blocks.to_vec(), add: new.to_vec(), differs };
         if self.blocks.change(shard, change, Disposal::Delete, |_| ()).is_none() {
             self.blocks.discard(new);
         }

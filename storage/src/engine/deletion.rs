@@ -86,9 +86,8 @@ impl Engine {
             }
             state.changed(now, deletion.range);
         }
-        if has_empty {
-            self.count_dropped(state.head.drop_empty());
-        }
+        let dropped = if has_empty { state.head.drop_idle() } else { 0 };
+        self.count_head(&mut state, dropped);
         if planted(Mistake::DeleteHeadOnly) {
             return Ok(());
         }

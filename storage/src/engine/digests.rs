@@ -381,8 +381,7 @@ impl Engine {
         let (mut places, mut samples) = (Cursors::default(), Samples::default());
         for series in &series {
             for part in &rest {
-                series.read(*part, &mut places, &mut samples)?;
-                digest += Digest::of(series.id, &samples);
+                digest += series.digest(*part, &mut places, &mut samples)?.unwrap_or_default();
             }
         }
         shard.state.lock().digests.finish(range, ticket, digest);
@@ -402,10 +401,8 @@ impl Engine {
         blocks.iter().try_for_each(|block| collector.block(block, |_| true))?;
         let (mut places, mut samples) = (Cursors::default(), Samples::default());
         for series in all {
-            series.read(range, &mut places, &mut samples)?;
-            if !samples.is_empty() {
-                digests.push((series.id, Digest::of(series.id, &samples)));
-            }
+            digests
+                .extend(series.digest(range, &mut places, &mut samples)?.map(|digest| (series.id, digest)));
         }
         digests.sort_unstable_by_key(|series| series.0);
         Ok(digests)

@@ -19,11 +19,12 @@
 
 mod latest;
 
+use super::budget::Budget;
 use crate::Result;
 use crate::directory::Directory;
 use disk::log::{self, Log};
 use latest::Latest;
-use model::{Deletion, Exemplar, Matcher, TimeRange, exemplar, varint};
+use model::{Deletion, Exemplar, Matcher, Reservation, Share, TimeRange, exemplar, varint};
 use parking_lot::Mutex;
 use std::sync::Arc;
 
@@ -43,6 +44,8 @@ pub(super) struct Exemplars {
 
 struct State {
     latest: Latest,
+    /// The size of `latest` after the last append or expiry.
+    reservation: Reservation,
     journal: Journal,
     /// Size of the log after the last rewrite.
     written_bytes: u64,
@@ -93,8 +96,15 @@ fn write(log: &Log, deleted: i64, exemplars: &[Exemplar]) -> Result<()> {
 
 impl Exemplars {
     /// Loads at most `max` exemplars from disk.
-    pub fn open(dir: &Directory, max: usize, deleted: i64, is_read_only: bool) -> Result<Exemplars> {
-        let (mut latest, mut journal, folder) = (Latest::new(max), Journal::None, dir.path.join(FOLDER));
+    pub fn open(
+        dir: &Directory,
+        max: usize,
+        budget: &Budget,
+        deleted: i64,
+        is_read_only: bool,
+    ) -> Result<Exemplars> {
+        let empty = || Latest::new(max, budget.exemplar_bytes_max());
+        let (mut latest, mut journal, folder) = (empty(), Journal::None, dir.path.join(FOLDER));
         if disk::if_exists(dir.vfs.list(&folder))?.is_some() {
             let mut last = i64::MIN;
             let mut visit = |record: log::Record<'_>| {
@@ -109,10 +119,12 @@ impl Exemplars {
                 journal = Journal::Open(open(dir, &mut visit)?);
             }
             if last < deleted {
-                (latest, journal) = (Latest::new(max), Journal::Failed);
+                (latest, journal) = (empty(), Journal::Failed);
             }
         }
-        Ok(Exemplars { dir: dir.clone(), state: Mutex::new(State { latest, journal, written_bytes: 0 }) })
+        let reservation = budget.ledger.charge(Share::Head, latest.bytes() as u64);
+        let state = Mutex::new(State { latest, reservation, journal, written_bytes: 0 });
+        Ok(Exemplars { dir: dir.clone(), state })
     }
 
     pub fn select(&self, selectors: &[Vec<Matcher>], range: TimeRange) -> Vec<Exemplar> {
@@ -121,14 +133,17 @@ impl Exemplars {
 
     /// Removes the exemplars before timestamp `oldest` from memory.
     pub fn expire(&self, oldest: i64) {
-        self.state.lock().latest.expire(oldest);
+        let State { latest, reservation, .. } = &mut *self.state.lock();
+        latest.expire(oldest);
+        reservation.set(latest.bytes() as u64);
     }
 
     /// Stores the exemplars in the range `accepted`, and returns how many of `new` are now stored.
     pub fn append(&self, deleted: i64, accepted: TimeRange, new: &[Exemplar]) -> u64 {
-        let State { latest, journal, .. } = &mut *self.state.lock();
+        let State { latest, reservation, journal, .. } = &mut *self.state.lock();
         let is_new = |one: &&Exemplar| accepted.contains(one.timestamp) && latest.insert(one);
         let added: Vec<Exemplar> = new.iter().filter(is_new).cloned().collect();
+        reservation.set(latest.bytes() as u64);
         if let Journal::Open(log) = journal
             && exemplar::parts(&added, RECORD_BYTES)
                 .any(|part| log.append_without_wake(&record(deleted, part)).is_err())

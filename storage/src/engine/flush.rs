@@ -12,7 +12,8 @@
 //! Everything is flushed when the heads use too much memory, the WAL is too large, or the WAL is more than two windows
 //! old. Then `T` is `i64::MAX` and nothing is carried over.
 
-use super::blocks::Disposal;
+use super::blocks::{BlockStore, Disposal};
+use super::writer::BlockWriter;
 use super::{Engine, append};
 use crate::critical::Critical;
 use crate::head::{Garbage, Snapshot};
@@ -20,7 +21,7 @@ use crate::shard::{Change, State};
 use crate::wal::{self, RowsWriter};
 use crate::{Result, block};
 use disk::log::SegmentNumber;
-use model::{Labels, Samples, SeriesId, TimeRange, Timestamp};
+use model::{Labels, Samples, SeriesId, Shard, Share, TimeRange, Timestamp};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -84,10 +85,8 @@ struct View {
     window: i64,
     /// Oldest and newest timestamp in the heads.
     head: Option<(i64, i64)>,
-    head_bytes: u64,
-    /// The part of `head_bytes` that a flush would free: sample data, but not series and their index.
-    sample_bytes: u64,
-    head_bytes_max: u64,
+    /// See [`is_full`].
+    is_full: bool,
     wal_bytes: u64,
     wal_bytes_max: u64,
     flushed: i64,
@@ -107,6 +106,13 @@ enum Step {
     FlushAll,
 }
 
+/// Returns whether heads of `bytes` should be flushed to release the part `releasable`. `is_pressed` means that other
+/// work needs the memory.
+pub(super) fn is_full(bytes: u64, releasable: u64, bytes_max: u64, is_pressed: bool) -> bool {
+    // If active series use the memory, repeated flushes would only create many small blocks.
+    (bytes > bytes_max || is_pressed) && releasable > bytes_max / 8
+}
+
 impl View {
     fn decide(&self) -> Step {
         let long_log = self.wal_bytes > self.wal_bytes_max;
@@ -121,11 +127,9 @@ impl View {
                 Step::Nothing
             };
         };
-        // If series rather than samples use the memory, repeated flushes would only create many small blocks.
-        let full = self.head_bytes > self.head_bytes_max && self.sample_bytes > self.head_bytes_max / 8;
         // Retry a full flush that failed.
         let again = self.pending == Some(i64::MAX);
-        if full || long_log || old_log || again {
+        if self.is_full || long_log || old_log || again {
             return Step::FlushAll;
         }
         // Samples from the future must not close a window early.
@@ -151,6 +155,7 @@ impl Engine {
         let mut maintenance = self.tasks.maintenance.lock();
         let mut done = Maintained::default();
         let read = self.retention.observe();
+        self.release_idle(&maintenance);
         // Expire first to free space. A failed step does not stop the others.
         let expired = self.expire(&maintenance, &mut done).map(drop);
         let looked = self.check_free_space(&mut maintenance);
@@ -184,6 +189,19 @@ impl Engine {
         }
     }
 
+    /// Flushes everything if memory is short. Leaves the retry of a failed flush to [`Engine::maintain`].
+    pub(super) fn flush_if_full(&self) -> Result<Maintained> {
+        let mut done = Maintained::default();
+        if self.is_head_full()
+            && let Some(mut maintenance) = self.tasks.maintenance.try_lock()
+            && maintenance.pending.is_none_or(|cut| cut.before < i64::MAX)
+            && self.view(&maintenance).decide() == Step::FlushAll
+        {
+            self.flush_everything(&mut maintenance, &mut done)?;
+        }
+        Ok(done)
+    }
+
     /// Flushes everything in memory to blocks.
     pub fn flush_all(&self) -> Result<Maintained> {
         let mut done = Maintained::default();
@@ -203,22 +221,17 @@ impl Engine {
 
     fn view(&self, maintenance: &Maintenance) -> View {
         let mut head: Option<(i64, i64)> = None;
-        let (mut head_bytes, mut sample_bytes) = (0, 0);
         for shard in &self.shards {
             let state = shard.state.lock();
             if let (Some(a), Some(b)) = (state.head.oldest(), state.head.newest) {
                 head = Some(head.map_or((a, b), |(c, d)| (a.min(c), b.max(d))));
             }
-            head_bytes += state.head.bytes() as u64;
-            sample_bytes += state.head.sample_bytes as u64;
         }
         View {
             now: self.clock.now().0,
             window: self.options.block_window_ms,
             head,
-            head_bytes,
-            sample_bytes,
-            head_bytes_max: self.options.head_bytes_max,
+            is_full: self.is_head_full(),
             wal_bytes: self.wal.log().segments().iter().map(|segment| segment.bytes).sum(),
             wal_bytes_max: self.options.wal_bytes_max,
             flushed: maintenance.flushed,
@@ -257,7 +270,7 @@ impl Engine {
     /// Logs the shard's head samples in `range` again.
     fn carry_over(
         &self,
-        shard: model::Shard,
+        shard: Shard,
         state: &mut State,
         range: TimeRange,
         writer: &mut RowsWriter,
@@ -321,27 +334,14 @@ impl Engine {
     fn flush_shard(&self, shard: &crate::shard::ShardStore, before: i64) -> Result<u64> {
         // Block deletions, which cannot handle frozen samples.
         let _deleted = self.deleted.read();
-        let (frozen, mut series) = {
+        let (frozen, series) = {
             let mut state = shard.state.lock();
             let frozen = state.head.freeze(before);
-            let head = &state.head;
-            let snapshot = |&(slot, frozen)| {
-                let series = &head.series[slot as usize];
-                Some((series.id, head.labels(slot), series.frozen(frozen)?))
-            };
-            let series: Vec<(SeriesId, Labels, Snapshot)> = frozen.iter().filter_map(snapshot).collect();
+            let series = state.head.frozen(&frozen);
             (frozen, series)
         };
         let removable = self.retention.removable();
-        let mut blocks = Vec::new();
-        if !series.is_empty()
-            && let Err(error) = self.write_blocks(shard, &mut series, removable, &mut blocks)
-        {
-            // Discard the blocks written so far; the retry writes them again.
-            self.blocks.discard(&blocks);
-            return Err(error);
-        }
-        drop(series);
+        let blocks = self.blocks.write(shard.number, series, removable)?;
         let written = blocks.len() as u64;
         let bytes = blocks.iter().map(|block| block.meta().bytes).sum();
         self.counters.flushed_bytes.fetch_add(bytes, Relaxed);
@@ -351,33 +351,53 @@ impl Engine {
         let change = Change { add: blocks, differs, ..Change::default() };
         let changed = self.blocks.change(shard, change, Disposal::Delete, |state| {
             last.into_iter().for_each(|last| state.head.minutes.seal(last));
-            (state.head.forget(&frozen), state.head.shrink())
+            let garbage = state.head.forget(&frozen);
+            let dropped = if before == i64::MAX { state.head.drop_idle() } else { state.head.shrink() };
+            self.count_head(state, dropped);
+            garbage
         });
-        let (_garbage, dropped): (Garbage, usize) =
-            changed.expect("BUG: a change that only adds blocks cannot fail");
-        self.count_dropped(dropped);
+        let _garbage: Garbage = changed.expect("BUG: a change that only adds blocks cannot fail");
         Ok(written)
     }
+}
 
-    /// Writes one block for each window that has samples, dropping the samples before `removable`.
-    fn write_blocks(
+impl BlockStore {
+    /// Writes the blocks of each window that has samples, dropping the samples before `removable`. After an error, none
+    /// of them remains.
+    pub fn write(
         &self,
-        shard: &crate::shard::ShardStore,
-        series: &mut [(SeriesId, Labels, Snapshot)],
+        shard: Shard,
+        mut series: Vec<(SeriesId, Labels, Snapshot)>,
+        removable: i64,
+    ) -> Result<Vec<Arc<block::Reader>>> {
+        let mut blocks = Vec::new();
+        if !series.is_empty() {
+            let labels: usize = series.iter().map(|(_, labels, _)| labels.as_bytes().len()).sum();
+            let _copies = self.ledger.charge(Share::Maintenance, (size_of_val(&series[..]) + labels) as u64);
+            series.sort_unstable_by(|a, b| block::order(&a.1, &b.1));
+            self.write_windows(shard, &series, removable, &mut blocks)
+                .inspect_err(|_| self.discard(&blocks))?;
+        }
+        Ok(blocks)
+    }
+
+    fn write_windows(
+        &self,
+        shard: Shard,
+        series: &[(SeriesId, Labels, Snapshot)],
         removable: i64,
         blocks: &mut Vec<Arc<block::Reader>>,
     ) -> Result<()> {
-        self.dir.vfs.create_dir_all(&self.dir.blocks(shard.number))?;
-        series.sort_by(|a, b| block::order(&a.1, &b.1));
+        self.dir.vfs.create_dir_all(&self.dir.blocks(shard))?;
         let mut windows = BTreeSet::new();
         for (_, _, snapshot) in series.iter() {
-            snapshot.windows(self.options.block_window_ms, &mut windows);
+            snapshot.windows(self.window_ms, &mut windows);
         }
         let windows: Vec<i64> = windows.into_iter().collect();
         let groups = |shift: u32| windows.chunk_by(move |a, b| a >> shift == b >> shift);
         let shift = (0..63).find(|&shift| groups(shift).count() <= BLOCKS_MAX).unwrap_or(63);
         // Use `i128`, because the first and last window extend beyond the range of `i64`.
-        let length = i128::from(self.options.block_window_ms);
+        let length = i128::from(self.window_ms);
         let clamp = |t: i128| t.clamp(i128::from(i64::MIN), i128::from(i64::MAX)) as i64;
         let mut samples = Samples::default();
         for group in groups(shift) {
@@ -389,12 +409,16 @@ impl Engine {
             if range.min > range.max {
                 continue;
             }
-            let mut builder = self.blocks.builder(shard.number, TimeRange::new(first, last), 0)?;
-            for (id, labels, snapshot) in series.iter() {
-                super::read::combine(range, Some(snapshot), &[], &mut Default::default(), &mut samples)?;
-                builder.add(*id, labels, &samples)?;
+            let mut writer = BlockWriter::new(self, shard, TimeRange::new(first, last), 0);
+            for (id, labels, snapshot) in series {
+                let mut slices = block::Slices::default();
+                snapshot.measure(range, &mut slices);
+                for slice in slices.split(range) {
+                    super::read::combine(slice, Some(snapshot), &[], &mut Default::default(), &mut samples)?;
+                    writer.add(*id, labels, &samples)?;
+                }
             }
-            blocks.extend(self.blocks.finish(builder)?);
+            blocks.extend(writer.finish()?);
         }
         Ok(())
     }
@@ -408,9 +432,7 @@ mod tests {
         now: 1050,
         window: 100,
         head: Some((950, 1049)),
-        head_bytes: 1,
-        sample_bytes: 1,
-        head_bytes_max: 10,
+        is_full: false,
         wal_bytes: 20,
         wal_bytes_max: 20,
         flushed: i64::MIN,
@@ -440,9 +462,9 @@ mod tests {
 
     #[test]
     fn memory_and_an_old_log_flush_everything() {
-        let series_only = View { head_bytes: 11, ..VIEW };
-        assert_ne!(series_only.decide(), Step::FlushAll);
-        assert_eq!(View { sample_bytes: 2, ..series_only }.decide(), Step::FlushAll);
+        assert!(!is_full(11, 1, 10, false) && is_full(11, 2, 10, false));
+        assert!(!is_full(10, 2, 10, false) && is_full(10, 2, 10, true) && !is_full(10, 1, 10, true));
+        assert_eq!(View { is_full: true, ..VIEW }.decide(), Step::FlushAll);
         assert_eq!(View { log_since: 849, ..VIEW }.decide(), Step::FlushAll);
         assert_eq!(View { head: None, log_since: 0, ..VIEW }.decide(), Step::Nothing);
         assert_eq!(View { head: None, log_since: 0, has_deletion: true, ..VIEW }.decide(), Step::FlushAll);

@@ -24,10 +24,11 @@ impl Engine {
         let head =
             self.blocks.change(shard, Change { remove, ..Change::default() }, Disposal::Delete, |state| {
                 state.digests = super::Digests::default();
-                std::mem::take(&mut state.head)
+                let head = std::mem::take(&mut state.head);
+                self.count_head(state, head.series.len());
+                head
             });
         let head = head.ok_or_else(busy)?;
-        self.count_dropped(head.series.len());
         Ok(Forgotten { series: head.series.len() as u64, blocks })
     }
 }

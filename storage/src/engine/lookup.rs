@@ -17,7 +17,7 @@
 //! * Cache entries of blocks that the shard no longer has never contribute to a result.
 
 use super::Engine;
-use super::lru::Cached;
+use super::lru::{self, Cached};
 use crate::head::Head;
 use crate::postings::{self, union};
 use crate::{Result, block};
@@ -31,9 +31,8 @@ use std::sync::{Arc, Weak};
 /// Maximum number of series for which reading their labels is cheaper than reading every text's posting list.
 const FEW: usize = 64;
 
-/// Cache key: a label query without its time range.
-#[derive(PartialEq, Eq)]
-pub(super) struct LookupKey {
+/// A label query without its time range.
+struct LookupKey {
     /// The label whose values are requested, or `None` to request label names.
     name: Option<String>,
     selectors: Vec<Vec<Matcher>>,
@@ -336,8 +335,9 @@ impl Engine {
     /// Returns the values of the label `name`, or all label names if `None`, among the series that match `query`.
     pub(super) fn texts(&self, name: Option<&str>, query: &LabelQuery) -> Result<Limited<String>> {
         let key = LookupKey { name: name.map(str::to_owned), selectors: query.selectors.clone() };
-        self.caches.lookups.with_entry(key, |key, found| {
-            let marks = self.mark(key, query, found)?;
+        let text = lru::key(name, query.selectors.iter().map(Vec::as_slice));
+        self.caches.lookups.with_entry(text, |found| {
+            let marks = self.mark(&key, query, found)?;
             Ok(found.texts.marked(&marks, query.limit))
         })
     }
@@ -370,7 +370,7 @@ impl Engine {
         let selectors = if query.selectors.is_empty() { &everything[..] } else { &query.selectors };
         let mut seen: HashMap<SeriesId, Labels> = HashMap::new();
         for matchers in selectors {
-            self.caches.selections.with_entry(matchers.clone(), |matchers, found| {
+            self.caches.selections.with_entry(lru::key(None, [&matchers[..]]), |found| {
                 let mut matchers = matchers.iter().collect();
                 for shard in self.wanted(query.shards.as_ref()) {
                     let (head, blocks) = self.view_shard(shard, range, |head| {

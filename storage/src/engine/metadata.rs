@@ -2,20 +2,31 @@
 //!
 //! Invariant: a change is logged under the lock, so the WAL has the changes in the order in which they were applied.
 
+use super::budget::Budget;
 use crate::wal::{self, Wal};
 use disk::log::Log;
-use model::{Error, Metadata};
+use model::{Error, Metadata, Reservation, Share};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) struct MetadataStore {
     families: Mutex<BTreeMap<String, Metadata>>,
     families_max: usize,
+    /// The size of `families`. It is locked after them.
+    reservation: Mutex<Reservation>,
+    bytes_max: u64,
+}
+
+/// Returns the memory of an entry. The nodes of the map are a little more than half full.
+fn bytes(one: &Metadata) -> u64 {
+    (2 * (size_of::<(String, Metadata)>() + one.family.len()) + one.help.len() + one.unit.len()) as u64
 }
 
 impl MetadataStore {
-    pub fn new(families: BTreeMap<String, Metadata>, families_max: usize) -> MetadataStore {
-        MetadataStore { families: Mutex::new(families), families_max }
+    pub fn new(families: BTreeMap<String, Metadata>, families_max: usize, budget: &Budget) -> MetadataStore {
+        let reservation = Mutex::new(budget.ledger.charge(Share::Head, families.values().map(bytes).sum()));
+        let bytes_max = budget.metadata_bytes_max() as u64;
+        MetadataStore { families: Mutex::new(families), families_max, reservation, bytes_max }
     }
 
     /// Returns the metadata of `family`, or of all families.
@@ -31,7 +42,7 @@ impl MetadataStore {
         self.families.lock().keys().filter(|family| wanted(family)).cloned().collect()
     }
 
-    /// Stores and logs the entries that changed. New families beyond the limit are ignored.
+    /// Stores and logs the entries that changed. Entries that would exceed a limit are ignored.
     pub fn update(&self, wal: &Wal, metadata: &[Metadata]) -> Result<(), Error> {
         let mut known = self.families.lock();
         let mut changed: Vec<&Metadata> =
@@ -40,9 +51,14 @@ impl MetadataStore {
             return Ok(());
         }
         let log = wal.admit()?;
+        let mut reservation = self.reservation.lock();
         changed.retain(|&m| {
-            let fits = known.len() < self.families_max || known.contains_key(&m.family);
+            let before = known.get(&m.family).map(bytes);
+            let total = reservation.bytes() + bytes(m) - before.unwrap_or(0);
+            let fits = (known.len() < self.families_max || before.is_some())
+                && total <= self.bytes_max.max(reservation.bytes());
             if fits {
+                reservation.set(total);
                 known.insert(m.family.clone(), m.clone());
             }
             fits
@@ -59,6 +75,7 @@ impl MetadataStore {
         let mut known = self.families.lock();
         wal.append(log, &record)?;
         known.retain(|family, _| !families.contains(family));
+        self.reservation.lock().set(known.values().map(bytes).sum());
         Ok(())
     }
 

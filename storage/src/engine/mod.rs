@@ -9,8 +9,8 @@
 //! Each field of [`Engine`] is a part that owns its state and locks, and knows nothing of the engine. Operations that
 //! span several parts, such as a flush or a deletion, are methods of the engine; [`crate::shard`] has their lock order.
 //!
-//! An open engine has no threads or clock of its own. The server passes in the clock and calls [`Engine::commit_loop`]
-//! and [`Engine::maintain`].
+//! An open engine has no threads or clock of its own. The server passes in the clock and calls [`Engine::commit_loop`],
+//! [`Engine::maintain`] and [`Engine::relieve`].
 //!
 //! Invariants:
 //! * A sample leaves the head only in the step that makes its block visible. Its WAL segment is deleted only after that
@@ -18,8 +18,10 @@
 //! * A series' definition precedes its use in the WAL, because records are appended under the shard's lock.
 //! * Replay is idempotent, because the conflict rule resolves duplicates.
 
+mod admission;
 mod append;
 mod blocks;
+mod budget;
 mod cardinality;
 mod clean;
 mod compact;
@@ -29,6 +31,7 @@ mod deletion;
 mod digests;
 mod exemplars;
 mod expiry;
+mod explosion;
 mod flush;
 mod forget;
 mod levels;
@@ -47,10 +50,14 @@ mod selection;
 mod size;
 mod snapshot;
 mod space;
+mod writer;
 
+pub use admission::SeriesLimit;
+pub(crate) use budget::Counted;
 pub use compact::Compacted;
 pub(crate) use digests::Digests;
 pub use expiry::{Amount, Lowered, LoweredLimits};
+pub use explosion::Explosion;
 pub use flush::Maintained;
 pub use options::{Cardinality, Durability, Options, Progress, Stats};
 pub use scrub::{ScrubProgress, pace};
@@ -58,10 +65,10 @@ pub use snapshot::Snapshot;
 
 use crate::directory::Directory;
 use crate::identity::Identity;
-use crate::shard::ShardStore;
+use crate::shard::{ShardStore, State};
 use crate::wal::Wal;
 use crate::{Result, block};
-use model::{Clock, Matcher, SeriesKey};
+use model::{Clock, SeriesKey};
 use parking_lot::{Mutex, RwLock};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -74,6 +81,8 @@ pub struct Engine {
     key: SeriesKey,
     clock: Clock,
     shards: Box<[ShardStore]>,
+    budget: budget::Budget,
+    admission: admission::Admission,
     wal: Wal,
     blocks: blocks::BlockStore,
     retention: retention::Retention,
@@ -92,9 +101,9 @@ pub struct Engine {
 /// Caches of query results.
 struct Caches {
     /// Label names and label values.
-    lookups: lru::Lru<lookup::LookupKey, lookup::CachedTexts>,
+    lookups: lru::Lru<lookup::CachedTexts>,
     /// The block series that match each selector.
-    selections: lru::Lru<Vec<Matcher>, selection::CachedSeries>,
+    selections: lru::Lru<selection::CachedSeries>,
 }
 
 /// The state of each background task. A task holds its lock while it runs. Lock order: compaction ▸ maintenance.
@@ -143,10 +152,11 @@ impl Engine {
         self.counters.series_created.load(Relaxed)
     }
 
-    /// Updates the counters after series were dropped from a head.
-    fn count_dropped(&self, series: usize) {
-        self.counters.series.fetch_sub(series as u64, Relaxed);
-        self.counters.series_dropped.fetch_add(series as u64, Relaxed);
+    /// Updates the counters after a head has shrunk and `dropped` series.
+    fn count_head(&self, state: &mut State, dropped: usize) {
+        self.budget.update(&state.head, &mut state.counted);
+        self.counters.series.fetch_sub(dropped as u64, Relaxed);
+        self.counters.series_dropped.fetch_add(dropped as u64, Relaxed);
     }
 
     /// Overrides the retention and durability from [`Options`] for operations that start afterwards. Data hidden by a
@@ -192,6 +202,7 @@ impl Engine {
         let c = &self.counters;
         let mut stats = Stats {
             series: count(&c.series),
+            active_series: self.active_series(),
             floats: count(&c.floats),
             histograms: count(&c.histograms),
             rejected_too_old: count(&c.too_old),

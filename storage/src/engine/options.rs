@@ -26,8 +26,8 @@ pub struct Options {
     pub block_window_ms: i64,
     /// Running time without a new block before a shard is compacted. Backfills write to the same windows repeatedly.
     pub compaction_quiet_ms: u64,
-    /// The node's memory budget. The engine counts its memory there, and derives the limits of its heads, its WAL
-    /// buffers and its background work from it.
+    /// The node's memory budget. The engine counts its memory there, and derives the limits of its heads and its
+    /// background work from it.
     pub ledger: Ledger,
     /// Maximum number of active series.
     pub series_max: u64,
@@ -108,6 +108,8 @@ pub struct Progress {
 pub struct Stats {
     /// Series in memory.
     pub series: u64,
+    /// Series that count against the series limit.
+    pub active_series: u64,
     /// Samples in memory, including duplicates in side buffers.
     pub head_samples: u64,
     /// Approximate memory usage of all heads.

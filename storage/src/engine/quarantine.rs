@@ -90,35 +90,38 @@ impl Engine {
         let (mut cursor, mut reading) = (damaged.cursor(), block::SampleCursor::default());
         let (mut samples, mut last) = (Samples::default(), None::<Labels>);
         for series in 0..damaged.series_count() {
-            samples.clear();
-            let read = cursor.labels(series).and_then(|labels| {
-                reading.read(damaged, series, TimeRange::ALL, &mut samples).map(|()| labels)
-            });
-            let labels = match read {
-                Ok(labels) => labels,
-                Err(Error::Corrupt { .. }) => continue,
-                // Other errors, such as running out of files or memory, must not drop data. Maintenance retries.
-                Err(e) => return Err(e),
-            };
+            let Some(labels) = intact(cursor.labels(series))? else { continue };
+            let Some(slices) = intact(reading.slices(damaged, series))? else { continue };
             let id = self.key.id(labels.as_bytes());
-            // Drop series that pass their checksums but are inconsistent.
-            let sound = last.as_ref().is_none_or(|last| block::order(last, &labels).is_lt())
-                && id.shard(self.options.shards) == shard.number
-                && samples.timestamps.is_sorted_by(|a, b| a < b)
-                && samples.histograms.is_sorted_by(|a, b| a.0 < b.0)
-                && samples
-                    .timestamps
-                    .iter()
-                    .chain(samples.histograms.iter().map(|h| &h.0))
-                    .all(|t| meta.range.contains(*t));
-            for deletion in deletions.iter().filter(|deletion| deletion.concerns(&labels)) {
-                samples.cut_out(0, 0, deletion.range);
+            // Drop series and samples that pass their checksums but are inconsistent.
+            let is_in_order = last.as_ref().is_none_or(|last| block::order(last, &labels).is_lt());
+            if !is_in_order || id.shard(self.options.shards) != shard.number {
+                continue;
             }
-            if sound {
-                builder.add(id, &labels, &samples)?;
-                last = Some(labels);
+            for slice in slices {
+                samples.clear();
+                let is_sound = intact(reading.read(damaged, series, slice, &mut samples))?.is_some()
+                    && samples.timestamps.is_sorted_by(|a, b| a < b)
+                    && samples.histograms.is_sorted_by(|a, b| a.0 < b.0)
+                    && (samples.timestamps.iter().chain(samples.histograms.iter().map(|h| &h.0)))
+                        .all(|t| meta.range.intersection(slice).contains(*t));
+                for deletion in deletions.iter().filter(|deletion| deletion.concerns(&labels)) {
+                    samples.cut_out(0, 0, deletion.range);
+                }
+                if is_sound {
+                    builder.add(id, &labels, &samples)?;
+                    last = Some(labels.clone());
+                }
             }
         }
-        self.blocks.finish(builder)
+        (!builder.is_empty()).then(|| self.blocks.open(&builder.finish()?.path)).transpose()
+    }
+}
+
+/// Turns corruption into `None`. Other errors, such as running out of files, must not drop data. Maintenance retries.
+fn intact<T>(read: Result<T>) -> Result<Option<T>> {
+    match read {
+        Err(Error::Corrupt { .. }) => Ok(None),
+        read => read.map(Some),
     }
 }

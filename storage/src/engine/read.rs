@@ -1,11 +1,12 @@
 //! The read path: the engine's implementation of [`Source`].
 
 use super::Engine;
+use super::lru;
 use crate::head::{Head, Snapshot, Table};
 use crate::{block, merge, postings};
 use model::{
-    Error, Exemplar, LabelQuery, Labels, Limited, Matcher, Metadata, Samples, Selection, SeriesId, SeriesSet,
-    ShardSet, Source, TimeRange, Timestamp,
+    Digest, Error, Exemplar, LabelQuery, Labels, Limited, Matcher, Metadata, Samples, Selection, SeriesId,
+    SeriesSet, ShardSet, Source, TimeRange, Timestamp,
 };
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -25,6 +26,33 @@ impl Selected {
     pub fn read(&self, range: TimeRange, places: &mut Cursors, into: &mut Samples) -> crate::Result<()> {
         combine(range, self.head.as_ref(), &self.blocks, places, into)
     }
+
+    /// Returns the decoded size of the samples in `range` over time.
+    pub fn measure(&self, range: TimeRange, places: &mut Cursors) -> crate::Result<block::Slices> {
+        let mut slices = block::Slices::default();
+        self.head.iter().for_each(|head| head.measure(range, &mut slices));
+        for (at, (block, ordinal)) in self.blocks.iter().enumerate() {
+            places.get(at).measure(block, *ordinal, range, &mut slices)?;
+        }
+        Ok(slices)
+    }
+
+    /// Returns the digest of the samples in `range`, or `None` if there are none. Reads them slice by slice.
+    pub fn digest(
+        &self,
+        range: TimeRange,
+        places: &mut Cursors,
+        buffer: &mut Samples,
+    ) -> crate::Result<Option<Digest>> {
+        let mut sum = None;
+        for slice in self.measure(range, places)?.split(range) {
+            self.read(slice, places, buffer)?;
+            if !buffer.is_empty() {
+                *sum.get_or_insert_default() += Digest::of(self.id, buffer);
+            }
+        }
+        Ok(sum)
+    }
 }
 
 /// Reusable block cursors, by position in a series' block list. Adjacent series usually have the same list.
@@ -35,6 +63,15 @@ impl Cursors {
     /// Maximum number of cursors. Each pins a few pages, regardless of the cache size.
     const MAX: usize = 512;
 
+    /// Returns the cursor for position `at`. All later positions share the last one.
+    fn get(&mut self, at: usize) -> &mut block::SampleCursor {
+        let at = at.min(Cursors::MAX - 1);
+        if at >= self.0.len() {
+            self.0.resize_with(at + 1, block::SampleCursor::default);
+        }
+        &mut self.0[at]
+    }
+
     fn read(
         &mut self,
         at: usize,
@@ -42,13 +79,7 @@ impl Cursors {
         range: TimeRange,
         into: &mut Samples,
     ) -> crate::Result<()> {
-        if at >= self.0.len() && at < Cursors::MAX {
-            self.0.resize_with(at + 1, block::SampleCursor::default);
-        }
-        match self.0.get_mut(at) {
-            Some(reading) => reading.read(block, *ordinal, range, into),
-            None => block.read(*ordinal, range, into),
-        }
+        self.get(at).read(block, *ordinal, range, into)
     }
 }
 
@@ -60,6 +91,9 @@ struct Set {
     /// Block cursors of each reading thread.
     places: ThreadLocal<RefCell<Cursors>>,
 }
+
+/// Number of floats above which a thread does not keep its buffers. A histogram counts as 16.
+const PARTS_SAMPLES_MAX: usize = 1 << 16;
 
 thread_local! {
     /// Buffers for the parts of a series before they are merged.
@@ -97,8 +131,11 @@ pub(super) fn combine(
             }
             let all: Vec<&Samples> = parts[..=blocks.len()].iter().chain(&side).collect();
             merge::merge(&all, into);
-            // Side buffer runs are decoded whole, so they may extend beyond the range.
-            into.restrict(range);
+            if parts.iter().map(|part| part.timestamps.capacity() + 16 * part.histograms.len()).sum::<usize>()
+                > PARTS_SAMPLES_MAX
+            {
+                parts.clear();
+            }
             Ok(())
         }),
     }
@@ -230,7 +267,7 @@ impl Engine {
         shards: Option<&ShardSet>,
     ) -> Result<Vec<Selected>, Error> {
         let mut series = Vec::new();
-        self.caches.selections.with_entry(matchers.to_vec(), |matchers, found| {
+        self.caches.selections.with_entry(lru::key(None, [matchers]), |found| {
             let mut matchers = matchers.iter().collect();
             for shard in self.wanted(shards) {
                 let mut collector = self.collector(range, true, &mut series);

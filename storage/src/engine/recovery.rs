@@ -1,8 +1,12 @@
 //! Opens a data directory: checks its identity, opens the blocks, and replays the WAL into the heads.
 
+mod active;
 mod replay;
+mod spill;
 
+use super::admission::Admission;
 use super::blocks::BlockStore;
+use super::budget::{Budget, Level};
 use super::contents::{self, List};
 use super::damage::{self, DamageLog, Finding, Ledger};
 use super::deletion::DeletionState;
@@ -24,7 +28,8 @@ use disk::log::Log;
 use disk::{ReadOnlyVfs, Vfs};
 use model::{Clock, TimeRange};
 use parking_lot::{Mutex, RwLock};
-use replay::Replay;
+use replay::{Replay, Setup};
+use spill::Spill;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -96,7 +101,9 @@ impl Engine {
         let mut blocks = Vec::new();
         // The label cache and the selector cache get an eighth each, and the page cache gets the rest.
         let eighth = options.block_cache_bytes / 8;
-        let files = block::Files::new(vfs.clone(), options.block_cache_bytes - 2 * eighth);
+        let budget = Budget::new(options.ledger.clone());
+        let page_bytes = options.block_cache_bytes - 2 * eighth;
+        let files = block::Files::with_ledger(vfs.clone(), page_bytes, options.ledger.clone());
         for shard in 0..options.shards {
             let number = model::Shard(shard as u16);
             blocks.push(open_blocks(&dir, &files, number, is_read_only, &mut ledger, &mut unreadable)?);
@@ -111,16 +118,11 @@ impl Engine {
         let deleted = DeletionState::open(&dir, &mut blocks, &mut lost)?;
         let wal = dir.wal();
         let total_bytes = dir.list(&wal)?.iter().map(|entry| entry.len).sum();
-        let head = |blocks: &Vec<Arc<block::Reader>>| {
-            let mut head = Head::default();
-            if let Some(last) = blocks.iter().map(|block| block.meta().span.max.0).max() {
-                head.minutes.start_after(last);
-            }
-            head
-        };
-        let heads = blocks.iter().map(head).collect();
+        let heads = blocks.iter().map(|blocks| head_after(blocks)).collect();
         let (threads, key, now) = (options.replay_threads, identity.key(), clock.now().0);
-        let (outcome, replayed) = Replay::run(threads, key, now, heads, deleted.logged(), |replay| {
+        let bytes_max = if is_read_only { u64::MAX } else { budget.bytes_at(Level::Flush) };
+        let setup = Setup { key, now, ledger: options.ledger.clone(), bytes_max };
+        let (outcome, replayed) = Replay::run(threads, &setup, heads, deleted.logged(), |replay| {
             let (mut done_bytes, mut told) = (0u64, 0u64);
             let mut visit = |record: disk::log::Record<'_>| {
                 replay.record(record);
@@ -186,7 +188,8 @@ impl Engine {
             let source = format!("log/record/{}", place.replace(' ', "-"));
             (source, format!("{place}: the record is malformed and was skipped"))
         }));
-        let exemplars = Exemplars::open(&dir, options.exemplars_max, deleted.applied(), is_read_only)?;
+        let exemplars =
+            Exemplars::open(&dir, options.exemplars_max, &budget, deleted.applied(), is_read_only)?;
         let orphans: u64 = replayed.orphans.values().sum();
         if let Some((newest, _)) = replayed.orphans.last_key_value().filter(|_| orphans > 0) {
             let what = format!(
@@ -218,6 +221,7 @@ impl Engine {
         let shards = replayed.heads.into_iter().zip(blocks).enumerate().map(|(number, (head, blocks))| {
             series += head.series.len() as u64;
             let state = State {
+                counted: budget.add(&head),
                 head,
                 log: log.clone(),
                 generation,
@@ -230,6 +234,16 @@ impl Engine {
             ShardStore { number: model::Shard(number as u16), state: Mutex::new(state) }
         });
         let shards: Box<[ShardStore]> = shards.collect();
+        let store = BlockStore::new(&dir, files, &clock, &options, &budget);
+        if replayed.is_too_large {
+            let spill = Spill { setup: &setup, store: &store, shards: &shards, deleted: &deleted };
+            spill.run(&replayed.weights, total_bytes, progress)?;
+            for shard in &shards {
+                let mut state = shard.state.lock();
+                state.head = head_after(&state.blocks);
+            }
+        }
+        let last_use = Retention::last_use(&dir)?;
         let retention = Retention::open(&dir, &options, &clock, &shards)?;
         let maintenance = Mutex::new(flush::Maintenance::new(generation, clock.now()));
         let (lock, health) = match usage {
@@ -242,27 +256,46 @@ impl Engine {
             identity,
             key,
             shards,
+            admission: Admission::new(&options, &clock),
             wal,
-            blocks: BlockStore::new(&dir, files, &clock, &options),
+            blocks: store,
             retention,
             damage: DamageLog::new(&dir, options.shards, ledger),
             deleted: RwLock::new(deleted),
-            metadata: MetadataStore::new(replayed.metadata, options.metadata_max),
+            metadata: MetadataStore::new(replayed.metadata, options.metadata_max, &budget),
             exemplars,
-            caches: Caches { lookups: Lru::new(eighth), selections: Lru::new(eighth) },
+            caches: Caches {
+                lookups: Lru::new(eighth, budget.ledger.clone()),
+                selections: Lru::new(eighth, budget.ledger.clone()),
+            },
             tasks: Tasks { compaction: Mutex::new(()), maintenance, scrub: Mutex::new(scrub) },
             counters: Counters { series: series.into(), ..Counters::default() },
+            budget,
             options,
             dir,
             clock,
             _lock: lock,
         });
         if !is_read_only {
+            engine.restore_active(last_use);
             engine.create_list(replayed.is_listed)?;
             engine.check_free_space(&mut engine.tasks.maintenance.lock())?;
         }
+        if replayed.is_too_large {
+            // Truncate the WAL, or the next start would write the same blocks again.
+            engine.flush_all()?;
+        }
         Ok(engine)
     }
+}
+
+/// Returns an empty head for a shard with these blocks.
+fn head_after(blocks: &[Arc<block::Reader>]) -> Head {
+    let mut head = Head::default();
+    if let Some(last) = blocks.iter().map(|block| block.meta().span.max.0).max() {
+        head.minutes.start_after(last);
+    }
+    head
 }
 
 /// Opens the blocks of one shard and deletes temporary files. Records corrupt blocks in `ledger`, and adds them to

@@ -4,8 +4,8 @@ use super::Engine;
 use super::append::Origin;
 use super::read::Cursors;
 use model::{
-    Appended, Batch, BatchSeries, Damage, Deletion, Digest, Error, Forgotten, HistogramRow, Labels, Replica,
-    Samples, SealedBlocks, SeriesId, Shard, TimeRange,
+    Appended, Batch, BatchSeries, Damage, Deletion, Digest, Error, Forgotten, HistogramRow, Labels, Ledger,
+    Replica, Samples, SealedBlocks, SeriesId, Shard, Share, TimeRange,
 };
 use std::sync::Arc;
 
@@ -23,7 +23,15 @@ impl Replica for Engine {
         only: Option<&[u32]>,
         deleted: i64,
     ) -> Result<Appended, Error> {
-        self.append_from(Origin::Replica { deleted }, batch, only)
+        self.append_from(Origin::Replica { deleted, is_repair: false }, batch, only)
+    }
+
+    fn append_repaired(&self, batch: &Arc<Batch>, deleted: i64) -> Result<Appended, Error> {
+        self.append_from(Origin::Replica { deleted, is_repair: true }, batch, None)
+    }
+
+    fn ledger(&self) -> Ledger {
+        self.budget.ledger.clone()
     }
 
     fn deleted(&self) -> i64 {
@@ -78,10 +86,16 @@ impl Replica for Engine {
         found.sort_unstable_by_key(|series| series.id);
         let (mut places, mut samples) = (Cursors::default(), Samples::default());
         let (mut bytes, mut exported) = (bytes_of(into), false);
+        let mut reservation = self.budget.ledger.charge(Share::Maintenance, 0);
         for series in &found {
             // Always export at least one series, to guarantee progress.
             if bytes >= bytes_max && exported {
                 return Ok(Some(series.id));
+            }
+            // A series is never split. It is held as parts, merged, in the batch and encoded.
+            let needed = 4 * series.measure(range, &mut places)?.bytes() as u64;
+            if needed > reservation.bytes() {
+                reservation.resize(needed)?;
             }
             series.read(range, &mut places, &mut samples)?;
             if !samples.is_empty() {
@@ -103,7 +117,7 @@ impl Replica for Engine {
     }
 
     fn is_at_series_limit(&self) -> bool {
-        self.series_count() >= self.options.series_max
+        self.series_limit().is_some()
     }
 
     fn is_read_only(&self) -> bool {

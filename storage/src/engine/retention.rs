@@ -75,10 +75,7 @@ impl Expiry {
     /// Restores the saved readings and tells `clock` when the directory was last in use. Without a note, the newest
     /// sample provides that time.
     fn open(dir: &Directory, options: &Options, clock: &Clock, shards: &[ShardStore]) -> Result<Expiry> {
-        let newest = |shard: &ShardStore| {
-            let state = shard.state.lock();
-            state.blocks.iter().map(|block| block.meta().span.max.0).chain(state.head.newest).max()
-        };
+        let newest = |shard: &ShardStore| shard.state.lock().newest();
         let (at, mut expiry) = match dir.read_note(FILE, Expiry::parse)?.valid() {
             Some((at, expiry)) => (Some(at), expiry),
             None => (shards.iter().filter_map(newest).max().map(Timestamp), Expiry::default()),
@@ -221,6 +218,11 @@ impl Retention {
         let (_, expiry) = dir.read_note(FILE, Expiry::parse)?.valid().unwrap_or_default();
         let cut_off = options.retention_ms.map_or(i64::MIN, |retention| now.saturating_sub(retention));
         Ok(expiry.removable(cut_off, options.retention_grace_ms))
+    }
+
+    /// Returns the time at which the previous run last saved its readings.
+    pub fn last_use(dir: &Directory) -> Result<Option<i64>> {
+        Ok(dir.read_note(FILE, Expiry::parse)?.valid().map(|(at, _)| at.0))
     }
 
     /// Returns the retention; `i64::MAX` means forever.

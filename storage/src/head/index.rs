@@ -16,6 +16,9 @@ use std::hash::BuildHasher;
 use std::hint::black_box;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+/// Size from which [`Strings`] grow by an eighth. All shards would double at the same time, and so would the head.
+const DOUBLING_BYTES_MAX: usize = 64 << 10;
+
 /// Byte strings stored contiguously and addressed by index.
 #[derive(Default)]
 struct Strings {
@@ -34,8 +37,12 @@ impl Strings {
         u32::try_from(self.ends.len()).expect("BUG: more series or labels than u32 can count")
     }
 
-    /// Adds the string that `write` appends.
-    fn push(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
+    /// Adds the string of at most `len_max` bytes that `write` appends.
+    fn push(&mut self, len_max: usize, write: impl FnOnce(&mut Vec<u8>)) {
+        let len = self.bytes.len();
+        if len + len_max > self.bytes.capacity().max(DOUBLING_BYTES_MAX) {
+            self.bytes.reserve_exact(len_max + len / 8);
+        }
         write(&mut self.bytes);
         self.ends.push(u32::try_from(self.bytes.len()).expect("BUG: over 4 GiB of labels in one shard"));
     }
@@ -74,7 +81,8 @@ pub struct Index {
     names: Vec<Name>,
     by_name: HashTable<u32>,
     hasher: RandomState,
-    postings: usize,
+    /// Heap memory of the posting lists and the names.
+    list_bytes: usize,
     number: Number,
 }
 
@@ -115,9 +123,17 @@ impl Index {
         for &(place, hash, label) in &others {
             numbers[place] = self.intern(hash, label);
         }
-        numbers.iter().for_each(|&number| self.slots[number as usize].push(slot));
-        self.postings += numbers.len();
-        self.series.push(|bytes| numbers.iter().for_each(|&number| varint::put(bytes, number.into())));
+        for &number in &numbers {
+            let list = &mut self.slots[number as usize];
+            if list.len() == list.capacity() {
+                // The capacity doubles. A list that was inline had no heap memory.
+                self.list_bytes += size_of_val(&list[..]) * if list.spilled() { 1 } else { 2 };
+            }
+            list.push(slot);
+        }
+        let write =
+            |bytes: &mut Vec<u8>| numbers.iter().for_each(|&number| varint::put(bytes, number.into()));
+        self.series.push(5 * numbers.len(), write);
         self.last = numbers;
         slot
     }
@@ -150,6 +166,11 @@ impl Index {
         numbers.map(|(number, _)| number as u32)
     }
 
+    /// Returns the length of a series' canonical label bytes.
+    pub fn label_bytes(&self, slot: u32) -> usize {
+        self.labels_in(slot).map(|number| self.label(number).len()).sum()
+    }
+
     fn intern(&mut self, hash: u64, label: &[u8]) -> u32 {
         let Index { labels, by_bytes, hasher, .. } = self;
         if let Some(&number) = by_bytes.find(hash, |&n| labels.get(n) == label) {
@@ -157,11 +178,14 @@ impl Index {
         }
         let number = labels.len();
         by_bytes.insert_unique(hash, number, |&n| hasher.hash_one(labels.get(n)));
-        labels.push(|bytes| bytes.extend_from_slice(label));
+        labels.push(label.len(), |bytes| bytes.extend_from_slice(label));
         self.slots.push(Slots::new());
         let (name, _) = labels::Pairs::new(label).next().expect("BUG: a label without a name");
         let name = self.intern_name(name);
-        self.names[name as usize].labels.push(number);
+        let of_name = &mut self.names[name as usize].labels;
+        let before = of_name.capacity();
+        of_name.push(number);
+        self.list_bytes += (of_name.capacity() - before) * size_of::<u32>();
         number
     }
 
@@ -176,6 +200,7 @@ impl Index {
         });
         let name = str::from_utf8(name).expect("BUG: label bytes are not UTF-8");
         names.push(Name { name: name.into(), labels: Vec::new() });
+        self.list_bytes += name.len();
         number
     }
 
@@ -245,11 +270,9 @@ impl Index {
 
     /// Returns the approximate memory usage in bytes.
     pub fn bytes(&self) -> usize {
-        self.labels.memory() + self.series.memory() + self.slots.capacity() * size_of::<Slots>()
-            + self.by_bytes.capacity() * 5
-            + self.slots.len() * 4
-            // Lists are three quarters full on average.
-            + self.postings * 16 / 3
+        let lists = self.slots.capacity() * size_of::<Slots>() + self.names.capacity() * size_of::<Name>();
+        let tables = self.by_bytes.allocation_size() + self.by_name.allocation_size();
+        self.labels.memory() + self.series.memory() + lists + self.list_bytes + tables
     }
 }
 

@@ -50,7 +50,8 @@ impl SeriesList {
 
     /// Returns the memory usage in bytes, excluding each series' own heap allocations.
     pub fn bytes(&self) -> usize {
-        self.pieces.iter().map(|piece| piece.capacity() * size_of::<Series>()).sum()
+        self.pieces.first().map_or(0, |first| first.capacity() + (self.pieces.len() - 1) * PIECE)
+            * size_of::<Series>()
     }
 }
 

@@ -1,4 +1,4 @@
-//! The mutable part of a shard: its active series and their newest samples.
+//! The mutable part of a shard: its recent series and their newest samples.
 //!
 //! ```text
 //! id ──Table──▶ slot ──▶ Series { open rows | sealed chunks | side buffer }
@@ -11,9 +11,10 @@
 //!
 //! The head does no I/O and no locking. Its shard's lock protects it.
 //!
-//! Invariants: slots are allocated in ascending order and are stable until [`Head::drop_empty`] rebuilds the head. The
+//! Invariants: slots are allocated in ascending order and are stable until [`Head::drop_idle`] rebuilds the head. The
 //! sealed chunks of a series are sorted and disjoint. Frozen samples are a prefix of its chunks and runs.
 
+mod activity;
 mod chunk;
 mod index;
 mod list;
@@ -25,6 +26,8 @@ mod side;
 mod spans;
 mod table;
 
+use activity::Activity;
+pub use activity::{Tick, weight};
 use index::Index;
 use list::SeriesList;
 pub use minutes::{MINUTE_MS, Minutes};
@@ -35,6 +38,10 @@ pub use table::Table;
 use crate::{Result, postings};
 use model::{Deletion, Labels, SeriesId, TimeRange};
 
+/// Maximum factor by which sharing labels reduces the memory counted for series. A flush, the WAL and queries copy the
+/// labels of each series.
+const SHARING_MAX: usize = 8;
+
 /// The recently written series of one shard.
 #[derive(Default)]
 pub struct Head {
@@ -43,6 +50,7 @@ pub struct Head {
     next: u32,
     pub series: SeriesList,
     pub index: Index,
+    activity: Activity,
     /// Reusable buffers for compression.
     pub scratch: Scratch,
     /// Approximate heap bytes used by open rows, chunks and side buffers.
@@ -84,12 +92,39 @@ impl Head {
         self.next = next;
     }
 
-    /// Adds a series, which must not exist yet, and returns its slot.
+    /// Adds an idle series, which must not exist yet, and returns its slot.
     pub fn create(&mut self, id: SeriesId, canonical: &[u8]) -> u32 {
         let slot = self.index.insert(canonical);
         self.series.push(Series::new(id));
         self.table.insert(id, slot, |slot| self.series[slot].id);
+        self.activity.push(weight(canonical.len()));
         slot
+    }
+
+    #[inline]
+    pub fn is_active(&self, slot: u32) -> bool {
+        self.activity.until(slot) > 0
+    }
+
+    pub fn active_count(&self) -> usize {
+        self.activity.count
+    }
+
+    /// Keeps a series active until the tick `until`. With 0 it becomes idle now.
+    #[inline]
+    pub fn set_active(&mut self, slot: u32, until: Tick) {
+        self.activity.set(slot, until, || weight(self.index.label_bytes(slot)));
+    }
+
+    /// Makes the series idle that are not active beyond `now`, and returns whether there were any.
+    pub fn lapse(&mut self, now: Tick) -> bool {
+        let before = self.active_count();
+        for slot in self.slots() {
+            if self.activity.until(slot) <= now {
+                self.set_active(slot, 0);
+            }
+        }
+        self.active_count() < before
     }
 
     /// Appends the canonical label bytes of a series.
@@ -185,8 +220,19 @@ impl Head {
         all
     }
 
-    /// Removes the samples that match `deletion`, and returns whether a matching series is now empty. Its labels stay
-    /// in the index until [`Head::drop_empty`]. No samples may be frozen.
+    /// Returns the id, labels and frozen samples of the series in `frozen`.
+    pub fn frozen(&self, frozen: &[(u32, Frozen)]) -> Vec<(SeriesId, Labels, Snapshot)> {
+        let snapshot = |&(slot, frozen)| {
+            let series = &self.series[slot as usize];
+            Some((series.id, self.labels(slot), series.frozen(frozen)?))
+        };
+        let mut all = Vec::with_capacity(frozen.len());
+        all.extend(frozen.iter().filter_map(snapshot));
+        all
+    }
+
+    /// Removes the samples that match `deletion`, and returns whether a matching series is now empty. Such a series
+    /// becomes idle, and its labels stay in the index until [`Head::drop_idle`]. No samples may be frozen.
     pub fn delete(&mut self, deletion: &Deletion, now: i64) -> Result<bool> {
         let (is_touched, mut has_empty) = (self.may_overlap(deletion.range), false);
         for selector in &deletion.selectors {
@@ -194,7 +240,10 @@ impl Head {
                 if is_touched && self.overlaps(slot, deletion.range) {
                     self.series[slot as usize].delete(deletion.range, &mut self.scratch);
                 }
-                has_empty |= self.series[slot as usize].is_empty();
+                if self.series[slot as usize].is_empty() {
+                    self.set_active(slot, 0);
+                    has_empty = true;
+                }
             }
         }
         if is_touched {
@@ -223,36 +272,39 @@ impl Head {
         garbage
     }
 
-    /// Calls [`Head::drop_empty`] if at least an eighth of the series are empty.
+    /// Calls [`Head::drop_idle`] if that frees at least an eighth of the series' memory.
     pub fn shrink(&mut self) -> usize {
-        if self.empty_count() * 8 < self.series.len() { 0 } else { self.drop_empty() }
+        let unused = self.slots().filter(|&slot| self.is_unused(slot));
+        let unused: usize = unused.map(|slot| weight(self.index.label_bytes(slot))).sum();
+        if unused * 8 < self.activity.total_weight { 0 } else { self.drop_idle() }
     }
 
-    fn empty_count(&self) -> usize {
-        self.series.iter().filter(|series| series.is_empty()).count()
+    fn is_unused(&self, slot: u32) -> bool {
+        !self.is_active(slot) && self.series[slot as usize].is_empty()
     }
 
-    /// Rebuilds the head without its empty series, and returns their number.
-    pub fn drop_empty(&mut self) -> usize {
-        let empty = self.empty_count();
-        if empty == 0 {
+    /// Rebuilds the head without the idle series that have no samples, and returns their number.
+    pub fn drop_idle(&mut self) -> usize {
+        let unused = self.slots().filter(|&slot| self.is_unused(slot)).count();
+        if unused == 0 {
             return 0;
         }
         let (minutes, spans) = (std::mem::take(&mut self.minutes), std::mem::take(&mut self.spans));
         let mut kept = Head { newest: self.newest, spans, minutes, ..Head::default() };
         let mut bytes = Vec::new();
-        for slot in 0..self.series.len() as u32 {
-            if self.series[slot as usize].is_empty() {
+        for slot in self.slots() {
+            if self.is_unused(slot) {
                 continue;
             }
             bytes.clear();
             self.labels_bytes(slot, &mut bytes);
-            let new = kept.create(self.series[slot as usize].id, &bytes) as usize;
-            std::mem::swap(&mut kept.series[new], &mut self.series[slot as usize]);
+            let new = kept.create(self.series[slot as usize].id, &bytes);
+            kept.set_active(new, self.activity.until(slot));
+            std::mem::swap(&mut kept.series[new as usize], &mut self.series[slot as usize]);
         }
         kept.sample_bytes = self.sample_bytes;
         *self = kept;
-        empty
+        unused
     }
 
     /// Returns the approximate bytes used by samples, counting the inline rows of each series as one row.
@@ -262,7 +314,19 @@ impl Head {
 
     /// Returns the approximate memory usage in bytes.
     pub fn bytes(&self) -> usize {
-        self.table.bytes() + self.series.bytes() + self.index.bytes() + self.sample_bytes
+        self.series_bytes() + self.sample_bytes
+    }
+
+    /// Returns the part of [`Head::bytes`] that series and their index use.
+    pub fn series_bytes(&self) -> usize {
+        let allocated = self.table.bytes() + self.series.bytes() + self.index.bytes() + self.activity.bytes();
+        allocated.max(self.activity.total_weight / SHARING_MAX)
+    }
+
+    /// Estimates the part of [`Head::bytes`] that remains after a flush of everything.
+    pub fn active_bytes(&self) -> usize {
+        let share = self.activity.weight as f64 / self.activity.total_weight.max(1) as f64;
+        (self.series_bytes() as f64 * share) as usize
     }
 }
 

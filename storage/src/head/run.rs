@@ -5,6 +5,7 @@
 //! | times | ints of the start timestamps | histograms
 //! ```
 
+use crate::block::FLOAT_BYTES;
 use crate::codec::{floats, histograms, ints, times};
 use model::{Samples, TimeRange};
 use std::sync::Arc;
@@ -15,6 +16,8 @@ pub struct Run {
     last: i64,
     floats: u16,
     histograms: u16,
+    /// Memory usage of the decoded samples.
+    pub decoded_bytes: u32,
     bytes: Box<[u8]>,
 }
 
@@ -33,7 +36,9 @@ impl Run {
         ints::encode(&starts, &mut bytes);
         histograms::encode(&samples.histograms.iter().map(|row| &*row.2).collect::<Vec<_>>(), &mut bytes);
         let (floats, histograms) = (samples.timestamps.len() as u16, times.len() as u16);
-        Some(Run { first, last, floats, histograms, bytes: bytes.into() })
+        let decoded = samples.histograms.iter().map(|row| row.2.memory()).sum::<usize>();
+        let decoded_bytes = u32::try_from(decoded + FLOAT_BYTES * usize::from(floats)).unwrap_or(u32::MAX);
+        Some(Run { first, last, floats, histograms, decoded_bytes, bytes: bytes.into() })
     }
 
     pub fn unpack(&self) -> Samples {

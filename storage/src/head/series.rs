@@ -4,12 +4,17 @@ use super::chunk::Chunk;
 use super::open::Open;
 use super::run::Run;
 use super::side::Side;
+use crate::block::{FLOAT_BYTES, Slices};
 use model::{Histogram, Samples, SeriesId, TimeRange, value};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Number of newest open rows searched for a duplicate of an out-of-order row. This catches a sender's retries.
 const REPEATED_ROWS: usize = 16;
+
+/// Decoded size of a series' side runs from which their rows are measured one by one. Runs of shuffled samples span the
+/// same time, so their bounds do not tell where to slice.
+const MEASURED_BYTES_MIN: usize = 1 << 20;
 
 /// The result of appending a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,8 +75,14 @@ impl Series {
         self.rest.as_ref()?.side.as_deref()
     }
 
-    fn side_mut(&mut self) -> &mut Side {
-        self.rest.get_or_insert_default().side.get_or_insert_default()
+    fn rest_mut(&mut self, bytes: &mut usize) -> &mut Overflow {
+        *bytes += if self.rest.is_none() { size_of::<Overflow>() } else { 0 };
+        self.rest.get_or_insert_default()
+    }
+
+    fn side_mut(&mut self, bytes: &mut usize) -> &mut Side {
+        *bytes += if self.side().is_none() { size_of::<Side>() } else { 0 };
+        self.rest_mut(bytes).side.get_or_insert_default()
     }
 
     /// Prefetches the series' second cache line by returning a value stored in it.
@@ -113,12 +124,12 @@ impl Series {
         if is_among && self.open.backwards().take(REPEATED_ROWS).any(is_known) {
             return Outcome::Known;
         }
-        self.side_mut().push_float(t, start, v, bytes);
+        self.side_mut(bytes).push_float(t, start, v, bytes);
         Outcome::Taken
     }
 
     pub fn append_histogram(&mut self, t: i64, start: i64, h: Arc<Histogram>, bytes: &mut usize) -> Outcome {
-        self.side_mut().push_histogram(t, start, h, bytes);
+        self.side_mut(bytes).push_histogram(t, start, h, bytes);
         Outcome::Taken
     }
 
@@ -135,11 +146,13 @@ impl Series {
         let cut = timestamps.partition_point(|&t| t < before);
         timestamps.drain(cut..).zip(values.drain(cut..)).for_each(|(t, v)| self.open.push(t, v, bytes));
         let chunk = Chunk::seal(timestamps, values, packed);
-        *bytes += chunk.bytes();
-        let Overflow { sealed, sealed_rows, .. } = &mut **self.rest.get_or_insert_default();
+        *bytes += chunk.bytes() + size_of::<Chunk>();
+        let Overflow { sealed, sealed_rows, .. } = self.rest_mut(bytes);
         *sealed_rows += chunk.len();
         // Doubling would waste up to half of the capacity in every series.
-        sealed.reserve_exact(1);
+        if sealed.len() == sealed.capacity() {
+            sealed.reserve_exact(1 + sealed.len() / 16);
+        }
         sealed.push(chunk);
     }
 
@@ -218,34 +231,51 @@ impl Series {
         garbage.chunks.extend(chunks.inspect(|chunk| rest.sealed_rows -= chunk.len()));
         if let Some(side) = &mut rest.side {
             side.forget(frozen.runs as usize, &mut garbage.runs);
-            if side.is_empty() {
-                rest.side = None;
-            }
         }
-        if rest.sealed.is_empty() && rest.side.is_none() {
-            self.rest = None;
+        self.release_overflow();
+    }
+
+    /// Frees the parts of the overflow that have no samples.
+    fn release_overflow(&mut self) {
+        self.rest.take_if(|rest| {
+            rest.side.take_if(|side| side.is_empty());
+            rest.sealed.is_empty() && rest.side.is_none()
+        });
+    }
+
+    /// Removes the samples in `range`, one chunk at a time. No samples may be frozen.
+    pub fn delete(&mut self, range: TimeRange, scratch: &mut Scratch) {
+        if self.open.backwards_in(range).next().is_some() {
+            self.seal(i64::MAX, scratch, &mut 0);
+        }
+        let Some(rest) = &mut self.rest else { return };
+        let mut samples = Samples::default();
+        let without = |chunk: Chunk| {
+            if !chunk.overlaps(range) {
+                return Some(chunk);
+            }
+            samples.clear();
+            chunk.unpack(&mut samples.timestamps, &mut samples.values);
+            samples.cut_out(0, 0, range);
+            (!samples.is_empty())
+                .then(|| Chunk::seal(&samples.timestamps, &samples.values, &mut scratch.bytes))
+        };
+        rest.sealed = std::mem::take(&mut rest.sealed).into_iter().filter_map(without).collect();
+        rest.sealed_rows = rest.sealed.iter().map(Chunk::len).sum();
+        if let Some(side) = &mut rest.side {
+            side.delete(range);
+        }
+        self.release_overflow();
+        if self.is_empty() {
+            self.open = Open::default();
         }
     }
 
-    /// Removes the samples in `range`. No samples may be frozen.
-    pub fn delete(&mut self, range: TimeRange, scratch: &mut Scratch) {
-        let Some(all) = self.snapshot(TimeRange::ALL) else { return };
-        let (mut straight, mut side) = (Samples::default(), Vec::new());
-        all.runs(TimeRange::ALL, &mut straight, &mut side);
-        let Series { id, generation, number, .. } = *self;
-        *self = Series { generation, number, ..Series::new(id) };
-        let mut bytes = 0;
-        for run in std::iter::once(&straight).chain(&side) {
-            for (i, (&t, &v)) in run.timestamps.iter().zip(&run.values).enumerate() {
-                if !range.contains(t) {
-                    let start = run.starts.get(i).copied().unwrap_or(0);
-                    self.append_float(t, start, v, scratch, &mut bytes);
-                }
-            }
-            for (t, start, histogram) in run.histograms.iter().filter(|row| !range.contains(row.0)) {
-                self.append_histogram(*t, *start, histogram.clone(), &mut bytes);
-            }
-        }
+    /// Returns whether the series has a sample at `since` or later, and has not ended with a stale marker.
+    pub fn is_current(&self, since: i64) -> bool {
+        let has_ended =
+            |last| self.open.backwards().next().is_some_and(|(t, v)| t == last && value::is_stale(v));
+        self.bounds().is_some_and(|(_, last)| last >= since && !has_ended(last))
     }
 
     pub fn is_empty(&self) -> bool {
@@ -287,8 +317,7 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    /// Appends the in-order floats in `range` to `straight`, and the side buffer's sorted runs to `side`. The side runs
-    /// are not trimmed to `range`.
+    /// Appends the samples in `range`: the in-order floats to `straight`, and the side buffer's sorted runs to `side`.
     pub fn runs(&self, range: TimeRange, straight: &mut Samples, side: &mut Vec<Samples>) {
         let Samples { timestamps, values, .. } = straight;
         for chunk in self.chunks.iter().filter(|chunk| chunk.overlaps(range)) {
@@ -306,9 +335,32 @@ impl Snapshot {
             }
         }
         self.open.unpack(range, timestamps, values);
-        side.extend(self.runs.iter().map(|run| run.unpack()));
-        if !self.loose.is_empty() {
-            side.push(self.loose.clone());
+        let runs = self.runs.iter().filter(|run| run.overlaps(range)).map(|run| run.unpack());
+        for mut run in runs.chain((!self.loose.is_empty()).then(|| self.loose.clone())) {
+            let rows = |run: &Samples| run.timestamps.len() + run.histograms.len();
+            let before = rows(&run);
+            run.restrict(range);
+            match rows(&run) {
+                0 => {}
+                // A clone has no spare capacity.
+                left if left < before => side.push(run.clone()),
+                _ => side.push(run),
+            }
+        }
+    }
+
+    /// Records the decoded size of the compressed samples that may be in `range`.
+    pub fn measure(&self, range: TimeRange, into: &mut Slices) {
+        for chunk in self.chunks.iter().filter(|chunk| chunk.overlaps(range)) {
+            into.add(chunk.first(), chunk.len() * FLOAT_BYTES);
+        }
+        let runs = || self.runs.iter().filter(|run| run.overlaps(range));
+        if runs().map(|run| run.decoded_bytes as usize).sum::<usize>() < MEASURED_BYTES_MIN {
+            return runs().for_each(|run| into.add(run.bounds().0, run.decoded_bytes as usize));
+        }
+        for samples in runs().map(|run| run.unpack()) {
+            samples.timestamps.iter().for_each(|&t| into.add(t, FLOAT_BYTES));
+            samples.histograms.iter().for_each(|(t, _, histogram)| into.add(*t, histogram.memory()));
         }
     }
 

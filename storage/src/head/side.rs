@@ -37,17 +37,23 @@ fn order(floats: Vec<FloatRow>, histograms: Vec<HistogramRow>) -> Samples {
     samples
 }
 
+/// Appends a row, and adds the capacity that this allocates to `bytes`.
+fn push<T>(rows: &mut Vec<T>, row: T, bytes: &mut usize) {
+    let before = rows.capacity();
+    rows.push(row);
+    *bytes += (rows.capacity() - before) * size_of::<T>();
+}
+
 impl Side {
     /// Adds a float and updates the head's memory counter `bytes`.
     pub fn push_float(&mut self, t: i64, start: i64, v: f64, bytes: &mut usize) {
-        self.floats.push((t, start, v));
-        *bytes += size_of::<FloatRow>();
+        push(&mut self.floats, (t, start, v), bytes);
         self.pack_if_long(bytes);
     }
 
     pub fn push_histogram(&mut self, t: i64, start: i64, h: Arc<Histogram>, bytes: &mut usize) {
         *bytes += h.memory();
-        self.histograms.push((t, start, h));
+        push(&mut self.histograms, (t, start, h), bytes);
         self.pack_if_long(bytes);
     }
 
@@ -109,13 +115,30 @@ impl Side {
         garbage.extend(self.runs.drain(..count));
     }
 
+    /// Removes the samples in `range`.
+    pub fn delete(&mut self, range: TimeRange) {
+        self.floats.retain(|row| !range.contains(row.0));
+        self.histograms.retain(|row| !range.contains(row.0));
+        let without = |run: Arc<Run>| {
+            if !run.overlaps(range) {
+                return Some(run);
+            }
+            let mut samples = run.unpack();
+            samples.cut_out(0, 0, range);
+            Run::pack(&samples).map(Arc::new)
+        };
+        self.runs = std::mem::take(&mut self.runs).into_iter().filter_map(without).collect();
+    }
+
     /// Returns the approximate memory usage in bytes.
     pub fn bytes(&self) -> usize {
-        self.loose_bytes() + self.runs.iter().map(|run| run.memory()).sum::<usize>()
+        size_of::<Side>() + self.loose_bytes() + self.runs.iter().map(|run| run.memory()).sum::<usize>()
     }
 
     fn loose_bytes(&self) -> usize {
-        size_of_val(&self.floats[..]) + self.histograms.iter().map(|h| h.2.memory()).sum::<usize>()
+        self.floats.capacity() * size_of::<FloatRow>()
+            + self.histograms.capacity() * size_of::<HistogramRow>()
+            + self.histograms.iter().map(|h| h.2.memory()).sum::<usize>()
     }
 
     /// Returns the number of rows, including duplicates.

@@ -7,6 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Average label memory allowed per exemplar, in bytes.
 const LABEL_BYTES: usize = 1024;
+/// Memory of an exemplar in both indexes, apart from its labels.
+const EXEMPLAR_BYTES: usize = 224;
+/// Memory of a series apart from its labels, most of it the first node of its set.
+const SERIES_BYTES: usize = 512;
 
 /// A bounded set of exemplars. Both indexes contain the same exemplars.
 #[derive(Debug, Default)]
@@ -16,12 +20,18 @@ pub(in crate::engine) struct Latest {
     /// Total size of the series labels and exemplar labels.
     label_bytes: usize,
     max: usize,
+    bytes_max: usize,
 }
 
 impl Latest {
-    /// Creates a set of at most `max` exemplars, and at most 1% of that per series.
-    pub fn new(max: usize) -> Latest {
-        Latest { max, ..Latest::default() }
+    /// Creates a set of at most `max` exemplars in `bytes_max` of memory, and at most 1% of `max` per series.
+    pub fn new(max: usize, bytes_max: usize) -> Latest {
+        Latest { max, bytes_max, ..Latest::default() }
+    }
+
+    /// Returns the approximate memory usage in bytes.
+    pub fn bytes(&self) -> usize {
+        self.label_bytes + self.by_time.len() * EXEMPLAR_BYTES + self.by_series.len() * SERIES_BYTES
     }
 
     /// Inserts an exemplar and evicts the oldest ones if over a limit. Returns whether it was new and was kept.
@@ -42,7 +52,10 @@ impl Latest {
         {
             self.remove(&oldest);
         }
-        while self.by_time.len() > self.max || self.label_bytes > self.max.saturating_mul(LABEL_BYTES) {
+        while self.by_time.len() > self.max
+            || self.label_bytes > self.max.saturating_mul(LABEL_BYTES)
+            || self.bytes() > self.bytes_max
+        {
             let Some((_, oldest)) = self.by_time.first().cloned() else { break };
             self.remove(&oldest);
         }
@@ -121,7 +134,7 @@ mod tests {
 
     #[test]
     fn the_latest_stay_of_a_series_and_of_all_in_whatever_order_they_come() {
-        let mut kept = Latest::new(300);
+        let mut kept = Latest::new(300, usize::MAX);
         for timestamp in [5, 1, 9, 7, 9] {
             kept.insert(&exemplar("x", timestamp, "t"));
         }
@@ -132,12 +145,12 @@ mod tests {
         }
         assert_eq!(times(&kept).len(), 300);
         assert!(!kept.contains(&exemplar("x", 5, "t")) && kept.contains(&exemplar("x", 7, "t")));
-        assert!(!Latest::new(0).insert(&exemplar("x", 1, "t")));
+        assert!(!Latest::new(0, usize::MAX).insert(&exemplar("x", 1, "t")));
     }
 
     #[test]
     fn long_labels_are_bounded_too() {
-        let mut kept = Latest::new(100);
+        let mut kept = Latest::new(100, usize::MAX);
         for timestamp in 0..100 {
             kept.insert(&exemplar(&format!("{timestamp:050000}"), timestamp, "t"));
         }
@@ -146,7 +159,7 @@ mod tests {
 
     #[test]
     fn what_expires_goes_and_a_deletion_takes_its_series_and_time() {
-        let mut kept = Latest::new(1000);
+        let mut kept = Latest::new(1000, usize::MAX);
         for (series, timestamp) in ["x", "y"].into_iter().flat_map(|series| (0..5).map(move |t| (series, t)))
         {
             kept.insert(&exemplar(series, timestamp, "t"));

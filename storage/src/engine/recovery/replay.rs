@@ -12,12 +12,15 @@
 //! fit in the CPU cache and those of all shards do not. Other record types go to every thread, after all earlier rows.
 //! With one thread, the caller fills the heads itself.
 //!
-//! Invariant: the result does not depend on the number of threads or on their scheduling.
+//! If the heads outgrow their memory, they are dropped. The rest of the log is then only checked and measured, and
+//! [`super::spill`] reads it again.
+//!
+//! Invariant: the resulting data does not depend on the number of threads or on their scheduling.
 
-use crate::head::{Head, Outcome};
+use crate::head::{self, Head, Outcome};
 use crate::wal::{self, Other, Record, Rows};
 use disk::log::SegmentNumber;
-use model::{Deletion, DigestKey, Metadata, SeriesKey, TimeRange};
+use model::{Deletion, DigestKey, Ledger, Metadata, Reservation, SeriesKey, Share, TimeRange};
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::panic::resume_unwind;
 use std::sync::Arc;
@@ -47,10 +50,24 @@ impl RecordBatch {
     }
 }
 
+/// The parameters of a replay.
+#[derive(Clone)]
+pub(super) struct Setup {
+    pub key: SeriesKey,
+    pub now: i64,
+    pub ledger: Ledger,
+    /// Memory of the heads above which they are dropped.
+    pub bytes_max: u64,
+}
+
 /// The result of a replay.
 pub(super) struct Replayed {
     /// Indexed by shard.
     pub heads: Vec<Head>,
+    /// Whether the heads did not fit into memory. They are then empty.
+    pub is_too_large: bool,
+    /// By shard, the total [`head::weight`] of the series definitions.
+    pub weights: Vec<usize>,
     pub metadata: BTreeMap<String, Metadata>,
     /// The highest generation seen.
     pub generation: u32,
@@ -87,28 +104,25 @@ impl Replay {
     /// Replays the records that `read` provides into `heads`, one per shard. See [`Replay`] for `deletions`.
     pub fn run<T>(
         threads: Option<usize>,
-        key: SeriesKey,
-        now: i64,
+        setup: &Setup,
         heads: Vec<Head>,
         deletions: VecDeque<(SegmentNumber, Arc<Deletion>)>,
         read: impl FnOnce(&mut Replay) -> T,
     ) -> (T, Replayed) {
         let threads = threads.unwrap_or_else(|| thread::available_parallelism().map_or(1, usize::from));
         let piece_bytes = BUFFERED_BYTES_MAX / heads.len();
-        Replay::run_on((threads.clamp(1, WORKERS_MAX), piece_bytes), key, now, heads, deletions, read)
+        Replay::run_on((threads.clamp(1, WORKERS_MAX), piece_bytes), setup, heads, deletions, read)
     }
 
     fn run_on<T>(
         (count, piece_bytes): (usize, usize),
-        key: SeriesKey,
-        now: i64,
+        setup: &Setup,
         heads: Vec<Head>,
         deletions: VecDeque<(SegmentNumber, Arc<Deletion>)>,
         read: impl FnOnce(&mut Replay) -> T,
     ) -> (T, Replayed) {
         let shards = heads.len();
-        let mut parts: Vec<ShardGroup> =
-            (0..count).map(|_| ShardGroup::new(key, now, count, shards)).collect();
+        let mut parts: Vec<ShardGroup> = (0..count).map(|_| ShardGroup::new(setup, count, shards)).collect();
         for (shard, head) in heads.into_iter().enumerate() {
             parts[shard % count].shards.push(ReplayShard { head, ..ReplayShard::default() });
         }
@@ -165,6 +179,20 @@ impl Replay {
         }
     }
 
+    /// Returns the heads of a replay on one thread, by shard.
+    pub fn heads(&mut self) -> impl Iterator<Item = &mut Head> {
+        self.dispatch_all();
+        let [Worker::Inline(group)] = &mut self.parts[..] else {
+            panic!("BUG: the heads are on other threads")
+        };
+        group.shards.iter_mut().map(|shard| &mut shard.head)
+    }
+
+    /// Returns the deletions that come later in the WAL.
+    pub fn later_deletions(&self) -> Vec<Arc<Deletion>> {
+        self.deletions.iter().map(|(_, deletion)| deletion.clone()).collect()
+    }
+
     /// Applies the expected deletions whose records were not found before `segment`, or all of them if `None`.
     fn apply_missing_deletions(&mut self, segment: Option<SegmentNumber>) {
         let is_due = |(last, _): &mut (SegmentNumber, _)| segment.is_none_or(|segment| *last < segment);
@@ -208,6 +236,8 @@ impl Replayed {
     fn of(mut parts: Vec<ShardGroup>, shards: usize) -> Replayed {
         let mut all = Replayed {
             heads: Vec::with_capacity(shards),
+            is_too_large: parts.iter().any(|part| part.is_too_large),
+            weights: Vec::with_capacity(shards),
             // Every worker saw all records other than rows, so the first worker's copy is complete.
             metadata: std::mem::take(&mut parts[0].metadata),
             is_listed: parts[0].is_listed,
@@ -224,9 +254,15 @@ impl Replayed {
         }
         let mut heads: Vec<_> = parts.into_iter().map(|part| part.shards.into_iter()).collect();
         let count = heads.len();
-        all.heads.extend((0..shards).filter_map(|shard| heads[shard % count].next()).map(|shard| shard.head));
-        // Deleted series keep their slots until now, because later records may refer to them by number.
-        all.heads.iter_mut().for_each(|head| _ = head.drop_empty());
+        for mut shard in (0..shards).filter_map(|shard| heads[shard % count].next()) {
+            if all.is_too_large {
+                shard.head = Head::default();
+            }
+            // Deleted series keep their slots until now, because later records may refer to them by number.
+            shard.head.drop_idle();
+            all.heads.push(shard.head);
+            all.weights.push(shard.weight);
+        }
         all
     }
 }
@@ -240,6 +276,8 @@ struct ReplayShard {
     head: Head,
     generation: u32,
     slots: Slots,
+    /// See [`Replayed::weights`].
+    weight: usize,
 }
 
 /// Maps a shard's WAL series numbers to head slots. Numbers are normally consecutive, but lost or corrupt records can
@@ -285,8 +323,10 @@ impl Slots {
 
 /// The shards replayed by one worker. See [`Replayed`] for the result fields.
 struct ShardGroup {
-    key: SeriesKey,
-    now: i64,
+    setup: Setup,
+    /// The size of the heads. It is kept when they are dropped, so that the other workers drop theirs too.
+    reservation: Reservation,
+    is_too_large: bool,
     /// Number of workers.
     count: usize,
     /// Total number of shards of all workers.
@@ -301,10 +341,11 @@ struct ShardGroup {
 }
 
 impl ShardGroup {
-    fn new(key: SeriesKey, now: i64, count: usize, shards_count: usize) -> ShardGroup {
+    fn new(setup: &Setup, count: usize, shards_count: usize) -> ShardGroup {
         ShardGroup {
-            key,
-            now,
+            setup: setup.clone(),
+            reservation: setup.ledger.charge(Share::Head, 0),
+            is_too_large: false,
             count,
             shards_count,
             shards: Vec::new(),
@@ -321,6 +362,13 @@ impl ShardGroup {
         for (place, to) in piece.records {
             self.record(&piece.bytes[from..to], place);
             from = to;
+        }
+        if !self.is_too_large {
+            self.reservation.set(self.shards.iter().map(|shard| shard.head.bytes() as u64).sum());
+            self.is_too_large = self.setup.ledger.used(Share::Head) > self.setup.bytes_max;
+            if self.is_too_large {
+                self.shards.iter_mut().for_each(|shard| shard.head = Head::default());
+            }
         }
     }
 
@@ -341,7 +389,7 @@ impl ShardGroup {
             }
             Ok(Record::Deletion(deletion)) => {
                 let heads = self.shards.iter_mut().map(|shard| &mut shard.head);
-                let deleted = heads.map(|head| head.delete(&deletion, self.now));
+                let deleted = heads.map(|head| head.delete(&deletion, self.setup.now));
                 if deleted.collect::<crate::Result<Vec<bool>>>().is_err() {
                     self.malformed.insert(place);
                 }
@@ -351,7 +399,15 @@ impl ShardGroup {
     }
 
     fn rows(&mut self, rows: &Rows<'_>) {
-        let ShardGroup { key, now, count, shards, orphans, generation, .. } = self;
+        let ShardGroup {
+            setup: Setup { key, now, .. },
+            is_too_large,
+            count,
+            shards,
+            orphans,
+            generation,
+            ..
+        } = self;
         let shard = &mut shards[usize::from(rows.shard.0) / *count];
         *generation = (*generation).max(rows.generation);
         if shard.generation != rows.generation {
@@ -360,8 +416,10 @@ impl ShardGroup {
         }
         let head = &mut shard.head;
         for (number, labels) in (rows.first..).zip(rows.definitions()) {
+            shard.weight += head::weight(labels.len());
             let id = key.id(labels);
-            let slot = head.find(id).unwrap_or_else(|| head.create(id, labels));
+            let slot =
+                if *is_too_large { 0 } else { head.find(id).unwrap_or_else(|| head.create(id, labels)) };
             shard.slots.define(number, slot);
         }
         let slots = &shard.slots;
@@ -369,7 +427,7 @@ impl ShardGroup {
         let mut slot = |number: u32| {
             let slot = slots.get(number);
             lost += u64::from(slot.is_none());
-            slot
+            slot.filter(|_| !*is_too_large)
         };
         for (number, t, v) in rows.floats() {
             let Some(slot) = slot(number) else { continue };
@@ -438,9 +496,10 @@ mod tests {
     /// Replays `records` and renders the result as text.
     fn outcome(records: &[Vec<u8>], threads: usize, piece_bytes: usize) -> String {
         let heads = (0..SHARDS).map(|_| Head::default()).collect();
-        let key = SeriesKey([1, 2, 3, 4]);
+        let setup =
+            Setup { key: SeriesKey([1, 2, 3, 4]), now: 0, ledger: Ledger::unlimited(), bytes_max: u64::MAX };
         let ((), replayed) =
-            Replay::run_on((threads, piece_bytes), key, 0, heads, VecDeque::new(), |replay| {
+            Replay::run_on((threads, piece_bytes), &setup, heads, VecDeque::new(), |replay| {
                 for (offset, payload) in (0..).zip(records) {
                     replay.record(disk::log::Record { segment: SegmentNumber(1), offset, payload });
                 }

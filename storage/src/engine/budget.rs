@@ -1,0 +1,140 @@
+//! The engine's memory limits, derived from the node's [`Ledger`], and the count of its heads.
+//!
+//! ```text
+//! heads above  8/16 of their share   (active series only) new series are refused
+//!             10/16                  everything is flushed, and idle series are released
+//!             11/16                  backfills are slowed down
+//!             13/16                  backfills and repair wait
+//!             14/16                  new series wait
+//!             16/16                  all writes wait, which happens only if flushes fail or cannot keep up
+//! ```
+
+use super::{Engine, flush};
+use crate::Result;
+use crate::head::Head;
+use model::{Batch, Ledger, Pressure, Reservation, Share};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+/// Granularity of a head's reservation, so that most appends touch no shared counter.
+const STEP_BYTES: usize = 4096;
+
+/// A size of the heads, in sixteenths of their share.
+#[derive(Clone, Copy)]
+pub(super) enum Level {
+    ActiveSeries = 8,
+    Flush = 10,
+    SlowBackfill = 11,
+    Backfill = 13,
+    NewSeries = 14,
+    Full = 16,
+}
+
+/// The totals of all heads.
+pub(super) struct Budget {
+    pub ledger: Ledger,
+    pub active_series: AtomicU64,
+    active_bytes: AtomicU64,
+    head_bytes: AtomicU64,
+}
+
+/// One head's part of the totals in [`Budget`].
+pub(crate) struct Counted {
+    pub(super) active_series: u64,
+    active_bytes: u64,
+    reservation: Reservation,
+}
+
+impl Budget {
+    pub fn new(ledger: Ledger) -> Budget {
+        Budget { ledger, active_series: 0.into(), active_bytes: 0.into(), head_bytes: 0.into() }
+    }
+
+    /// Starts counting a head.
+    pub fn add(&self, head: &Head) -> Counted {
+        let reservation = self.ledger.charge(Share::Head, 0);
+        let mut counted = Counted { active_series: 0, active_bytes: 0, reservation };
+        self.update(head, &mut counted);
+        counted
+    }
+
+    /// Updates the totals after `head` has changed.
+    pub fn update(&self, head: &Head, counted: &mut Counted) {
+        let update = |total: &AtomicU64, before: &mut u64, now: usize| {
+            // Atomic addition wraps, so this also subtracts.
+            let change = (now as u64).wrapping_sub(std::mem::replace(before, now as u64));
+            if change != 0 {
+                total.fetch_add(change, Relaxed);
+            }
+        };
+        let bytes = head.bytes().next_multiple_of(STEP_BYTES);
+        update(&self.active_series, &mut counted.active_series, head.active_count());
+        update(&self.active_bytes, &mut counted.active_bytes, head.active_bytes());
+        update(&self.head_bytes, &mut counted.reservation.bytes(), bytes);
+        counted.reservation.set(bytes as u64);
+    }
+
+    pub fn bytes_at(&self, level: Level) -> u64 {
+        self.ledger.limit(Share::Head) / 16 * level as u64
+    }
+
+    pub fn head_bytes(&self) -> u64 {
+        self.head_bytes.load(Relaxed)
+    }
+
+    pub fn is_above(&self, level: Level) -> bool {
+        self.head_bytes() > self.bytes_at(level)
+    }
+
+    /// Returns the part of the heads that a flush cannot release.
+    pub fn active_bytes(&self) -> u64 {
+        self.active_bytes.load(Relaxed)
+    }
+
+    /// Returns the maximum memory of the metric metadata.
+    pub fn metadata_bytes_max(&self) -> usize {
+        (self.ledger.limit(Share::Head) / 16) as usize
+    }
+
+    /// Returns the maximum memory of the exemplars.
+    pub fn exemplar_bytes_max(&self) -> usize {
+        (self.ledger.limit(Share::Head) / 8) as usize
+    }
+
+    /// Returns the maximum memory of one block builder, and of the inputs of one merge.
+    pub fn work_bytes_max(&self) -> usize {
+        (self.ledger.limit(Share::Maintenance) / 4) as usize
+    }
+}
+
+impl Engine {
+    /// Frees memory if the node is short of it: empties the caches, and then flushes the heads. Call it several times
+    /// a second. It takes no lock when there is nothing to do.
+    pub fn relieve(&self) -> Result<flush::Maintained> {
+        if self.budget.ledger.pressure() >= Pressure::Caches {
+            self.blocks.files.clear();
+            self.caches.lookups.clear();
+            self.caches.selections.clear();
+        }
+        self.flush_if_full()
+    }
+
+    /// Returns whether a flush should release memory now.
+    pub(super) fn is_head_full(&self) -> bool {
+        let (bytes, max) = (self.budget.head_bytes(), self.budget.bytes_at(Level::Flush));
+        let is_pressed = self.budget.ledger.pressure() >= Pressure::Head;
+        let releasable = bytes.saturating_sub(self.budget.active_bytes());
+        flush::is_full(bytes, releasable, max.min(self.options.head_bytes_max), is_pressed)
+    }
+
+    /// Returns whether `batch` is a backfill, and flushes are behind. Its sender should be slowed down.
+    pub fn is_outrunning_flushes(&self, batch: &Batch) -> bool {
+        self.budget.is_above(Level::SlowBackfill) && self.is_head_full() && {
+            let since = self.admission.current_since(self.clock.now().0);
+            batch
+                .timestamps
+                .iter()
+                .chain(batch.histograms.iter().map(|row| &row.timestamp))
+                .any(|&t| t < since)
+        }
+    }
+}
