@@ -47,6 +47,12 @@ pub fn run(remote: &Remote) -> anyhow::Result<()> {
         ]);
         rows.extend(storage.suspect.into_iter().map(|place| ("damaged", place)));
     }
+    rows.extend(node.explosion.map(|api::Explosion { metric, label, series }| {
+        (
+            "explosion",
+            format!("{metric} has {series} series and grows by its label {label}; new ones are refused"),
+        )
+    }));
     let mut rows: Vec<Vec<String>> =
         rows.into_iter().map(|(key, value)| vec![key.to_string(), value]).collect();
     // Skip the damage condition: each damaged location already has its own row.

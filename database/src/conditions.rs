@@ -60,15 +60,11 @@ pub type Conditions = BTreeMap<Condition, String>;
 impl Database {
     /// Returns the active conditions of the data and the cluster. Cheap enough to call on every readiness probe.
     pub fn conditions(&self) -> Conditions {
-        let series_limit = self.engine.is_at_series_limit().then(|| {
-            let count = self.engine.series_count();
-            format!("this node has {count} active series and rejects new ones; raise `limits.series_max`, or send fewer")
-        });
         let all = [
             (Condition::ReadOnly, self.engine.read_only()),
             (Condition::RetentionShortened, self.shortening.message(&self.engine)),
             (Condition::Damage, damage(&self.engine.damage())),
-            (Condition::SeriesLimit, series_limit),
+            (Condition::SeriesLimit, self.series_limit_condition()),
             (Condition::WorkRestarted, self.panicked_work.message()),
             (Condition::OpenNode, open_nodes(&self.cluster.view())),
         ];

@@ -22,6 +22,7 @@ mod read;
 mod resources;
 mod scan;
 mod scope;
+mod series_limit;
 mod shortened;
 mod tasks;
 mod workers;

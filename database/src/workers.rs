@@ -1,4 +1,4 @@
-//! The engine's background threads: WAL commit, maintenance (flushes and retention), compaction and scrubbing.
+//! The engine's background threads: WAL commit, maintenance (flushes and retention), memory relief, compaction and scrubbing.
 //!
 //! They run until the node stops. A panic during a commit or flush aborts the process ([`storage::critical`]). After
 //! any other panic, the work is retried.
@@ -13,6 +13,9 @@ use std::time::Duration;
 
 /// Interval between runs of each background task.
 pub(crate) const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Interval between checks for a shortage of memory.
+const RELIEF_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Maximum factor by which the interval grows after consecutive panics.
 const BACKOFF_MAX: u32 = 120;
@@ -33,8 +36,8 @@ impl PanickedWork {
 pub struct Workers {
     engine: Arc<storage::Engine>,
     commit: std::thread::JoinHandle<()>,
-    /// The maintenance, compaction and scrub threads. Dropping a sender stops its thread.
-    background: [(std::thread::JoinHandle<()>, mpsc::Sender<()>); 3],
+    /// The maintenance, relief, compaction and scrub threads. Dropping a sender stops its thread.
+    background: [(std::thread::JoinHandle<()>, mpsc::Sender<()>); 4],
     /// Tells a running compaction to stop at the next series.
     is_stopping: Arc<AtomicBool>,
 }
@@ -61,6 +64,14 @@ impl Workers {
             }
             Ok(())
         });
+        let relieving = engine.clone();
+        let relieve = every(panicked, RELIEF_INTERVAL, "relieve", move || {
+            let done = relieving.relieve()?;
+            if done != storage::Maintained::default() {
+                tracing::info!(blocks = done.flushed, "flushed early to release memory");
+            }
+            Ok(())
+        });
         let (compacting, is_stopping) = (engine.clone(), Arc::new(AtomicBool::new(false)));
         let ends = is_stopping.clone();
         let compact = every(panicked, MAINTENANCE_INTERVAL, "compact", move || {
@@ -84,7 +95,12 @@ impl Workers {
             }
             Ok(())
         });
-        Workers { engine: engine.clone(), commit, background: [maintain, compact, scrub], is_stopping }
+        Workers {
+            engine: engine.clone(),
+            commit,
+            background: [maintain, relieve, compact, scrub],
+            is_stopping,
+        }
     }
 
     /// Optionally flushes the head, stops the background threads, and then commits and closes the WAL. Blocks.

@@ -51,12 +51,12 @@ impl Database {
         }));
         drop(permit);
         let mut stored = appended.unwrap_or(Err(Error::Panicked))?;
-        let durable = std::mem::replace(&mut stored.durable, Box::pin(async { Ok(()) }));
         let timeout = scope.deadline.map_or(settings.write_timeout, Deadline::remaining);
-        let durable = tokio::time::timeout(timeout, durable).await;
+        let durable = tokio::time::timeout(timeout, stored.wait(batch)).await;
         self.latencies.record(start.elapsed());
         durable.unwrap_or(Err(model::Error::Busy(model::Busy::WriteTimeout)))?;
         self.resources.metrics.stored(&stored);
+        self.finish_write(&mut stored, batch).await;
         Ok(stored)
     }
 

@@ -91,6 +91,8 @@ pub struct Tally {
 /// The problems of one request. All are counted, but only the first of each reason keep their messages.
 #[derive(Clone, Debug, Default)]
 pub struct Problems {
+    /// A common cause of the problems, shown before them.
+    pub cause: Option<String>,
     messages: Vec<Problem>,
     tallies: [Tally; Reason::ALL.len()],
 }
@@ -114,6 +116,7 @@ impl Problems {
 
     /// Merges in the problems from another part of the same request.
     pub fn extend(&mut self, more: Problems) {
+        self.cause = self.cause.take().or(more.cause);
         for problem in more.messages {
             let shown = self.messages.iter().filter(|other| other.reason == problem.reason).count();
             if shown < MESSAGES_MAX {
@@ -158,7 +161,7 @@ impl Problems {
         let lines: Vec<&str> =
             self.messages.iter().filter(has_room).map(|problem| problem.message.as_str()).collect();
         let all: u64 = self.tallies().map(|(_, tally)| tally.problems).sum();
-        let mut text = lines.join("\n");
+        let mut text = [self.cause.as_deref().as_slice(), &lines].concat().join("\n");
         if all > lines.len() as u64 {
             text.push_str(&format!("\nand {} more", all - lines.len() as u64));
         }

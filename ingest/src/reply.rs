@@ -72,7 +72,7 @@ impl Reply {
                 (503, Some(RETRY_AFTER_S))
             }
             Error::Corrupt { .. } => (500, None),
-            Error::Limit { .. } => (400, None),
+            Error::Limit { .. } | Error::SeriesRejected(_) => (400, None),
         };
         let mut headers = written(protocol.into(), Counted::default());
         headers.extend(retry_after_s.map(|s| ("Retry-After", s.to_string())));

@@ -3,7 +3,7 @@
 use crate::Limits;
 use crate::problems::{Problems, Reason};
 use crate::series::{self, Fault};
-use model::{Appended, Batch, Durable, Error, Sink, Written};
+use model::{Batch, Durable, Error, Rejection, Sink, Written, combine_durable};
 use std::sync::Arc;
 
 /// The outcome of decoding a request, apart from the batch itself.
@@ -50,6 +50,22 @@ impl Stored {
         }
     }
 
+    /// Waits for [`Stored::durable`], and adds the series of `batch` that the replicas rejected to the problems.
+    pub async fn wait(&mut self, batch: &Batch) -> Result<(), Error> {
+        let rejected = match std::mem::replace(&mut self.durable, Stored::nothing().durable).await {
+            Err(Error::SeriesRejected(rejected)) => rejected,
+            outcome => return outcome,
+        };
+        for rejection in &rejected {
+            let histograms = batch.series.get(rejection.series as usize).map_or(0, |one| one.histograms_len);
+            let Counted { samples, histograms: written, .. } = &mut self.written;
+            *written = written.saturating_sub(histograms.min(rejection.rows).into());
+            *samples = samples.saturating_sub(rejection.rows.saturating_sub(histograms).into());
+        }
+        reject(batch, &rejected, &mut self.problems);
+        Ok(())
+    }
+
     /// Merges in another part of the same request. That part must already be durable, since its future is dropped.
     pub fn add(&mut self, more: Stored) {
         self.written.samples += more.written.samples;
@@ -86,7 +102,7 @@ pub fn store(
     let Decoded { mut problems, exemplars } = decoded;
     let first = sink.append(batch, None)?;
     let mut written = first.written;
-    reject(batch, &first, &mut problems);
+    reject(batch, &first.rejected, &mut problems);
     let mut durable = first.durable;
     let mut checked = first.unknown;
     let series_checked = checked.len() as u64;
@@ -104,16 +120,13 @@ pub fn store(
     if !checked.is_empty() {
         let second = sink.append(batch, Some(&checked))?;
         debug_assert!(second.unknown.is_empty(), "BUG: the sink reported validated series as unknown");
-        reject(batch, &second, &mut problems);
+        reject(batch, &second.rejected, &mut problems);
         written = Written {
             floats: written.floats + second.written.floats,
             histograms: written.histograms + second.written.histograms,
         };
         let (one, two) = (durable, second.durable);
-        durable = Box::pin(async move {
-            one.await?;
-            two.await
-        });
+        durable = Box::pin(async move { combine_durable(one.await, two.await) });
     }
     if !batch.metadata.is_empty() {
         sink.describe(&batch.metadata)?;
@@ -159,8 +172,8 @@ fn check_one(
     true
 }
 
-fn reject(batch: &Batch, appended: &Appended, problems: &mut Problems) {
-    for rejection in &appended.rejected {
+fn reject(batch: &Batch, rejected: &[Rejection], problems: &mut Problems) {
+    for rejection in rejected {
         let Some(series) = batch.series.get(rejection.series as usize) else { continue };
         problems.add(Reason::Rejected(rejection.reason), u64::from(rejection.rows), || {
             let (reason, labels) = (rejection.reason.as_str(), series::Text(batch.labels(series)));

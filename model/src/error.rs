@@ -1,6 +1,6 @@
 //! Errors of sinks, sources and replicas, classified by how a caller can react.
 
-use crate::RejectReason;
+use crate::{RejectReason, Rejection};
 use std::path::PathBuf;
 
 /// An error of a [`Sink`](crate::Sink) or a [`Source`](crate::Source). One table in `server` maps it to HTTP statuses.
@@ -17,6 +17,9 @@ pub enum Error {
         /// The requested amount, or the amount reached when counting stopped.
         got: u64,
     },
+    /// The result of [`Durable`](crate::Durable) if too many replicas rejected these series. All other rows are durable.
+    #[error("the replicas rejected {} series: {}", .0.len(), .0.first().map_or("", |one| one.reason.as_str()))]
+    SeriesRejected(Vec<Rejection>),
     /// A temporary condition, such as overload. The same request can succeed later.
     #[error("{0}; try again in {seconds} s", seconds = .0.retry_after_s())]
     Busy(Busy),

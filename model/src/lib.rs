@@ -46,6 +46,6 @@ pub use metadata::{Metadata, MetricType};
 pub use replica::{Damage, Forgotten, Replica};
 pub use sealed::{BLOCK_PAGE, Import, SealedBlock, SealedBlocks};
 pub use shards::ShardSet;
-pub use sink::{Appended, Durable, RejectReason, Rejection, Sink, Written};
+pub use sink::{Appended, Durable, RejectReason, Rejection, Sink, Written, combine_durable};
 pub use source::{LabelQuery, Limited, Samples, Selection, SeriesSet, Source};
 pub use time::{TimeRange, Timestamp};

@@ -8,6 +8,18 @@ use std::sync::Arc;
 /// After an error the outcome is *unknown*: the rows may or may not be stored, and retrying is safe.
 pub type Durable = Pin<Box<dyn Future<Output = Result<(), Error>> + Send>>;
 
+/// Combines the [`Durable`] results of two parts of one batch. A failure takes precedence over rejected series, so that
+/// the client resends the whole write.
+pub fn combine_durable(first: Result<(), Error>, second: Result<(), Error>) -> Result<(), Error> {
+    match (first, second) {
+        (Err(Error::SeriesRejected(first)), Err(Error::SeriesRejected(second))) => {
+            Err(Error::SeriesRejected([first, second].concat()))
+        }
+        (Ok(()), second) | (Err(Error::SeriesRejected(_)), second @ Err(_)) => second,
+        (first, _) => first,
+    }
+}
+
 /// Accepts batches of samples.
 ///
 /// Labels are validated only for series that the sink does not know. A writer first appends all series with

@@ -264,8 +264,8 @@ impl Boot {
             (mpsc::channel(NOTICES_MAX), mpsc::channel(NOTICES_MAX));
         let data = Data {
             replica: replica.clone(),
-            receiver: Receiver::default(),
-            dictionary: Arc::new(Dictionary::new(directory.shards)),
+            receiver: Receiver::with_ledger(replica.ledger()),
+            dictionary: Arc::new(Dictionary::with_ledger(directory.shards, &replica.ledger())),
             session,
             sent_metadata: Mutex::default(),
             reading: Arc::default(),

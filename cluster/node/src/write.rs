@@ -10,12 +10,13 @@ use cluster_core::quorum::Consistency;
 use cluster_replication::write::{
     AppendSummary, AttemptId, Bounds, ClientWrite, Effect, Event, FrameLimits, Outgoing, WriteOptions,
 };
-use model::{Appended, Batch, BatchSeries, Busy, Durable, Error, HistogramRow};
+use model::{Appended, Batch, BatchSeries, Busy, Durable, Error, HistogramRow, Ledger, Reservation, Share};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::sync::oneshot;
 
-/// Maximum memory held by answered writes that still wait for slow replicas. Above it, those replicas get hints.
+/// Maximum memory held by answered writes that still wait for slow replicas. Above it, or above an eighth of the share of
+/// writes, those replicas get hints.
 const LINGERING_BYTES_MAX: usize = 256 << 20;
 
 /// Callback that lets the simulator inspect a request at the moment it is answered.
@@ -34,6 +35,9 @@ pub struct Write {
     witness: Option<Witness>,
     /// This write's contribution to [`Shared::lingering_bytes`].
     lingering_bytes: usize,
+    ledger: Ledger,
+    /// Counts `lingering_bytes` after the client's request has ended.
+    _reservation: Option<Reservation>,
 }
 
 fn stopped() -> Error {
@@ -71,6 +75,8 @@ impl Write {
             client: None,
             witness: None,
             lingering_bytes: 0,
+            ledger: data.replica.ledger(),
+            _reservation: None,
         }
     }
 
@@ -121,7 +127,8 @@ impl Write {
     fn step(&mut self, event: Event) {
         let (now, view) = (Now::at(self.shared.performer.now_ms()), self.shared.known_view());
         let changed = (!Arc::ptr_eq(&view, self.request.view())).then_some(Event::ViewChanged(view));
-        let is_short_of_memory = self.shared.lingering_bytes.load(Ordering::Relaxed) > LINGERING_BYTES_MAX;
+        let lingering_max = LINGERING_BYTES_MAX.min((self.ledger.limit(Share::Writes) / 8) as usize);
+        let is_short_of_memory = self.shared.lingering_bytes.load(Ordering::Relaxed) > lingering_max;
         // Ignore the view carried by the event: it may be older than the current view.
         let event = (!matches!(event, Event::ViewChanged(_))).then_some(event);
         for event in
@@ -165,6 +172,7 @@ impl Write {
             let _ = client.send(answer);
             self.lingering_bytes = self.request.batches().map(bytes_of).sum();
             self.shared.lingering_bytes.fetch_add(self.lingering_bytes, Ordering::Relaxed);
+            self._reservation = Some(self.ledger.charge(Share::Writes, self.lingering_bytes as u64));
         }
     }
 

@@ -111,7 +111,7 @@ impl Rejected {
             Busy { .. } => Some(Rejected("busy")),
             ReadOnly { .. } => Some(Rejected("read_only")),
             Unavailable { .. } => Some(Rejected("unavailable")),
-            Corrupt { .. } | Io { .. } | Canceled => None,
+            SeriesRejected(_) | Corrupt { .. } | Io { .. } | Canceled => None,
         }
     }
 }
@@ -122,7 +122,7 @@ impl From<model::Error> for ApiError {
         let message = error.to_string();
         let rejected = Rejected::of(&error);
         let error = match error {
-            Limit { .. } => ApiError::new(Kind::Execution, message),
+            Limit { .. } | SeriesRejected(_) => ApiError::new(Kind::Execution, message),
             Busy(cause) => ApiError::busy(message, cause.retry_after_s()),
             ReadOnly { .. } => ApiError::busy(message, 60),
             Unavailable { .. } => ApiError::busy(message, 5),

@@ -199,7 +199,7 @@ pub async fn node(State(app): State<Arc<App>>, params: Params) -> Result<Respons
             read_only: stats.read_only,
             suspect: stats.suspect,
         }),
-        explosion: None,
+        explosion: app.opened().and_then(|db| db.explosion()),
         progress: start_progress(&phase),
         clock: clock::describe(&app.clock),
     }))

@@ -224,6 +224,11 @@ impl Replica for Ghosted {
         self.watch(batch, only, &appended);
         Ok(appended)
     }
+    fn append_repaired(&self, batch: &Arc<Batch>, deleted: i64) -> Result<Appended, Error> {
+        let appended = self.engine.append_repaired(batch, deleted)?;
+        self.watch(batch, None, &appended);
+        Ok(appended)
+    }
     fn deleted(&self) -> i64 {
         self.engine.deleted()
     }

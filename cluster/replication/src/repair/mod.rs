@@ -22,7 +22,7 @@
 //! Invariants:
 //!
 //! * Rows are accepted only if they were requested, only under an id that this node computed from their labels, and
-//!   only through [`model::Replica::append_replicated`]. Repairing twice, late or from a stale peer is harmless.
+//!   only through [`model::Replica::append_repaired`]. Repairing twice, late or from a stale peer is harmless.
 //! * Rows that already exist locally are not written again, either to the log or to the head.
 //! * A window is not pulled from the same peer again while the peer's digest is unchanged. A peer that lacks local rows
 //!   therefore costs one comparison per round until it has pulled them.

@@ -12,7 +12,7 @@ use cluster_core::placement::NodeId;
 use cluster_core::view::View;
 use cluster_core::wire::Malformed;
 use model::{
-    Batch, BatchSeries, Busy, Damage, Digest, Error, HistogramRow, Replica, Samples, SeriesId, Shard,
+    Batch, BatchSeries, Busy, Damage, Digest, Error, HistogramRow, Replica, Samples, SeriesId, Shard, Share,
     TimeRange, merge,
 };
 use std::sync::Arc;
@@ -130,6 +130,10 @@ fn apply(
         Ok(batch) => batch,
         Err(e) => return Ok(Done::Refused(e.to_string())),
     };
+    // The rows are held as received, by series, as stored locally, and as appended.
+    let histograms: usize = batch.histograms.iter().map(|row| row.histogram.memory()).sum();
+    let bytes = batch.bytes.len() + 4 * (16 * batch.timestamps.len() + histograms);
+    let _reservation = replica.ledger().charge(Share::Maintenance, bytes as u64);
     let mut alike = 0;
     let mut last = None;
     let mut theirs = Vec::with_capacity(batch.series.len());
@@ -269,7 +273,7 @@ fn is_inside(samples: &Samples, range: TimeRange) -> bool {
 
 /// Appends a batch and blocks until it is durable.
 fn append(replica: &dyn Replica, batch: Batch, deleted: i64) -> Result<(), Error> {
-    let mut appended = replica.append_replicated(&Arc::new(batch), None, deleted)?;
+    let mut appended = replica.append_repaired(&Arc::new(batch), deleted)?;
     if let Some(rejection) = appended.rejected.first() {
         return Err(Error::Busy(Busy::RepairRejected(rejection.reason)));
     }

@@ -17,7 +17,7 @@ use super::{AppendSummary, AttemptId, Effect, Event, WriteOptions, pieces};
 use cluster_core::faults::{Mistake, planted};
 use cluster_core::machine::{Machine, Now};
 use cluster_core::view::View;
-use model::{Appended, Batch, Busy, Error, Replica, SeriesId};
+use model::{Appended, Batch, Busy, Error, Replica, SeriesId, combine_durable};
 use std::sync::Arc;
 
 /// The state of one client write. See the module documentation.
@@ -179,12 +179,13 @@ impl ClientWrite {
         effects: &mut Vec<Effect>,
         step: impl FnOnce(&mut PieceWrite, &Conditions, &mut Vec<Effect>) -> Decision,
     ) {
-        let Some(outcome) = step(&mut self.pieces[at], &self.conditions, effects) else { return };
+        let Some(mut outcome) = step(&mut self.pieces[at], &self.conditions, effects) else { return };
         self.decided += 1;
-        // A retryable error takes precedence over a permanent one, so that the client resends the whole write.
-        let is_worse = matches!((&self.outcome, &outcome), (Ok(()), _) | (Err(Error::Limit { .. }), Err(_)));
-        if is_worse && (at == 0 || !planted(Mistake::FirstPartOnly)) {
-            self.outcome = outcome;
+        if let (Err(Error::SeriesRejected(rejected)), Some(origins)) = (&mut outcome, self.origins.get(at)) {
+            rejected.iter_mut().for_each(|rejection| rejection.series = origins[rejection.series as usize]);
+        }
+        if at == 0 || !planted(Mistake::FirstPartOnly) {
+            self.outcome = combine_durable(std::mem::replace(&mut self.outcome, Ok(())), outcome);
         }
         match self.decided < self.pieces.len() {
             true => self.drive(self.decided, effects, PieceWrite::release),

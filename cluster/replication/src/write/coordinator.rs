@@ -19,7 +19,7 @@ use cluster_core::faults::{Mistake, planted};
 use cluster_core::placement::NodeId;
 use cluster_core::quorum::WriteQuorum;
 use cluster_core::view::View;
-use model::{Batch, Error, Rejection, SeriesId, Shard};
+use model::{Batch, Error, RejectReason, Rejection, SeriesId, Shard};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -211,7 +211,11 @@ impl Coordinator {
         let appended = result.is_ok();
         let mut summary =
             result.inspect_err(|error| self.on_failed(me, &error.to_string())).unwrap_or_default();
-        // Series that the local replica rejects or does not know go back to the caller and are not replicated.
+        // The series limit differs between nodes, so the local replica has only one vote.
+        for rejection in summary.rejected.extract_if(.., |one| one.reason == RejectReason::SeriesLimit) {
+            self.on_refused(me, rejection);
+        }
+        // Other series that the local replica rejects or does not know go back to the caller and are not replicated.
         let refused = summary.rejected.iter().map(|rejection| rejection.series);
         let gone: BTreeSet<u32> = summary.unknown.iter().copied().chain(refused).collect();
         if !gone.is_empty() {
@@ -351,17 +355,20 @@ impl Coordinator {
         };
         for (index, one) in places.into_iter().zip(refused) {
             let Refused { reason, timestamp, rows, .. } = *one;
-            let rejection = Rejection { series: index, timestamp, rows, reason };
-            let shard = shard_of(index);
-            if let Some(shard) = self.shards.iter_mut().find(|write| write.shard == shard) {
-                let entry = shard.refused.entry(index).or_insert((rejection, BTreeSet::new()));
-                entry.1.insert(from);
-            }
+            self.on_refused(from, Rejection { series: index, timestamp, rows, reason });
         }
         let open: BTreeSet<Shard> = missing.iter().chain(&unknown).map(|&index| shard_of(index)).collect();
         // All other shards in the frame are durable on the peer. Shards of earlier rounds are already settled.
         self.settle(from, Progress::Acknowledged, |shard| !open.contains(&shard));
         if open.is_empty() { None } else { self.repeat(from, &missing, &unknown) }
+    }
+
+    fn on_refused(&mut self, by: NodeId, rejection: Rejection) {
+        let shard = self.batch.series[rejection.series as usize].id.shard(self.view.shards());
+        if let Ok(at) = self.shards.binary_search_by_key(&shard, |write| write.shard) {
+            let entry = self.shards[at].refused.entry(rejection.series);
+            entry.or_insert((rejection, BTreeSet::new())).1.insert(by);
+        }
     }
 
     /// Builds the frame that resends rows: the `missing` series by id, and the `unknown` series with labels.
@@ -478,13 +485,7 @@ impl Coordinator {
         match self.verdict() {
             Verdict::Waiting => None,
             Verdict::Acknowledged { rejected } if rejected.is_empty() => Some(Ok(())),
-            // Peers are at their series limit, although the local replica (if any) was not. A retry would not help.
-            Verdict::Acknowledged { rejected } => Some(Err(Error::Limit {
-                what: "new series for replicas at their series limit",
-                key: "limits.series_max",
-                max: 0,
-                got: rejected.len() as u64,
-            })),
+            Verdict::Acknowledged { rejected } => Some(Err(Error::SeriesRejected(rejected))),
             Verdict::Unavailable { shards, have, need } => {
                 let address = |node: &NodeId| {
                     let peer = self.view.nodes.get(node);
@@ -504,18 +505,19 @@ impl Coordinator {
     /// Returns the rows of an acknowledged write that failed peers missed. They are stored as hints once no replica is
     /// pending.
     pub fn missed(&self) -> Vec<Missed> {
-        if !matches!(self.verdict(), Verdict::Acknowledged { .. }) {
+        let Verdict::Acknowledged { rejected } = self.verdict() else {
             // The client retries a failed write, and the retry either reaches the peers or becomes a hint.
             return Vec::new();
-        }
+        };
+        let is_stored = |index: &&u32| rejected.binary_search_by_key(*index, |one| one.series).is_err();
         let me = self.view.me;
         let mut missed: BTreeMap<NodeId, Vec<u8>> = BTreeMap::new();
         with_encoder(|encoder| {
             for shard in &self.shards {
                 let failed =
                     shard.copies.iter().filter(|(node, copy)| *node != me && *copy == Progress::Failed);
-                for (node, _) in failed {
-                    for &index in &shard.series {
+                for (node, _) in failed.filter(|_| shard.series.iter().any(|index| is_stored(&index))) {
+                    for &index in shard.series.iter().filter(is_stored) {
                         let series = &self.batch.series[index as usize];
                         // A replica that missed the creation of a series needs its labels.
                         let name = match series.checked {

@@ -5,15 +5,25 @@
 use crate::rows;
 use cluster_core::faults::{Mistake, planted};
 use hashbrown::HashTable;
-use model::{SeriesId, Shard};
+use model::{Ledger, Reservation, SeriesId, Shard, Share};
 use parking_lot::{Mutex, MutexGuard};
 
 /// Maximum number of numbered series across all shards. Each costs 16 bytes per receiver and about 48 at the sender.
 const SERIES_MAX: u32 = 1 << 22;
 
+/// Memory per series of a dictionary whose table has just doubled.
+const ENTRY_BYTES_MAX: u64 = 58;
+
 /// Returns the maximum number of numbered series per shard.
 pub(super) fn series_max(shards: u32) -> u32 {
     (SERIES_MAX / shards.max(1)).max(64)
+}
+
+/// Returns the number of series per shard for which numbers are kept. A dictionary uses up to half of the caches'
+/// share. A series without a number is sent by its id.
+fn kept_max(shards: u32, ledger: &Ledger) -> u32 {
+    let fitting = ledger.limit(Share::Caches) / 2 / ENTRY_BYTES_MAX / u64::from(shards.max(1));
+    fitting.clamp(64, series_max(shards).into()) as u32
 }
 
 /// Identifies one run of a sender's process. A receiver discards the series numbers of earlier sessions.
@@ -43,6 +53,8 @@ pub(super) struct Numbers {
     /// Incremented whenever the numbers are reset. Starts at 1, because 0 marks a section without numbers.
     pub generation: u32,
     table: HashTable<Numbered>,
+    /// The size of `table`.
+    reservation: Reservation,
     series_max: u32,
 }
 
@@ -56,8 +68,16 @@ struct Numbered {
 
 impl Dictionary {
     pub fn new(shards: u32) -> Dictionary {
-        let series_max = series_max(shards);
-        let numbers = || Mutex::new(Numbers { generation: 1, table: HashTable::new(), series_max });
+        Dictionary::with_ledger(shards, &Ledger::unlimited())
+    }
+
+    /// Creates a dictionary that is counted in `ledger` and bounded by it.
+    pub fn with_ledger(shards: u32, ledger: &Ledger) -> Dictionary {
+        let series_max = kept_max(shards, ledger);
+        let numbers = || {
+            let reservation = ledger.charge(Share::Caches, 0);
+            Mutex::new(Numbers { generation: 1, table: HashTable::new(), reservation, series_max })
+        };
         Dictionary { shards: (0..shards).map(|_| numbers()).collect(), series_max }
     }
 
@@ -89,6 +109,7 @@ impl Numbers {
         let number = u32::try_from(self.table.len()).ok().filter(|number| *number < self.series_max)?;
         let (high, low) = ((id.0 >> 64) as u64, id.0 as u64);
         self.table.insert_unique(low, Numbered { high, low, number }, |known| known.low);
+        self.reservation.set(self.table.allocation_size() as u64);
         Some(number)
     }
 }
@@ -99,23 +120,29 @@ pub struct Mirror {
     session: Session,
     shards: Vec<Mutex<Reflected>>,
     series_max: u32,
+    /// Definitions from this number on are valid but not kept, because the sender has more memory than this node.
+    kept_max: u32,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Reflected {
     generation: u32,
     /// Series ids, indexed by number. [`SeriesId`] 0 marks an undefined number: no series has that id, and a sender
     /// cannot define it.
     ids: Vec<SeriesId>,
+    /// The size of `ids`.
+    reservation: Reservation,
 }
 
 impl Mirror {
-    pub fn new(session: Session, shards: u32) -> Mirror {
-        let shards_max = shards as usize;
+    pub fn new(session: Session, shards: u32, ledger: &Ledger) -> Mirror {
+        let empty =
+            |_| Reflected { generation: 0, ids: Vec::new(), reservation: ledger.charge(Share::Caches, 0) };
         Mirror {
             session,
-            shards: (0..shards_max).map(|_| Mutex::default()).collect(),
+            shards: (0..shards).map(empty).map(Mutex::new).collect(),
             series_max: series_max(shards),
+            kept_max: kept_max(shards, ledger),
         }
     }
 
@@ -135,7 +162,7 @@ impl Mirror {
             }
             (generation == numbers.generation).then_some(numbers)
         });
-        Reflection { numbers, series_max: self.series_max }
+        Reflection { numbers, series_max: self.series_max, kept_max: self.kept_max }
     }
 }
 
@@ -143,6 +170,7 @@ impl Mirror {
 pub(super) struct Reflection<'a> {
     numbers: Option<MutexGuard<'a, Reflected>>,
     series_max: u32,
+    kept_max: u32,
 }
 
 impl rows::Dictionary for Reflection<'_> {
@@ -156,10 +184,12 @@ impl rows::Dictionary for Reflection<'_> {
         if number >= self.series_max || id == SeriesId(0) {
             return false;
         }
-        if let Some(numbers) = &mut self.numbers {
+        if let Some(numbers) = self.numbers.as_mut().filter(|_| number < self.kept_max) {
             let at = number as usize;
             if numbers.ids.len() <= at {
                 numbers.ids.resize(at + 1, SeriesId(0));
+                let bytes = numbers.ids.capacity() * size_of::<SeriesId>();
+                numbers.reservation.set(bytes as u64);
             }
             if let Some(known) = numbers.ids.get_mut(at) {
                 *known = id;
@@ -179,7 +209,7 @@ mod tests {
     fn when_numbers_run_out_all_are_taken_back_and_a_mirror_forgets_the_old_ones() {
         // With this many shards, each has the minimum of 64 numbers.
         let dictionary = Dictionary::new(1 << 16);
-        let mirror = Mirror::new(Session(5), 1 << 16);
+        let mirror = Mirror::new(Session(5), 1 << 16, &Ledger::unlimited());
         let shard = Shard(3);
         for i in 1..=64u128 {
             let mut numbers = dictionary.shard(shard, 1).unwrap();
@@ -200,6 +230,20 @@ mod tests {
         // Another session resolves nothing either, and an out-of-range number cannot be defined.
         assert_eq!(mirror.of(Session(4), shard, 2).resolve(0), None);
         assert!(!mirror.of(Session(5), shard, 2).define(64, SeriesId(1)));
+    }
+
+    #[test]
+    fn a_small_node_keeps_only_the_numbers_that_fit() {
+        let ledger = Ledger::new(16 << 20);
+        let (dictionary, mirror) = (Dictionary::with_ledger(1, &ledger), Mirror::new(Session(1), 1, &ledger));
+        for number in 0..200_000 {
+            let id = SeriesId((u128::from(number) + 1) * 0x9e37_79b9_7f4a_7c15);
+            assert!(dictionary.shard(Shard(0), 1).unwrap().give(id).is_some());
+            assert!(mirror.of(Session(1), Shard(0), 1).define(number, id));
+        }
+        let resolves = |number| mirror.of(Session(1), Shard(0), 1).resolve(number).is_some();
+        assert!(resolves(10_000) && !resolves(199_999));
+        assert!((1 << 20..ledger.limit(Share::Caches)).contains(&ledger.used(Share::Caches)));
     }
 
     #[test]

@@ -9,7 +9,7 @@ use crate::rows::{self, Decoder, Limits};
 use cluster_core::faults::{Mistake, planted};
 use cluster_core::placement::NodeId;
 use cluster_core::view::View;
-use model::{Batch, Durable, Error, Replica};
+use model::{Batch, Durable, Error, Ledger, Replica};
 use parking_lot::Mutex;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -21,6 +21,7 @@ pub struct Receiver {
     /// The series numbers of each sender. There is at most one mirror per cluster node, and each is bounded in size.
     mirrors: Mutex<BTreeMap<NodeId, Arc<Mirror>>>,
     limits: Limits,
+    ledger: Ledger,
 }
 
 /// The result of processing a frame.
@@ -66,7 +67,12 @@ thread_local! {
 
 impl Receiver {
     pub fn new(limits: Limits) -> Receiver {
-        Receiver { mirrors: Mutex::default(), limits }
+        Receiver { limits, ..Receiver::default() }
+    }
+
+    /// Creates a receiver whose mirrors are counted in `ledger` and bounded by it.
+    pub fn with_ledger(ledger: Ledger) -> Receiver {
+        Receiver { ledger, ..Receiver::default() }
     }
 
     /// Appends the rows of a frame. The transport must have authenticated the sender `from`.
@@ -139,7 +145,7 @@ impl Receiver {
             Some(mirror) if mirror.session() >= session || planted(Mistake::KeepOldNumbers) => mirror.clone(),
             _ => {
                 mirrors.retain(|node, _| view.nodes.contains_key(node));
-                let mirror = Arc::new(Mirror::new(session, view.shards()));
+                let mirror = Arc::new(Mirror::new(session, view.shards(), &self.ledger));
                 mirrors.insert(from, mirror.clone());
                 mirror
             }

@@ -342,12 +342,36 @@ fn one_full_replica_does_not_matter_and_two_refuse_for_good() {
     cluster.settle(&mut request);
     let Verdict::Acknowledged { rejected } = request.coordinator.verdict() else { panic!("not decided") };
     assert_eq!((rejected.len(), rejected[0].reason), (1, RejectReason::SeriesLimit));
-    assert!(matches!(request.coordinator.outcome(), Some(Err(Error::Limit { .. }))));
-    // A local rejection is reported immediately, and no frame is sent.
+    assert!(
+        matches!(request.coordinator.outcome(), Some(Err(Error::SeriesRejected(all))) if all == rejected)
+    );
+}
+
+#[test]
+fn the_series_limit_of_the_coordinator_is_one_vote() {
+    let mut cluster = Cluster::new(3, 3);
+    let rows = |name| batch(&[(labels(name, &[]), vec![(1, 1.0)])]);
     cluster.replica(1).limit_series(Some(0));
-    let request = cluster.begin(cluster.options(Consistency::Majority), &rows("c"), None);
-    assert_eq!(request.summary.rejected.len(), 1);
-    assert!(request.frames.is_empty());
+    assert_eq!(cluster.write(&rows("a"), Consistency::Majority), [acknowledged()]);
+    assert_eq!([1, 2, 3].map(|node| cluster.replica(node).content().len()), [0, 1, 1]);
+
+    // With a second vote the rejection is final, and the third replica gets no hint.
+    cluster.replica(2).limit_series(Some(1));
+    let mut request = cluster.begin(cluster.options(Consistency::Majority), &rows("b"), None);
+    assert_eq!(request.summary.rejected, []);
+    request.frames.retain(|(to, _)| *to != NodeId(3));
+    cluster.settle(&mut request);
+    request.coordinator.on_deadline();
+    assert!(matches!(request.coordinator.outcome(), Some(Err(Error::SeriesRejected(all))) if all.len() == 1));
+    assert_eq!(request.coordinator.missed(), []);
+
+    // If the deciding replica is away, the client must retry.
+    cluster.replica(2).limit_series(None);
+    let mut request = cluster.begin(cluster.options(Consistency::Majority), &rows("c"), None);
+    request.frames.retain(|(to, _)| *to != NodeId(3));
+    cluster.settle(&mut request);
+    request.coordinator.on_deadline();
+    assert!(matches!(request.coordinator.outcome(), Some(Err(Error::Unavailable { .. }))));
 }
 
 #[test]
