@@ -67,12 +67,12 @@ impl Database {
                 return Err(model::Error::Busy(Busy::Memory).into());
             }
         };
-        let durable = std::mem::replace(&mut stored.durable, Box::pin(async { Ok(()) }));
         let timeout = scope.deadline.map_or(settings.write_timeout, Deadline::remaining);
-        let durable = tokio::time::timeout(timeout, durable).await;
+        let durable = tokio::time::timeout(timeout, stored.wait(batch)).await;
         self.latencies.record(start.elapsed());
         durable.unwrap_or(Err(model::Error::Busy(Busy::WriteTimeout)))?;
         self.resources.metrics.stored(&stored);
+        self.finish_write(&mut stored, batch).await;
         Ok(stored)
     }
 

@@ -1,6 +1,6 @@
 //! Errors of sinks, sources and replicas, classified by how a caller can react.
 
-use crate::RejectReason;
+use crate::{RejectReason, Rejection};
 use std::path::PathBuf;
 
 /// An error of a [`Sink`](crate::Sink) or a [`Source`](crate::Source). One table in `server` maps it to HTTP statuses.
@@ -17,6 +17,9 @@ pub enum Error {
         /// The requested amount, or the amount reached when counting stopped.
         got: u64,
     },
+    /// The result of [`Durable`](crate::Durable) if too many replicas rejected these series. All other rows are durable.
+    #[error("the replicas rejected {} series: {}", .0.len(), .0.first().map_or("", |one| one.reason.as_str()))]
+    SeriesRejected(Vec<Rejection>),
     /// A temporary condition, such as overload. The same request can succeed later.
     #[error("{0}; try again in {seconds} s", seconds = .0.retry_after_s())]
     Busy(Busy),
@@ -101,6 +104,10 @@ pub enum Busy {
         "the samples are from the future by this machine's clock, and it is not yet known which clock is wrong"
     )]
     ClockUncertain,
+    #[error(
+        "the write must wait until a flush or other work has released memory (`limits.memory_bytes_max`)"
+    )]
+    HeadFull,
     #[error("the disk is behind with the write-ahead log")]
     LogBacklog,
     #[error("the disks did not confirm this write in time (`limits.write_timeout`)")]

@@ -291,6 +291,11 @@ impl Account {
         self.balance.used.load(Relaxed)
     }
 
+    /// Returns the size up to which a short-lived buffer need not be reserved.
+    pub fn negligible_bytes(&self) -> u64 {
+        self.balance.ledger.budget() / 64
+    }
+
     /// Fails if the request must stop: it was canceled, or revoked to free its memory.
     #[inline]
     pub fn check(&self) -> Result<(), Error> {

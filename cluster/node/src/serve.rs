@@ -166,7 +166,7 @@ impl Serving {
         };
         match kind {
             Kind::Read => {
-                let account = options.ledger.account(model::Share::Queries);
+                let account = replica.ledger().account(model::Share::Queries);
                 let _ = read::serve(
                     view,
                     replica,

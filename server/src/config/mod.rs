@@ -294,7 +294,7 @@ settings! {
         metadata_bytes_max: Bytes = "1KiB",
         /// How far in the future a sample's timestamp may be.
         future_max: Duration = "10m",
-        /// Maximum number of active series on this node. `auto`: as many as fit into half of the memory, at 2 KiB each.
+        /// Maximum number of active series on this node. `auto`: as many as fit into the head's share of the memory, at 512 bytes each.
         series_max: Auto<u64> = "auto",
         /// Maximum number of exemplars in this node's memory. One series may have a hundredth of them. The oldest are dropped first. `0` keeps none.
         exemplars_max: u64 = "100000",
@@ -305,7 +305,7 @@ settings! {
         /// Size of the write-ahead log at which samples are flushed from memory to blocks. A restart replays the whole log.
         wal_bytes_max: Bytes = "4GiB",
         /// Cache for data read from blocks; a quarter of it holds results of lookups and selectors. `auto`: a thirty-second of the
-        /// memory, at least 16 MiB.
+        /// memory.
         block_cache_bytes_max: Auto<Bytes> = "auto",
         /// Free disk space below which the node rejects writes. `auto`: 2 % of the disk, at least 2 GiB,
         /// at most 20 GiB.

@@ -305,7 +305,8 @@ mod tests {
 
     #[test]
     fn the_first_value_counts_and_brackets_are_optional() {
-        let params = Params::decode(b"query=form%20%2B+1&match[]=a&match%5B%5D=b&match=c&query=second");
+        let params =
+            Params::decode(b"query=form%20%2B+1&match[]=a&match%5B%5D=b&match=c&query=second").unwrap();
         assert_eq!(params.get("query"), Some("form + 1"));
         assert_eq!(params.all("match[]").collect::<Vec<_>>(), ["a", "b", "c"]);
         assert_eq!(params.get("time"), None);
@@ -326,17 +327,17 @@ mod tests {
 
     #[test]
     fn a_filter_may_match_every_series() {
-        let printed = |text| format!("{:?}", filter(text).unwrap());
+        let printed = |text| format!("{:?}", filter(text, &Account::default()).unwrap());
         assert_eq!(printed(" {b!='c',a=~'.*'}"), r#"[b!="c", a=~".*"]"#);
         assert_eq!(printed("{}"), "[]");
         for bad in ["", "{", "{} or {}", "{a=''} offset 1m"] {
-            assert!(filter(bad).is_err(), "{bad}");
+            assert!(filter(bad, &Account::default()).is_err(), "{bad}");
         }
     }
 
     #[test]
     fn errors_are_in_prometheus_words() {
-        let params = Params::decode(b"time=foo&step=bar&limit=-1&start=5&end=4");
+        let params = Params::decode(b"time=foo&step=bar&limit=-1&start=5&end=4").unwrap();
         let text = |e: Result<(), ApiError>| e.unwrap_err().message;
         assert_eq!(
             text(params.time("time").map(drop)),
@@ -354,14 +355,15 @@ mod tests {
             text(params.optional_time("time").map(drop)),
             r#"invalid parameter "time": Invalid time value for 'time': cannot parse "foo" to a valid timestamp"#
         );
-        let text_of = |query: &str| text(Params::decode(query.as_bytes()).limit().map(drop));
+        let text_of = |query: &str| text(Params::decode(query.as_bytes()).unwrap().limit().map(drop));
         assert_eq!(
             text_of("limit=x"),
             r#"invalid parameter "limit": strconv.Atoi: parsing "x": invalid syntax"#
         );
         let huge = "9".repeat(20);
         assert!(text_of(&format!("limit={huge}")).ends_with("value out of range"));
-        let params_of = |query: &str| text(Params::decode(query.as_bytes()).required_span("step").map(drop));
+        let params_of =
+            |query: &str| text(Params::decode(query.as_bytes()).unwrap().required_span("step").map(drop));
         assert_eq!(
             params_of("step=1e300"),
             r#"invalid parameter "step": cannot parse "1e300" to a valid duration. It overflows int64"#
@@ -379,7 +381,7 @@ mod tests {
             if let Some(value) = header {
                 headers.insert(CONSISTENCY, axum::http::HeaderValue::from_static(value));
             }
-            Params::decode(query.as_bytes()).consistency(&headers)
+            Params::decode(query.as_bytes()).unwrap().consistency(&headers)
         };
         assert_eq!(of("", None).unwrap(), None);
         assert_eq!(of("consistency=all", Some("one")).unwrap(), Some(Consistency::All));
@@ -392,7 +394,7 @@ mod tests {
 
     #[test]
     fn partial_answers_are_given_only_to_who_asks() {
-        let of = |query: &str| Params::decode(query.as_bytes()).partial();
+        let of = |query: &str| Params::decode(query.as_bytes()).unwrap().partial();
         assert!(!of("").unwrap() && !of("partial=false").unwrap());
         assert!(of("partial=1").unwrap() && of("partial_response=true").unwrap());
         assert!(!of("partial=true&deny_partial_response=1").unwrap());

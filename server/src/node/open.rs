@@ -15,6 +15,7 @@ use cluster::control::NodeReport;
 use cluster::view::{Namespace, View};
 use database::{namespaces, random};
 use disk::{RealVfs, Vfs};
+use model::Share;
 use parking_lot::Mutex;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
@@ -26,6 +27,9 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Maximum time that a newly joined node waits to be assigned shards before it serves without any.
 const SHARDS_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Memory of a typical active series with its recent samples. The ledger refuses larger series earlier.
+const SERIES_BYTES: u64 = 512;
 
 /// A started node: a cluster member with an open engine.
 pub struct Open {
@@ -190,7 +194,6 @@ fn cluster_options(
     options.hints.node_bytes_max = options.hints.bytes_max / 2;
     options.hints.age_max_ms = config.hints_expire.as_millis() as u64;
     options.fetch_bytes_max = config.limits.query_fetch_bytes_max.0;
-    options.ledger = app.resources.ledger.clone();
     options.repair.recent_interval_ms = config.repair_interval.as_millis() as u64;
     options.future_max = config.limits.future_max;
     options.clock = app.clock.clone();
@@ -255,16 +258,16 @@ pub fn storage_options(
     vfs: &dyn Vfs,
 ) -> anyhow::Result<storage::Options> {
     let limits = &config.limits;
-    let memory = memory::limit_bytes(limits);
+    let ledger = memory::ledger(limits);
     let total = vfs.space(&config.data_dir)?.total;
     let mut options = storage::Options::new(&config.data_dir, random);
     options.future_max_ms = time::millis(limits.future_max);
     options.retention_grace_ms = u64::try_from(config.retention_grace.as_millis()).unwrap_or(u64::MAX);
-    options.series_max = limits.series_max.or(|| memory / 2 / 2048);
+    options.series_max = limits.series_max.or(|| ledger.limit(Share::Head) / SERIES_BYTES);
     options.exemplars_max = usize::try_from(limits.exemplars_max).unwrap_or(usize::MAX);
-    options.head_bytes_max = memory / 4;
+    options.head_bytes_max = ledger.budget() / 3;
     options.wal_bytes_max = limits.wal_bytes_max.0;
-    options.block_cache_bytes = limits.block_cache_bytes_max.or(|| Bytes((memory / 32).max(16 << 20))).0;
+    options.block_cache_bytes = limits.block_cache_bytes_max.or(|| Bytes(ledger.limit(Share::Caches) / 3)).0;
     let floor = || Bytes((total / 50).clamp(2 << 30, 20 << 30));
     options.disk_reserve_bytes = limits.disk_free_min.or(floor).0;
     (options.retention_ms, options.durability) = namespaces::storage_settings(namespace);
