@@ -28,7 +28,7 @@ pub struct Scan {
     /// Stack of the unread series: their labels if sorted, and their index in `set`.
     pending: Vec<(Option<Labels>, usize)>,
     /// Memory of `pending`, and of the union of several sets.
-    memory: Option<Reservation>,
+    _memory: Option<Reservation>,
 }
 
 impl Scan {
@@ -49,7 +49,7 @@ impl Scan {
             range,
             set: None,
             pending: Vec::new(),
-            memory: None,
+            _memory: None,
         }
     }
 
@@ -106,7 +106,7 @@ impl Scan {
         let sets = source.select_all(&self.selectors.iter().map(selection).collect::<Vec<_>>())?;
         let series_bytes = if sets.len() > 1 { 96 } else { 32 };
         let series_count: usize = sets.iter().map(|set| set.len()).sum();
-        self.memory = Some(account.reserve(series_bytes * series_count as u64)?);
+        self._memory = Some(account.reserve(series_bytes * series_count as u64)?);
         let set = union(sets, usize::MAX)?;
         let unread: Option<HashSet<SeriesId>> =
             self.set.as_ref().map(|old| self.pending.iter().map(|(_, index)| old.id(*index)).collect());

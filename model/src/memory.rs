@@ -347,6 +347,9 @@ impl Reservation {
     /// with [`Busy::Memory`] if others are using the memory, and like [`Account::check`]. A failure leaves the
     /// reservation unchanged.
     pub fn grow(&mut self, bytes: u64) -> Result<(), Error> {
+        if bytes == 0 {
+            return Ok(());
+        }
         let got = self.balance.used.load(Relaxed).saturating_add(bytes);
         let (limit, ceiling) = self.balance.bounds(got);
         let max = self.balance.ledger.sixteenths(limit);

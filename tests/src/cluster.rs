@@ -96,6 +96,12 @@ impl Member {
         self
     }
 
+    /// Sets the wrapper command for later starts.
+    pub fn wrap(&mut self, prefix: Vec<String>) -> &mut Member {
+        self.launch.prefix = prefix;
+        self
+    }
+
     /// Sets the binary for later starts. `None` selects this build.
     pub fn run(&mut self, program: Option<PathBuf>) -> &mut Member {
         self.launch.program = program;

@@ -3,6 +3,7 @@
 //! The encoder and the client share no code with the database, so a bug cannot cancel itself out.
 
 pub mod certificates;
+pub mod cgroup;
 pub mod client;
 pub mod clock;
 pub mod cluster;

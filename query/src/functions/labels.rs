@@ -1,6 +1,7 @@
 //! Functions that change labels.
 
 use crate::engine::Error;
+use crate::eval::budget::Held;
 use crate::eval::{Arguments, Evaluator, Series, fail, output};
 use model::labels::METRIC_NAME;
 use model::regex::{self, Rewrite};
@@ -32,7 +33,8 @@ fn replace_in(args: &Arguments, mut vector: Vec<Series>) -> Result<Vec<Series>, 
     for series in &mut vector {
         evaluator.check_canceled()?;
         let Some(pieces) = rewrite.apply(series.labels.get(source).unwrap_or("")) else { continue };
-        set(evaluator, series, target, &pieces, "")?;
+        let (value, held) = concatenate(evaluator, target, &pieces, "")?;
+        set(series, target, &value, held);
     }
     output::merge_duplicates(vector)
 }
@@ -50,28 +52,33 @@ pub fn join(args: &Arguments) -> Result<Vec<Series>, Error> {
     for series in &mut vector {
         evaluator.check_canceled()?;
         let values: Vec<&str> = sources.iter().map(|s| series.labels.get(s).unwrap_or("")).collect();
-        set(evaluator, series, target, &values, separator)?;
+        let (value, held) = concatenate(evaluator, target, &values, separator)?;
+        set(series, target, &value, held);
     }
     output::merge_duplicates(vector)
 }
 
-/// Sets `label` to the `pieces`, joined by `separator`.
-fn set(
+/// Joins `pieces` to a value of `label`, after reserving its memory.
+fn concatenate(
     evaluator: &Evaluator,
-    series: &mut Series,
     label: &str,
     pieces: &[&str],
     separator: &str,
-) -> Result<(), Error> {
+) -> Result<(String, Held), Error> {
     let len = pieces.iter().map(|piece| piece.len()).sum::<usize>()
         + separator.len() * pieces.len().saturating_sub(1);
     // Each nested call can double a label value, so charge it to the budget at one sample per 8 bytes.
-    series.column.held.join(evaluator.budget.hold_with(len / size_of::<f64>(), label.len())?);
+    let held = evaluator.budget.hold_with(len / size_of::<f64>(), label.len())?;
+    // Setting the label copies the value twice.
     let _copies = evaluator.budget.hold_with(0, 2 * len)?;
-    series.labels = series.labels.with(label, &pieces.join(separator));
+    Ok((pieces.join(separator), held))
+}
+
+fn set(series: &mut Series, label: &str, value: &str, held: Held) {
+    series.column.held.join(held);
+    series.labels = series.labels.with(label, value);
     if label == METRIC_NAME {
         // An explicitly set name is not dropped.
         series.drop_name = false;
     }
-    Ok(())
 }

@@ -192,7 +192,7 @@ pub fn result(
     account: &Account,
 ) -> Result<Text, model::Error> {
     let frame = |kind: &str| {
-        let end = Json([b"]", &fields.0[..], b"}"].concat());
+        let end = Json([&b"]"[..], &fields.0[..], b"}"].concat());
         let start = format!("{{\"resultType\":\"{kind}\",\"result\":[");
         Frame { bytes_max: Some(bytes_max), ..success_frame(&start, end, notes) }
     };

@@ -64,9 +64,9 @@ impl Answer {
         let account = reader.account();
         let mut encoder = Encoder { account: account.clone(), gzip, held: Vec::new() };
         let piece = Piece { headers, ..encoder.encode((bytes, is_last)) };
-        // Fail now if memory is short, while the client can still be told why.
-        account.keep(if is_last { 0 } else { 2 * PIECE_BYTES as u64 })?;
         if !is_last {
+            // Fail now if memory is short, while the client can still be told why.
+            account.keep(2 * PIECE_BYTES as u64)?;
             account.begin_response()?;
         }
         Ok((piece, (!is_last).then_some(Rest { content, encoder })))

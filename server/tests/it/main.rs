@@ -12,6 +12,7 @@ mod import;
 mod inputs;
 mod lifecycle;
 mod limits;
+mod memory;
 mod metrics;
 mod monitoring;
 mod names;

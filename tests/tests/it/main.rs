@@ -12,6 +12,7 @@ mod engines;
 mod exchange;
 mod expressions;
 mod manual;
+mod memory;
 mod prometheus;
 mod released;
 mod remote_write;

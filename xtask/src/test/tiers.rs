@@ -18,6 +18,7 @@ const CRASH_SHARES: usize = 32;
 const SLOW: &[&str] = &[
     "kubernetes::machines::",
     "kubernetes::operator::",
+    "sarsen::memory::a_random_mix",
     "storage::compact::five_years",
     "tests::clocks::a_new_node",
     "tests::clocks::all_clocks",
@@ -29,6 +30,7 @@ const SLOW: &[&str] = &[
     "tests::cluster::operations::an_operator_heals",
     "tests::cluster::operations::nodes_are_drained",
     "tests::exchange::series_move",
+    "tests::memory::",
     "tests::prometheus::answers_",
     "tests::prometheus::remote_read::a_prometheus_reads_back",
     "tests::surroundings::a_reader_of_the_log",
