@@ -54,6 +54,9 @@ pub struct Allocated {
     pub count: u64,
     /// Peak increase in allocated bytes.
     pub peak: usize,
+    /// Bytes that are still allocated.
+    #[allow(dead_code, reason = "the tests of `storage` share this module")]
+    pub held: isize,
 }
 
 /// Runs `work` and measures its allocations.
@@ -61,5 +64,8 @@ pub fn during<T>(work: impl FnOnce() -> T) -> (T, Allocated) {
     let (count, held) = (COUNT.get(), HELD.get());
     PEAK.set(held);
     let result = work();
-    (result, Allocated { count: COUNT.get() - count, peak: (PEAK.get() - held) as usize })
+    (
+        result,
+        Allocated { count: COUNT.get() - count, peak: (PEAK.get() - held) as usize, held: HELD.get() - held },
+    )
 }

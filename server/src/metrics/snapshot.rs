@@ -142,6 +142,8 @@ impl Snapshot {
         collect! { self;
             /// Series in memory
             Gauge sarsen_storage_series = stats.series;
+            /// Series that count against the series limit
+            Gauge sarsen_storage_active_series = stats.active_series;
             /// Samples in memory
             Gauge sarsen_storage_head_samples = stats.head_samples;
             /// Approximate memory used by series and their samples

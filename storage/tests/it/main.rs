@@ -1,5 +1,8 @@
 //! Integration tests of the engine through its public API, on real and simulated disks.
 
+#[expect(dead_code, reason = "these tests do not count allocations")]
+#[path = "../../../ingest/tests/it/allocations.rs"]
+mod allocations;
 mod append;
 mod blocks;
 mod cleaning;
@@ -15,10 +18,12 @@ mod forget;
 mod identity;
 mod import;
 mod lookup;
+mod memory;
 mod read_only;
 mod recovery;
 mod replica;
 mod retention;
+mod series_limit;
 mod snapshot;
 mod space;
 mod world;

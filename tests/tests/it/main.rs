@@ -17,5 +17,6 @@ mod released;
 mod remote_write;
 mod repair;
 mod security;
+mod series_limit;
 mod start;
 mod surroundings;

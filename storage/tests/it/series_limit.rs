@@ -1,0 +1,149 @@
+//! The series limit: which series take a place, and which are refused first.
+
+use crate::world::{Rows, World, labels};
+use disk::CrashVfs;
+use model::{Deletion, Matcher, RejectReason, Replica, TimeRange, value};
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+use storage::{Engine, Explosion};
+
+const MINUTE: i64 = 60_000;
+const DAY: i64 = 24 * 60 * MINUTE;
+const NOW: i64 = 100 * DAY + 10 * MINUTE;
+const LIMIT: u32 = 2_000;
+
+fn world() -> World {
+    let mut world = World::on(Arc::new(CrashVfs::new()));
+    world.options.block_window_ms = 120 * MINUTE;
+    world.options.series_max = LIMIT.into();
+    world.set_now(NOW);
+    world
+}
+
+fn rows(engine: &Engine, metric: &str, series: Range<u32>, row: (i64, f64)) -> Rows {
+    series.fold(Rows::default(), |rows, i| rows.floats(engine, &labels(metric, i), &[row]))
+}
+
+/// Writes one sample to each series, and returns how many were stored.
+fn offer(engine: &Engine, metric: &str, series: Range<u32>, t: i64) -> u32 {
+    let appended = rows(engine, metric, series, (t, 1.0)).append(engine);
+    assert!(appended.rejected.iter().all(|one| one.reason == RejectReason::SeriesLimit));
+    engine.commit().unwrap();
+    appended.written.floats as u32
+}
+
+/// Fills the limit with metrics that are too small to count as an explosion.
+fn fill(engine: &Engine, prefix: &str, t: i64) -> u32 {
+    (0..LIMIT / 50).map(|n| offer(engine, &format!("{prefix}{n}"), 0..50, t)).sum()
+}
+
+#[test]
+fn an_explosion_is_named_and_leaves_room_for_a_new_service() {
+    let engine = world().open();
+    assert_eq!(offer(&engine, "steady", 0..1_000, NOW), 1_000);
+    assert_eq!((engine.series_limit(), engine.explosion()), (None, None));
+    assert_eq!(offer(&engine, "boom", 0..5_000, NOW), 800);
+    let named = Explosion { metric: "boom".into(), label: "i".into(), series: 800 };
+    assert_eq!(engine.explosion(), Some(named));
+    assert!(engine.is_at_series_limit() && !engine.series_limit().unwrap().is_full);
+    assert_eq!(offer(&engine, "deployed", 0..90, NOW), 90);
+    assert_eq!(offer(&engine, "boom", 5_000..6_000, NOW), 0);
+}
+
+#[test]
+fn known_series_keep_their_places_during_a_snapshot() {
+    let engine = world().open();
+    assert_eq!(offer(&engine, "steady", 0..1_000, NOW), 1_000);
+    assert_eq!(fill(&engine, "a", NOW), 1_000);
+    engine.snapshot(Path::new("/snapshot"), true).unwrap();
+    assert_eq!(engine.stats().head_samples, 0);
+    assert_eq!(fill(&engine, "b", NOW + 1), 0);
+    let appended = rows(&engine, "steady", 0..1_000, (NOW + 1, 1.0)).unchecked().append(&engine);
+    assert_eq!((appended.written.floats, appended.unknown.len()), (1_000, 0));
+}
+
+#[test]
+fn known_series_keep_their_places_across_restarts() {
+    for (is_flushed, downtime) in [(false, 0), (true, 0), (false, DAY), (true, DAY)] {
+        let mut world = world();
+        let engine = world.open();
+        assert_eq!(offer(&engine, "old", 0..100, NOW - DAY), 100);
+        assert_eq!(offer(&engine, "ended", 0..100, NOW - 1), 100);
+        rows(&engine, "ended", 0..100, (NOW, value::stale())).append(&engine);
+        assert_eq!(fill(&engine, "a", NOW), LIMIT);
+        if is_flushed {
+            engine.flush_all().unwrap();
+        }
+        engine.close().unwrap();
+        drop(engine);
+        world.set_now(NOW + downtime);
+        world.options.series_max /= 2;
+        let engine = world.open();
+        engine.maintain().unwrap();
+        assert_eq!(engine.active_series(), LIMIT.into(), "flushed: {is_flushed}, downtime: {downtime}");
+        assert_eq!(fill(&engine, "b", NOW + downtime + 1), 0);
+        assert_eq!(fill(&engine, "a", NOW + downtime + 1), LIMIT);
+    }
+}
+
+#[test]
+fn deleted_series_free_their_places_at_once_and_for_good() {
+    for is_flushed in [false, true] {
+        let world = world();
+        let engine = world.open();
+        assert_eq!(offer(&engine, "boom", 0..5_000, NOW), 1_800);
+        if is_flushed {
+            engine.flush_all().unwrap();
+        }
+        let selectors = vec![vec![Matcher::equal("__name__", "boom")]];
+        engine.delete(1, &[Arc::new(Deletion { number: 1, selectors, range: TimeRange::ALL })]).unwrap();
+        assert_eq!((engine.series_count(), engine.series_limit(), engine.explosion()), (0, None, None));
+        drop(engine);
+        assert_eq!(fill(&world.open(), "a", NOW), LIMIT);
+    }
+}
+
+#[test]
+fn ended_and_silent_series_free_their_places() {
+    let world = world();
+    let engine = world.open();
+    assert_eq!(fill(&engine, "a", NOW), LIMIT);
+    rows(&engine, "a0", 0..50, (NOW + 1, value::stale())).append(&engine);
+    assert_eq!(fill(&engine, "b", NOW), 50);
+
+    world.set_now(NOW + 14 * MINUTE);
+    engine.maintain().unwrap();
+    assert_eq!(fill(&engine, "c", NOW + 14 * MINUTE), 0);
+    // A sender that is catching up keeps its places.
+    assert_eq!(offer(&engine, "a1", 0..50, NOW - DAY), 50);
+
+    world.set_now(NOW + 17 * MINUTE);
+    engine.maintain().unwrap();
+    assert_eq!(fill(&engine, "c", NOW + 17 * MINUTE), LIMIT - 50);
+    // An idle series needs a place again, although it is still in memory.
+    assert_eq!(offer(&engine, "a2", 0..50, NOW + 17 * MINUTE), 0);
+}
+
+#[test]
+fn backfilled_and_repaired_series_take_no_place() {
+    let world = world();
+    let engine = world.open();
+    for day in (1..=10).rev() {
+        assert_eq!(offer(&engine, "backfill", day * 500..(day + 1) * 500, NOW - i64::from(day) * DAY), 500);
+    }
+    engine.maintain().unwrap();
+    engine.close().unwrap();
+    drop(engine);
+    let engine = world.open();
+    let repair = |metric| {
+        let batch = Arc::new(rows(&engine, metric, 0..500, (NOW, 1.0)).0);
+        assert_eq!(engine.append_repaired(&batch, 0).unwrap().written.floats, 500);
+    };
+    repair("before");
+    assert_eq!(fill(&engine, "a", NOW), LIMIT);
+    repair("after");
+    assert_eq!(offer(&engine, "backfill", 0..500, NOW - DAY), 500);
+    engine.flush_all().unwrap();
+    assert_eq!(engine.series_count(), LIMIT.into());
+}
