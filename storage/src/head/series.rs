@@ -364,6 +364,16 @@ impl Snapshot {
         }
     }
 
+    /// Returns the heap memory in bytes, apart from the chunks and runs that are shared with the head.
+    pub fn memory(&self) -> usize {
+        size_of_val(&*self.chunks) + size_of_val(&*self.runs) + self.loose.memory()
+    }
+
+    /// Estimates the largest possible decoded size in constant time. Runs may hold large histograms.
+    pub fn decoded_bytes_max(&self) -> u64 {
+        (crate::codec::CHUNK_MAX * (16 * self.chunks.len() + (4 << 10) * self.runs.len())) as u64
+    }
+
     /// Returns whether the snapshot has samples from the side buffer.
     pub fn has_side(&self) -> bool {
         !self.runs.is_empty() || !self.loose.is_empty()
