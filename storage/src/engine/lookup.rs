@@ -404,6 +404,7 @@ impl Engine {
                             seen.entry(id).or_insert_with(|| counted(labels.clone()));
                         }
                     }
+                    found.limit(self.caches.selections.bytes_max);
                     memory.cover(bytes)?;
                 }
                 Ok::<(), Error>(())

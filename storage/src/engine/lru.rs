@@ -44,7 +44,7 @@ type SizedEntry<V> = (Arc<Entry<V>>, Reservation);
 
 /// An LRU cache from keys to values.
 pub(super) struct Lru<V> {
-    bytes_max: u64,
+    pub bytes_max: u64,
     ledger: Ledger,
     /// Most recently used last.
     entries: Mutex<Vec<SizedEntry<V>>>,

@@ -307,6 +307,7 @@ impl Engine {
                         collector.entry(id, || labels.clone())?.blocks.push((block.clone(), number));
                     }
                 }
+                found.limit(self.caches.selections.bytes_max);
                 // One shard has a small part of the series, so counting it afterwards is early enough.
                 bytes += series[first..].iter().map(Selected::memory).sum::<usize>();
                 memory.cover(bytes)?;

@@ -34,9 +34,21 @@ pub(super) struct CachedSeries {
     /// Keyed by block reader number.
     blocks: HashMap<u64, CachedBlock>,
     has_grown: bool,
+    /// Memory of `series` and their labels.
+    series_bytes: usize,
+    /// Whether the entry outgrew the cache while it was filled, and has lost blocks for that reason.
+    is_too_large: bool,
 }
 
 impl CachedSeries {
+    /// Forgets all series if they take more than `bytes_max`. A block may have far more matching series than a query
+    /// selects in its time range, so the query's own limits do not bound the entry.
+    pub fn limit(&mut self, bytes_max: u64) {
+        if self.series_bytes as u64 > bytes_max {
+            *self = CachedSeries { is_too_large: true, ..CachedSeries::default() };
+        }
+    }
+
     /// Returns the number, id and labels of the block's series that match and may have samples in `range`.
     pub fn in_block<'a>(
         &'a mut self,
@@ -86,6 +98,7 @@ impl CachedSeries {
             let at = self.by_id.find(id, |at| self.series[at].0).unwrap_or_else(|| {
                 let at = self.series.len() as u32;
                 self.by_id.insert(id, at, |at| self.series[at].0);
+                self.series_bytes += bytes.len() + 64;
                 self.series.push((id, Labels::from_canonical(&bytes)));
                 at
             });
@@ -97,6 +110,9 @@ impl CachedSeries {
 
 impl Cached for CachedSeries {
     fn prune(&mut self) -> Option<usize> {
+        if self.is_too_large {
+            return Some(usize::MAX / 2);
+        }
         if !std::mem::take(&mut self.has_grown) {
             return None;
         }
@@ -113,7 +129,6 @@ impl Cached for CachedSeries {
             *self = CachedSeries::default();
             return Some(0);
         }
-        let series = self.series.iter().map(|(_, labels)| labels.as_bytes().len() + 64);
-        Some(bytes + series.sum::<usize>())
+        Some(bytes + self.series_bytes)
     }
 }

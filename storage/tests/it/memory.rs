@@ -1,7 +1,7 @@
 //! The engine's memory: it is counted correctly, and stays within the budget.
 
 use crate::allocations::during;
-use crate::world::{Rows, World, floats, histogram, labels, read_all, write};
+use crate::world::{Rows, World, floats, histogram, labels, read, read_all, write};
 use disk::CrashVfs;
 use disk::crash::Exploration;
 use model::{
@@ -315,6 +315,17 @@ fn a_backfill_waits_for_a_flush_while_live_series_go_on() {
     assert_eq!((offer(&engine, fleet, 0..500, NOW).unwrap(), engine.series_limit()), (500, None));
     engine.relieve().unwrap();
     assert_eq!((engine.series_count(), backfill(refused).unwrap()), (500, 100));
+}
+
+#[test]
+fn a_selector_does_not_hold_the_series_outside_its_range() {
+    let world = world(1 << 40, 64);
+    let engine = world.open();
+    (0..40).for_each(|n| _ = offer(&engine, long, n * 100..(n + 1) * 100, NOW - 2).unwrap());
+    offer(&engine, fleet, 0..500, NOW).unwrap();
+    engine.flush_all().unwrap();
+    let found = within(8 * MIB, "the selection", || read(&engine, &[], TimeRange::new(NOW, NOW)));
+    assert_eq!(found.len(), 500);
 }
 
 #[test]
