@@ -155,9 +155,9 @@ impl Admission {
         (series, free(budget.active_bytes(), budget.bytes_at(Level::ActiveSeries)))
     }
 
-    /// Decides on rows that take memory until the next flush, but no place.
+    /// Decides on a new series that takes memory until the next flush, but no place.
     pub(super) fn admit_backfill(&self, budget: &Budget) -> Verdict {
-        if must_wait(budget, Level::Backfill) { Verdict::Wait } else { Verdict::Admit }
+        if must_wait(budget, Level::NewBackfill) { Verdict::Wait } else { Verdict::Admit }
     }
 
     /// Decides whether a series becomes active. If so, its place is taken in `counted`, and the caller activates it.

@@ -63,6 +63,8 @@ struct AppendResults {
     /// The oldest timestamp that makes a series active.
     current_since: i64,
     active_until: Tick,
+    /// Whether idle series in memory accept old rows.
+    takes_backfill: bool,
     /// Whether a series was skipped because memory is short.
     must_wait: bool,
     written: Written,
@@ -126,6 +128,7 @@ impl Engine {
             origin,
             current_since: self.admission.current_since(now),
             active_until: self.admission.active_until(),
+            takes_backfill: !self.budget.is_above(Level::Backfill),
             must_wait: false,
             written: Written::default(),
             out_of_order: 0,
@@ -253,6 +256,13 @@ impl Engine {
                 }
                 slot
             }
+            Some(slot) if !outcomes.is_current(batch, series) => {
+                if !outcomes.takes_backfill {
+                    outcomes.must_wait = true;
+                    return;
+                }
+                slot
+            }
             _ => match self.admit(state, batch, index, found, writer, outcomes) {
                 Some(slot) => slot,
                 None => return,
@@ -306,7 +316,7 @@ impl Engine {
         }
     }
 
-    /// Returns the slot of a new or idle series, unless its rows are refused or must wait.
+    /// Returns the slot of a series that is new or becomes active, unless its rows are refused or must wait.
     fn admit(
         &self,
         state: &mut State,
@@ -455,12 +465,13 @@ impl AppendResults {
     }
 
     /// Returns whether the rows of a series make it active.
+    #[inline]
     fn is_current(&self, batch: &Batch, series: &BatchSeries) -> bool {
         let histograms = batch.histograms[series.histograms()].iter().map(|row| &row.timestamp);
         let mut times = batch.timestamps[series.floats()].iter().chain(histograms).rev();
-        !self.is_repair()
+        times.any(|t| *t >= self.current_since && self.accept.contains(t))
+            && !self.is_repair()
             && !has_ended(batch, series)
-            && times.any(|t| *t >= self.current_since && self.accept.contains(t))
     }
 
     /// Rejects the rows outside the accepted time range and returns their number.

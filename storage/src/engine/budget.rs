@@ -4,8 +4,9 @@
 //! heads above  8/16 of their share   (active series only) new series are refused
 //!             10/16                  everything is flushed, and idle series are released
 //!             11/16                  backfills are slowed down
-//!             13/16                  backfills and repair wait
-//!             14/16                  new series wait
+//!             13/16                  backfills and repair of series that are not in memory wait
+//!             14/16                  all backfills and repair wait
+//!             15/16                  new active series wait
 //!             16/16                  all writes wait, which happens only if flushes fail or cannot keep up
 //! ```
 
@@ -24,8 +25,9 @@ pub(super) enum Level {
     ActiveSeries = 8,
     Flush = 10,
     SlowBackfill = 11,
-    Backfill = 13,
-    NewSeries = 14,
+    NewBackfill = 13,
+    Backfill = 14,
+    NewSeries = 15,
     Full = 16,
 }
 

@@ -1,54 +1,79 @@
 //! Cardinality statistics of the series in the heads.
+//!
+//! Labels are counted by their hashes, and only the texts of the largest are copied, in a second pass.
 
 use super::{Cardinality, Engine};
 use model::labels::METRIC_NAME;
-use std::collections::{HashMap, HashSet};
+use std::cmp::Reverse;
+use std::collections::{BTreeSet, HashMap};
 use std::hash::{BuildHasher, RandomState};
 
-/// Returns the `limit` largest counts, with ties ordered by name.
-fn top<'a>(counts: impl IntoIterator<Item = (&'a String, u64)>, limit: usize) -> Vec<(String, u64)> {
-    let mut all: Vec<(&String, u64)> = counts.into_iter().collect();
-    all.sort_by(|a, b| b.1.cmp(&a.1).then_with(|| a.0.cmp(b.0)));
-    all.into_iter().take(limit).map(|(name, count)| (name.clone(), count)).collect()
+/// The largest counts, with ties ordered by name.
+struct Top {
+    entries: BTreeSet<(Reverse<u64>, String)>,
+    limit: usize,
 }
 
-/// Statistics of one label name across all shards.
-#[derive(Default)]
-struct Name {
-    /// Hashes of the values, since a value occurs in several shards.
-    values: HashSet<u64>,
-    bytes: u64,
+impl Top {
+    fn add(&mut self, count: u64, name: impl FnOnce() -> String) {
+        if self.entries.len() < self.limit || self.entries.last().is_some_and(|last| last.0.0 <= count) {
+            self.entries.insert((Reverse(count), name()));
+            if self.entries.len() > self.limit {
+                self.entries.pop_last();
+            }
+        }
+    }
+
+    fn into_list(self) -> Vec<(String, u64)> {
+        self.entries.into_iter().map(|(Reverse(count), name)| (name, count)).collect()
+    }
 }
 
 impl Engine {
     /// Returns the top `limit` entries of each statistic. Time and memory are linear in the number of distinct labels.
     pub fn cardinality(&self, limit: usize) -> Cardinality {
         let hasher = RandomState::new();
-        let mut names: HashMap<String, Name> = HashMap::new();
-        let mut pairs: HashMap<String, u64> = HashMap::new();
-        let mut metrics: HashMap<String, u64> = HashMap::new();
-        let mut answer = Cardinality::default();
+        // The number of distinct values and their bytes by label name, and the number of series by label.
+        let (mut names, mut pairs) = (HashMap::<u64, (u64, u64)>::new(), HashMap::<u64, u64>::new());
+        let (mut series, mut label_pairs) = (0, 0);
         for shard in &self.shards {
             let state = shard.state.lock();
-            answer.series += state.head.series.len() as u64;
+            series += state.head.series.len() as u64;
             for (name, values) in state.head.index.names() {
-                let known = names.entry(name.to_owned()).or_default();
+                let (distinct, bytes) = names.entry(hasher.hash_one(name)).or_default();
                 for (value, slots) in values {
-                    let series = slots.len() as u64;
-                    answer.label_pairs += 1;
-                    known.values.insert(hasher.hash_one(value));
-                    known.bytes += value.len() as u64 * series;
-                    *pairs.entry(format!("{name}={value}")).or_default() += series;
+                    let count = pairs.entry(hasher.hash_one((name, value))).or_default();
+                    *distinct += u64::from(*count == 0);
+                    *count += slots.len() as u64;
+                    *bytes += (value.len() * slots.len()) as u64;
+                    label_pairs += 1;
+                }
+            }
+        }
+        let [mut metrics, mut by_values, mut by_bytes, mut by_pair] =
+            [(); 4].map(|()| Top { entries: BTreeSet::new(), limit });
+        for shard in &self.shards {
+            for (name, values) in shard.state.lock().head.index.names() {
+                if let Some((distinct, bytes)) = names.remove(&hasher.hash_one(name)) {
+                    by_values.add(distinct, || name.to_owned());
+                    by_bytes.add(bytes, || name.to_owned());
+                }
+                for (value, _) in values {
+                    let Some(count) = pairs.remove(&hasher.hash_one((name, value))) else { continue };
+                    by_pair.add(count, || format!("{name}={value}"));
                     if name == METRIC_NAME {
-                        *metrics.entry(value.to_owned()).or_default() += series;
+                        metrics.add(count, || value.to_owned());
                     }
                 }
             }
         }
-        answer.series_by_metric = top(metrics.iter().map(|(n, c)| (n, *c)), limit);
-        answer.values_by_label = top(names.iter().map(|(n, v)| (n, v.values.len() as u64)), limit);
-        answer.bytes_by_label = top(names.iter().map(|(n, v)| (n, v.bytes)), limit);
-        answer.series_by_label_pair = top(pairs.iter().map(|(n, c)| (n, *c)), limit);
-        answer
+        Cardinality {
+            series,
+            label_pairs,
+            series_by_metric: metrics.into_list(),
+            values_by_label: by_values.into_list(),
+            bytes_by_label: by_bytes.into_list(),
+            series_by_label_pair: by_pair.into_list(),
+        }
     }
 }

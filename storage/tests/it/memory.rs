@@ -329,6 +329,15 @@ fn a_selector_does_not_hold_the_series_outside_its_range() {
 }
 
 #[test]
+fn cardinality_statistics_copy_only_the_labels_that_they_return() {
+    let world = world(1 << 40, 4);
+    let engine = world.open();
+    offer(&engine, long, 0..1_000, NOW).unwrap();
+    let found = within(MIB, "the statistics", || engine.cardinality(10));
+    assert_eq!(found.bytes_by_label[0], ("trace".to_owned(), 4_000_000));
+}
+
+#[test]
 fn metadata_and_exemplars_are_bounded_in_bytes() {
     let world = world(64 * MIB, 1);
     let engine = world.open();
