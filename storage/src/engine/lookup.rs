@@ -396,7 +396,7 @@ impl Engine {
                                 seen.entry(id).or_insert_with(|| counted(head.labels(slot)));
                             }
                         }
-                        Result::Ok(())
+                        Result::<()>::Ok(())
                     });
                     head?;
                     for block in blocks {

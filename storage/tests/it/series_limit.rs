@@ -81,7 +81,7 @@ fn known_series_keep_their_places_across_restarts() {
         world.options.series_max /= 2;
         let engine = world.open();
         engine.maintain().unwrap();
-        assert_eq!(engine.active_series(), LIMIT.into(), "flushed: {is_flushed}, downtime: {downtime}");
+        assert_eq!(engine.active_series(), u64::from(LIMIT), "flushed: {is_flushed}, downtime: {downtime}");
         assert_eq!(fill(&engine, "b", NOW + downtime + 1), 0);
         assert_eq!(fill(&engine, "a", NOW + downtime + 1), LIMIT);
     }
@@ -145,5 +145,5 @@ fn backfilled_and_repaired_series_take_no_place() {
     repair("after");
     assert_eq!(offer(&engine, "backfill", 0..500, NOW - DAY), 500);
     engine.flush_all().unwrap();
-    assert_eq!(engine.series_count(), LIMIT.into());
+    assert_eq!(engine.series_count(), u64::from(LIMIT));
 }
