@@ -405,7 +405,7 @@ impl Engine {
                                 seen.entry(id).or_insert_with(|| counted(head.labels(slot)));
                             }
                         }
-                        Result::Ok(())
+                        Result::<()>::Ok(())
                     });
                     head?;
                     for block in blocks {
@@ -413,6 +413,7 @@ impl Engine {
                             seen.entry(id).or_insert_with(|| counted(labels.clone()));
                         }
                     }
+                    found.limit(self.caches.selections.bytes_max);
                     memory.cover(bytes)?;
                 }
                 Ok::<(), Error>(())
