@@ -320,9 +320,12 @@ pub fn data(write: impl FnOnce(&mut Json)) -> Response {
 
 /// Returns a success response whose `data` is the JSON in `text`.
 pub fn raw_data(text: &str) -> Response {
-    data(|json| {
-        json.raw(text);
-    })
+    super::json_response(raw_success(text))
+}
+
+/// Like [`raw_data`], but returns only the body.
+pub fn raw_success(text: &str) -> Vec<u8> {
+    [SUCCESS, text, "}"].concat().into()
 }
 
 /// Returns a success response with `value` as its `data`.

@@ -1,19 +1,20 @@
 //! Rule and alert endpoints. Sarsen evaluates no rules, so the lists are empty, but parameters are still validated.
 
+use super::endpoint::Context;
 use super::error::ApiError;
-use super::json::raw_data;
+use super::json::{raw_data, raw_success};
 use super::params::Params;
 use axum::response::Response;
 
 /// `/api/v1/rules`
-pub async fn rules(params: Params) -> Result<Response, ApiError> {
+pub fn rules(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
     if let Some(kind) =
         params.get("type").map(str::to_lowercase).filter(|kind| kind != "alert" && kind != "record")
     {
         return Err(ApiError::parameter("type", format_args!("not supported value {kind:?}")));
     }
     params.flag("exclude_alerts")?;
-    params.selectors()?;
+    params.selectors(context.account())?;
     let limit = params.int("group_limit").map_err(|why| {
         ApiError::parameter("group_limit", format_args!("group_limit needs to be a valid number: {why}"))
     })?;
@@ -27,7 +28,7 @@ pub async fn rules(params: Params) -> Result<Response, ApiError> {
             let text = format_args!("invalid group_next_token '{token}'. were rule groups changed?");
             Err(ApiError::parameter("group_next_token", text))
         }
-        (_, None) => Ok(raw_data("{\"groups\":[]}")),
+        (_, None) => Ok(raw_success("{\"groups\":[]}")),
     }
 }
 

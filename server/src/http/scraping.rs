@@ -1,7 +1,8 @@
 //! Prometheus's scrape status endpoints. Sarsen has no targets, so they return empty lists in the usual format.
 
+use super::endpoint::Context;
 use super::error::ApiError;
-use super::json::raw_data;
+use super::json::{raw_data, raw_success};
 use super::params::{Params, selector};
 use axum::response::Response;
 
@@ -11,10 +12,10 @@ pub async fn targets() -> Response {
 }
 
 /// `/api/v1/targets/metadata`
-pub async fn metadata(params: Params) -> Result<Response, ApiError> {
+pub fn metadata(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
     params.int("limit").map_err(|_| ApiError::bad_data("limit must be a number"))?;
-    params.get("match_target").map(selector).transpose()?;
-    Ok(raw_data("[]"))
+    params.get("match_target").map(|text| selector(text, context.account())).transpose()?;
+    Ok(raw_success("[]"))
 }
 
 /// `/api/v1/scrape_pools`
