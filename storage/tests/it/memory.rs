@@ -267,7 +267,9 @@ fn a_crash_during_a_replay_into_blocks_loses_nothing_and_restores_no_deleted_sam
     let written = vfs.operations();
     let blocks = open(&vfs, 30_000).stats().blocks;
     assert!(blocks > 4, "{blocks} blocks");
-    let states = vfs.journal().states(&Exploration { subsets_max: 2, samples: 1, seed: 1 });
+    let journal = vfs.journal();
+    let exploration = Exploration { subsets_max: 2, samples: 1, seed: 1 };
+    let states = journal.states(&exploration);
     for (number, crash) in states.filter(|crash| crash.after >= written).enumerate() {
         let engine = open(&crash.vfs, if number % 2 == 0 { 30_500 } else { 1 << 30 });
         assert_eq!(floats(&engine, &labels("gone", 0)), [(NOW - HOUR, 7.0)], "{crash}");
