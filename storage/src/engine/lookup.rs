@@ -339,11 +339,7 @@ impl Cached for CachedTexts {
 
 impl Engine {
     /// Returns the values of the label `name`, or all label names if `None`, among the series that match `query`.
-    pub(super) fn texts(
-        &self,
-        name: Option<&str>,
-        query: &LabelQuery,
-    ) -> std::result::Result<Limited<String>, Error> {
+    pub(super) fn texts(&self, name: Option<&str>, query: &LabelQuery) -> Result<Limited<String>, Error> {
         let key = LookupKey { name: name.map(str::to_owned), selectors: query.selectors.clone() };
         let text = lru::key(name, query.selectors.iter().map(Vec::as_slice));
         self.caches.lookups.with_entry(text, |found| {
@@ -353,12 +349,7 @@ impl Engine {
     }
 
     /// Returns, for each cached text, whether it currently occurs in the query's range.
-    fn mark(
-        &self,
-        key: &LookupKey,
-        query: &LabelQuery,
-        found: &mut CachedTexts,
-    ) -> std::result::Result<Vec<bool>, Error> {
+    fn mark(&self, key: &LookupKey, query: &LabelQuery, found: &mut CachedTexts) -> Result<Vec<bool>, Error> {
         let mut memory = query.account.charge(0);
         let (range, mut marks) = (self.visible(query.range), Vec::new());
         if range.min <= range.max {
@@ -380,7 +371,7 @@ impl Engine {
     }
 
     /// Returns the label sets of the series that match `query`.
-    pub(super) fn label_sets(&self, query: &LabelQuery) -> std::result::Result<Limited<Labels>, Error> {
+    pub(super) fn label_sets(&self, query: &LabelQuery) -> Result<Limited<Labels>, Error> {
         let range = self.visible(query.range);
         if range.min > range.max {
             return Ok(Limited::default());
