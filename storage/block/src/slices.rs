@@ -6,8 +6,8 @@ use model::TimeRange;
 pub const FLOAT_BYTES: usize = 16;
 /// Decoded bytes per mark. It is prime, so that the marks do not fall on the same row of every chunk.
 const MARK_BYTES: usize = 16_381;
-/// Number of marks per slice, which makes a slice about 2 MiB.
-const MARKS: usize = 128;
+/// Number of marks per slice, which makes a slice just under 1 MiB.
+const MARKS: usize = 56;
 
 /// The distribution of a series' decoded size over time, collected from all of its sources in any order.
 #[derive(Default)]
@@ -20,7 +20,7 @@ pub struct Slices {
 
 impl Slices {
     /// Memory needed to read, merge and encode one slice.
-    pub const WORKING_BYTES: usize = 3 * MARKS * MARK_BYTES;
+    pub const WORKING_BYTES: usize = 5 * MARKS * MARK_BYTES;
 
     /// Records samples that start at timestamp `t` and take `bytes` when decoded.
     pub fn add(&mut self, t: i64, bytes: usize) {

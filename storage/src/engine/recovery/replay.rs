@@ -110,7 +110,7 @@ impl Replay {
         read: impl FnOnce(&mut Replay) -> T,
     ) -> (T, Replayed) {
         let threads = threads.unwrap_or_else(|| thread::available_parallelism().map_or(1, usize::from));
-        let piece_bytes = BUFFERED_BYTES_MAX / heads.len();
+        let piece_bytes = BUFFERED_BYTES_MAX.min((setup.bytes_max / 8) as usize) / heads.len();
         Replay::run_on((threads.clamp(1, WORKERS_MAX), piece_bytes), setup, heads, deletions, read)
     }
 
