@@ -14,7 +14,7 @@ use axum::http::HeaderMap;
 use database::Consistency;
 use model::{Account, Matcher, TimeRange, Timestamp};
 use query::ast::Kind as ExprKind;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::num::IntErrorKind;
 
 /// Name of the header that selects the consistency level of a read or write.
@@ -24,9 +24,9 @@ pub const CONSISTENCY: &str = "x-sarsen-consistency";
 const LISTS: [&str; 3] = ["match", "extra_label", "extra_filters"];
 
 /// Maximum number of parameters in a URL, and in a body.
-const PARAMS_MAX: usize = 50_000;
+const PARAMS_MAX: usize = 250_000;
 
-/// Maximum number of selectors in one parameter such as `match[]`.
+/// Maximum number of different selectors in one parameter such as `match[]`.
 const SELECTORS_MAX: usize = 10_000;
 
 /// Maximum number of characters of an unknown name that are compared and shown.
@@ -168,10 +168,13 @@ impl Params {
         text.map(parse).transpose().map_err(|why| ApiError::parameter("consistency", why))
     }
 
-    /// Returns the values of a parameter that takes selectors. Fails if there are too many.
+    /// Returns the different values of a parameter that takes selectors. Fails if there are too many.
     pub fn selector_texts(&self, name: &str) -> Result<impl Iterator<Item = &str>, ApiError> {
-        check_count("selectors in one request", self.all(name).count(), SELECTORS_MAX)?;
-        Ok(self.all(name))
+        let mut seen = HashSet::new();
+        let texts: Vec<&str> =
+            self.all(name).filter(|text| seen.insert(*text)).take(SELECTORS_MAX + 1).collect();
+        check_count("selectors in one request", texts.len(), SELECTORS_MAX)?;
+        Ok(texts.into_iter())
     }
 
     /// Parses every `match[]` parameter. `account` keeps the memory.

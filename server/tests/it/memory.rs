@@ -120,6 +120,12 @@ fn form<'a>(fields: impl IntoIterator<Item = (&'a str, &'a str)>) -> Vec<u8> {
     form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish().into()
 }
 
+/// Returns a form with `count` copies of a selector, which comments make different.
+fn repeated(name: &str, selector: &str, count: usize) -> Vec<u8> {
+    let copies: Vec<String> = (0..count).map(|number| format!("{selector} #{number}")).collect();
+    form(copies.iter().map(|copy| (name, copy.as_str())))
+}
+
 /// Returns the target and the body of a request to a random route. `now` is the time of the newest samples.
 fn random_request(random: &mut Random, now: i64) -> (String, Vec<u8>) {
     // Small and large sizes are equally likely, and a quarter are at the limit.
@@ -147,8 +153,7 @@ fn random_request(random: &mut Random, now: i64) -> (String, Vec<u8>) {
         6 => format!("max_over_time({selector}[1h:{}ms])", 3_600_000 / other(90_000)),
         _ => format!("label_replace({selector}, 'a', '$1', 'number', '({expression}|.*)')"),
     };
-    let selectors =
-        form(vec![("match[]", selector.as_str()); size(10_000).min((16 << 20) / 3 / selector.len())]);
+    let selectors = repeated("match[]", &selector, size(10_000).min((16 << 20) / 3 / selector.len()));
     let (end, steps) = (now / 1000, size(11_000) as i64);
     let post = |path: &str, body| (format!("POST /api/v1/{path}"), body);
     match random.below(14) {
@@ -290,7 +295,7 @@ fn every_read_is_listed_and_its_work_ends_when_it_is_stopped() {
     // These take about a minute to compile.
     let selector = format!("{{a=~'{}'}}", "[a-z]{1000}".repeat(50));
     for (path, name) in [("export", "match[]"), ("series", "match[]"), ("labels", "extra_filters[]")] {
-        let body = form(vec![(name, selector.as_str()); 10_000]);
+        let body = repeated(name, &selector, 10_000);
         let timed_out = send(address, &format!("POST /api/v1/{path}?timeout=100ms"), &body).0;
         assert_eq!(timed_out, 503, "{path}");
         std::thread::scope(|scope| {

@@ -185,8 +185,8 @@ fn expressions(client: &Client) {
 
 fn many_parameters(client: &Client) {
     for count in [60_000, 10_000] {
-        let path = format!("/federate?{}", "match[]=steady&".repeat(count));
-        let (status, body) = client.begin("GET", &path, "", b"").unwrap().answer().unwrap();
+        let form: String = (0..count).map(|number| format!("match[]=steady{{a!='{number}'}}&")).collect();
+        let (status, body) = client.begin("GET", "/federate", "", form.as_bytes()).unwrap().answer().unwrap();
         assert!(!is_answered(&Response { status, body, headers: Default::default() }));
     }
     let path = format!("/api/v1/import/prometheus?{}", "extra_label=a=b&".repeat(20_000));

@@ -54,8 +54,8 @@ impl Params {
         };
         let mut bytes = Vec::new();
         let _body = body::receive(&request.headers, body, &mut bytes, bounds).await?;
-        // Each byte is copied, and may become a replacement character of three bytes.
-        let _values = account.reserve(3 * bytes.len() as u64)?;
+        // Each byte is copied, and may become a replacement character of three bytes. Two bytes make a parameter.
+        let _values = account.reserve((3 * bytes.len() + 64 * PARAMS_MAX.min(bytes.len() / 2)) as u64)?;
         let is_large = bytes.len() > LARGE_BYTES;
         let kind = request.headers.get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
         let kind = kind.unwrap_or_default();
