@@ -259,6 +259,6 @@ fn compiled_expressions_are_kept_in_their_account() {
     let small = Anchored::within("a.*", &account).unwrap();
     assert_eq!(account.used(), small.memory() as u64);
     let large = Anchored::within(&"[a-z]{1000}".repeat(300), &account);
-    assert!(matches!(large, Err(Error::Account(crate::Error::Limit { .. }))));
+    assert!(matches!(large, Err(super::Error::Account(crate::Error::Limit { .. }))));
     assert_eq!(account.used(), small.memory() as u64);
 }
