@@ -1,11 +1,12 @@
 //! The read path: the engine's implementation of [`Source`].
 
 use super::Engine;
+use super::lru;
 use crate::head::{Head, Snapshot, Table};
 use crate::{block, merge, postings};
 use model::{
-    Error, Exemplar, LabelQuery, Labels, Limited, Matcher, Metadata, Samples, Selection, SeriesId, SeriesSet,
-    ShardSet, Source, TimeRange, Timestamp,
+    Account, Digest, Error, Exemplar, LabelQuery, Labels, Limited, Matcher, Metadata, Reservation, Samples,
+    Selection, SeriesId, SeriesSet, ShardSet, Source, TimeRange, Timestamp,
 };
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -25,6 +26,46 @@ impl Selected {
     pub fn read(&self, range: TimeRange, places: &mut Cursors, into: &mut Samples) -> crate::Result<()> {
         combine(range, self.head.as_ref(), &self.blocks, places, into)
     }
+
+    /// Returns the memory in bytes, apart from the chunks that are shared with the head.
+    fn memory(&self) -> usize {
+        let blocks = self.blocks.capacity() * size_of::<(Arc<block::Reader>, u32)>();
+        size_of::<Selected>() + self.labels.memory() + blocks + self.head.as_ref().map_or(0, Snapshot::memory)
+    }
+
+    /// Estimates the largest possible decoded size from the totals of the blocks, without reading them.
+    fn decoded_bytes_max(&self) -> u64 {
+        let blocks = self.blocks.iter().map(|(block, _)| block.meta());
+        let head = self.head.as_ref().map_or(0, Snapshot::decoded_bytes_max);
+        head + blocks.map(|meta| 16 * meta.samples + (4 << 10) * meta.histograms).sum::<u64>()
+    }
+
+    /// Returns the decoded size of the samples in `range` over time.
+    pub fn measure(&self, range: TimeRange, places: &mut Cursors) -> crate::Result<block::Slices> {
+        let mut slices = block::Slices::default();
+        self.head.iter().for_each(|head| head.measure(range, &mut slices));
+        for (at, (block, ordinal)) in self.blocks.iter().enumerate() {
+            places.get(at).measure(block, *ordinal, range, &mut slices)?;
+        }
+        Ok(slices)
+    }
+
+    /// Returns the digest of the samples in `range`, or `None` if there are none. Reads them slice by slice.
+    pub fn digest(
+        &self,
+        range: TimeRange,
+        places: &mut Cursors,
+        buffer: &mut Samples,
+    ) -> crate::Result<Option<Digest>> {
+        let mut sum = None;
+        for slice in self.measure(range, places)?.split(range) {
+            self.read(slice, places, buffer)?;
+            if !buffer.is_empty() {
+                *sum.get_or_insert_default() += Digest::of(self.id, buffer);
+            }
+        }
+        Ok(sum)
+    }
 }
 
 /// Reusable block cursors, by position in a series' block list. Adjacent series usually have the same list.
@@ -35,6 +76,15 @@ impl Cursors {
     /// Maximum number of cursors. Each pins a few pages, regardless of the cache size.
     const MAX: usize = 512;
 
+    /// Returns the cursor for position `at`. All later positions share the last one.
+    fn get(&mut self, at: usize) -> &mut block::SampleCursor {
+        let at = at.min(Cursors::MAX - 1);
+        if at >= self.0.len() {
+            self.0.resize_with(at + 1, block::SampleCursor::default);
+        }
+        &mut self.0[at]
+    }
+
     fn read(
         &mut self,
         at: usize,
@@ -42,13 +92,7 @@ impl Cursors {
         range: TimeRange,
         into: &mut Samples,
     ) -> crate::Result<()> {
-        if at >= self.0.len() && at < Cursors::MAX {
-            self.0.resize_with(at + 1, block::SampleCursor::default);
-        }
-        match self.0.get_mut(at) {
-            Some(reading) => reading.read(block, *ordinal, range, into),
-            None => block.read(*ordinal, range, into),
-        }
+        self.get(at).read(block, *ordinal, range, into)
     }
 }
 
@@ -59,7 +103,14 @@ struct Set {
     warnings: Vec<String>,
     /// Block cursors of each reading thread.
     places: ThreadLocal<RefCell<Cursors>>,
+    account: Account,
+    _memory: Reservation,
+    /// Memory of the largest series that each thread has decoded, because the caller reuses its buffer.
+    decoded: ThreadLocal<RefCell<Reservation>>,
 }
+
+/// Number of floats above which a thread does not keep its buffers. A histogram counts as 16.
+const PARTS_SAMPLES_MAX: usize = 1 << 16;
 
 thread_local! {
     /// Buffers for the parts of a series before they are merged.
@@ -97,8 +148,11 @@ pub(super) fn combine(
             }
             let all: Vec<&Samples> = parts[..=blocks.len()].iter().chain(&side).collect();
             merge::merge(&all, into);
-            // Compressed out-of-order samples are decoded in whole runs, so they may extend beyond the range.
-            into.restrict(range);
+            if parts.iter().map(|part| part.timestamps.capacity() + 16 * part.histograms.len()).sum::<usize>()
+                > PARTS_SAMPLES_MAX
+            {
+                parts.clear();
+            }
             Ok(())
         }),
     }
@@ -120,7 +174,13 @@ impl SeriesSet for Set {
     fn read(&self, index: usize, range: TimeRange, into: &mut Samples) -> Result<(), Error> {
         let range = range.intersection(self.visible);
         let places = self.places.get_or_default();
-        self.series[index].read(range, &mut places.borrow_mut(), into).map_err(Error::from)
+        let (series, places) = (&self.series[index], &mut *places.borrow_mut());
+        if series.decoded_bytes_max() > self.account.negligible_bytes() {
+            // The samples are decoded into parts, and then merged.
+            let bytes = 2 * series.measure(range, places)?.bytes();
+            self.decoded.get_or(|| RefCell::new(self.account.charge(0))).borrow_mut().cover(bytes)?;
+        }
+        Ok(series.read(range, places, into)?)
     }
 
     fn warnings(&self) -> &[String] {
@@ -228,11 +288,14 @@ impl Engine {
         range: TimeRange,
         series_max: usize,
         shards: Option<&ShardSet>,
-    ) -> Result<Vec<Selected>, Error> {
-        let mut series = Vec::new();
-        self.caches.selections.with_entry(matchers.to_vec(), |matchers, found| {
+        account: &Account,
+    ) -> Result<(Vec<Selected>, Reservation), Error> {
+        let (mut series, mut bytes, mut memory) = (Vec::new(), size_of::<Set>(), account.charge(0));
+        self.caches.selections.with_entry(lru::key(None, [matchers]), |found| {
             let mut matchers = matchers.iter().collect();
             for shard in self.wanted(shards) {
+                account.check()?;
+                let first = series.len();
                 let mut collector = self.collector(range, true, &mut series);
                 collector.series_max = series_max;
                 let (head, blocks) = self.view_shard(shard, range, |head| {
@@ -244,10 +307,15 @@ impl Engine {
                         collector.entry(id, || labels.clone())?.blocks.push((block.clone(), number));
                     }
                 }
+                found.limit(self.caches.selections.bytes_max);
+                // One shard has a small part of the series, so counting it afterwards is early enough.
+                bytes += series[first..].iter().map(Selected::memory).sum::<usize>();
+                memory.cover(bytes)?;
             }
             Ok::<(), Error>(())
         })?;
-        Ok(series)
+        series.shrink_to_fit();
+        Ok((series, memory))
     }
 
     /// Creates a collector for one shard that appends to `series`.
@@ -283,7 +351,7 @@ impl Engine {
         visit: &mut dyn FnMut(&Labels, &Samples),
     ) -> Result<(), Error> {
         let range = self.visible(range);
-        let mut all = self.collect_all(matchers, range, usize::MAX, None)?;
+        let (mut all, _) = self.collect_all(matchers, range, usize::MAX, None, &Account::default())?;
         all.sort_by(|a, b| a.labels.cmp(&b.labels));
         let (mut places, mut samples) = (Cursors::default(), Samples::default());
         for series in &all {
@@ -299,24 +367,26 @@ impl Engine {
 impl Source for Engine {
     fn select(&self, selection: &Selection) -> Result<Box<dyn SeriesSet>, Error> {
         let visible = self.visible(selection.range);
-        let series =
-            self.collect_all(&selection.matchers, visible, selection.series_max, selection.shards.as_ref())?;
+        let (shards, account) = (selection.shards.as_ref(), selection.account.clone());
+        let (series, _memory) =
+            self.collect_all(&selection.matchers, visible, selection.series_max, shards, &account)?;
         let warnings = self.damage.warnings(visible, selection.shards.as_ref());
         // A caller may read a wider range than it selected, but must still not see expired samples.
         let visible = TimeRange { min: Timestamp(self.retention.cut_off()), max: Timestamp::MAX };
-        Ok(Box::new(Set { series, visible, warnings, places: ThreadLocal::new() }))
+        let (places, decoded) = Default::default();
+        Ok(Box::new(Set { series, visible, warnings, places, account, _memory, decoded }))
     }
 
     fn series(&self, query: &LabelQuery) -> Result<Limited<Labels>, Error> {
-        Ok(self.label_sets(query)?)
+        self.label_sets(query)
     }
 
     fn label_names(&self, query: &LabelQuery) -> Result<Limited<String>, Error> {
-        Ok(self.texts(None, query)?)
+        self.texts(None, query)
     }
 
     fn label_values(&self, name: &str, query: &LabelQuery) -> Result<Limited<String>, Error> {
-        Ok(self.texts(Some(name), query)?)
+        self.texts(Some(name), query)
     }
 
     fn metadata(&self, family: Option<&str>) -> Result<Vec<Metadata>, Error> {

@@ -137,6 +137,7 @@ impl Ghosted {
             range: TimeRange::ALL,
             series_max: usize::MAX,
             shards: None,
+            account: Default::default(),
         };
         let Ok(set) = self.engine.select(&selection) else { return Ok(None) };
         let mut there = Rows::new();
@@ -222,6 +223,11 @@ impl Replica for Ghosted {
     ) -> Result<Appended, Error> {
         let appended = self.engine.append_replicated(batch, only, deleted)?;
         self.watch(batch, only, &appended);
+        Ok(appended)
+    }
+    fn append_repaired(&self, batch: &Arc<Batch>, deleted: i64) -> Result<Appended, Error> {
+        let appended = self.engine.append_repaired(batch, deleted)?;
+        self.watch(batch, None, &appended);
         Ok(appended)
     }
     fn deleted(&self) -> i64 {
