@@ -25,14 +25,6 @@ rules:
   - get
   - list
   - watch
-- apiGroups:
-  - apiextensions.k8s.io
-  resourceNames:
-  - servicemonitors.monitoring.coreos.com
-  resources:
-  - customresourcedefinitions
-  verbs:
-  - get
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -49,3 +41,45 @@ subjects:
 - kind: ServiceAccount
   name: sarsen-operator
   namespace: sarsen
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  labels:
+    app.kubernetes.io/component: operator
+    app.kubernetes.io/name: sarsen-operator
+    rbac.authorization.k8s.io/aggregate-to-view: "true"
+  name: sarsen-operator-sarsen:view
+rules:
+- apiGroups:
+  - sarsen.dev
+  resources:
+  - sarsenclusters
+  - sarsennamespaces
+  - sarsendrills
+  verbs:
+  - get
+  - list
+  - watch
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  labels:
+    app.kubernetes.io/component: operator
+    app.kubernetes.io/name: sarsen-operator
+    rbac.authorization.k8s.io/aggregate-to-edit: "true"
+  name: sarsen-operator-sarsen:edit
+rules:
+- apiGroups:
+  - sarsen.dev
+  resources:
+  - sarsenclusters
+  - sarsennamespaces
+  - sarsendrills
+  verbs:
+  - create
+  - update
+  - patch
+  - delete
+  - deletecollection

@@ -1,4 +1,22 @@
 # Printed by `cargo xtask manifests`.
+apiVersion: v1
+kind: Service
+metadata:
+  labels:
+    app.kubernetes.io/component: operator
+    app.kubernetes.io/name: sarsen-operator
+  name: sarsen-operator-metrics
+  namespace: sarsen
+spec:
+  ports:
+  - name: metrics
+    port: 8080
+    protocol: TCP
+    targetPort: http
+  selector:
+    app.kubernetes.io/component: operator
+    app.kubernetes.io/name: sarsen-operator
+---
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -23,7 +41,7 @@ spec:
       - args:
         - run
         - --listen
-        - 0.0.0.0:8080
+        - "[::]:8080"
         - --log-level
         - info
         env:

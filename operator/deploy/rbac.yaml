@@ -40,7 +40,6 @@ rules:
   - sarsen.dev
   resources:
   - sarsenclusters/finalizers
-  - sarsennamespaces/finalizers
   verbs:
   - update
 - apiGroups:
@@ -64,12 +63,6 @@ rules:
 - apiGroups:
   - ""
   resources:
-  - pods/eviction
-  verbs:
-  - create
-- apiGroups:
-  - ""
-  resources:
   - services
   - configmaps
   verbs:
@@ -86,6 +79,7 @@ rules:
   verbs:
   - get
   - create
+  - patch
 - apiGroups:
   - policy
   resources:
@@ -103,8 +97,6 @@ rules:
   - servicemonitors
   verbs:
   - get
-  - list
-  - watch
   - create
   - patch
   - delete

@@ -3,12 +3,13 @@
 //! Actions carry the observed object UID or placement epoch as a precondition. If it is stale, the API server or the
 //! database rejects the request, and the next reconcile observes the new state.
 
-use crate::api::{SarsenCluster, names};
+use crate::api::{Group, SarsenCluster, names};
 use crate::database::{self, Client as Database};
-use crate::observe::ready_ips;
+use crate::observe::convert::RecordedTemplate;
+use crate::observe::{earlier_configs, identify, ready_ips};
 use crate::plan::{Action, Deletion, Identity, Note, Observed, Request, Shared};
-use crate::render;
 use crate::render::security::{self, Origin};
+use crate::render::{self, variants};
 use crate::secrets;
 use hyper::Method;
 use jiff::Timestamp;
@@ -35,6 +36,9 @@ pub enum Error {
     /// The API server does not know the `Certificate` kind.
     #[error("cert-manager is not installed: install it, or remove spec.security.tls.issuerRef")]
     NoCertManager,
+    /// An object was still not as rendered after it had been patched.
+    #[error("an admission policy changes these fields: {0}; exempt the object from the policy")]
+    Mutated(Value),
     /// The target of the action no longer exists.
     #[error("{0} no longer exists")]
     Gone(String),
@@ -72,7 +76,9 @@ impl Error {
     pub fn refusal(&self) -> Option<String> {
         match self {
             Error::Kube(kube::Error::Api(status)) => Some(status.message.clone()),
-            Error::Database(database::Error::Refused { .. }) | Error::NoCertManager => Some(self.to_string()),
+            Error::Database(database::Error::Refused { .. }) | Error::NoCertManager | Error::Mutated(_) => {
+                Some(self.to_string())
+            }
             _ => None,
         }
     }
@@ -97,6 +103,8 @@ pub struct Executor<'a> {
     pub cluster: &'a SarsenCluster,
     /// The state that the actions were planned from.
     pub observed: &'a Observed,
+    /// Whether pods get IPv6 addresses.
+    pub has_ipv6: bool,
 }
 
 impl Executor<'_> {
@@ -110,7 +118,7 @@ impl Executor<'_> {
             Action::CreateToken => {
                 self.create_secret(&render::token_secret(self.cluster, &secrets::join_token())).await
             }
-            Action::Apply(shared) if shared.kind == "Secret" => self.generate(&shared.name).await,
+            Action::Apply(shared) if shared.kind == "Secret" => self.generate(shared).await,
             Action::Apply(shared) => self.apply(shared).await.map_err(|error| match error {
                 Error::Kube(kube::Error::Api(status))
                     if status.code == 404 && shared.kind == "Certificate" =>
@@ -124,27 +132,41 @@ impl Executor<'_> {
                 self.create_claim(instance, group, replaces.as_ref()).await
             }
             Action::Note { instance, uid, note } => {
-                let notes = BTreeMap::from_iter(annotations(note));
-                let patch = json!({ "metadata": { "uid": uid, "annotations": notes } });
-                self.patch::<Pvc>(&render::names::claim(instance), Patch::Merge(patch)).await
+                self.annotate(instance, uid, annotations(self.cluster, uid, note)).await
             }
+            Action::Mark(object) => self.mark(object).await,
             Action::ExpandClaim { instance, uid } => self.expand(instance, uid).await,
             Action::DeleteClaim { instance, uid, version, .. } => {
                 let params = delete_if(Some(uid.clone()), Some(version.clone()));
                 self.api::<Pvc>().delete(&render::names::claim(instance), &params).await?;
                 Ok(())
             }
-            Action::CreatePod { instance, group } => {
-                let group = self.group(group)?;
-                let pod = render::pod(self.cluster, group, instance);
-                let made = self.api::<Pod>().create(&PostParams::default(), &pod).await;
-                self.check_created(made, "Pod", instance).await
+            Action::CreatePod { instance, group, template, founder } => {
+                let cluster = self.cluster.with_template(template);
+                let mut pod = render::pod(&cluster, find_group(&cluster, group)?, instance);
+                if self.has_ipv6 {
+                    variants::listen_on_ipv6(&mut pod);
+                }
+                if let Some(founder) = founder {
+                    variants::fork(&mut pod, &cluster, founder);
+                }
+                self.check_created(create_pod(&self.api(), &pod, false).await, "Pod", instance).await
+            }
+            Action::CreateCheck { instance, group, machine } => {
+                let check = variants::check(self.cluster, self.group(group)?, instance, machine.clone());
+                Ok(create_pod(&self.api(), &check, false).await?)
+            }
+            Action::DeleteCheck { instance, uid } => {
+                // The pod has no state, so there is no need to wait for a kubelet that may be unreachable.
+                let params = delete_if(Some(uid.clone()), None).grace_period(0);
+                self.api::<Pod>().delete(&render::names::check(instance), &params).await?;
+                Ok(())
             }
             Action::DeletePod { instance, uid, end, .. } => {
                 let mut params = delete_if(Some(uid.clone()), None);
                 match end {
                     Deletion::Graceful | Deletion::Finished => {}
-                    Deletion::Rollout => self.dry_run_update(instance).await?,
+                    Deletion::Rollout => self.begin_update(instance).await?,
                     Deletion::Force => params.grace_period_seconds = Some(0),
                     Deletion::Immediate => params.grace_period_seconds = Some(1),
                 }
@@ -165,24 +187,29 @@ impl Executor<'_> {
         Api::namespaced(self.client.clone(), &self.namespace())
     }
 
-    fn group(&self, name: &str) -> Result<&crate::api::Group, Error> {
-        let found = self.cluster.spec.groups.iter().find(|group| group.name == name);
-        found.ok_or_else(|| Error::Gone(format!("group {name}")))
+    fn group(&self, name: &str) -> Result<&Group, Error> {
+        find_group(self.cluster, name)
+    }
+
+    /// Records on the instance's PVC that its next pod is created from the spec, if the API server would accept that pod.
+    async fn begin_update(&self, instance: &str) -> Result<(), Error> {
+        let claim = self.observed.claims.get(instance).ok_or_else(|| Error::Gone(instance.into()))?;
+        let next = render::pod(self.cluster, self.group(&claim.group)?, instance);
+        self.dry_run_update(instance, &next).await?;
+        let hash = next.labels().get(names::SPEC_HASH).cloned();
+        self.annotate(instance, &claim.uid, vec![(names::UPDATING, hash)]).await
     }
 
     /// Checks with a dry run that the API server would accept the instance's updated pod.
-    async fn dry_run_update(&self, instance: &str) -> Result<(), Error> {
-        let known = self.observed.pods.get(instance).ok_or_else(|| Error::Gone(instance.into()))?;
-        let next = render::pod(self.cluster, self.group(&known.group)?, instance);
-        let params = PostParams { dry_run: true, ..PostParams::default() };
-        match self.api::<Pod>().create(&params, &next).await {
-            Ok(_) => Ok(()),
+    async fn dry_run_update(&self, instance: &str, next: &Pod) -> Result<(), Error> {
+        match create_pod(&self.api(), next, true).await {
+            Ok(()) => Ok(()),
             // The API server checks for a name conflict last, so all other checks have passed.
             Err(kube::Error::Api(status)) if status.is_already_exists() => Ok(()),
             Err(kube::Error::Api(status)) if status.message.contains("exceeded quota") => {
                 // Deleting the old pod frees its quota, so only an increase is a problem.
                 let there = self.api::<Pod>().get(instance).await?;
-                match render::requests_more(&next, &there) {
+                match render::requests_more(next, &there) {
                     true => Err(kube::Error::Api(status).into()),
                     false => Ok(()),
                 }
@@ -191,17 +218,26 @@ impl Executor<'_> {
         }
     }
 
-    /// Generates and creates a Secret for `spec.security`.
-    async fn generate(&self, name: &str) -> Result<(), Error> {
-        let needed = security::secrets(self.cluster).into_iter().find(|needed| needed.name == name);
+    /// Generates a Secret for `spec.security`. Keeps an existing Secret, unless it holds the certificate of a database in
+    /// another namespace.
+    async fn generate(&self, object: &Shared) -> Result<(), Error> {
+        let name = &object.name;
+        let needed = security::required(self.cluster).into_iter().find(|needed| needed.object == *object);
         let data = match needed.map(|needed| needed.origin) {
             Some(Origin::Tokens) => secrets::tokens(),
             Some(Origin::SelfSigned) => {
-                secrets::certificate(security::dns_names(self.cluster), self.observed.now)?
+                let data = secrets::certificate(security::dns_names(self.cluster), self.observed.now)?;
+                let host = render::names::host(&self.observed.name, &self.observed.namespace);
+                let found =
+                    self.api::<Secret>().get_opt(name).await?.and_then(|it| it.data?.remove("tls.crt"));
+                if found.is_some_and(|pem| !secrets::is_for_host(&pem.0, &host)) {
+                    return self.patch::<Secret>(name, Patch::Merge(json!({ "stringData": data }))).await;
+                }
+                data
             }
             _ => return Err(Error::Gone(format!("Secret {name}"))),
         };
-        self.create_secret(&render::secret(self.cluster, name.to_owned(), data)).await
+        self.create_secret(&render::secret(self.cluster, name.clone(), data)).await
     }
 
     async fn create_secret(&self, secret: &Secret) -> Result<(), Error> {
@@ -212,19 +248,73 @@ impl Executor<'_> {
         }
     }
 
+    /// Creates or updates a shared object, and reverts the edits that others have made to it.
     async fn apply(&self, shared: &Shared) -> Result<(), Error> {
         let Shared { kind, name } = shared;
-        let wanted = render::shared(self.cluster, self.observed.wanted.budget).into_iter().find(|object| {
-            object.name_any() == *name && object.types.as_ref().is_some_and(|types| types.kind == *kind)
-        });
-        let Some(object) = wanted else { return Err(Error::Gone(format!("{kind} {name}"))) };
+        let objects = render::shared(self.cluster, self.observed.wanted.budget).into_iter();
+        let mut objects = objects.chain(earlier_configs(self.cluster, self.observed));
+        let wanted = objects.find(|object| identify(object) == *shared);
+        let Some(wanted) = wanted else { return Err(Error::Gone(format!("{kind} {name}"))) };
         let api = self.any(kind);
         // The caches hold only objects with the cluster label, so check for a name conflict directly.
-        if let Some(found) = api.get_metadata_opt(name).await? {
+        let found = api.get_opt(name).await?;
+        if let Some(found) = &found {
             self.check_owner(shared, &found.metadata)?;
         }
-        api.patch(name, &PatchParams::apply(render::MANAGER).force(), &Patch::Apply(&object)).await?;
+        let (force, apply) = (PatchParams::apply(render::MANAGER).force(), Patch::Apply(&wanted));
+        // Server-side apply keeps the fields that others have added, which may conflict with the operator's.
+        let (found, applied) = match (api.patch(name, &force, &apply).await, found) {
+            (Ok(applied), _) => (applied, Ok(())),
+            (Err(error), Some(found)) if is_invalid(&error) => (found, Err(error.into())),
+            (Err(error), _) => return Err(error.into()),
+        };
+        let Some(patch) = render::correction(&wanted, &found) else { return applied };
+        match api.patch(name, &PatchParams::default(), &Patch::Merge(patch)).await {
+            Ok(patched) => {
+                render::correction(&wanted, &patched).map_or(Ok(()), |rest| Err(Error::Mutated(rest)))
+            }
+            // An immutable field differs. The dry run ensures that the object can be created again.
+            Err(error) if is_invalid(&error) => {
+                let dry_run = PostParams { dry_run: true, ..PostParams::default() };
+                match api.create(&dry_run, &wanted).await {
+                    Err(kube::Error::Api(status)) if status.is_already_exists() => {}
+                    other => drop(other?),
+                }
+                api.delete(name, &delete_if(found.uid(), None)).await?;
+                api.patch(name, &force, &apply).await?;
+                Ok(())
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Restores the labels of a pod or PVC, and the annotations that protect a PVC or Secret from pruning.
+    async fn mark(&self, object: &Shared) -> Result<(), Error> {
+        let Shared { kind, name } = object;
+        let found = self.any(kind).get_metadata(name).await?;
+        let mut metadata = json!({ "uid": found.uid() });
+        let instance = match kind.as_str() {
+            "Pod" => Some(name),
+            "Secret" => None,
+            _ => self.observed.claims.keys().find(|instance| names::claim(instance) == *name),
+        };
+        // A PVC that the user created may have a name from which the labels cannot be derived.
+        if let Some(instance) = instance.filter(|it| it.starts_with(&format!("{}-", self.observed.name))) {
+            metadata["labels"] = json!(render::instance_labels(self.cluster, instance));
+        }
+        if kind != "Pod" {
+            let missing = render::KEEP.into_iter().filter(|(key, _)| !found.annotations().contains_key(*key));
+            metadata["annotations"] = json!(BTreeMap::from_iter(missing));
+        }
+        let patch = Patch::Merge(json!({ "metadata": metadata }));
+        self.any(kind).patch_metadata(name, &PatchParams::default(), &patch).await?;
         Ok(())
+    }
+
+    /// Sets annotations on the instance's PVC. A value of `None` removes the annotation.
+    async fn annotate(&self, instance: &str, uid: &str, notes: Annotations) -> Result<(), Error> {
+        let patch = json!({ "metadata": { "uid": uid, "annotations": BTreeMap::from_iter(notes) } });
+        self.patch::<Pvc>(&names::claim(instance), Patch::Merge(patch)).await
     }
 
     async fn delete_shared(&self, shared: &Shared) -> Result<(), Error> {
@@ -249,8 +339,8 @@ impl Executor<'_> {
         let label = found.labels.as_ref().and_then(|labels| labels.get(names::CLUSTER));
         let owner = match label {
             Some(name) if *name == self.cluster.name_any() => return Ok(()),
-            // The cluster owns the object, but its label was removed.
-            None if self.cluster.owns(found) => return Ok(()),
+            // The cluster owns the object, but its label was removed or edited.
+            _ if self.cluster.owns(found) => return Ok(()),
             Some(other) => format!(", but to SarsenCluster {other}"),
             None => String::new(),
         };
@@ -390,29 +480,62 @@ pub async fn set_finalizer<K: Kind>(client: &Client, object: &K, name: &str, on:
     Ok(())
 }
 
+/// Creates a pod. If the API server rejects the default user and group IDs, as OpenShift does, tries again without them.
+pub async fn create_pod(api: &Api<Pod>, pod: &Pod, dry_run: bool) -> kube::Result<()> {
+    let params = PostParams { dry_run, ..PostParams::default() };
+    let Err(error) = api.create(&params, pod).await else { return Ok(()) };
+    let names_ids =
+        |message: &str| ["runAsUser", "runAsGroup", "fsGroup"].iter().any(|id| message.contains(id));
+    match (&error, variants::without_default_ids(pod)) {
+        (kube::Error::Api(status), Some(pod)) if names_ids(&status.message) => {
+            api.create(&params, &pod).await.map(drop)
+        }
+        _ => Err(error),
+    }
+}
+
+fn is_invalid(error: &kube::Error) -> bool {
+    matches!(error, kube::Error::Api(status) if status.code == 422)
+}
+
+fn find_group<'a>(cluster: &'a SarsenCluster, name: &str) -> Result<&'a Group, Error> {
+    cluster.spec.group(name).ok_or_else(|| Error::Gone(format!("group {name}")))
+}
+
 /// Returns delete options with the given preconditions.
 fn delete_if(uid: Option<String>, resource_version: Option<String>) -> DeleteParams {
     DeleteParams::background().preconditions(Preconditions { uid, resource_version })
 }
 
-/// Returns the annotations to set for `note`. A value of `None` removes the annotation.
-fn annotations(note: &Note) -> Vec<(&'static str, Option<String>)> {
+/// Changes to annotations. A value of `None` removes the annotation.
+type Annotations = Vec<(&'static str, Option<String>)>;
+
+/// Returns the annotations to set for `note` on the PVC with the given UID.
+fn annotations(cluster: &SarsenCluster, uid: &str, note: &Note) -> Annotations {
     match note {
         Note::Suspect(why) => {
             vec![(names::SUSPECT_WHY, Some(why.clone())), (names::SUSPECT_SINCE, Some(now()))]
         }
-        Note::Clear => vec![(names::SUSPECT_WHY, None), (names::SUSPECT_SINCE, None)],
+        Note::Clear => vec![(names::SUSPECT_WHY, None), (names::SUSPECT_SINCE, None), (names::VACATED, None)],
         Note::Leave(why) => vec![(names::LEAVING, Some(why.word().into()))],
         Note::Retire => vec![(names::RETIRED, Some(now()))],
         Note::Settle => {
             vec![(names::REPLACES, None), (names::REPLACES_WHY, None), (names::REPLACES_SINCE, None)]
         }
         Note::Create => vec![(names::CREATES, Some("true".into()))],
-        Note::Identity(identity) => known(identity),
+        Note::Identity(identity) => known(uid, identity),
+        Note::Template(template) => {
+            let recorded = RecordedTemplate { cluster: cluster.uid(), template: (**template).clone() };
+            vec![(names::TEMPLATE, Some(json!(recorded).to_string())), (names::UPDATING, None)]
+        }
+        Note::Revert => vec![(names::UPDATING, None)],
+        Note::Vacate => vec![(names::VACATED, Some("true".into()))],
+        Note::Origin(namespace) => vec![(names::HOME, Some(namespace.clone()))],
+        Note::Found => vec![(names::FOUNDS, cluster.namespace())],
     }
 }
 
-fn known(identity: &Identity) -> Vec<(&'static str, Option<String>)> {
+fn known(uid: &str, identity: &Identity) -> Annotations {
     let host = identity.host.as_ref();
     let all = [
         (names::NODE_ID, identity.node_id.clone()),
@@ -420,9 +543,13 @@ fn known(identity: &Identity) -> Vec<(&'static str, Option<String>)> {
         (names::HOST, host.map(|host| host.name.clone())),
         (names::HOST_UID, host.map(|host| host.uid.clone())),
         (names::HOST_MACHINE, host.map(|host| host.machine.clone())),
+        (names::HOST_CLAIM, host.map(|_| uid.to_owned())),
+        (names::HOME, identity.home.clone()),
     ];
+    // A founder's mark must not be copied into a later backup.
+    let joined = identity.home.as_ref().map(|_| (names::FOUNDS, None));
     // Omit unknown values, so that previously recorded values are kept.
-    all.into_iter().filter(|(_, value)| value.is_some()).collect()
+    all.into_iter().filter(|(_, value)| value.is_some()).chain(joined).collect()
 }
 
 /// Returns the current time with sub-second precision. Truncating it would shorten grace periods.
@@ -492,7 +619,11 @@ mod tests {
     #[test]
     fn unknown_values_do_not_overwrite_annotations() {
         let note = Note::Identity(Box::new(Identity { node_id: Some("ab".into()), ..Identity::default() }));
+        let annotations = |note| annotations(&render::sample::cluster(), "uid", note);
         assert_eq!(annotations(&note), [(names::NODE_ID, Some("ab".to_owned()))]);
-        assert_eq!(annotations(&Note::Clear), [(names::SUSPECT_WHY, None), (names::SUSPECT_SINCE, None)]);
+        assert_eq!(
+            annotations(&Note::Clear),
+            [(names::SUSPECT_WHY, None), (names::SUSPECT_SINCE, None), (names::VACATED, None)]
+        );
     }
 }

@@ -31,7 +31,7 @@ pub struct RunArgs {
     #[arg(long, env = "POD_NAME", value_name = "NAME", default_value = "sarsen-operator")]
     pub identity: String,
     /// Listen address for /metrics, /healthz and /readyz
-    #[arg(long, value_name = "HOST:PORT", default_value = "0.0.0.0:8080")]
+    #[arg(long, value_name = "HOST:PORT", default_value = "[::]:8080")]
     pub listen: String,
     /// Minimum log level: error, warn, info, debug or trace
     #[arg(long, value_name = "LEVEL", default_value = "info")]
@@ -49,10 +49,13 @@ pub struct ManifestsArgs {
     /// Print only this component
     #[arg(long, value_enum)]
     pub only: Option<Component>,
-    /// Add a read-only ClusterRole for Nodes and volumes, which is needed to replace lost machines automatically
+    /// Add ClusterRoles: read access to Nodes and volumes, which is needed to replace lost machines automatically, and access to the custom resources for the roles admin, edit and view
     #[arg(long)]
     pub cluster_scoped: bool,
+    /// Leave the operator's user and group IDs to OpenShift
+    #[arg(long)]
+    pub openshift: bool,
     /// Write the generated files of `operator/deploy` to this directory instead
-    #[arg(long, value_name = "DIR", hide = true, conflicts_with_all = ["only", "cluster_scoped", "image"])]
+    #[arg(long, value_name = "DIR", hide = true, conflicts_with_all = ["only", "cluster_scoped", "image", "openshift"])]
     pub write: Option<PathBuf>,
 }

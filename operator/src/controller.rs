@@ -12,7 +12,7 @@ use crate::metrics::Metrics;
 use crate::observe::{Freshness, Key, Observer, ShuttingDown, Triggers};
 use crate::plan::drill::HealthSummary;
 use crate::plan::{self, Deferral, Desired, Ms, Observed, Plan};
-use crate::refusals::Refusals;
+use crate::refusals::{Failure, Refusals};
 use crate::render::MANAGER;
 use futures_util::{StreamExt, stream};
 use k8s_openapi::api::core::v1::ObjectReference;
@@ -201,7 +201,7 @@ async fn reconcile(guarded: Arc<Guarded>, context: Arc<Context>) -> Result<Actio
         return Ok(Action::requeue(if outcome == Outcome::Failed { RETRY } else { SOON }));
     }
     if cluster.status.as_ref() != Some(&plan.status) {
-        write_status::<SarsenCluster>(&context.client, &key.namespace, &key.name, &plan.status).await?;
+        write_cluster_status(&context.client, &key, plan.status.clone()).await?;
     }
     context.metrics.reconciled(&key.namespace, &key.name, &plan, started.elapsed());
     Ok(Action::requeue(next_delay(&plan, observed.now, outcome)))
@@ -214,14 +214,14 @@ enum Outcome {
     Nothing,
     /// Every action either succeeded, or was rejected and will be retried with its own backoff.
     Done,
-    /// An action was planned from stale state. The remaining actions were skipped.
+    /// An action was planned from stale state.
     Outdated,
-    /// A request got no usable response, which skips the remaining actions, or there was a name conflict.
+    /// A request got no usable response, or there was a name conflict.
     Failed,
 }
 
-/// Executes the plan. Returns the outcome and the indices of the successful actions. After a rejection, skips later
-/// actions with the same subject.
+/// Executes the plan. Returns the outcome and the indices of the successful actions. After a failure, skips later
+/// actions with the same subject, or all of them if the API server is unreachable.
 async fn act(
     context: &Context,
     key: &Key,
@@ -229,8 +229,9 @@ async fn act(
     observed: &Observed,
     plan: &Plan,
 ) -> (Outcome, BTreeSet<usize>) {
-    let executor =
-        Executor { client: &context.client, database: &context.observer.nodes(key), cluster, observed };
+    let (database, has_ipv6) = (&context.observer.nodes(key), context.observer.uses_ipv6(key));
+    let executor = Executor { client: &context.client, database, cluster, observed, has_ipv6 };
+    let asked = (observed.generation, observed.now);
     let (mut worst, mut done) = (Outcome::Nothing, BTreeSet::new());
     let mut refused = BTreeSet::new();
     for (place, action) in plan.actions.iter().enumerate() {
@@ -255,16 +256,23 @@ async fn act(
             }
             Err(error) if error.is_outdated() => {
                 tracing::info!(cluster = observed.name, %action, %error, "action skipped: the state changed after it was planned");
-                return (Outcome::Outdated, done);
+                let why = error.refusal().unwrap_or_else(|| error.to_string());
+                context.refusals.add(key, action, asked, &why, Failure::Outdated);
+                refused.insert(action.subject());
+                worst = worst.max(Outcome::Outdated);
             }
             Err(error) => {
                 context.metrics.failed("action");
                 let Some(why) = error.refusal() else {
                     tracing::warn!(cluster = observed.name, %action, %error, "action failed; retrying");
-                    return (Outcome::Failed, done);
+                    if matches!(error, act::Error::Kube(_)) {
+                        return (Outcome::Failed, done);
+                    }
+                    worst = Outcome::Failed;
+                    continue;
                 };
-                let asked = (observed.generation, observed.now);
-                if context.refusals.add(key, action, asked, &why, error.is_permanent()) {
+                let failure = if error.is_permanent() { Failure::Permanent } else { Failure::Transient };
+                if context.refusals.add(key, action, asked, &why, failure) {
                     tracing::warn!(cluster = observed.name, %action, why, "action rejected; retrying with backoff");
                 }
                 refused.insert(action.subject());
@@ -287,6 +295,17 @@ fn next_delay(plan: &Plan, now: Ms, outcome: Outcome) -> Duration {
     };
     let due = plan.again.map_or(usual, |at| Duration::from_millis(u64::try_from(at - now).unwrap_or(0)));
     usual.min(due).max(DEBOUNCE)
+}
+
+/// Writes a cluster's status. Omits the newest field if the CRD is from an earlier release, as after a Helm upgrade.
+async fn write_cluster_status(client: &Client, key: &Key, mut status: ClusterStatus) -> Result<(), Error> {
+    match write_status::<SarsenCluster>(client, &key.namespace, &key.name, &status).await {
+        Err(Error::Kube(kube::Error::Api(error))) if error.message.contains("sizeMin") => {
+            status.groups.iter_mut().for_each(|group| group.size_min.clear());
+            write_status::<SarsenCluster>(client, &key.namespace, &key.name, &status).await
+        }
+        other => other,
+    }
 }
 
 /// Writes an object's status. Succeeds if the object no longer exists.

@@ -5,7 +5,6 @@
 //! ```
 
 pub mod act;
-pub mod api;
 pub mod args;
 pub mod controller;
 pub mod database;
@@ -17,10 +16,12 @@ mod manual_tests;
 pub mod metrics;
 pub mod namespace;
 pub mod observe;
-pub mod plan;
 pub mod plugin;
 pub mod refusals;
 pub mod render;
 pub mod run;
 mod secondary;
 mod secrets;
+
+pub use operator_plan as plan;
+pub use operator_resources as api;

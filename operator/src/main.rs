@@ -35,7 +35,8 @@ fn run(args: RunArgs) -> Result<()> {
 }
 
 fn print_manifests(args: &ManifestsArgs) -> Result<()> {
-    let options = Options::new(&args.namespace, args.image.as_deref());
+    let options =
+        Options { has_user: !args.openshift, ..Options::new(&args.namespace, args.image.as_deref()) };
     let Some(folder) = &args.write else {
         return print(&manifests::yaml(&manifests::objects(&options, args.only, args.cluster_scoped)));
     };

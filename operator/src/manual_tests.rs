@@ -37,16 +37,16 @@ fn missing(words: &[String]) -> Vec<&String> {
 
 #[test]
 fn every_reason_is_on_the_page() {
-    let of_waiting = found("src/plan", r#"Reason::\w+ => "(\w+)""#);
-    let of_evidence = found("src/plan", r#"Kind::\w+ => "(\w+)""#);
-    let of_events = found("src/plan", r#"\.event(?:_on_success)?\([^;]*?,\s*"(\w+)""#);
-    let of_conditions = found("src/plan", r#"\b(?:yes|no|unknown)\(\s*"\w+",\s*"(\w+)""#);
+    let of_waiting = found("plan/src", r#"Reason::\w+ => "(\w+)""#);
+    let of_evidence = found("plan/src", r#"Kind::\w+ => "(\w+)""#);
+    let of_events = found("plan/src", r#"\.event(?:_on_success)?\([^;]*?,\s*"(\w+)""#);
+    let of_conditions = found("plan/src", r#"\b(?:yes|no|unknown)\(\s*"\w+",\s*"(\w+)""#);
     let of_namespaces = found("src/namespace", r#"reason: "(\w+)""#);
     let of_drills = [
-        found("src/plan/drill", r#"\.event(?:_on_success)?\([^;]*?,\s*"(\w+)""#),
-        found("src/plan/drill", r#"DrillResult::\w+,\s*"(\w+)""#),
-        found("src/plan/drill", r#"DrillResult::\w+ => \(\w+, "(\w+)""#),
-        found("src/plan/drill", r#"Some\(\(\s*"(\w+)""#),
+        found("plan/src/drill", r#"\.event(?:_on_success)?\([^;]*?,\s*"(\w+)""#),
+        found("plan/src/drill", r#"DrillResult::\w+,\s*"(\w+)""#),
+        found("plan/src/drill", r#"DrillResult::\w+ => \(\w+, "(\w+)""#),
+        found("plan/src/drill", r#"Some\(\(\s*"(\w+)""#),
     ];
     let of_taken = found("src", r#"\.event\([^;]*?,\s*"(\w+)""#);
     // Guard against patterns that no longer match the source.

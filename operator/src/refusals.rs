@@ -14,6 +14,18 @@ const FIRST: Ms = 1_000;
 const LONGEST: Ms = 300_000;
 /// Number of consecutive rejections before a transient error is reported to the user.
 const TRIES_BEFORE_REPORT: u32 = 3;
+/// Number of consecutive attempts from stale state before they are reported. A cache catches up much sooner.
+const OUTDATED_BEFORE_REPORT: u32 = 20;
+
+/// The kind of a rejection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Failure {
+    /// The action was planned from stale state. It is retried without a delay.
+    Outdated,
+    Transient,
+    /// A retry would fail until the user changes something.
+    Permanent,
+}
 
 /// Rejected actions by cluster.
 #[derive(Default)]
@@ -21,6 +33,7 @@ pub struct Refusals(Mutex<HashMap<Key, BTreeMap<Subject, Tried>>>);
 
 struct Tried {
     refusal: Refusal,
+    failure: Failure,
     tries: u32,
 }
 
@@ -32,30 +45,30 @@ impl Refusals {
         known.map(|(subject, tried)| (subject.clone(), tried.refusal.clone())).collect()
     }
 
-    /// Records a rejection and returns whether it is the first for this subject and spec generation. `lasts` is true
-    /// for a permanent error.
+    /// Records a rejection and returns whether it is the first for this subject and spec generation.
     pub fn add(
         &self,
         key: &Key,
         action: &Action,
         (generation, now): (i64, Ms),
         why: &str,
-        is_permanent: bool,
+        failure: Failure,
     ) -> bool {
         let mut all = self.0.lock();
         let known = all.entry(key.clone()).or_default();
         let tries = known
             .get(&action.subject())
-            .filter(|tried| tried.refusal.generation == generation)
-            .map_or(1, |tried| tried.tries + 1);
-        let wait = FIRST.checked_shl(tries - 1).unwrap_or(LONGEST).clamp(FIRST, LONGEST);
-        let refusal = Refusal {
-            generation,
-            message: format!("{action}: {why}"),
-            again: now + wait,
-            is_permanent: is_permanent || tries >= TRIES_BEFORE_REPORT,
+            .filter(|tried| tried.refusal.generation == generation && tried.failure == failure)
+            .map_or(1, |tried| tried.tries.saturating_add(1));
+        let backoff = FIRST.saturating_mul(Ms::saturating_pow(2, tries - 1)).min(LONGEST);
+        let (wait, is_permanent) = match failure {
+            Failure::Outdated => (0, tries >= OUTDATED_BEFORE_REPORT),
+            Failure::Transient => (backoff, tries >= TRIES_BEFORE_REPORT),
+            Failure::Permanent => (backoff, true),
         };
-        known.insert(action.subject(), Tried { refusal, tries });
+        let refusal =
+            Refusal { generation, message: format!("{action}: {why}"), again: now + wait, is_permanent };
+        known.insert(action.subject(), Tried { refusal, failure, tries });
         tries == 1
     }
 
@@ -89,19 +102,34 @@ mod tests {
             replaces: None,
         };
         let waits = |action: &Action, generation| {
-            refusals.add(&key, action, (generation, 0), "quota", false);
+            refusals.add(&key, action, (generation, 0), "quota", Failure::Transient);
             refusals.of(&key)[&action.subject()].again
         };
         // Each attempt uses a different instance name, but all attempts have the same subject.
-        let one: Vec<Ms> = (1..12).map(|n| waits(&claim(&format!("metrics-a-{n}")), 1)).collect();
+        let one: Vec<Ms> = (1..100).map(|n| waits(&claim(&format!("metrics-a-{n}")), 1)).collect();
         assert_eq!(one[..4], [1_000, 2_000, 4_000, 8_000]);
-        assert_eq!(one.last(), Some(&LONGEST));
-        let pod = Action::CreatePod { instance: "metrics-a-1".into(), group: "a".into() };
+        assert!(one[9..].iter().all(|wait| *wait == LONGEST), "{one:?}");
+        let pod = Action::CreatePod {
+            instance: "metrics-a-1".into(),
+            group: "a".into(),
+            template: Box::default(),
+            founder: None,
+        };
         assert_eq!((waits(&pod, 1), waits(&claim("metrics-a-1"), 2)), (1_000, 1_000));
         assert!(!refusals.of(&key)[&pod.subject()].is_permanent, "it may pass");
         refusals.keep(&key, &[pod.subject()].into());
         assert_eq!(refusals.of(&key).into_keys().collect::<Vec<_>>(), [pod.subject()]);
         refusals.keep(&key, &BTreeSet::new());
         assert!(refusals.of(&key).is_empty() && refusals.0.lock().is_empty());
+    }
+
+    #[test]
+    fn an_action_that_stays_outdated_is_reported_and_never_delayed() {
+        let (refusals, key) = (Refusals::default(), Key { namespace: "db".into(), name: "metrics".into() });
+        for tries in 1..=OUTDATED_BEFORE_REPORT {
+            refusals.add(&key, &Action::AddFinalizer, (1, 7), "conflict", Failure::Outdated);
+            let refusal = &refusals.of(&key)[&Action::AddFinalizer.subject()];
+            assert_eq!((refusal.again, refusal.is_permanent), (7, tries == OUTDATED_BEFORE_REPORT));
+        }
     }
 }

@@ -8,7 +8,7 @@ use crate::events::Events;
 use crate::manifests::LEASE;
 use crate::metrics::{self, Metrics};
 use crate::namespace;
-use crate::observe::{Caches, Capabilities, Observer};
+use crate::observe::{Caches, Capabilities, Observer, has_ipv6};
 use crate::refusals::Refusals;
 use crate::render::MANAGER;
 use anyhow::{Context as _, bail};
@@ -33,7 +33,7 @@ const STOP: Duration = Duration::from_secs(10);
 
 /// Runs the operator until it receives a termination signal or loses leadership.
 pub async fn run(args: RunArgs) -> anyhow::Result<()> {
-    let listener = TcpListener::bind(&args.listen).await.with_context(|| {
+    let listener = listen(&args.listen).await.with_context(|| {
         format!("listening on {} for /metrics and probes; choose another address with --listen", args.listen)
     })?;
     let metrics = Arc::new(Metrics::default());
@@ -84,6 +84,14 @@ pub async fn run(args: RunArgs) -> anyhow::Result<()> {
     bail!("lost the operator's lease to another process; exiting to be restarted")
 }
 
+/// Binds `address`. `[::]` means all addresses, also on a kernel without IPv6.
+async fn listen(address: &str) -> std::io::Result<TcpListener> {
+    match (TcpListener::bind(address).await, address.strip_prefix("[::]:")) {
+        (Err(_), Some(port)) => TcpListener::bind(format!("0.0.0.0:{port}")).await,
+        (bound, _) => bound,
+    }
+}
+
 async fn wait(mut watched: watch::Receiver<bool>) {
     let _ = watched.wait_for(|is| *is).await;
 }
@@ -127,6 +135,7 @@ async fn act(client: Client, args: RunArgs, metrics: Arc<Metrics>, ended: watch:
                 database,
                 me: format!("{MANAGER}/{}", args.namespace),
                 has_monitors: capabilities.monitors,
+                has_ipv6: has_ipv6(),
                 memory: HashMap::new().into(),
             },
             metrics: metrics.clone(),

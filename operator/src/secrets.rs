@@ -5,6 +5,9 @@ use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
     KeyUsagePurpose,
 };
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::server::ParsedCertificate;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -52,4 +55,25 @@ pub fn certificate(mut names: Vec<String>, now_ms: i64) -> Result<BTreeMap<Strin
         ("tls.key", key.serialize_pem()),
     ];
     Ok(texts.map(|(key, text)| (key.to_owned(), text)).into())
+}
+
+/// Returns whether the first certificate in `pem` is valid for the name `host`.
+pub fn is_for_host(pem: &[u8], host: &str) -> bool {
+    let (Ok(der), Ok(host)) = (CertificateDer::from_pem_slice(pem), ServerName::try_from(host)) else {
+        return false;
+    };
+    ParsedCertificate::try_from(&der)
+        .is_ok_and(|parsed| rustls::client::verify_server_name(&parsed, &host).is_ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_certificate_is_valid_only_in_its_own_namespace() {
+        let data = certificate(vec!["db.here.svc".into()], 0).unwrap();
+        let is_for = |host| is_for_host(data["tls.crt"].as_bytes(), host);
+        assert!(is_for("db.here.svc") && !is_for("db.there.svc"));
+    }
 }

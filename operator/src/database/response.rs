@@ -13,6 +13,9 @@ use serde::Deserialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
+/// The address that a fork reports for a node that has not started yet.
+const NOT_STARTED: &str = "not started";
+
 /// The assignment of shards to nodes at one epoch.
 #[derive(Clone, Debug, Default)]
 pub struct Placement {
@@ -80,10 +83,21 @@ impl Placement {
 }
 
 /// Parses a `/api/v1/status/cluster` response. `placement` must be from the same epoch. `me` is this operator's name as
-/// a lease holder.
-pub fn database(response: &Value, placement: &Placement, me: &str) -> Option<Database> {
+/// a lease holder. A fork has no address for a node that has not started yet, so `name_of` supplies its instance name,
+/// given its ID and zone.
+pub fn database(
+    response: &Value,
+    placement: &Placement,
+    me: &str,
+    name_of: &dyn Fn(&str, &str) -> String,
+) -> Option<Database> {
     let status = api::ClusterStatus::deserialize(response).ok()?;
-    let gone = status.gone.iter().filter_map(|gone| instance_of_address(&gone.address));
+    let instance = |address: &str, id: &str, zone: &str| match address {
+        NOT_STARTED => Some(name_of(id, zone)),
+        _ => instance_of_address(address).map(str::to_owned),
+    };
+    let gone = status.gone.iter().filter_map(|gone| instance(&gone.address, &gone.id, ""));
+    let node = |member: api::Member| node(instance(&member.address, &member.id, &member.zone)?, member);
     Some(Database {
         cluster_id: status.cluster,
         epoch: status.epoch,
@@ -91,14 +105,14 @@ pub fn database(response: &Value, placement: &Placement, me: &str) -> Option<Dat
         has_data: status.has_data != Some(false),
         factor: usize::from(status.replication_factor),
         nodes: status.nodes.into_iter().filter_map(node).collect(),
-        gone: gone.map(str::to_owned).collect(),
+        gone: gone.collect(),
         shards: placement.shards.clone(),
         jobs: status.jobs.into_iter().filter_map(job).collect(),
         holds_lease: status.autopilot.lease.is_some_and(|lease| lease.holder == me),
     })
 }
 
-fn node(member: api::Member) -> Option<(String, Node)> {
+fn node(instance: String, member: api::Member) -> Option<(String, Node)> {
     let state = match member.member_state.unwrap_or_else(|| api::MemberState::from_word(&member.state)) {
         api::MemberState::Joining => NodeState::Standby,
         api::MemberState::Draining => NodeState::Draining,
@@ -107,13 +121,15 @@ fn node(member: api::Member) -> Option<(String, Node)> {
         api::MemberState::Up | api::MemberState::Unknown => NodeState::Up,
     };
     let health = match member.health {
+        // The operator takes a node that is up as proof that its volume has joined the fork.
+        _ if member.address == NOT_STARTED => Health::Down,
         api::Health::Up => Health::Up,
         api::Health::Suspect => Health::Suspect,
         api::Health::Down | api::Health::Unknown => Health::Down,
     };
     let filling = member.filling.unwrap_or_default();
     let node = Node {
-        instance: instance_of_address(&member.address)?.to_owned(),
+        instance,
         state,
         health,
         seen_by: member.seen_by.map(|seen| (seen.count, seen.of)),
@@ -151,6 +167,17 @@ mod tests {
     use serde_json::json;
 
     const NODE: &str = "0a0b0c0d0e0f01020304050607080900";
+
+    fn database(response: &Value, placement: &Placement, me: &str) -> Option<Database> {
+        super::database(response, placement, me, &|id, zone| format!("{zone}/{id}"))
+    }
+
+    #[test]
+    fn a_node_of_a_fork_that_has_not_started_is_named_by_its_id() {
+        let mut response = status();
+        response["nodes"][1]["address"] = json!(NOT_STARTED);
+        assert_eq!(database(&response, &Placement::default(), "me").unwrap().nodes["b1"].instance, "b/b1");
+    }
 
     /// Returns a cluster status in the format of `database/src/admin/status.rs`.
     fn status() -> Value {

@@ -9,12 +9,12 @@
 //! {{- end }}
 //! ```
 
-use super::{Component, Options, objects, rbac, yaml};
+use super::{Options, deployment, rbac, yaml};
 use serde_json::Value;
 
 /// An optional chart value and its position in a manifest.
 struct Block {
-    /// Kind of the object that contains the field.
+    /// Kind of the object that contains the field, or [`ANY`].
     kind: &'static str,
     /// JSON pointer to the field.
     field: &'static str,
@@ -28,13 +28,34 @@ struct Block {
 enum Shape {
     /// The value is a string that replaces the field.
     Text,
+    /// The value is a number that replaces the field.
+    Number,
     /// The value is a map or list that replaces the field.
     Whole,
     /// The value's entries are appended to the field's existing map or list.
     Entries,
 }
 
-const BLOCKS: [Block; 10] = [
+/// The kind of a block that applies to every object.
+const ANY: &str = "";
+
+/// The variables of every template. `templates/_helpers.tpl` defines their values.
+const VARIABLES: &str = r#"{{- $name := include "sarsen-operator.fullname" . }}
+{{- $account := include "sarsen-operator.serviceAccountName" . }}
+{{- $image := include "sarsen-operator.image" . }}
+{{- $pullPolicy := include "sarsen-operator.pullPolicy" . }}
+{{- $labels := include "sarsen-operator.labels" . | fromYaml }}
+"#;
+
+const BLOCKS: [Block; 13] = [
+    block(ANY, "/metadata/labels", Shape::Entries, "$labels"),
+    block("Deployment", "/spec/replicas", Shape::Number, "default 1 .Values.replicaCount"),
+    block(
+        "Deployment",
+        "/spec/template/spec/securityContext",
+        Shape::Entries,
+        r#"include "sarsen-operator.userIds" . | fromYaml"#,
+    ),
     // Values reused from an older release of the chart have no `serviceAccount`.
     block(
         "ServiceAccount",
@@ -43,7 +64,12 @@ const BLOCKS: [Block; 10] = [
         r#"get (default (dict) .Values.serviceAccount) "annotations""#,
     ),
     block("Deployment", "/spec/template/metadata/annotations", Shape::Whole, ".Values.podAnnotations"),
-    block("Deployment", "/spec/template/metadata/labels", Shape::Entries, ".Values.podLabels"),
+    block(
+        "Deployment",
+        "/spec/template/metadata/labels",
+        Shape::Entries,
+        "merge (dict) (default (dict) .Values.podLabels) $labels",
+    ),
     block("Deployment", "/spec/template/spec/imagePullSecrets", Shape::Whole, ".Values.imagePullSecrets"),
     block("Deployment", "/spec/template/spec/nodeSelector", Shape::Whole, ".Values.nodeSelector"),
     block("Deployment", "/spec/template/spec/affinity", Shape::Whole, ".Values.affinity"),
@@ -72,26 +98,43 @@ const fn block(kind: &'static str, field: &'static str, shape: Shape, value: &'s
 const MARK: &str = "BLOCK-";
 
 /// Returns the file name and contents of each template.
-pub fn templates() -> [(&'static str, String); 3] {
-    let value = |name: &str| format!("{{{{ .Values.{name} }}}}");
+pub fn templates() -> [(&'static str, String); 5] {
     let options = Options {
         namespace: "{{ .Release.Namespace }}".into(),
-        image: value("image"),
-        pull_policy: value("imagePullPolicy"),
-        log_level: value("logLevel"),
+        name: "{{ $name }}".into(),
+        account: "{{ $account }}".into(),
+        has_user: false,
+        image: "{{ $image }}".into(),
+        pull_policy: "{{ $pullPolicy }}".into(),
+        log_level: "{{ .Values.logLevel }}".into(),
     };
-    let part = |part| template(objects(&options, Some(part), false));
-    let cluster_role = template(rbac::cluster_scoped(&options.namespace));
+    // Values reused from an older release of the chart lack the switch, which is on by default.
+    let is_on = |switch: &str| format!(r#"(ne (toString {switch}) "false")"#);
+    let file = |condition: &str, objects| {
+        format!("{VARIABLES}{{{{- if {condition} }}}}\n{}{{{{- end }}}}\n", template(objects))
+    };
+    let has_rbac = is_on("(.Values.rbac).create");
     [
-        ("rbac.yaml", part(Component::Rbac)),
-        ("cluster-role.yaml", format!("{{{{- if .Values.clusterRole }}}}\n{cluster_role}{{{{- end }}}}\n")),
-        ("deployment.yaml", part(Component::Deployment)),
+        (
+            "serviceaccount.yaml",
+            file(&is_on("(.Values.serviceAccount).create"), vec![rbac::account(&options)]),
+        ),
+        ("rbac.yaml", file(&has_rbac, rbac::namespaced(&options))),
+        (
+            "cluster-role.yaml",
+            file(&format!("and .Values.clusterRole {has_rbac}"), rbac::cluster_scoped(&options)),
+        ),
+        (
+            "service.yaml",
+            file(&is_on("((.Values.metrics).service).enabled"), vec![deployment::service(&options)]),
+        ),
+        ("deployment.yaml", format!("{VARIABLES}{}", template(vec![deployment::deployment(&options)]))),
     ]
 }
 
 fn template(mut objects: Vec<Value>) -> String {
     for (number, block) in BLOCKS.iter().enumerate() {
-        for object in objects.iter_mut().filter(|object| object["kind"] == block.kind) {
+        for object in objects.iter_mut().filter(|object| block.kind == ANY || object["kind"] == block.kind) {
             mark(object, block, format!("{MARK}{number}"));
         }
     }
@@ -120,6 +163,7 @@ fn expand_marker(line: &str) -> Option<String> {
     let (space, value) = (" ".repeat(indent), block.value);
     let inner = match block.shape {
         Shape::Text => format!("{before}{{{{ quote . }}}}"),
+        Shape::Number => format!("{before}{{{{ . }}}}"),
         Shape::Whole => {
             format!("{}\n{space}  {{{{- toYaml . | nindent {} }}}}", before.trim_end(), indent + 2)
         }

@@ -6,14 +6,26 @@ use std::process::Command;
 
 const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/helm/sarsen-operator");
 
+const RELEASE_LABELS: [&str; 4] = [
+    "app.kubernetes.io/instance",
+    "app.kubernetes.io/managed-by",
+    "app.kubernetes.io/version",
+    "helm.sh/chart",
+];
+
 fn parse(text: &str) -> Value {
     serde_saphyr::from_str(text).unwrap_or_else(|error| panic!("{error}\n{text}"))
 }
 
 /// Renders the chart with the given `--set` overrides. Returns the objects in install order, or Helm's error.
 fn render(settings: &str) -> Result<Vec<Value>, String> {
+    render_as(NAME, &["--set", settings])
+}
+
+fn render_as(release: &str, arguments: &[&str]) -> Result<Vec<Value>, String> {
     let output = Command::new(std::env::var_os("HELM").unwrap_or("helm".into()))
-        .args(["template", NAME, CHART, "--namespace=db", "--kube-version=1.31.0", "--set", settings])
+        .args(["template", release, CHART, "--namespace=db", "--kube-version=1.31.0"])
+        .args(arguments)
         .output()
         .expect("helm is on the PATH or in HELM");
     if !output.status.success() {
@@ -70,6 +82,9 @@ fn invalid_values_are_rejected_by_name() {
     for (settings, place) in [
         ("image=null", "image"),
         ("imagePullPolicy=Sometimes", "/imagePullPolicy"),
+        ("image.repo=other", "repo"),
+        ("replicaCount=0", "/replicaCount"),
+        ("commonLabels.app\\.kubernetes\\.io/name=other", "app.kubernetes.io/name"),
         ("logLevel=loud", "/logLevel"),
         ("clusterRole=maybe", "/clusterRole"),
         ("replicas=2", "replicas"),
@@ -104,6 +119,13 @@ fn invalid_values_are_rejected_by_name() {
 fn the_chart_installs_what_the_command_prints() {
     // Helm orders objects by kind.
     let sorted = |mut objects: Vec<Value>| {
+        // Only the chart has the labels of a Helm release.
+        for pointer in ["/metadata/labels", "/spec/template/metadata/labels"] {
+            for labels in objects.iter_mut().filter_map(|object| object.pointer_mut(pointer)?.as_object_mut())
+            {
+                labels.retain(|label, _| !RELEASE_LABELS.contains(&label.as_str()));
+            }
+        }
         objects.sort_by_key(|object| (object["kind"].to_string(), object["metadata"]["name"].to_string()));
         objects
     };
@@ -137,6 +159,57 @@ fn short_names_of_resources_win() {
         json!({ "requests": { "cpu": 1, "memory": "64Mi" }, "limits": { "cpu": 2, "memory": "1Gi" } });
     assert_eq!(resources(short), wanted);
     assert_eq!(resources("resources.limits.memory=null"), json!({ "requests": usual["requests"] }));
+}
+
+#[test]
+#[ignore = "needs helm"]
+fn the_image_is_a_string_or_has_parts() {
+    for (settings, image) in [
+        ("image=registry.example/operator:2", "registry.example/operator:2"),
+        (
+            "image.registry=registry.example,image.repository=operator,image.tag=2",
+            "registry.example/operator:2",
+        ),
+        ("image.digest=sha256:0f", "sarsen-operator@sha256:0f"),
+    ] {
+        assert_eq!(pod(settings)["spec"]["containers"][0]["image"], image);
+    }
+    assert_eq!(pod("image.pullPolicy=Never")["spec"]["containers"][0]["imagePullPolicy"], "Never");
+}
+
+#[test]
+#[ignore = "needs helm"]
+fn names_follow_the_release_and_objects_can_be_left_out() {
+    let names = |settings: &str| -> Vec<String> {
+        let objects = render_as("prod", &["--set", &format!("rbac.create=false,{settings}")]).unwrap();
+        assert!(
+            objects
+                .iter()
+                .all(|it| RELEASE_LABELS.iter().all(|label| it["metadata"]["labels"][label].is_string()))
+        );
+        objects.iter().map(|object| object["metadata"]["name"].as_str().unwrap().to_owned()).collect()
+    };
+    assert_eq!(
+        names("replicaCount=2"),
+        ["prod-sarsen-operator", "prod-sarsen-operator-metrics", "prod-sarsen-operator"]
+    );
+    assert_eq!(
+        names("nameOverride=op,serviceAccount.create=false,metrics.service.enabled=false"),
+        ["prod-op"]
+    );
+    assert_eq!(
+        names("fullnameOverride=op,serviceAccount.name=own,metrics.serviceMonitor.enabled=true"),
+        ["own", "op-metrics", "op", "op"]
+    );
+}
+
+#[test]
+#[ignore = "needs helm"]
+fn openshift_assigns_the_user() {
+    let objects = render_as(NAME, &["-a", "security.openshift.io/v1"]).unwrap();
+    let context = &objects.last().unwrap()["spec"]["template"]["spec"]["securityContext"];
+    assert_eq!(*context, json!({ "runAsNonRoot": true, "seccompProfile": { "type": "RuntimeDefault" } }));
+    assert_eq!(pod("podSecurityContext.runAsUser=1000")["spec"]["securityContext"]["runAsUser"], 1000);
 }
 
 #[test]

@@ -11,7 +11,7 @@ pub fn files(options: &Options) -> Vec<(PathBuf, String)> {
     let mut files: Vec<(String, String)> = vec![
         ("namespace.yaml".into(), yaml(&[namespace(&options.namespace)])),
         ("rbac.yaml".into(), part(options, Component::Rbac)),
-        ("cluster-role.yaml".into(), yaml(&rbac::cluster_scoped(&options.namespace))),
+        ("cluster-role.yaml".into(), yaml(&rbac::cluster_scoped(options))),
         ("deployment.yaml".into(), part(options, Component::Deployment)),
     ];
     let templates = chart::templates().into_iter();
@@ -32,7 +32,6 @@ fn part(options: &Options, part: Component) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::admission;
     use serde_json::Value;
     use std::path::Path;
 
@@ -57,7 +56,8 @@ mod tests {
         }
         // No obsolete generated files remain.
         for folder in ["crds", "helm/sarsen-operator/crds", "helm/sarsen-operator/templates"] {
-            let there = std::fs::read_dir(self::folder().join(folder)).unwrap().count();
+            let there = std::fs::read_dir(self::folder().join(folder)).unwrap();
+            let there = there.filter(|file| read(file.as_ref().unwrap().path()).starts_with(NOTE)).count();
             assert_eq!(
                 there,
                 files.iter().filter(|(path, _)| path.parent() == Some(Path::new(folder))).count()
@@ -82,11 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn the_sample_is_let_through() {
-        for text in read("sample.yaml").split("---\n") {
-            let object = parse(text);
-            admission::admit(&object, None).unwrap_or_else(|problems| panic!("{problems:?}"));
-        }
+    fn the_sample_has_valid_settings() {
         let first = parse(read("sample.yaml").split("---\n").next().unwrap());
         let cluster: api::SarsenCluster = serde_json::from_value(first).unwrap();
         assert_eq!(crate::render::invalid_settings(&cluster.spec.config), [""; 0]);

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! sarsen-operator manifests ─► in apply order: Namespace, CustomResourceDefinitions, ServiceAccount,
-//!                              Roles and their bindings, ClusterRole (optional), Deployment
+//!                              Roles and their bindings, ClusterRoles (optional), Service, Deployment
 //! files ─────────────────────► operator/deploy: the same objects as a kustomize base and as a Helm chart
 //! ```
 //!
@@ -34,7 +34,7 @@ pub enum Component {
     Crds,
     /// The ServiceAccount, roles and bindings.
     Rbac,
-    /// The operator's Deployment.
+    /// The operator's Deployment, and the Service for its metrics.
     Deployment,
 }
 
@@ -43,6 +43,12 @@ pub enum Component {
 pub struct Options {
     /// Namespace of the operator and its databases.
     pub namespace: String,
+    /// Name of the Deployment, and the prefix of all other names.
+    pub name: String,
+    /// Name of the ServiceAccount.
+    pub account: String,
+    /// Whether the pod has a fixed user and group ID.
+    pub has_user: bool,
     pub image: String,
     pub pull_policy: String,
     pub log_level: String,
@@ -54,6 +60,9 @@ impl Options {
         let own = || format!("{NAME}:{}", env!("CARGO_PKG_VERSION"));
         Options {
             namespace: namespace.into(),
+            name: NAME.into(),
+            account: NAME.into(),
+            has_user: true,
             image: image.map_or_else(own, Into::into),
             pull_policy: "IfNotPresent".into(),
             log_level: "info".into(),
@@ -72,13 +81,14 @@ pub fn objects(options: &Options, only: Option<Component>, cluster_scoped: bool)
         objects.extend(api::crds().iter().map(value));
     }
     if is_wanted(Component::Rbac) {
-        objects.extend(rbac::namespaced(&options.namespace));
+        objects.push(rbac::account(options));
+        objects.extend(rbac::namespaced(options));
         if cluster_scoped {
-            objects.extend(rbac::cluster_scoped(&options.namespace));
+            objects.extend(rbac::cluster_scoped(options));
         }
     }
     if is_wanted(Component::Deployment) {
-        objects.push(deployment::deployment(options));
+        objects.extend([deployment::service(options), deployment::deployment(options)]);
     }
     objects
 }
@@ -118,7 +128,7 @@ fn value(object: &impl Serialize) -> Value {
 mod tests {
     use super::*;
     use k8s_openapi::api::apps::v1::Deployment;
-    use k8s_openapi::api::core::v1::{Namespace, ServiceAccount};
+    use k8s_openapi::api::core::v1::{Namespace, Service, ServiceAccount};
     use k8s_openapi::api::rbac::v1::{ClusterRole, ClusterRoleBinding, Role, RoleBinding};
     use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
     use serde::de::DeserializeOwned;
@@ -135,6 +145,7 @@ mod tests {
                 "Namespace" => known::<Namespace>(&object),
                 "CustomResourceDefinition" => known::<CustomResourceDefinition>(&object),
                 "ServiceAccount" => known::<ServiceAccount>(&object),
+                "Service" => known::<Service>(&object),
                 "Role" => known::<Role>(&object),
                 "RoleBinding" => known::<RoleBinding>(&object),
                 "ClusterRole" => known::<ClusterRole>(&object),

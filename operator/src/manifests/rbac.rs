@@ -1,9 +1,10 @@
 //! The operator's least-privilege RBAC rules.
 
-use super::{LEASE, NAME, metadata};
+use super::{LEASE, Options, metadata};
 use crate::api::GROUP;
 use serde_json::{Value, json};
 
+const KINDS: [&str; 3] = ["sarsenclusters", "sarsennamespaces", "sarsendrills"];
 const READ: [&str; 3] = ["get", "list", "watch"];
 /// Verbs for objects that the operator manages. It only patches objects, so it does not need `update`.
 const OWN: [&str; 6] = ["get", "list", "watch", "create", "patch", "delete"];
@@ -14,27 +15,27 @@ fn rule(group: &str, resources: &[&str], verbs: &[&str]) -> Value {
     json!({ "apiGroups": [group], "resources": resources, "verbs": verbs })
 }
 
-/// Returns the ServiceAccount with its Roles and RoleBindings.
-pub fn namespaced(namespace: &str) -> Vec<Value> {
+/// Returns the operator's ServiceAccount.
+pub fn account(options: &Options) -> Value {
+    json!({ "apiVersion": "v1", "kind": "ServiceAccount", "metadata": metadata(Some(&options.namespace), &options.account) })
+}
+
+/// Returns the operator's Roles and RoleBindings.
+pub fn namespaced(options: &Options) -> Vec<Value> {
     let rules = json!([
         // `patch` is needed to change finalizers, which are in the object's metadata.
-        rule(
-            GROUP,
-            &["sarsenclusters", "sarsennamespaces", "sarsendrills"],
-            &["get", "list", "watch", "patch"]
-        ),
+        rule(GROUP, &KINDS, &["get", "list", "watch", "patch"]),
         rule(GROUP, &["sarsenclusters/status", "sarsennamespaces/status", "sarsendrills/status"], &["patch"]),
         // Setting `blockOwnerDeletion` requires permission to update the owner's finalizers.
-        rule(GROUP, &["sarsenclusters/finalizers", "sarsennamespaces/finalizers"], &["update"]),
+        rule(GROUP, &["sarsenclusters/finalizers"], &["update"]),
         rule("", &["pods", "persistentvolumeclaims"], &OWN),
         // Needed to set the readiness gate.
         rule("", &["pods/status"], &["patch"]),
-        rule("", &["pods/eviction"], &["create"]),
         rule("", &["services", "configmaps"], &OWN),
-        // Secrets are created once, and never changed or listed.
-        rule("", &["secrets"], &["get", "create"]),
+        // Secrets are never listed or deleted. `patch` marks the generated ones against pruning.
+        rule("", &["secrets"], &["get", "create", "patch"]),
         rule("policy", &["poddisruptionbudgets"], &OWN),
-        rule("monitoring.coreos.com", &["servicemonitors"], &OWN),
+        rule("monitoring.coreos.com", &["servicemonitors"], &UNWATCHED),
         rule("networking.k8s.io", &["networkpolicies"], &UNWATCHED),
         rule("cert-manager.io", &["certificates"], &UNWATCHED),
         rule("events.k8s.io", &["events"], &["create", "patch"]),
@@ -49,28 +50,38 @@ pub fn namespaced(namespace: &str) -> Vec<Value> {
         rule
     };
     let leases = json!([lease(&["create"], None), lease(&["get", "patch"], Some(LEASE))]);
-    let leader = format!("{NAME}-leader-election");
+    let (namespace, name) = (Some(options.namespace.as_str()), &options.name);
+    let leader = format!("{name}-leader-election");
     vec![
-        json!({ "apiVersion": "v1", "kind": "ServiceAccount", "metadata": metadata(Some(namespace), NAME) }),
-        role("Role", Some(namespace), NAME, &rules),
-        binding("Role", Some(namespace), NAME, namespace),
-        role("Role", Some(namespace), &leader, &leases),
-        binding("Role", Some(namespace), &leader, namespace),
+        role("Role", namespace, name, &rules),
+        binding("Role", namespace, name, options),
+        role("Role", namespace, &leader, &leases),
+        binding("Role", namespace, &leader, options),
     ]
 }
 
-/// Returns the read-only ClusterRole and its binding. The operator needs them to detect lost machines and volumes.
-pub fn cluster_scoped(namespace: &str) -> Vec<Value> {
-    let mut definition = rule("apiextensions.k8s.io", &["customresourcedefinitions"], &["get"]);
-    definition["resourceNames"] = json!(["servicemonitors.monitoring.coreos.com"]);
+/// Returns the read-only ClusterRole with which the operator detects lost machines and volumes, its binding, and the
+/// ClusterRoles that add the custom resources to the built-in roles `admin`, `edit` and `view`.
+pub fn cluster_scoped(options: &Options) -> Vec<Value> {
     let rules = json!([
         rule("", &["nodes", "persistentvolumes"], &READ),
         rule("storage.k8s.io", &["storageclasses", "csidrivers"], &READ),
-        definition,
     ]);
     // The name includes the namespace, because each namespace can have its own operator.
-    let name = format!("{NAME}-{namespace}");
-    vec![role("ClusterRole", None, &name, &rules), binding("ClusterRole", None, &name, namespace)]
+    let name = format!("{}-{}", options.name, options.namespace);
+    // `admin` includes `edit`, which includes `view`.
+    let aggregated = |to: &str, verbs: &[&str]| {
+        let mut role =
+            role("ClusterRole", None, &format!("{name}:{to}"), &json!([rule(GROUP, &KINDS, verbs)]));
+        role["metadata"]["labels"][format!("rbac.authorization.k8s.io/aggregate-to-{to}")] = json!("true");
+        role
+    };
+    vec![
+        role("ClusterRole", None, &name, &rules),
+        binding("ClusterRole", None, &name, options),
+        aggregated("view", &READ),
+        aggregated("edit", &["create", "update", "patch", "delete", "deletecollection"]),
+    ]
 }
 
 fn role(kind: &str, namespace: Option<&str>, name: &str, rules: &Value) -> Value {
@@ -83,19 +94,30 @@ fn role(kind: &str, namespace: Option<&str>, name: &str, rules: &Value) -> Value
 }
 
 /// Returns a binding of the role `name` to the operator's ServiceAccount.
-fn binding(kind: &str, namespace: Option<&str>, name: &str, account_namespace: &str) -> Value {
+fn binding(kind: &str, namespace: Option<&str>, name: &str, options: &Options) -> Value {
     json!({
         "apiVersion": "rbac.authorization.k8s.io/v1",
         "kind": format!("{kind}Binding"),
         "metadata": metadata(namespace, name),
         "roleRef": { "apiGroup": "rbac.authorization.k8s.io", "kind": kind, "name": name },
-        "subjects": [{ "kind": "ServiceAccount", "name": NAME, "namespace": account_namespace }],
+        "subjects": [{ "kind": "ServiceAccount", "name": options.account, "namespace": options.namespace }],
     })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn namespaced(namespace: &str) -> Vec<Value> {
+        super::namespaced(&Options::new(namespace, None))
+    }
+
+    /// Returns the operator's own ClusterRole and its binding.
+    fn cluster_scoped(namespace: &str) -> Vec<Value> {
+        let mut objects = super::cluster_scoped(&Options::new(namespace, None));
+        objects.retain(|object| !object["metadata"]["labels"].to_string().contains("aggregate-to"));
+        objects
+    }
 
     fn rules(objects: &[Value]) -> impl Iterator<Item = &Value> {
         objects.iter().flat_map(|object| object["rules"].as_array().into_iter().flatten())
@@ -108,7 +130,7 @@ mod tests {
     #[test]
     fn nothing_is_allowed_by_a_star() {
         let objects: Vec<Value> = namespaced("db").into_iter().chain(cluster_scoped("db")).collect();
-        assert_eq!(rules(&objects).count(), 19);
+        assert_eq!(rules(&objects).count(), 17);
         for rule in rules(&objects) {
             for field in ["apiGroups", "resources", "verbs"] {
                 assert!(!has(rule, field, "*"), "{rule}");
@@ -129,7 +151,7 @@ mod tests {
         assert!(rules(&own).all(|rule| !has(rule, "resources", "persistentvolumes")));
         let secrets: Vec<&Value> = rules(&own).filter(|rule| has(rule, "resources", "secrets")).collect();
         assert_eq!(secrets.len(), 1);
-        assert_eq!(secrets[0]["verbs"], json!(["get", "create"]));
+        assert_eq!(secrets[0]["verbs"], json!(["get", "create", "patch"]));
     }
 
     #[test]

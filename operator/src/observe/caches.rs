@@ -5,25 +5,30 @@ use super::index::{self, Index, Object, ShuttingDown};
 use super::{convert, volumes};
 use crate::api::names;
 use crate::plan::{Class, Machine};
+use crate::render;
 use futures_util::{StreamExt, stream, stream::BoxStream};
-use k8s_openapi::api::core::v1::{ConfigMap, Node, PersistentVolume, PersistentVolumeClaim, Pod, Service};
-use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::{CSIDriver, StorageClass};
-use kube::api::PartialObjectMeta;
+use kube::api::DynamicObject;
 use kube::runtime::reflector::ObjectRef;
 use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, Client, Resource, ResourceExt};
 use serde::de::DeserializeOwned;
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
+
+/// The kinds of shared objects that are watched.
+const WATCHED: [&str; 3] = ["ConfigMap", "Service", "PodDisruptionBudget"];
 
 /// The watch caches. A cluster-scoped cache is `None` if the operator may not read its kind.
 pub struct Caches {
     pub pods: Index<Object<Pod>>,
     pub claims: Index<Object<PersistentVolumeClaim>>,
-    pub configs: Index<Object<PartialObjectMeta<ConfigMap>>>,
-    pub services: Index<Object<PartialObjectMeta<Service>>>,
-    pub budgets: Index<Object<PodDisruptionBudget>>,
+    /// The pods that check a new template.
+    pub checks: Index<Object<Pod>>,
+    /// The shared objects of the kinds in `WATCHED`, by kind.
+    pub shared: BTreeMap<&'static str, Index<Object<DynamicObject>>>,
     pub machines: Option<Index<Machine>>,
     pub volumes: Option<Index<volumes::ParsedVolume>>,
     pub classes: Option<Index<Class>>,
@@ -55,11 +60,14 @@ impl Caches {
     pub fn watch(client: &Client, namespace: &str, capabilities: Capabilities) -> (Caches, Triggers) {
         let mut triggers = Triggers::default();
         let caches = Caches {
-            pods: triggers.keep(Api::namespaced(client.clone(), namespace)),
-            claims: triggers.keep(Api::namespaced(client.clone(), namespace)),
-            configs: triggers.keep(Api::namespaced(client.clone(), namespace)),
-            services: triggers.keep(Api::namespaced(client.clone(), namespace)),
-            budgets: triggers.keep(Api::namespaced(client.clone(), namespace)),
+            pods: triggers.keep(Api::namespaced(client.clone(), namespace), names::CLUSTER),
+            claims: triggers.keep(Api::namespaced(client.clone(), namespace), names::CLUSTER),
+            checks: triggers.keep(Api::namespaced(client.clone(), namespace), names::CHECK),
+            shared: BTreeMap::from(WATCHED.map(|kind| {
+                let api =
+                    Api::<DynamicObject>::namespaced_with(client.clone(), namespace, &render::resource(kind));
+                (kind, triggers.keep(api, names::CLUSTER))
+            })),
             machines: capabilities.machines.then(|| triggers.keep_wide::<Node, _>(client, convert::machine)),
             volumes: capabilities
                 .machines
@@ -78,9 +86,10 @@ impl Caches {
     pub async fn filled(&self) -> Result<(), ShuttingDown> {
         self.pods.filled().await?;
         self.claims.filled().await?;
-        self.configs.filled().await?;
-        self.services.filled().await?;
-        self.budgets.filled().await?;
+        self.checks.filled().await?;
+        for cache in self.shared.values() {
+            cache.filled().await?;
+        }
         if let (Some(machines), Some(volumes), Some(classes)) = (&self.machines, &self.volumes, &self.classes)
         {
             machines.filled().await?;
@@ -95,19 +104,19 @@ impl Caches {
 }
 
 impl Triggers {
-    /// Watches the objects that have the cluster label.
-    fn keep<K>(&mut self, api: Api<K>) -> Index<Object<K>>
+    /// Watches the objects that have `label`, whose value is the name of their cluster.
+    fn keep<K>(&mut self, api: Api<K>, label: &'static str) -> Index<Object<K>>
     where
         K: Resource + Clone + Debug + DeserializeOwned + Send + Sync + 'static,
     {
-        let read = |mut object: K| {
-            let name = object.labels().get(names::CLUSTER).filter(|name| !name.is_empty())?.clone();
+        let read = move |mut object: K| {
+            let name = object.labels().get(label).filter(|name| !name.is_empty())?.clone();
             let key = Key { namespace: object.namespace()?, name };
             // Managed fields are large and unused.
             object.managed_fields_mut().clear();
             Some((key, object.name_any(), Object(Arc::new(object))))
         };
-        let (index, touched) = watch(api, watcher::Config::default().labels(names::CLUSTER), read);
+        let (index, touched) = watch(api, watcher::Config::default().labels(label), read);
         self.owned.push(touched);
         index
     }

@@ -78,3 +78,10 @@ async fn has_monitors(client: &Client) -> anyhow::Result<bool> {
         Err(error) => Err(error).context("checking for the ServiceMonitor CRD"),
     }
 }
+
+/// Returns whether this process has a global IPv6 address. It runs in a pod, so the database's pods have one too.
+pub fn has_ipv6() -> bool {
+    let addresses = std::fs::read_to_string("/proc/net/if_inet6").unwrap_or_default();
+    // The fourth column is the scope.
+    addresses.lines().any(|line| line.split_whitespace().nth(3) == Some("00"))
+}

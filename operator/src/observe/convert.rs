@@ -1,25 +1,43 @@
 //! Converts PVCs, pods and Nodes into the planner's types.
 
-use crate::api::{Lose, names};
+use crate::api::{Lose, SarsenCluster, Template, names};
 use crate::plan::{
     Claim, ClaimPhase, Contents, DrillMark, Host, Leaving, Machine, Ms, Pod, Replaces, Suspect, Trouble,
     TroubleKind, bytes, instant,
 };
+use crate::render::variants;
 use k8s_openapi::api::core::v1 as core;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The taint that marks a machine as permanently shut down.
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
-/// Returns the instance name and the parsed PVC, or `None` if the PVC lacks the operator's labels.
+/// The value of the annotation [`names::TEMPLATE`].
+#[derive(Serialize, Deserialize)]
+pub struct RecordedTemplate {
+    /// UID of the `SarsenCluster`.
+    pub cluster: Option<String>,
+    pub template: Template,
+}
+
+/// Returns the template that the PVC records for `cluster`. A recreated `SarsenCluster` starts from its own spec.
+pub fn template(object: &core::PersistentVolumeClaim, cluster: &SarsenCluster) -> Option<Template> {
+    let recorded: RecordedTemplate = serde_json::from_str(object.annotations().get(names::TEMPLATE)?).ok()?;
+    (recorded.cluster == cluster.metadata.uid).then_some(recorded.template)
+}
+
+/// Returns the instance name and the parsed PVC without its [`template`], or `None` if the PVC lacks the operator's labels.
 pub fn claim(object: &core::PersistentVolumeClaim) -> Option<(String, Claim)> {
     let (labels, notes) = (object.labels(), object.annotations());
     let note = |name: &str| notes.get(name).filter(|text| !text.is_empty()).cloned();
     let (spec, status) = (object.spec.as_ref()?, object.status.as_ref());
     let size = |sizes: Option<&BTreeMap<String, Quantity>>| sizes?.get("storage").and_then(bytes);
+    // A restored PVC carries the machine of its original.
+    let is_original = note(names::HOST_CLAIM).is_none_or(|uid| Some(uid) == object.uid());
     let claim = Claim {
         uid: object.uid()?,
         group: labels.get(names::GROUP)?.clone(),
@@ -61,11 +79,16 @@ pub fn claim(object: &core::PersistentVolumeClaim) -> Option<(String, Claim)> {
             // An unknown value must not cause the volume to be treated as lost.
             lose: if note(names::DRILL_LOSES).as_deref() == Some("Node") { Lose::Node } else { Lose::Zone },
         }),
-        host: note(names::HOST).map(|name| Host {
+        host: note(names::HOST).filter(|_| is_original).map(|name| Host {
             name,
             uid: note(names::HOST_UID).unwrap_or_default(),
             machine: note(names::HOST_MACHINE).unwrap_or_default(),
         }),
+        template: None,
+        updating: note(names::UPDATING),
+        vacated: note(names::VACATED).is_some(),
+        home: note(names::HOME),
+        founds: note(names::FOUNDS),
     };
     Some((labels.get(names::INSTANCE)?.clone(), claim))
 }
@@ -82,7 +105,10 @@ pub fn pod(object: &core::Pod) -> Option<(String, Pod)> {
     let scheduled = condition("PodScheduled").filter(|condition| condition.status == "False");
     let unschedulable = scheduled.filter(|condition| condition.reason.as_deref() == Some("Unschedulable"));
     let ended = status.and_then(ended);
-    let is_over = ended.is_some();
+    let origin =
+        variants::namespace_of(object).filter(|origin| Some(*origin) != object.metadata.namespace.as_deref());
+    // A pod that was restored from another namespace would answer for the original's database.
+    let is_over = ended.is_some() || origin.is_some();
     let ready = condition("Ready").filter(|condition| condition.status == "True" && !is_over);
     let pod = Pod {
         uid: object.uid()?,
@@ -104,8 +130,27 @@ pub fn pod(object: &core::Pod) -> Option<(String, Pod)> {
         ended,
         changes: String::new(),
         answer: None,
+        founder: object.annotations().get(names::FOUNDER).cloned(),
+        origin: origin.map(str::to_owned),
     };
     Some((labels.get(names::INSTANCE)?.clone(), pod))
+}
+
+/// Like [`pod`], for a pod that checks a new template. It has ended once its container has succeeded, even if an
+/// injected sidecar keeps running.
+pub fn check(object: &core::Pod) -> Option<(String, Pod)> {
+    let (instance, mut check) = pod(object)?;
+    let exit =
+        object.status.as_ref().and_then(container).and_then(|it| it.state.as_ref()?.terminated.as_ref());
+    if exit.is_some_and(|exit| exit.exit_code == 0) {
+        check.ended = Some("Succeeded".into());
+    }
+    Some((instance, check))
+}
+
+/// Returns the status of the database container.
+pub fn container(status: &core::PodStatus) -> Option<&core::ContainerStatus> {
+    status.container_statuses.as_ref()?.iter().find(|status| status.name == "sarsen")
 }
 
 /// Returns the reason that a pod is in a terminal phase, such as eviction, machine shutdown or kubelet rejection.
@@ -120,22 +165,24 @@ fn ended(status: &core::PodStatus) -> Option<String> {
 
 /// Returns the reason that the database container is not running, from its waiting state or its last exit.
 fn trouble(status: &core::PodStatus) -> Option<Trouble> {
-    let container = status.container_statuses.as_ref()?.iter().find(|status| status.name == "sarsen")?;
+    let container = container(status)?;
     let (state, last) = (container.state.as_ref(), container.last_state.as_ref());
     let ended = state.and_then(|state| state.terminated.as_ref());
     let waiting = state.and_then(|state| state.waiting.as_ref());
-    if let Some(waiting) = waiting {
-        let reason = waiting.reason.as_deref().unwrap_or_default();
-        if matches!(reason, "ErrImagePull" | "ImagePullBackOff" | "InvalidImageName" | "ErrImageNeverPull") {
-            let message = format!("{reason}: {}", waiting.message.as_deref().unwrap_or_default());
-            return Some(Trouble { kind: TroubleKind::Image, message });
-        }
+    let reason = waiting.and_then(|waiting| waiting.reason.as_deref()).unwrap_or_default();
+    if !matches!(reason, "" | "ContainerCreating" | "PodInitializing" | "CrashLoopBackOff") {
+        let kind = if reason.contains("Image") { TroubleKind::Image } else { TroubleKind::Start };
+        let message =
+            format!("{reason}: {}", waiting.and_then(|it| it.message.as_deref()).unwrap_or_default());
+        return Some(Trouble { kind, message });
     }
     // The previous exit is irrelevant once the restarted container is ready.
     let last = last.and_then(|last| last.terminated.as_ref()).filter(|_| !container.ready);
     let ended = ended.or(last)?;
     let kind = match ended.exit_code {
         0 => return None,
+        // The container runtime reports this for the containers that were running when their machine rebooted.
+        255 if ended.reason.as_deref() == Some("Unknown") => return None,
         code => exit(code),
     };
     let said = ended.message.as_deref().unwrap_or_default().trim();
@@ -151,10 +198,10 @@ fn exit(code: i32) -> TroubleKind {
         10 => TroubleKind::Wiped,
         // The volume holds another node's data, or an outdated copy of this node's data.
         11 | 12 => TroubleKind::Foreign,
+        13 => TroubleKind::Copied,
         14 => TroubleKind::Removed,
         16 => TroubleKind::DiskFailed,
-        // This includes two nodes on copies of one volume (13) and a wrong token (15). The user must fix those, and a
-        // replacement would not help.
+        // This includes a wrong token (15). The user must fix that, and a replacement would not help.
         _ => TroubleKind::Crash,
     }
 }
@@ -175,6 +222,12 @@ pub fn machine(object: &core::Node) -> Option<(String, Machine)> {
         ready: ready.is_some_and(|condition| condition.status == "True"),
         out_of_service: taints.into_iter().flatten().any(|taint| taint.key == OUT_OF_SERVICE),
         cordoned: spec.and_then(|spec| spec.unschedulable).unwrap_or(false),
+        taints: taints
+            .into_iter()
+            .flatten()
+            .filter(|taint| taint.effect != "PreferNoSchedule")
+            .cloned()
+            .collect(),
         allocatable: status.and_then(|status| status.allocatable.clone()).unwrap_or_default(),
     };
     Some((object.name_any(), machine))
@@ -226,6 +279,11 @@ mod tests {
                     "sarsen.dev/replace": "true",
                     "sarsen.dev/drill": "weekly",
                     "sarsen.dev/drill-loses": "Node",
+                    "sarsen.dev/host-claim-uid": "claim-1",
+                    "sarsen.dev/updating-to": "0123456789ab",
+                    "sarsen.dev/vacated": "true",
+                    "sarsen.dev/namespace": "production",
+                    "sarsen.dev/founds-fork": "db",
                 },
             },
             "spec": {
@@ -258,8 +316,16 @@ mod tests {
             replace: true,
             drill: Some(DrillMark { by: "weekly".into(), lose: Lose::Node }),
             host: Some(Host { name: "machine-1".into(), uid: "machine-uid".into(), machine: "0f0f".into() }),
+            template: None,
+            updating: Some("0123456789ab".into()),
+            vacated: true,
+            home: Some("production".into()),
+            founds: Some("db".into()),
         };
         assert_eq!(claim(&object), Some(("metrics-a-1".into(), wanted)));
+        let mut restored: core::PersistentVolumeClaim = object;
+        restored.metadata.uid = Some("claim-2".into());
+        assert_eq!(claim(&restored).unwrap().1.host, None);
     }
 
     #[test]
@@ -319,6 +385,8 @@ mod tests {
             orphaned: true,
             trouble: None,
             answer: None,
+            founder: None,
+            origin: None,
         };
         assert_eq!(pod(&of(ready())), Some(("metrics-a-1".into(), wanted)));
         let mut other = ready();
@@ -365,7 +433,7 @@ mod tests {
             (10, TroubleKind::Wiped),
             (11, TroubleKind::Foreign),
             (12, TroubleKind::Foreign),
-            (13, TroubleKind::Crash),
+            (13, TroubleKind::Copied),
             (14, TroubleKind::Removed),
             (15, TroubleKind::Crash),
             (16, TroubleKind::DiskFailed),
@@ -425,6 +493,34 @@ mod tests {
     }
 
     #[test]
+    fn every_other_reason_to_wait_is_reported_and_a_reboot_is_not_a_crash() {
+        for reason in ["CreateContainerConfigError", "CreateContainerError", "RunContainerError", "NewReason"]
+        {
+            let wanted = Trouble { kind: TroubleKind::Start, message: format!("{reason}: no") };
+            assert_eq!(
+                troubled(json!({ "waiting": { "reason": reason, "message": "no" } }), json!({})),
+                Some(wanted)
+            );
+        }
+        assert_eq!(
+            troubled(json!({ "terminated": { "exitCode": 255, "reason": "Unknown" } }), json!({})),
+            None
+        );
+    }
+
+    #[test]
+    fn a_pod_from_another_namespace_is_never_contacted() {
+        let mut object = ready();
+        object["spec"]["containers"][0]["args"] =
+            json!(["--cluster-advertise", "$(POD_NAME).db-nodes.here.svc:7421"]);
+        for (namespace, origin) in [("here", None), ("there", Some("here"))] {
+            object["metadata"]["namespace"] = json!(namespace);
+            let pod = pod(&of(object.clone())).unwrap().1;
+            assert_eq!((pod.origin.as_deref(), pod.ip.is_some()), (origin, origin.is_none()));
+        }
+    }
+
+    #[test]
     fn a_machine_is_read_with_its_taints_and_cordon() {
         let object = |taint: &str, ready: &str| {
             of(json!({
@@ -447,6 +543,7 @@ mod tests {
             ready: true,
             out_of_service: true,
             cordoned: true,
+            taints: of(json!([{ "key": OUT_OF_SERVICE, "effect": "NoExecute" }])),
             allocatable: [("memory".to_owned(), Quantity("8Gi".into()))].into(),
         };
         let read = machine(&object("node.kubernetes.io/out-of-service", "True"));

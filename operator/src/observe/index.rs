@@ -94,9 +94,20 @@ impl<V: Clone + PartialEq> Writer<V> {
             }
             Event::Apply(object) => {
                 let Some((key, name, value)) = read(object) else { return Vec::new() };
-                if insert(&mut self.clusters.write(), &key, name, value) {
-                    return vec![key];
+                let mut clusters = self.clusters.write();
+                let mut changed = Vec::new();
+                // A new object may only have changed its label, and is then still listed under another cluster.
+                if clusters.get(&key).is_none_or(|objects| !objects.contains_key(&name)) {
+                    for (other, objects) in clusters.iter_mut().filter(|(_, all)| all.contains_key(&name)) {
+                        Arc::make_mut(objects).remove(&name);
+                        changed.push(other.clone());
+                    }
+                    clusters.retain(|_, objects| !objects.is_empty());
                 }
+                if insert(&mut clusters, &key, name, value) {
+                    changed.push(key);
+                }
+                return changed;
             }
             Event::Delete(object) => {
                 let Some((key, name, _)) = read(object) else { return Vec::new() };
@@ -167,6 +178,14 @@ mod tests {
         assert_eq!([take(Init), take(InitApply(("b", "1", 2)))], ["", ""]);
         assert_eq!(shown("a"), [3]);
         assert_eq!((take(InitDone).as_str(), shown("a"), shown("b")), ("a", vec![], vec![2]));
+    }
+
+    #[test]
+    fn an_object_whose_label_changes_moves_to_the_other_cluster() {
+        let (index, mut writer) = index::<u8>();
+        writer.take(Apply(("a", "1", 1)), read);
+        assert_eq!(writer.take(Apply(("b", "1", 2)), read), [key("a"), key("b")]);
+        assert!(index.of(&key("a")).is_empty());
     }
 
     #[tokio::test]

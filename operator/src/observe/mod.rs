@@ -6,11 +6,14 @@ mod changes;
 pub mod convert;
 mod desired;
 mod index;
+mod members;
 mod mounts;
 mod observer;
+mod required;
 mod volumes;
 
 pub use caches::{Caches, Key, Triggers};
-pub use capabilities::Capabilities;
+pub use capabilities::{Capabilities, has_ipv6};
+pub use desired::{earlier_configs, identify};
 pub use index::ShuttingDown;
 pub use observer::{Freshness, Observer, ready_ips};

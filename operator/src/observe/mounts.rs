@@ -1,44 +1,50 @@
 //! Detects volume mount failures, which Kubernetes reports only in Events.
 
 use super::convert;
-use crate::plan::{Claim, Ms, Pod, Trouble, TroubleKind};
-use k8s_openapi::api::core::v1::Event;
+use crate::plan::{Ms, Pod, Trouble, TroubleKind};
+use k8s_openapi::api::core::v1::{self as core, Event};
 use kube::api::ListParams;
-use kube::{Api, Client};
-use std::collections::BTreeMap;
+use kube::{Api, Client, ResourceExt};
 
 /// Minimum pod age before checking for mount failures, in milliseconds. A younger pod is probably still starting.
 const AGE_MIN: Ms = 15_000;
 /// Maximum age of a relevant Event, in milliseconds. The kubelet retries and reports a failure at least this often.
 const FRESH: Ms = 180_000;
 
-/// Sets `trouble` from `FailedMount` Events for scheduled pods that are stuck for no known reason. Does nothing if the
-/// operator may not read Events.
-pub async fn detect(
-    client: &Client,
-    namespace: &str,
-    now: Ms,
-    pods: &mut BTreeMap<String, Pod>,
-    claims: &BTreeMap<String, Claim>,
-) {
-    let waits = |pod: &Pod| {
-        let is_placed = pod.machine.is_some() && pod.ip.is_none() && !pod.containers_ready;
-        is_placed && pod.trouble.is_none() && pod.ended.is_none() && !pod.deleting
-    };
-    let asked = pods.iter_mut().filter(|(_, pod)| waits(pod) && now - pod.created > AGE_MIN);
-    let ask = asked.map(|(name, pod)| async move {
-        let events = Api::<Event>::namespaced(client.clone(), namespace);
-        let about = format!("involvedObject.uid={},reason=FailedMount", pod.uid);
-        let Ok(found) = events.list(&ListParams::default().fields(&about)).await else { return };
-        let volume = claims.get(name).and_then(|claim| claim.volume.as_deref());
-        let last =
-            found.items.iter().filter_map(|event| Some((last_seen(event)?, event.message.as_deref()?)));
-        let last = last.filter(|(at, _)| now - at < FRESH);
-        // Skip the kubelet's generic timeout message, which does not give the cause.
-        let reasons = last.filter(|(_, message)| !message.starts_with("Unable to attach or mount volumes"));
-        pod.trouble = reasons.max_by_key(|(at, _)| *at).map(|(_, message)| read(message, volume));
-    });
-    futures_util::future::join_all(ask).await;
+/// Sets `trouble` from the `FailedMount` Events of a scheduled pod whose container is not running, if they are newer than
+/// the container's last exit. Does nothing if the operator may not read Events.
+pub async fn detect(client: &Client, now: Ms, object: &core::Pod, pod: &mut Pod, volume: Option<&str>) {
+    let is_placed = pod.machine.is_some() && !pod.containers_ready && pod.ended.is_none() && !pod.deleting;
+    let is_explained = pod.trouble.as_ref().is_some_and(|trouble| trouble.kind != TroubleKind::Crash);
+    let Some(since) = stopped_since(object).filter(|_| is_placed && !is_explained) else { return };
+    if now - pod.created <= AGE_MIN {
+        return;
+    }
+    let events = Api::<Event>::namespaced(client.clone(), &object.namespace().unwrap_or_default());
+    let about = format!("involvedObject.uid={},reason=FailedMount", pod.uid);
+    let Ok(found) = events.list(&ListParams::default().fields(&about)).await else { return };
+    let last = found.items.iter().filter_map(|event| Some((last_seen(event)?, event.message.as_deref()?)));
+    let last = last.filter(|(at, _)| now - at < FRESH && *at > since);
+    // Skip the kubelet's generic timeout message, which does not give the cause.
+    let reasons = last.filter(|(_, message)| !message.starts_with("Unable to attach or mount volumes"));
+    if let Some((_, message)) = reasons.max_by_key(|(at, _)| *at) {
+        pod.trouble = Some(read(message, volume));
+    }
+}
+
+/// Returns the time at which the database container last exited, 0 if it never ran, or `None` if it is running.
+fn stopped_since(pod: &core::Pod) -> Option<Ms> {
+    let container = pod.status.as_ref().and_then(convert::container);
+    if container
+        .is_some_and(|container| container.state.as_ref().is_some_and(|state| state.running.is_some()))
+    {
+        return None;
+    }
+    let states =
+        container.into_iter().flat_map(|container| container.state.iter().chain(&container.last_state));
+    let exits =
+        states.filter_map(|state| Some(state.terminated.as_ref()?.finished_at.as_ref()?.0.as_millisecond()));
+    Some(exits.max().unwrap_or(0))
 }
 
 fn last_seen(event: &Event) -> Option<Ms> {

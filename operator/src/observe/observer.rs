@@ -3,11 +3,12 @@
 use super::caches::{Caches, Key};
 use super::desired::Rendered;
 use super::index::Index;
+use super::members::Members;
 use super::{changes, convert, mounts, volumes};
 use crate::api::{SarsenCluster, names};
 use crate::database::{self, Client as Database, Placement};
-use crate::plan::{self, Observed, Pod, Shared};
-use crate::render;
+use crate::plan::{self, Claim, Observed, Pod, Shared};
+use crate::render::{self, variants};
 use k8s_openapi::api::core::v1 as core;
 use kube::api::ListParams;
 use kube::{Api, Client, Resource, ResourceExt};
@@ -39,6 +40,8 @@ pub struct Observer {
     pub me: String,
     /// Whether the ServiceMonitor CRD is installed.
     pub has_monitors: bool,
+    /// Whether the operator's own pod has an IPv6 address.
+    pub has_ipv6: bool,
     /// Cached results by cluster. Losing them only costs extra requests.
     pub memory: Mutex<HashMap<Key, ClusterCache>>,
 }
@@ -54,10 +57,12 @@ pub struct ClusterCache {
     answered: Option<String>,
     /// When the lease was last renewed.
     lease: Option<Instant>,
-    /// Applied hash of the object of each unwatched kind. `None` if there is no object; no entry if that is unknown.
-    pub(super) unwatched: BTreeMap<String, Option<String>>,
-    /// Names of the Secrets that are known to exist and have the required keys.
-    pub(super) secrets: BTreeSet<String>,
+    /// The unwatched kinds of which the cluster is known to have no object.
+    pub(super) absent: BTreeSet<&'static str>,
+    /// When the API server last accepted a dry run of the working templates.
+    pub(super) admitted: Option<Instant>,
+    /// Whether a pod has had an IPv6 address.
+    has_ipv6: bool,
     pub(super) rendered: Option<Arc<Rendered>>,
     /// Objects with a name conflict, each with its error message.
     pub(super) conflicts: BTreeMap<Shared, String>,
@@ -88,52 +93,93 @@ impl Observer {
         let volumes = self.cluster_scoped(self.caches.volumes.as_ref(), volumes::volume, freshness).await?;
         let attachless =
             self.cluster_scoped(self.caches.attachless.as_ref(), volumes::attachless, freshness).await?;
-        let objects = pods;
-        let mut pods: BTreeMap<String, Pod> = objects.iter().filter_map(|pod| convert::pod(pod)).collect();
-        let claims: BTreeMap<_, _> = claims.iter().filter_map(|claim| convert::claim(claim)).collect();
-        let of_claims = claims.values().filter_map(|claim| claim.volume.as_ref());
-        let volumes = volumes.map(|known| {
-            let read = |name: &String| Some((name.clone(), known.get(name)?.volume(attachless.as_deref())));
-            of_claims.filter_map(read).collect()
-        });
+        let mut members = Members::new(cluster, pods, claims);
+        for instance in members.incomplete() {
+            members.recover(&self.client, &instance).await?;
+        }
+        let (mut pods, mut claims) = members.convert();
         // Taking the cached results avoids cloning a large placement. If they are not put back, they are fetched again.
         let mut memory = self.memory.lock().remove(&key).unwrap_or_default();
+        let objects: Vec<_> = members.pods.values().cloned().collect();
         let nodes = &self.database.of(&objects);
-        let mut database = self.fetch_database(nodes, cluster, &pods, &mut memory).await;
+        let mut database = self.fetch_database(nodes, cluster, &pods, &claims, &mut memory).await;
+        let unlisted: Vec<String> = database
+            .iter()
+            .flat_map(|database| database.nodes.values().map(|node| node.instance.clone()))
+            .filter(|instance| !members.has(instance))
+            .collect();
+        for instance in unlisted {
+            members.recover(&self.client, &instance).await?;
+            (pods, claims) = members.convert();
+        }
         let decides = database.as_ref().is_some_and(|database| database.has_leader);
         Observer::fetch_node_status(nodes, &mut pods, !decides).await;
         if let Some(database) = &mut database {
             Observer::versions(nodes, database, &pods, &mut memory).await;
         }
         let now = jiff::Timestamp::now().as_millisecond();
-        mounts::detect(&self.client, &namespace, now, &mut pods, &claims).await;
-        let budget = plan::budget(&claims, &pods, database.as_ref());
-        let wanted = self.wanted(cluster, &key, budget, &objects, &mut memory).await;
-        describe_changes(cluster, &objects, &wanted, &mut pods);
-        self.memory.lock().insert(key, memory);
-        let secret = Api::<core::Secret>::namespaced(self.client.clone(), &namespace);
-        // The Secret is read only until the first pod exists. Pods mount it, so they imply that it was created.
-        let has_token =
-            !pods.is_empty() || secret.get_metadata_opt(&render::names::secret(&name)).await?.is_some();
-        Ok(Observed {
+        for (name, pod) in &mut pods {
+            let (object, claim) = (&members.pods[name], claims.get(name));
+            mounts::detect(&self.client, now, object, pod, claim.and_then(|it| it.volume.as_deref())).await;
+            memory.has_ipv6 |= addresses(object).any(is_ipv6);
+            // The hash describes the pod as it was created, and omits the listen addresses.
+            let is_unreachable = variants::is_ipv4_only(object) && must_serve_ipv6(cluster, object);
+            if is_unreachable || claim.is_some_and(|claim| has_edited_image(object, pod, claim)) {
+                pod.hash.clear();
+            }
+        }
+        let mut checks = BTreeMap::new();
+        for object in self.caches.checks.list(&key) {
+            let is_named =
+                |(instance, _): &(String, Pod)| render::names::check(instance) == object.name_any();
+            let Some((instance, mut check)) = convert::check(&object).filter(is_named) else { continue };
+            mounts::detect(&self.client, now, &object, &mut check, None).await;
+            checks.insert(instance, check);
+        }
+        let of_claims = claims.values().filter_map(|claim| claim.volume.as_ref());
+        let volumes = volumes.map(|known| {
+            let read = |name: &String| Some((name.clone(), known.get(name)?.volume(attachless.as_deref())));
+            of_claims.filter_map(read).collect()
+        });
+        let mut observed = Observed {
             now,
             name,
+            namespace,
             generation: cluster.metadata.generation.unwrap_or(0),
             deleting: cluster.metadata.deletion_timestamp.is_some(),
             has_finalizer: cluster.finalizers().iter().any(|finalizer| finalizer == names::FINALIZER),
             paused: cluster.annotations().get(names::PAUSE).is_some_and(|text| text != "false"),
             spec: Some(cluster.spec.clone()),
             status: cluster.status.clone().unwrap_or_default(),
-            wanted,
+            wanted: plan::Desired {
+                unmarked: members.unmarked.into_iter().collect(),
+                ..plan::Desired::default()
+            },
             claims,
             pods,
+            checks,
             machines,
             volumes,
             classes: self.caches.classes.as_ref().map(Index::all),
-            has_token,
+            has_token: true,
             database,
             refusals: BTreeMap::new(),
-        })
+        };
+        self.compare(cluster, &key, &objects, &mut observed, &mut memory).await;
+        describe_changes(
+            cluster,
+            &objects,
+            &observed.wanted,
+            self.has_ipv6 || memory.has_ipv6,
+            &mut observed.pods,
+        );
+        self.memory.lock().insert(key, memory);
+        Ok(observed)
+    }
+
+    /// Returns whether the cluster's pods get IPv6 addresses.
+    pub fn uses_ipv6(&self, key: &Key) -> bool {
+        self.has_ipv6 || self.memory.lock().get(key).is_some_and(|memory| memory.has_ipv6)
     }
 
     /// Returns a database client with the credentials for the cluster's pods.
@@ -189,6 +235,7 @@ impl Observer {
         nodes: &Database,
         cluster: &SarsenCluster,
         pods: &BTreeMap<String, Pod>,
+        claims: &BTreeMap<String, Claim>,
         memory: &mut ClusterCache,
     ) -> Option<plan::Database> {
         let mut ips: Vec<&str> = ready_ips(pods.values());
@@ -251,7 +298,12 @@ impl Observer {
                 response["autopilot"] = autopilot;
             }
         }
-        database::database(&response, &memory.placement, &self.me)
+        // A node whose PVC was not restored gets a name that no PVC has, so that it is replaced.
+        let name_of = |id: &str, zone: &str| {
+            let claim = claims.iter().find(|(_, claim)| claim.node_id.as_deref() == Some(id));
+            claim.map_or_else(|| format!("{}-{zone}-{id}", cluster.name_any()), |(name, _)| name.clone())
+        };
+        database::database(&response, &memory.placement, &self.me, &name_of)
     }
 
     /// Fills in each node's software version. Each pod is queried once, because an upgrade creates a new pod.
@@ -297,6 +349,7 @@ fn describe_changes(
     cluster: &SarsenCluster,
     objects: &[Arc<core::Pod>],
     wanted: &plan::Desired,
+    has_ipv6: bool,
     pods: &mut BTreeMap<String, Pod>,
 ) {
     for object in objects {
@@ -306,9 +359,40 @@ fn describe_changes(
         let group =
             groups.find(|group| group.name == pod.group && wanted.hashes.get(&group.name) != Some(&pod.hash));
         if let Some(group) = group {
-            pod.changes = changes::changes(object, &render::pod(cluster, group, name));
+            let mut next = render::pod(cluster, group, name);
+            if has_ipv6 {
+                variants::listen_on_ipv6(&mut next);
+            }
+            pod.changes = changes::changes(object, &next);
         }
     }
+}
+
+/// Returns the pod's IP addresses, beginning with the primary one.
+fn addresses(pod: &core::Pod) -> impl Iterator<Item = &str> {
+    let status = pod.status.iter();
+    status
+        .flat_map(|it| it.pod_ip.iter().chain(it.pod_ips.iter().flatten().map(|ip| &ip.ip)))
+        .map(String::as_str)
+}
+
+fn is_ipv6(address: &str) -> bool {
+    address.contains(':')
+}
+
+/// Returns whether the kubelet, other nodes or clients use an IPv6 address of the pod.
+fn must_serve_ipv6(cluster: &SarsenCluster, pod: &core::Pod) -> bool {
+    let is_dual = cluster.spec.ip_family_policy.as_deref().is_some_and(|policy| policy != "SingleStack");
+    addresses(pod).take(if is_dual { usize::MAX } else { 1 }).any(is_ipv6)
+}
+
+/// Returns whether the pod had worked, and was then given an image that cannot be pulled. A different image alone proves
+/// nothing, because an admission webhook may rewrite it.
+fn has_edited_image(object: &core::Pod, pod: &Pod, claim: &Claim) -> bool {
+    let mut images = object.spec.iter().flat_map(|spec| &spec.containers).filter_map(|it| it.image.as_ref());
+    pod.gate == Some(true)
+        && pod.trouble.as_ref().is_some_and(|trouble| trouble.kind == plan::TroubleKind::Image)
+        && claim.template.as_ref().is_some_and(|template| !images.any(|image| *image == template.image))
 }
 
 /// Wraps each object in an `Arc`, to match the type that the caches return.

@@ -7,7 +7,7 @@ use super::args::Confirmation;
 use super::connection::Connection;
 use super::snapshot::Operator;
 use super::{confirm, print};
-use crate::api::{SarsenCluster, SarsenNamespace, names};
+use crate::api::{SarsenCluster, SarsenDrill, SarsenNamespace, names};
 use crate::manifests::LEASE;
 use crate::render::names::secret;
 use anyhow::{Context, Result, bail};
@@ -15,7 +15,7 @@ use kube::api::{ApiResource, DynamicObject, ListParams, Patch, PatchParams};
 use kube::{Api, ResourceExt};
 use serde_json::json;
 
-/// Asks for confirmation, then removes the operator's finalizers from the cluster and its `SarsenNamespace` objects.
+/// Asks for confirmation, then removes the operator's finalizers from the cluster and the objects that refer to it.
 pub async fn run(connection: &Connection, name: &str, confirmation: Confirmation) -> Result<()> {
     let namespace = &connection.namespace;
     match connection.has_operator().await? {
@@ -33,16 +33,25 @@ pub async fn run(connection: &Connection, name: &str, confirmation: Confirmation
     };
     let clusters = of(ApiResource::erase::<SarsenCluster>(&()));
     let cluster = clusters.get_opt(name).await.with_context(|| format!("reading the database {name}"))?;
-    let settings = of(ApiResource::erase::<SarsenNamespace>(&()));
-    let mut ours = settings.list(&ListParams::default()).await.context("listing SarsenNamespaces")?.items;
-    ours.retain(|object| object.data["spec"]["cluster"] == name);
-    // `SarsenNamespace` objects may remain after their cluster is deleted.
-    if cluster.is_none() && ours.is_empty() {
+    let referring = [
+        (of(ApiResource::erase::<SarsenNamespace>(&())), "SarsenNamespaces", names::NAMESPACE_FINALIZER),
+        (of(ApiResource::erase::<SarsenDrill>(&())), "SarsenDrills", names::DRILL_FINALIZER),
+    ];
+    let mut held = Vec::new();
+    for (api, kind, finalizer) in &referring {
+        let objects = match api.list(&ListParams::default()).await {
+            // An earlier release did not install the kind.
+            Err(kube::Error::Api(status)) if status.is_not_found() => continue,
+            other => other.with_context(|| format!("listing {kind}"))?,
+        };
+        let ours = objects.into_iter().filter(|object| object.data["spec"]["cluster"] == name);
+        held.extend(ours.map(|object| (api, object, *finalizer)));
+    }
+    // These objects may remain after their cluster is deleted.
+    if cluster.is_none() && held.is_empty() {
         bail!("{}", connection.clusters().await?.lacks(name));
     }
-    let of_settings = ours.iter().map(|object| (&settings, object, names::NAMESPACE_FINALIZER));
-    let of_cluster = cluster.iter().map(|object| (&clusters, object, names::FINALIZER));
-    let mut held: Vec<(&Api<DynamicObject>, &DynamicObject, &str)> = of_settings.chain(of_cluster).collect();
+    held.extend(cluster.clone().map(|object| (&clusters, object, names::FINALIZER)));
     held.retain(|(_, object, finalizer)| object.finalizers().iter().any(|held| held == finalizer));
     let stays = describe_leftovers(name, namespace, cluster.as_ref());
     if held.is_empty() {

@@ -8,6 +8,7 @@ pub fn suggested_fix(reason: &str, about: &str) -> Option<String> {
             format!("wait, or if you know that the instance is lost: kubectl sarsen replace {about}")
         }
         "Starting" => format!("wait, or check the pod: kubectl sarsen why {about}"),
+        "PodFailing" => format!("fix the cause in the message; for its Events: kubectl sarsen why {about}"),
         "Manual" => format!("bring the machine back, or: kubectl sarsen replace {about}"),
         reason => general_advice(reason)?.to_owned(),
     };
@@ -30,7 +31,9 @@ fn general_advice(reason: &str) -> Option<&'static str> {
         "NetworkVolume" => {
             "shut the old machine down permanently, and taint it with node.kubernetes.io/out-of-service"
         }
-        "RolloutStuck" => "check the updated pod, and correct the spec",
+        "RolloutStuck" => "correct the spec, or take the change back",
+        "RestartBlocked" => "do as the message says, and do not delete the pod before",
+        "Restoring" => "wait",
         "Refused" => "fix the cause in the message, such as a quota; the request is retried automatically",
         "Drill" => "wait, or delete the drill to end it",
         "SpecInvalid" => "correct the spec",

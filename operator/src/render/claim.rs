@@ -20,7 +20,8 @@ pub fn claim(
     labels.insert(api::names::GROUP.into(), group.name.clone());
     labels.insert(api::names::INSTANCE.into(), instance.into());
     annotations.insert(api::names::CLUSTER_ID.into(), api::names::NO_CLUSTER.into());
-    metadata.annotations = Some(annotations);
+    annotations.insert(api::names::HOME.into(), metadata.namespace.clone().unwrap_or_default());
+    metadata.annotations.get_or_insert_default().extend(annotations);
     typed(json!({
         "metadata": metadata,
         "spec": {

@@ -5,8 +5,7 @@ use highway::{HighwayHash, HighwayHasher, Key};
 use kube::api::DynamicObject;
 use serde::Serialize;
 
-/// Annotation with the hash of an object as rendered. If it matches, the object need not be applied again, whatever
-/// defaults the API server has added.
+/// Annotation with the hash of an object as rendered. It changes when a field is dropped from the rendered object.
 pub const APPLIED_HASH: &str = "sarsen.dev/applied-hash";
 
 /// Returns a 48-bit hash in hexadecimal. Hashes are stored in names and labels, so changing this function would restart

@@ -12,9 +12,11 @@
 //! * The same spec renders to the same bytes in every operator version, unless an object must change. This matters
 //!   because a different [`spec_hash`] restarts the pods.
 //! * Objects that must outlive their `SarsenCluster` have no owner reference, so they are not garbage-collected.
+//!   They are also marked against pruning, because they carry a label by which GitOps tools recognize their own objects.
 
 mod claim;
 mod config;
+mod drift;
 mod hash;
 pub mod names;
 mod pod;
@@ -22,15 +24,17 @@ mod pod;
 pub(crate) mod sample;
 pub mod security;
 mod shared;
+pub mod variants;
 
 pub use claim::claim;
 pub use config::invalid_settings;
-pub use hash::APPLIED_HASH;
+pub use drift::correction;
 pub use names::instance_of_address;
 pub use pod::{pod, requests_more, spec_hash};
-pub use shared::{is_budget, secret, shared, token_secret};
+pub use shared::{config_map, secret, shared, token_secret};
 
 use crate::api::{self, SarsenCluster};
+use crate::plan::group_of;
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, Secret, Service};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -49,6 +53,14 @@ pub const MANAGER: &str = "sarsen-operator";
 pub const HTTP_PORT: u16 = 7420;
 /// Port for traffic between database nodes.
 pub const CLUSTER_PORT: u16 = 7421;
+
+/// Annotations that keep Argo CD, Flux and Helm from deleting an object that is not in their manifests.
+pub const KEEP: [(&str, &str); 4] = [
+    ("argocd.argoproj.io/compare-options", "IgnoreExtraneous"),
+    ("argocd.argoproj.io/sync-options", "Prune=false,Delete=false"),
+    ("helm.sh/resource-policy", "keep"),
+    ("kustomize.toolkit.fluxcd.io/prune", "disabled"),
+];
 
 /// Returns the API resource of a kind that the operator creates. Panics for any other kind.
 pub fn resource(kind: &str) -> ApiResource {
@@ -75,6 +87,18 @@ pub fn selector(cluster: &SarsenCluster) -> BTreeMap<String, String> {
     map([(api::names::CLUSTER, &cluster.name_any())])
 }
 
+/// Returns the labels by which the operator finds an instance's pod and PVC.
+pub fn instance_labels(cluster: &SarsenCluster, instance: &str) -> BTreeMap<String, String> {
+    let name = cluster.name_any();
+    let group = group_of(&name, instance);
+    map([(api::names::CLUSTER, &name), (api::names::GROUP, group), (api::names::INSTANCE, instance)])
+}
+
+/// Returns whether an object has all the annotations in [`KEEP`]. The user may have changed their values.
+pub fn is_kept(object: &impl ResourceExt) -> bool {
+    KEEP.iter().all(|(key, _)| object.annotations().contains_key(*key))
+}
+
 /// Returns the labels common to all of a cluster's objects. Values of `component` include `database` for pods and PVCs,
 /// and `nodes` or `client` for Services.
 fn labels(cluster: &SarsenCluster, component: &str) -> BTreeMap<String, String> {
@@ -90,7 +114,11 @@ fn labels(cluster: &SarsenCluster, component: &str) -> BTreeMap<String, String> 
 
 /// Returns the metadata for an object that is garbage-collected with the cluster.
 fn owned(cluster: &SarsenCluster, name: String, component: &str) -> ObjectMeta {
-    ObjectMeta { owner_references: owner(cluster).map(|owner| vec![owner]), ..free(cluster, name, component) }
+    ObjectMeta {
+        owner_references: owner(cluster).map(|owner| vec![owner]),
+        annotations: None,
+        ..free(cluster, name, component)
+    }
 }
 
 /// Returns a controller owner reference to the cluster, or `None` if the cluster has no UID yet.
@@ -105,6 +133,7 @@ fn free(cluster: &SarsenCluster, name: String, component: &str) -> ObjectMeta {
         name: Some(name),
         namespace: cluster.namespace(),
         labels: Some(labels(cluster, component)),
+        annotations: Some(map(KEEP)),
         ..ObjectMeta::default()
     }
 }

@@ -4,22 +4,11 @@
 use super::CLUSTER_PORT;
 use std::net::IpAddr;
 
-/// Returns the name of an instance and of its pod, such as `metrics-a-7`. Serial numbers only increase, so names are
-/// never reused.
-pub fn instance(cluster: &str, group: &str, serial: u64) -> String {
-    format!("{cluster}-{group}-{serial}")
-}
+pub use crate::api::names::{claim, instance, secret, serial_of};
 
-/// Parses the serial number at the end of an instance name.
-pub fn serial_of(instance: &str) -> Option<u64> {
-    let serial = instance.rsplit_once('-')?.1;
-    // `parse` would also accept a sign and leading zeros.
-    serial.parse().ok().filter(|number: &u64| number.to_string() == serial)
-}
-
-/// Returns the name of an instance's PVC.
-pub fn claim(instance: &str) -> String {
-    format!("data-{instance}")
+/// Returns the name of the pod that checks a new template for an instance.
+pub fn check(instance: &str) -> String {
+    format!("{instance}-check")
 }
 
 /// Returns the name of the headless Service, which resolves to all pods, including unready pods.
@@ -30,11 +19,6 @@ pub fn headless(cluster: &str) -> String {
 /// Returns the DNS name of the client Service. Every node's certificate contains this name.
 pub fn host(cluster: &str, namespace: &str) -> String {
     format!("{cluster}.{namespace}.svc")
-}
-
-/// Returns the name of the Secret with the join token, which nodes need to talk to each other.
-pub fn secret(cluster: &str) -> String {
-    format!("{cluster}-join-token")
 }
 
 /// Key of the join token in its Secret.

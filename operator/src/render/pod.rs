@@ -1,7 +1,7 @@
 //! Renders an instance's pod.
 
 use super::{CLUSTER_PORT, HTTP_PORT, config, hash, names, owned, security, selector, typed};
-use crate::api::{self, Group, SarsenCluster};
+use crate::api::{self, Group, SarsenCluster, UserIds};
 use crate::plan::thousandths;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 /// Mount path of the data volume.
 const DATA: &str = "/var/lib/sarsen";
 /// User and group ID of `nonroot` in common base images.
-const USER: i64 = 65532;
+pub(super) const USER: u32 = 65532;
 /// Placeholder instance name, used when hashing the pod template.
 const ANY: &str = "any";
 
@@ -39,6 +39,8 @@ fn template(cluster: &SarsenCluster, group: &Group, instance: &str) -> Pod {
     labels.insert(api::names::INSTANCE.into(), instance.into());
     metadata.labels = Some(labels);
     metadata.annotations = (!more.annotations.is_empty()).then(|| more.annotations.clone());
+    let default = UserIds { run_as_user: Some(USER), run_as_group: Some(USER), fs_group: Some(USER) };
+    let ids = more.security_context.unwrap_or(default);
     let spec = json!({
         "hostname": instance,
         "subdomain": names::headless(&cluster.name_any()),
@@ -59,9 +61,9 @@ fn template(cluster: &SarsenCluster, group: &Group, instance: &str) -> Pod {
         "automountServiceAccountToken": false,
         "securityContext": {
             "runAsNonRoot": true,
-            "runAsUser": USER,
-            "runAsGroup": USER,
-            "fsGroup": USER,
+            "runAsUser": ids.run_as_user,
+            "runAsGroup": ids.run_as_group,
+            "fsGroup": ids.fs_group,
             // By default, every start changes the ownership of all files, which is slow on a full volume.
             "fsGroupChangePolicy": "OnRootMismatch",
             "seccompProfile": { "type": "RuntimeDefault" },
@@ -260,6 +262,17 @@ mod tests {
         for (number, change) in nothing.iter().enumerate() {
             assert_eq!(hash(change), before, "change {number}");
         }
+    }
+
+    #[test]
+    fn a_recorded_template_renders_the_same_pod_whatever_the_spec_has_become() {
+        let (mut cluster, group) = sample::decorated();
+        cluster.spec.security = serde_json::from_value(json!({ "tls": {}, "networkPolicy": {} })).unwrap();
+        let returned = sample::cluster().with_template(&cluster.spec.template(&group.name));
+        assert_eq!(
+            pod(&returned, &returned.spec.groups[2], "metrics-c-1"),
+            pod(&cluster, &group, "metrics-c-1")
+        );
     }
 
     #[test]

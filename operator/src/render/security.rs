@@ -2,6 +2,7 @@
 
 use super::{CLUSTER_PORT, HTTP_PORT, MANAGER, names, owned, selector};
 use crate::api::{Clients, SarsenCluster};
+use crate::plan::Shared;
 use kube::ResourceExt;
 use serde_json::{Map, Value, json};
 
@@ -20,6 +21,8 @@ pub const MONITOR_KEY: &str = "read-monitoring";
 /// The source of a Secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
+    /// The operator generates the join token.
+    JoinToken,
     /// The operator generates random tokens.
     Tokens,
     /// The operator generates a CA and a certificate.
@@ -28,6 +31,8 @@ pub enum Origin {
     Issued,
     /// The user provides the Secret.
     Given,
+    /// The user provides the object, for a variable in `podTemplate.env`.
+    Variable,
 }
 
 fn credentials(cluster: &SarsenCluster) -> Option<String> {
@@ -45,34 +50,47 @@ fn tls(cluster: &SarsenCluster) -> Option<(String, Origin)> {
     })
 }
 
-/// A Secret that `spec.security` requires.
-pub struct RequiredSecret {
-    pub name: String,
+/// A Secret or ConfigMap without which a pod cannot start.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Required {
+    pub object: Shared,
     pub origin: Origin,
     /// Keys that the pod needs to start, or that the operator needs to connect to it.
-    pub keys: &'static [&'static str],
+    pub keys: Vec<String>,
 }
 
-/// Returns all Secrets that the cluster's `spec.security` requires.
-pub fn secrets(cluster: &SarsenCluster) -> Vec<RequiredSecret> {
-    let tokens = cluster.spec.security.join_token.iter();
-    let tokens = tokens.flat_map(|token| token.previous_secret_name.iter().chain([&token.secret_name]));
-    let tokens = tokens.map(|name| RequiredSecret {
-        name: name.clone(),
-        origin: Origin::Given,
-        keys: &[names::SECRET_KEY],
-    });
-    let credentials = credentials(cluster).map(|name| RequiredSecret {
-        name,
-        origin: Origin::Tokens,
-        keys: &[OPERATOR_KEY],
-    });
-    let tls = tls(cluster).map(|(name, origin)| RequiredSecret {
-        name,
-        origin,
-        keys: &["tls.crt", "tls.key", "ca.crt"],
-    });
-    tokens.chain(credentials).chain(tls).collect()
+/// Returns the objects that `spec.security` and the pods' variables require.
+pub fn required(cluster: &SarsenCluster) -> Vec<Required> {
+    let mut all = Vec::new();
+    let mut require = |kind: &str, name: &str, origin, keys: &[&str]| {
+        let object = Shared { kind: kind.into(), name: name.into() };
+        all.push(Required { object, origin, keys: keys.iter().map(ToString::to_string).collect() });
+    };
+    match &cluster.spec.security.join_token {
+        None => {
+            require("Secret", &names::secret(&cluster.name_any()), Origin::JoinToken, &[names::SECRET_KEY])
+        }
+        Some(token) => {
+            for name in token.previous_secret_name.iter().chain([&token.secret_name]) {
+                require("Secret", name, Origin::Given, &[names::SECRET_KEY]);
+            }
+        }
+    }
+    if let Some(name) = credentials(cluster) {
+        require("Secret", &name, Origin::Tokens, &[OPERATOR_KEY]);
+    }
+    if let Some((name, origin)) = tls(cluster) {
+        require("Secret", &name, origin, &["tls.crt", "tls.key", "ca.crt"]);
+    }
+    for source in cluster.spec.pod_template.env.iter().filter_map(|variable| variable.value_from.as_ref()) {
+        if let Some(secret) = source.secret_key_ref.as_ref().filter(|it| it.optional != Some(true)) {
+            require("Secret", &secret.name, Origin::Variable, &[secret.key.as_str()]);
+        }
+        if let Some(config) = source.config_map_key_ref.as_ref().filter(|it| it.optional != Some(true)) {
+            require("ConfigMap", &config.name, Origin::Variable, &[config.key.as_str()]);
+        }
+    }
+    all
 }
 
 /// Returns pairs of volume name and Secret name. The kubelet updates mounted Secrets, so rotation needs no restart.

@@ -13,11 +13,8 @@ use std::collections::BTreeMap;
 /// Returns the cluster's shared objects, each annotated with its hash. The caller must skip the ServiceMonitor if its
 /// CRD is not installed.
 pub fn shared(cluster: &SarsenCluster, budget: Budget) -> Vec<DynamicObject> {
-    let mut objects = vec![
-        hash::stamped(&config_map(cluster)),
-        hash::stamped(&headless(cluster)),
-        hash::stamped(&client(cluster)),
-    ];
+    let mut objects =
+        vec![config_map(cluster), hash::stamped(&headless(cluster)), hash::stamped(&client(cluster))];
     if cluster.spec.disruption_budget.enabled {
         objects.push(hash::stamped(&disruptions(cluster, budget)));
     }
@@ -44,13 +41,14 @@ pub fn token_secret(cluster: &SarsenCluster, token: &str) -> Secret {
     }
 }
 
-fn config_map(cluster: &SarsenCluster) -> ConfigMap {
-    ConfigMap {
+/// Returns the ConfigMap with the nodes' configuration files.
+pub fn config_map(cluster: &SarsenCluster) -> DynamicObject {
+    hash::stamped(&ConfigMap {
         metadata: owned(cluster, config::name(cluster), "database"),
         data: Some(config::files(cluster)),
         immutable: Some(true),
         ..ConfigMap::default()
-    }
+    })
 }
 
 /// Returns the headless Service. It includes unready pods, because nodes must find each other before they are ready.
@@ -70,7 +68,12 @@ fn headless(cluster: &SarsenCluster) -> Service {
 fn client(cluster: &SarsenCluster) -> Service {
     typed(json!({
         "metadata": owned(cluster, cluster.name_any(), "client"),
-        "spec": { "type": "ClusterIP", "selector": selector(cluster), "ports": [port("http", HTTP_PORT)] },
+        "spec": {
+            "type": "ClusterIP",
+            "ipFamilyPolicy": cluster.spec.ip_family_policy,
+            "selector": selector(cluster),
+            "ports": [port("http", HTTP_PORT)],
+        },
     }))
 }
 
@@ -90,12 +93,6 @@ fn disruptions(cluster: &SarsenCluster, budget: Budget) -> PodDisruptionBudget {
             "unhealthyPodEvictionPolicy": policy,
         },
     }))
-}
-
-/// Returns whether `found` has the name and spec of the cluster's desired PodDisruptionBudget.
-pub fn is_budget(found: &PodDisruptionBudget, cluster: &SarsenCluster, budget: Budget) -> bool {
-    let wanted = disruptions(cluster, budget);
-    found.metadata.name == wanted.metadata.name && found.spec == wanted.spec
 }
 
 /// Returns the ServiceMonitor. It selects the headless Service, so that unready nodes are scraped too.
@@ -164,15 +161,6 @@ mod tests {
             assert_eq!(spec.min_available, Some(IntOrString::Int(5)));
             assert_eq!(spec.unhealthy_pod_eviction_policy.as_deref(), Some(policy));
         }
-    }
-
-    #[test]
-    fn an_edited_budget_is_detected() {
-        let cluster = sample::cluster();
-        let mut found = disruptions(&cluster, BUDGET);
-        assert!(is_budget(&found, &cluster, BUDGET));
-        found.spec.as_mut().unwrap().min_available = Some(IntOrString::Int(0));
-        assert!(!is_budget(&found, &cluster, BUDGET));
     }
 
     #[test]

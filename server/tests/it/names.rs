@@ -93,7 +93,7 @@ fn texts() -> Vec<(String, String)> {
     {
         visit(&root.join(part).join("src"), &mut out);
     }
-    ["cluster", "docs", "README.md", "CONTRIBUTING.md"]
+    ["operator/plan", "operator/resources", "cluster", "docs", "README.md", "CONTRIBUTING.md"]
         .iter()
         .for_each(|part| visit(&root.join(part), &mut out));
     assert!(out.len() > 300, "{} texts", out.len());
@@ -167,7 +167,7 @@ fn every_flag_that_a_text_names_exists() {
 fn every_key_that_a_text_names_exists() {
     let known: BTreeSet<&str> = entries().map(|line| line.key).collect();
     let unknown = |name: &str, text: &str| -> Vec<String> {
-        let is_source = name.ends_with(".rs") && !name.contains("operator/src");
+        let is_source = name.ends_with(".rs") && !name.contains("operator/");
         let mut before = "";
         let mut found = Vec::new();
         for part in text.split(['`', '"']) {

@@ -47,13 +47,13 @@ fn histories() -> Command {
     let mut cargo = workspace::cargo();
     cargo.args([
         "test",
-        "--config=profile.dev.package.operator.opt-level=1",
+        "--config=profile.dev.package.operator-plan.opt-level=1",
         "-p",
-        "operator",
+        "operator-plan",
         "-p",
         FEATURES_PACKAGE,
     ]);
-    cargo.args(["--tests", "plan::tests::histories::", "--", "--nocapture"]).env("HISTORIES", HISTORIES);
+    cargo.args(["--tests", "tests::histories::", "--", "--nocapture"]).env("HISTORIES", HISTORIES);
     cargo
 }
 

@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 
 /// The layers, lowest first. A crate may depend only on crates in lower layers.
 const LAYERS: [&[&str]; 13] = [
-    &["model", "api", "common"],
-    &["disk"],
+    &["model", "api", "common", "operator-resources"],
+    &["disk", "operator-plan"],
     &["block"],
     &["ingest", "query", "storage", "cluster-core"],
     &["cluster-control", "cluster-transport", "cluster-testing"],
@@ -82,7 +82,8 @@ pub fn directions(metadata: &Value) -> Vec<String> {
             let is_ours = dependency["path"].is_string();
             // The layers inside `cluster` do not make its siblings available to it.
             let is_sibling = name.starts_with("cluster") && ["ingest", "query", "storage"].contains(&other);
-            if is_ours && (is_sibling || layer(other).is_none_or(|other| other >= own)) {
+            let is_private = other.starts_with("operator-") && !name.starts_with("operator");
+            if is_ours && (is_sibling || is_private || layer(other).is_none_or(|other| other >= own)) {
                 problems.push(format!(
                     "`{name}` imports `{other}`, which does not stand below it (ARCHITECTURE.md, layers)"
                 ));
@@ -161,6 +162,8 @@ mod tests {
         assert_eq!(imports("query", "storage").len(), 1, "siblings");
         assert_eq!(imports("cluster-node", "storage").len(), 1, "siblings");
         assert_eq!(imports("model", "disk").len(), 1, "upwards");
+        assert!(imports("operator", "operator-plan").is_empty());
+        assert_eq!(imports("storage", "operator-plan").len(), 1, "a part of the operator");
         assert_eq!(imports("operator", "xtask").len(), 1, "beside");
         assert!(imports("cli", "api").is_empty());
         assert_eq!(imports("cli", "database").len(), 1, "a client");

@@ -201,7 +201,7 @@ spec:
                           - Delete
                           type: string
                         size:
-                          description: "Volume size. It can only grow: in place if the storage class allows expansion, otherwise by replacing one instance at a time."
+                          description: "Volume size. Volumes can only grow: in place if the storage class allows expansion, otherwise by replacing one instance at a time."
                           maxLength: 32
                           pattern: ^[1-9][0-9]*(\.[0-9]+)?(Ki|Mi|Gi|Ti|Pi|k|M|G|T|P)$
                           type: string
@@ -266,6 +266,13 @@ spec:
                   type: object
                 maxItems: 16
                 type: array
+              ipFamilyPolicy:
+                description: "IP family policy of the client Service: SingleStack, PreferDualStack or RequireDualStack."
+                enum:
+                - SingleStack
+                - PreferDualStack
+                - RequireDualStack
+                type: string
               monitoring:
                 default:
                   interval: 30s
@@ -383,6 +390,27 @@ spec:
                     maxLength: 253
                     minLength: 1
                     type: string
+                  securityContext:
+                    description: >-
+                      User and group IDs of the pods, in place of 65532. An omitted ID is left to the
+                      platform or the image.
+                    properties:
+                      fsGroup:
+                        description: Group ID that owns the volumes.
+                        maximum: 2147483647.0
+                        minimum: 0.0
+                        type: integer
+                      runAsGroup:
+                        description: Group ID of the database process.
+                        maximum: 2147483647.0
+                        minimum: 0.0
+                        type: integer
+                      runAsUser:
+                        description: User ID of the database process.
+                        maximum: 2147483647.0
+                        minimum: 1.0
+                        type: integer
+                    type: object
                   serviceAccountName:
                     description: Name of the pods' ServiceAccount.
                     maxLength: 253
@@ -611,7 +639,7 @@ spec:
                     - Delete
                     type: string
                   size:
-                    description: "Volume size. It can only grow: in place if the storage class allows expansion, otherwise by replacing one instance at a time."
+                    description: "Volume size. Volumes can only grow: in place if the storage class allows expansion, otherwise by replacing one instance at a time."
                     maxLength: 32
                     pattern: ^[1-9][0-9]*(\.[0-9]+)?(Ki|Mi|Gi|Ti|Pi|k|M|G|T|P)$
                     type: string
@@ -632,8 +660,6 @@ spec:
               rule: >-
                 self.groups.filter(g, g.nodes > 0).size() >= self.replicationFactor ||
                 self.paused
-            - message: "storage cannot shrink: a volume that is too small for its data would lose it; add a group with smaller volumes, and set the nodes of the old one to 0"
-              rule: "oldSelf.groups.all(o, self.groups.all(n, n.name != o.name || (has(n.storage) ? quantity(n.storage.size) : quantity(self.storage.size)).compareTo(has(o.storage) ? quantity(o.storage.size) : quantity(oldSelf.storage.size)) >= 0))"
           status:
             description: The observed state of the database.
             properties:
@@ -716,6 +742,12 @@ spec:
                       description: Number of ready pods.
                       minimum: 0.0
                       type: integer
+                    sizeMin:
+                      description: >-
+                        Lowest `storage.size` that the existing volumes allow, or 0 while none of them
+                        holds data.
+                      maxLength: 32
+                      type: string
                     updated:
                       default: 0
                       description: Number of pods that match the current spec.
@@ -838,12 +870,15 @@ spec:
             (o.nodes == 0 && (!has(oldSelf.status) || !has(oldSelf.status.groups) ||
             !oldSelf.status.groups.exists(g, g.name == o.name && (has(g.instances) && g.instances > 0 ||
             has(g.leaving) && g.leaving > 0)))))
+        - fieldPath: .spec
+          message: "storage cannot shrink below the existing volumes (status.groups[].sizeMin): add a group with smaller volumes, and set the nodes of the old one to 0"
+          rule: "!has(oldSelf.status) || !has(oldSelf.status.groups) || self.spec.groups.all(n, oldSelf.status.groups.exists(g, g.name == n.name && has(g.sizeMin) && (has(n.storage) ? quantity(n.storage.size) : quantity(self.spec.storage.size)).compareTo(quantity(g.sizeMin)) >= 0) || oldSelf.spec.groups.all(o, n.name != o.name || (has(n.storage) ? quantity(n.storage.size) : quantity(self.spec.storage.size)).compareTo(has(o.storage) ? quantity(o.storage.size) : quantity(oldSelf.spec.storage.size)) >= 0))"
         - fieldPath: .spec.groups
           message: "the storage class of a group cannot be changed: add a group with the new class, and set the nodes of this one to 0"
-          rule: "!has(oldSelf.status) || !has(oldSelf.status.groups) || self.spec.groups.all(n, oldSelf.status.groups.exists(g, g.name == n.name && has(g.lastSerial) && g.lastSerial == 0) || oldSelf.spec.groups.all(o, n.name != o.name || (has(n.storage) ? (has(n.storage.storageClassName) ? n.storage.storageClassName : '-') : (has(self.spec.storage.storageClassName) ? self.spec.storage.storageClassName : '-')) == (has(o.storage) ? (has(o.storage.storageClassName) ? o.storage.storageClassName : '-') : (has(oldSelf.spec.storage.storageClassName) ? oldSelf.spec.storage.storageClassName : '-'))))"
+          rule: "!has(oldSelf.status) || !has(oldSelf.status.groups) || self.spec.groups.all(n, oldSelf.status.groups.exists(g, g.name == n.name && (has(g.lastSerial) && g.lastSerial == 0 || has(g.sizeMin) && g.sizeMin == '0')) || oldSelf.spec.groups.all(o, n.name != o.name || (has(n.storage) ? (has(n.storage.storageClassName) ? n.storage.storageClassName : '-') : (has(self.spec.storage.storageClassName) ? self.spec.storage.storageClassName : '-')) == (has(o.storage) ? (has(o.storage.storageClassName) ? o.storage.storageClassName : '-') : (has(oldSelf.spec.storage.storageClassName) ? oldSelf.spec.storage.storageClassName : '-'))))"
         - fieldPath: .spec.groups
           message: "the topology of a group cannot be changed: add a group with the new topology, and set the nodes of this one to 0"
-          rule: "!has(oldSelf.status) || !has(oldSelf.status.groups) || self.spec.groups.all(n, oldSelf.status.groups.exists(g, g.name == n.name && has(g.lastSerial) && g.lastSerial == 0) || oldSelf.spec.groups.all(o, n.name != o.name || (has(n.topology) == has(o.topology) && (!has(n.topology) || n.topology == o.topology))))"
+          rule: "!has(oldSelf.status) || !has(oldSelf.status.groups) || self.spec.groups.all(n, oldSelf.status.groups.exists(g, g.name == n.name && (has(g.lastSerial) && g.lastSerial == 0 || has(g.sizeMin) && g.sizeMin == '0')) || oldSelf.spec.groups.all(o, n.name != o.name || (has(n.topology) == has(o.topology) && (!has(n.topology) || n.topology == o.topology))))"
     served: true
     storage: true
     subresources:

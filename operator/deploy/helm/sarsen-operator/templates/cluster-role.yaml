@@ -1,12 +1,20 @@
 # Printed by `cargo xtask manifests`.
-{{- if .Values.clusterRole }}
+{{- $name := include "sarsen-operator.fullname" . }}
+{{- $account := include "sarsen-operator.serviceAccountName" . }}
+{{- $image := include "sarsen-operator.image" . }}
+{{- $pullPolicy := include "sarsen-operator.pullPolicy" . }}
+{{- $labels := include "sarsen-operator.labels" . | fromYaml }}
+{{- if and .Values.clusterRole (ne (toString (.Values.rbac).create) "false") }}
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   labels:
+    {{- with $labels }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
     app.kubernetes.io/component: operator
     app.kubernetes.io/name: sarsen-operator
-  name: sarsen-operator-{{ .Release.Namespace }}
+  name: "{{ $name }}-{{ .Release.Namespace }}"
 rules:
 - apiGroups:
   - ""
@@ -26,28 +34,71 @@ rules:
   - get
   - list
   - watch
-- apiGroups:
-  - apiextensions.k8s.io
-  resourceNames:
-  - servicemonitors.monitoring.coreos.com
-  resources:
-  - customresourcedefinitions
-  verbs:
-  - get
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   labels:
+    {{- with $labels }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
     app.kubernetes.io/component: operator
     app.kubernetes.io/name: sarsen-operator
-  name: sarsen-operator-{{ .Release.Namespace }}
+  name: "{{ $name }}-{{ .Release.Namespace }}"
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
-  name: sarsen-operator-{{ .Release.Namespace }}
+  name: "{{ $name }}-{{ .Release.Namespace }}"
 subjects:
 - kind: ServiceAccount
-  name: sarsen-operator
+  name: "{{ $account }}"
   namespace: "{{ .Release.Namespace }}"
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  labels:
+    {{- with $labels }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+    app.kubernetes.io/component: operator
+    app.kubernetes.io/name: sarsen-operator
+    rbac.authorization.k8s.io/aggregate-to-view: "true"
+  name: "{{ $name }}-{{ .Release.Namespace }}:view"
+rules:
+- apiGroups:
+  - sarsen.dev
+  resources:
+  - sarsenclusters
+  - sarsennamespaces
+  - sarsendrills
+  verbs:
+  - get
+  - list
+  - watch
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  labels:
+    {{- with $labels }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+    app.kubernetes.io/component: operator
+    app.kubernetes.io/name: sarsen-operator
+    rbac.authorization.k8s.io/aggregate-to-edit: "true"
+  name: "{{ $name }}-{{ .Release.Namespace }}:edit"
+rules:
+- apiGroups:
+  - sarsen.dev
+  resources:
+  - sarsenclusters
+  - sarsennamespaces
+  - sarsendrills
+  verbs:
+  - create
+  - update
+  - patch
+  - delete
+  - deletecollection
 {{- end }}

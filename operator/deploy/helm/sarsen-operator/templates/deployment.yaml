@@ -1,14 +1,24 @@
 # Printed by `cargo xtask manifests`.
+{{- $name := include "sarsen-operator.fullname" . }}
+{{- $account := include "sarsen-operator.serviceAccountName" . }}
+{{- $image := include "sarsen-operator.image" . }}
+{{- $pullPolicy := include "sarsen-operator.pullPolicy" . }}
+{{- $labels := include "sarsen-operator.labels" . | fromYaml }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
   labels:
+    {{- with $labels }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
     app.kubernetes.io/component: operator
     app.kubernetes.io/name: sarsen-operator
-  name: sarsen-operator
+  name: "{{ $name }}"
   namespace: "{{ .Release.Namespace }}"
 spec:
-  replicas: 1
+  {{- with default 1 .Values.replicaCount }}
+  replicas: {{ . }}
+  {{- end }}
   selector:
     matchLabels:
       app.kubernetes.io/component: operator
@@ -20,7 +30,7 @@ spec:
         {{- toYaml . | nindent 8 }}
       {{- end }}
       labels:
-        {{- with .Values.podLabels }}
+        {{- with merge (dict) (default (dict) .Values.podLabels) $labels }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
         app.kubernetes.io/component: operator
@@ -34,7 +44,7 @@ spec:
       - args:
         - run
         - --listen
-        - 0.0.0.0:8080
+        - "[::]:8080"
         - --log-level
         - "{{ .Values.logLevel }}"
         env:
@@ -46,8 +56,8 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: metadata.name
-        image: "{{ .Values.image }}"
-        imagePullPolicy: "{{ .Values.imagePullPolicy }}"
+        image: "{{ $image }}"
+        imagePullPolicy: "{{ $pullPolicy }}"
         livenessProbe:
           httpGet:
             path: /healthz
@@ -94,12 +104,13 @@ spec:
       priorityClassName: {{ quote . }}
       {{- end }}
       securityContext:
-        runAsGroup: 65532
+        {{- with include "sarsen-operator.userIds" . | fromYaml }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
         runAsNonRoot: true
-        runAsUser: 65532
         seccompProfile:
           type: RuntimeDefault
-      serviceAccountName: sarsen-operator
+      serviceAccountName: "{{ $account }}"
       terminationGracePeriodSeconds: 30
       tolerations:
       - effect: NoExecute

@@ -1,24 +1,20 @@
 # Printed by `cargo xtask manifests`.
-apiVersion: v1
-kind: ServiceAccount
-metadata:
-  {{- with get (default (dict) .Values.serviceAccount) "annotations" }}
-  annotations:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
-  labels:
-    app.kubernetes.io/component: operator
-    app.kubernetes.io/name: sarsen-operator
-  name: sarsen-operator
-  namespace: "{{ .Release.Namespace }}"
----
+{{- $name := include "sarsen-operator.fullname" . }}
+{{- $account := include "sarsen-operator.serviceAccountName" . }}
+{{- $image := include "sarsen-operator.image" . }}
+{{- $pullPolicy := include "sarsen-operator.pullPolicy" . }}
+{{- $labels := include "sarsen-operator.labels" . | fromYaml }}
+{{- if (ne (toString (.Values.rbac).create) "false") }}
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   labels:
+    {{- with $labels }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
     app.kubernetes.io/component: operator
     app.kubernetes.io/name: sarsen-operator
-  name: sarsen-operator
+  name: "{{ $name }}"
   namespace: "{{ .Release.Namespace }}"
 rules:
 - apiGroups:
@@ -44,7 +40,6 @@ rules:
   - sarsen.dev
   resources:
   - sarsenclusters/finalizers
-  - sarsennamespaces/finalizers
   verbs:
   - update
 - apiGroups:
@@ -68,12 +63,6 @@ rules:
 - apiGroups:
   - ""
   resources:
-  - pods/eviction
-  verbs:
-  - create
-- apiGroups:
-  - ""
-  resources:
   - services
   - configmaps
   verbs:
@@ -90,6 +79,7 @@ rules:
   verbs:
   - get
   - create
+  - patch
 - apiGroups:
   - policy
   resources:
@@ -107,8 +97,6 @@ rules:
   - servicemonitors
   verbs:
   - get
-  - list
-  - watch
   - create
   - patch
   - delete
@@ -148,26 +136,32 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   labels:
+    {{- with $labels }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
     app.kubernetes.io/component: operator
     app.kubernetes.io/name: sarsen-operator
-  name: sarsen-operator
+  name: "{{ $name }}"
   namespace: "{{ .Release.Namespace }}"
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
-  name: sarsen-operator
+  name: "{{ $name }}"
 subjects:
 - kind: ServiceAccount
-  name: sarsen-operator
+  name: "{{ $account }}"
   namespace: "{{ .Release.Namespace }}"
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   labels:
+    {{- with $labels }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
     app.kubernetes.io/component: operator
     app.kubernetes.io/name: sarsen-operator
-  name: sarsen-operator-leader-election
+  name: "{{ $name }}-leader-election"
   namespace: "{{ .Release.Namespace }}"
 rules:
 - apiGroups:
@@ -190,15 +184,19 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   labels:
+    {{- with $labels }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
     app.kubernetes.io/component: operator
     app.kubernetes.io/name: sarsen-operator
-  name: sarsen-operator-leader-election
+  name: "{{ $name }}-leader-election"
   namespace: "{{ .Release.Namespace }}"
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
-  name: sarsen-operator-leader-election
+  name: "{{ $name }}-leader-election"
 subjects:
 - kind: ServiceAccount
-  name: sarsen-operator
+  name: "{{ $account }}"
   namespace: "{{ .Release.Namespace }}"
+{{- end }}

@@ -1,0 +1,307 @@
+//! Detects lost instances. The evidence ranges from an explicit request to a likely failure, and each kind has its own
+//! grace period.
+//!
+//! A pod waiting for CPU or memory, a cordoned machine, a crash loop and a failed image pull are *not* evidence,
+//! because rebuilding the data elsewhere would not fix them. [`trouble`] describes such problems to the user.
+
+use super::instances::{Instance, Instances};
+use super::observed::{ClaimPhase, Health, Host, Machine, Membership, Node, Observed, TroubleKind, Volume};
+use super::restore;
+use operator_resources::{FailurePolicy, Span};
+
+/// Evidence that an instance is lost.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Evidence {
+    pub kind: Kind,
+    pub message: String,
+    pub remedy: Remedy,
+}
+
+/// The response to evidence whose grace period has elapsed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Remedy {
+    /// Replace the instance, because its data was lost with the machine or the volume.
+    Replace,
+    /// Force-delete the pod, so that it restarts on another machine. Only the machine is lost, not the volume.
+    Free,
+}
+
+/// Kinds of evidence, strongest first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    /// The user requested the replacement.
+    Requested,
+    /// The machine has the out-of-service taint.
+    OutOfService,
+    /// The PVC or its volume is missing, or the volume is empty, failing or holds another node's data.
+    VolumeLost,
+    /// The machine's Node object was deleted, or a different machine now has its name.
+    MachineGone,
+    /// The pod is unschedulable because its volume is tied to a machine that does not exist.
+    VolumeUnreachable,
+    /// The machine is not ready, and the other database nodes cannot reach the instance.
+    MachineSilent,
+}
+
+impl Kind {
+    /// Returns the name used in PVC annotations, the status and Events.
+    pub fn word(self) -> &'static str {
+        match self {
+            Kind::Requested => "Requested",
+            Kind::OutOfService => "OutOfService",
+            Kind::VolumeLost => "VolumeLost",
+            Kind::MachineGone => "NodeGone",
+            Kind::VolumeUnreachable => "VolumeUnreachable",
+            Kind::MachineSilent => "NodeNotReady",
+        }
+    }
+
+    /// Returns how long the evidence must persist before the operator acts.
+    pub fn grace(self, policy: &FailurePolicy) -> Span {
+        match self {
+            Kind::Requested | Kind::OutOfService => Span(0),
+            Kind::VolumeLost | Kind::MachineGone => policy.node_gone_grace,
+            Kind::VolumeUnreachable => policy.pending_volume_grace,
+            Kind::MachineSilent => policy.node_not_ready_grace,
+        }
+    }
+}
+
+/// Returns the strongest evidence that the instance is lost, if any.
+pub fn evidence(observed: &Observed, instances: &Instances, instance: &Instance) -> Option<Evidence> {
+    let found = |kind, message: String| Some(Evidence { kind, message, remedy: Remedy::Replace });
+    let claim = instance.claim;
+    if claim.is_some_and(|claim| claim.replace) {
+        return found(Kind::Requested, "its replacement was requested".into());
+    }
+    // A restored PVC may take long to bind, and its annotations describe the original.
+    let is_unbound = claim.is_some_and(|claim| claim.phase == ClaimPhase::Pending && !claim.deleting);
+    if is_unbound || restore::is_copy(observed, instance) {
+        return None;
+    }
+    if is_vacated(instances, instance) {
+        return found(Kind::VolumeLost, "its volume is lost, and its pod has left the machine".into());
+    }
+    if pinned(observed, instance) == Some(false) {
+        // A network volume can follow the pod to another machine, so losing the machine loses only the pod.
+        return match volume_lost(observed, instance) {
+            Some(message) => found(Kind::VolumeLost, message),
+            None => pod_lost(observed, instances, instance),
+        };
+    }
+    let name = instances.machine(instance);
+    let object = instances.machine_object(instance);
+    if object.is_some_and(|machine| machine.out_of_service) {
+        let machine = name.unwrap_or_default();
+        return found(Kind::OutOfService, format!("machine {machine} has the out-of-service taint"));
+    }
+    if let Some(message) = volume_lost(observed, instance) {
+        return found(Kind::VolumeLost, message);
+    }
+    if has_moved(observed, instance, name) {
+        return None;
+    }
+    if let (Some(machines), Some(host)) = (&observed.machines, last_host(instance, name)) {
+        match machines.get(&host.name) {
+            None => return found(Kind::MachineGone, format!("machine {} is gone", host.name)),
+            Some(machine) if is_another(&host, machine) => {
+                let message =
+                    format!("machine {} was replaced by another machine with the same name", host.name);
+                return found(Kind::MachineGone, message);
+            }
+            Some(_) => {}
+        }
+    }
+    if let Some(message) = unreachable(observed, instance) {
+        return found(Kind::VolumeUnreachable, message);
+    }
+    if is_silent(object?, instance) {
+        return found(Kind::MachineSilent, silent(name.unwrap_or_default()));
+    }
+    None
+}
+
+/// Returns whether the pod that showed the loss of the volume was deleted for the instance's replacement.
+fn is_vacated(instances: &Instances, instance: &Instance) -> bool {
+    let recorded = instance.claim.filter(|claim| claim.vacated).and_then(|claim| claim.suspect.as_ref());
+    recorded.is_some_and(|suspect| suspect.why == Kind::VolumeLost.word())
+        && instances.successor(instance.name).is_some()
+        && instance.pod.is_none_or(|pod| pod.deleting || pod.machine.is_none())
+}
+
+/// Returns whether the pod is waiting for a local volume that is now on another machine than the `recorded` one.
+fn has_moved(observed: &Observed, instance: &Instance, recorded: Option<&str>) -> bool {
+    let pinned = volume(observed, instance).and_then(|volume| volume.pinned.as_ref());
+    let (Some((label, values)), Some(machines)) = (pinned, &observed.machines) else { return false };
+    instance.pod.is_none_or(|pod| pod.machine.is_none())
+        && machines
+            .iter()
+            .any(|(name, machine)| Some(name.as_str()) != recorded && machine.has(label, values))
+}
+
+/// Returns evidence that a pod with a network volume has lost its machine.
+///
+/// There is no evidence while the database node responds. Only the pod's *current* machine counts: once the pod has
+/// left a lost machine, for whatever reason, no further action is needed.
+fn pod_lost(observed: &Observed, instances: &Instances, instance: &Instance) -> Option<Evidence> {
+    let name = instance.pod?.machine.as_deref()?;
+    if !instance.is_down() {
+        return None;
+    }
+    let found = |kind, message: String| Some(Evidence { kind, message, remedy: Remedy::Free });
+    let Some(machine) = instances.machine_object(instance) else {
+        observed.machines.as_ref()?;
+        return found(Kind::MachineGone, format!("machine {name} is gone"));
+    };
+    if machine.out_of_service {
+        return found(Kind::OutOfService, format!("machine {name} has the out-of-service taint"));
+    }
+    // A ready machine with this name starts the pod itself, even if it is a different machine.
+    if !machine.ready && last_host(instance, Some(name)).is_some_and(|host| is_another(&host, machine)) {
+        let message = format!("machine {name} was replaced by another machine with the same name");
+        return found(Kind::MachineGone, message);
+    }
+    is_silent(machine, instance).then(|| silent(name)).and_then(|message| found(Kind::MachineSilent, message))
+}
+
+/// Returns whether the machine is not ready and the other database nodes cannot reach the instance.
+fn is_silent(machine: &Machine, instance: &Instance) -> bool {
+    let unheard = |node: &Node| node.health == Health::Down && others_agree(node.seen_by);
+    !machine.ready && instance.node.is_some_and(|(_, node)| unheard(node))
+}
+
+fn silent(machine: &str) -> String {
+    format!("machine {machine} is not ready, and the other nodes cannot reach the instance")
+}
+
+/// Describes the reason that the instance's pod does not run, if Kubernetes or the node reports one.
+pub fn trouble(observed: &Observed, instance: &Instance) -> Option<String> {
+    let pod = instance.pod?;
+    if let Some(trouble) = &pod.trouble {
+        let (name, message) = (instance.name, &trouble.message);
+        return Some(match trouble.kind {
+            TroubleKind::VolumeMissing => format!("{name}: {}: {message}", TroubleKind::Mount.words()),
+            kind @ TroubleKind::Copied => format!(
+                "{name}: {}: {message}; if the claims were restored from another namespace, annotate each with {}=ORIGINAL_NAMESPACE",
+                kind.words(),
+                operator_resources::names::HOME
+            ),
+            kind => format!("{name}: {}: {message}", kind.words()),
+        });
+    }
+    let message = pod.unschedulable.as_ref()?;
+    Some(match cordoned(observed, instance) {
+        Some(machine) => format!(
+            "{name} waits for machine {machine}, which holds its volume and is cordoned: kubectl uncordon {machine}, or, if it does not come back, \
+             kubectl annotate pvc {claim} {replace}=true",
+            name = instance.name,
+            claim = operator_resources::names::claim(instance.name),
+            replace = operator_resources::names::REPLACE,
+        ),
+        None => format!("{} cannot be scheduled: {message}", instance.name),
+    })
+}
+
+/// Returns the instance's last machine. Uses the identity recorded on the PVC, unless the pod is now on a machine with
+/// a different `name`.
+fn last_host(instance: &Instance, name: Option<&str>) -> Option<Host> {
+    let noted = instance.claim.and_then(|claim| claim.host.clone());
+    match (noted, name) {
+        (Some(host), Some(name)) if host.name == name => Some(host),
+        (_, Some(name)) => Some(Host { name: name.into(), ..Host::default() }),
+        (noted, None) => noted,
+    }
+}
+
+/// Returns whether `machine` differs from the recorded `host`. A machine that re-registers with a new Node object is
+/// the same machine, but a reinstalled machine is not. Compares Node UIDs if a machine ID is missing.
+fn is_another(host: &Host, machine: &Machine) -> bool {
+    let differ = |a: &str, b: &str| !a.is_empty() && !b.is_empty() && a != b;
+    if host.machine.is_empty() || machine.machine.is_empty() {
+        differ(&host.uid, &machine.uid)
+    } else {
+        host.machine != machine.machine
+    }
+}
+
+/// Returns whether the instance's volume is local to specific machines, or `None` if that is unknown.
+pub fn pinned(observed: &Observed, instance: &Instance) -> Option<bool> {
+    let Some((label, values)) = &volume(observed, instance)?.pinned else { return Some(false) };
+    // A label value shared by several machines denotes a zone, whatever the label is called. The volume can follow the
+    // pod within that zone.
+    let machines = observed.machines.iter().flat_map(|machines| machines.values());
+    let there = machines.filter(|machine| machine.has(label, values)).count();
+    Some(there <= values.len())
+}
+
+/// Returns the instance's PersistentVolume, if known.
+pub fn volume<'a>(observed: &'a Observed, instance: &Instance) -> Option<&'a Volume> {
+    observed.volumes.as_ref()?.get(instance.claim?.volume.as_ref()?)
+}
+
+fn volume_lost(observed: &Observed, instance: &Instance) -> Option<String> {
+    let Some(claim) = instance.claim else {
+        return Some("its claim is gone".into());
+    };
+    if let Some(drill) = super::drill::loses(instance) {
+        return Some(format!("drill {drill} simulates the loss of its volume"));
+    }
+    if claim.deleting {
+        return Some("its claim is being deleted".into());
+    }
+    if claim.phase == ClaimPhase::Lost {
+        return Some("its claim has lost its volume".into());
+    }
+    if let (Some(volumes), Some(volume)) = (&observed.volumes, &claim.volume) {
+        match volumes.get(volume) {
+            None => return Some(format!("its volume {volume} is gone")),
+            Some(found) if found.failed => return Some(format!("its volume {volume} has failed")),
+            Some(_) => {}
+        }
+    }
+    let pod = instance.pod?;
+    if claim.node_id.is_some() && pod.answer == Some(Membership::Waiting) {
+        return Some(
+            "its volume is empty: the node was a member, but is now waiting to join a cluster".into(),
+        );
+    }
+    let trouble = pod.trouble.as_ref()?;
+    let is_lost = match trouble.kind {
+        TroubleKind::Wiped | TroubleKind::Foreign | TroubleKind::DiskFailed => true,
+        // A network volume may only be temporarily unreachable.
+        TroubleKind::VolumeMissing => pinned(observed, instance) != Some(false),
+        TroubleKind::Mount
+        | TroubleKind::Removed
+        | TroubleKind::Image
+        | TroubleKind::Start
+        | TroubleKind::Copied
+        | TroubleKind::Crash => false,
+    };
+    is_lost.then(|| format!("{}: {}", trouble.kind.words(), trouble.message))
+}
+
+/// Returns the machine that holds the instance's local volume, if that machine is cordoned.
+fn cordoned<'a>(observed: &'a Observed, instance: &Instance) -> Option<&'a str> {
+    pinned(observed, instance).filter(|is_pinned| *is_pinned)?;
+    let (label, values) = volume(observed, instance)?.pinned.as_ref()?;
+    let (name, machine) =
+        observed.machines.as_ref()?.iter().find(|(_, machine)| machine.has(label, values))?;
+    machine.cordoned.then_some(name.as_str())
+}
+
+fn unreachable(observed: &Observed, instance: &Instance) -> Option<String> {
+    let pod = instance.pod?;
+    pod.unschedulable.as_ref()?;
+    let (label, values) = volume(observed, instance)?.pinned.as_ref()?;
+    let machines = observed.machines.as_ref()?;
+    let reachable = machines.values().any(|machine| machine.has(label, values));
+    (!reachable).then(|| {
+        let values: Vec<&str> = values.iter().map(String::as_str).collect();
+        format!("its volume is on machine {}, which does not exist", values.join(", "))
+    })
+}
+
+/// Returns whether more than half of the other live nodes cannot reach the node. Returns false if that is unknown.
+fn others_agree(seen_by: Option<(u32, u32)>) -> bool {
+    seen_by.is_some_and(|(hear, of)| of > 0 && 2 * hear < of)
+}

@@ -1,0 +1,174 @@
+//! Gates: preconditions for actions that are hard to undo.
+
+use super::action::Reason;
+use super::instances::{Instance, Instances, Role};
+use super::observed::{Copy, CopyState, Database, Health, Node, NodeState, Observed};
+use operator_resources::{ClusterSpec, FailureMode, Topology};
+use std::collections::BTreeSet;
+
+/// The result of a precondition check. The error holds the reason to wait and a message for the user.
+pub type Gate = Result<(), (Reason, String)>;
+
+/// Checks that the database responds and has a leader, and that this operator holds its lease.
+pub fn database(observed: &Observed) -> Result<&Database, (Reason, String)> {
+    let Some(database) = &observed.database else {
+        return Err((Reason::DatabaseSilent, "no database node is reachable".into()));
+    };
+    if !database.has_leader {
+        let message = "the database's control plane has no leader: most of its voters are unavailable; bring back one of them";
+        return Err((Reason::DatabaseSilent, message.into()));
+    }
+    if !database.holds_lease {
+        return Err((Reason::Lease, "the operator does not hold the database's lease yet".into()));
+    }
+    Ok(database)
+}
+
+/// Checks that every shard with a replica on the nodes in `without` keeps a majority of live, complete replicas on
+/// other nodes.
+pub fn quorum(database: &Database, without: &BTreeSet<&str>) -> Gate {
+    let is_lost = |copy: &Copy| without.contains(copy.node.as_str());
+    let live = |copies: &[Copy]| database.live(copies).filter(|copy| !is_lost(copy)).count();
+    let (total, majority) = (database.shards.len(), database.factor / 2 + 1);
+    let affected = database.shards.iter().filter(|copies| copies.iter().any(is_lost));
+    let short = affected.filter(|copies| live(copies) < majority).count();
+    if short == 0 {
+        return Ok(());
+    }
+    let message = format!("{short} of {total} shards would have fewer than {majority} live copies");
+    Err((Reason::QuorumLost, format!("{message}; bring back one of the unavailable nodes")))
+}
+
+/// Checks that all nodes other than `without` are reachable, ignoring standby and lost nodes.
+pub fn others_up(database: &Database, without: &str) -> Gate {
+    let away = |(id, node): &(&String, &Node)| {
+        *id != without
+            && node.health != Health::Up
+            && !matches!(node.state, NodeState::Standby | NodeState::Lost)
+    };
+    match database.nodes.iter().find(away) {
+        None => Ok(()),
+        Some((_, node)) => Err((
+            Reason::Busy,
+            format!("{} is unreachable; waiting until it returns or is replaced", node.instance),
+        )),
+    }
+}
+
+/// Checks that no shard with a replica on `node` is moving.
+pub fn settled(database: &Database, node: &str) -> Gate {
+    let moving = database.shards.iter().filter(|copies| {
+        copies.iter().any(|copy| copy.node == node)
+            && copies.iter().any(|copy| copy.state != CopyState::Available)
+    });
+    match moving.count() {
+        0 => Ok(()),
+        n => Err((Reason::Busy, format!("waiting for {n} shards of the instance to finish moving"))),
+    }
+}
+
+/// Checks that `failurePolicy.mode` allows the action. `requested` is true if the user asked for the replacement.
+pub fn mode(spec: &ClusterSpec, requested: bool) -> Gate {
+    match spec.failure_policy.mode {
+        FailureMode::Off => Err((Reason::Off, "failurePolicy.mode is Off".into())),
+        FailureMode::Manual if !requested => Err((
+            Reason::Manual,
+            "failurePolicy.mode is Manual: to replace the instance, annotate its claim with sarsen.dev/replace=true".into(),
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Checks that no lost instance is being rebuilt in another group, and that this group is below its limit of concurrent
+/// replacements.
+///
+/// Only replacements that are still copying data for an unreachable instance count. Counting others could block
+/// recovery: an uncommitted replacement may wait for a long time, a complete replacement may be the instance that is
+/// now lost, and a live instance that is being drained may be waiting for the lost instance.
+pub fn concurrency(
+    spec: &ClusterSpec,
+    database: Option<&Database>,
+    instances: &Instances,
+    instance: &Instance,
+) -> Gate {
+    let lacks = |new: &Instance| match (new.node, database) {
+        (Some((id, node)), Some(database)) => {
+            node.state != NodeState::Standby && database.initializing(id) > 0
+        }
+        _ => false,
+    };
+    let answers = |old: &str| instances.get(old).is_some_and(|old| old.is_up());
+    // A replacement that is itself being replaced never completes. Its successor counts instead.
+    let goes_on = |new: &Instance| instances.successor(new.name).is_some_and(Instance::is_placed);
+    let others: Vec<&Instance> = instances
+        .replacements()
+        .filter(|(new, old)| {
+            lacks(new) && !goes_on(new) && !answers(old) && *old != instance.name && new.name != instance.name
+        })
+        .map(|(new, _)| new)
+        .collect();
+    if let Some(other) = others.iter().find(|other| other.group != instance.group) {
+        let message = format!(
+            "waiting for replacement instance {} in group {} to receive its data",
+            other.name, other.group
+        );
+        return Err((Reason::Busy, message));
+    }
+    let max = spec.failure_policy.max_concurrent_replacements as usize;
+    if others.len() >= max {
+        let message = format!("the group has reached failurePolicy.maxConcurrentReplacements ({max})");
+        return Err((Reason::Busy, message));
+    }
+    Ok(())
+}
+
+/// Checks that not too many machines are unavailable, which would suggest a network failure. A replacement that the
+/// user `requested` skips this check.
+pub fn infrastructure(spec: &ClusterSpec, instances: &Instances, requested: bool) -> Gate {
+    if requested {
+        return Ok(());
+    }
+    let (mut machines, mut away) = (BTreeSet::new(), BTreeSet::new());
+    let there =
+        instances.all.values().filter(|instance| !matches!(instance.role, Role::Retired | Role::Leaving(_)));
+    for instance in there {
+        let Some(machine) = instances.machine(instance) else { continue };
+        machines.insert(machine);
+        // If the user has declared an instance lost, the cause is known.
+        let is_declared_lost = instance.claim.is_some_and(|claim| claim.replace);
+        if instances.machine_is_away(instance) && !instance.is_up() && !is_declared_lost {
+            away.insert(machine);
+        }
+    }
+    let percent = spec.failure_policy.max_affected_nodes_percent as usize;
+    let may = (machines.len() * percent / 100).max(1);
+    if away.len() <= may {
+        return Ok(());
+    }
+    Err((
+        Reason::TooManyAway,
+        format!(
+            "{} of {} machines are unavailable, more than failurePolicy.maxAffectedNodesPercent ({percent} %), which suggests a network failure; bring them back",
+            away.len(),
+            machines.len()
+        ),
+    ))
+}
+
+/// Checks that at least one machine of the group is available.
+pub fn zone(observed: &Observed, spec: &ClusterSpec, group: &str) -> Gate {
+    if !zone_is_away(observed, spec, group) {
+        return Ok(());
+    }
+    let next = "its copies will be rebuilt in the other groups after failurePolicy.zoneLossGrace";
+    Err((Reason::ZoneAway, format!("all machines of group {group} are unavailable; {next}")))
+}
+
+/// Returns whether all machines in the group's topology are unavailable. Returns false if that is unknown.
+pub fn zone_is_away(observed: &Observed, spec: &ClusterSpec, group: &str) -> bool {
+    let Some(machines) = &observed.machines else { return false };
+    let topology =
+        spec.groups.iter().find(|found| found.name == group).and_then(|group| group.topology.as_ref());
+    let Some(Topology { key, values }) = topology else { return false };
+    !machines.values().any(|machine| machine.ready && !machine.out_of_service && machine.has(key, values))
+}

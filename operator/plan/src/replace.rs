@@ -1,0 +1,283 @@
+//! Replaces a lost instance. The new instance is created before the old instance is removed.
+//!
+//! ```text
+//! evidence ─► grace period ─► gates ─► new PVC and pod, on standby ─► gates ─► commit ─► old instance is cleaned up
+//!                                        │ old instance returns                  │
+//!                                        └─► new instance is abandoned           └─► data is copied ─► complete
+//! ```
+//!
+//! A replacement can be cancelled until it is committed to the placement. Its progress is stored in the placement and
+//! on the PVCs, so any operator process can resume it. A lost new instance is handled like any other lost instance.
+
+use super::action::{Action, Deletion, Note, Reason, Request};
+use super::draft::Draft;
+use super::evidence::{Kind, Remedy, pinned, trouble};
+use super::gates;
+use super::instances::{Instance, Role};
+use super::observed::{Health, Leaving, NodeState};
+use super::storage;
+use std::collections::BTreeSet;
+
+/// Records new evidence of loss on PVCs, which starts the grace period, and clears evidence that no longer applies.
+pub fn suspect(draft: &mut Draft) {
+    for instance in draft.all() {
+        let Some(claim) = instance.claim else { continue };
+        match (draft.evidence.get(instance.name).cloned(), &claim.suspect) {
+            (Some(found), noted) if noted.as_ref().is_none_or(|noted| noted.why != found.kind.word()) => {
+                let grace = found.kind.grace(&draft.spec.failure_policy);
+                let what = match found.remedy {
+                    Remedy::Replace => "it will be replaced",
+                    Remedy::Free => "its pod will be force-deleted",
+                };
+                let message =
+                    format!("{}: {}; {what} if this lasts for {grace}", instance.name, found.message);
+                if draft.note(&instance, Note::Suspect(found.kind.word().into())) {
+                    draft.event_on_success(instance.name, true, "InstanceSuspect", message);
+                }
+            }
+            (None, Some(_)) if instance.role != Role::Retired => {
+                let message = match has_left(draft, &instance) {
+                    true => format!("{} has left the machine, and its volume follows", instance.name),
+                    false => format!("{} is back", instance.name),
+                };
+                if draft.note(&instance, Note::Clear) {
+                    draft.event_on_success(instance.name, false, "InstanceBack", message);
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Returns whether the instance has a network volume and its pod has left the last recorded machine.
+fn has_left(draft: &Draft, instance: &Instance) -> bool {
+    let before = instance.claim.and_then(|claim| claim.host.as_ref()).map(|host| host.name.as_str());
+    let now = instance.pod.and_then(|pod| pod.machine.as_deref());
+    pinned(draft.observed, instance) == Some(false) && before != now
+}
+
+/// Returns the kind of evidence that the instance's data is lost, once its grace period has elapsed.
+pub fn lost(draft: &mut Draft, instance: &Instance) -> Option<Kind> {
+    due(draft, instance, Remedy::Replace)
+}
+
+/// Returns the kind of evidence that calls for `remedy`, once its grace period has elapsed. Records a deferral during
+/// the grace period.
+pub fn due(draft: &mut Draft, instance: &Instance, remedy: Remedy) -> Option<Kind> {
+    let kind = draft.evidence.get(instance.name).filter(|found| found.remedy == remedy)?.kind;
+    let Some(claim) = instance.claim else {
+        // Without a PVC there is nowhere to record a grace period, and no data that could come back.
+        return Some(kind);
+    };
+    let suspect = claim.suspect.as_ref().filter(|suspect| suspect.why == kind.word());
+    let grace = kind.grace(&draft.spec.failure_policy);
+    let Some(suspect) = suspect else { return (grace.0 == 0).then_some(kind) };
+    if draft.has_elapsed(suspect.since, grace) {
+        return Some(kind);
+    }
+    let message = match remedy {
+        Remedy::Replace => format!("{} counts as lost only after a grace period of {grace}", instance.name),
+        Remedy::Free => format!("pod {} is force-deleted after a grace period of {grace}", instance.name),
+    };
+    draft.defer(instance.name, Reason::Grace, message);
+    None
+}
+
+/// Advances the replacements in progress and starts new replacements.
+pub fn advance(draft: &mut Draft) {
+    let under_way: Vec<(Instance, &str)> =
+        draft.instances.replacements().map(|(new, old)| (new.clone(), old)).collect();
+    for (new, old) in under_way {
+        match (new.role, draft.instances.get(old).cloned()) {
+            (Role::Replacement, Some(old)) => before_commit(draft, &new, &old),
+            _ => after_commit(draft, &new, old),
+        }
+    }
+    for instance in draft.select(|it| it.role == Role::Member && draft.evidence.contains_key(it.name)) {
+        begin(draft, &instance);
+    }
+}
+
+fn begin(draft: &mut Draft, old: &Instance) {
+    // The instance already has a replacement. In a void creation attempt there is no data to take over, so continue.
+    if draft.instances.successor(old.name).is_some() && !draft.is_discardable {
+        return;
+    }
+    let Some(kind) = lost(draft, old) else { return };
+    if !may_hold_data(draft, old) {
+        abandon(draft, old, "it was lost before it held data");
+        return;
+    }
+    let requested = kind == Kind::Requested;
+    if may_replace(draft, old, gates::mode(draft.spec, requested), requested) {
+        make(draft, old, kind.word());
+    }
+}
+
+/// Checks the gates of a replacement, starting with `mode`. `requested` is true if the user asked for it.
+fn may_replace(draft: &mut Draft, old: &Instance, mode: gates::Gate, requested: bool) -> bool {
+    let (observed, spec) = (draft.observed, draft.spec);
+    let advice = "or annotate the claims of the lost instances with sarsen.dev/replace=true";
+    let infrastructure = gates::infrastructure(spec, &draft.instances, requested);
+    let gates = [
+        mode,
+        gates::database(observed).map(drop),
+        gates::zone(observed, spec, old.group),
+        infrastructure.map_err(|(reason, message)| (reason, format!("{message}, {advice}"))),
+        gates::concurrency(spec, observed.database.as_ref(), &draft.instances, old),
+        keeps_quorum(draft, old),
+    ];
+    draft.may(old.name, gates)
+}
+
+/// Plans a new instance to replace `old`.
+pub fn make(draft: &mut Draft, old: &Instance, why: &str) {
+    let instance = super::scale::next_name(draft, old.group);
+    let message = format!("creating {instance} to replace {} ({why})", old.name);
+    let replaces = Some((old.name.into(), why.into()));
+    if draft.act(Action::CreateClaim { instance, group: old.group.into(), replaces }) {
+        draft.event_on_success(old.name, why != storage::GROWTH, "ReplacementStarted", message);
+    }
+}
+
+/// Returns whether the instance is in the placement and may hold data. Assumes that it does if the database is
+/// unreachable, unless the creation attempt is void.
+pub fn may_hold_data(draft: &Draft, instance: &Instance) -> bool {
+    !draft.is_discardable && (draft.observed.database.is_none() || instance.is_placed())
+}
+
+/// Marks an instance that holds no client data for deletion.
+pub fn abandon(draft: &mut Draft, instance: &Instance, why: &str) {
+    if draft.note(instance, Note::Leave(Leaving::Abandoned)) {
+        draft.event_on_success(
+            instance.name,
+            false,
+            "InstanceAbandoned",
+            format!("removing {}: {why}", instance.name),
+        );
+    }
+}
+
+/// Checks that every shard keeps a majority without `old`. A reachable instance always passes, because it is drained
+/// before it is removed.
+pub fn keeps_quorum(draft: &Draft, old: &Instance) -> gates::Gate {
+    let (Some(database), Some((id, _))) = (&draft.observed.database, old.node) else { return Ok(()) };
+    if old.is_up() {
+        return Ok(());
+    }
+    gates::quorum(database, &BTreeSet::from([id]))
+}
+
+fn before_commit(draft: &mut Draft, new: &Instance, old: &Instance) {
+    let is_growth = new.replaces().is_some_and(|replaces| replaces.why == storage::GROWTH);
+    let planned = is_growth && storage::is_small(draft.spec, old);
+    let evidence = draft.evidence.get(old.name).cloned();
+    let is_committed = new.is_placed();
+    if new.node.is_some_and(|(_, node)| node.state == NodeState::Draining) {
+        abandon(draft, new, "the replacement job was cancelled");
+        return;
+    }
+    if lost(draft, new).is_some() {
+        abandon(draft, new, "it was lost before the replacement was committed");
+        return;
+    }
+    // The new instance may have taken the machine that the old instance needs in order to come back.
+    let machine = new.pod.and_then(|pod| pod.machine.as_deref());
+    let is_in_the_way = machine.is_some()
+        && machine == draft.instances.machine(old)
+        && old.pod.is_some_and(|pod| pod.unschedulable.is_some());
+    if evidence.is_none() && !planned && !is_committed && (old.is_up() || is_in_the_way) {
+        let why = if is_growth { "is large enough" } else { "is back" };
+        abandon(draft, new, &format!("{} {why}", old.name));
+        return;
+    }
+    let Some((new_id, newcomer)) = new.node else {
+        let message = trouble(draft.observed, new)
+            .unwrap_or_else(|| format!("{} has not joined the database yet", new.name));
+        let unschedulable = new.pod.is_some_and(|pod| pod.unschedulable.is_some());
+        draft.defer(old.name, if unschedulable { Reason::NoCapacity } else { Reason::Starting }, message);
+        if unschedulable {
+            vacate(draft, old);
+        }
+        return;
+    };
+    if newcomer.health != Health::Up {
+        draft.defer(old.name, Reason::Starting, format!("the other nodes cannot reach {} yet", new.name));
+        return;
+    }
+    let Some((old_id, node)) = old.node.filter(|(_, node)| node.state != NodeState::Standby) else {
+        // The old instance never held shards, so drop it. The new instance then becomes an ordinary member.
+        abandon(draft, old, "it never held data, and its replacement has joined");
+        return;
+    };
+    let is_down = node.health == Health::Down;
+    // A planned replacement drains a live instance. An unreachable instance may return until it counts as lost.
+    let is_due = (planned && !is_down) || lost(draft, old).is_some();
+    // Nothing needs to be done while a reachable old instance is being drained.
+    if (is_committed && !is_down) || !is_due || node.health == Health::Suspect || draft.is_disruptive() {
+        return;
+    }
+    let requested = evidence.is_some_and(|evidence| evidence.kind == Kind::Requested);
+    let mode = if planned && !is_down { Ok(()) } else { gates::mode(draft.spec, requested) };
+    if !may_replace(draft, old, mode, requested) {
+        return;
+    }
+    let epoch = draft.observed.database.as_ref().map_or(0, |database| database.epoch);
+    let request = Request::Replace { old: old_id.into(), new: new_id.into(), lost: is_down, epoch };
+    if draft.act(Action::Admin(request)) {
+        let message = format!("{} has replaced {} in the placement", new.name, old.name);
+        draft.event_on_success(old.name, false, "ReplacementCommitted", message);
+    }
+}
+
+/// Deletes the pod of a lost instance whose machine works. Only one pod runs on a machine, so the dead pod may be all
+/// that keeps its replacement from being scheduled.
+fn vacate(draft: &mut Draft, old: &Instance) {
+    let is_dead = old.pod.is_some_and(|pod| pod.trouble.is_some() && !pod.deleting);
+    // A PVC that is being deleted would disappear with the pod.
+    let is_doomed = old.claim.is_some_and(|claim| claim.deleting);
+    if !is_dead || is_doomed || draft.instances.machine_is_away(old) || !is_dispensable(draft, old) {
+        return;
+    }
+    if lost(draft, old).is_none() || draft.is_disruptive() {
+        return;
+    }
+    if old.claim.is_some_and(|claim| !claim.vacated) {
+        draft.note(old, Note::Vacate);
+    } else if draft.delete_pod(old, Deletion::Graceful, "its replacement needs the machine") {
+        let message =
+            format!("deleting the pod of lost instance {}: its replacement needs the machine", old.name);
+        draft.event_on_success(old.name, false, "MachineVacated", message);
+    }
+}
+
+/// Returns whether the instance's pod stays deleted. It is recreated if the database may need it after all.
+pub fn stays_vacated(draft: &Draft, old: &Instance) -> bool {
+    old.claim.is_some_and(|claim| claim.vacated)
+        && draft.evidence.contains_key(old.name)
+        && draft.instances.successor(old.name).is_some()
+        && is_dispensable(draft, old)
+}
+
+/// Returns whether the instance is down, and the database works without it.
+fn is_dispensable(draft: &Draft, old: &Instance) -> bool {
+    old.is_down() && gates::database(draft.observed).is_ok() && keeps_quorum(draft, old).is_ok()
+}
+
+fn after_commit(draft: &mut Draft, new: &Instance, old: &str) {
+    let Some(database) = &draft.observed.database else { return };
+    let Some((id, node)) = new.node else {
+        // The old instance was removed some other way, so the new instance becomes an ordinary member.
+        draft.note(new, Note::Settle);
+        return;
+    };
+    let is_filled = node.state == NodeState::Up && database.is_filled(id);
+    if !is_filled || !new.is_healthy() || draft.evidence.contains_key(new.name) {
+        return;
+    }
+    let seconds = new.replaces().map_or(0, |replaces| (draft.observed.now - replaces.since) / 1000);
+    if draft.note(new, Note::Settle) {
+        let message = format!("{} has all the data of {old}; the replacement took {seconds} s", new.name);
+        draft.event_on_success(old, false, "ReplacementCompleted", message);
+    }
+}

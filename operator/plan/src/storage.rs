@@ -1,0 +1,106 @@
+//! Grows volumes: in place if the storage class allows expansion, otherwise by replacing instances one at a time.
+//!
+//! A size or class that no volume could be found for can be taken back: the PVCs that still wait for one are dropped.
+
+use super::action::{Action, Reason};
+use super::draft::Draft;
+use super::gates;
+use super::instances::{Instance, Instances, Role};
+use super::observed::{Claim, ClaimPhase, Class, Observed};
+use super::quantity::bytes;
+use operator_resources::ClusterSpec;
+
+/// The replacement reason for an instance whose volume is too small.
+pub const GROWTH: &str = "StorageGrowth";
+
+/// Returns the PVC's storage class, or `None` if it has no class or the class is unknown.
+fn class(observed: &Observed, claim: &Claim) -> Option<Class> {
+    let classes = observed.classes.as_ref()?;
+    match &claim.class {
+        Some(name) => classes.get(name).copied(),
+        None => classes.values().find(|class| class.is_default).copied(),
+    }
+}
+
+/// Returns whether the instance's volume is smaller than the spec, and no larger one has been requested.
+pub fn is_small(spec: &ClusterSpec, instance: &Instance) -> bool {
+    let wanted = bytes(&spec.storage_of(instance.group).size).unwrap_or(0);
+    instance.claim.is_some_and(|claim| claim.requested.max(claim.capacity) < wanted)
+}
+
+/// Returns the lowest size in bytes that the spec may give the group, or 0 if none of its volumes is in use. That is the
+/// size of the smallest volume, so a growth that has reached only some volumes can be taken back.
+pub fn size_min(spec: &ClusterSpec, instances: &Instances, group: &str) -> u64 {
+    let smallest = |group: &str| {
+        let there = instances.all.values().filter(|it| it.group == group && it.role != Role::Retired);
+        let used = there.filter_map(|instance| instance.claim).filter(|claim| claim.is_used());
+        used.map(|it| if it.capacity == 0 { it.requested } else { it.requested.min(it.capacity) }).min()
+    };
+    let Some(own) = smallest(group) else { return 0 };
+    if spec.group(group).is_some_and(|group| group.storage.is_some()) {
+        return own;
+    }
+    // These groups share one size.
+    let sharing = spec.groups.iter().filter(|other| other.storage.is_none());
+    sharing.filter_map(|other| smallest(&other.name)).fold(own, u64::min)
+}
+
+/// Returns whether the PVC is unbound and unused, and requests another size or class than the spec. Such a request
+/// cannot be changed.
+fn is_superseded(draft: &Draft, claim: &Claim) -> bool {
+    let storage = draft.spec.storage_of(&claim.group);
+    let has_other_class = match (&storage.storage_class_name, &claim.class, &draft.observed.classes) {
+        (Some(wanted), class, _) => class.as_ref() != Some(wanted),
+        (None, Some(class), Some(classes)) => !classes.contains_key(class),
+        (None, ..) => false,
+    };
+    let is_waiting = claim.phase == ClaimPhase::Pending && !claim.is_used();
+    is_waiting && (has_other_class || bytes(&storage.size) != Some(claim.requested))
+}
+
+/// Expands PVCs that are too small, or replaces their instances.
+pub fn advance(draft: &mut Draft) {
+    for instance in draft.select(|instance| matches!(instance.role, Role::Member | Role::Replacement)) {
+        let Some(claim) = instance.claim else { continue };
+        if instance.node.is_none() && is_superseded(draft, claim) {
+            super::replace::abandon(draft, &instance, "its claim is unbound, and spec.storage has changed");
+            continue;
+        }
+        let wanted = bytes(&draft.spec.storage_of(instance.group).size).unwrap_or(0);
+        // Kubernetes allows lowering a request that it could not fulfil, if it stays above the actual size.
+        let is_excessive = (1..wanted).contains(&claim.capacity) && wanted < claim.requested;
+        if !is_small(draft.spec, &instance) && !is_excessive {
+            continue;
+        }
+        // If the class is unknown, try to expand and let the API server decide.
+        let expands = class(draft.observed, claim).is_none_or(|class| class.expands);
+        if expands && claim.phase == ClaimPhase::Bound {
+            draft.act(Action::ExpandClaim { instance: instance.name.into(), uid: claim.uid.clone() });
+        } else if !expands && instance.role == Role::Member {
+            replace(draft, &instance);
+        }
+    }
+}
+
+fn replace(draft: &mut Draft, old: &Instance) {
+    if draft.instances.replacements().next().is_some()
+        || draft.is_disruptive()
+        || draft.made().next().is_some()
+    {
+        return;
+    }
+    if !draft.evidence.is_empty() {
+        draft.defer(
+            old.name,
+            Reason::Busy,
+            "an instance may be lost; volumes are enlarged after it returns or is replaced",
+        );
+        return;
+    }
+    let Some((id, _)) = old.node else { return };
+    let gate = gates::database(draft.observed)
+        .and_then(|database| gates::settled(database, id).and(gates::quorum(database, &[id].into())));
+    if draft.may(old.name, [gate]) {
+        super::replace::make(draft, old, GROWTH);
+    }
+}
