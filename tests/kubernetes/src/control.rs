@@ -134,7 +134,7 @@ impl ControlPlane {
         ]);
         command.args(["--service-account-issuer", "https://kubernetes.default.svc"]);
         command.args(["--token-auth-file", "tokens.csv", "--authorization-mode", "RBAC"]);
-        command.args(["--service-cluster-ip-range", "10.96.0.0/16", "--allow-privileged"]);
+        command.args(["--service-cluster-ip-range", "10.96.0.0/16,fd00:10:96::/112", "--allow-privileged"]);
         command.args(["--audit-policy-file", "audit.yaml", "--audit-log-path", "audit.log"]);
         let seconds = patience.toleration.as_secs();
         command.arg(format!("--default-not-ready-toleration-seconds={seconds}"));

@@ -1,8 +1,8 @@
 //! A stand-in for `kube-proxy`: a TCP proxy that balances connections over the ready pods of a Service.
 
-use super::nodes::Kubernetes;
 use super::nodes::shared::Shared;
 use super::nodes::world::is_condition_true;
+use super::nodes::{Kubernetes, authority};
 use kube::ResourceExt;
 use parking_lot::Mutex;
 use std::io;
@@ -41,7 +41,7 @@ impl Service {
                 let Some(ip) = pods.get(turn.fetch_add(1, Ordering::Relaxed) % pods.len().max(1)) else {
                     continue;
                 };
-                let pod = format!("{ip}:{port}");
+                let pod = authority(ip, port);
                 thread::spawn(move || connect(&client, &pod));
             }
         });

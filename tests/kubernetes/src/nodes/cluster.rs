@@ -48,7 +48,7 @@ pub struct Kubernetes {
 impl Kubernetes {
     /// Starts the cluster with its files under `dir`, and returns when all nodes are ready.
     pub fn start(dir: &Path, parameters: Parameters) -> Kubernetes {
-        let network = Network::new();
+        let network = Network::new(parameters.families);
         let control = ControlPlane::start(&dir.join("control"), GATEWAY, parameters.timeouts());
         let hosts = hosts(dir, &parameters);
         for host in &hosts {

@@ -205,6 +205,16 @@ impl Kubernetes {
         run(&format!("rm -r {}", folder.display()));
     }
 
+    /// Copies a claim's volume while its pod is suspended, as a snapshot does. Returns the directory of the copy.
+    pub fn snapshot(&self, namespace: &str, pod: &str, claim: &str) -> PathBuf {
+        let folder = self.folder(namespace, claim);
+        let copy = folder.with_extension("copy");
+        self.freeze(namespace, pod, true);
+        run(&format!("cp -a {} {}", folder.display(), copy.display()));
+        self.freeze(namespace, pod, false);
+        copy
+    }
+
     /// Kills two pods and swaps the contents of their volumes before they can restart.
     pub fn swap(&self, namespace: &str, pods: [&str; 2], claims: [&str; 2]) {
         let folders = claims.map(|claim| self.folder(namespace, claim));

@@ -177,14 +177,15 @@ impl Agent {
     /// Fetches a pod's ConfigMaps and Secrets, and prepares its volumes.
     async fn resolve(&self, pod: &Pod) -> Result<Facts, Obstacle> {
         let host_ip = self.shared.machines.lock().hosts[self.index].ip();
-        let mut facts = Facts { host_ip, api: self.shared.api.clone(), ..Facts::default() };
+        let assigned_user = self.shared.parameters.assigned_user;
+        let mut facts = Facts { host_ip, api: self.shared.api.clone(), assigned_user, ..Facts::default() };
         let world = self.shared.world.snapshot();
         let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
         for volume in volumes.clone() {
             let Some(claim) = &volume.persistent_volume_claim else { continue };
             let (name, folder) = self.persistent(pod, &claim.claim_name, &world)?;
             let group = pod.spec.as_ref().and_then(|spec| spec.security_context.as_ref()?.fs_group);
-            give(&folder, group)?;
+            give(&folder, group.or(assigned_user))?;
             facts.folders.insert(volume.name.clone(), folder);
             facts.mounted.insert(name);
         }

@@ -24,6 +24,8 @@ pub struct Facts {
     pub host_ip: String,
     /// Host and port of the API server.
     pub api: (String, u16),
+    /// The user and volume group ID of a pod that sets none.
+    pub assigned_user: Option<i64>,
 }
 
 /// The reason and message with which a container's status explains a failure to start.
@@ -132,7 +134,7 @@ pub fn launch(
     let spec = pod.spec.clone().unwrap_or_default();
     let of_pod = spec.security_context.unwrap_or_default();
     let own = container.security_context.clone().unwrap_or_default();
-    let user = own.run_as_user.or(of_pod.run_as_user).unwrap_or(0);
+    let user = own.run_as_user.or(of_pod.run_as_user).or(facts.assigned_user).unwrap_or(0);
     if user == 0 && own.run_as_non_root.or(of_pod.run_as_non_root) == Some(true) {
         return Err(config_error("container has runAsNonRoot and image will run as root".into()));
     }
@@ -142,7 +144,11 @@ pub fn launch(
         environment,
         mounts,
         is_read_only: own.read_only_root_filesystem == Some(true),
-        user: (user, own.run_as_group.or(of_pod.run_as_group).unwrap_or(0), of_pod.fs_group),
+        user: (
+            user,
+            own.run_as_group.or(of_pod.run_as_group).unwrap_or(0),
+            of_pod.fs_group.or(facts.assigned_user),
+        ),
         hostname: spec.hostname.unwrap_or_else(|| pod.name_any()),
     })
 }

@@ -1,5 +1,6 @@
 //! The size and timeouts of a test cluster.
 
+use super::network::Families;
 use crate::control::Timeouts;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -17,6 +18,10 @@ pub struct Parameters {
     pub memory: String,
     /// The binary for each image name. Pulling any other image fails.
     pub images: BTreeMap<String, PathBuf>,
+    /// The IP families of the pod network.
+    pub families: Families,
+    /// The user and volume group ID of a pod that sets none, as OpenShift assigns it.
+    pub assigned_user: Option<i64>,
     /// Maximum interval between passes of a loop, and therefore between checks of the processes.
     pub tick: Duration,
     /// Interval between node lease renewals (10 s).
@@ -50,6 +55,8 @@ impl Default for Parameters {
             cpu: "4".into(),
             memory: "8Gi".into(),
             images: BTreeMap::new(),
+            families: Families::Ipv4,
+            assigned_user: None,
             tick: Duration::from_millis(100),
             lease_interval: Duration::from_millis(500),
             node_grace: Duration::from_secs(3),

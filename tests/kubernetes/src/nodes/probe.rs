@@ -84,7 +84,7 @@ pub fn target(get: &HTTPGetAction, container: &Container, ip: &str) -> Option<(S
         }
     };
     let host = get.host.as_deref().unwrap_or(ip);
-    Some((format!("{host}:{port}"), get.path.clone().unwrap_or_else(|| "/".into())))
+    Some((super::authority(host, port), get.path.clone().unwrap_or_else(|| "/".into())))
 }
 
 /// Sends a GET request and returns the status code, or an error message if no response completes within `bound`.

@@ -177,6 +177,8 @@ impl Record {
 
     /// Simulates a power loss: kills all processes and records their exit reason as unknown.
     pub fn lose_power(&mut self, now: Timestamp) {
+        // The kubelet mounts the volumes again after the reboot.
+        self.facts = None;
         // Restart the pod after the reboot, unless it was already reported as failed.
         if !self.has_failed() {
             (self.ending, self.termination, self.sent) = (None, None, None);

@@ -99,7 +99,7 @@ fn status(record: &Record, host_ip: &str, clock: Timestamp) -> Value {
     }
     if let Some(sandbox) = &record.sandbox {
         status["podIP"] = json!(sandbox.ip);
-        status["podIPs"] = json!([{"ip": sandbox.ip}]);
+        status["podIPs"] = sandbox.ips.iter().map(|ip| json!({"ip": ip})).collect();
     }
     status
 }

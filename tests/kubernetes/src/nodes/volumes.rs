@@ -15,7 +15,7 @@ use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolume, PersistentVo
 use k8s_openapi::api::storage::v1::VolumeAttachment;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::ResourceExt;
-use operator::plan::thousandths;
+use operator::plan::{bytes, thousandths};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
@@ -27,6 +27,9 @@ pub const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
 pub const LOCAL: &str = "local.nodes.test";
 /// The provisioner of network volumes, which any host can attach.
 pub const NETWORK: &str = "network.nodes.test";
+
+/// Size of the largest volume that can be provisioned.
+const BYTES_MAX: u64 = 500 << 30;
 
 /// An action for the volume controller to execute.
 #[derive(Clone, Debug)]
@@ -113,6 +116,7 @@ impl Volumes {
             }
             (None, Some(_)) => None,
             (None, None) if claim.metadata.deletion_timestamp.is_some() => None,
+            (None, None) if requested(claim).and_then(bytes) > Some(BYTES_MAX) => None,
             (None, None) => {
                 let class = world.class(claim)?;
                 if ![LOCAL, NETWORK].contains(&class.provisioner.as_str()) {

@@ -9,12 +9,12 @@ const SAMPLE: &str = include_str!("../../../../operator/deploy/sample.yaml");
 
 impl Case {
     /// Runs kubectl, and masks the parts of its output that vary between runs.
-    fn kubectl(&self, line: &str, input: &str) -> (bool, String) {
+    pub fn kubectl(&self, line: &str, input: &str) -> (bool, String) {
         let (succeeded, text) = kubectl(&self.dir.path().join("kubeconfig"), line, input);
         (succeeded, mask_variable_parts(&text))
     }
 
-    fn done(&self, line: &str, input: &str) -> String {
+    pub fn done(&self, line: &str, input: &str) -> String {
         let (succeeded, text) = self.kubectl(line, input);
         assert!(succeeded, "kubectl {line}: {text}");
         text

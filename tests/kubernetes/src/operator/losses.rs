@@ -315,3 +315,48 @@ fn a_loss_in_the_middle_of_a_rolling_change_is_replaced_and_the_change_goes_on()
         assert_eq!(image.as_deref(), Some("sarsen:2"), "{name}");
     }
 }
+
+#[test]
+#[ignore = "needs root and kube-apiserver"]
+fn a_machine_that_reboots_without_the_folder_of_its_volume_is_replaced() {
+    if !inside() {
+        return;
+    }
+    // The reboot must be shorter than the time after which Kubernetes evicts the pod.
+    let case = Case::ready(Parameters { toleration: HEALED, ..Parameters::default() }, small_spec());
+    case.under_load(|loads| {
+        await_more_writes(loads, 5);
+        let (machine, uid) = (case.machine("db-b-1"), case.uids()["db-b-1"].clone());
+        // Hold the replacement, to see the pod that shows the loss.
+        case.change(json!({"failurePolicy": {"mode": "Manual"}}));
+        case.kubernetes.lose(&machine, Disk::Kept);
+        case.kubernetes.remove_folder(NAMESPACE, "data-db-b-1");
+        case.kubernetes.restore(&machine);
+        case.await_status("the volume to be named", |status| {
+            message(status, "Degraded").starts_with("its volume is not on the machine: MountVolume")
+        });
+        let pod = case.object("Pod", "db-b-1");
+        assert_eq!(pod["metadata"]["uid"], uid);
+        assert_eq!(pod["status"]["containerStatuses"][0]["state"]["terminated"]["exitCode"], 255);
+        case.change(json!({"failurePolicy": {"mode": "Automatic"}}));
+        case.await_replaced("db-b-1");
+        await_more_writes(loads, 5);
+    });
+}
+
+#[test]
+#[ignore = "needs root and kube-apiserver"]
+fn a_machine_that_is_rebuilt_under_its_name_needs_no_spare() {
+    if !inside() {
+        return;
+    }
+    let zones = ["a", "b", "c"].map(|zone| (zone.to_owned(), 1)).to_vec();
+    let case = Case::ready(Parameters { zones, ..Parameters::default() }, small_spec());
+    case.under_load(|loads| {
+        await_more_writes(loads, 5);
+        case.kubernetes.replace_machine("b1");
+        case.report("machine rebuilt, no spare", case.await_replaced("db-b-1"));
+        await_more_writes(loads, 5);
+    });
+    assert_eq!(case.machine("db-b-2"), "b1");
+}

@@ -276,14 +276,15 @@ fn many_databases_at_rest_cost_next_to_nothing() {
     let client = control.client("many-test");
     let token = runtime.block_on(async {
         create_nodes(&client).await?;
-        install(&client).await?;
-        token(&client).await
+        install(&client, NAMESPACE).await?;
+        token(&client, NAMESPACE).await
     });
     let fleet = Arc::new(Fleet::default());
     runtime.spawn(serve(fleet.clone()));
     runtime.spawn(provide(client.clone()));
     runtime.spawn(run_pods(client.clone(), fleet.clone()));
-    let (operator, metrics) = start_operator(&control, &token.expect("the API server takes it"), dir.path());
+    let (operator, metrics) =
+        start_operator(&control, &token.expect("the API server takes it"), dir.path(), NAMESPACE);
 
     let kind = ApiResource::from_gvk(&GroupVersionKind::gvk("sarsen.dev", "v1alpha1", "SarsenCluster"));
     let clusters: Api<DynamicObject> = Api::namespaced_with(client, NAMESPACE, &kind);
@@ -351,6 +352,9 @@ fn many_databases_at_rest_cost_next_to_nothing() {
     assert!(node_requests <= (reconciles + wanted) * NODE_REQUESTS_MAX, "too many requests to nodes");
     requests.retain(|request| request.resource != "leases.coordination.k8s.io" && request.verb != "watch");
     assert!(!requests.iter().any(Request::is_write), "an idle operator writes: {requests:?}");
+    // The operator may not watch Secrets, so each reconcile checks that the join token still exists.
+    let tokens = requests.extract_if(.., |request| request.name.ends_with("-join-token")).count();
+    assert!(tokens as u64 <= reconciles + wanted, "too many reads of Secrets: {tokens}");
     let probes = elapsed.as_secs() / PROBE_INTERVAL.as_secs() + 1;
     assert!(requests.len() as u64 <= probes * PROBE_REQUESTS, "too many reads: {requests:?}");
     assert!(operator.memory() < MEMORY_MAX.0 + MEMORY_MAX.1 * wanted, "too much memory");

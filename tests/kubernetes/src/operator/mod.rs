@@ -11,18 +11,22 @@ mod kubectl;
 mod losses;
 mod many;
 mod networks;
+mod objects;
 mod others;
+mod platforms;
 mod plugin;
 mod refusals;
+mod restores;
 mod rollouts;
 mod scale;
 mod security;
 mod specs;
+mod templates;
 mod tsbench;
 mod watching;
 
 use crate::control::{ControlPlane, Request};
-use crate::nodes::{Kubernetes, Parameters};
+use crate::nodes::{Kubernetes, Parameters, authority};
 use crate::service::Service;
 use k8s_openapi::api::authentication::v1::TokenRequest;
 use k8s_openapi::api::core::v1::{Event, PersistentVolumeClaim, Pod, ServiceAccount};
@@ -73,11 +77,29 @@ impl Case {
         case
     }
 
+    /// Returns a ready database with one node and one spare machine in each of three zones.
+    fn small() -> Case {
+        Case::ready(Parameters::default(), small_spec())
+    }
+
+    fn ready(parameters: Parameters, spec: Value) -> Case {
+        let case = Case::on(parameters);
+        case.create(NAME, spec);
+        case.await_ready();
+        case
+    }
+
     /// Starts the machines and the operator, without a database.
     fn on(parameters: Parameters) -> Case {
         let dir = tempfile::tempdir().expect("a temporary folder can be made");
         tests::namespaces::run(&format!("chmod 755 {}", dir.path().display()));
-        let images = ["sarsen:1", "sarsen:2"].map(|image| (image.to_owned(), binary())).into();
+        // This image passes the operator's check, and crashes as a server.
+        let crashing = dir.path().join("crashing");
+        std::fs::write(&crashing, "#!/bin/sh\n[ $1 = check ] || { echo 'error: a bug' >&2; exit 1; }\n")
+            .expect("a file");
+        tests::namespaces::run(&format!("chmod 755 {}", crashing.display()));
+        let images = [("sarsen:1", binary()), ("sarsen:2", binary()), ("sarsen:crashing", crashing)];
+        let images = images.map(|(image, program)| (image.to_owned(), program)).into();
         let kubernetes = Kubernetes::start(dir.path(), Parameters { images, ..parameters });
         let service = Service::start(&kubernetes, ("sarsen.dev/cluster", NAME), 7420);
         let case = Case { operator: Mutex::new(None), service, kubernetes, began: Instant::now(), dir };
@@ -90,13 +112,14 @@ impl Case {
     /// Applies the operator's manifests, except its Deployment.
     fn install(&self) {
         let client = self.kubernetes.client();
-        self.kubernetes.must(async move { install(&client).await });
+        self.kubernetes.must(async move { install(&client, NAMESPACE).await });
     }
 
     fn start_operator(&self) {
         let client = self.kubernetes.client();
-        let token = self.kubernetes.must(async move { token(&client).await });
-        *self.operator.lock() = Some(start_operator(&self.kubernetes.control, &token, self.dir.path()).0);
+        let token = self.kubernetes.must(async move { token(&client, NAMESPACE).await });
+        *self.operator.lock() =
+            Some(start_operator(&self.kubernetes.control, &token, self.dir.path(), NAMESPACE).0);
     }
 
     /// Kills the operator and starts a new process.
@@ -230,7 +253,7 @@ impl Case {
         };
         let pods = self.pods();
         let ips = pods.values().filter(ready).filter_map(|pod| pod.status.as_ref()?.pod_ip.clone());
-        ips.map(|ip| Client::at(&format!("{ip}:7420"))).collect()
+        ips.map(|ip| Client::at(&authority(&ip, 7420))).collect()
     }
 
     /// Writes and reads through the Service while `disturb` runs. Then checks that all replicas are equal and that
@@ -357,6 +380,42 @@ impl Case {
         }
     }
 
+    /// Returns the API of a kind that the operator creates.
+    fn api(&self, kind: &str) -> Api<DynamicObject> {
+        Api::namespaced_with(self.kubernetes.client(), NAMESPACE, &operator::render::resource(kind))
+    }
+
+    /// Returns an object as JSON, or null if it does not exist.
+    fn object(&self, kind: &str, name: &str) -> Value {
+        json!(self.kubernetes.must(self.api(kind).get_opt(name)))
+    }
+
+    /// Applies a merge patch to an object.
+    fn edit(&self, kind: &str, name: &str, patch: Value) {
+        self.kubernetes.must(self.api(kind).patch(name, &PatchParams::default(), &Patch::Merge(patch)));
+    }
+
+    fn delete(&self, kind: &str, name: &str) {
+        self.kubernetes.must(self.api(kind).delete(name, &DeleteParams::default()));
+    }
+
+    /// Creates an object of any kind.
+    fn add(&self, object: &Value) {
+        self.done("create -f -", &object.to_string());
+    }
+
+    /// Waits until the field of an object at `pointer` is `wanted`.
+    fn await_field(&self, kind: &str, name: &str, pointer: &str, wanted: &Value) {
+        self.await_status(&format!("{pointer} of {kind} {name} to be {wanted}"), |_| {
+            self.object(kind, name).pointer(pointer).unwrap_or(&Value::Null) == wanted
+        });
+    }
+
+    /// Waits until the message of the `Ready` condition contains `text`.
+    fn await_cause(&self, text: &str) -> Value {
+        self.await_status(text, |status| message(status, "Ready").contains(text))
+    }
+
     /// Returns the UID of each pod by name.
     fn uids(&self) -> BTreeMap<String, String> {
         self.pods().into_iter().map(|(name, pod)| (name, pod.uid().unwrap_or_default())).collect()
@@ -373,20 +432,23 @@ impl Case {
         requests
     }
 
-    /// Returns the pods that the operator has deleted since the last `forget_requests`, in order.
+    /// Returns the database pods that the operator has deleted since the last `forget_requests`, in order.
     fn deleted_pods(&self) -> Vec<String> {
         let deletes = self
             .writes()
             .into_iter()
             .filter(|request| request.verb == "delete" && request.resource == "pods");
-        deletes.filter(|request| request.status < 300).map(|request| request.name).collect()
+        deletes
+            .filter(|request| request.status < 300 && !request.name.ends_with("-check"))
+            .map(|request| request.name)
+            .collect()
     }
 }
 
 /// Applies the operator's manifests (CRDs and RBAC), except its Deployment.
-async fn install(client: &kube::Client) -> Result<(), kube::Error> {
+async fn install(client: &kube::Client, namespace: &str) -> Result<(), kube::Error> {
     let output = Command::new(operator_binary())
-        .args(["manifests", "--namespace", NAMESPACE, "--cluster-scoped"])
+        .args(["manifests", "--namespace", namespace, "--cluster-scoped"])
         .output()
         .expect("the operator can be run");
     let text = String::from_utf8(output.stdout).expect("YAML is text");
@@ -407,22 +469,23 @@ async fn install(client: &kube::Client) -> Result<(), kube::Error> {
 }
 
 /// Requests a token for the operator's service account.
-async fn token(client: &kube::Client) -> Result<String, kube::Error> {
-    let accounts: Api<ServiceAccount> = Api::namespaced(client.clone(), NAMESPACE);
+async fn token(client: &kube::Client, namespace: &str) -> Result<String, kube::Error> {
+    let accounts: Api<ServiceAccount> = Api::namespaced(client.clone(), namespace);
     let request = TokenRequest::default();
     let answer = accounts.create_token_request("sarsen-operator", &PostParams::default(), &request).await?;
     Ok(answer.status.and_then(|status| status.token).expect("a token that was asked for"))
 }
 
 /// Starts an operator with the permissions of its installation. Returns the process and a client for its metrics.
-fn start_operator(control: &ControlPlane, token: &str, dir: &Path) -> (Process, Client) {
-    let kubeconfig = dir.join("operator.kubeconfig");
+fn start_operator(control: &ControlPlane, token: &str, dir: &Path, namespace: &str) -> (Process, Client) {
+    let kubeconfig = dir.join(format!("operator-{namespace}.kubeconfig"));
     control.kubeconfig_of(&kubeconfig, token);
     let mut command = Command::new(operator_binary());
     let port = free_port();
-    command.args(["run", "--namespace", NAMESPACE, "--listen", &format!("127.0.0.1:{port}")]);
+    command.args(["run", "--namespace", namespace, "--listen", &format!("127.0.0.1:{port}")]);
     command.env("KUBECONFIG", &kubeconfig);
-    let mut process = Process::start("sarsen-operator", &mut command, &dir.join("operator.log"));
+    let mut process =
+        Process::start("sarsen-operator", &mut command, &dir.join(format!("operator-{namespace}.log")));
     let client = Client::new(port);
     process.await_ready(|| client.is_ok("/healthz"));
     (process, client)
@@ -464,4 +527,11 @@ fn spec() -> Value {
         },
         "rollout": {"minReadySeconds": 1},
     })
+}
+
+/// Like [`spec`], with one node in each zone.
+fn small_spec() -> Value {
+    let mut spec = spec();
+    spec["groups"].as_array_mut().expect("groups").iter_mut().for_each(|group| group["nodes"] = 1.into());
+    spec
 }

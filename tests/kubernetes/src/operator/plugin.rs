@@ -7,7 +7,7 @@ use tests::process::plugin_binary;
 
 impl Case {
     /// Runs the plugin. Returns its stdout on success and its stderr on failure.
-    fn plugin(&self, line: &str) -> Result<String, String> {
+    pub fn plugin(&self, line: &str) -> Result<String, String> {
         let mut command = Command::new(plugin_binary());
         command
             .args(line.split(' '))
@@ -97,7 +97,12 @@ fn the_plugin_shows_status_replaces_an_instance_and_removes_a_finalizer() {
         api.create(&PostParams::default(), &settings).await?;
         api.delete("left", &DeleteParams::default()).await
     });
+    case.add(&json!({
+        "apiVersion": "sarsen.dev/v1alpha1", "kind": "SarsenDrill", "spec": {"cluster": "gone", "lose": "Node"},
+        "metadata": {"name": "running", "finalizers": ["sarsen.dev/drill"]},
+    }));
     case.plugin("remove-finalizer gone --yes").expect("the finalizer is taken off");
+    assert_eq!(case.done("get sarsendrill running -o jsonpath={.metadata.finalizers}", ""), "");
     assert!(
         case.kubernetes.must(async move { left.get_opt("left").await }).is_none(),
         "the settings are gone"

@@ -15,7 +15,7 @@ impl Case {
     }
 
     /// Evicts a pod and waits until it is recreated, which must happen even while other work is blocked.
-    fn await_repair(&self, name: &str) {
+    pub fn await_repair(&self, name: &str) {
         let before = self.uids();
         self.kubernetes.evict_for_memory(NAMESPACE, name);
         until(&format!("{name} to be recreated"), HEALED, || {

@@ -1,5 +1,5 @@
-//! Rolling updates: a new image or configuration reaches every pod, group by group, and a bad update stops at the first
-//! pod.
+//! Rolling updates: a new image or configuration reaches every pod, group by group, and a bad update stops before the
+//! first pod.
 
 use super::watching::Unavailability;
 use super::*;
@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use tests::namespaces::inside;
 
 impl Case {
-    fn image(&self, name: &str) -> String {
+    pub fn image(&self, name: &str) -> String {
         let pod = self.pods().remove(name);
         pod.and_then(|pod| pod.spec?.containers.first()?.image.clone()).unwrap_or_default()
     }
@@ -84,7 +84,7 @@ fn settings_and_an_image_reach_every_pod_group_by_group_under_load() {
 
 #[test]
 #[ignore = "needs root and kube-apiserver"]
-fn an_image_that_does_not_exist_stops_at_the_first_pod_and_a_better_one_goes_on() {
+fn an_image_that_does_not_exist_stops_before_the_first_pod_and_a_better_one_goes_on() {
     if !inside() {
         return;
     }
@@ -116,12 +116,9 @@ fn an_image_that_does_not_exist_stops_at_the_first_pod_and_a_better_one_goes_on(
             false => Err(format!("{:?}", case.events())),
         });
 
+        assert_eq!(case.uids(), pods, "no pod was taken down");
         case.change(json!({"image": "sarsen:2"}));
         case.await_changed("a better image to be everywhere", &pods);
-        assert_eq!(
-            case.deleted_pods(),
-            [&["db-a-1"], &ORDER[..]].concat(),
-            "the first one twice, the others once"
-        );
+        assert_eq!(case.deleted_pods(), ORDER, "each pod once");
     });
 }

@@ -42,10 +42,7 @@ fn a_database_is_protected_and_its_secrets_are_changed_under_load() {
     if !inside() {
         return;
     }
-    let mut small = spec();
-    small["groups"].as_array_mut().expect("groups").iter_mut().for_each(|group| group["nodes"] = 1.into());
-    let case = Case::with(small);
-    case.await_ready();
+    let case = Case::small();
 
     // No pod is touched while a Secret is missing or incomplete.
     let pods = case.uids();
