@@ -18,7 +18,7 @@ fn restored(mut object: Value, namespace: &str) -> Value {
     let mut annotations = old["annotations"].as_object().cloned().unwrap_or_default();
     annotations.retain(|key, _| !key.contains("kubernetes.io/"));
     object["metadata"] = json!({"name": old["name"], "namespace": namespace, "labels": old["labels"], "annotations": annotations});
-    object["status"] = Value::Null;
+    object.as_object_mut().expect("an object").remove("status");
     object
 }
 
