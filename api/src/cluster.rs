@@ -125,6 +125,11 @@ pub struct Member {
     /// The committed membership state. Older nodes report only `state`.
     pub member_state: Option<MemberState>,
     pub health: Health,
+    /// Whether the node is draining and has no copies left.
+    pub empty: bool,
+    /// Time since which the node has not responded, in Unix milliseconds. Absent while `health` is `up`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub down_since_ms: Option<u64>,
     /// Whether the node rejects writes.
     pub read_only: bool,
     /// Explanation of the state, if the node is not simply up.

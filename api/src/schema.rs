@@ -9,6 +9,7 @@ fn schema() -> String {
     let roots = [
         generator.subschema_for::<Cardinality>(),
         generator.subschema_for::<ClusterStatus>(),
+        generator.subschema_for::<Events>(),
         generator.subschema_for::<ExplainedPart>(),
         generator.subschema_for::<JobAnswer>(),
         generator.subschema_for::<Namespace>(),

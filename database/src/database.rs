@@ -1,5 +1,6 @@
 //! The open database, and the state of this node's copy of it.
 
+use crate::admin::History;
 use crate::latency::WriteLatencies;
 use crate::shortened::Shortening;
 use crate::workers::PanickedWork;
@@ -7,6 +8,7 @@ use crate::{Error, Resources, Settings};
 use cluster::node::{Node, Status};
 use cluster::view::View;
 use model::{Digest, Replica, Shard, TimeRange};
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use storage::{Cardinality, Engine, ScrubProgress, Stats, block};
@@ -19,6 +21,7 @@ pub struct Database {
     pub(crate) is_creating_too_fast: AtomicBool,
     pub(crate) latencies: WriteLatencies,
     pub(crate) shortening: Shortening,
+    pub(crate) history: Mutex<History>,
     pub(crate) panicked_work: Arc<PanickedWork>,
 }
 
@@ -26,6 +29,7 @@ impl Database {
     /// Combines a started cluster node with its engine. Writes become durable only while [`Workers`](crate::Workers) run.
     pub fn new(cluster: Arc<Node>, engine: Arc<Engine>, resources: Arc<Resources>) -> Arc<Database> {
         Arc::new(Database {
+            history: Mutex::new(History::new(cluster.view())),
             cluster,
             engine,
             resources,

@@ -28,6 +28,7 @@ impl Database {
                 () = db.follow_namespace(view.namespace()) => {}
                 () = db.limit_series_creation() => {}
                 () = db.report_latency() => {}
+                () = db.record_history() => {}
                 () = db.count_hidden_samples() => {}
             }
         })

@@ -62,6 +62,12 @@ pub fn state(peer: &Peer) -> &'static str {
     }
 }
 
+/// Returns whether a node has been drained of all its replicas.
+pub fn is_empty(view: &View, id: NodeId) -> bool {
+    view.nodes.get(&id).is_some_and(|peer| peer.state == NodeState::Draining)
+        && !view.placement.is_held_by(id)
+}
+
 /// The most severe problem of a node. The variants are ordered from most to least severe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Problem {
@@ -166,6 +172,9 @@ pub fn explain(view: &View, id: NodeId) -> Option<String> {
         (_, None) if open_nodes(view).contains(&id) => {
             "serves all data without credentials, unlike other nodes; restart it with `--web-config-file`"
                 .to_owned()
+        }
+        (_, None) if is_empty(view, id) => {
+            format!("holds no copies and can be stopped or removed; `sarsen cluster add {id}` fills it again")
         }
         (_, None) => return None,
     })

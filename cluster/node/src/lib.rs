@@ -174,16 +174,20 @@ impl Node {
         self.shared.ask_control(|token| Event::Read { token }).await.map(drop)
     }
 
+    /// Returns the progress of copying and jobs, as last reported by the leader.
+    pub fn outlook(&self) -> Arc<jobs::Outlook> {
+        self.shared.outlook.lock().clone()
+    }
+
     /// Returns the status of the cluster and of this node.
     pub fn status(&self) -> Status {
         let view = self.view();
         let (transport, queues) = self.shared.performer.traffic();
         let health = self.shared.health.lock().clone();
-        let outlook = self.shared.outlook.lock().clone();
         let repair = *self.data().repaired.lock();
         Status {
             health: health.nodes,
-            outlook,
+            outlook: self.outlook(),
             short_ms: self.shared.short_ms(),
             copies: health.copies,
             view,

@@ -126,7 +126,7 @@ impl Database {
         self.cluster.status()
     }
 
-    fn now_ms(&self) -> u64 {
+    pub(super) fn now_ms(&self) -> u64 {
         u64::try_from(self.engine.clock().now().0).unwrap_or(0)
     }
 }

@@ -3,7 +3,11 @@
 
 mod autopilot;
 mod deletion;
+mod events;
+mod history;
 mod jobs;
 mod node;
 mod retention;
 mod status;
+
+pub(crate) use history::History;

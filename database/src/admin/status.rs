@@ -9,9 +9,15 @@ use cluster::view::{Health, Peer, View};
 use model::Shard;
 use std::collections::BTreeMap;
 
+/// Upper bound of the normal delay between a node's last heartbeat and the moment its silence is noticed.
+const DETECTION_MS: u64 = 5_000;
+
 impl Database {
     pub fn cluster_status(&self) -> api::ClusterStatus {
-        cluster(&self.cluster.status(), &self.view())
+        let down_since_ms = |id, heartbeat_age_ms| {
+            down_since_ms(self.now_ms(), self.history.lock().silent_since_ms(id), heartbeat_age_ms)
+        };
+        cluster(&self.cluster.status(), &self.view(), &down_since_ms)
     }
 
     pub fn placement(&self) -> api::Placement {
@@ -19,14 +25,27 @@ impl Database {
     }
 }
 
-fn cluster(status: &Status, view: &View) -> api::ClusterStatus {
+/// Returns the time since which a node has not responded. This node's own observation is stable and therefore
+/// preferred, unless the last heartbeat shows that the silence began before this node started to observe.
+fn down_since_ms(now_ms: u64, observed_ms: Option<u64>, heartbeat_age_ms: Option<u64>) -> u64 {
+    let observed_ms = observed_ms.unwrap_or(now_ms);
+    let heartbeat_ms = heartbeat_age_ms.map(|age_ms| now_ms.saturating_sub(age_ms));
+    heartbeat_ms.filter(|at_ms| at_ms + DETECTION_MS < observed_ms).unwrap_or(observed_ms)
+}
+
+fn cluster(
+    status: &Status,
+    view: &View,
+    down_since_ms: &dyn Fn(NodeId, Option<u64>) -> u64,
+) -> api::ClusterStatus {
     let (safety, summary) = safety::assess(view);
     let safety::Shards { total, under_replicated, unavailable, moving, min_copies } = safety::shards(view);
     let mut copies = count_copies(view);
-    let nodes = view
-        .nodes
-        .iter()
-        .map(|(id, peer)| member(status, view, *id, peer, copies.remove(id).unwrap_or_default()));
+    let nodes = view.nodes.iter().map(|(id, peer)| {
+        let member = member(status, view, *id, peer, copies.remove(id).unwrap_or_default());
+        let down_since_ms = (peer.health != Health::Up).then(|| down_since_ms(*id, member.seen_ms_ago));
+        api::Member { down_since_ms, ..member }
+    });
     let gone = view.gone.iter().map(|(id, gone)| api::FormerMember {
         id: id.to_string(),
         address: gone.address.clone(),
@@ -81,6 +100,8 @@ fn member(status: &Status, view: &View, id: NodeId, peer: &Peer, copies: api::Co
             Health::Suspect => api::Health::Suspect,
             Health::Down => api::Health::Down,
         },
+        empty: safety::is_empty(view, id),
+        down_since_ms: None,
         read_only: peer.is_read_only,
         why: safety::explain(view, id),
         address: peer.address.clone(),
@@ -185,4 +206,18 @@ fn replica(replica: &Replica) -> api::Replica {
         ReplicaState::Arrived => api::ReplicaState::Arrived,
     };
     api::Replica { node: replica.node.to_string(), state }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_is_down_since_its_last_heartbeat_only_if_this_node_missed_the_failure() {
+        assert_eq!(down_since_ms(90_000, Some(60_000), Some(31_000)), 60_000);
+        assert_eq!(down_since_ms(90_000, Some(60_000), Some(80_000)), 10_000);
+        // A new leader counts the age of a heartbeat from its election.
+        assert_eq!(down_since_ms(90_000, Some(60_000), Some(2_000)), 60_000);
+        assert_eq!(down_since_ms(90_000, None, None), 90_000);
+    }
 }

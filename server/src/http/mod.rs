@@ -122,6 +122,7 @@ pub fn routes() -> Vec<(&'static str, Access, MethodRouter<Arc<App>>)> {
         ("/api/v1/status/walreplay", get(status::wal_replay)),
         ("/api/v1/status/node", get(status::node)),
         ("/api/v1/status/cluster", get(status::cluster)),
+        ("/api/v1/status/events", get(status::events)),
         ("/api/v1/status/placement", get(status::placement)),
         ("/api/v1/status/digests", read_only(status::digests)),
         ("/api/v1/status/cardinality", read(cardinality::cardinality)),

@@ -208,6 +208,11 @@ pub async fn cluster(State(app): State<Arc<App>>) -> Result<Response, ApiError> 
     Ok(answer(&app.database()?.cluster_status()))
 }
 
+/// `/api/v1/status/events`
+pub async fn events(State(app): State<Arc<App>>) -> Result<Response, ApiError> {
+    Ok(answer(&app.database()?.events()))
+}
+
 /// `/api/v1/status/placement`
 pub async fn placement(State(app): State<Arc<App>>) -> Result<Response, ApiError> {
     Ok(answer(&app.database()?.placement()))
