@@ -55,9 +55,12 @@ impl Workers {
         let maintain = every(panicked, MAINTENANCE_INTERVAL, "maintain", move || {
             db.engine
                 .set_size_limit(namespaces::size_limit(db.settings().retention_bytes, &db.cluster.view()));
-            let done = db.engine.maintain()?;
-            if done != storage::Maintained::default() {
-                tracing::info!(?done, "maintained");
+            let storage::Maintained { flushed, expired, .. } = db.engine.maintain()?;
+            if flushed > 0 {
+                tracing::info!(blocks = flushed, "flushed samples from memory to blocks");
+            }
+            if expired > 0 {
+                tracing::info!(blocks = expired, "removed expired blocks");
             }
             Ok(())
         });
@@ -68,7 +71,7 @@ impl Workers {
             let _ = rustix::process::setpriority_process(None, NICE);
             let done = compacting.compact(&mut || !ends.load(Relaxed))?;
             if done != storage::Compacted::default() {
-                tracing::info!(?done, "merged blocks");
+                tracing::info!(from = done.merged, into = done.written, bytes = done.bytes, "merged blocks");
             }
             Ok(())
         });

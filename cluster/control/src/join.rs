@@ -176,11 +176,15 @@ impl Controller {
         let Some(log) = self.joining.log.take() else { return };
         let identity = raft::Identity { member: number, ..self.file.identity() };
         if log.identity().is_some_and(|found| found != identity) {
-            return self.stop_for(Reason::Foreign, format!(
-                "the Raft log in cluster/raft belongs to {:?}, but this node joined as {identity:?}; remove the node \
+            return self.stop_for(
+                Reason::Foreign,
+                format!(
+                    "the Raft log in cluster/raft belongs to {}, but this node joined as {}; remove the node \
                  from the cluster and let it join with an empty data directory",
-                log.identity()
-            ));
+                    raft::Identity::describe(log.identity()),
+                    raft::Identity::describe(Some(identity))
+                ),
+            );
         }
         let opened = Member::open(log, self.options.raft);
         let (member, effects) = opened.unwrap_or_else(|| Member::join(identity, self.options.raft));

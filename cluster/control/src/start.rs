@@ -128,8 +128,9 @@ pub fn decide(
     });
     if !own_log {
         return foreign(format!(
-            "the Raft log in cluster/raft belongs to {logged:?}, but this node is {:?}; restore the data directory",
-            file.identity()
+            "the Raft log in cluster/raft belongs to {}, but this node is {}; restore the data directory",
+            crate::raft::Identity::describe(logged),
+            crate::raft::Identity::describe(Some(file.identity()))
         ));
     }
     let how = match (file.phase, logged) {

@@ -31,18 +31,18 @@ impl Background for Bootstrap {
     async fn report(shared: &Arc<Shared>, data: &Data, report: Report) {
         match report {
             Report::Filled(Filled { shard, since, blocks, bytes, missed, failure }) => {
-                match failure {
-                    None => tracing::info!(
-                        shard = shard.0,
-                        blocks,
-                        bytes,
-                        missed,
-                        "copied the blocks of a shard from peers"
-                    ),
-                    Some(why) => {
-                        tracing::warn!(shard = shard.0, blocks, bytes, %why, "cannot copy the blocks of a shard; \
-                             fetching its rows instead")
-                    }
+                tracing::debug!(
+                    shard = shard.0,
+                    blocks,
+                    bytes,
+                    missed,
+                    failure = failure.as_deref(),
+                    "finished copying the blocks of a shard"
+                );
+                // One cause usually affects many shards, so only a new cause is logged.
+                let previous = std::mem::replace(&mut *shared.fill_failure.lock(), failure.clone());
+                if let Some(why) = failure.filter(|why| previous.as_ref() != Some(why)) {
+                    tracing::warn!(%why, "cannot copy the blocks of some shards; fetching their rows instead");
                 }
                 // The send fails only if the node is stopping.
                 let _ = data.repair.send(repair::Notice::Filled { shard, since }).await;

@@ -64,6 +64,8 @@ pub(super) struct Shared {
     control_refused: AtomicU64,
     /// Memory held by writes that have been answered but still wait for slow replicas.
     pub lingering_bytes: AtomicUsize,
+    /// The reason that the most recent copy of a shard's blocks failed, if it did.
+    pub fill_failure: Mutex<Option<String>>,
     /// Held while proposing that the cluster has data, so that only one task does so at a time.
     proposing_has_data: tokio::sync::Mutex<()>,
     /// Held while deletions are applied, so that opening the data and accepting a view cannot interleave.
@@ -153,6 +155,7 @@ impl Shared {
             data: OnceLock::new(),
             control_refused: AtomicU64::new(0),
             lingering_bytes: AtomicUsize::new(0),
+            fill_failure: Mutex::default(),
             proposing_has_data: tokio::sync::Mutex::new(()),
             deleting: tokio::sync::Mutex::new(()),
         })
@@ -213,7 +216,7 @@ impl Shared {
         match outcome {
             Ok(Forgotten { series: 0, blocks: 0 }) | Err(model::Error::Busy(_)) => {}
             Ok(Forgotten { series, blocks }) => {
-                tracing::info!(
+                tracing::debug!(
                     shard = shard.0,
                     series,
                     blocks,

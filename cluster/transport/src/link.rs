@@ -32,6 +32,9 @@ pub(super) const JOIN: &str = "/sarsen.Peer/Join";
 /// Minimum lifetime of a connection that resets the reconnect backoff.
 const GOOD: Duration = Duration::from_secs(1);
 
+/// Time without a working connection before its cause is logged. A join or a restart of the peer is normally shorter.
+const WARN_AFTER: Duration = Duration::from_secs(30);
+
 /// Part of the reconnect delay that an incoming connection from the peer cannot cut short.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 
@@ -254,6 +257,7 @@ impl Link {
         let mut pause = first;
         let mut told = String::new();
         let mut tries = 0;
+        let (mut worked_at, mut warned) = (Instant::now(), String::new());
         loop {
             let mut addresses = way.table.addresses(self.node, &way.join);
             let address = match addresses.len() {
@@ -280,19 +284,22 @@ impl Link {
             };
             if began.elapsed() <= GOOD {
                 tries += 1;
+            } else {
+                (worked_at, warned) = (Instant::now(), String::new());
             }
             // Do not report failures at fallback addresses, where another node may listen, except for real refusals.
             let elsewhere = |refused: &Refused| matches!(refused.reason, Refusal::Node | Refusal::Cluster);
             let counts =
                 address == way.address || refused.as_ref().is_some_and(|refused| !elsewhere(refused));
+            let is_lasting =
+                worked_at.elapsed() >= WARN_AFTER || refused.as_ref().is_some_and(is_misconfiguration);
+            // All lanes to a peer tend to fail together, so only the control lane logs a warning.
+            if self.lane == Lane::Control && counts && is_lasting && warned != why {
+                tracing::warn!(node = %self.node, %address, %why, "no connection to a peer");
+                warned.clone_from(&why);
+            }
             if told != why && counts {
-                // All lanes to a peer tend to fail together, so only the control lane logs a warning.
-                match self.lane {
-                    Lane::Control => {
-                        tracing::warn!(node = %self.node, %address, %why, "no connection to a peer");
-                    }
-                    lane => tracing::debug!(node = %self.node, ?lane, %why, "no connection to a peer"),
-                }
+                tracing::debug!(node = %self.node, lane = ?self.lane, %why, "no connection to a peer");
                 self.tell(
                     &way,
                     match refused {
@@ -402,6 +409,14 @@ impl Link {
             let _ = waiting.answer.send(Err(Error::Lost(self.node)));
         }
     }
+}
+
+/// Returns whether a refusal lasts until a user changes the settings or certificates of a node.
+fn is_misconfiguration(refused: &Refused) -> bool {
+    matches!(
+        refused.reason,
+        Refusal::Token | Refusal::Version | Refusal::Certificate | Refusal::Expired | Refusal::Unencrypted
+    )
 }
 
 /// Converts a response frame into the caller's result.

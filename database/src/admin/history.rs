@@ -45,7 +45,7 @@ pub struct History {
     assessment: (Safety, String),
     nodes: BTreeMap<NodeId, Presence>,
     leader: Debounced<Option<NodeId>>,
-    verdict: Debounced<Option<(Safety, EventLevel)>>,
+    verdict: Debounced<(Safety, EventLevel)>,
     epoch: Debounced<u64>,
 }
 
@@ -60,25 +60,30 @@ struct Presence {
 }
 
 /// Suppresses short-lived changes of a value.
-#[derive(Default)]
 struct Debounced<T> {
-    recorded: T,
-    latest: T,
-    latest_since_ms: u64,
+    recorded: Option<T>,
+    /// A value that differs from `recorded`, and the time at which it appeared.
+    pending: Option<(T, u64)>,
 }
 
 impl<T: Copy + PartialEq> Debounced<T> {
-    /// Returns true once `value` differs from the last recorded value and has lasted for `delay_ms`.
-    fn settles(&mut self, value: T, now_ms: u64, delay_ms: u64) -> bool {
-        if value != self.latest {
-            (self.latest, self.latest_since_ms) = (value, now_ms);
-        }
-        now_ms - self.latest_since_ms >= delay_ms && std::mem::replace(&mut self.recorded, value) != value
+    fn new(recorded: Option<T>) -> Debounced<T> {
+        Debounced { recorded, pending: None }
     }
 
-    /// Discards a change that has not settled yet.
-    fn reset(&mut self) {
-        self.latest = self.recorded;
+    /// Records `value` and returns true if it differs from the recorded value and has lasted for `delay_ms`.
+    fn settles(&mut self, value: T, now_ms: u64, delay_ms: u64) -> bool {
+        let earlier = self.pending.take().filter(|(pending, _)| *pending == value);
+        let since_ms = earlier.map_or(now_ms, |(_, since_ms)| since_ms);
+        if self.recorded == Some(value) {
+            return false;
+        }
+        let has_settled = now_ms - since_ms >= delay_ms;
+        match has_settled {
+            true => self.recorded = Some(value),
+            false => self.pending = Some((value, since_ms)),
+        }
+        has_settled
     }
 }
 
@@ -91,9 +96,9 @@ impl History {
             now: Now::default(),
             assessment: safety::assess(&view),
             nodes: BTreeMap::new(),
-            leader: Debounced::default(),
-            verdict: Debounced::default(),
-            epoch: Debounced { recorded: view.epoch(), ..Debounced::default() },
+            leader: Debounced::new(None),
+            verdict: Debounced::new(None),
+            epoch: Debounced::new(Some(view.epoch())),
             view,
         }
     }
@@ -207,11 +212,11 @@ impl History {
     fn observe_placement(&mut self, before: &View, has_planned_moves: bool) -> Option<Event> {
         let view = &self.view;
         if before.jobs != view.jobs || view.jobs.values().any(Job::is_active) {
-            self.epoch.recorded = view.epoch();
+            self.epoch.recorded = Some(view.epoch());
         }
         let is_moving = || has_planned_moves || view.placement.moving().next().is_some();
-        if self.epoch.recorded == view.epoch() || is_moving() {
-            self.epoch.reset();
+        if self.epoch.recorded == Some(view.epoch()) || is_moving() {
+            self.epoch.pending = None;
             return None;
         }
         if !self.epoch.settles(view.epoch(), self.now.ms, SETTLE_MS) {
@@ -234,7 +239,7 @@ impl History {
             let (connecting, failed): (Vec<_>, Vec<_>) =
                 faulty.partition(|(id, peer)| is_new(*id) && may_be_connecting(peer));
             if !connecting.is_empty() && failed.is_empty() {
-                self.verdict.reset();
+                self.verdict.pending = None;
                 return None;
             }
             if !failed.is_empty() || *safety > Safety::Degraded {
@@ -242,7 +247,7 @@ impl History {
             }
         }
         self.verdict
-            .settles(Some((*safety, level)), self.now.ms, SETTLE_MS)
+            .settles((*safety, level), self.now.ms, SETTLE_MS)
             .then(|| event(EventKind::Verdict, level, format!("{}: {summary}", safety.title())))
     }
 }

@@ -455,9 +455,10 @@ impl Config {
 /// Returns the environment variables that look like misspelled settings, each with the closest valid name.
 pub fn suspicious_variables(environment: &[(String, String)]) -> Vec<(String, String)> {
     let known: Vec<String> = entries().map(|line| variable(line.key)).collect();
+    // `SARSEN_URL` belongs to the client commands, which often share a shell with the server.
     environment
         .iter()
-        .filter(|(name, _)| name.starts_with("SARSEN_") && !known.contains(name))
+        .filter(|(name, _)| name.starts_with("SARSEN_") && !known.contains(name) && name != "SARSEN_URL")
         .filter_map(|(name, _)| Some((name.clone(), closest(name, known.iter().map(String::as_str), 3)?)))
         .collect()
 }
@@ -605,6 +606,9 @@ mod tests {
             env("SARSEN_DATADIR"),
             env("SARSEN_SERVICE_HOST"),
             env("SARSEN_PORT_7420_TCP"),
+            env("SARSEN_URL"),
+            env("SARSEN_PROFILE"),
+            env("SARSEN_CA_FILE"),
             env("PATH"),
         ]);
         assert_eq!(found, [("SARSEN_DATADIR".to_string(), "SARSEN_DATA_DIR".to_string())]);

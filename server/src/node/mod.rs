@@ -65,7 +65,7 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
     let tasks = database.spawn_tasks(until(stopped.clone()));
     app.open(database);
     tracing::info!(
-        seconds = app.started.elapsed().as_secs_f64(),
+        seconds = app.started.elapsed().as_millis() as f64 / 1e3,
         data_dir = %app.config.data_dir.display(),
         listen = %address,
         "ready"

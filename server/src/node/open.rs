@@ -200,7 +200,8 @@ fn cluster_options(
     let (app, last_step) = (app.clone(), Mutex::new(String::new()));
     options.progress = Arc::new(move |step| {
         let mut last_step = last_step.lock();
-        if *last_step != step {
+        // A join is confirmed once more after the node is ready. That is not a startup step.
+        if *last_step != step && app.opened().is_none() {
             tracing::info!(step, "starting");
             app.progress(&step, 0, 0);
             *last_step = step;

@@ -31,6 +31,15 @@ pub struct Identity {
     pub incarnation: u64,
 }
 
+impl Identity {
+    /// Names the owner of a log in a message. An empty log has none.
+    pub fn describe(owner: Option<Identity>) -> String {
+        owner.map_or("no member".to_owned(), |Identity { cluster, member, incarnation }| {
+            format!("member {member} (incarnation {incarnation:x}) of cluster {cluster:032x}")
+        })
+    }
+}
+
 /// A group of records to append to the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Batch {

@@ -24,8 +24,10 @@ pub enum Error {
     Damaged { dir: PathBuf, what: String },
     /// The log belongs to another member or is missing.
     #[error(
-        "the Raft log in {} belongs to {found:?} and this node is {expected:?}; put its own folder back, or let this node join again as a new member",
-        dir.display()
+        "the Raft log in {} belongs to {} and this node is {}; put its own folder back, or let this node join again as a new member",
+        dir.display(),
+        Identity::describe(*found),
+        Identity::describe(Some(*expected))
     )]
     Foreign {
         dir: PathBuf,

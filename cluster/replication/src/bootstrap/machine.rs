@@ -435,14 +435,16 @@ impl Bootstrap {
         state.failures += 1;
         let pause = BACK_OFF_MS.0 << state.failures.min(16).saturating_sub(1);
         state.not_before_ms = now_ms + pause.min(BACK_OFF_MS.1);
-        let gives_up = state.failures >= PEER_FAILURES;
+        let failures = state.failures;
         self.restore(question);
-        if gives_up {
+        if failures == PEER_FAILURES {
             let text = format!(
                 "cannot fetch blocks from node {peer} for now, including those of shard {}: {why}",
                 shard.0
             );
             effects.push(Effect::Log { level: Level::Info, text });
+        }
+        if failures >= PEER_FAILURES {
             self.lose(peer);
         }
     }

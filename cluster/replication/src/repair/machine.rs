@@ -548,9 +548,9 @@ impl Repair {
                         wound.mending = false;
                         wound.not_before_ms = now.ms + RETRY_MS;
                     }
-                    let text = format!(
-                        "damage {number} is repaired, but recording that failed: {other:?}; retrying"
-                    );
+                    let why = if let Done::Failed(why) = &other { why } else { "unexpected result" };
+                    let text =
+                        format!("damage {number} is repaired, but recording that failed: {why}; retrying");
                     effects.push(Effect::Log { level: Level::Warn, text });
                 }
             }

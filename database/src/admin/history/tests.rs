@@ -149,6 +149,20 @@ fn an_election_is_one_event_unless_it_takes_long() {
 }
 
 #[test]
+fn a_node_that_starts_alone_records_the_outage() {
+    let mut node = Observer::starting(3);
+    (node.view.leader, node.peer(2).health, node.peer(3).health) = (None, Health::Down, Health::Suspect);
+    assert_eq!(
+        node.run(10_000)[1..],
+        [
+            "warn node 22222222 (n2:7421) is down",
+            "warn UNAVAILABLE",
+            "warn the control plane has no leader; changes of the cluster wait until it has one"
+        ]
+    );
+}
+
+#[test]
 fn each_stage_of_a_job_is_an_event_and_its_moves_are_not() {
     let mut node = Observer::settled(4);
     let mut change = |stage: Stage| {
