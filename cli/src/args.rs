@@ -11,7 +11,15 @@ pub enum Command {
     #[command(subcommand)]
     Query(QueryCommand),
     /// Show whether the data is safe, and the status of the cluster and of one node.
-    Status(Remote),
+    Status {
+        /// Print only the verdict, and exit with its code: 0 safe, 3 as configured, 4 one node, 5 degraded, 6 read-only, 7 unavailable, 8 starting, 9 waiting. 1 means that the node gave no verdict
+        #[arg(long, conflicts_with = "output")]
+        check: bool,
+        #[command(flatten)]
+        remote: Remote,
+    },
+    /// Show the cluster's history since the node started: joins, failures, leader changes, jobs and verdicts.
+    Events(Remote),
     /// Show nodes and shard placement; add, drain, remove and replace nodes.
     #[command(subcommand)]
     Cluster(ClusterCommand),
@@ -82,8 +90,8 @@ pub enum ClusterCommand {
     Heal(NodeJob),
     /// Drain a node and then remove it permanently.
     Remove {
-        /// Node id, or a unique prefix of it
-        #[arg(value_name = "ID")]
+        /// The node's id, a unique prefix of the id, its address, or its host
+        #[arg(value_name = "NODE")]
         node: String,
         /// The node will never return: remove it now and rebuild its copies from other nodes
         #[arg(long)]
@@ -93,11 +101,11 @@ pub enum ClusterCommand {
     },
     /// Move a node's copies to a new node, and remove the old one permanently.
     Replace {
-        /// The node to remove
-        #[arg(value_name = "OLD-ID")]
+        /// The node to remove, by id or address
+        #[arg(value_name = "OLD")]
         old: String,
         /// The replacement, which must already have joined
-        #[arg(value_name = "NEW-ID")]
+        #[arg(value_name = "NEW")]
         new: String,
         /// The old node will never return: remove it now and rebuild its copies from other nodes
         #[arg(long)]
@@ -135,8 +143,8 @@ pub enum AutopilotCommand {
 
 #[derive(Debug, Args)]
 pub struct NodeJob {
-    /// Node id, or a unique prefix of it
-    #[arg(value_name = "ID")]
+    /// The node's id, a unique prefix of the id, its address, or its host
+    #[arg(value_name = "NODE")]
     pub node: String,
     #[command(flatten)]
     pub options: JobOptions,
@@ -192,7 +200,7 @@ pub enum NsCommand {
     List(Remote),
     /// Change the given settings, keep the others, and show the changes.
     Apply {
-        /// The namespace
+        /// The namespace [default: default]
         #[arg(required_unless_present = "file")]
         name: Option<String>,
         /// Settings to change, such as retention=30d or write_consistency=all
@@ -241,6 +249,34 @@ pub struct TimeRangeArgs {
     pub end: Option<String>,
 }
 
+/// The node to query, the copies to read, and the output format.
+#[derive(Debug, Args)]
+pub struct QueryOptions {
+    /// Return the available data with a warning, instead of failing, if too few copies of a shard answer
+    #[arg(long)]
+    pub partial: bool,
+    /// Number of copies of each shard to read [default: the namespace's read_consistency]
+    #[arg(long, value_name = "LEVEL", value_parser = ["one", "majority", "all"])]
+    pub consistency: Option<String>,
+    /// Address of the node [env: SARSEN_URL]
+    #[arg(long, default_value = profile::url(), value_name = "URL")]
+    pub url: String,
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t = QueryOutput::Table)]
+    pub output: QueryOutput,
+}
+
+/// Output format of a query.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum QueryOutput {
+    /// Aligned columns.
+    Table,
+    /// The JSON that the API returns.
+    Json,
+    /// Comma-separated values, with a column for each label.
+    Csv,
+}
+
 #[derive(Debug, Args)]
 pub struct RangeQuery {
     /// PromQL
@@ -251,7 +287,7 @@ pub struct RangeQuery {
     #[arg(long, value_name = "DURATION")]
     pub step: Option<String>,
     #[command(flatten)]
-    pub remote: Remote,
+    pub options: QueryOptions,
 }
 
 #[derive(Debug, Subcommand)]
@@ -264,7 +300,7 @@ pub enum QueryCommand {
         #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
         time: Option<String>,
         #[command(flatten)]
-        remote: Remote,
+        options: QueryOptions,
     },
     /// Evaluate an expression over a range [default: the last hour].
     Range(RangeQuery),
@@ -281,7 +317,7 @@ pub enum QueryCommand {
         #[arg(long)]
         limit: Option<u64>,
         #[command(flatten)]
-        remote: Remote,
+        options: QueryOptions,
     },
     /// List label names, or the values of one label.
     Labels {
@@ -296,6 +332,6 @@ pub enum QueryCommand {
         #[arg(long)]
         limit: Option<u64>,
         #[command(flatten)]
-        remote: Remote,
+        options: QueryOptions,
     },
 }

@@ -34,11 +34,15 @@ pub fn run(command: ClusterCommand) -> anyhow::Result<()> {
     }
 }
 
+/// Returns the word that begins the status, such as `SAFE`.
+pub fn verdict(cluster: &ClusterStatus) -> String {
+    // Older nodes do not send a title.
+    if cluster.title.is_empty() { cluster.safety.word() } else { &cluster.title }.to_uppercase()
+}
+
 /// Prints whether the data is safe, followed by the nodes and any work in progress.
 pub fn print_summary(cluster: &ClusterStatus) -> anyhow::Result<()> {
-    // Older nodes do not send a title.
-    let title = if cluster.title.is_empty() { cluster.safety.word() } else { &cluster.title }.to_uppercase();
-    println!("{title}: {}\n", cluster.summary);
+    println!("{}: {}\n", verdict(cluster), cluster.summary);
     print_nodes(cluster)?;
     for (name, why) in reasons(cluster) {
         println!("node {name} {why}");
@@ -179,7 +183,7 @@ fn print_nodes(cluster: &ClusterStatus) -> anyhow::Result<()> {
         }
         vec![
             name.clone(),
-            node.state.clone(),
+            state(node),
             Some(node.zone.as_str()).filter(|zone| !zone.is_empty()).unwrap_or("-").to_string(),
             node.address.clone(),
             node.http_address.clone(),
@@ -193,6 +197,15 @@ fn print_nodes(cluster: &ClusterStatus) -> anyhow::Result<()> {
     nodes.sort_by_key(|node| (&node.zone, &node.address));
     let rows: Vec<Vec<String>> = nodes.into_iter().map(row).collect();
     Ok(table::print(&["NODE", "STATE", "ZONE", "ADDRESS", "HTTP", "SHARDS", "DISK FREE", "ROLE"], &rows)?)
+}
+
+/// Formats a node's state. A node that does not respond is shown with the time since which it has been silent.
+fn state(node: &api::Member) -> String {
+    match node.down_since_ms {
+        Some(ms) => format!("{} since {}", node.state, table::time(ms)),
+        None if node.empty => "empty".to_owned(),
+        None => node.state.clone(),
+    }
 }
 
 fn disk(disk: &api::Disk) -> String {
@@ -294,6 +307,17 @@ mod tests {
         assert_eq!(of(&["0123456789abcdef", "fedcba9876543210"]), ["01234567", "fedcba98"]);
         assert_eq!(of(&["0123456789abcdef", "0123456789abcdff"]), ["0123456789abcde", "0123456789abcdf"]);
         assert_eq!(of(&["1"]), ["1"]);
+    }
+
+    #[test]
+    fn an_emptied_node_is_empty_and_a_dead_node_has_a_time() {
+        let of = |node: Value| state(&read(&node).unwrap());
+        assert_eq!(of(json!({ "state": "draining" })), "draining");
+        assert_eq!(of(json!({ "state": "draining", "empty": true })), "empty");
+        assert_eq!(
+            of(json!({ "state": "down", "down_since_ms": 61_500 })),
+            "down since 1970-01-01T00:01:01Z"
+        );
     }
 
     #[test]

@@ -93,7 +93,7 @@ fn exchange(
     }
     let text = response.body_mut().with_config().limit(1 << 32).read_to_string()?;
     let mut body: Value = serde_json::from_str(&text).map_err(|_| {
-        anyhow::anyhow!("{base}{path} answered {status} without JSON; is this a Sarsen node?")
+        anyhow::anyhow!("{base}{path} answered {status} without JSON; is this a Sarsen node of this version?")
     })?;
     for (key, label) in [("warnings", "warning"), ("infos", "info")] {
         for note in body[key].as_array().into_iter().flatten() {

@@ -6,7 +6,6 @@ use anyhow::{Context, bail};
 use api::{Job, JobState};
 use common::setting::{Bytes, Setting};
 use common::terminal::escaped;
-use common::time::print_rfc3339;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::io::{IsTerminal, Write};
@@ -92,7 +91,6 @@ pub fn render(jobs: &[Job], names: &BTreeMap<String, String>) -> String {
             None => 0,
         };
         let (copies, bytes) = (done(job.copies, job.copies_left), done(job.bytes, job.bytes_left));
-        let created = i64::try_from(job.created_ms).unwrap_or(0);
         vec![
             job.id.to_string(),
             operation::shorten_ids(&job.what, names),
@@ -102,7 +100,7 @@ pub fn render(jobs: &[Job], names: &BTreeMap<String, String>) -> String {
             format!("{} of {}", table::bytes(bytes), table::bytes(job.bytes)),
             job.bytes_per_second.map_or("-".into(), |rate| format!("{}/s", table::bytes(rate))),
             job.eta_s.map_or("-".into(), table::seconds),
-            print_rfc3339(created / 1000 * 1000).replace(".000Z", "Z"),
+            table::time(job.created_ms),
             job.by.clone(),
         ]
     });

@@ -2,8 +2,11 @@
 
 pub mod args;
 mod autopilot;
+mod check;
 mod cluster;
+mod csv;
 mod deletion;
+mod events;
 mod http;
 mod jobs;
 pub mod names;
@@ -21,11 +24,14 @@ use args::Command;
 use common::terminal::escaped;
 use serde_json::Value;
 use std::io::Write;
+use std::process::ExitCode;
 
-pub fn run(command: Command) -> anyhow::Result<()> {
-    match command {
+pub fn run(command: Command) -> anyhow::Result<ExitCode> {
+    let outcome = match command {
         Command::Query(command) => query::run(command),
-        Command::Status(remote) => status::run(&remote),
+        Command::Status { check: true, remote } => return check::run(&remote.url),
+        Command::Status { check: false, remote } => status::run(&remote),
+        Command::Events(remote) => events::run(&remote),
         Command::Cluster(command) => cluster::run(command),
         Command::Jobs(command) => jobs::run(command),
         Command::Ns(command) => ns::run(command),
@@ -33,7 +39,8 @@ pub fn run(command: Command) -> anyhow::Result<()> {
         Command::Delete { selectors, between, dry_run, yes, remote } => {
             deletion::run(&selectors, &between, (dry_run, yes), &remote)
         }
-    }
+    };
+    outcome.map(|()| ExitCode::SUCCESS)
 }
 
 /// Output format.

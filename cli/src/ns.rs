@@ -46,7 +46,11 @@ fn ls(remote: &Remote) -> anyhow::Result<()> {
     Ok(table::print(&["NAMESPACE", "RETENTION", "DURABILITY", "WRITE", "READ"], &rows)?)
 }
 
+/// Parses `[NAME] SETTING=VALUE…`. The argument parser passes the first argument as `name`, even if it is a setting.
 fn from_arguments(name: String, settings: &[String]) -> anyhow::Result<Wanted> {
+    if name.contains('=') {
+        return from_arguments("default".to_owned(), &[&[name], settings].concat());
+    }
     if settings.is_empty() {
         bail!("no setting given; try `sarsen ns apply {name} retention=90d`");
     }
@@ -173,6 +177,7 @@ mod tests {
         std::fs::write(&file, "default:\n  retention: 30d\n  write_consistency: all\n").unwrap();
         let arguments = ["retention=30d", "write_consistency = all"].map(str::to_string);
         assert_eq!(from_file(&file).unwrap(), from_arguments("default".into(), &arguments).unwrap());
+        assert_eq!(from_file(&file).unwrap(), from_arguments(arguments[0].clone(), &arguments[1..]).unwrap());
         std::fs::write(&file, "retention: 30d\n").unwrap();
         assert!(from_file(&file).unwrap_err().to_string().contains("ns.yaml:1: `retention` is not inside"));
         assert!(from_arguments("default".into(), &[]).is_err());

@@ -1,11 +1,13 @@
 //! `sarsen query …`
 
-use crate::args::{QueryCommand, RangeQuery, Remote, TimeRangeArgs};
+use crate::args::{QueryCommand, QueryOptions, QueryOutput, RangeQuery, TimeRangeArgs};
 use crate::names::{escape_label_name, series_name};
-use crate::{Output, http, print_json, table};
+use crate::{csv, http, print_json, table};
 use anyhow::{Context, bail};
+use api::ExplainedPart;
 use common::time::{self, parse_human_time, parse_span_ms, print_rfc3339};
 use serde_json::Value;
+use std::collections::BTreeSet;
 
 /// Target number of points in a range query when no step is given.
 const POINTS: i64 = 250;
@@ -13,43 +15,51 @@ const POINTS: i64 = 250;
 pub fn run(command: QueryCommand) -> anyhow::Result<()> {
     let now = time::now_ms();
     match command {
-        QueryCommand::Instant { expr, time, remote } => {
+        QueryCommand::Instant { expr, time, options } => {
             let at = parse_time_flag("--time", time.as_deref(), now)?.unwrap_or(now);
-            let params = [("query", expr), ("time", seconds(at))];
-            print_result(&http::get(&remote.url, "/api/v1/query", &params)?, remote.output)
+            let params = vec![("query", expr), ("time", seconds(at))];
+            print_result(&get(&options, "/api/v1/query", params)?, options.output)
         }
         QueryCommand::Range(query) => {
             let hour_ago = |end: i64| end.saturating_sub(3_600_000);
             let params = range_params(&query, now, hour_ago)?;
-            print_result(&http::get(&query.remote.url, "/api/v1/query_range", &params)?, query.remote.output)
+            print_result(&get(&query.options, "/api/v1/query_range", params)?, query.options.output)
         }
         QueryCommand::Explain(query) => {
-            let (mut params, remote) = (range_params(&query, now, |end| end)?, &query.remote);
+            let (mut params, options) = (range_params(&query, now, |end| end)?, &query.options);
             params.push(("explain", "1".into()));
-            let data = http::get(&remote.url, "/api/v1/query_range", &params)?;
-            let part = &data["explain"];
-            if remote.output == Output::Json {
-                return print_json(part);
+            let data = get(options, "/api/v1/query_range", params)?;
+            print_explanation(&data["explain"], options.output)
+        }
+        QueryCommand::Series { selectors, between, limit, options } => {
+            let data = get(&options, "/api/v1/series", lookup(&selectors, &between, limit, now)?)?;
+            if options.output == QueryOutput::Csv {
+                let mut names = label_names(items(&data));
+                if names.is_empty() {
+                    names.push("__name__");
+                }
+                let rows: Vec<Vec<String>> =
+                    items(&data).map(|labels| label_values(labels, &names)).collect();
+                return csv::print(&names, &rows);
             }
-            let mut rows = Vec::new();
-            explain(&crate::read(part)?, 0, &mut rows);
-            Ok(table::print(&["TIME", "SERIES", "SAMPLES", "READ", "PART"], &rows)?)
+            print_list(&data, "SERIES", series_name, options.output)
         }
-        QueryCommand::Series { selectors, between, limit, remote } => {
-            let params = lookup(&selectors, &between, limit, now)?;
-            let data = http::get(&remote.url, "/api/v1/series", &params)?;
-            print_list(&data, "SERIES", series_name, &remote)
-        }
-        QueryCommand::Labels { name, selectors, between, limit, remote } => {
-            let params = lookup(&selectors, &between, limit, now)?;
+        QueryCommand::Labels { name, selectors, between, limit, options } => {
             let (path, header) = match &name {
                 None => ("/api/v1/labels".to_string(), "LABEL"),
                 Some(name) => (format!("/api/v1/label/{}/values", escape_label_name(name)), "VALUE"),
             };
-            let data = http::get(&remote.url, &path, &params)?;
-            print_list(&data, header, |item| item.as_str().unwrap_or_default().to_string(), &remote)
+            let data = get(&options, &path, lookup(&selectors, &between, limit, now)?)?;
+            print_list(&data, header, text, options.output)
         }
     }
+}
+
+/// Sends a read request with the parameters that `options` add.
+fn get(options: &QueryOptions, path: &str, mut params: Vec<(&'static str, String)>) -> anyhow::Result<Value> {
+    params.extend(options.partial.then(|| ("partial", "true".to_owned())));
+    params.extend(options.consistency.clone().map(|level| ("consistency", level)));
+    http::get(&options.url, path, &params)
 }
 
 /// Builds the parameters of a range query. `start` computes the default start time from the end time.
@@ -75,16 +85,32 @@ fn range_params(
     ])
 }
 
-/// Appends a row for `part` and each of its descendants, indented by depth.
-fn explain(part: &api::ExplainedPart, depth: usize, rows: &mut Vec<Vec<String>>) {
-    rows.push(vec![
-        format!("{:.1} ms", part.seconds * 1000.0),
-        part.series.to_string(),
-        part.samples.to_string(),
-        table::bytes(part.bytes),
-        format!("{}{}", "  ".repeat(depth), part.expr),
-    ]);
-    part.parts.iter().for_each(|part| explain(part, depth + 1, rows));
+fn print_explanation(data: &Value, output: QueryOutput) -> anyhow::Result<()> {
+    if output == QueryOutput::Json {
+        return print_json(data);
+    }
+    let (root, mut parts) = (crate::read(data)?, Vec::new());
+    flatten(&root, 0, &mut parts);
+    let rows = parts.into_iter().map(|(depth, part)| {
+        let (series, samples) = (part.series.to_string(), part.samples.to_string());
+        if output == QueryOutput::Csv {
+            let (seconds, bytes) = (part.seconds.to_string(), part.bytes.to_string());
+            return vec![seconds, series, samples, bytes, depth.to_string(), part.expr.clone()];
+        }
+        let expr = format!("{}{}", "  ".repeat(depth), part.expr);
+        vec![format!("{:.1} ms", part.seconds * 1000.0), series, samples, table::bytes(part.bytes), expr]
+    });
+    let rows: Vec<Vec<String>> = rows.collect();
+    match output {
+        QueryOutput::Csv => csv::print(&["seconds", "series", "samples", "bytes", "depth", "part"], &rows),
+        _ => Ok(table::print(&["TIME", "SERIES", "SAMPLES", "READ", "PART"], &rows)?),
+    }
+}
+
+/// Appends `part` and its descendants to `parts`, each with its depth.
+fn flatten<'a>(part: &'a ExplainedPart, depth: usize, parts: &mut Vec<(usize, &'a ExplainedPart)>) {
+    parts.push((depth, part));
+    part.parts.iter().for_each(|part| flatten(part, depth + 1, parts));
 }
 
 fn parse_time_flag(flag: &str, text: Option<&str>, now: i64) -> anyhow::Result<Option<i64>> {
@@ -123,58 +149,96 @@ pub(crate) fn lookup(
     Ok(params)
 }
 
+/// Returns the elements of a JSON array, or none if `value` is not an array.
+fn items(value: &Value) -> impl Iterator<Item = &Value> {
+    value.as_array().into_iter().flatten()
+}
+
+/// Returns the content of a JSON string, and any other value as JSON.
+fn text(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), ToString::to_string)
+}
+
+/// Returns the names that occur in any of the label sets: the metric name, and then the others in order.
+fn label_names<'a>(sets: impl Iterator<Item = &'a Value>) -> Vec<&'a str> {
+    let names = sets.filter_map(Value::as_object).flat_map(|labels| labels.keys());
+    let sorted: BTreeSet<(bool, &str)> = names.map(|name| (name != "__name__", name.as_str())).collect();
+    sorted.into_iter().map(|(_, name)| name).collect()
+}
+
+fn label_values(labels: &Value, names: &[&str]) -> Vec<String> {
+    names.iter().map(|name| labels[*name].as_str().unwrap_or_default().to_owned()).collect()
+}
+
 fn print_list(
     data: &Value,
     header: &str,
-    name: impl Fn(&Value) -> String,
-    remote: &Remote,
+    name: fn(&Value) -> String,
+    output: QueryOutput,
 ) -> anyhow::Result<()> {
-    if remote.output == Output::Json {
-        return print_json(data);
+    let rows: Vec<Vec<String>> = items(data).map(|item| vec![name(item)]).collect();
+    match output {
+        QueryOutput::Json => print_json(data)?,
+        QueryOutput::Csv => csv::print(&[&header.to_lowercase()], &rows)?,
+        QueryOutput::Table if rows.is_empty() => eprintln!("nothing matched"),
+        QueryOutput::Table => table::print(&[header], &rows)?,
     }
-    let rows: Vec<Vec<String>> = data.as_array().into_iter().flatten().map(|item| vec![name(item)]).collect();
-    if rows.is_empty() {
-        eprintln!("nothing matched");
-        return Ok(());
-    }
-    Ok(table::print(&[header], &rows)?)
+    Ok(())
 }
 
-fn print_result(data: &Value, output: Output) -> anyhow::Result<()> {
-    if output == Output::Json {
-        return print_json(data);
+/// One sample of a query result.
+struct Sample<'a> {
+    /// The series' labels. Null for a scalar or a string.
+    labels: &'a Value,
+    time: String,
+    value: String,
+}
+
+/// Returns the samples of a query result of any type.
+fn samples(data: &Value) -> Vec<Sample<'_>> {
+    fn sample<'a>(labels: &'a Value, point: &Value) -> Sample<'a> {
+        let time = point[0].as_f64().map_or(String::new(), |s| print_rfc3339((s * 1000.0).round() as i64));
+        Sample { labels, time, value: text(&point[1]) }
     }
     let result = &data["result"];
-    let time = |t: &Value| t.as_f64().map_or(String::new(), |s| print_rfc3339((s * 1000.0).round() as i64));
-    let cell = |v: &Value| v.as_str().map_or_else(|| v.to_string(), ToString::to_string);
-    let mut rows = Vec::new();
-    let header = match data["resultType"].as_str() {
-        Some("vector") => {
-            for item in result.as_array().into_iter().flatten() {
-                let point = item.get("value").unwrap_or(&item["histogram"]);
-                rows.push(vec![series_name(&item["metric"]), cell(&point[1]), time(&point[0])]);
-            }
-            &["SERIES", "VALUE", "TIME"][..]
-        }
-        Some("matrix") => {
-            for item in result.as_array().into_iter().flatten() {
-                let name = series_name(&item["metric"]);
-                for key in ["values", "histograms"] {
-                    for point in item[key].as_array().into_iter().flatten() {
-                        rows.push(vec![name.clone(), time(&point[0]), cell(&point[1])]);
-                    }
-                }
-            }
-            &["SERIES", "TIME", "VALUE"][..]
-        }
-        _ => {
-            rows.push(vec![cell(&result[1]), time(&result[0])]);
-            &["VALUE", "TIME"][..]
-        }
-    };
-    if rows.is_empty() {
+    if !matches!(data["resultType"].as_str(), Some("vector" | "matrix")) {
+        static NO_LABELS: Value = Value::Null;
+        return vec![sample(&NO_LABELS, result)];
+    }
+    let mut samples = Vec::new();
+    for series in items(result) {
+        let points = series.get("value").into_iter().chain(series.get("histogram"));
+        let points = points.chain(items(&series["values"])).chain(items(&series["histograms"]));
+        samples.extend(points.map(|point| sample(&series["metric"], point)));
+    }
+    samples
+}
+
+fn print_result(data: &Value, output: QueryOutput) -> anyhow::Result<()> {
+    if output == QueryOutput::Json {
+        return print_json(data);
+    }
+    let samples = samples(data);
+    if output == QueryOutput::Csv {
+        let names = label_names(items(&data["result"]).map(|series| &series["metric"]));
+        let row = |it: Sample| [label_values(it.labels, &names), vec![it.time, it.value]].concat();
+        let rows: Vec<Vec<String>> = samples.into_iter().map(row).collect();
+        return csv::print(&[&names[..], &["timestamp", "value"]].concat(), &rows);
+    }
+    if samples.is_empty() {
         eprintln!("no series matched");
         return Ok(());
     }
-    Ok(table::print(header, &rows)?)
+    let header: &[&str] = match data["resultType"].as_str() {
+        Some("vector") => &["SERIES", "VALUE", "TIME"],
+        Some("matrix") => &["SERIES", "TIME", "VALUE"],
+        _ => &["VALUE", "TIME"],
+    };
+    let cell = |sample: &Sample, column: &str| match column {
+        "SERIES" => series_name(sample.labels),
+        "TIME" => sample.time.clone(),
+        _ => sample.value.clone(),
+    };
+    let row = |sample| header.iter().map(|column| cell(sample, column)).collect();
+    Ok(table::print(header, &samples.iter().map(row).collect::<Vec<_>>())?)
 }

@@ -69,6 +69,11 @@ pub fn seconds(n: u64) -> String {
     common::time::print_duration_ms(i64::try_from(n.saturating_mul(1000)).unwrap_or(i64::MAX))
 }
 
+/// Formats Unix milliseconds as RFC 3339, rounded down to a second.
+pub fn time(ms: u64) -> String {
+    common::time::print_rfc3339(i64::try_from(ms - ms % 1000).unwrap_or(i64::MAX)).replace(".000Z", "Z")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

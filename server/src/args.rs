@@ -32,6 +32,8 @@ pub enum Command {
     /// Generate man pages and shell completions.
     #[command(subcommand)]
     Generate(GenerateCommand),
+    /// Print the version of this program.
+    Version,
 }
 
 #[derive(Debug, Subcommand)]

@@ -3,7 +3,7 @@
 #[path = "../../packaging/resolver.rs"]
 mod resolver;
 
-use clap::Parser;
+use clap::{CommandFactory, Parser};
 use common::credentials::Files;
 use server::args::{CheckCommand, Cli, Command, ServerArgs};
 use server::config::{self, Config, Sources};
@@ -38,11 +38,15 @@ fn main() -> ExitCode {
     }
     let outcome = match command {
         Command::Server(args) => return serve(&args),
-        Command::Client(command) => cli::run(command),
+        Command::Client(command) => return cli::run(command).unwrap_or_else(|error| fail(&error, 1)),
         Command::Tsdb(command) => tsdb::run(command),
         Command::Check(CheckCommand::Config { file }) => check_config(&file),
         Command::Check(CheckCommand::WebConfig { file }) => check_web_config(&file),
         Command::Generate(command) => generate::run(command),
+        Command::Version => {
+            print!("{}", Cli::command().render_version());
+            Ok(())
+        }
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,

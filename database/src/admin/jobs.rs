@@ -190,30 +190,38 @@ fn kind(view: &View, operation: &str, request: &OperationRequest) -> Result<Oper
     }
 }
 
-/// Resolves a node id or a unique prefix of one.
+/// Resolves a node's id, a prefix of the id, one of its addresses (also as a URL), or its host. The match must be unique.
 fn find(view: &View, given: &str) -> Result<NodeId, Error> {
-    let starts = |id: &&NodeId| !given.is_empty() && id.to_string().starts_with(given);
-    let mut ids: Vec<&NodeId> = view.nodes.keys().filter(starts).collect();
-    // A retried request may name a node that has been removed since.
-    if ids.is_empty() {
-        ids = view.gone.keys().filter(starts).collect();
-    }
-    let named = |ids: &mut dyn Iterator<Item = (&NodeId, &cluster::view::Peer)>| {
-        ids.map(|(id, peer)| format!("{id} ({})", peer.address)).collect::<Vec<_>>().join(", ")
+    let place = given.split_once("://").map_or(given, |(_, rest)| rest.trim_end_matches('/'));
+    let is_at = |address: &str| {
+        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+        [address, host, host.trim_matches(['[', ']'])].iter().any(|name| name.eq_ignore_ascii_case(place))
     };
-    match ids[..] {
-        [id] => Ok(*id),
-        [] => Err(Error::NotFound(format!(
-            "there is no node {given:?}; there are {}",
-            named(&mut view.nodes.iter())
-        ))),
-        _ => match ids.iter().find(|id| id.to_string() == given) {
-            Some(id) => Ok(**id),
-            None => Err(Error::Invalid(format!(
-                "{given:?} may be {}; write more of the id",
-                named(&mut view.nodes.iter().filter(|(id, _)| ids.contains(id)))
-            ))),
-        },
+    let is_named = |id: &NodeId, addresses: &[&str]| {
+        !place.is_empty() && (id.to_string().starts_with(given) || addresses.iter().copied().any(is_at))
+    };
+    let members = view.nodes.iter().filter(|(id, peer)| is_named(id, &[&peer.address, &peer.http_address]));
+    let mut found: Vec<(&NodeId, &String)> = members.map(|(id, peer)| (id, &peer.address)).collect();
+    // A retried request may name a node that has been removed since.
+    if found.is_empty() {
+        let gone = view.gone.iter().map(|(id, gone)| (id, &gone.address));
+        found.extend(gone.filter(|(id, address)| is_named(id, &[address])));
+    }
+    let list = |nodes: &[(&NodeId, &String)]| {
+        nodes.iter().map(|(id, address)| format!("{id} ({address})")).collect::<Vec<_>>().join(", ")
+    };
+    match found[..] {
+        [(id, _)] => Ok(*id),
+        [] => {
+            let all: Vec<_> = view.nodes.iter().map(|(id, peer)| (id, &peer.address)).collect();
+            Err(Error::NotFound(format!("there is no node {given:?}; there are {}", list(&all))))
+        }
+        _ => found.iter().map(|(id, _)| **id).find(|id| id.to_string() == given).ok_or_else(|| {
+            Error::Invalid(format!(
+                "{given:?} may be {}; write more of the id, or the address with its port",
+                list(&found)
+            ))
+        }),
     }
 }
 
@@ -387,6 +395,29 @@ mod tests {
             );
             assert!(error.to_string().contains(words), "{error:?}");
         }
+    }
+
+    #[test]
+    fn a_node_is_named_by_an_address_or_a_host_that_is_unique() {
+        let mut view = view([0xa1, 0xb2, 0xc3]);
+        for (peer, (host, port)) in
+            view.nodes.values_mut().zip([("db", 7420), ("db", 7430), ("[fd00::3]", 7420)])
+        {
+            (peer.address, peer.http_address) = (format!("{host}:{}", port + 1), format!("{host}:{port}"));
+        }
+        for given in ["db:7431", "DB:7430", "https://db:7430/"] {
+            assert_eq!(find(&view, given).unwrap(), NodeId(0xb2), "{given}");
+        }
+        for given in ["[fd00::3]:7421", "[fd00::3]", "fd00::3"] {
+            assert_eq!(find(&view, given).unwrap(), NodeId(0xc3), "{given}");
+        }
+        assert!(find(&view, "db").unwrap_err().to_string().contains("a1 (db:7421), b2 (db:7431); write"));
+        for given in ["db:742", "http://"] {
+            assert!(matches!(find(&view, given), Err(Error::NotFound(_))), "{given}");
+        }
+        // One node's host is the prefix of another node's id.
+        view.nodes.get_mut(&NodeId(0xc3)).unwrap().address = "a:7421".to_owned();
+        assert!(matches!(find(&view, "a"), Err(Error::Invalid(_))));
     }
 
     #[test]

@@ -21,6 +21,7 @@ fn text(config: &Config, scheme: &str, address: SocketAddr, view: &View, token: 
     };
     let mut text = format!(
         "Sarsen {VERSION} is ready. Data: {}\n\n  \
+         browse   {url}/                        (the web page: graphs, cluster status, jobs)\n  \
          write    {url}/api/v1/write            (remote_write of Prometheus, vmagent, …)\n  \
          query    {url}/api/v1/query?query=up   (add {url} to Grafana as a Prometheus data source)\n  \
          try      sarsen query instant up --url {url}\n  \

@@ -1,7 +1,10 @@
 //! Output and exit codes of the command-line interface.
 
 use crate::node::{Node, sarsen};
+use crate::protection::answering;
+use cluster::safety::Safety;
 use ingest::remote_write::encode::Series;
+use serde_json::json;
 use std::process::Output;
 
 const T: i64 = 1_700_000_040_000;
@@ -73,6 +76,70 @@ fn queries_print_tables_and_json() {
 }
 
 #[test]
+fn csv_has_a_column_for_each_label_and_no_formulas() {
+    let node = filled();
+    let labels = [("__name__", "up"), ("Zone", "a,b"), ("job", "=1+1")];
+    assert_eq!(node.write(&[Series::new(&labels, &[(T, -2.0)])]).status, 204);
+    let (at, end) = ((T / 1000).to_string(), (T / 1000 + 30).to_string());
+    let csv = |args: &[&str]| stdout(&[&["query"], args, &["-o", "csv", "--url", &node.url]].concat());
+    assert_eq!(
+        csv(&["instant", "sort(up)", "--time", &at]),
+        "__name__,Zone,job,my.label,timestamp,value\n\
+         up,\"a,b\",'=1+1,,2023-11-14T22:14:00.000Z,-2\n\
+         up,,b.c,x,2023-11-14T22:14:00.000Z,0\n\
+         up,,a,,2023-11-14T22:14:00.000Z,1\n"
+    );
+    assert_eq!(
+        csv(&["range", "up{job='a'}", "--start", &at, "--end", &end, "--step", "30s"]),
+        "__name__,job,timestamp,value\nup,a,2023-11-14T22:14:00.000Z,1\nup,a,2023-11-14T22:14:30.000Z,0.5\n"
+    );
+    assert_eq!(csv(&["instant", "'@a'", "--time", &at]), "timestamp,value\n2023-11-14T22:14:00.000Z,'@a\n");
+    assert_eq!(csv(&["instant", "missing"]), "timestamp,value\n");
+    assert_eq!(csv(&["series", "up{job='a'}"]), "__name__,job\nup,a\n");
+    assert_eq!(csv(&["series", "missing"]), "__name__\n");
+    assert_eq!(csv(&["labels", "job", "--consistency", "one", "--partial"]), "value\n'=1+1\na\nb.c\n");
+    let parts = csv(&["explain", "sum(up)", "--end", &at]);
+    assert!(
+        parts.starts_with("seconds,series,samples,bytes,depth,part\n") && parts.ends_with(",1,up\n"),
+        "{parts}"
+    );
+    assert!(failure(&["query", "labels", "--consistency", "most"], 2).contains("one, majority, all"));
+}
+
+#[test]
+fn each_verdict_has_its_own_exit_code_even_if_nobody_reads_the_output() {
+    let check = |state: &str, title: &str| {
+        let data = json!({ "state": state, "title": title, "cluster": "c", "epoch": 1, "replication_factor": 3, "nodes": [] });
+        let url = answering(json!({ "status": "success", "data": data }));
+        let (reader, writer) = std::io::pipe().unwrap();
+        drop(reader);
+        sarsen()
+            .args(["status", "--check", "--url", &url])
+            .stdout(writer)
+            .output()
+            .unwrap()
+            .status
+            .code()
+            .unwrap()
+    };
+    use Safety::*;
+    let verdicts = [Safe, AsConfigured, OneNode, Degraded, ReadOnly, Unavailable];
+    assert_eq!(verdicts.map(|verdict| check("ready", verdict.title())), [0, 3, 4, 5, 6, 7]);
+    assert_eq!([check("starting", ""), check("waiting", ""), check("ready", "FROM A NEWER NODE")], [8, 9, 1]);
+}
+
+#[test]
+fn settings_without_a_namespace_apply_to_the_default() {
+    let node = Node::start();
+    let told = stdout(&["ns", "apply", "retention=90d", "read_consistency=one", "--yes", "--url", &node.url]);
+    assert!(
+        told.starts_with("default: retention forever -> 90d\ndefault: read_consistency majority -> one\n"),
+        "{told}"
+    );
+    assert!(stdout(&["ns", "list", "--url", &node.url]).contains(" 90d "));
+}
+
+#[test]
 fn status_says_what_is_promised_and_what_is_held() {
     let node = filled();
     let status = stdout(&["status", "--url", &node.url]);
@@ -140,6 +207,7 @@ fn a_configuration_is_checked_and_printed() {
     let error = failure(&["server", "--config", path], 2);
     assert!(error.contains("did you mean `retention`?"), "{error}");
     assert!(stdout(&["--version"]).starts_with("sarsen "));
+    assert_eq!(stdout(&["version"]), stdout(&["--version"]));
 }
 
 #[test]

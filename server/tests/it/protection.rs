@@ -49,7 +49,7 @@ fn stored_text_is_printed_as_text_whatever_its_length() {
 }
 
 /// Starts a server that answers every request with `answer`, and returns its URL.
-fn answering(answer: Value) -> String {
+pub fn answering(answer: Value) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let (url, body) = (format!("http://{}", listener.local_addr().unwrap()), answer.to_string());
     std::thread::spawn(move || {
@@ -66,10 +66,12 @@ fn text_from_a_server_is_printed_as_text() {
     let data = json!({
         "cluster": "c", "epoch": 1, "replication_factor": 3, "state": "ready", "summary": HOSTILE,
         "nodes": [{ "id": "1", "zone": HOSTILE, "why": HOSTILE }], "waits_for": [HOSTILE], "held": HOSTILE,
+        "events": [{ "text": HOSTILE }],
     });
     let success = answering(json!({ "status": "success", "data": data }));
     let failure = answering(json!({ "status": "error", "error": HOSTILE, "warnings": [HOSTILE] }));
-    let commands: [&[&str]; 3] = [&["status"], &["cluster", "nodes"], &["cluster", "autopilot", "status"]];
+    let commands: [&[&str]; 4] =
+        [&["status"], &["events"], &["cluster", "nodes"], &["cluster", "autopilot", "status"]];
     for command in commands {
         for url in [&success, &failure] {
             let (is_ok, text) = run(&[command, &["--url", url]].concat());

@@ -25,6 +25,7 @@ const SLOW: &[&str] = &[
     "tests::cluster::commands::at_a_round_trip",
     "tests::cluster::equal::a_prometheus_writes",
     "tests::cluster::healing::",
+    "tests::cluster::history::",
     "tests::cluster::kill::",
     "tests::cluster::operations::an_operator_heals",
     "tests::cluster::operations::nodes_are_drained",

@@ -7,6 +7,7 @@ mod directories;
 mod encryption;
 mod equal;
 mod healing;
+mod history;
 mod hostile;
 mod joining;
 mod kill;

@@ -7,26 +7,26 @@ use tests::process::binary;
 use tests::until::until;
 
 /// Runs `sarsen` against a node.
-fn sarsen(node: &Member, arguments: &[&str]) -> Output {
+pub(super) fn sarsen(node: &Member, arguments: &[&str]) -> Output {
     let mut command = Command::new(binary());
     command.args(arguments).env("SARSEN_URL", node.client.base()).env("USER", "ada");
     command.output().expect("the binary runs")
 }
 
-fn says(node: &Member, arguments: &[&str]) -> String {
+pub(super) fn says(node: &Member, arguments: &[&str]) -> String {
     let output = sarsen(node, arguments);
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(output.status.success(), "{arguments:?}: {}{text}", String::from_utf8_lossy(&output.stderr));
     text
 }
 
-fn json(node: &Member, arguments: &[&str]) -> Value {
+pub(super) fn json(node: &Member, arguments: &[&str]) -> Value {
     let all: Vec<&str> = arguments.iter().copied().chain(["-o", "json"]).collect();
     serde_json::from_str(&says(node, &all)).expect("JSON")
 }
 
 /// Runs a command that must fail, and returns its stderr.
-fn refused(node: &Member, arguments: &[&str]) -> String {
+pub(super) fn refused(node: &Member, arguments: &[&str]) -> String {
     let output = sarsen(node, arguments);
     assert_eq!(output.status.code(), Some(1), "{arguments:?}");
     String::from_utf8_lossy(&output.stderr).into_owned()
@@ -39,7 +39,7 @@ fn is_not_lost(at: &Member, arguments: &[&str]) {
 }
 
 /// Returns the entry for `address` in the cluster status of the node `at`.
-fn listed(at: &Member, address: &str) -> Result<Value, String> {
+pub(super) fn listed(at: &Member, address: &str) -> Result<Value, String> {
     let status = at.status()?;
     let found = status["nodes"].as_array().into_iter().flatten().find(|node| node["address"] == address);
     found.cloned().ok_or_else(|| format!("no {address} in {status}"))
