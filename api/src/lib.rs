@@ -16,6 +16,7 @@ mod placement;
 mod queries;
 #[cfg(test)]
 mod schema;
+mod user;
 mod words;
 
 pub use autopilot::*;
@@ -27,3 +28,4 @@ pub use namespaces::*;
 pub use node::*;
 pub use placement::*;
 pub use queries::*;
+pub use user::*;

@@ -13,6 +13,27 @@ pub struct Queries {
     pub slow: Vec<QueryRecord>,
     /// Minimum duration of a slow query.
     pub slow_seconds: f64,
+    /// The queries that took the most time in total during the last one to two hours, highest first.
+    pub costliest: Vec<QueryTotal>,
+}
+
+/// The finished runs of one query. Times include the wait in the query queue.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct QueryTotal {
+    /// URL path of the requests.
+    pub path: String,
+    /// The expression or the selectors, truncated if long.
+    pub query: String,
+    /// The `User-Agent` of the most recent request.
+    pub client: String,
+    /// Number of runs, including failed ones.
+    pub count: u64,
+    /// Total time of all runs.
+    pub seconds: f64,
+    /// Time of the longest run.
+    pub seconds_max: f64,
 }
 
 /// A query, or a lookup of series or labels.

@@ -19,6 +19,7 @@ fn schema() -> String {
         generator.subschema_for::<PlanAnswer>(),
         generator.subschema_for::<Queries>(),
         generator.subschema_for::<Throttle>(),
+        generator.subschema_for::<User>(),
     ];
     let schema = serde_json::json!({ "anyOf": roots, "definitions": generator.take_definitions(true) });
     format!("{schema:#}\n")

@@ -1,6 +1,8 @@
-//! In-memory lists of this node's running queries and most recent slow queries.
+//! In-memory lists of this node's running queries, most recent slow queries and costliest queries.
 //!
 //! A connection carries one request at a time, so `limits.connections_max` bounds the number of running queries.
+
+mod totals;
 
 use crate::Error;
 use api::QueryRecord;
@@ -10,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
+use totals::Totals;
 
 /// Duration from which a query counts as slow.
 const SLOW: Duration = Duration::from_secs(1);
@@ -22,6 +25,7 @@ struct State {
     running: BTreeMap<u64, Running>,
     /// Newest first.
     slow: VecDeque<QueryRecord>,
+    totals: Totals,
 }
 
 struct Running {
@@ -35,7 +39,8 @@ impl Default for QueryLog {
         // Start at a random id, so that an id from another node or from before a restart cannot stop a query here.
         // JavaScript represents 48 bits exactly.
         let last_id = crate::random() as u64 >> 16;
-        QueryLog(Mutex::new(State { last_id, running: BTreeMap::new(), slow: VecDeque::new() }))
+        let totals = Totals::new(Instant::now());
+        QueryLog(Mutex::new(State { last_id, running: BTreeMap::new(), slow: VecDeque::new(), totals }))
     }
 }
 
@@ -77,7 +82,8 @@ impl QueryLog {
     }
 
     pub fn list(&self) -> api::Queries {
-        let state = self.0.lock();
+        let mut state = self.0.lock();
+        let costliest = state.totals.list(Instant::now());
         let running = state.running.values().map(|running| QueryRecord {
             seconds: running.since.elapsed().as_secs_f64(),
             ..running.record.clone()
@@ -86,6 +92,7 @@ impl QueryLog {
             running: running.collect(),
             slow: state.slow.iter().cloned().collect(),
             slow_seconds: SLOW.as_secs_f64(),
+            costliest,
         }
     }
 }
@@ -112,14 +119,12 @@ impl Drop for Entry<'_> {
         let mut state = self.log.0.lock();
         let Some(Running { record, since, .. }) = state.running.remove(&self.id) else { return };
         let took = since.elapsed();
+        let record = QueryRecord { seconds: took.as_secs_f64(), error: self.error.take(), ..record };
         if took >= SLOW || self.is_stopped {
-            state.slow.push_front(QueryRecord {
-                seconds: took.as_secs_f64(),
-                error: self.error.take(),
-                ..record
-            });
+            state.slow.push_front(record.clone());
             state.slow.truncate(SLOW_COUNT_MAX);
         }
+        state.totals.add(since + took, record);
     }
 }
 

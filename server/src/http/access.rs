@@ -1,14 +1,19 @@
-//! Per-route authorization, and the error responses for denied requests.
+//! Per-route authorization, the client's identity, and the error responses for denied requests.
 
 use super::Rejected;
 use super::error::{ApiError, Kind};
+use super::json::answer;
+use super::params::Typed;
 use crate::app::App;
 use crate::security::accounts::Role;
+use crate::security::https::Caller;
 use crate::security::web::Denial;
 use axum::body::Body;
-use axum::http::{HeaderValue, Method, Request, header};
+use axum::extract::{Extension, State};
+use axum::http::{HeaderMap, HeaderValue, Method, Request, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use std::sync::Arc;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
@@ -39,6 +44,33 @@ impl Access {
             }
         }
         next.run(request).await
+    }
+}
+
+#[derive(Default, serde::Deserialize)]
+#[serde(default)]
+pub(super) struct UserParams {
+    /// Respond with 401 unless the client is an admin, so that a browser asks for credentials.
+    sign_in: bool,
+}
+
+/// `GET /api/v1/status/user`
+pub(super) async fn user(
+    State(app): State<Arc<App>>,
+    Extension(caller): Extension<Caller>,
+    headers: HeaderMap,
+    Typed(params): Typed<UserParams>,
+) -> Response {
+    let authorization = headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes);
+    match app.security.web().identify(&caller, authorization).await {
+        Ok((_, roles)) if params.sign_in && !roles.allow(Role::Admin) => {
+            refusal(Denial::Anonymous, Role::Admin)
+        }
+        Ok((name, roles)) => {
+            let roles = Role::ALL.into_iter().filter(|role| roles.allow(*role));
+            answer(&api::User { name, roles: roles.map(|role| role.word().to_owned()).collect() })
+        }
+        Err(denial) => refusal(denial, Role::Read),
     }
 }
 

@@ -126,6 +126,7 @@ pub fn routes() -> Vec<(&'static str, Access, MethodRouter<Arc<App>>)> {
         ("/api/v1/status/digests", read_only(status::digests)),
         ("/api/v1/status/cardinality", read(cardinality::cardinality)),
         ("/api/v1/status/queries", get(queries::list)),
+        ("/api/v1/status/user", get(access::user)),
         ("/api/v1/admin/jobs", get(admin::jobs)),
         ("/api/v1/admin/jobs/{id}", get(admin::job)),
         ("/", get(status::index)),

@@ -7,6 +7,7 @@ use ring::digest::{SHA256, digest};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::ops::BitOr;
+use std::sync::Arc;
 
 /// A permission that a client can hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -71,12 +72,19 @@ pub(super) fn fingerprint(secret: &[u8]) -> Fingerprint {
     digest(&SHA256, secret).as_ref().try_into().expect("BUG: SHA-256 has 32 bytes")
 }
 
+/// A user or a token.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Account {
+    pub name: Arc<str>,
+    pub roles: Roles,
+}
+
 /// The users and tokens that an `Authorization` header can identify.
 #[derive(Default)]
 pub(super) struct Accounts {
     /// The bcrypt password hash and roles of each user, by name.
     users: BTreeMap<String, (String, Roles)>,
-    tokens: BTreeMap<Fingerprint, Roles>,
+    tokens: BTreeMap<Fingerprint, Account>,
 }
 
 impl Accounts {
@@ -89,21 +97,23 @@ impl Accounts {
         Ok(())
     }
 
-    pub fn add_token(&mut self, token: &str, roles: Roles) -> Result<()> {
+    /// Adds a token. A token that is added again keeps its first name and gains `roles`.
+    pub fn add_token(&mut self, name: &str, token: &str, roles: Roles) -> Result<()> {
         let token = token.trim();
         ensure!(
             !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic()),
             "the token must be one word of ASCII; `openssl rand -hex 24` makes one"
         );
-        let known = self.tokens.entry(fingerprint(token.as_bytes())).or_default();
-        *known = *known | roles;
+        let known =
+            self.tokens.entry(fingerprint(token.as_bytes())).or_insert(Account { name: name.into(), roles });
+        known.roles = known.roles | roles;
         Ok(())
     }
 
-    /// Returns the roles for a valid `Authorization` header. Checking a password runs bcrypt, which is slow.
-    pub fn verify(&self, header: &[u8]) -> Option<Roles> {
+    /// Returns the account for a valid `Authorization` header. Checking a password runs bcrypt, which is slow.
+    pub fn verify(&self, header: &[u8]) -> Option<Account> {
         let (scheme, value) = str::from_utf8(header).ok()?.split_once(' ')?;
-        let token = |token: &[u8]| self.tokens.get(&fingerprint(token)).copied();
+        let token = |token: &[u8]| self.tokens.get(&fingerprint(token)).cloned();
         if scheme.eq_ignore_ascii_case("bearer") {
             return token(value.trim().as_bytes());
         }
@@ -117,7 +127,7 @@ impl Accounts {
             // Run bcrypt for unknown users too, so that timing does not reveal which names exist.
             let (hash, _) = user.or(self.users.values().next())?;
             let is_right = bcrypt::verify(password, hash).unwrap_or(false);
-            user.filter(|_| is_right).map(|(_, roles)| *roles)
+            user.filter(|_| is_right).map(|(_, roles)| Account { name: name.into(), roles: *roles })
         })
     }
 }

@@ -4,7 +4,7 @@
 //! attempt is correct, because a fast response to a correct guess would defeat the delay. Cached credentials skip the
 //! queue, so an attacker does not slow down a legitimate client at the same address.
 
-use super::accounts::{Accounts, Fingerprint, Roles, fingerprint};
+use super::accounts::{Account, Accounts, Fingerprint, fingerprint};
 use quick_cache::sync::Cache;
 use std::hash::{BuildHasher, RandomState};
 use std::net::{IpAddr, Ipv6Addr};
@@ -33,7 +33,7 @@ pub(super) enum Failure {
 /// Accounts with their result cache and throttling state. Rebuilt whenever the accounts change.
 pub(super) struct Logins {
     accounts: Arc<Accounts>,
-    known: Cache<(IpAddr, Fingerprint), Option<Roles>>,
+    known: Cache<(IpAddr, Fingerprint), Option<Account>>,
     /// Earliest time of the next attempt in each queue.
     queues: Vec<Mutex<Instant>>,
     spread: RandomState,
@@ -53,20 +53,20 @@ impl Logins {
         }
     }
 
-    /// Returns the roles granted by an `Authorization` header sent from the address `from`.
-    pub async fn check(&self, from: IpAddr, header: &[u8]) -> Result<Roles, Failure> {
+    /// Returns the account identified by an `Authorization` header sent from the address `from`.
+    pub async fn check(&self, from: IpAddr, header: &[u8]) -> Result<Account, Failure> {
         let key = (network(from), fingerprint(header));
-        let roles = match self.known.get(&key) {
+        let account = match self.known.get(&key) {
             Some(known) => known,
             None => self.verify(key, header).await?,
         };
-        if roles.is_none() {
+        if account.is_none() {
             sleep(PAUSE).await;
         }
-        roles.ok_or(Failure::Wrong)
+        account.ok_or(Failure::Wrong)
     }
 
-    async fn verify(&self, key: (IpAddr, Fingerprint), header: &[u8]) -> Result<Option<Roles>, Failure> {
+    async fn verify(&self, key: (IpAddr, Fingerprint), header: &[u8]) -> Result<Option<Account>, Failure> {
         let queue = &self.queues[self.spread.hash_one(key.0) as usize % QUEUES];
         let mut next = timeout(WAIT_MAX, queue.lock()).await.map_err(|_| Failure::TooManyFailures)?;
         if let Some(known) = self.known.get(&key) {
@@ -81,13 +81,13 @@ impl Logins {
             let _core = core;
             accounts.verify(&header)
         });
-        let roles = verifying.await.map_err(|_| Failure::TooManyFailures)?;
-        match roles {
+        let account = verifying.await.map_err(|_| Failure::TooManyFailures)?;
+        match account {
             Some(_) => *next = Instant::now(),
             None => tracing::warn!(from = %key.0, "a client sent wrong credentials"),
         }
-        self.known.insert(key, roles);
-        Ok(roles)
+        self.known.insert(key, account.clone());
+        Ok(account)
     }
 }
 
@@ -107,10 +107,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn guesses_take_turns_and_a_working_client_beside_them_does_not_wait() {
         let mut accounts = Accounts::default();
-        accounts.add_token("working", Role::Write.into()).unwrap();
-        accounts.add_token("guess99", Role::Admin.into()).unwrap();
+        accounts.add_token("sender", "working", Role::Write.into()).unwrap();
+        accounts.add_token("admin", "guess99", Role::Admin.into()).unwrap();
         let (logins, from) = (Arc::new(Logins::new(accounts)), IpAddr::from([192, 0, 2, 1]));
-        assert_eq!(logins.check(from, b"Bearer working").await, Ok(Role::Write.into()));
+        assert_eq!(logins.check(from, b"Bearer working").await.unwrap().roles, Role::Write.into());
         let mut guesses = tokio::task::JoinSet::new();
         for number in 0..100 {
             let logins = logins.clone();

@@ -2,7 +2,7 @@
 //!
 //! Errors give the file and line, and quote no text that could be a misplaced secret.
 
-use super::accounts::{Accounts, Role, Roles};
+use super::accounts::{Account, Accounts, Role, Roles};
 use super::https::{self, Caller, Https};
 use super::logins::{Failure, Logins};
 use super::rate::{self, Rate};
@@ -145,23 +145,48 @@ impl Web {
         }
         if self.rate.as_ref().is_none_or(Rate::admits) { Ok(()) } else { Err(Denial::Rate) }
     }
+
+    /// Returns the name and all roles of a client. Unlike [`Web::admit`], it checks credentials that are not needed.
+    pub async fn identify(
+        &self,
+        caller: &Caller,
+        authorization: Option<&[u8]>,
+    ) -> Result<(Option<String>, Roles), Denial> {
+        let names = caller.names.as_deref().unwrap_or_default();
+        let Some(rules) = &self.authentication else {
+            return Ok((names.first().cloned(), Role::Admin.into()));
+        };
+        let roles = rules.anonymous | rules.certified(caller).unwrap_or_default();
+        let Some(header) = authorization else {
+            return Ok((names.iter().find(|name| rules.certificates.contains_key(*name)).cloned(), roles));
+        };
+        let account = rules.account(caller, header).await?;
+        Ok((Some(account.name.to_string()), roles | account.roles))
+    }
 }
 
 impl Authentication {
     async fn admit(&self, caller: &Caller, authorization: Option<&[u8]>, role: Role) -> Result<(), Denial> {
-        let names = caller.names.as_deref().unwrap_or_default().iter();
-        let certified = names.filter_map(|name| self.certificates.get(name).copied()).reduce(|a, b| a | b);
+        let certified = self.certified(caller);
         if (self.anonymous | certified.unwrap_or_default()).allow(role) {
             return Ok(());
         }
         let header =
             authorization.ok_or(if certified.is_some() { Denial::Role } else { Denial::Anonymous })?;
-        match self.logins.check(caller.address, header).await {
-            Ok(roles) if roles.allow(role) => Ok(()),
-            Ok(_) => Err(Denial::Role),
-            Err(Failure::Wrong) => Err(Denial::Wrong),
-            Err(Failure::TooManyFailures) => Err(Denial::TooManyFailures),
-        }
+        if self.account(caller, header).await?.roles.allow(role) { Ok(()) } else { Err(Denial::Role) }
+    }
+
+    /// Returns the roles of the client's certificate, if it has a name in `client_certificate_roles`.
+    fn certified(&self, caller: &Caller) -> Option<Roles> {
+        let names = caller.names.as_deref().unwrap_or_default().iter();
+        names.filter_map(|name| self.certificates.get(name).copied()).reduce(|a, b| a | b)
+    }
+
+    async fn account(&self, caller: &Caller, header: &[u8]) -> Result<Account, Denial> {
+        self.logins.check(caller.address, header).await.map_err(|failure| match failure {
+            Failure::Wrong => Denial::Wrong,
+            Failure::TooManyFailures => Denial::TooManyFailures,
+        })
     }
 }
 
@@ -236,9 +261,9 @@ impl File {
                 place(path, roles)
             );
         }
-        for entry in self.bearer_tokens.iter().flat_map(BTreeMap::values) {
+        for (name, entry) in self.bearer_tokens.iter().flatten() {
             let token = entry.value.token(dir, files);
-            let added = token.and_then(|token| accounts.add_token(&token, entry.value.roles));
+            let added = token.and_then(|token| accounts.add_token(name, &token, entry.value.roles));
             added.with_context(|| place(path, entry))?;
         }
         if let Some(folder) = self.bearer_tokens_dir.as_ref().filter(|folder| !folder.as_os_str().is_empty())
@@ -254,7 +279,7 @@ impl File {
                 })?;
                 let file = folder.join(&name);
                 accounts
-                    .add_token(&files.text(&file)?, role.into())
+                    .add_token(&name, &files.text(&file)?, role.into())
                     .with_context(|| file.display().to_string())?;
             }
         }
@@ -378,6 +403,33 @@ mod tests {
             let error = read(text).err().unwrap_or_else(|| panic!("{text} was taken"));
             assert!(error.contains(named) && !error.contains("hunter2"), "{text}: {error}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_is_identified_by_its_password_token_or_certificate() {
+        use base64::prelude::{BASE64_STANDARD, Engine};
+        let mut web = read(
+            "basic_auth_users: {ada: HASH}\nuser_roles: {ada: [admin]}\nanonymous_roles: [read]\n\
+             bearer_tokens: {sender: {token: abc, roles: [write]}}",
+        )
+        .unwrap();
+        web.authentication.as_mut().unwrap().certificates.insert("agent".into(), Role::Write.into());
+        let mut caller = Caller { address: [192, 0, 2, 1].into(), is_encrypted: false, names: None };
+        let basic = |pair: &str| format!("Basic {}", BASE64_STANDARD.encode(pair));
+        let user =
+            |name: &str, role: Role| Ok((Some(name.to_owned()), Roles::from(role) | Role::Read.into()));
+        for (header, expected) in [
+            (None, Ok((None, Role::Read.into()))),
+            (Some(basic("ada:secret")), user("ada", Role::Admin)),
+            (Some("Bearer abc".to_owned()), user("sender", Role::Write)),
+            (Some(basic("ada:abc")), user("sender", Role::Write)),
+            (Some(basic("ada:wrong")), Err(Denial::Wrong)),
+        ] {
+            assert_eq!(web.identify(&caller, header.as_deref().map(str::as_bytes)).await, expected);
+        }
+        assert_eq!(Web::default().identify(&caller, None).await, Ok((None, Role::Admin.into())));
+        caller.names = Some(["other".to_owned(), "agent".to_owned()].into());
+        assert_eq!(web.identify(&caller, None).await, user("agent", Role::Write));
     }
 
     #[tokio::test(start_paused = true)]
