@@ -94,6 +94,7 @@ test("a drain shows its plan and progress, and is cancelled, paused and throttle
   await start();
   await button(job, "Pause").click();
   await expect(job.locator(".badge")).toHaveText("paused");
+  for (const figure of ["Rate", "Time left"]) await expect(page.getByText(figure, { exact: true })).toHaveCount(1);
   await page.getByLabel("Throttle").selectOption("16.0 MiB/s per node");
   await expect.poll(async () => (await a.cluster()).moves.limit_bytes_per_second).toBe(16 << 20);
   await c.start();

@@ -1,6 +1,6 @@
 // Tests the Explore, Cardinality, Namespaces and Activity pages.
 
-import { shop } from "./support/data";
+import { shop, SLOW_QUERY } from "./support/data";
 import { button, expect, inspect, open, region, rows, test } from "./support/test";
 
 test("a metric is found by its help, and its costliest label is named", async ({ page, node }) => {
@@ -44,24 +44,21 @@ test("a shorter retention shows what it hides before it is applied", async ({ pa
   await expect.poll(retention).toBe("12h");
 });
 
-test("a running query is stopped, and is then among the slow ones", async ({ page, node }) => {
+test("a running query is stopped, and is then among the slow and the costliest ones", async ({ page, node }) => {
   await open(page, node, "activity");
   await expect(page.getByText("No query is running.")).toBeVisible();
-  // A query that runs for minutes, as many small subexpressions.
-  const query = "sum(mad_over_time(sin(vector(time()))[1d:1s]))";
-  const body = new URLSearchParams({
-    query: Array(40).fill(query).join(" + "),
-    start: "0",
-    end: "500",
-    step: "1",
-  });
-  const answer = fetch(`${node.url}/api/v1/query_range`, { method: "POST", body });
-  await expect(rows(page, "Running queries")).toContainText([query]);
+  const answer = fetch(`${node.url}/api/v1/query_range`, { method: "POST", body: SLOW_QUERY });
+  await expect(rows(page, "Running queries")).toContainText([SLOW_QUERY.get("query")!]);
   await button(page, "Stop").click();
   expect((await answer).status).toBe(499);
   await expect(rows(page, "Slow queries")).toContainText(["stopped by an administrator"]);
   await expect
     .poll(async () => (await fetch(`${node.url}/metrics`)).text())
     .toMatch(/^sarsen_queries_running 0/m);
+  for (const time of [1, 2, 3]) await fetch(`${node.url}/api/v1/query?query=up&time=${time}`);
+  await expect(rows(page, "Costliest queries").locator("td:nth-child(3)")).toHaveCount(2);
+  await button(page, "Runs").click();
+  await expect(rows(page, "Costliest queries").locator("td:nth-child(3)")).toHaveText(["3", "1"]);
+  await expect(rows(page, "Costliest queries")).toContainText(["up/api/v1/query", "mad_over_time"]);
   await inspect(page, "activity");
 });

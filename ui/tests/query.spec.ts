@@ -27,7 +27,7 @@ test("a query is typed with completion, explained, shared and found again", asyn
   await inspect(page, "query-graph");
 
   await button(page, "Table").click();
-  await expect(rows(page, "Result").last()).toHaveText("B {}50");
+  await expect(rows(page, "Result").last()).toHaveText("B50");
   await button(page, "Remove Expression A").click();
   await expect(editor).toHaveText("vector(50)");
   await button(page, "History").click();
@@ -37,12 +37,25 @@ test("a query is typed with completion, explained, shared and found again", asyn
   await expect(editor).toHaveText("vector(50)");
 });
 
+test("the list of completions covers and hides no typed underscore", async ({ page, node }) => {
+  await node.write(shop());
+  await open(page, node, "query");
+  await page.getByRole("textbox", { name: "Expression A" }).pressSequentially("shop_requests_");
+  const typed = page.locator(".cm-completionMatchedText").first();
+  await expect(typed).toHaveText("shop_requests_");
+  await expect(typed).toHaveCSS("text-decoration-line", "none");
+  await expect(typed).toHaveCSS("font-weight", "400");
+  const line = (await page.locator(".cm-line").boundingBox())!;
+  await expect.poll(async () => (await page.getByRole("listbox").boundingBox())!.y).toBeGreaterThan(line.y + line.height + 2);
+  await inspect(page, "query-completion");
+});
+
 test("time is picked in the browser's zone, shifted and zoomed", async ({ page, node }) => {
   await open(page, node, "query", { expr: "time()", view: "table" });
   await page.getByPlaceholder("now").pressSequentially("2023-11-14 23:13:20\n");
-  await expect(rows(page, "Result")).toHaveText(["{}1700000000"]);
+  await expect(rows(page, "Result")).toHaveText(["1700000000"]);
   await button(page, "Earlier").click();
-  await expect(rows(page, "Result")).toHaveText(["{}1699998200"]);
+  await expect(rows(page, "Result")).toHaveText(["1699998200"]);
   await button(page, "Graph").click();
   const graph = page.getByRole("img", { name: "Graph" });
   await graph.dragTo(graph, {
@@ -76,7 +89,7 @@ test("an answer of 10,000 series is sorted, filtered and drawn", async ({ page, 
   await open(page, node, "query", { expr: "many", view: "table" });
   await expect(page.getByText("1–50 of 10,000")).toBeVisible();
   await button(page, "Value").click();
-  await expect(rows(page, "Result").first()).toHaveText('many{n="9999"}9999');
+  await expect(rows(page, "Result").first()).toHaveText("many99999999");
   await page.getByLabel("Filter series").fill('"777');
   await expect(rows(page, "Result")).toHaveCount(11);
   await inspect(page, "query-table");

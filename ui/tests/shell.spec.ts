@@ -138,23 +138,29 @@ test("the page works behind a proxy that removes its path", async ({ page, node 
 });
 
 test.describe(() => {
-  const token = "a-token-that-may-only-read";
+  const token = "the-token-of-this-test";
   test.use({ httpCredentials: { username: "ada", password: token } });
 
-  test("a reader is told plainly of 403, and of 401 when the token is withdrawn", async ({
+  test("a user is told plainly of 403 when the role is reduced, and of 401 when the token is withdrawn", async ({
     page,
     newNode,
   }) => {
     const file = test.info().outputPath("web.yml");
-    const allow = (token: string) =>
-      writeFileSync(file, `bearer_tokens: {ada: {token: ${token}, roles: [read]}}`);
-    allow(token);
+    const allow = (token: string, role: string) =>
+      writeFileSync(file, `bearer_tokens: {ada: {token: ${token}, roles: [${role}]}}`);
+    allow(token, "admin");
     await open(page, await (await newNode({ "web-config-file": file })).start(), "cluster");
-    await button(page, "Rebalance…").click();
+    await button(page, "Number of copies…").click();
+    allow(token, "read");
+    await expect(page.locator(".user")).toHaveText("ada · read");
+    await page.getByRole("dialog").getByRole("combobox").selectOption("2");
     await expect(page.getByRole("alert")).toContainText(/You are not allowed to do this \(403\).*admin/);
     await expect(button(page, "Start")).toBeDisabled();
     await button(page, "Close").click();
-    allow("another-token-that-may-only-read");
+    await button(page, "ada · read").click();
+    await expect(page.getByRole("dialog", { name: "Signed in as ada" })).toContainText("You have the role read.");
+    await button(page, "Close").click();
+    allow("another-token-of-this-test", "read");
     await expect(page).toHaveTitle(/^No access/);
     await expect(page.getByRole("alert").first()).toContainText("You are not signed in (401).");
   });

@@ -4,7 +4,9 @@ import { expect, test } from "@playwright/test";
 import { spawnSync } from "node:child_process";
 import type { Series } from "../src/api/prometheus";
 import { buckets } from "../src/charts/buckets";
+import type { TaggedSeries } from "../src/charts/labels";
 import { selector } from "../src/lib/promql";
+import { toCsv } from "../src/pages/query/download";
 
 test("the sources are formatted and typed, and the checked-in bundle is current and small", () => {
   const { status, stdout, stderr } = spawnSync("npm", ["run", "check"], { encoding: "utf8" });
@@ -31,6 +33,24 @@ test("a heat map sums classic and native histograms bucket by bucket", () => {
     { upper: 1, counts: [12] },
     { upper: 2, counts: [7] },
     { upper: Infinity, counts: [4] },
+  ]);
+});
+
+test("a CSV cell is never a formula, and numbers stay numbers", () => {
+  const cell = (text: string) => toCsv([{ metric: {}, value: [0, text] }]).slice("timestamp,value\r\n1970-01-01T00:00:00.000Z,".length, -2);
+  for (const text of ["=1+1", "+A1", "-1+A1", "@SUM(A1)", " =A1"]) expect(cell(text)).toBe(`'${text}`);
+  for (const text of ["-2", "-1.5e-07", "+Inf", "NaN", "a=b"]) expect(cell(text)).toBe(text);
+  expect(cell('="a",\n')).toBe(`"'=""a"",\n"`);
+  const series = [
+    { tag: "A", metric: { "=x": "1" }, values: [[0, "2"], [0.5, "3"]] },
+    { tag: "B", metric: { constructor: "4" }, value: [1, "5"] },
+  ] as TaggedSeries[];
+  expect(toCsv(series).split("\r\n")).toEqual([
+    "expression,'=x,constructor,timestamp,value",
+    "A,1,,1970-01-01T00:00:00.000Z,2",
+    "A,1,,1970-01-01T00:00:00.500Z,3",
+    "B,,4,1970-01-01T00:00:01.000Z,5",
+    "",
   ]);
 });
 

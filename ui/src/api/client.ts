@@ -63,6 +63,9 @@ export const api = {
   cluster: () => status<Api.ClusterStatus>("status/cluster"),
   placement: () => status<Api.Placement>("status/placement"),
   queries: () => status<Api.Queries>("status/queries"),
+  user: () => status<Api.User>("status/user"),
+  /** Makes the browser ask for credentials. It has no timeout, because it waits for the user. */
+  signIn: () => request<Api.User>("status/user?sign_in=true", {}),
   flags: () => status<Record<string, string>>("status/flags"),
   jobs: () => status<Api.Job[]>("admin/jobs"),
   namespaces: () => status<Api.Namespace[]>("admin/namespaces"),

@@ -5,10 +5,13 @@ import type { ExplainedPart } from "./types";
 export type Labels = Record<string, string>;
 export type Point<Value = string> = [seconds: number, value: Value];
 
+/** `ends` tells which bounds are inclusive: 0 the upper, 1 the lower, 2 neither and 3 both. */
+type Bucket = [ends: number, lower: string, upper: string, count: string];
+
 export interface Histogram {
   count: string;
   sum: string;
-  buckets?: [ends: number, lower: string, upper: string, count: string][];
+  buckets?: Bucket[];
 }
 
 export interface Series {
@@ -49,3 +52,35 @@ export function seriesOf(data: QueryData): Series[] {
 
 /** Parses a sample value in Prometheus's format, including `+Inf` and `-Inf`. */
 export const parseValue = (text: string) => Number(text.replace("Inf", "Infinity"));
+
+/** Returns the names of all labels in `series`, sorted, with the metric name first. */
+export function labelNames(series: Series[]) {
+  const names = new Set(series.flatMap(({ metric }) => Object.keys(metric)));
+  return [...(names.delete("__name__") ? ["__name__"] : []), ...[...names].sort()];
+}
+
+/** Returns the value of a label, or "" if it is missing, even if its name is that of a property such as `constructor`. */
+export const labelValue = ({ metric }: Series, name: string) =>
+  Object.hasOwn(metric, name) ? metric[name]! : "";
+
+/** Returns all samples of a series, oldest first. */
+export function pointsOf({
+  value,
+  histogram,
+  values = [],
+  histograms = [],
+}: Series): Point<string | Histogram>[] {
+  const single = value ?? histogram;
+  return single ? [single] : [...values, ...histograms].sort((a, b) => a[0] - b[0]);
+}
+
+/** Formats the bounds of a bucket, such as `(1,2]`. */
+export const interval = ([ends, lower, upper]: Bucket, print = (bound: string) => bound) =>
+  `${"([(["[ends]}${print(lower)},${print(upper)}${"]))]"[ends]}`;
+
+/** Formats a sample value. A histogram is formatted as in Prometheus: `{count:7, sum:9, (1,2]:7}`. */
+export function printValue(value: string | Histogram) {
+  if (typeof value === "string") return value;
+  const buckets = (value.buckets ?? []).map((bucket) => `, ${interval(bucket)}:${bucket[3]}`);
+  return `{count:${value.count}, sum:${value.sum}${buckets.join("")}}`;
+}

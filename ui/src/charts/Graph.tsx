@@ -1,24 +1,24 @@
 import { useMemo, useState } from "preact/hooks";
 import type uPlot from "uplot";
-import type { Point, Series } from "../api/prometheus";
+import type { Labels, Point } from "../api/prometheus";
 import { compact } from "../lib/format";
 import { selector } from "../lib/promql";
 import { SeriesName } from "../parts/SeriesName";
 import { type Column, Table } from "../parts/Table";
 import { align, type Grid } from "./grid";
-import { type Drawing, type OnZoom, Plot } from "./Plot";
+import { sharedLabels, type TaggedSeries, without } from "./labels";
+import { type Drawing, Plot, type Zoom } from "./Plot";
 
 /** Line colours that are readable in both themes. */
 const COLORS = "#1f9bb0 #e8803a #8f72e0 #48a855 #e0557a #c49a16 #4a82e8 #a9765a #c95fc9 #7d8f9c".split(" ");
 
-/** A series whose `tag` identifies its expression, if there are several expressions. */
-export type TaggedSeries = Series & { tag?: string };
 type Line = ReturnType<typeof toLine>;
 
 function toLine(
   { metric, values: floats = [], histograms = [], tag }: TaggedSeries,
   index: number,
   grid: Grid,
+  shared?: Labels,
 ) {
   const counts = histograms.map(([seconds, { count }]): Point => [seconds, count]);
   const values = align(grid, [...floats, ...counts]);
@@ -26,13 +26,12 @@ function toLine(
   const color = COLORS[index % COLORS.length]!;
   const name = (
     <>
-      <i class="swatch" style={{ background: color }} />
       {tag && <b>{tag} </b>}
-      <SeriesName labels={metric} />
+      <SeriesName labels={without(metric, shared)} />
       {counts.length > 0 && <small> histogram count</small>}
     </>
   );
-  return { id: `${tag} ${selector(metric)}`, name, color, values, known };
+  return { id: `${tag ?? ""} ${selector(metric)}`.trim(), name, color, values, known };
 }
 
 /** Returns the indices of points without a neighbour, which a line would not show. */
@@ -75,50 +74,87 @@ function statistic(title: string, of: (values: number[]) => number): Column<Line
 interface Props {
   series: TaggedSeries[];
   grid: Grid;
-  onZoom?: OnZoom;
+  zoom?: Zoom;
   legendRows?: number;
 }
 
-/** A line graph with a legend. Clicking a legend entry hides all other lines. */
-export function Graph({ series, grid, onZoom, legendRows = 10 }: Props) {
-  const [chosenId, setChosenId] = useState<string>();
-  const lines = useMemo(() => series.map((one, index) => toLine(one, index, grid)), [series]);
-  const chosen = lines.find(({ id }) => id === chosenId);
-  const shown = chosen ? [chosen] : lines;
-  const drawing = useMemo(() => draw(shown), [lines, chosen]);
+/** A line graph with a legend, which selects the lines to draw. */
+export function Graph({ series, grid, zoom, legendRows = 10 }: Props) {
+  const [hiddenIds, setHiddenIds] = useState(new Set<string>());
+  const [hoveredId, setHoveredId] = useState<string>();
+  const shared = useMemo(() => sharedLabels(series), [series]);
+  const lines = useMemo(
+    () => series.map((one, index) => toLine(one, index, grid, shared.get(one.tag))),
+    [series],
+  );
+  const shown = useMemo(() => {
+    const rest = lines.filter(({ id }) => !hiddenIds.has(id));
+    return rest.length > 0 ? rest : lines;
+  }, [lines, hiddenIds]);
+  const drawing = useMemo(() => draw(shown), [shown]);
   if (lines.length === 0) return <p class="empty">No series has samples in this range.</p>;
 
-  function tooltip(column: number, y: number) {
+  function hover(column: number, y: number) {
     const distance = (line: Line) => Math.abs((line.values[column] ?? Infinity) - y);
-    const { values, name } = shown.reduce((best, line) => (distance(line) < distance(best) ? line : best));
+    const line = shown.reduce((best, line) => (distance(line) < distance(best) ? line : best));
+    if (line.values[column] == null) return undefined;
+    const tooltip = (
+      <>
+        <strong>{line.values[column]}</strong>
+        <div>
+          <i class="swatch" style={{ background: line.color }} />
+          {line.name}
+        </div>
+      </>
+    );
+    return { tooltip, line };
+  }
+
+  function show(selected: Line[]) {
+    const ids = new Set(lines.map(({ id }) => id));
+    for (const { id } of selected) ids.delete(id);
+    setHiddenIds(ids);
+  }
+
+  function entry(line: Line) {
+    const isShown = shown.includes(line);
+    const toggle = () => show(isShown ? shown.filter((other) => other !== line) : [...shown, line]);
+    const isolate = () => show(isShown && shown.length === 1 ? lines : [line]);
+    const [enter, leave] = [() => setHoveredId(line.id), () => setHoveredId(undefined)];
     return (
-      values[column] != null && (
-        <>
-          <strong>{values[column]}</strong>
-          <div>{name}</div>
-        </>
-      )
+      <div class="entry" onMouseEnter={enter} onMouseLeave={leave}>
+        <input
+          type="checkbox"
+          aria-label={`Show ${line.id}`}
+          style={{ accentColor: line.color }}
+          checked={isShown}
+          onChange={toggle}
+        />
+        <button
+          class="legend"
+          onClick={(event) => (event.ctrlKey || event.metaKey || event.shiftKey ? toggle() : isolate())}
+        >
+          {line.name}
+        </button>
+      </div>
     );
   }
 
-  const entry = (line: Line) => (
-    <button
-      class="legend"
-      aria-pressed={line === chosen}
-      onClick={() => setChosenId(line === chosen ? undefined : line.id)}
-    >
-      {line.name}
-    </button>
-  );
   return (
-    <>
+    <div class="stack tight graph">
       <Plot
         label={`Graph of ${shown.length} series`}
         grid={grid}
         drawing={drawing}
-        tooltip={tooltip}
-        onZoom={onZoom}
+        hover={hover}
+        highlight={shown.find(({ id }) => id === hoveredId)}
+        zoom={zoom}
       />
+      {[...shared].map(([tag, labels]) => (
+        <p class="shared">
+          <small>All series{tag && ` of ${tag}`}:</small> <SeriesName labels={labels} />
+        </p>
+      ))}
       <Table
         label="Legend"
         rows={lines}
@@ -130,6 +166,11 @@ export function Graph({ series, grid, onZoom, legendRows = 10 }: Props) {
           statistic("Last", (values) => values.at(-1) ?? 0),
         ]}
       />
-    </>
+      {shown.length < lines.length && (
+        <div class="row">
+          <button onClick={() => show(lines)}>Show all series</button>
+        </div>
+      )}
+    </div>
   );
 }

@@ -5,7 +5,7 @@ import { compact } from "../lib/format";
 import { Dark } from "../lib/theme";
 import { type Bucket, buckets } from "./buckets";
 import { align, type Grid } from "./grid";
-import { type Drawing, type OnZoom, Plot } from "./Plot";
+import { type Drawing, Plot, type Zoom } from "./Plot";
 
 const AXIS_LABELS_MAX = 16;
 
@@ -45,7 +45,7 @@ function draw(rows: Bucket[], grid: Grid, color: (count: number) => string): Dra
   };
 }
 
-export function HeatMap({ series, grid, onZoom }: { series: Series[]; grid: Grid; onZoom?: OnZoom }) {
+export function HeatMap({ series, grid, zoom }: { series: Series[]; grid: Grid; zoom?: Zoom }) {
   const dark = useContext(Dark);
   const rows = useMemo(() => buckets(series, grid), [series]);
   const highest = useMemo(
@@ -62,15 +62,15 @@ export function HeatMap({ series, grid, onZoom }: { series: Series[]; grid: Grid
     );
   }
 
-  function tooltip(column: number, y: number) {
+  function hover(column: number, y: number) {
     const row = rows[Math.floor(y)];
-    return (
-      row && (
-        <div>
-          <strong>{compact(row.counts[column] ?? 0)}</strong> in the bucket up to {compact(row.upper)}
-        </div>
-      )
+    if (!row) return undefined;
+    const tooltip = (
+      <div>
+        <strong>{compact(row.counts[column] ?? 0)}</strong> in the bucket up to {compact(row.upper)}
+      </div>
     );
+    return { tooltip };
   }
 
   const stops = [0, 0.25, 0.5, 0.75, 1].map((share) => shade(share, dark));
@@ -80,8 +80,8 @@ export function HeatMap({ series, grid, onZoom }: { series: Series[]; grid: Grid
         label={`Heat map of ${rows.length} buckets`}
         grid={grid}
         drawing={drawing}
-        tooltip={tooltip}
-        onZoom={onZoom}
+        hover={hover}
+        zoom={zoom}
       />
       <small class="row end">
         0<i class="scale" style={{ background: `linear-gradient(90deg, ${stops.join()})` }} />

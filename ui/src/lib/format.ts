@@ -28,6 +28,8 @@ export function elapsed(seconds: number) {
   return seconds < 172_800 ? `${(seconds / 3600).toFixed(1)} h` : `${Math.round(seconds / 86_400)} days`;
 }
 
+export const TIME_ZONE = Intl.DateTimeFormat().resolvedOptions().timeZone;
+
 /** Formats a time as `2026-01-02 15:04:05`, in the browser's time zone. */
 export function localTime(ms: number) {
   const shifted = new Date(ms - new Date(ms).getTimezoneOffset() * 60_000);

@@ -1,27 +1,31 @@
+import { useContext } from "preact/hooks";
 import { api } from "../api/client";
 import { useAction, useLoad } from "../api/hooks";
-import type { QueryRecord } from "../api/types";
-import { elapsed, localTime } from "../lib/format";
+import type { QueryRecord, QueryTotal } from "../api/types";
+import { count, elapsed, localTime } from "../lib/format";
 import { printDuration } from "../lib/promql";
-import { Card } from "../parts/Card";
+import { Bar, Card } from "../parts/Card";
 import { Failure, Pending } from "../parts/Notice";
 import { type Column, Table } from "../parts/Table";
 import { POLL_MS } from "../shell/status";
+import { IsAdmin } from "../shell/user";
+
+const QUERY: Column<QueryRecord | QueryTotal> = {
+  title: "Query",
+  cell: ({ query, path, client }) => (
+    <>
+      <div class="series query-text" tabIndex={0}>
+        {query}
+      </div>
+      <small>
+        {path} · {client}
+      </small>
+    </>
+  ),
+};
 
 const COLUMNS: Column<QueryRecord>[] = [
-  {
-    title: "Query",
-    cell: ({ query, path, client }) => (
-      <>
-        <div class="series query-text" tabIndex={0}>
-          {query}
-        </div>
-        <small>
-          {path} · {client}
-        </small>
-      </>
-    ),
-  },
+  QUERY,
   {
     title: "Range",
     numeric: true,
@@ -36,11 +40,57 @@ const COLUMNS: Column<QueryRecord>[] = [
   { title: "Time", numeric: true, order: (row) => row.seconds, cell: (row) => elapsed(row.seconds) },
 ];
 
+function Costliest({ totals }: { totals: QueryTotal[] }) {
+  const time = (title: string, of: (total: QueryTotal) => number): Column<QueryTotal> => ({
+    title,
+    numeric: true,
+    order: of,
+    cell: (total) => elapsed(of(total)),
+  });
+  return (
+    <Card
+      title="Costliest queries"
+      aside={<small>By total time on this node, in the last one to two hours</small>}
+    >
+      <Table
+        label="Costliest queries"
+        rows={totals}
+        pageSize={10}
+        empty="No query has finished recently."
+        columns={[
+          QUERY,
+          {
+            title: "Total",
+            numeric: true,
+            order: (total) => total.seconds,
+            cell: ({ seconds }) => (
+              <>
+                {elapsed(seconds)}
+                <Bar share={seconds / totals[0]!.seconds} />
+              </>
+            ),
+          },
+          {
+            title: "Runs",
+            numeric: true,
+            order: (total) => total.count,
+            cell: (total) => count(total.count),
+          },
+          time("Average", (total) => total.seconds / total.count),
+          time("Longest", (total) => total.seconds_max),
+        ]}
+      />
+    </Card>
+  );
+}
+
 export function ActivityPage() {
+  const isAdmin = useContext(IsAdmin);
   const queries = useLoad(api.queries, [], POLL_MS);
   const action = useAction(queries.reload);
   if (!queries.data) return <Pending of={queries} />;
-  const { running, slow, slow_seconds } = queries.data;
+  // An older node does not report `costliest`.
+  const { running, slow, slow_seconds, costliest = [] } = queries.data;
   const stop = ({ id }: QueryRecord) => (
     <button class="danger" onClick={() => action.run(() => api.stopQuery(id))}>
       Stop
@@ -55,9 +105,10 @@ export function ActivityPage() {
           rows={running}
           rowKey={({ id }) => id}
           empty="No query is running."
-          columns={[...COLUMNS, { title: "Action", numeric: true, cell: stop }]}
+          columns={isAdmin ? [...COLUMNS, { title: "Action", numeric: true, cell: stop }] : COLUMNS}
         />
       </Card>
+      <Costliest totals={costliest} />
       <Card title="Slow queries" aside={<small>Took {elapsed(slow_seconds)} or more, or were stopped</small>}>
         <Table
           label="Slow queries"

@@ -1,4 +1,4 @@
-import { useState } from "preact/hooks";
+import { useContext, useState } from "preact/hooks";
 import { api } from "../api/client";
 import { useAction, useLoad } from "../api/hooks";
 import type { Namespace } from "../api/types";
@@ -9,6 +9,7 @@ import { Dialog } from "../parts/Dialog";
 import { Failure, Notice, Pending } from "../parts/Notice";
 import { Table } from "../parts/Table";
 import { POLL_MS } from "../shell/status";
+import { IsAdmin } from "../shell/user";
 
 const CONSISTENCIES = { one: "one copy", majority: "a majority", all: "all copies" };
 const DURABILITIES = { fsync: "after fsync", interval: "immediately; a power failure can lose 200 ms" };
@@ -42,6 +43,7 @@ export function NamespacesPage() {
 function Settings({ namespace, onApplied }: { namespace: Namespace; onApplied: () => void }) {
   // Send only the edited settings, so that concurrent changes to other settings are kept.
   const [edits, setEdits] = useState<Partial<Namespace>>({});
+  const isAdmin = useContext(IsAdmin);
   const [reviewing, setReviewing] = useState(false);
   const field = (setting: keyof Namespace) => ({
     value: edits[setting] ?? namespace[setting],
@@ -59,21 +61,25 @@ function Settings({ namespace, onApplied }: { namespace: Namespace; onApplied: (
   };
   return (
     <Card title={`Namespace ${namespace.name}`}>
-      <form class="fields" onSubmit={review}>
-        <label>
-          Retention
-          <input
-            placeholder="30d, or forever"
-            value={retention.value}
-            onInput={(event) => retention.onChange(event.currentTarget.value)}
-          />
-        </label>
-        <Select<string> label="Acknowledge writes" options={DURABILITIES} {...field("durability")} />
-        <Select<string> label="Write consistency" options={CONSISTENCIES} {...field("write_consistency")} />
-        <Select<string> label="Read consistency" options={CONSISTENCIES} {...field("read_consistency")} />
-        <button class="primary" disabled={Object.keys(edits).length === 0}>
-          Review changes
-        </button>
+      <form onSubmit={review}>
+        <fieldset class="fields" disabled={!isAdmin}>
+          <label>
+            Retention
+            <input
+              placeholder="30d, or forever"
+              value={retention.value}
+              onInput={(event) => retention.onChange(event.currentTarget.value)}
+            />
+          </label>
+          <Select<string> label="Acknowledge writes" options={DURABILITIES} {...field("durability")} />
+          <Select<string> label="Write consistency" options={CONSISTENCIES} {...field("write_consistency")} />
+          <Select<string> label="Read consistency" options={CONSISTENCIES} {...field("read_consistency")} />
+          {isAdmin && (
+            <button class="primary" disabled={Object.keys(edits).length === 0}>
+              Review changes
+            </button>
+          )}
+        </fieldset>
       </form>
       {reviewing && (
         <Review name={namespace.name} edits={edits} onClose={() => setReviewing(false)} onApplied={finish} />

@@ -4,10 +4,12 @@ import { count } from "../lib/format";
 
 export interface Column<Row> {
   title: string;
+  /** Identifies the column if its title may not be unique. */
+  id?: string;
   cell: (row: Row) => ComponentChildren;
   numeric?: boolean;
   /** Makes the column sortable. */
-  order?: (row: Row) => number;
+  order?: (row: Row) => number | string;
 }
 
 interface Props<Row> {
@@ -19,20 +21,25 @@ interface Props<Row> {
   rowKey?: (row: Row) => string | number;
 }
 
+const collator = new Intl.Collator("en", { numeric: true });
+
+const compare = (a: number | string, b: number | string) =>
+  typeof a === "string" ? collator.compare(a, String(b)) : (a || 0) - (Number(b) || 0);
+
 /** A table that renders one page of rows at a time, so that it stays fast with many rows. */
 export function Table<Row>({ label, rows, columns, empty = "None.", pageSize = 50, rowKey }: Props<Row>) {
   const [page, setPage] = useState(0);
-  const [sort, setSort] = useState({ title: "", sign: 1 });
+  const [sort, setSort] = useState({ id: "", sign: 1 });
   const sorted = useMemo(() => {
-    const order = columns.find((column) => column.title === sort.title)?.order;
-    return order ? rows.toSorted((a, b) => sort.sign * ((order(a) || 0) - (order(b) || 0))) : rows;
+    const order = columns.find(({ title, id = title }) => id === sort.id)?.order;
+    return order ? rows.toSorted((a, b) => sort.sign * compare(order(a), order(b))) : rows;
   }, [rows, sort]);
   if (rows.length === 0) return <p class="empty">{empty}</p>;
 
-  function heading({ title, numeric, order }: Column<Row>) {
-    const direction = sort.title !== title ? undefined : sort.sign > 0 ? "ascending" : "descending";
+  function heading({ title, id = title, numeric, order }: Column<Row>) {
+    const direction = sort.id !== id ? undefined : sort.sign > 0 ? "ascending" : "descending";
     const toggle = () => {
-      setSort({ title, sign: direction === "descending" ? 1 : -1 });
+      setSort({ id, sign: direction ? -sort.sign : numeric ? -1 : 1 });
       setPage(0);
     };
     return (

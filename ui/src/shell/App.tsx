@@ -8,11 +8,13 @@ import { NodeNotices, StartupCard } from "./NodeNotices";
 import { PAGES } from "./pages";
 import { Shortcuts } from "./Shortcuts";
 import { verdictOf, useStatus } from "./status";
+import { IsAdmin, UserButton, useUser } from "./user";
 
 export function App() {
   const { page, params } = useRoute();
   const theme = useTheme();
   const status = useStatus();
+  const { user, isAdmin } = useUser();
   const [crash, clearCrash] = useErrorBoundary();
   const { node, cluster } = status.data ?? {};
   const verdict = verdictOf(status);
@@ -50,6 +52,7 @@ export function App() {
           <a class={`badge dot ${verdict.tone}`} href={link("cluster")} aria-live="polite">
             {verdict.title}
           </a>
+          {user && <UserButton user={user} />}
           <button class="quiet" onClick={theme.toggle}>
             {theme.dark ? "Light" : "Dark"}
           </button>
@@ -62,7 +65,9 @@ export function App() {
         <Failure error={crash} />
         {node && !cluster && <StartupCard node={node} />}
         {node && cluster && current && !crash && (
-          <current.Page node={node} cluster={cluster} verdict={verdict} params={params} />
+          <IsAdmin.Provider value={isAdmin}>
+            <current.Page node={node} cluster={cluster} verdict={verdict} params={params} />
+          </IsAdmin.Provider>
         )}
       </main>
       {node && (

@@ -88,8 +88,8 @@ export class Node {
   }
 
   /** Writes lines in the Prometheus text format. Retries until it succeeds, like a real sender. */
-  async write(lines: string[]) {
-    const request = { method: "POST", body: lines.join("\n") + "\n" };
+  async write(lines: string[], headers = {}) {
+    const request = { method: "POST", headers, body: lines.join("\n") + "\n" };
     await expect
       .poll(async () => (await fetch(`${this.url}/api/v1/import/prometheus`, request)).text())
       .toBe("");

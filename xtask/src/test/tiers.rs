@@ -43,6 +43,7 @@ const ALWAYS: &[&str] = &[
     "tests::cluster::healing::a_node_is_lost_with_its_disk",
     "tests::cluster::kill::all_three",
     "tests::prometheus::answers_equal",
+    "ui::a CSV cell",
     "ui::a heat map sums",
     "ui::a metric is found",
     "ui::a query is typed",

@@ -2,6 +2,7 @@ import { useState } from "preact/hooks";
 import { Card, Figures } from "../../parts/Card";
 import { Notice, Prose } from "../../parts/Notice";
 import type { PageProps } from "../../shell/status";
+import { AdminOnly } from "../../shell/user";
 import { Healing } from "./Healing";
 import { Moves } from "./Moves";
 import { Nodes } from "./Nodes";
@@ -54,7 +55,7 @@ export function ClusterPage({ cluster, node, verdict }: PageProps) {
       {(cluster.moves.copies > 0 || (nodes.length > 1 && cluster.waits_for.length > 0)) && (
         <Moves cluster={cluster} />
       )}
-      <Card title="Nodes" aside={changes}>
+      <Card title="Nodes" aside={<AdminOnly>{changes}</AdminOnly>}>
         <Nodes nodes={nodes} leader={cluster.leader} own={node} onChange={setChange} />
       </Card>
       <ShardGrid nodes={nodes} />

@@ -9,6 +9,7 @@ import { Dialog } from "../../parts/Dialog";
 import { Failure, Notice, Pending, Prose } from "../../parts/Notice";
 import { Table } from "../../parts/Table";
 import { type PageProps, POLL_MS } from "../../shell/status";
+import { AdminOnly } from "../../shell/user";
 import { Moves } from "./Moves";
 
 const TONES = {
@@ -38,7 +39,7 @@ export function JobsPage({ cluster }: PageProps) {
           No job is running. Changing a node on the <a href={link("cluster")}>Cluster page</a> starts one.
         </Notice>
       )}
-      <Moves cluster={cluster} />
+      <Moves cluster={cluster} shownJobs={active} />
       <Card title="Finished jobs">
         <Table
           label="Finished jobs"
@@ -81,10 +82,13 @@ function ActiveJob({ job }: { job: Job }) {
   const buttons = (
     <div class="row">
       <Badge tone={TONES[job.state]}>{job.phase}</Badge>
-      <button onClick={() => change(isPaused ? "resume" : "pause")}>{isPaused ? "Resume" : "Pause"}</button>
-      <button class="danger" onClick={() => setCancelling(true)}>
-        Cancel…
-      </button>
+      <AdminOnly>
+        {" "}
+        <button onClick={() => change(isPaused ? "resume" : "pause")}>{isPaused ? "Resume" : "Pause"}</button>
+        <button class="danger" onClick={() => setCancelling(true)}>
+          Cancel…
+        </button>
+      </AdminOnly>
     </div>
   );
   return (

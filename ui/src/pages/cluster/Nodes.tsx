@@ -2,10 +2,11 @@ import { api } from "../../api/client";
 import { useLoad } from "../../api/hooks";
 import { seriesOf } from "../../api/prometheus";
 import type { Member, NodeStatus } from "../../api/types";
-import { bytes, capitalize, count, elapsed, percent, plural, shortIds } from "../../lib/format";
+import { bytes, capitalize, count, percent, plural, shortIds } from "../../lib/format";
 import { Badge, Bar } from "../../parts/Card";
 import { Prose, type Tone } from "../../parts/Notice";
 import { POLL_MS } from "../../shell/status";
+import { AdminOnly } from "../../shell/user";
 import { type Change, operationsFor } from "./PlanDialog";
 
 interface Memory {
@@ -61,18 +62,19 @@ export function Nodes({ nodes, leader, own, onChange }: Props) {
       )}
       {node.filling && (
         <p>
-          Receiving {plural(node.filling.copies, "copy", "copies")}, {bytes(node.filling.bytes)}
-          {node.filling.eta_s ? `, ${elapsed(node.filling.eta_s)} left` : ""}.
+          Receiving {plural(node.filling.copies, "copy", "copies")}, {bytes(node.filling.bytes)}.
         </p>
       )}
       {nodes.length > 1 && (
-        <div class="row">
-          {operationsFor(node).map((operation) => (
-            <button key={operation} onClick={() => onChange({ operation, node })}>
-              {capitalize(operation)}…
-            </button>
-          ))}
-        </div>
+        <AdminOnly>
+          <div class="row">
+            {operationsFor(node).map((operation) => (
+              <button key={operation} onClick={() => onChange({ operation, node })}>
+                {capitalize(operation)}…
+              </button>
+            ))}
+          </div>
+        </AdminOnly>
       )}
     </article>
   );

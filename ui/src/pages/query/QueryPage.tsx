@@ -12,7 +12,7 @@ import { Editor } from "./Editor";
 import { evaluate, letter, readSettings, VIEWS } from "./evaluate";
 import { History } from "./History";
 import { ResultTable } from "./ResultTable";
-import { TimePicker, zoom } from "./TimePicker";
+import { TimePicker, zoomOf } from "./TimePicker";
 
 const EXAMPLES = [
   { title: "Targets that are up", expr: "up", view: "table" },
@@ -104,7 +104,7 @@ export function QueryPage({ params, node }: PageProps) {
         </header>
         {expressions.some(Boolean) ? <Pending of={result} /> : <Examples />}
         {result.data?.outcomes.some(({ answer }) => answer) && (
-          <Result series={result.data.series} grid={result.data.grid} onZoom={zoom} />
+          <Result series={result.data.series} grid={result.data.grid} zoom={zoomOf(params)} />
         )}
       </section>
     </>

@@ -1,7 +1,8 @@
 import { useLayoutEffect, useState } from "preact/hooks";
+import type { Zoom } from "../../charts/Plot";
 import { localTime } from "../../lib/format";
 import { parseDuration, printDuration } from "../../lib/promql";
-import { setParams } from "../../lib/route";
+import { type RouteParams, setParams } from "../../lib/route";
 import { Select } from "../../parts/controls";
 import type { Settings } from "./evaluate";
 
@@ -11,12 +12,25 @@ const REFRESHES = ["", "5s", "30s", "5m"];
 
 const toParam = (seconds: number) => new Date(Math.round(seconds) * 1000).toJSON() ?? undefined;
 
-export function zoom(start: number, end: number) {
-  setParams({ range: printDuration(end - start), end: toParam(end) });
+/** Zooms by changing the URL. Its parameter `unzoomed` keeps the range and the end from before the first zoom. */
+export function zoomOf(params: URLSearchParams): Zoom {
+  const saved = params.getAll("unzoomed");
+  const unzoomed = saved.length > 0 ? saved : [params.get("range") ?? "", params.get("end") ?? ""];
+  return {
+    to: (start, end) => setParams({ range: printDuration(end - start), end: toParam(end), unzoomed }),
+    reset:
+      saved.length > 0 ? () => setParams({ range: saved[0], end: saved[1], unzoomed: undefined }) : undefined,
+  };
 }
 
-/** A selector for a duration in a URL parameter. `none` is the label of the empty choice. */
-function Duration(props: { label: string; seconds?: number; choices: string[]; none?: string }) {
+/** A selector for a duration in a URL parameter. `none` is the label of the empty choice, and a choice sets `also` too. */
+function Duration(props: {
+  label: string;
+  seconds?: number;
+  choices: string[];
+  none?: string;
+  also?: RouteParams;
+}) {
   const value = props.seconds ? printDuration(props.seconds) : "";
   const choices = [...props.choices, value].sort((a, b) => (parseDuration(a) ?? 0) - (parseDuration(b) ?? 0));
   const options = Object.fromEntries(choices.map((choice) => [choice, choice || props.none || ""]));
@@ -25,7 +39,7 @@ function Duration(props: { label: string; seconds?: number; choices: string[]; n
       label={props.label}
       value={value}
       options={options}
-      onChange={(choice) => setParams({ [props.label.toLowerCase()]: choice })}
+      onChange={(choice) => setParams({ [props.label.toLowerCase()]: choice, ...props.also })}
     />
   );
 }
@@ -67,7 +81,9 @@ export function TimePicker({
   }
   return (
     <div class="row">
-      {view !== "table" && <Duration label="Range" seconds={range} choices={RANGES} />}
+      {view !== "table" && (
+        <Duration label="Range" seconds={range} choices={RANGES} also={{ unzoomed: undefined }} />
+      )}
       <End label={view === "table" ? "At" : "Until"} seconds={end} />
       <button aria-label="Earlier" onClick={() => shift(-1)}>
         ←

@@ -23,6 +23,8 @@ const frame = EditorView.theme({
     borderRadius: "6px",
     boxShadow: "var(--shadow)",
   },
+  // Leave a gap, because underscores extend below the line in some fonts, where the list would cover them.
+  ".cm-tooltip-autocomplete.cm-tooltip-below": { marginTop: "8px" },
   ".cm-tooltip.cm-tooltip-autocomplete > ul": {
     fontFamily: "var(--mono)",
     maxHeight: "18em",
@@ -30,7 +32,8 @@ const frame = EditorView.theme({
   },
   ".cm-tooltip.cm-tooltip-autocomplete > ul > li": { padding: "4px 10px" },
   ".cm-tooltip-autocomplete ul li[aria-selected]": { background: "var(--selected)", color: "var(--text)" },
-  ".cm-completionMatchedText": { textDecoration: "none", fontWeight: "bold", color: "var(--info)" },
+  // Neither underlined nor bold: both can make underscores invisible.
+  ".cm-completionMatchedText": { textDecoration: "none", background: "#8882", color: "var(--info)" },
   ".cm-completionDetail": { color: "var(--muted)", fontStyle: "normal", marginLeft: "2em" },
   // CodeMirror underlines with `data:` images, which the content security policy forbids.
   ".cm-lintRange": { backgroundImage: "none !important", textDecoration: "underline wavy var(--bad)" },

@@ -2,8 +2,8 @@
 
 import { type Answer, api } from "../../api/client";
 import { type QueryData, seriesOf } from "../../api/prometheus";
-import type { TaggedSeries } from "../../charts/Graph";
 import { makeGrid } from "../../charts/grid";
+import type { TaggedSeries } from "../../charts/labels";
 import { parseDuration } from "../../lib/promql";
 
 export const VIEWS = { graph: "Graph", table: "Table", heatmap: "Heat map" };
