@@ -46,6 +46,11 @@ test("a killed node shows within 10 s, and partial answers warn", async ({ page,
   await expect(verdict).toHaveText("Degraded");
   await expect(page.getByRole("img", { name: `${name}: 64 unavailable` })).toBeVisible();
   await expect(region(page, "Hints")).toContainText(`for ${name}`);
+  const tile = page.getByRole("article", { name });
+  await expect(tile).toContainText(/Not responding since \d{4}-\d\d-\d\d \d\d:\d\d:\d\d/);
+  await expect(rows(page, "Events").filter({ hasText: `downnode ${name} (${c.address})` })).toHaveCount(1);
+  await expect(tile).toContainText(c.address);
+  await expect(page.getByRole("main")).not.toContainText(new URL(c.url).host);
   await inspect(page, "cluster-degraded");
 
   await b.kill();
@@ -94,7 +99,8 @@ test("a drain shows its plan and progress, and is cancelled, paused and throttle
   await start();
   await button(job, "Pause").click();
   await expect(job.locator(".badge")).toHaveText("paused");
-  for (const figure of ["Rate", "Time left"]) await expect(page.getByText(figure, { exact: true })).toHaveCount(1);
+  for (const figure of ["Rate", "Time left"])
+    await expect(page.getByText(figure, { exact: true })).toHaveCount(1);
   await page.getByLabel("Throttle").selectOption("16.0 MiB/s per node");
   await expect.poll(async () => (await a.cluster()).moves.limit_bytes_per_second).toBe(16 << 20);
   await c.start();
@@ -105,4 +111,6 @@ test("a drain shows its plan and progress, and is cancelled, paused and throttle
   await expect(rows(page, "Finished jobs")).toContainText(["done", "cancelled"]);
   await go(page, "Cluster");
   await expect(page.getByRole("img", { name: `${name}: 64 no copy` })).toBeVisible();
+  await expect(page.getByRole("article", { name }).locator(".badge").first()).toHaveText("empty");
+  await expect(rows(page, "Events")).toContainText([/\(drain\) finished/, /\(drain\) was resumed/]);
 });

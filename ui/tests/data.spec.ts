@@ -44,7 +44,10 @@ test("a shorter retention shows what it hides before it is applied", async ({ pa
   await expect.poll(retention).toBe("12h");
 });
 
-test("a running query is stopped, and is then among the slow and the costliest ones", async ({ page, node }) => {
+test("a running query is stopped, and is then among the slow and the costliest ones", async ({
+  page,
+  node,
+}) => {
   await open(page, node, "activity");
   await expect(page.getByText("No query is running.")).toBeVisible();
   const answer = fetch(`${node.url}/api/v1/query_range`, { method: "POST", body: SLOW_QUERY });

@@ -33,7 +33,9 @@ test("the legend lists shared labels once, and selects several series", async ({
   const graph = await openGraph(page, node, 'shop_requests_total{pod="web-0"}');
   const shows = (count: number) => expect(graph).toHaveAccessibleName(`Graph of ${count} series`);
   const name = (route: string) => button(page, `{route="/${route}"}`);
-  await expect(page.locator(".shared")).toHaveText('All series: shop_requests_total{job="shop", pod="web-0"}');
+  await expect(page.locator(".shared")).toHaveText(
+    'All series: shop_requests_total{job="shop", pod="web-0"}',
+  );
   await name("cart").click();
   await shows(1);
   await name("pay").click({ modifiers: ["Control"] });
@@ -69,7 +71,11 @@ test("a double click undoes all zooms, and the caption names the times", async (
   const caption = page.locator(".caption small");
   const whole = "From 2025-06-02 11:00:00 to 2025-06-02 12:00:00 · Europe/Berlin · step 15s";
   async function zoom(step: string) {
-    await graph.dragTo(graph, { sourcePosition: { x: 400, y: 99 }, targetPosition: { x: 700, y: 99 }, steps: 3 });
+    await graph.dragTo(graph, {
+      sourcePosition: { x: 400, y: 99 },
+      targetPosition: { x: 700, y: 99 },
+      steps: 3,
+    });
     await expect(caption).toContainText(`step ${step}`);
   }
   await expect(caption).toHaveText(whole);

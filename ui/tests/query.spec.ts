@@ -46,7 +46,9 @@ test("the list of completions covers and hides no typed underscore", async ({ pa
   await expect(typed).toHaveCSS("text-decoration-line", "none");
   await expect(typed).toHaveCSS("font-weight", "400");
   const line = (await page.locator(".cm-line").boundingBox())!;
-  await expect.poll(async () => (await page.getByRole("listbox").boundingBox())!.y).toBeGreaterThan(line.y + line.height + 2);
+  await expect
+    .poll(async () => (await page.getByRole("listbox").boundingBox())!.y)
+    .toBeGreaterThan(line.y + line.height + 2);
   await inspect(page, "query-completion");
 });
 

@@ -15,7 +15,9 @@ test("an anonymous reader is offered no changes until signing in as an admin", a
   await expect.poll(async () => (await node.cluster()).nodes.filter(({ shards }) => shards).length).toBe(2);
   await expect.poll(async () => (await node.cluster()).jobs.every((job) => job.finished_ms)).toBe(true);
   // A replacement that is down keeps its job running.
-  const spare = await (await newNode({ "web-config-file": file, join: node.address, standby: "yes" })).start();
+  const spare = await (
+    await newNode({ "web-config-file": file, join: node.address, standby: "yes" })
+  ).start();
   const body = new URLSearchParams({ old: (await other.cluster()).me, new: (await spare.cluster()).me });
   const headers = { Authorization: `Bearer ${token}` };
   const admin = (path: string, body?: URLSearchParams) =>
@@ -49,6 +51,8 @@ test("an anonymous reader is offered no changes until signing in as an admin", a
   await button(page, "Stop").click();
   expect((await answer).status).toBe(499);
   await button(page, "ops · admin").click();
-  await expect(page.getByRole("dialog", { name: "Signed in as ops" })).toContainText("You have the role admin.");
+  await expect(page.getByRole("dialog", { name: "Signed in as ops" })).toContainText(
+    "You have the role admin.",
+  );
   await inspect(page, "user");
 });

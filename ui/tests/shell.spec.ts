@@ -158,7 +158,9 @@ test.describe(() => {
     await expect(button(page, "Start")).toBeDisabled();
     await button(page, "Close").click();
     await button(page, "ada · read").click();
-    await expect(page.getByRole("dialog", { name: "Signed in as ada" })).toContainText("You have the role read.");
+    await expect(page.getByRole("dialog", { name: "Signed in as ada" })).toContainText(
+      "You have the role read.",
+    );
     await button(page, "Close").click();
     allow("another-token-of-this-test", "read");
     await expect(page).toHaveTitle(/^No access/);

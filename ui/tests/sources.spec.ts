@@ -37,12 +37,23 @@ test("a heat map sums classic and native histograms bucket by bucket", () => {
 });
 
 test("a CSV cell is never a formula, and numbers stay numbers", () => {
-  const cell = (text: string) => toCsv([{ metric: {}, value: [0, text] }]).slice("timestamp,value\r\n1970-01-01T00:00:00.000Z,".length, -2);
+  const cell = (text: string) =>
+    toCsv([{ metric: {}, value: [0, text] }]).slice(
+      "timestamp,value\r\n1970-01-01T00:00:00.000Z,".length,
+      -2,
+    );
   for (const text of ["=1+1", "+A1", "-1+A1", "@SUM(A1)", " =A1"]) expect(cell(text)).toBe(`'${text}`);
   for (const text of ["-2", "-1.5e-07", "+Inf", "NaN", "a=b"]) expect(cell(text)).toBe(text);
   expect(cell('="a",\n')).toBe(`"'=""a"",\n"`);
   const series = [
-    { tag: "A", metric: { "=x": "1" }, values: [[0, "2"], [0.5, "3"]] },
+    {
+      tag: "A",
+      metric: { "=x": "1" },
+      values: [
+        [0, "2"],
+        [0.5, "3"],
+      ],
+    },
     { tag: "B", metric: { constructor: "4" }, value: [1, "5"] },
   ] as TaggedSeries[];
   expect(toCsv(series).split("\r\n")).toEqual([

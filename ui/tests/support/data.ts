@@ -10,21 +10,28 @@ export const SLOW_QUERY = new URLSearchParams({
   step: "1",
 });
 
-/** Returns a request that imports a native histogram with the upper bounds 1, 2, 4, … Counts must be below 64. */
+/** Returns a remote write request with one small native histogram, whose upper bounds are 1, 2, 4, … */
 export function nativeHistogram(name: string, sum: number, counts: number[]) {
-  const delimited = (...bytes: number[]) => [bytes.length, ...bytes];
-  const double = (value: number) => new Uint8Array(Float64Array.of(value).buffer);
+  const varint = (n: number): number[] => (n < 128 ? [n] : [128 + (n % 128), ...varint(Math.floor(n / 128))]);
+  const integer = (field: number, n: number) => [field << 3, ...varint(n)];
+  const message = (field: number, ...bytes: number[]) => [(field << 3) | 2, bytes.length, ...bytes];
   const zigzag = (n: number) => (n << 1) ^ (n >> 31);
-  const fields = {
-    count: [0x08, counts.reduce((a, b) => a + b)],
-    sum: [0x11, ...double(sum)],
-    positiveSpan: [0x62, ...delimited(0x08, 0, 0x10, counts.length)],
-    positiveDeltas: counts.flatMap((count, at) => [0x68, zigzag(count - (counts[at - 1] ?? 0))]),
+  const histogram = {
+    count: integer(
+      1,
+      counts.reduce((a, b) => a + b),
+    ),
+    sum: [(3 << 3) | 1, ...new Uint8Array(Float64Array.of(sum).buffer)],
+    positiveSpan: message(11, ...integer(2, counts.length)),
+    positiveDeltas: counts.flatMap((count, at) => integer(12, zigzag(count - (counts[at - 1] ?? 0)))),
+    timestamp: integer(15, Date.now()),
   };
-  const metric = delimited(0x3a, ...delimited(...Object.values(fields).flat()));
-  const family = delimited(0x0a, ...delimited(...Buffer.from(name)), 0x18, 4, 0x22, ...metric);
-  const type = "application/vnd.google.protobuf; proto=io.prometheus.client.MetricFamily; encoding=delimited";
-  return { method: "POST", headers: { "Content-Type": type }, body: Uint8Array.from(family) };
+  const label = message(1, ...message(1, ...Buffer.from("__name__")), ...message(2, ...Buffer.from(name)));
+  const request = message(1, ...label, ...message(4, ...Object.values(histogram).flat()));
+  // Snappy: the total length, then a single literal.
+  const body = Uint8Array.of(request.length, 60 << 2, request.length - 1, ...request);
+  const headers = { "Content-Type": "application/x-protobuf", "Content-Encoding": "snappy" };
+  return { method: "POST", headers, body };
 }
 
 /** Returns an hour of metrics for a small shop: a histogram and 12 request series, 6 of which also existed yesterday. */

@@ -3,6 +3,7 @@ import { Card, Figures } from "../../parts/Card";
 import { Notice, Prose } from "../../parts/Notice";
 import type { PageProps } from "../../shell/status";
 import { AdminOnly } from "../../shell/user";
+import { Events } from "./Events";
 import { Healing } from "./Healing";
 import { Moves } from "./Moves";
 import { Nodes } from "./Nodes";
@@ -59,6 +60,7 @@ export function ClusterPage({ cluster, node, verdict }: PageProps) {
         <Nodes nodes={nodes} leader={cluster.leader} own={node} onChange={setChange} />
       </Card>
       <ShardGrid nodes={nodes} />
+      <Events />
       <Healing cluster={cluster} />
       {change && <PlanDialog change={change} cluster={cluster} onClose={() => setChange(undefined)} />}
     </>

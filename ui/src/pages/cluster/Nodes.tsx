@@ -2,7 +2,7 @@ import { api } from "../../api/client";
 import { useLoad } from "../../api/hooks";
 import { seriesOf } from "../../api/prometheus";
 import type { Member, NodeStatus } from "../../api/types";
-import { bytes, capitalize, count, percent, plural, shortIds } from "../../lib/format";
+import { bytes, capitalize, count, localTime, percent, plural, shortIds } from "../../lib/format";
 import { Badge, Bar } from "../../parts/Card";
 import { Prose, type Tone } from "../../parts/Notice";
 import { POLL_MS } from "../../shell/status";
@@ -45,16 +45,18 @@ export function Nodes({ nodes, leader, own, onChange }: Props) {
     <article key={node.id} class={`tile ${toneOf(node)}`} aria-label={`Node ${shortIds(node.id)}`}>
       <div class="row">
         <strong class="series">{shortIds(node.id)}</strong>
-        <Badge tone={toneOf(node)}>{node.state}</Badge>
+        <Badge tone={toneOf(node)}>{node.empty && node.health === "up" ? "empty" : node.state}</Badge>
         {node.read_only && <Badge tone="warn">read-only</Badge>}
         {node.id === leader && <Badge>leader</Badge>}
         {node.id === own.node && <Badge>this node</Badge>}
       </div>
       <small>
-        {node.http_address} · {plural(node.shards, "shard")}
+        {/* The verdict and the events name a failed node by its cluster address. */}
+        {node.health === "up" ? node.http_address : node.address} · {plural(node.shards, "shard")}
         {node.series != null && ` · ${count(node.series)} series`}
       </small>
       {node.health === "up" && <Usage node={node} memory={memoryOf(node.id)} />}
+      {node.down_since_ms && <strong>Not responding since {localTime(node.down_since_ms)}</strong>}
       {node.why && (
         <p>
           It <Prose text={node.why} />.
