@@ -48,6 +48,9 @@ test("the legend lists shared labels once, and selects several series", async ({
   await shows(3);
   await page.getByRole("checkbox", { name: "/pay" }).uncheck();
   await shows(2);
+  await page.getByLabel("Range").selectOption("15m");
+  await expect(page.locator(".caption")).toContainText("step 4s");
+  await shows(2);
   await button(page, "Show all series").click();
   await shows(3);
 });
@@ -96,7 +99,7 @@ test("a double click undoes all zooms, and the caption names the times", async (
 test("the example of the README fits in a small window", async ({ page, node }) => {
   await page.setViewportSize({ width: 1200, height: 760 });
   const graph = await openGraph(page, node, "sum by (route) (rate(shop_requests_total[5m]))", "30s");
-  await graph.hover({ position: { x: 760, y: 60 } });
+  await graph.hover({ position: { x: 330, y: 30 } });
   await expect(page.getByRole("tooltip")).toBeInViewport({ ratio: 1 });
   await expect(rows(page, "Legend").first()).toBeInViewport({ ratio: 1 });
   if (process.env.SCREENSHOTS) await page.screenshot({ path: "../docs/images/graph.png", fullPage: true });

@@ -74,13 +74,14 @@ function statistic(title: string, of: (values: number[]) => number): Column<Line
 interface Props {
   series: TaggedSeries[];
   grid: Grid;
+  /** The state of the hidden lines' ids. The parent owns it, so that it outlasts a change of the time range. */
+  hidden: [Set<string>, (ids: Set<string>) => void];
   zoom?: Zoom;
   legendRows?: number;
 }
 
 /** A line graph with a legend, which selects the lines to draw. */
-export function Graph({ series, grid, zoom, legendRows = 10 }: Props) {
-  const [hiddenIds, setHiddenIds] = useState(new Set<string>());
+export function Graph({ series, grid, hidden: [hiddenIds, setHiddenIds], zoom, legendRows = 10 }: Props) {
   const [hoveredId, setHoveredId] = useState<string>();
   const shared = useMemo(() => sharedLabels(series), [series]);
   const lines = useMemo(

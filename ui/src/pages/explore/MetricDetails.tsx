@@ -1,3 +1,4 @@
+import { useState } from "preact/hooks";
 import { api } from "../../api/client";
 import { useLoad } from "../../api/hooks";
 import type { Metadata } from "../../api/prometheus";
@@ -30,6 +31,7 @@ function Preview({ metric }: { metric: Metric }) {
   const query = suggest(metric);
   const settings = readSettings(new URLSearchParams(query));
   const result = useLoad((signal) => evaluate(settings, signal), [settings]);
+  const hidden = useState(new Set<string>());
   const { answer, error, isTruncated } = result.data?.outcomes[0] ?? {};
   return (
     <Card title={metric.name} aside={<a href={link("query", query)}>Open in Query</a>}>
@@ -46,7 +48,11 @@ function Preview({ metric }: { metric: Metric }) {
       <Warnings of={answer} />
       {result.data &&
         answer &&
-        (query.view === "heatmap" ? <HeatMap {...result.data} /> : <Graph {...result.data} legendRows={3} />)}
+        (query.view === "heatmap" ? (
+          <HeatMap {...result.data} />
+        ) : (
+          <Graph {...result.data} hidden={hidden} legendRows={3} />
+        ))}
     </Card>
   );
 }

@@ -32,7 +32,11 @@ export function QueryPage({ params, node }: PageProps) {
   const result = useLoad((signal) => evaluate(settings, signal), [settings], refresh && refresh * 1000);
   // Edits are written to the URL only when the query is run.
   const [drafts, setDrafts] = useState(expressions);
-  useLayoutEffect(() => setDrafts(expressions), [JSON.stringify(expressions)]);
+  const hidden = useState(new Set<string>());
+  useLayoutEffect(() => {
+    setDrafts(expressions);
+    hidden[1](new Set());
+  }, [JSON.stringify(expressions)]);
 
   function run(expr = drafts, more: RouteParams = {}) {
     setDrafts(expr);
@@ -104,7 +108,7 @@ export function QueryPage({ params, node }: PageProps) {
         </header>
         {expressions.some(Boolean) ? <Pending of={result} /> : <Examples />}
         {result.data?.outcomes.some(({ answer }) => answer) && (
-          <Result series={result.data.series} grid={result.data.grid} zoom={zoomOf(params)} />
+          <Result series={result.data.series} grid={result.data.grid} hidden={hidden} zoom={zoomOf(params)} />
         )}
       </section>
     </>
