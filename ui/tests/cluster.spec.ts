@@ -112,5 +112,5 @@ test("a drain shows its plan and progress, and is cancelled, paused and throttle
   await go(page, "Cluster");
   await expect(page.getByRole("img", { name: `${name}: 64 no copy` })).toBeVisible();
   await expect(page.getByRole("article", { name }).locator(".badge").first()).toHaveText("empty");
-  await expect(rows(page, "Events")).toContainText([/\(drain\) finished/, /\(drain\) was resumed/]);
+  await expect(rows(page, "Events")).toContainText([/drain \w+\) finished/, /drain \w+\) was resumed/]);
 });

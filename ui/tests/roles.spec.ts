@@ -1,8 +1,8 @@
 // Tests who is shown as signed in, and which actions each role is offered.
 
 import { writeFileSync } from "node:fs";
-import { button, expect, go, inspect, open, region, rows, test } from "./support/test";
 import { SLOW_QUERY } from "./support/data";
+import { button, expect, go, inspect, open, region, rows, test } from "./support/test";
 
 const token = "the-token-of-these-tests";
 test.use({ httpCredentials: { username: "anything", password: token } });
@@ -11,30 +11,24 @@ test("an anonymous reader is offered no changes until signing in as an admin", a
   const file = test.info().outputPath("web.yml");
   writeFileSync(file, `anonymous_roles: [read]\nbearer_tokens: {ops: {token: ${token}, roles: [admin]}}`);
   const node = await (await newNode({ "web-config-file": file })).start();
-  const other = await (await newNode({ "web-config-file": file, join: node.address })).start();
-  await expect.poll(async () => (await node.cluster()).nodes.filter(({ shards }) => shards).length).toBe(2);
-  await expect.poll(async () => (await node.cluster()).jobs.every((job) => job.finished_ms)).toBe(true);
-  // A replacement that is down keeps its job running.
+  const headers = { Authorization: `Bearer ${token}` };
+  await node.write(["kept 1"], headers);
+  // A job that adds a dead node stays active.
   const spare = await (
     await newNode({ "web-config-file": file, join: node.address, standby: "yes" })
   ).start();
-  const body = new URLSearchParams({ old: (await other.cluster()).me, new: (await spare.cluster()).me });
-  const headers = { Authorization: `Bearer ${token}` };
-  const admin = (path: string, body?: URLSearchParams) =>
-    fetch(`${node.url}/api/v1/admin/${path}`, { method: "POST", headers, body });
-  await node.write(["kept 1"], headers);
+  const body = new URLSearchParams({ node: (await spare.cluster()).me });
   await spare.kill();
-  const started = await (await admin("cluster/replace", body)).json();
-  expect(started).toMatchObject({ status: "success" });
-  expect((await admin(`jobs/${started.data.job.id}/pause`)).status).toBe(200);
+  const started = await fetch(`${node.url}/api/v1/admin/cluster/add`, { method: "POST", headers, body });
+  expect((await started.json()).error).toBeUndefined();
 
   await open(page, node, "cluster");
   const actions = page.getByRole("main").getByRole("button");
   await expect(button(page, "Anonymous · read")).toBeVisible();
-  await expect(page.getByRole("article")).toHaveCount(3);
+  await expect(page.getByRole("article")).toHaveCount(2);
   await expect(actions).toHaveCount(0);
   await go(page, "Jobs");
-  await expect(region(page, "replace")).toBeVisible();
+  await expect(region(page, "Job 1")).toBeVisible();
   await expect(region(page, "Moves")).toContainText("Throttle: as configured");
   await expect(actions).toHaveCount(0);
   await go(page, "Namespaces");
