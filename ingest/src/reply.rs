@@ -21,6 +21,17 @@ impl Refusal {
         Refusal { status, message: message.into(), limit: None }
     }
 
+    /// Creates the refusal for memory that a request's account denied.
+    pub fn of_account(error: Error) -> Refusal {
+        let status = if matches!(error, Error::Limit { .. }) { 400 } else { 503 };
+        Refusal { status, message: error.to_string(), limit: Some(model::memory::KEY) }
+    }
+
+    /// Returns whether the same request can succeed later.
+    pub fn is_temporary(&self) -> bool {
+        self.status == 503
+    }
+
     pub(crate) fn bad(message: impl Into<String>) -> Refusal {
         Refusal::new(400, message)
     }
@@ -72,7 +83,7 @@ impl Reply {
                 (503, Some(RETRY_AFTER_S))
             }
             Error::Corrupt { .. } => (500, None),
-            Error::Limit { .. } => (400, None),
+            Error::Limit { .. } | Error::SeriesRejected(_) => (400, None),
         };
         let mut headers = written(protocol.into(), Counted::default());
         headers.extend(retry_after_s.map(|s| ("Retry-After", s.to_string())));

@@ -1,9 +1,10 @@
 //! Functions that change labels.
 
 use crate::engine::Error;
+use crate::eval::budget::Held;
 use crate::eval::{Arguments, Evaluator, Series, fail, output};
 use model::labels::METRIC_NAME;
-use model::regex::Rewrite;
+use model::regex::{self, Rewrite};
 
 /// Returns whether `name` is a valid label name. U+FFFD is rejected because it stands in for invalid UTF-8.
 pub fn is_label_name(name: &str) -> bool {
@@ -21,18 +22,19 @@ fn replace_in(args: &Arguments, mut vector: Vec<Series>) -> Result<Vec<Series>, 
     let evaluator = args.evaluator;
     let (target, replacement) = (&args.string(1)?, &args.string(2)?);
     let (source, pattern) = (&args.string(3)?, &args.string(4)?);
-    let mut rewrite = Rewrite::new(pattern, replacement)
-        .map_err(|e| Error::Execution(format!("invalid regular expression in label_replace(): {e}")))?;
+    let mut rewrite =
+        Rewrite::new(pattern, replacement, &evaluator.params.account).map_err(|error| match error {
+            regex::Error::Account(refused) => refused.into(),
+            error => Error::Execution(format!("invalid regular expression in label_replace(): {error}")),
+        })?;
     if !is_label_name(target) {
         return fail(format!("invalid destination label name in label_replace(): {target}"));
     }
     for series in &mut vector {
         evaluator.check_canceled()?;
         let Some(pieces) = rewrite.apply(series.labels.get(source).unwrap_or("")) else { continue };
-        let len: usize = pieces.iter().map(|piece| piece.len()).sum();
-        let _room = evaluator.budget.hold(len / size_of::<f64>())?;
-        let text = pieces.concat();
-        set(evaluator, series, target, &text)?;
+        let (value, held) = concatenate(evaluator, target, &pieces, "")?;
+        set(series, target, &value, held);
     }
     output::merge_duplicates(vector)
 }
@@ -50,19 +52,33 @@ pub fn join(args: &Arguments) -> Result<Vec<Series>, Error> {
     for series in &mut vector {
         evaluator.check_canceled()?;
         let values: Vec<&str> = sources.iter().map(|s| series.labels.get(s).unwrap_or("")).collect();
-        let text = values.join(separator);
-        set(evaluator, series, target, &text)?;
+        let (value, held) = concatenate(evaluator, target, &values, separator)?;
+        set(series, target, &value, held);
     }
     output::merge_duplicates(vector)
 }
 
-fn set(evaluator: &Evaluator, series: &mut Series, label: &str, value: &str) -> Result<(), Error> {
+/// Joins `pieces` to a value of `label`, after reserving its memory.
+fn concatenate(
+    evaluator: &Evaluator,
+    label: &str,
+    pieces: &[&str],
+    separator: &str,
+) -> Result<(String, Held), Error> {
+    let len = pieces.iter().map(|piece| piece.len()).sum::<usize>()
+        + separator.len() * pieces.len().saturating_sub(1);
     // Each nested call can double a label value, so charge it to the budget at one sample per 8 bytes.
-    series.column.held.join(evaluator.budget.hold(value.len() / size_of::<f64>())?);
+    let held = evaluator.budget.hold_with(len / size_of::<f64>(), label.len())?;
+    // Setting the label copies the value twice.
+    let _copies = evaluator.budget.hold_with(0, 2 * len)?;
+    Ok((pieces.join(separator), held))
+}
+
+fn set(series: &mut Series, label: &str, value: &str, held: Held) {
+    series.column.held.join(held);
     series.labels = series.labels.with(label, value);
     if label == METRIC_NAME {
         // An explicitly set name is not dropped.
         series.drop_name = false;
     }
-    Ok(())
 }

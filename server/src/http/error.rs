@@ -78,6 +78,11 @@ impl ApiError {
         ApiError::bad_data(format!("invalid parameter \"{name}\": {message}"))
     }
 
+    /// Rewords a 400 error as one about the parameter `name`. Other errors stay as they are.
+    pub fn in_parameter(self, name: &str) -> ApiError {
+        if self.kind == Kind::BadData { ApiError::parameter(name, self.message) } else { self }
+    }
+
     /// Creates a 413 error that names the limit, its value and its configuration key.
     pub fn too_large(what: &'static str, key: &'static str, max: u64, got: u64) -> ApiError {
         ApiError {
@@ -111,7 +116,7 @@ impl Rejected {
             Busy { .. } => Some(Rejected("busy")),
             ReadOnly { .. } => Some(Rejected("read_only")),
             Unavailable { .. } => Some(Rejected("unavailable")),
-            Corrupt { .. } | Io { .. } | Canceled => None,
+            SeriesRejected(_) | Corrupt { .. } | Io { .. } | Canceled => None,
         }
     }
 }
@@ -122,7 +127,7 @@ impl From<model::Error> for ApiError {
         let message = error.to_string();
         let rejected = Rejected::of(&error);
         let error = match error {
-            Limit { .. } => ApiError::new(Kind::Execution, message),
+            Limit { .. } | SeriesRejected(_) => ApiError::new(Kind::Execution, message),
             Busy(cause) => ApiError::busy(message, cause.retry_after_s()),
             ReadOnly { .. } => ApiError::busy(message, 60),
             Unavailable { .. } => ApiError::busy(message, 5),
@@ -140,6 +145,7 @@ impl From<database::Error> for ApiError {
         match error {
             Data(error) => error.into(),
             Control(error) => error.into(),
+            Decode(refusal) if refusal.is_temporary() => ApiError::busy(message, 1).by(Rejected("busy")),
             Decode(refusal) => {
                 ApiError { rejected: refusal.limit.map(Rejected::by), ..ApiError::bad_data(message) }
             }

@@ -12,7 +12,7 @@ use super::error::ApiError;
 use crate::time;
 use axum::http::HeaderMap;
 use database::Consistency;
-use model::{Matcher, TimeRange, Timestamp};
+use model::{Account, Matcher, TimeRange, Timestamp};
 use query::ast::Kind as ExprKind;
 use std::collections::BTreeMap;
 use std::num::IntErrorKind;
@@ -22,6 +22,12 @@ pub const CONSISTENCY: &str = "x-sarsen-consistency";
 
 /// Parameters that may have several values.
 const LISTS: [&str; 3] = ["match", "extra_label", "extra_filters"];
+
+/// Maximum number of parameters in a URL, and in a body.
+const PARAMS_MAX: usize = 50_000;
+
+/// Maximum number of selectors in one parameter such as `match[]`.
+const SELECTORS_MAX: usize = 10_000;
 
 /// Maximum number of characters of an unknown name that are compared and shown.
 const NAME_CHARS_MAX: usize = 60;
@@ -162,10 +168,26 @@ impl Params {
         text.map(parse).transpose().map_err(|why| ApiError::parameter("consistency", why))
     }
 
-    /// Parses every `match[]` parameter.
-    pub fn selectors(&self) -> Result<Vec<Vec<Matcher>>, ApiError> {
-        self.all("match[]").map(selector).collect()
+    /// Returns the values of a parameter that takes selectors. Fails if there are too many.
+    pub fn selector_texts(&self, name: &str) -> Result<impl Iterator<Item = &str>, ApiError> {
+        check_count("selectors in one request", self.all(name).count(), SELECTORS_MAX)?;
+        Ok(self.all(name))
     }
+
+    /// Parses every `match[]` parameter. `account` keeps the memory.
+    pub fn selectors(&self, account: &Account) -> Result<Vec<Vec<Matcher>>, ApiError> {
+        self.selector_texts("match[]")?.map(|text| selector(text, account)).collect()
+    }
+
+    /// Returns the memory of the names and values, in bytes.
+    pub fn memory(&self) -> usize {
+        self.0.iter().map(|pair| 2 * size_of_val(pair) + pair.0.len() + pair.1.len()).sum()
+    }
+}
+
+fn check_count(what: &'static str, got: usize, max: usize) -> Result<(), ApiError> {
+    let error = model::Error::Limit { what, key: model::error::FIXED, max: max as u64, got: got as u64 };
+    if got > max { Err(ApiError::bad_data(error.to_string())) } else { Ok(()) }
 }
 
 fn stem(name: &str) -> &str {
@@ -210,19 +232,21 @@ fn cannot_parse(name: &str, text: &str, what: &str) -> ApiError {
 }
 
 /// Parses a series selector that may match every series, such as `{env!="test"}`.
-pub fn filter(text: &str) -> Result<Vec<Matcher>, ApiError> {
-    selector(text).or_else(|error| {
+pub fn filter(text: &str, account: &Account) -> Result<Vec<Matcher>, ApiError> {
+    selector(text, account).or_else(|error| {
         // The parser demands a matcher that excludes the empty string, so one is added and removed again.
-        let extended =
-            text.trim_start().strip_prefix('{').and_then(|rest| selector(&format!("{{a='a',{rest}")).ok());
+        let extended = text
+            .trim_start()
+            .strip_prefix('{')
+            .and_then(|rest| selector(&format!("{{a='a',{rest}"), account).ok());
         extended.map(|mut matchers| matchers.split_off(1)).ok_or(error)
     })
 }
 
 /// Parses one `match[]` value. The error has no "invalid parameter" prefix; callers such as `series` add it.
-pub fn selector(text: &str) -> Result<Vec<Matcher>, ApiError> {
+pub fn selector(text: &str, account: &Account) -> Result<Vec<Matcher>, ApiError> {
     let empty = || ApiError::bad_data("match[] must contain at least one non-empty matcher");
-    let expr = query::parser::parse(text).map_err(|e| {
+    let expr = query::parser::parse_within(text, account)?.map_err(|e| {
         // Prometheus words these errors differently for `match[]` than for a query.
         if e.message.ends_with("at least one non-empty matcher") {
             empty()
@@ -281,7 +305,8 @@ mod tests {
 
     #[test]
     fn the_first_value_counts_and_brackets_are_optional() {
-        let params = Params::decode(b"query=form%20%2B+1&match[]=a&match%5B%5D=b&match=c&query=second");
+        let params =
+            Params::decode(b"query=form%20%2B+1&match[]=a&match%5B%5D=b&match=c&query=second").unwrap();
         assert_eq!(params.get("query"), Some("form + 1"));
         assert_eq!(params.all("match[]").collect::<Vec<_>>(), ["a", "b", "c"]);
         assert_eq!(params.get("time"), None);
@@ -302,17 +327,17 @@ mod tests {
 
     #[test]
     fn a_filter_may_match_every_series() {
-        let printed = |text| format!("{:?}", filter(text).unwrap());
+        let printed = |text| format!("{:?}", filter(text, &Account::default()).unwrap());
         assert_eq!(printed(" {b!='c',a=~'.*'}"), r#"[b!="c", a=~".*"]"#);
         assert_eq!(printed("{}"), "[]");
         for bad in ["", "{", "{} or {}", "{a=''} offset 1m"] {
-            assert!(filter(bad).is_err(), "{bad}");
+            assert!(filter(bad, &Account::default()).is_err(), "{bad}");
         }
     }
 
     #[test]
     fn errors_are_in_prometheus_words() {
-        let params = Params::decode(b"time=foo&step=bar&limit=-1&start=5&end=4");
+        let params = Params::decode(b"time=foo&step=bar&limit=-1&start=5&end=4").unwrap();
         let text = |e: Result<(), ApiError>| e.unwrap_err().message;
         assert_eq!(
             text(params.time("time").map(drop)),
@@ -330,14 +355,15 @@ mod tests {
             text(params.optional_time("time").map(drop)),
             r#"invalid parameter "time": Invalid time value for 'time': cannot parse "foo" to a valid timestamp"#
         );
-        let text_of = |query: &str| text(Params::decode(query.as_bytes()).limit().map(drop));
+        let text_of = |query: &str| text(Params::decode(query.as_bytes()).unwrap().limit().map(drop));
         assert_eq!(
             text_of("limit=x"),
             r#"invalid parameter "limit": strconv.Atoi: parsing "x": invalid syntax"#
         );
         let huge = "9".repeat(20);
         assert!(text_of(&format!("limit={huge}")).ends_with("value out of range"));
-        let params_of = |query: &str| text(Params::decode(query.as_bytes()).required_span("step").map(drop));
+        let params_of =
+            |query: &str| text(Params::decode(query.as_bytes()).unwrap().required_span("step").map(drop));
         assert_eq!(
             params_of("step=1e300"),
             r#"invalid parameter "step": cannot parse "1e300" to a valid duration. It overflows int64"#
@@ -355,7 +381,7 @@ mod tests {
             if let Some(value) = header {
                 headers.insert(CONSISTENCY, axum::http::HeaderValue::from_static(value));
             }
-            Params::decode(query.as_bytes()).consistency(&headers)
+            Params::decode(query.as_bytes()).unwrap().consistency(&headers)
         };
         assert_eq!(of("", None).unwrap(), None);
         assert_eq!(of("consistency=all", Some("one")).unwrap(), Some(Consistency::All));
@@ -368,7 +394,7 @@ mod tests {
 
     #[test]
     fn partial_answers_are_given_only_to_who_asks() {
-        let of = |query: &str| Params::decode(query.as_bytes()).partial();
+        let of = |query: &str| Params::decode(query.as_bytes()).unwrap().partial();
         assert!(!of("").unwrap() && !of("partial=false").unwrap());
         assert!(of("partial=1").unwrap() && of("partial_response=true").unwrap());
         assert!(!of("partial=true&deny_partial_response=1").unwrap());

@@ -9,12 +9,13 @@
 use super::token::{self, Token};
 use crate::app::App;
 use crate::config::{Auto, Bytes, Config, Listen, Secret};
-use crate::{VERSION, process, time};
+use crate::{VERSION, memory, process, time};
 use anyhow::{Context, bail};
 use cluster::control::NodeReport;
 use cluster::view::{Namespace, View};
 use database::{namespaces, random};
 use disk::{RealVfs, Vfs};
+use model::Share;
 use parking_lot::Mutex;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
@@ -26,6 +27,9 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Maximum time that a newly joined node waits to be assigned shards before it serves without any.
 const SHARDS_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Memory of a typical active series with its recent samples. The ledger refuses larger series earlier.
+const SERIES_BYTES: u64 = 512;
 
 /// A started node: a cluster member with an open engine.
 pub struct Open {
@@ -234,6 +238,7 @@ fn open_engine(
     options.alone = view.nodes.len() == 1 || view.replication_factor == 1;
     options.retention_bytes = namespaces::size_limit(app.config.retention_bytes.0, view);
     options.identity = Some(identity);
+    options.ledger = app.resources.ledger.clone();
     let logged = Mutex::new(Instant::now());
     let progress = |p: storage::Progress| {
         app.progress(p.phase, p.done_bytes, p.total_bytes);
@@ -254,16 +259,16 @@ pub fn storage_options(
     vfs: &dyn Vfs,
 ) -> anyhow::Result<storage::Options> {
     let limits = &config.limits;
-    let memory = process::memory_bytes().unwrap_or(4 << 30);
+    let ledger = memory::ledger(limits);
     let total = vfs.space(&config.data_dir)?.total;
     let mut options = storage::Options::new(&config.data_dir, random);
     options.future_max_ms = time::millis(limits.future_max);
     options.retention_grace_ms = u64::try_from(config.retention_grace.as_millis()).unwrap_or(u64::MAX);
-    options.series_max = limits.series_max.or(|| memory / 2 / 2048);
+    options.series_max = limits.series_max.or(|| ledger.limit(Share::Head) / SERIES_BYTES);
     options.exemplars_max = usize::try_from(limits.exemplars_max).unwrap_or(usize::MAX);
-    options.head_bytes_max = memory / 4;
+    options.head_bytes_max = ledger.budget() / 3;
     options.wal_bytes_max = limits.wal_bytes_max.0;
-    options.block_cache_bytes = limits.block_cache_bytes_max.or(|| Bytes((memory / 32).max(16 << 20))).0;
+    options.block_cache_bytes = limits.block_cache_bytes_max.or(|| Bytes(ledger.limit(Share::Caches) / 3)).0;
     let floor = || Bytes((total / 50).clamp(2 << 30, 20 << 30));
     options.disk_reserve_bytes = limits.disk_free_min.or(floor).0;
     (options.retention_ms, options.durability) = namespaces::storage_settings(namespace);

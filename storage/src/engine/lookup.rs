@@ -17,12 +17,12 @@
 //! * Cache entries of blocks that the shard no longer has never contribute to a result.
 
 use super::Engine;
-use super::lru::Cached;
+use super::lru::{self, Cached};
 use crate::head::Head;
 use crate::postings::{self, union};
 use crate::{Result, block};
 use hashbrown::HashTable;
-use model::{LabelQuery, Labels, Limited, Matcher, SeriesId, TimeRange};
+use model::{Error, LabelQuery, Labels, Limited, Matcher, SeriesId, TimeRange};
 use std::borrow::Cow;
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -31,9 +31,8 @@ use std::sync::{Arc, Weak};
 /// Maximum number of series for which reading their labels is cheaper than reading every text's posting list.
 const FEW: usize = 64;
 
-/// Cache key: a label query without its time range.
-#[derive(PartialEq, Eq)]
-pub(super) struct LookupKey {
+/// A label query without its time range.
+struct LookupKey {
     /// The label whose values are requested, or `None` to request label names.
     name: Option<String>,
     selectors: Vec<Vec<Matcher>>,
@@ -44,8 +43,14 @@ fn matching_series(selectors: &[Vec<Matcher>], index: &impl postings::Index) -> 
     if selectors.is_empty() || selectors.iter().any(Vec::is_empty) {
         return Ok(None);
     }
-    let lists = selectors.iter().map(|matchers| postings::resolve(index, matchers).map(Cow::Owned));
-    Ok(Some(union(lists.collect::<Result<_>>()?)))
+    // Merge a few lists at a time, because each of thousands of selectors may match every series.
+    let mut all = Vec::new();
+    for some in selectors.chunks(16) {
+        let before = (!all.is_empty()).then(|| Ok(std::mem::take(&mut all)));
+        let lists = some.iter().map(|matchers| postings::resolve(index, matchers)).chain(before);
+        all = union(lists.map(|list| list.map(Cow::Owned)).collect::<Result<_>>()?);
+    }
+    Ok(Some(all))
 }
 
 /// Like [`matching_series`] for a block, but excludes fully deleted series.
@@ -334,16 +339,27 @@ impl Cached for CachedTexts {
 
 impl Engine {
     /// Returns the values of the label `name`, or all label names if `None`, among the series that match `query`.
-    pub(super) fn texts(&self, name: Option<&str>, query: &LabelQuery) -> Result<Limited<String>> {
+    pub(super) fn texts(
+        &self,
+        name: Option<&str>,
+        query: &LabelQuery,
+    ) -> std::result::Result<Limited<String>, Error> {
         let key = LookupKey { name: name.map(str::to_owned), selectors: query.selectors.clone() };
-        self.caches.lookups.with_entry(key, |key, found| {
-            let marks = self.mark(key, query, found)?;
+        let text = lru::key(name, query.selectors.iter().map(Vec::as_slice));
+        self.caches.lookups.with_entry(text, |found| {
+            let marks = self.mark(&key, query, found)?;
             Ok(found.texts.marked(&marks, query.limit))
         })
     }
 
     /// Returns, for each cached text, whether it currently occurs in the query's range.
-    fn mark(&self, key: &LookupKey, query: &LabelQuery, found: &mut CachedTexts) -> Result<Vec<bool>> {
+    fn mark(
+        &self,
+        key: &LookupKey,
+        query: &LabelQuery,
+        found: &mut CachedTexts,
+    ) -> std::result::Result<Vec<bool>, Error> {
+        let mut memory = query.account.charge(0);
         let (range, mut marks) = (self.visible(query.range), Vec::new());
         if range.min <= range.max {
             for shard in self.wanted(query.shards.as_ref()) {
@@ -354,6 +370,9 @@ impl Engine {
                 for block in blocks {
                     found.mark_block(key, &block, range, &mut marks)?;
                 }
+                query.account.check()?;
+                // The texts, and their copies in the result.
+                memory.cover(2 * found.texts.bytes())?;
             }
         }
         marks.resize(found.texts.ends.len(), false);
@@ -361,7 +380,7 @@ impl Engine {
     }
 
     /// Returns the label sets of the series that match `query`.
-    pub(super) fn label_sets(&self, query: &LabelQuery) -> Result<Limited<Labels>> {
+    pub(super) fn label_sets(&self, query: &LabelQuery) -> std::result::Result<Limited<Labels>, Error> {
         let range = self.visible(query.range);
         if range.min > range.max {
             return Ok(Limited::default());
@@ -369,27 +388,35 @@ impl Engine {
         let everything = [Vec::new()];
         let selectors = if query.selectors.is_empty() { &everything[..] } else { &query.selectors };
         let mut seen: HashMap<SeriesId, Labels> = HashMap::new();
+        let (mut bytes, mut memory) = (0, query.account.charge(0));
         for matchers in selectors {
-            self.caches.selections.with_entry(matchers.clone(), |matchers, found| {
+            self.caches.selections.with_entry(lru::key(None, [&matchers[..]]), |found| {
                 let mut matchers = matchers.iter().collect();
                 for shard in self.wanted(query.shards.as_ref()) {
+                    query.account.check()?;
+                    let mut counted = |labels: Labels| {
+                        bytes += 2 * size_of::<(SeriesId, Labels)>() + labels.memory();
+                        labels
+                    };
                     let (head, blocks) = self.view_shard(shard, range, |head| {
                         for slot in postings::resolve_next(&head.index, &mut matchers)? {
                             if head.overlaps(slot, range) {
                                 let id = head.series[slot as usize].id;
-                                seen.entry(id).or_insert_with(|| head.labels(slot));
+                                seen.entry(id).or_insert_with(|| counted(head.labels(slot)));
                             }
                         }
-                        Result::Ok(())
+                        Result::<()>::Ok(())
                     });
                     head?;
                     for block in blocks {
                         for (_, id, labels) in found.in_block(self.key, &mut matchers, &block, range)? {
-                            seen.entry(id).or_insert_with(|| labels.clone());
+                            seen.entry(id).or_insert_with(|| counted(labels.clone()));
                         }
                     }
+                    found.limit(self.caches.selections.bytes_max);
+                    memory.cover(bytes)?;
                 }
-                Result::Ok(())
+                Ok::<(), Error>(())
             })?;
         }
         let mut items: Vec<Labels> = seen.into_values().collect();
