@@ -1,6 +1,6 @@
 // Tests the Explore, Cardinality, Namespaces and Activity pages.
 
-import { shop, SLOW_QUERY } from "./support/data";
+import { range, shop, SLOW_QUERY } from "./support/data";
 import { button, expect, inspect, open, region, rows, test } from "./support/test";
 
 test("a metric is found by its help, and its costliest label is named", async ({ page, node }) => {
@@ -27,6 +27,24 @@ test("a metric is found by its help, and its costliest label is named", async ({
 
   await open(page, node, "explore", { metric: "sarsen_query_queue_seconds_total" });
   await expect(region(page, "sarsen_query_queue").locator(".badge")).toHaveText(["counter", "seconds"]);
+});
+
+test("an exploding metric is named, and the memory shares are shown", async ({ page, newNode }) => {
+  const node = await (await newNode({ "limits-series-max": "2000", "self-scrape-interval": "0" })).start();
+  await node.write(["steady 1"]);
+  const body = range(3000)
+    .map((user) => `boom{job="shop",user="${user}"} 1\n`)
+    .join("");
+  expect((await fetch(`${node.url}/api/v1/import/prometheus`, { method: "POST", body })).status).toBe(400);
+  await open(page, node, "cluster");
+  await expect(page.getByRole("main")).toContainText(
+    /boom has 1,\d{3} series on this node, and grows by its label user/,
+  );
+  await expect(region(page, "Memory")).toContainText(/[\d.]+ .iB of [\d.]+ .iB/);
+  await expect(rows(page, "Memory")).toContainText([/^Head.*[\d.]+ [KM]iB/, "Caches", "Writes", "Queries"]);
+  await inspect(page, "cluster-explosion");
+  await page.getByRole("link", { name: "See its values" }).click();
+  await expect(rows(page, "By value of user")).toHaveCount(10);
 });
 
 test("a shorter retention shows what it hides before it is applied", async ({ page, node }) => {

@@ -2,8 +2,10 @@
 
 import { BASE } from "../api/client";
 import type { Loaded } from "../api/hooks";
-import type { NodeStatus } from "../api/types";
-import { bytes, capitalize, localTime } from "../lib/format";
+import type { Explosion, NodeStatus } from "../api/types";
+import { bytes, capitalize, count, localTime } from "../lib/format";
+import { selector } from "../lib/promql";
+import { link } from "../lib/route";
 import { Card } from "../parts/Card";
 import { Failure, Notice, Prose } from "../parts/Notice";
 import { isAuthError, type Status } from "./status";
@@ -11,7 +13,7 @@ import { isAuthError, type Status } from "./status";
 export function NodeNotices({ status: { data, error } }: { status: Loaded<Status> }) {
   if (error) return isAuthError(error) ? <Failure error={error} /> : <Unreachable last={data} />;
   if (!data) return null;
-  const { state, reason, conditions } = data.node;
+  const { state, reason, conditions, explosion } = data.node;
   return (
     <>
       {data.cluster && state !== "ready" && (
@@ -24,7 +26,18 @@ export function NodeNotices({ status: { data, error } }: { status: Loaded<Status
           <Prose text={text} />.
         </Notice>
       ))}
+      {explosion && <ExplosionNotice {...explosion} />}
     </>
+  );
+}
+
+function ExplosionNotice({ metric, label, series }: Explosion) {
+  return (
+    <Notice tone="warn" title="New series of a metric are refused:">
+      <code>{metric}</code> has {count(series)} series on this node, and grows by its label{" "}
+      <code>{label}</code>. Drop that label at the sender.{" "}
+      <a href={link("cardinality", { match: selector({ __name__: metric }), label })}>See its values</a>
+    </Notice>
   );
 }
 

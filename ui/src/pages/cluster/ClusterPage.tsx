@@ -5,6 +5,7 @@ import type { PageProps } from "../../shell/status";
 import { AdminOnly } from "../../shell/user";
 import { Events } from "./Events";
 import { Healing } from "./Healing";
+import { MemoryShares } from "./Memory";
 import { Moves } from "./Moves";
 import { Nodes } from "./Nodes";
 import { type Change, PlanDialog } from "./PlanDialog";
@@ -61,6 +62,8 @@ export function ClusterPage({ cluster, node, verdict }: PageProps) {
       </Card>
       <ShardGrid nodes={nodes} />
       <Events />
+      {/* An older node reports no budget. */}
+      {node.memory?.budgetBytes > 0 && <MemoryShares memory={node.memory} />}
       <Healing cluster={cluster} />
       {change && <PlanDialog change={change} cluster={cluster} onClose={() => setChange(undefined)} />}
     </>
