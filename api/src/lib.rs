@@ -17,6 +17,7 @@ mod placement;
 mod queries;
 #[cfg(test)]
 mod schema;
+mod user;
 mod words;
 
 pub use autopilot::*;
@@ -29,3 +30,4 @@ pub use namespaces::*;
 pub use node::*;
 pub use placement::*;
 pub use queries::*;
+pub use user::*;

@@ -1,6 +1,6 @@
 // Tests the Explore, Cardinality, Namespaces and Activity pages.
 
-import { shop } from "./support/data";
+import { range, shop, SLOW_QUERY } from "./support/data";
 import { button, expect, inspect, open, region, rows, test } from "./support/test";
 
 test("a metric is found by its help, and its costliest label is named", async ({ page, node }) => {
@@ -29,6 +29,24 @@ test("a metric is found by its help, and its costliest label is named", async ({
   await expect(region(page, "sarsen_query_queue").locator(".badge")).toHaveText(["counter", "seconds"]);
 });
 
+test("an exploding metric is named, and the memory shares are shown", async ({ page, newNode }) => {
+  const node = await (await newNode({ "limits-series-max": "2000", "self-scrape-interval": "0" })).start();
+  await node.write(["steady 1"]);
+  const body = range(3000)
+    .map((user) => `boom{job="shop",user="${user}"} 1\n`)
+    .join("");
+  expect((await fetch(`${node.url}/api/v1/import/prometheus`, { method: "POST", body })).status).toBe(400);
+  await open(page, node, "cluster");
+  await expect(page.getByRole("main")).toContainText(
+    /boom has 1,\d{3} series on this node, and grows by its label user/,
+  );
+  await expect(region(page, "Memory")).toContainText(/[\d.]+ .iB of [\d.]+ .iB/);
+  await expect(rows(page, "Memory")).toContainText([/^Head.*[\d.]+ [KM]iB/, "Caches", "Writes", "Queries"]);
+  await inspect(page, "cluster-explosion");
+  await page.getByRole("link", { name: "See its values" }).click();
+  await expect(rows(page, "By value of user")).toHaveCount(10);
+});
+
 test("a shorter retention shows what it hides before it is applied", async ({ page, node }) => {
   await node.write(shop());
   await open(page, node, "namespaces");
@@ -44,24 +62,24 @@ test("a shorter retention shows what it hides before it is applied", async ({ pa
   await expect.poll(retention).toBe("12h");
 });
 
-test("a running query is stopped, and is then among the slow ones", async ({ page, node }) => {
+test("a running query is stopped, and is then among the slow and the costliest ones", async ({
+  page,
+  node,
+}) => {
   await open(page, node, "activity");
   await expect(page.getByText("No query is running.")).toBeVisible();
-  // A query that runs for minutes, as many small subexpressions.
-  const query = "sum(mad_over_time(sin(vector(time()))[1d:1s]))";
-  const body = new URLSearchParams({
-    query: Array(40).fill(query).join(" + "),
-    start: "0",
-    end: "500",
-    step: "1",
-  });
-  const answer = fetch(`${node.url}/api/v1/query_range`, { method: "POST", body });
-  await expect(rows(page, "Running queries")).toContainText([query]);
+  const answer = fetch(`${node.url}/api/v1/query_range`, { method: "POST", body: SLOW_QUERY });
+  await expect(rows(page, "Running queries")).toContainText([SLOW_QUERY.get("query")!]);
   await button(page, "Stop").click();
   expect((await answer).status).toBe(499);
   await expect(rows(page, "Slow queries")).toContainText(["stopped by an administrator"]);
   await expect
     .poll(async () => (await fetch(`${node.url}/metrics`)).text())
     .toMatch(/^sarsen_queries_running 0/m);
+  for (const time of [1, 2, 3]) await fetch(`${node.url}/api/v1/query?query=up&time=${time}`);
+  await expect(rows(page, "Costliest queries").locator("td:nth-child(3)")).toHaveCount(2);
+  await button(page, "Runs").click();
+  await expect(rows(page, "Costliest queries").locator("td:nth-child(3)")).toHaveText(["3", "1"]);
+  await expect(rows(page, "Costliest queries")).toContainText(["up/api/v1/query", "mad_over_time"]);
   await inspect(page, "activity");
 });

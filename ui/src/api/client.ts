@@ -61,8 +61,12 @@ export const api = {
   node: () => status<Api.NodeStatus>("status/node?brief=true"),
   storage: async () => (await status<Api.NodeStatus>("status/node")).storage,
   cluster: () => status<Api.ClusterStatus>("status/cluster"),
+  events: () => status<Api.Events>("status/events"),
   placement: () => status<Api.Placement>("status/placement"),
   queries: () => status<Api.Queries>("status/queries"),
+  user: () => status<Api.User>("status/user"),
+  /** Makes the browser ask for credentials. It has no timeout, because it waits for the user. */
+  signIn: () => request<Api.User>("status/user?sign_in=true", {}),
   flags: () => status<Record<string, string>>("status/flags"),
   jobs: () => status<Api.Job[]>("admin/jobs"),
   namespaces: () => status<Api.Namespace[]>("admin/namespaces"),

@@ -2,7 +2,10 @@ import { useState } from "preact/hooks";
 import { Card, Figures } from "../../parts/Card";
 import { Notice, Prose } from "../../parts/Notice";
 import type { PageProps } from "../../shell/status";
+import { AdminOnly } from "../../shell/user";
+import { Events } from "./Events";
 import { Healing } from "./Healing";
+import { MemoryShares } from "./Memory";
 import { Moves } from "./Moves";
 import { Nodes } from "./Nodes";
 import { type Change, PlanDialog } from "./PlanDialog";
@@ -54,10 +57,13 @@ export function ClusterPage({ cluster, node, verdict }: PageProps) {
       {(cluster.moves.copies > 0 || (nodes.length > 1 && cluster.waits_for.length > 0)) && (
         <Moves cluster={cluster} />
       )}
-      <Card title="Nodes" aside={changes}>
+      <Card title="Nodes" aside={<AdminOnly>{changes}</AdminOnly>}>
         <Nodes nodes={nodes} leader={cluster.leader} own={node} onChange={setChange} />
       </Card>
       <ShardGrid nodes={nodes} />
+      <Events />
+      {/* An older node reports no budget. */}
+      {node.memory?.budgetBytes > 0 && <MemoryShares memory={node.memory} />}
       <Healing cluster={cluster} />
       {change && <PlanDialog change={change} cluster={cluster} onClose={() => setChange(undefined)} />}
     </>
