@@ -158,7 +158,7 @@ settings! {
         data_dir: PathBuf = "./sarsen-data",
         /// Address of the HTTP API. Reachable only from this machine by default; set `web_config_file` before you change that.
         http_listen: Listen = "127.0.0.1:7420",
-        /// TLS, users and tokens of the HTTP API, in the format of Prometheus's `--web.config.file`. Changes to the file need no restart. See [security](../security.md).
+        /// TLS, users and tokens of the HTTP API, in the format of Prometheus's `--web.config.file`. Changes to the file need no restart. See [security](../operate/security.md).
         web_config_file: FilePath = "none",
         /// Web pages whose scripts may use the API from a browser: `none`, origins separated by commas such as
         /// `https://grafana.example`, or `*` for all. Grafana's server needs no entry.
@@ -198,9 +198,9 @@ settings! {
         /// The secret that all nodes of a cluster share. `auto`: the one in the data directory; a new cluster generates one. Prefer the
         /// environment to a flag, which every user of the machine can see.
         join_token: Auto<Secret> = "auto",
-        /// The token before `join_token`, while [the token is changed](../security.md#change-the-join-token).
+        /// The token before `join_token`, while [the token is changed](../operate/security.md#change-the-join-token).
         join_token_previous: Option<Secret> = "none",
-        /// Encryption between nodes: `auto` (always, except with nodes of a release without TLS), `required`, `optional` or `off`. See [security](../security.md#nodes-without-tls).
+        /// Encryption between nodes: `auto` (always, except with nodes of a release without TLS), `required`, `optional` or `off`. See [security](../operate/security.md#nodes-without-tls).
         cluster_tls: ClusterTls = "auto",
         /// CA certificates, in PEM, that verify the certificates of other nodes.
         cluster_tls_ca_file: FilePath = "none",

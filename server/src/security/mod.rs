@@ -1,6 +1,6 @@
 //! Loads a node's certificates and credentials from files, and reloads them when the files change.
 //!
-//! Invalid files never replace the active credentials. `docs/security.md` describes the security model.
+//! Invalid files never replace the active credentials. `docs/operate/security.md` describes the security model.
 
 pub mod accounts;
 pub mod https;

@@ -63,7 +63,7 @@ pub fn tls(config: &Config, token: &Secret, clock: &model::Clock, provided: Prov
         && !config.cluster_listen.is_loopback()
     {
         tracing::warn!(
-            "the join token is short enough to be guessed; docs/security.md says how to change it"
+            "the join token is short enough to be guessed; docs/operate/security.md says how to change it"
         );
     }
     let convert = |secret: &Secret| Token::new(secret.reveal()).expect("BUG: invalid join token");

@@ -46,7 +46,7 @@ fn every_metric_is_on_its_page_with_its_help() {
 
 #[test]
 fn the_table_of_roles_lists_every_route() {
-    let page = page("../security.md");
+    let page = page("../operate/security.md");
     let (_, table) = page.split_once("| GET | other methods |").unwrap();
     let rows = table.lines().skip(2).take_while(|row| row.starts_with('|'));
     let mut listed: Vec<&str> =

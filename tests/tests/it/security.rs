@@ -121,9 +121,10 @@ fn status(client: &Client, path: &str) -> u16 {
     client.get(path).unwrap().status
 }
 
-/// Returns, for each route, the roles that `docs/security.md` requires for `GET` and for other methods.
+/// Returns, for each route, the roles that `docs/operate/security.md` requires for `GET` and for other methods.
 fn documented() -> BTreeMap<&'static str, [&'static str; 2]> {
-    let (_, table) = include_str!("../../../docs/security.md").split_once("| GET | other methods |").unwrap();
+    let (_, table) =
+        include_str!("../../../docs/operate/security.md").split_once("| GET | other methods |").unwrap();
     let rows = table.lines().skip(2).take_while(|row| row.starts_with('|'));
     let routes = |row: &'static str| {
         let cells: Vec<&str> = row.split('|').map(str::trim).collect();
