@@ -1,8 +1,9 @@
 //! Provides the external programs that tests and tools need: Debian's Prometheus, node exporter, vmagent and faketime;
-//! Chromium for the web page; Kubernetes and Helm for the operator; and LLVM tools for tuning the simulator.
+//! HAProxy, jq and Compose for the manual; Chromium for the web page; Kubernetes and Helm for the operator; and LLVM
+//! tools for tuning the simulator.
 //!
 //! A program that is not on the `PATH` is downloaded and unpacked in the target directory, from Debian or (for
-//! Kubernetes, Helm and LLVM) from conda-forge. This needs no root and starts no service, and `cargo clean` removes it.
+//! Compose, Kubernetes, Helm and LLVM) from conda-forge. This needs no root and starts no service, and `cargo clean` removes it.
 
 use crate::process::{Missing, must, output, which};
 use crate::workspace;
@@ -119,6 +120,42 @@ pub fn packaging() -> Result<Unpacked> {
             .context("fetching the tools for packaging")?;
     }
     Ok(tools)
+}
+
+/// The Debian packages that the manual's commands need, each with its program and that program's version flag.
+const MANUAL_TOOLS: [[&str; 3]; 2] =
+    [["haproxy", "usr/sbin/haproxy", "-v"], ["jq", "usr/bin/jq", "--version"]];
+
+/// Returns `path` with the `MANUAL_TOOLS` added. A missing one is fetched, and wrapped in a script that finds its
+/// unpacked libraries.
+pub fn manual_tools(path: &OsStr) -> Result<OsString> {
+    let home = workspace::target_dir()?.join("peers/manual");
+    for [name, program, version] in MANUAL_TOOLS {
+        let script = home.join(name);
+        if which(name).is_some() || output(Command::new(&script).arg(version)).is_ok() {
+            continue;
+        }
+        ensure!(is_debian(), Missing("haproxy and jq on the PATH, or Debian to fetch them"));
+        fetch(&WITH_DEPENDENCIES, &[name], &home).with_context(|| format!("fetching {name}"))?;
+        let lib = format!("lib/{}-linux-gnu", std::env::consts::ARCH);
+        let libraries = format!("export LD_LIBRARY_PATH=\"$root/usr/{lib}:$root/{lib}\"");
+        let text =
+            format!("#!/bin/sh\nroot=$(dirname \"$0\")/root\n{libraries}\nexec \"$root/{program}\" \"$@\"\n");
+        fs::write(&script, text)?;
+        fs::set_permissions(&script, fs::Permissions::from_mode(0o755))?;
+    }
+    std::env::join_paths(std::env::split_paths(path).chain([home])).context("joining the PATH")
+}
+
+/// Returns `path` with `docker-compose` added: the installed one, or conda-forge's.
+pub fn compose(path: &OsStr) -> Result<OsString> {
+    let dir = workspace::target_dir()?.join("peers/compose");
+    if which("docker-compose").is_none() && !dir.join("bin/docker-compose").is_file() {
+        let wanted = "docker-compose on the PATH, or micromamba to fetch it";
+        ensure!(which("micromamba").is_some(), Missing(wanted));
+        fetch_from_conda(&["docker-compose"], &dir)?;
+    }
+    std::env::join_paths(std::env::split_paths(path).chain([dir.join("bin")])).context("joining the PATH")
 }
 
 /// The programs that the operator's tests need.

@@ -45,7 +45,7 @@ fn problems() -> Result<Vec<String>> {
     Ok(problems)
 }
 
-/// Returns all text files of the repository, sorted by path.
+/// Returns all files of the repository, sorted by path.
 fn files(root: &Path) -> Result<Vec<File>> {
     const SKIPPED: [&str; 6] = [".git", "target", "node_modules", "corpus", "artifacts", "sarsen-data"];
     let mut files = vec![];
@@ -58,7 +58,9 @@ fn files(root: &Path) -> Result<Vec<File>> {
                 if !SKIPPED.iter().any(|skipped| name == *skipped) {
                     dirs.push(path);
                 }
-            } else if let Ok(text) = fs::read_to_string(&path) {
+            } else {
+                // A binary file, such as an image, has no text to check but can be the target of a link.
+                let text = fs::read_to_string(&path).unwrap_or_default();
                 let path = path.strip_prefix(root).context("a file outside of the repository")?;
                 files.push(File { path: path.to_string_lossy().replace('\\', "/"), text });
             }

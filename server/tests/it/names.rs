@@ -9,10 +9,10 @@ use std::path::Path;
 /// Flags of other programs that the texts mention, by program.
 const OTHERS: [(&str, &[&str]); 11] = [
     ("prometheus, whose flags have dots", &["web"]),
-    ("vmctl", &["prom-snapshot", "vm-addr"]),
+    ("vmctl", &["prom-snapshot", "vm-addr", "vm-extra-label"]),
     ("cargo", &["release", "bin", "bins", "workspace", "examples", "example", "features", "locked", "path"]),
     ("cargo xtask", &["full", "without-peers", "seconds", "list", "tsbench", "screenshots", "tuned"]),
-    ("curl", &["data-binary"]),
+    ("curl", &["data-binary", "data-urlencode", "fail-with-body"]),
     (
         "kubectl",
         &[

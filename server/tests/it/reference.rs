@@ -1,6 +1,5 @@
-//! Checks that the CLI and metrics reference pages match the program.
+//! Checks that the pages on the command line and on roles match the program.
 
-use crate::node::Node;
 use clap::{Command, CommandFactory};
 use server::args::Cli;
 
@@ -31,17 +30,6 @@ fn rows(command: &Command, name: &str) -> String {
 fn the_page_of_the_command_line_is_its_help() {
     let table = format!("|---|\n{}", rows(&Cli::command(), "sarsen"));
     assert!(page("cli.md").ends_with(&table), "the table of docs/reference/cli.md must be:\n{table}");
-}
-
-#[test]
-fn every_metric_is_on_its_page_with_its_help() {
-    let (page, metrics) = (page("metrics.md"), Node::start().get("/metrics").text());
-    let helps = metrics.lines().filter_map(|line| line.strip_prefix("# HELP ")?.split_once(' '));
-    let rows: Vec<_> =
-        helps.map(|(name, help)| format!("| `{name}` | {} |\n", help.trim_end_matches('.'))).collect();
-    assert!(rows.len() > 50, "{metrics}");
-    let missing: String = rows.into_iter().filter(|row| !page.contains(row)).collect();
-    assert!(missing.is_empty(), "docs/reference/metrics.md lacks:\n{missing}");
 }
 
 #[test]

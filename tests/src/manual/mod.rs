@@ -19,6 +19,7 @@ pub const EXEMPT: &[(&str, &str)] = &[
     ("SARSEN_TEST_SERIES=50000 cargo ", "a long benchmark"),
     ("tsbench ", "a long benchmark, by a program from outside the repository"),
     ("docker ", "it needs a container engine"),
+    ("sudo systemctl ", "it needs a running systemd; the tests start the units' programs themselves"),
     ("kind ", "it needs a container engine"),
     ("helm ", "the operator's tests render the chart with `helm template`"),
     ("kubectl -n sarsen port-forward ", "the simulated kubelets forward no ports"),

@@ -77,7 +77,7 @@ impl Terminal {
         if command.starts_with("sarsen server") {
             let listen = command.split_whitespace().skip_while(|word| *word != "--http-listen").nth(1);
             let client = self.client(listen.unwrap_or(HTTP));
-            let mut node = self.start(&format!("exec {command}"));
+            let mut node = self.spawn(command);
             node.await_ready(|| client.is_ok("/-/ready"));
             let printed = await_output(&node, command, shown);
             self.nodes.push(node);
@@ -85,7 +85,7 @@ impl Terminal {
         }
         if command.contains(" --watch") {
             assert!(!shown.is_empty(), "`{command}` never ends: show the output to wait for");
-            return await_output(&self.start(&format!("exec {command}")), command, shown);
+            return await_output(&self.spawn(command), command, shown);
         }
         until(&format!("`{command}` to succeed and print {shown:?}"), BOUND, || {
             let mut shell = self.start(&format!("{command}\nexport -p | grep -v ' SARSEN_' > ~/.variables"));
@@ -99,6 +99,11 @@ impl Terminal {
                 Err(format!("{status}\n{printed}"))
             }
         })
+    }
+
+    /// Starts a program that keeps running, without waiting for it.
+    pub fn spawn(&mut self, command: &str) -> Process {
+        self.start(&format!("exec {command}"))
     }
 
     fn filled(&self, text: &str) -> String {

@@ -19,6 +19,8 @@ enum Need {
     SharedFiles,
     PreviousRelease,
     DebianPeers,
+    ManualTools,
+    Compose,
     Kubernetes,
     Helm,
     PackagingTools,
@@ -37,6 +39,8 @@ fn parse(reason: &str) -> Result<Vec<Need>> {
             "the previous release" => &[Need::PreviousRelease],
             "the xtask program" => &[],
             "kube-apiserver" => &[Need::Kubernetes],
+            "haproxy" | "jq" => &[Need::ManualTools],
+            "docker-compose" => &[Need::Compose],
             "helm" => &[Need::Helm],
             "chromium" => &[Need::Browser],
             "prometheus"
@@ -104,6 +108,8 @@ impl Environment {
             Need::PreviousRelease => self.set("SARSEN_OLD_BIN", full::previous_release()?),
             _ if self.without_peers => bail!(Missing("another program, and --without-peers is given")),
             Need::DebianPeers => self.set("PATH", peers::ensure(&self.variables["PATH"])?),
+            Need::ManualTools => self.set("PATH", peers::manual_tools(&self.variables["PATH"])?),
+            Need::Compose => self.set("PATH", peers::compose(&self.variables["PATH"])?),
             Need::Kubernetes => self.set("PATH", peers::kubernetes(&self.variables["PATH"])?),
             Need::Helm => self.set("HELM", peers::helm()?),
             Need::PackagingTools => {

@@ -103,24 +103,33 @@ pub fn has_word(line: &str, word: &str) -> bool {
     })
 }
 
-/// Reports Markdown links to missing files.
+/// Reports Markdown links to missing files or headings.
 fn links(file: &File, files: &[File]) -> Vec<String> {
     let folder = Path::new(&file.path).parent().unwrap_or(Path::new(""));
     let mut problems = vec![];
     for (at, _) in file.text.match_indices("](") {
-        let target = file.text[at + 2..].split([')', '#', ' ', '\n']).next().unwrap_or_default();
-        if target.is_empty() || target.contains("://") || target.starts_with("mailto:") {
+        let link = file.text[at + 2..].split([')', ' ', '\n']).next().unwrap_or_default();
+        if link.is_empty() || link.contains("://") || link.starts_with("mailto:") {
             continue;
         }
-        let path = normal(&folder.join(target));
-        let is_there = files
-            .iter()
-            .any(|other| Path::new(&other.path) == path || Path::new(&other.path).starts_with(&path));
+        let (target, anchor) = link.split_once('#').unwrap_or((link, ""));
+        let path = if target.is_empty() { file.path.clone().into() } else { normal(&folder.join(target)) };
+        let is_there = files.iter().filter(|other| Path::new(&other.path).starts_with(&path)).any(|other| {
+            anchor.is_empty() || !other.path.ends_with(".md") || anchors(&other.text).any(|one| one == anchor)
+        });
         if !is_there {
-            problems.push(format!("{}: links to {target}, which is not there", file.path));
+            problems.push(format!("{}: links to {link}, which is not there", file.path));
         }
     }
     problems
+}
+
+/// Returns the anchors of a page's headings, as GitHub derives them.
+fn anchors(page: &str) -> impl Iterator<Item = String> {
+    page.lines().filter(|line| line.starts_with('#')).map(|heading| {
+        let words = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
+        words.chars().filter(|c| c.is_alphanumeric() || "-_".contains(*c)).collect()
+    })
 }
 
 /// Reports links of the form ``[`name`](path.rs)`` whose target has no function `name`.
@@ -261,11 +270,13 @@ mod tests {
     fn a_link_must_lead_somewhere() {
         let files = [
             file("docs/a.md", "[x](../README.md#top) [y](b/) [z](https://example.org/x)"),
-            file("README.md", ""),
+            file("README.md", "# Top\n## A, `b`\n[w](#a-b)"),
             file("docs/b/c.md", ""),
         ];
         assert!(links(&files[0], &files).is_empty());
+        assert!(links(&files[1], &files).is_empty());
         assert_eq!(links(&file("docs/a.md", "[x](README.md)"), &files).len(), 1);
+        assert_eq!(links(&file("docs/a.md", "[x](../README.md#end) [y](#top)"), &files).len(), 2);
     }
 
     #[test]

@@ -80,3 +80,20 @@ fn a_drain_is_previewed_and_all_addresses_change() {
     terminal.run(page.rest());
     terminal.check("sarsen status", "SAFE: …");
 }
+
+#[test]
+fn troubleshooting_explains_a_503_and_a_slow_query() {
+    let (mut terminal, mut page) = (Terminal::new(), Page::open("docs/operate/troubleshooting.md"));
+    let mut cluster = Cluster::start(&terminal.path("cluster"), 3);
+    terminal.route(HTTP, cluster.nodes[0].client.url());
+    import(&cluster.nodes[0].client, "before 1\n");
+    terminal.run(page.through("sarsen status"));
+
+    cluster.nodes[1..].iter_mut().for_each(Member::kill);
+    let write = "! curl -d 'during 1' $SARSEN_URL/api/v1/import/prometheus";
+    terminal.check(write, "…replicas that are needed…");
+    terminal.run(page.through("sarsen_requests_rejected_total"));
+
+    cluster.nodes[1].start();
+    terminal.run(page.rest());
+}

@@ -8,7 +8,7 @@ use tests::manual::{EXEMPT, is_exempt};
 const INSTALL_PAGE: &str = "docs/start/install.md";
 
 /// Returns the files at or below `path` whose names end in `suffix`.
-fn files(path: &str, suffix: &str) -> Vec<String> {
+pub fn files(path: &str, suffix: &str) -> Vec<String> {
     let Ok(entries) = root().join(path).read_dir() else {
         return path.ends_with(suffix).then(|| path.to_owned()).into_iter().collect();
     };

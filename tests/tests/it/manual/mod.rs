@@ -5,8 +5,11 @@
 mod api;
 mod backup;
 mod cluster;
+mod deployments;
 mod guard;
+mod migrate;
 mod node;
+mod reference;
 
 use tests::client::Client;
 use tests::manual::{HTTP, Page, Terminal, page};
@@ -18,6 +21,11 @@ fn import(client: &Client, text: &str) {
         let answer = client.send("POST", "/api/v1/import/prometheus", &[], text.as_bytes())?;
         if answer.status == 204 { Ok(()) } else { Err(answer.body) }
     });
+}
+
+/// Returns the first YAML block of a page.
+fn yaml_block(path: &str) -> String {
+    page::read(path).split("```").find_map(|block| block.strip_prefix("yaml\n")).expect("a YAML block").into()
 }
 
 fn node_id(client: &Client) -> String {

@@ -31,27 +31,15 @@ fn series_are_counted_and_deleted() {
 }
 
 #[test]
-#[ignore = "needs prometheus and vmctl"]
-fn data_arrives_from_prometheus_from_files_and_from_a_snapshot() {
-    let (mut terminal, mut page) = (Terminal::new(), Page::open("docs/use/sending.md"));
+#[ignore = "needs prometheus"]
+fn data_arrives_from_prometheus_and_from_files() {
+    let (mut terminal, page) = (Terminal::new(), Page::open("docs/use/sending.md"));
     terminal.check("sarsen server", "");
-    let text = page::read("docs/use/sending.md").replace(HTTP, &terminal.address(HTTP));
-    let remote_write =
-        text.split("```").find_map(|block| block.strip_prefix("yaml\n")).expect("a YAML block");
+    let remote_write = yaml_block("docs/use/sending.md").replace(HTTP, &terminal.address(HTTP));
     let port = free_port();
-    let config = scrape_config(&[("node", port)]) + remote_write;
-    let prometheus = prometheus_with(&terminal.path("peer"), port, &config, &["--web.enable-admin-api"]);
+    let config = scrape_config(&[("node", port)]) + &remote_write;
+    let _prometheus = prometheus_with(&terminal.path("peer"), port, &config, &[]);
     terminal.write("FILE", "rain 3\n");
-    terminal.run(page.through("-T up.jsonl"));
-    terminal.check("sarsen query instant rain", "rain{site=\"berlin\"} 3 …");
-
-    let snapshot = prometheus.client.data("/api/v1/admin/tsdb/snapshot", &[]).expect("a snapshot");
-    drop(prometheus);
-    terminal.nodes.clear();
-    terminal.check("sarsen server --data-dir empty", "");
-    // The progress bar of vmctl needs a terminal device.
-    terminal.fill("vmctl", r#"on_tty() { script -qec "$*" /dev/null; }; on_tty vmctl"#);
-    terminal.fill("DIR", format!("peer/prometheus/snapshots/{}", snapshot["name"]));
     terminal.run(page.rest());
-    terminal.check("sarsen query labels job", "node");
+    terminal.check("sarsen query instant rain", "rain{site=\"berlin\"} 3 …");
 }
