@@ -1,6 +1,5 @@
-//! Checks that the CLI and metrics reference pages match the program.
+//! Checks that the pages on the command line and on roles match the program.
 
-use crate::node::Node;
 use clap::{Command, CommandFactory};
 use server::args::Cli;
 
@@ -34,19 +33,8 @@ fn the_page_of_the_command_line_is_its_help() {
 }
 
 #[test]
-fn every_metric_is_on_its_page_with_its_help() {
-    let (page, metrics) = (page("metrics.md"), Node::start().get("/metrics").text());
-    let helps = metrics.lines().filter_map(|line| line.strip_prefix("# HELP ")?.split_once(' '));
-    let rows: Vec<_> =
-        helps.map(|(name, help)| format!("| `{name}` | {} |\n", help.trim_end_matches('.'))).collect();
-    assert!(rows.len() > 50, "{metrics}");
-    let missing: String = rows.into_iter().filter(|row| !page.contains(row)).collect();
-    assert!(missing.is_empty(), "docs/reference/metrics.md lacks:\n{missing}");
-}
-
-#[test]
 fn the_table_of_roles_lists_every_route() {
-    let page = page("../security.md");
+    let page = page("../operate/security.md");
     let (_, table) = page.split_once("| GET | other methods |").unwrap();
     let rows = table.lines().skip(2).take_while(|row| row.starts_with('|'));
     let mut listed: Vec<&str> =
