@@ -133,8 +133,9 @@ fn amount(of: &api::Amount) -> String {
 /// Purges expired samples on every node. Does a dry run on all nodes before any of them deletes data.
 fn purge(remote: &Remote, yes: bool, trust_clock: bool) -> anyhow::Result<()> {
     let scheme = if remote.url.starts_with("https:") { "https" } else { "http" };
-    let api::ClusterStatus { me, nodes, .. } = cluster::fetch(remote)?;
-    let url = |node: &api::Member| match node.id == me {
+    let nodes = cluster::fetch(remote)?.nodes;
+    // The given URL may belong to a load balancer, which sends each request to another node.
+    let url = |node: &api::Member| match nodes.len() == 1 {
         true => remote.url.clone(),
         false => format!("{scheme}://{}", node.http_address),
     };

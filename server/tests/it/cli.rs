@@ -107,7 +107,7 @@ fn csv_has_a_column_for_each_label_and_no_formulas() {
 }
 
 #[test]
-fn each_verdict_has_its_own_exit_code_even_if_nobody_reads_the_output() {
+fn each_verdict_has_its_own_exit_code_even_if_the_output_is_closed() {
     let check = |state: &str, title: &str| {
         let data = json!({ "state": state, "title": title, "cluster": "c", "epoch": 1, "replication_factor": 3, "nodes": [] });
         let url = answering(json!({ "status": "success", "data": data }));

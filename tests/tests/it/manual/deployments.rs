@@ -48,6 +48,9 @@ fn three_machines_serve_clients_through_a_load_balancer_while_one_is_down() {
     let _balancer = terminal.spawn("env -C balancer haproxy -db -f /etc/haproxy/haproxy.cfg");
     terminal.run(page.rest());
 
+    let purge = "sarsen --profile production ns purge --yes";
+    terminal.check(&format!("{purge} > purged && ! grep 10.0.0.10:7420 purged"), "");
+
     // A drained node still accepts connections, so only the health check keeps clients away from it.
     let curl = "curl --cacert ca.crt";
     terminal
