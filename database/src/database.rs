@@ -10,7 +10,6 @@ use cluster::view::View;
 use model::{Digest, Replica, Shard, TimeRange};
 use parking_lot::Mutex;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use storage::{Cardinality, Engine, ScrubProgress, Stats, block};
 
 pub struct Database {
@@ -18,7 +17,6 @@ pub struct Database {
     pub(crate) cluster: Arc<Node>,
     pub(crate) engine: Arc<Engine>,
     pub(crate) resources: Arc<Resources>,
-    pub(crate) is_creating_too_fast: AtomicBool,
     pub(crate) latencies: WriteLatencies,
     pub(crate) shortening: Shortening,
     pub(crate) history: Mutex<History>,
@@ -33,7 +31,6 @@ impl Database {
             cluster,
             engine,
             resources,
-            is_creating_too_fast: AtomicBool::new(false),
             latencies: WriteLatencies::default(),
             shortening: Shortening::default(),
             panicked_work: Arc::default(),

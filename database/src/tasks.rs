@@ -5,7 +5,6 @@ use crate::workers::MAINTENANCE_INTERVAL;
 use crate::{Database, namespaces};
 use cluster::view::Namespace;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
@@ -61,7 +60,7 @@ impl Database {
         }
     }
 
-    /// Limits the series creation rate with a leaky bucket. While the bucket overflows, writes are rejected. The level is
+    /// Limits the series creation rate with a leaky bucket. While the bucket overflows, new series must wait. The level is
     /// only updated every few seconds, so the burst limit can be exceeded by the series created in between.
     async fn limit_series_creation(&self) {
         let (mut level, mut created, mut last) = (0.0, 0, Instant::now());
@@ -71,8 +70,7 @@ impl Database {
             let leaked = settings.series_created_rate_max as f64 * (now - last).as_secs_f64();
             level = (level - leaked).max(0.0) + (so_far - created) as f64;
             (created, last) = (so_far, now);
-            self.is_creating_too_fast
-                .store(level > settings.series_created_burst_max as f64, Ordering::Relaxed);
+            self.engine.pause_new_series(level > settings.series_created_burst_max as f64);
         }
     }
 

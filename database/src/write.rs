@@ -10,21 +10,10 @@ use ingest::{Refusal, Stored, exposition};
 use model::{Batch, Busy, SeriesKey, Sink, Timestamp};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::time::Instant;
 
 impl Database {
-    /// Fails while series are created too fast. Call this once per request, before receiving its body.
-    pub fn admit_write(&self) -> Result<(), Error> {
-        if !self.is_creating_too_fast.load(Ordering::Relaxed) {
-            return Ok(());
-        }
-        let (rate, key) = (self.settings().series_created_rate_max, "limits.series_created_rate_max");
-        let message = format!("more than {rate} new series per second (`{key}`)");
-        Err(Error::Overloaded { message, key, retry_after_s: 1 })
-    }
-
     /// Fills `batch` with `decode` within the write concurrency limit, stores it, and waits until it is durable.
     ///
     /// `assigned_time` is the timestamp that this node gave to samples without one; the clock check ignores those.

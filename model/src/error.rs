@@ -108,6 +108,10 @@ pub enum Busy {
         "the write must wait until a flush or other work has released memory (`limits.memory_bytes_max`)"
     )]
     HeadFull,
+    #[error(
+        "too many new series per second (`limits.series_created_rate_max`); known series are still accepted"
+    )]
+    SeriesRate,
     #[error("the disk cannot keep up with the write-ahead log")]
     LogBacklog,
     #[error("the disks did not confirm this write in time (`limits.write_timeout`)")]

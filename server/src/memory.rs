@@ -18,6 +18,13 @@ pub fn ledger(limits: &Limits) -> Ledger {
     Ledger::new(limit_bytes(limits) / 4 * 3)
 }
 
+/// Returns the maximum size of a queue that fills only while a disk or another node stalls.
+///
+/// The ledger counts the requests that wait for such a queue, but not the queue, which may outlive them.
+pub fn queue_bytes_max(ledger: &Ledger) -> usize {
+    (ledger.budget() / 16).clamp(16 << 20, 64 << 20) as usize
+}
+
 pub fn describe(ledger: &Ledger) -> api::Memory {
     let describe = |share: Share| api::MemoryShare {
         name: share.as_str().to_owned(),

@@ -75,7 +75,7 @@ pub struct Bounds {
     pub frame_bytes_max: usize,
     /// Maximum number of queued frames, and of pending requests, per peer and lane.
     pub queue_frames_max: usize,
-    /// Maximum bytes queued per peer and lane.
+    /// Maximum bytes queued per peer and lane, and of the hints that wait for the disk.
     pub queue_bytes_max: usize,
     /// Maximum number of requests served concurrently per peer and lane. Further requests wait at the sender.
     pub served_frames_max: usize,

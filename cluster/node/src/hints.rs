@@ -20,8 +20,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Maximum number of hints queued for the disk. Further hints are dropped, and repair fills the gap.
 const BACKLOG_MAX: usize = 1024;
-/// Maximum total size of the hints queued for the disk: enough for a few hints of the largest size.
-const BACKLOG_BYTES_MAX: usize = 64 << 20;
 
 /// A node's hint store, with its write queue and statistics.
 pub(super) struct Hints {
@@ -43,8 +41,8 @@ struct Backlog {
 
 impl Backlog {
     /// Reserves space for a hint. If it does not fit, counts it as lost and returns false.
-    fn admit(&mut self, bytes: usize) -> bool {
-        let fits = self.count < BACKLOG_MAX && self.bytes + bytes <= BACKLOG_BYTES_MAX;
+    fn admit(&mut self, bytes: usize, bytes_max: usize) -> bool {
+        let fits = self.count < BACKLOG_MAX && self.bytes + bytes <= bytes_max;
         match fits {
             true => (self.count, self.bytes) = (self.count + 1, self.bytes + bytes),
             false => self.lost += 1,
@@ -107,7 +105,8 @@ impl Hints {
 
 /// Queues a missed write to be stored as a hint, or drops it if the disk queue is full.
 pub(super) fn keep(shared: &Arc<Shared>, missed: Missed) {
-    if !shared.open_data().hints.backlog.lock().admit(missed.sections.len()) {
+    let bytes_max = shared.options.bounds.queue_bytes_max;
+    if !shared.open_data().hints.backlog.lock().admit(missed.sections.len(), bytes_max) {
         return;
     }
     let node = shared.clone();
@@ -154,13 +153,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_waits_for_the_disk_is_bounded_by_bytes_too_and_what_is_not_kept_is_counted() {
+    fn the_backlog_is_bounded_in_bytes_and_counts_dropped_hints() {
         let mut backlog = Backlog::default();
-        assert_eq!((0..10).filter(|_| backlog.admit(12 << 20)).count(), 5);
+        assert_eq!((0..10).filter(|_| backlog.admit(12 << 20, 64 << 20)).count(), 5);
         // Small hints still fit, up to the count limit.
-        assert_eq!((0..BACKLOG_MAX).filter(|_| backlog.admit(1)).count(), BACKLOG_MAX - 5);
+        assert_eq!((0..BACKLOG_MAX).filter(|_| backlog.admit(1, 64 << 20)).count(), BACKLOG_MAX - 5);
         assert_eq!(backlog.lost, 10);
         backlog.release(12 << 20);
-        assert!(backlog.admit(12 << 20));
+        assert!(backlog.admit(12 << 20, 64 << 20));
     }
 }

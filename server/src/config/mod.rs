@@ -298,7 +298,7 @@ settings! {
         series_max: Auto<u64> = "auto",
         /// Maximum number of exemplars in this node's memory. One series may have a hundredth of them. The oldest are dropped first. `0` keeps none.
         exemplars_max: u64 = "100000",
-        /// Maximum sustained number of new series per second. Above it, writes get 503 with `Retry-After`.
+        /// Maximum sustained number of new series per second. Above it, writes with new series get 503 with `Retry-After`.
         series_created_rate_max: u64 = "50000",
         /// Maximum burst of new series beyond `limits.series_created_rate_max`.
         series_created_burst_max: u64 = "2000000",

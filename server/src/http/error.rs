@@ -113,6 +113,7 @@ impl Rejected {
         use model::Error::*;
         match error {
             Limit { key, .. } => Some(Rejected::by(key)),
+            Busy(model::Busy::SeriesRate) => Some(Rejected::by("limits.series_created_rate_max")),
             Busy { .. } => Some(Rejected("busy")),
             ReadOnly { .. } => Some(Rejected("read_only")),
             Unavailable { .. } => Some(Rejected("unavailable")),

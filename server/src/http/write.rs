@@ -141,7 +141,7 @@ pub(super) struct RequestWriter<'a> {
 impl RequestWriter<'_> {
     /// Returns the writer, whose scope has `labels` and the labels that the request adds.
     ///
-    /// Fails if a parameter is not in `known`, the database is not open, or series are being created too fast.
+    /// Fails if a parameter is not in `known`, or the database is not open.
     pub fn open<'a>(
         app: &'a App,
         request: &Parts,
@@ -150,7 +150,6 @@ impl RequestWriter<'_> {
         labels: Vec<(String, String)>,
     ) -> Result<RequestWriter<'a>, ApiError> {
         let db = app.database()?;
-        db.admit_write()?;
         let consistency = params.consistency(&request.headers)?;
         params.only(known)?;
         let scope =

@@ -195,6 +195,7 @@ fn cluster_options(
     options.hints.node_bytes_max = options.hints.bytes_max / 2;
     options.hints.age_max_ms = config.hints_expire.as_millis() as u64;
     options.fetch_bytes_max = config.limits.query_fetch_bytes_max.0;
+    options.bounds.queue_bytes_max = memory::queue_bytes_max(&app.resources.ledger);
     options.repair.recent_interval_ms = config.repair_interval.as_millis() as u64;
     options.future_max = config.limits.future_max;
     options.clock = app.clock.clone();
@@ -268,6 +269,8 @@ pub fn storage_options(
     options.series_max = limits.series_max.or(|| ledger.limit(Share::Head) / SERIES_BYTES);
     options.exemplars_max = usize::try_from(limits.exemplars_max).unwrap_or(usize::MAX);
     options.head_bytes_max = ledger.budget() / 3;
+    // The log has two buffers: one is being written while the other fills.
+    options.wal_backlog_bytes_max = memory::queue_bytes_max(&ledger) / 2;
     options.wal_bytes_max = limits.wal_bytes_max.0;
     options.block_cache_bytes = limits.block_cache_bytes_max.or(|| Bytes(ledger.limit(Share::Caches) / 3)).0;
     let floor = || Bytes((total / 50).clamp(2 << 30, 20 << 30));

@@ -15,11 +15,11 @@ use super::{Engine, Options};
 use crate::head::{self, Tick};
 use foldhash::quality::FixedState;
 use model::labels::{METRIC_NAME, Pairs};
-use model::{Clock, Share};
+use model::{Busy, Clock, Share};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::hash::BuildHasher;
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 
 /// Number of ticks for which a series stays active. With 2-hour windows a tick is a minute.
 const ACTIVE_TICKS: Tick = 15;
@@ -37,8 +37,8 @@ const VOTES_MAX: u32 = 10_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Admit,
-    /// Memory is short until a flush or other work has ended.
-    Wait,
+    /// The sender must retry later.
+    Wait(Busy),
     Refuse,
 }
 
@@ -60,6 +60,8 @@ pub(super) struct Admission {
     tick_ms: u64,
     /// The tick at which idle series were last released.
     released: AtomicU32,
+    /// Whether series are being created too fast.
+    is_paused: AtomicBool,
     growth: Mutex<Growth>,
 }
 
@@ -129,6 +131,7 @@ impl Admission {
             opened_ms: clock.running_ms(),
             tick_ms: (options.block_window_ms.unsigned_abs() / u64::from(TICKS_PER_WINDOW)).max(1),
             released: AtomicU32::new(0),
+            is_paused: AtomicBool::new(false),
             growth: Mutex::default(),
         }
     }
@@ -157,7 +160,7 @@ impl Admission {
 
     /// Decides on a new series that takes memory until the next flush, but no place.
     pub(super) fn admit_backfill(&self, budget: &Budget) -> Verdict {
-        if must_wait(budget, Level::NewBackfill) { Verdict::Wait } else { Verdict::Admit }
+        self.reason_to_wait(budget, Level::NewBackfill).map_or(Verdict::Admit, Verdict::Wait)
     }
 
     /// Decides whether a series becomes active. If so, its place is taken in `counted`, and the caller activates it.
@@ -166,8 +169,10 @@ impl Admission {
         let (series, bytes) = self.free(budget);
         let free = series.min(bytes);
         // A refusal comes first, because a sender that waits also holds back its other series.
-        if must_wait(budget, Level::NewSeries) && !growth.refuses(metric, free) {
-            return Verdict::Wait;
+        if let Some(reason) = self.reason_to_wait(budget, Level::NewSeries)
+            && !growth.refuses(metric, free)
+        {
+            return Verdict::Wait(reason);
         }
         let of_memory = head::weight(labels.len()) as f64 / budget.bytes_at(Level::ActiveSeries) as f64;
         if !growth.admit(metric, of_memory.max(1.0 / self.series_max as f64), free) {
@@ -184,13 +189,21 @@ impl Admission {
         let is_refused = growth.votes > 0 && growth.refuses(&growth.most_refused, series.min(bytes));
         is_refused.then(|| String::from_utf8_lossy(&growth.most_refused).into_owned())
     }
-}
 
-fn must_wait(budget: &Budget, level: Level) -> bool {
-    budget.is_above(level) || budget.ledger.available(Share::Head) == 0
+    fn reason_to_wait(&self, budget: &Budget, level: Level) -> Option<Busy> {
+        if budget.is_above(level) || budget.ledger.available(Share::Head) == 0 {
+            return Some(Busy::HeadFull);
+        }
+        self.is_paused.load(Relaxed).then_some(Busy::SeriesRate)
+    }
 }
 
 impl Engine {
+    /// Sets whether new series fail with [`Busy::SeriesRate`]. Active series are unaffected.
+    pub fn pause_new_series(&self, is_paused: bool) {
+        self.admission.is_paused.store(is_paused, Relaxed);
+    }
+
     /// Returns the number of active series, with one atomic load.
     pub fn active_series(&self) -> u64 {
         self.budget.active_series.load(Relaxed)

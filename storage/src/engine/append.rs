@@ -65,8 +65,8 @@ struct AppendResults {
     active_until: Tick,
     /// Whether idle series in memory accept old rows.
     takes_backfill: bool,
-    /// Whether a series was skipped because memory is short.
-    must_wait: bool,
+    /// The reason why a series was skipped, so that the batch must be retried.
+    must_wait: Option<Busy>,
     written: Written,
     out_of_order: u64,
     created: u64,
@@ -129,7 +129,7 @@ impl Engine {
             current_since: self.admission.current_since(now),
             active_until: self.admission.active_until(),
             takes_backfill: !self.budget.is_above(Level::Backfill),
-            must_wait: false,
+            must_wait: None,
             written: Written::default(),
             out_of_order: 0,
             created: 0,
@@ -148,8 +148,8 @@ impl Engine {
         log.wake_committer();
         self.count(&outcomes);
         appended?;
-        if outcomes.must_wait {
-            return Err(Error::Busy(Busy::HeadFull));
+        if let Some(reason) = outcomes.must_wait {
+            return Err(Error::Busy(reason));
         }
         if planted(Mistake::DropByOwnClock) {
             outcomes.rejected.clear();
@@ -258,7 +258,7 @@ impl Engine {
             }
             Some(slot) if !outcomes.is_current(batch, series) => {
                 if !outcomes.takes_backfill {
-                    outcomes.must_wait = true;
+                    outcomes.must_wait = Some(Busy::HeadFull);
                     return;
                 }
                 slot
@@ -337,7 +337,7 @@ impl Engine {
         };
         match verdict {
             Verdict::Admit => {}
-            Verdict::Wait => outcomes.must_wait = true,
+            Verdict::Wait(reason) => outcomes.must_wait = Some(reason),
             Verdict::Refuse => outcomes.reject_all(batch, series, index, RejectReason::SeriesLimit),
         }
         if verdict != Verdict::Admit {

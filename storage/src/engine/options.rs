@@ -46,6 +46,9 @@ pub struct Options {
     /// Free disk space below which writes are rejected, so that flushes, retention and cleaning still work.
     pub disk_reserve_bytes: u64,
     pub wal: log::Options,
+    /// Uncommitted bytes in the WAL above which appends must be retried. Appends that have begun may exceed it, up to
+    /// the limit in `wal`, where the WAL is interrupted.
+    pub wal_backlog_bytes_max: usize,
     /// Whether no other node has replicas. If so, missing files make opening fail, so the operator can decide.
     pub alone: bool,
     pub durability: Durability,
@@ -85,6 +88,7 @@ impl Options {
             exemplars_max: 100_000,
             disk_reserve_bytes: 64 << 20,
             wal: log::Options::default(),
+            wal_backlog_bytes_max: 32 << 20,
             alone: false,
             durability: Durability::Fsync,
             random: Arc::new(random),

@@ -253,7 +253,7 @@ impl Engine {
             OpenFor::Serve(lock) => (Some(lock), Health::default()),
             OpenFor::Inspect(lock) => (lock, Health::read_only()),
         };
-        let wal = Wal::new(log, options.wal.clone(), health);
+        let wal = Wal::new(log, options.wal.clone(), options.wal_backlog_bytes_max, health);
         wal.set_durability(options.durability);
         let engine = Arc::new(Engine {
             identity,

@@ -20,6 +20,7 @@ pub struct Wal {
     /// The current log. Each shard appends rows through its own reference, which is replaced under the shard's lock.
     log: RwLock<Arc<Log>>,
     options: log::Options,
+    backlog_bytes_max: usize,
     /// Interval between fsyncs. 0 means that each write waits for its fsync.
     interval_ms: AtomicU64,
     closing: Mutex<bool>,
@@ -30,11 +31,12 @@ pub struct Wal {
 }
 
 impl Wal {
-    pub fn new(log: Arc<Log>, options: log::Options, health: Health) -> Wal {
+    pub fn new(log: Arc<Log>, options: log::Options, backlog_bytes_max: usize, health: Health) -> Wal {
         Wal {
             health,
             log: RwLock::new(log),
             options,
+            backlog_bytes_max,
             interval_ms: AtomicU64::new(0),
             closing: Mutex::new(false),
             changed: Condvar::new(),
@@ -66,7 +68,7 @@ impl Wal {
     pub fn admit(&self) -> std::result::Result<Arc<Log>, Error> {
         self.health.check_writable()?;
         let log = self.log();
-        if log.pending_bytes() > self.options.pending_bytes_max {
+        if log.pending_bytes() > self.backlog_bytes_max {
             return Err(Error::Busy(model::Busy::LogBacklog));
         }
         Ok(log)

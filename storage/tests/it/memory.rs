@@ -366,3 +366,18 @@ fn metadata_and_exemplars_are_bounded_in_bytes() {
         "{counted} bytes counted, {held} allocated"
     );
 }
+
+#[test]
+fn writes_wait_for_a_stalled_disk_before_the_log_overflows() {
+    let mut world = world(64 * MIB, 4);
+    (world.options.wal.pending_bytes_max, world.options.wal_backlog_bytes_max) = (2 << 20, 1 << 20);
+    let engine = world.open();
+    let append = |i: u32| {
+        let rows = Rows::default().floats(&*engine, &long(i), &[(NOW, 1.0)]);
+        engine.append(&Arc::new(rows.0), None).map(|appended| appended.written.floats)
+    };
+    let refused = (0..1_000).find(|&i| append(i).is_err()).expect("the backlog has no limit");
+    assert!(matches!(append(refused), Err(Error::Busy(Busy::LogBacklog))));
+    engine.commit().unwrap();
+    assert_eq!(append(refused).unwrap(), 1);
+}

@@ -108,6 +108,27 @@ fn a_backfill_of_ended_series_takes_no_place() {
 }
 
 #[test]
+fn known_series_are_stored_while_series_are_created_too_fast() {
+    let dir = tempfile::tempdir().unwrap();
+    let environment = vec![
+        ("SARSEN_LIMITS_SERIES_CREATED_RATE_MAX", "1".into()),
+        ("SARSEN_LIMITS_SERIES_CREATED_BURST_MAX", "1000".into()),
+    ];
+    let cluster = Cluster::start_with(dir.path(), 1, &Settings { environment });
+    let (client, now) = (&cluster.nodes[0].client, now_ms());
+    let write = |series: &[Series]| client.send("POST", "/api/v1/write", &[], &v1::request(series).snappy());
+    store(client, "known", 0..5_000, now);
+    let mut user = 0;
+    let refusal = until("a new series must wait", BOUND, || {
+        user += 1;
+        let answer = write(&series("new", user..user + 1, now))?;
+        if answer.status == 503 { Ok(answer.body) } else { Err(answer.body) }
+    });
+    assert!(refusal.contains("`limits.series_created_rate_max`"), "{refusal}");
+    assert_eq!(write(&series("known", 0..5_000, now + 1)).unwrap().status, 204);
+}
+
+#[test]
 fn the_majority_decides_on_a_write_through_a_full_node() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = start(dir.path(), 3);
