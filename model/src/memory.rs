@@ -258,7 +258,7 @@ impl Default for Account {
 
 impl fmt::Debug for Account {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Account({} bytes)", self.used())
+        f.debug_struct("Account").finish_non_exhaustive()
     }
 }
 

@@ -411,7 +411,7 @@ mod tests {
         for given in ["[fd00::3]:7421", "[fd00::3]", "fd00::3"] {
             assert_eq!(find(&view, given).unwrap(), NodeId(0xc3), "{given}");
         }
-        assert!(find(&view, "db").unwrap_err().to_string().contains("a1 (db:7421), b2 (db:7431); write"));
+        assert!(find(&view, "db").unwrap_err().to_string().contains("a1 (db:7421), b2 (db:7431); give"));
         for given in ["db:742", "http://"] {
             assert!(matches!(find(&view, given), Err(Error::NotFound(_))), "{given}");
         }

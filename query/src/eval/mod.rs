@@ -124,18 +124,21 @@ impl<'a> Evaluator<'a> {
         };
         let series = if let Value::Vector(vector) = &value { vector.len() } else { 0 };
         self.end_part(began, expr.span, series);
-        self.replace_operands(outer_operands, &value)?;
-        Ok(value)
+        self.replace_operands(outer_operands, value)
     }
 
     /// Releases all but the first `kept` operands, and counts `value` as the next.
-    fn replace_operands(&self, kept: usize, value: &Value) -> Result<(), Error> {
+    ///
+    /// Not inlined, to keep the stack frames of the recursion small.
+    #[inline(never)]
+    fn replace_operands(&self, kept: usize, value: Value) -> Result<Value, Error> {
         self.operands.lock().truncate(kept);
-        self.hold_operand(match value {
+        self.hold_operand(match &value {
             Value::Scalar(column) => size_of_val(&column[..]),
             Value::String(text) => text.len(),
             Value::Vector(vector) => vector.iter().map(|series| column::series_bytes(&series.labels)).sum(),
-        })
+        })?;
+        Ok(value)
     }
 
     /// Reserves `bytes` until the node that is being evaluated has its value.

@@ -65,7 +65,7 @@ proptest! {
         }
         world.fates = (2..=nodes).map(NodeId).zip(fates).collect();
         if own_fails {
-            world.nodes[&ME].fail(Some(Error::Canceled));
+            world.nodes[&ME].fail(Some(Error::Busy(model::Busy::NotServing)));
         }
         let is_well = |node: NodeId| if node == ME { !own_fails } else { world.fate(node) == Fate::Well };
         let may_fail = |node: NodeId| if node == ME { own_fails } else { world.fate(node) != Fate::Well };
