@@ -89,7 +89,7 @@ impl Process {
     pub fn await_end(&mut self) -> ExitStatus {
         until(&format!("{} to end", self.name), BOUND, || match self.child.try_wait() {
             Ok(Some(status)) => Ok(status),
-            Ok(None) => Err("still running".into()),
+            Ok(None) => Err(format!("still running; its output:\n{}", self.log.text())),
             Err(error) => Err(error.to_string()),
         })
     }

@@ -412,8 +412,11 @@ impl Controller {
         let known = |id: &NodeId, address: &String| {
             nodes.and_then(|nodes| nodes.get(id)).is_some_and(|node| node.profile.address == *address)
         };
+        // A leader with this node's id is an earlier process, or the original of a copy, which must refuse the join.
+        let is_original = |address: &String| self.state.is_none() && *address != self.profile.address;
+        let leader = leader.filter(|(id, address)| *id != own || is_original(address));
         // Use the address if the leader is not in the local state or its address has changed.
-        let hint = leader.filter(|(id, _)| *id != own).map(|(id, address)| match known(&id, &address) {
+        let hint = leader.map(|(id, address)| match known(&id, &address) {
             true => Target::Node(id),
             false => Target::Address(address),
         });

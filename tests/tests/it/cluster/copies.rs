@@ -67,9 +67,14 @@ fn a_copy_without_its_raft_log_does_not_replace_the_running_node() {
     let dir = folder();
     let cluster = copied(dir.path(), 3);
     let before = identities(&cluster.nodes[0]);
-    fs::remove_dir_all(dir.path().join("copy1/data/cluster/raft")).expect("a folder can be removed");
-    let said = copy_of(dir.path(), 1, &[cluster.nodes[0].address.clone()], &["--rejoin"]).refused(13);
-    assert!(said.contains(&cluster.nodes[1].address), "{said}");
+    // One of these is a copy of the leader, which it reaches through a follower.
+    for (number, original) in cluster.nodes.iter().enumerate() {
+        let log = dir.path().join(format!("copy{number}/data/cluster/raft"));
+        fs::remove_dir_all(log).expect("a folder can be removed");
+        let join = [cluster.nodes[(number + 1) % 3].address.clone()];
+        let said = copy_of(dir.path(), number, &join, &["--rejoin"]).refused(13);
+        assert!(said.contains(&original.address), "{said}");
+    }
     cluster.await_safe();
     assert_eq!(identities(&cluster.nodes[0]), before);
 }
