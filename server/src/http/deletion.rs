@@ -47,7 +47,10 @@ pub async fn delete_series(
         let matched = is_dry_run.then(|| context.reader.count_deletion(&selectors, range)).transpose()?;
         Ok((selectors, matched))
     });
-    let (scope, (selectors, matched)) = prepared.await?;
+    let (scope, (selectors, matched)) = prepared.await.map_err(|error| match error.kind {
+        Kind::Unavailable | Kind::Timeout => ApiError { outcome: Some("not_committed"), ..error },
+        _ => error,
+    })?;
     if let Some(matched) = matched {
         return Ok(answer(&matched));
     }
