@@ -291,6 +291,13 @@ impl Account {
         self.balance.used.load(Relaxed)
     }
 
+    /// Fails if the request holds more than a quarter of what it may. Call this before slow work that is likely to be
+    /// repeated until the memory runs out, so that the refusal comes early.
+    pub fn check_headroom(&self, what: &'static str) -> Result<(), Error> {
+        let (max, got) = (self.balance.ledger.limit(self.balance.share) / 4, self.used());
+        if got > max { Err(Error::Limit { what, key: KEY, max, got }) } else { Ok(()) }
+    }
+
     /// Returns the size up to which a short-lived buffer need not be reserved.
     pub fn negligible_bytes(&self) -> u64 {
         self.balance.ledger.budget() / 64

@@ -9,6 +9,9 @@ use std::path::Path;
 /// File descriptors reserved for everything except HTTP connections, such as blocks, the WAL and peer connections.
 const FILES_OTHER: u64 = 1000;
 
+/// Memory budget that one connection needs. Its buffers take up to a third of this.
+const BUDGET_BYTES_PER_CONNECTION: u64 = 192 << 10;
+
 /// Raises the soft limit on open files to the hard limit. Shells and service managers default to 1,024 for
 /// compatibility with programs that use `select`.
 pub fn raise_files_max() {
@@ -25,7 +28,13 @@ fn files_max() -> u64 {
 /// Returns the configured connection limit, reduced if needed to reserve file descriptors for other uses. At most half
 /// of the open file limit is reserved.
 pub fn connections_max(config: &Config) -> u64 {
-    connections_of(config.limits.connections_max, files_max())
+    connections_of(connections_in_memory(config), files_max())
+}
+
+/// Returns the configured connection limit, reduced to what fits into the memory budget.
+fn connections_in_memory(config: &Config) -> u64 {
+    let budget = crate::memory::ledger(&config.limits).budget();
+    config.limits.connections_max.min(budget / BUDGET_BYTES_PER_CONNECTION)
 }
 
 fn connections_of(wanted: u64, files_max: u64) -> u64 {
@@ -42,7 +51,7 @@ pub fn log(config: &Config) {
         files_max,
         "starting"
     );
-    if connections < config.limits.connections_max {
+    if connections < connections_in_memory(config) {
         tracing::warn!(
             files_max,
             connections,

@@ -39,6 +39,9 @@ impl Automaton {
         };
         let mut limit = PROGRAM_BYTES_FIRST;
         let program = loop {
+            if limit == PROGRAM_BYTES_MAX {
+                account.check_headroom("bytes of memory for large regular expressions")?;
+            }
             // The compiler's states, their spare capacity, and the program.
             let _room = account.reserve(3 * limit as u64)?;
             let config = Config::new().which_captures(captures).nfa_size_limit(Some(limit));

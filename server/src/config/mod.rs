@@ -255,7 +255,7 @@ settings! {
         /// Memory that this process may use. Three quarters of it are the [budget](../operate/sizing.md#memory) for data and requests.
         /// `auto`: the limit of its cgroup, or else the machine's memory.
         memory_bytes_max: Auto<Bytes> = "auto",
-        /// Maximum number of open connections. At the limit, the oldest closes after its current request.
+        /// Maximum number of open connections, and at most 4 for each MiB of memory. At the limit, the oldest closes after its current request.
         connections_max: u64 = "10000",
         /// How long a new connection may take to send its first bytes.
         header_timeout: Duration = "10s",

@@ -36,6 +36,10 @@ const TARGET_BYTES_MAX: usize = 60_000;
 /// Size of a request head above which its memory is reserved.
 const LONG_HEAD_BYTES: usize = 16 << 10;
 
+/// Maximum size of one read. hyper doubles its buffer, up to 400 kB, whenever a read fills it, and an idle connection
+/// keeps that buffer.
+const READ_BYTES_MAX: usize = (32 << 10) - 1;
+
 /// A query string that is too long for hyper. Holds `None` if the request line exceeded [`LINE_BYTES_MAX`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LongQuery(pub Option<String>);
@@ -194,11 +198,11 @@ impl<S: AsyncRead + Unpin> AsyncRead for Targets<S> {
         }
         let buffered = if this.rewritten.is_empty() { &mut this.received } else { &mut this.rewritten };
         if buffered.is_empty() {
-            let start = buf.filled().len();
-            ready!(Pin::new(&mut this.stream).poll_read(cx, buf))?;
-            let end = start + this.framing.advance(&buf.filled()[start..]);
-            this.received = Bytes::copy_from_slice(&buf.filled()[end..]);
-            buf.set_filled(end);
+            let mut piece = ReadBuf::new(buf.initialize_unfilled_to(buf.remaining().min(READ_BYTES_MAX)));
+            ready!(Pin::new(&mut this.stream).poll_read(cx, &mut piece))?;
+            let count = this.framing.advance(piece.filled());
+            this.received = Bytes::copy_from_slice(&piece.filled()[count..]);
+            buf.advance(count);
         } else {
             let count = this.framing.advance(&buffered[..buffered.len().min(buf.remaining())]);
             buf.put_slice(&buffered.split_to(count));

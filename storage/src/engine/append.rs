@@ -106,7 +106,7 @@ impl Engine {
     ) -> Result<Appended, Error> {
         let _critical = Critical::begin("an append");
         let log = self.wal.admit()?;
-        if self.budget.is_above(Level::Full) {
+        if self.lacks_room_for(batch) {
             return Err(Error::Busy(Busy::HeadFull));
         }
         let deletion_state = self.deleted.read();

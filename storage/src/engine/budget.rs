@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! heads above  8/16 of their share   (active series only) new series are refused
-//!             10/16                  everything is flushed, and idle series are released
+//!             10/16                  everything is flushed, idle series are released, and large batches wait
 //!             11/16                  backfills are slowed down
 //!             13/16                  backfills and repair of series that are not in memory wait
 //!             14/16                  all backfills and repair wait
@@ -126,6 +126,17 @@ impl Engine {
         let is_pressed = self.budget.ledger.pressure() >= Pressure::Head;
         let releasable = bytes.saturating_sub(self.budget.active_bytes());
         flush::is_full(bytes, releasable, max.min(self.options.head_bytes_max), is_pressed)
+    }
+
+    /// Returns whether `batch` must wait for a flush. While a flush is due, a batch may take only a sixteenth of the
+    /// room that is left, so that heavy senders cannot fill it.
+    pub(super) fn lacks_room_for(&self, batch: &Batch) -> bool {
+        self.budget.is_above(Level::Flush) && {
+            let room = self.budget.bytes_at(Level::Full).saturating_sub(self.budget.head_bytes());
+            let histograms: usize = batch.histograms.iter().map(|row| row.histogram.memory()).sum();
+            let bytes = (16 * batch.timestamps.len() + histograms) as u64;
+            room == 0 || (bytes > room / 16 && self.is_head_full())
+        }
     }
 
     /// Returns whether `batch` is a backfill, and flushes are behind. Its sender should be slowed down.

@@ -381,3 +381,23 @@ fn writes_wait_for_a_stalled_disk_before_the_log_overflows() {
     engine.commit().unwrap();
     assert_eq!(append(refused).unwrap(), 1);
 }
+
+#[test]
+fn a_heavy_sender_waits_for_a_flush_and_leaves_room_for_a_light_one() {
+    let world = world(32 * MIB, 4);
+    let engine = world.open();
+    assert_eq!(offer(&engine, fleet, 0..1_000, NOW).unwrap(), 1_000);
+    let heavy = |n: u64| {
+        let sample =
+            |k: u64| (NOW - 600_000 + (n * 1_000 + k) as i64, f64::from_bits(noise(n << 10 | k) >> 2));
+        let samples: Vec<_> = (0..1_000).map(sample).collect();
+        let rows =
+            (0..40).fold(Rows::default(), |rows, i| rows.floats(&*engine, &labels("heavy", i), &samples));
+        engine.append(&Arc::new(rows.0), None).map(|_| engine.commit().unwrap())
+    };
+    let refused = (0..500).find(|&n| heavy(n).is_err()).expect("the sender never waits");
+    assert!(matches!(heavy(refused), Err(Error::Busy(Busy::HeadFull))));
+    assert_eq!(offer(&engine, fleet, 0..1_000, NOW + 1).unwrap(), 1_000);
+    engine.relieve().unwrap();
+    assert!(heavy(refused).is_ok());
+}

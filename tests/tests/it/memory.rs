@@ -22,8 +22,16 @@ const PATIENCE: Duration = Duration::from_secs(600);
 
 type Load = fn(&Client);
 
-const LOADS: [Load; 7] =
-    [long_labels, dense_series, large_answer, expressions, many_parameters, slow_streams, backfill];
+const LOADS: [Load; 8] = [
+    long_labels,
+    dense_series,
+    large_answer,
+    expressions,
+    many_parameters,
+    slow_streams,
+    backfill,
+    idle_connections,
+];
 
 /// Runs all `loads` at once against the first of `nodes` nodes, each limited to `bytes`.
 fn survive(nodes: usize, bytes: u64, loads: &[Load]) {
@@ -248,6 +256,22 @@ fn backfill(client: &Client) {
     }
 }
 
+/// Leaves 900 connections open, each after a request of 900 kB.
+fn idle_connections(client: &Client) {
+    let body = vec![b' '; 900_000];
+    let open = |_| {
+        let mut stream = TcpStream::connect(client.url().trim_start_matches("http://")).unwrap();
+        let head = "POST /api/v1/query?query=1 HTTP/1.1\r\nContent-Type: application/x-www-form-urlencoded";
+        write!(stream, "{head}\r\nContent-Length: {}\r\n\r\n", body.len()).unwrap();
+        // The node may answer before it has read the body.
+        let _ = stream.write_all(&body);
+        stream.read_exact(&mut [0; 12]).unwrap();
+        stream
+    };
+    let _streams: Vec<TcpStream> = (0..900).map(open).collect();
+    until("an answer", PATIENCE, || client.instant("count(steady)", now_ms() as f64 / 1e3));
+}
+
 macro_rules! loads {
     ($($name:ident: $load:expr, $mib:literal;)+) => {$(
         mod $name {
@@ -276,5 +300,6 @@ loads! {
     many_parameters_are_refused: [many_parameters], 512;
     slow_streams_are_bounded: [slow_streams], 512;
     a_backfill_is_stored: [backfill], 512;
+    idle_connections_keep_little_memory: [idle_connections], 512;
     all_loads_at_once_kill_nothing: LOADS, 1024;
 }
