@@ -288,7 +288,8 @@ impl Executor<'_> {
         }
     }
 
-    /// Restores the labels of a pod or PVC, and the annotations that protect a PVC or Secret from pruning.
+    /// Sets the labels of a pod or PVC, the token hash of a pod, and the annotations that protect a PVC or Secret from
+    /// pruning.
     async fn mark(&self, object: &Shared) -> Result<(), Error> {
         let Shared { kind, name } = object;
         let found = self.any(kind).get_metadata(name).await?;
@@ -305,6 +306,8 @@ impl Executor<'_> {
         if kind != "Pod" {
             let missing = render::KEEP.into_iter().filter(|(key, _)| !found.annotations().contains_key(*key));
             metadata["annotations"] = json!(BTreeMap::from_iter(missing));
+        } else if let Some(hash) = self.observed.wanted.token_hashes.get(name) {
+            metadata["annotations"] = json!({ names::TOKEN_HASH: hash });
         }
         let patch = Patch::Merge(json!({ "metadata": metadata }));
         self.any(kind).patch_metadata(name, &PatchParams::default(), &patch).await?;

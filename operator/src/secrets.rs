@@ -1,18 +1,22 @@
-//! Generates the contents of the operator's Secrets. Each Secret is created once, and the user may change it later.
+//! Generates and validates the contents of Secrets. Each Secret is created once, and the user may change it later.
 
-use crate::render::security::{MONITOR_KEY, OPERATOR_KEY};
+use crate::render::names::SECRET_KEY;
+use crate::render::security::{MONITOR_KEY, OPERATOR_KEY, Origin, Required};
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
     KeyUsagePurpose,
 };
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::ParsedCertificate;
+use rustls::sign::CertifiedKey;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Validity of a generated certificate, in days. It is never renewed.
 const DAYS: u64 = 3650;
+/// The roles of client tokens.
+const ROLES: [&str; 3] = ["read", "write", "admin"];
 
 fn random() -> String {
     let mut bytes = [0; 24];
@@ -27,7 +31,7 @@ pub fn join_token() -> String {
 
 /// Returns a random token for each role, for the operator and for the ServiceMonitor.
 pub fn tokens() -> BTreeMap<String, String> {
-    ["read", "write", "admin", OPERATOR_KEY, MONITOR_KEY].map(|key| (key.to_owned(), random())).into()
+    ROLES.into_iter().chain([OPERATOR_KEY, MONITOR_KEY]).map(|key| (key.to_owned(), random())).collect()
 }
 
 /// Returns a server certificate for `names`, its key, and a new CA certificate. The CA's key is discarded.
@@ -66,9 +70,79 @@ pub fn is_for_host(pem: &[u8], host: &str) -> bool {
         .is_ok_and(|parsed| rustls::client::verify_server_name(&parsed, &host).is_ok())
 }
 
+/// Checks that a node can start with `data` as the contents of the required object. The error follows the object's name in
+/// a message, and quotes no value.
+pub fn validate(required: &Required, data: &BTreeMap<String, Vec<u8>>) -> Result<(), String> {
+    let Required { origin, keys, .. } = required;
+    let lacks = |key: &&String| data.get(*key).is_none_or(|it| it.is_empty() && *origin != Origin::Variable);
+    if let Some(key) = keys.iter().find(lacks) {
+        return Err(format!("lacks the key {key}: add it"));
+    }
+    let is_word = |value: &[u8]| !value.is_empty() && value.iter().all(u8::is_ascii_graphic);
+    let value = |key: &str| keys.iter().any(|it| it == key).then(|| &data[key]);
+    match (origin, value(SECRET_KEY), value("tls.crt").zip(value("tls.key"))) {
+        (Origin::Variable, ..) => Ok(()),
+        (Origin::Tokens, ..) => {
+            data.iter().filter(|(key, _)| !key.starts_with('.')).try_for_each(|(key, token)| {
+                if !ROLES.iter().any(|role| key.split('-').next() == Some(role)) {
+                    return Err(format!(
+                        "has the key {key} without a role: rename it, for example to read-{key}"
+                    ));
+                }
+                let error = || format!("has an invalid token in {key}: use one word of ASCII characters");
+                is_word(token.trim_ascii()).then_some(()).ok_or_else(error)
+            })
+        }
+        (_, Some(token), _) if !is_word(token) || token.len() > 128 => {
+            Err("has an invalid token: use at most 128 ASCII characters, without spaces or a final newline"
+                .into())
+        }
+        (.., Some((chain, key))) if !is_pair(chain, key) => {
+            Err("has no matching certificate and private key in tls.crt and tls.key: correct them".into())
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Returns whether `key` is the private key of the first certificate in `chain`. Both are in PEM format.
+fn is_pair(chain: &[u8], key: &[u8]) -> bool {
+    let (Ok(leaf), Ok(key)) = (CertificateDer::from_pem_slice(chain), PrivateKeyDer::from_pem_slice(key))
+    else {
+        return false;
+    };
+    CertifiedKey::from_der(vec![leaf], key, &rustls::crypto::ring::default_provider()).is_ok()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::render::{sample, security};
+
+    #[test]
+    fn generated_secrets_are_valid_and_edits_that_stop_a_node_are_not() {
+        let mut cluster = sample::cluster();
+        cluster.spec.security.authentication = Some(Default::default());
+        cluster.spec.security.tls = Some(Default::default());
+        let required = security::required(&cluster);
+        let pair = || certificate(Vec::new(), 0).unwrap();
+        let generated = [[(SECRET_KEY.into(), join_token())].into(), tokens(), pair()];
+        for (secret, key, value, error) in [
+            (0, "token", "tls-0123\n", "final newline"),
+            (0, "token", "", "lacks the key token"),
+            (0, "other", "a b", ""),
+            (1, "grafana", "0123", "read-grafana"),
+            (1, "read-grafana", "01 23", "invalid token in read-grafana"),
+            (1, "read-grafana", "0123\n", ""),
+            (2, "tls.key", &pair()["tls.key"], "no matching certificate"),
+            (2, "tls.crt", "damaged", "no matching certificate"),
+            (2, "other", "", ""),
+        ] {
+            let edited = generated[secret].clone().into_iter().chain([(key.into(), value.into())]);
+            let data = edited.map(|(key, text)| (key, text.into_bytes())).collect();
+            let found = validate(&required[secret], &data).err().unwrap_or_default();
+            assert!(found.contains(error) && found.is_empty() == error.is_empty(), "{key}: {found}");
+        }
+    }
 
     #[test]
     fn a_certificate_is_valid_only_in_its_own_namespace() {

@@ -32,7 +32,7 @@ pub enum Action {
     CreateCheck { instance: String, group: String, machine: Option<String> },
     /// Deletes an instance's check pod.
     DeleteCheck { instance: String, uid: String },
-    /// Restores the operator's labels and annotations on a pod, PVC or Secret.
+    /// Sets the operator's missing labels and annotations on a pod, PVC or Secret.
     Mark(Shared),
     /// Deletes an instance's pod, and keeps its PVC.
     DeletePod { instance: String, uid: String, end: Deletion, why: String },
@@ -250,7 +250,7 @@ impl fmt::Display for Action {
             Action::CreateCheck { instance, .. } => write!(f, "check the new template for {instance}"),
             Action::DeleteCheck { instance, .. } => write!(f, "delete the check pod of {instance}"),
             Action::Mark(Shared { kind, name }) => {
-                write!(f, "restore the labels and annotations of {kind} {name}")
+                write!(f, "set the labels and annotations of {kind} {name}")
             }
             Action::SetGate { instance, open, .. } => write!(f, "set readiness gate of {instance} to {open}"),
             Action::Adopt { instance, .. } => write!(f, "adopt orphaned pod {instance}"),

@@ -98,6 +98,8 @@ pub struct Desired {
     pub missing: Vec<Missing>,
     /// Pods, PVCs and Secrets that lack some of the operator's labels or annotations.
     pub unmarked: Vec<Shared>,
+    /// The annotation with the join token's hash, by the name of each unmarked pod that lacks it.
+    pub token_hashes: BTreeMap<String, String>,
 }
 
 /// A missing object without which a pod cannot start, such as a Secret.

@@ -13,6 +13,8 @@ pub const SPEC_HASH: &str = "sarsen.dev/spec-hash";
 pub const CHECK: &str = "sarsen.dev/check";
 /// Annotation on the pod of a restored PVC: the instance that founds the separate cluster.
 pub const FOUNDER: &str = "sarsen.dev/fork-founder";
+/// Annotation on a ready pod: a short hash of the join token, and the start time of the container that read it.
+pub const TOKEN_HASH: &str = "sarsen.dev/join-token-hash";
 
 /// PVC annotation: the instance that this instance replaces. Removed when the replacement is complete.
 pub const REPLACES: &str = "sarsen.dev/replaces";
@@ -51,7 +53,7 @@ pub const TEMPLATE: &str = "sarsen.dev/template";
 pub const UPDATING: &str = "sarsen.dev/updating-to";
 /// PVC annotation that keeps a lost instance's pod deleted, so that its replacement can use the machine.
 pub const VACATED: &str = "sarsen.dev/vacated";
-/// Annotation on PVCs and generated Secrets: the namespace of their database. In any other namespace, they are copies.
+/// PVC annotation: the namespace of the database. In any other namespace, the PVC is a copy.
 pub const HOME: &str = "sarsen.dev/namespace";
 /// Annotation on the restored PVC that founds the separate cluster: the namespace of that cluster.
 pub const FOUNDS: &str = "sarsen.dev/founds-fork";

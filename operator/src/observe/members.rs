@@ -5,7 +5,7 @@
 
 use super::convert;
 use crate::act::Kind;
-use crate::api::{SarsenCluster, names};
+use crate::api::{SarsenCluster, Template, names};
 use crate::plan::{self, Claim, Shared};
 use crate::render;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim as Pvc, Pod};
@@ -82,12 +82,26 @@ impl<'a> Members<'a> {
     pub fn convert(&self) -> (BTreeMap<String, plan::Pod>, BTreeMap<String, Claim>) {
         let claim = |object: &Arc<Pvc>| {
             let (instance, claim) = convert::claim(object)?;
-            Some((instance, Claim { template: convert::template(object, self.cluster), ..claim }))
+            let template = convert::template(object, self.cluster).or_else(|| self.infer_template(&instance));
+            Some((instance, Claim { template, ..claim }))
         };
         (
             self.pods.values().filter_map(|pod| convert::pod(pod)).collect(),
             self.claims.values().filter_map(claim).collect(),
         )
+    }
+
+    /// Returns the template of a ready pod that differs from the spec only in its image. Earlier releases recorded no
+    /// template, and the operator and the image are often upgraded together.
+    fn infer_template(&self, instance: &str) -> Option<Template> {
+        let (object, spec) = (self.pods.get(instance)?, &self.cluster.spec);
+        let container = object.spec.as_ref()?.containers.iter().find(|it| it.name == "sarsen")?;
+        let image = container.image.clone().filter(|image| *image != spec.image)?;
+        let pod = convert::pod(object)?.1;
+        let template = Template { image, ..spec.template(&pod.group) };
+        let earlier = self.cluster.with_template(&template);
+        let hash = render::spec_hash(&earlier, earlier.spec.group(&pod.group)?);
+        (pod.ready.is_some() && pod.hash == hash).then_some(template)
     }
 }
 

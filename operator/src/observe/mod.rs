@@ -10,6 +10,7 @@ mod members;
 mod mounts;
 mod observer;
 mod required;
+mod token;
 mod volumes;
 
 pub use caches::{Caches, Key, Triggers};

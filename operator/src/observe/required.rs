@@ -3,6 +3,7 @@
 //! They are read by name in every reconcile, because the operator may not list or watch Secrets.
 
 use super::observer::{ClusterCache, Observer};
+use super::token;
 use crate::act::create_pod;
 use crate::api::{SarsenCluster, names};
 use crate::plan::{Missing, Observed, Shared};
@@ -51,9 +52,13 @@ impl Observer {
             let is_running =
                 |pod: &&Arc<Pod>| observed.pods.get(&pod.name_any()).is_some_and(|it| it.containers_ready);
             // The operator of an earlier release has not recorded the template of its pods.
-            let is_used =
+            let mut is_used =
                 recorded.contains(required) || pods.iter().filter(is_running).any(|pod| mounts(pod, name));
-            let wanted = &mut observed.wanted;
+            // A pod runs without its pull Secret if the image is public or cached. A mistyped name would therefore pass
+            // the rollout, and fail only on a new machine.
+            if *origin == Origin::Registry && (is_used || recorded.is_empty()) {
+                continue;
+            }
             let message = match (self.fetch(cluster, object).await, origin) {
                 (Ok(Some(found)), _) => {
                     let host = render::names::host(&observed.name, &observed.namespace);
@@ -62,28 +67,35 @@ impl Observer {
                         && *origin == Origin::SelfSigned
                         && found.data.get("tls.crt").is_some_and(is_foreign)
                     {
-                        wanted.stale.push(object.clone());
+                        observed.wanted.stale.push(object.clone());
                     }
-                    wanted.unmarked.extend(found.is_unprotected.then(|| object.clone()));
-                    let lacks = |key: &&String| {
-                        found.data.get(*key).is_none_or(|it| it.is_empty() && *origin != Origin::Variable)
-                    };
-                    let Some(key) = keys.iter().find(lacks) else { continue };
-                    format!("the {kind} {name} lacks the key {key}: add it")
+                    observed.wanted.unmarked.extend(found.is_unprotected.then(|| object.clone()));
+                    let token = found.data.get(render::names::SECRET_KEY).filter(|_| kind == "Secret");
+                    if let Err(error) = secrets::validate(required, &found.data) {
+                        format!("the {kind} {name} {error}")
+                    } else if token.is_some_and(|token| token::has_changed(name, token, pods, observed)) {
+                        is_used = true;
+                        format!(
+                            "the token in the Secret {name} has changed, and a pod that starts with it cannot reach the \
+                             others: restore it from the file join-token on any volume, or delete all pods at once"
+                        )
+                    } else {
+                        continue;
+                    }
                 }
                 (Ok(None), Origin::JoinToken) if is_in_spec => {
                     observed.has_token = false;
                     continue;
                 }
                 (Ok(None), Origin::Tokens | Origin::SelfSigned) if !is_used => {
-                    wanted.stale.push(object.clone());
+                    observed.wanted.stale.push(object.clone());
                     continue;
                 }
                 (Ok(None), Origin::Issued) => format!(
                     "cert-manager has not created the Secret {name} yet: `kubectl describe certificate {}` says why",
                     observed.name
                 ),
-                (Ok(None), Origin::Given | Origin::Variable) => {
+                (Ok(None), Origin::Given | Origin::Variable | Origin::Registry) => {
                     format!("the {kind} {name} does not exist: create it")
                 }
                 (Ok(None), _) => format!(
@@ -93,8 +105,8 @@ impl Observer {
                 (Err(error), _) => format!("the {kind} {name} cannot be read: {error}"),
             };
             match is_used {
-                true => wanted.missing.push(Missing { message, is_in_spec }),
-                false => wanted.problems.push(message),
+                true => observed.wanted.missing.push(Missing { message, is_in_spec }),
+                false => observed.wanted.problems.push(message),
             }
         }
     }

@@ -17,7 +17,7 @@
 mod claim;
 mod config;
 mod drift;
-mod hash;
+pub mod hash;
 pub mod names;
 mod pod;
 #[cfg(test)]
@@ -53,6 +53,9 @@ pub const MANAGER: &str = "sarsen-operator";
 pub const HTTP_PORT: u16 = 7420;
 /// Port for traffic between database nodes.
 pub const CLUSTER_PORT: u16 = 7421;
+
+/// The environment variable with the join token.
+pub const TOKEN_VARIABLE: &str = "SARSEN_JOIN_TOKEN";
 
 /// Annotations that keep Argo CD, Flux and Helm from deleting an object that is not in their manifests.
 pub const KEEP: [(&str, &str); 4] = [

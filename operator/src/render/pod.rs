@@ -1,6 +1,6 @@
 //! Renders an instance's pod.
 
-use super::{CLUSTER_PORT, HTTP_PORT, config, hash, names, owned, security, selector, typed};
+use super::{CLUSTER_PORT, HTTP_PORT, TOKEN_VARIABLE, config, hash, names, owned, security, selector, typed};
 use crate::api::{self, Group, SarsenCluster, UserIds};
 use crate::plan::thousandths;
 use k8s_openapi::api::core::v1::Pod;
@@ -145,7 +145,7 @@ fn environment(cluster: &SarsenCluster) -> Vec<Value> {
     let mut variables = vec![
         json!({ "name": "POD_NAME", "valueFrom": { "fieldRef": { "fieldPath": "metadata.name" } } }),
         json!({ "name": "POD_IP", "valueFrom": { "fieldRef": { "fieldPath": "status.podIP" } } }),
-        token("SARSEN_JOIN_TOKEN", &secret),
+        token(TOKEN_VARIABLE, &secret),
         // This setting has no command-line flag.
         json!({ "name": "SARSEN_STANDBY", "value": "yes" }),
     ];

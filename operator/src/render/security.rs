@@ -33,6 +33,8 @@ pub enum Origin {
     Given,
     /// The user provides the object, for a variable in `podTemplate.env`.
     Variable,
+    /// The user provides the Secret, for pulling the image.
+    Registry,
 }
 
 fn credentials(cluster: &SarsenCluster) -> Option<String> {
@@ -59,7 +61,7 @@ pub struct Required {
     pub keys: Vec<String>,
 }
 
-/// Returns the objects that `spec.security` and the pods' variables require.
+/// Returns the objects that `spec.security`, the image and the pods' variables require.
 pub fn required(cluster: &SarsenCluster) -> Vec<Required> {
     let mut all = Vec::new();
     let mut require = |kind: &str, name: &str, origin, keys: &[&str]| {
@@ -81,6 +83,9 @@ pub fn required(cluster: &SarsenCluster) -> Vec<Required> {
     }
     if let Some((name, origin)) = tls(cluster) {
         require("Secret", &name, origin, &["tls.crt", "tls.key", "ca.crt"]);
+    }
+    for secret in cluster.spec.image_pull_secrets.iter().filter(|secret| !secret.name.is_empty()) {
+        require("Secret", &secret.name, Origin::Registry, &[]);
     }
     for source in cluster.spec.pod_template.env.iter().filter_map(|variable| variable.value_from.as_ref()) {
         if let Some(secret) = source.secret_key_ref.as_ref().filter(|it| it.optional != Some(true)) {
