@@ -22,13 +22,13 @@ pub struct Service {
 }
 
 impl Service {
-    /// Starts a proxy to `port` of the ready pods that have `label`.
-    pub fn start(kubernetes: &Kubernetes, label: (&str, &str), port: u16) -> Service {
+    /// Starts a proxy to `port` of the ready pods in `namespace` that have `label`.
+    pub fn start(kubernetes: &Kubernetes, namespace: &str, label: (&str, &str), port: u16) -> Service {
         let listener = TcpListener::bind("127.0.0.1:0").expect("loopback has a port");
         let address = listener.local_addr().expect("a listener has an address");
         let (ready, ends) = (Arc::new(Mutex::new(Vec::new())), Arc::new(AtomicBool::new(false)));
         let label = (label.0.to_owned(), label.1.to_owned());
-        kubernetes.spawn(follow(kubernetes.shared(), label, ready.clone(), ends.clone()));
+        kubernetes.spawn(follow(kubernetes.shared(), namespace.into(), label, ready.clone(), ends.clone()));
         let is_over = ends.clone();
         thread::spawn(move || {
             let turn = AtomicUsize::new(0);
@@ -64,6 +64,7 @@ impl Drop for Service {
 
 async fn follow(
     shared: Arc<Shared>,
+    namespace: String,
     label: (String, String),
     ready: Arc<Mutex<Vec<String>>>,
     ends: Arc<AtomicBool>,
@@ -71,7 +72,8 @@ async fn follow(
     let mut news = shared.world.news();
     while !ends.load(Ordering::Relaxed) {
         let pods = shared.world.snapshot().pods;
-        let ours = pods.iter().filter(|pod| pod.labels().get(&label.0) == Some(&label.1));
+        let here = pods.iter().filter(|pod| pod.metadata.namespace.as_ref() == Some(&namespace));
+        let ours = here.filter(|pod| pod.labels().get(&label.0) == Some(&label.1));
         let living =
             ours.filter(|pod| pod.metadata.deletion_timestamp.is_none() && is_condition_true(pod, "Ready"));
         *ready.lock() = living.filter_map(|pod| pod.status.as_ref()?.pod_ip.clone()).collect();

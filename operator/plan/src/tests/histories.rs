@@ -59,7 +59,6 @@ fn operate(world: &mut World, dice: &mut Dice, old: &Observed, careful: bool) {
             world.act(action);
         }
     }
-    world.spare_needed_claims();
     let asked = decided.actions.iter().map(Action::subject);
     let wanted: BTreeSet<Subject> = asked.chain(decided.held.iter().cloned()).collect();
     world.refusals.retain(|subject, _| wanted.contains(subject));

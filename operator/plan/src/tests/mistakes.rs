@@ -4,7 +4,7 @@ use super::super::*;
 use super::named::changed;
 use super::objects::SECRET_MISSING;
 use super::spec;
-use super::story::{Input, Story, defers, is_quiet, newcomers};
+use super::story::{Input, Story, defers, deleted, is_quiet, newcomers};
 use super::world::World;
 use k8s_openapi::api::core::v1::{Taint, Toleration};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
@@ -248,4 +248,36 @@ fn a_claim_that_is_being_deleted_closes_the_budget() {
     story.claim("db-a-1").deleting = true;
     assert!(!story.allows_eviction());
     story.until_well();
+}
+
+#[test]
+fn a_deleted_claim_serves_until_it_and_a_lost_machine_are_replaced() {
+    let mut story = Story::settled(spec(1), 2);
+    story.destroy("db-c-1");
+    story.claim("db-a-1").deleting = true;
+    let done = story.until_well();
+    let replaced: Vec<&str> = newcomers(&done).into_iter().map(|(_, old, _)| old).collect();
+    assert_eq!(replaced, ["db-a-1", "db-c-1"]);
+}
+
+#[test]
+fn no_annotation_causes_the_deletion_of_data_that_the_database_has_not_released() {
+    let marks: [fn(&mut Claim); 4] = [
+        |claim| claim.replace = true,
+        |claim| claim.leaving = Some(Leaving::Abandoned),
+        |claim| claim.leaving = Some(Leaving::ScaleIn),
+        |claim| claim.retired = Some(0),
+    ];
+    for (number, mark) in marks.into_iter().enumerate() {
+        // The claim comes from a backup of another database, or from the user. Only an empty one may be deleted.
+        for contents in [Contents::Of("another".into()), Contents::Unknown, Contents::Nothing] {
+            let mut story = Story::settled(spec(1), 2);
+            story.world.spec.storage.delete_policy = operator_resources::DeletePolicy::Delete;
+            let is_empty = contents == Contents::Nothing;
+            let mut claim = Claim { uid: "stray".into(), group: "a".into(), contents, ..Claim::default() };
+            mark(&mut claim);
+            story.world.claims.insert("db-a-9".into(), claim);
+            assert_eq!(deleted(&story.steps(20)).contains(&"db-a-9"), is_empty, "mark {number}");
+        }
+    }
 }

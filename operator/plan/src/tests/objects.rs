@@ -16,8 +16,6 @@ pub struct Objects {
     pub unpullable: BTreeSet<String>,
     /// Check pods by instance.
     pub checks: BTreeMap<String, Pod>,
-    /// Whether a check was ever rejected or not run, so that a pod may be deleted without one.
-    pub has_skipped_check: bool,
     /// Whether the Secret that the user provides is deleted.
     pub lacks_secret: bool,
     /// Shared objects that were edited or deleted.
@@ -104,6 +102,7 @@ impl World {
                     return;
                 };
                 let is_updated = claim.updating.is_some() || self.objects.is_cached;
+                // An image can be removed from the registry after it has worked.
                 let works = self.pods.values().any(|pod| pod.hash == template.image && pod.containers_ready);
                 assert!(
                     !is_bad || is_updated || works,
@@ -116,9 +115,11 @@ impl World {
                 let is_local = self.disk_of(instance).is_some_and(|disk| disk.network.is_none());
                 assert!(!(on.cordoned && is_local && self.may_look), "{instance} cannot be scheduled again");
                 assert!(!self.lacks_secret(), "{instance} cannot start without its Secrets");
-                let has_worked = self.claims[instance].template.is_some() && !self.objects.has_skipped_check;
+                let has_worked = self.claims[instance].template.is_some();
+                let check = Subject { about: instance.clone(), kind: "create_check" };
+                let is_checked = has_worked && !self.refusals.contains_key(&check);
                 let is_unpullable = self.objects.unpullable.contains(&self.image());
-                assert!(!(has_worked && is_unpullable), "{instance} cannot pull its new image");
+                assert!(!(is_checked && is_unpullable), "{instance} cannot pull its new image");
             }
             _ => {}
         }

@@ -199,17 +199,14 @@ impl World {
         })
     }
 
-    /// Takes back the deletion of each PVC that a shard has come to need for its majority, because another node was
-    /// declared lost in the meantime. No operator survives the loss of both.
-    pub fn spare_needed_claims(&mut self) {
-        let short = (0..self.db.shards.len()).filter(|shard| self.intact(*shard, None) < self.majority());
-        let needed = short.flat_map(|shard| &self.db.shards[shard]).map(|copy| &self.db.nodes[&copy.node]);
-        for instance in needed.map(|member| member.instance.clone()).collect::<Vec<_>>() {
-            let claim = self.claims.get_mut(&instance);
-            if let Some(claim) = claim.filter(|claim| claim.leaving.is_none() && claim.retired.is_none()) {
-                claim.deleting = false;
-            }
-        }
+    /// Returns whether the instance is a member with a copy of a shard whose other intact copies are no majority.
+    fn is_needed(&self, instance: &str) -> bool {
+        let is_short = |(shard, copies): (usize, &Vec<Copy>)| {
+            let own = copies.iter().find(|copy| self.db.nodes[&copy.node].instance == instance);
+            own.is_some_and(|own| self.intact(shard, Some(&own.node)) < self.majority())
+        };
+        let stays = |claim: &Claim| claim.leaving.is_none() && claim.retired.is_none();
+        self.claims.get(instance).is_some_and(stays) && self.db.shards.iter().enumerate().any(is_short)
     }
 
     /// Returns whether the machine's disks can be destroyed without permanently losing client data.
@@ -391,6 +388,12 @@ impl World {
             }
             let claim = &self.claims[&name];
             if claim.deleting && !self.pods.contains_key(&name) {
+                // Another copy was lost after the user deleted the PVC. Like every other fault, the deletion is
+                // cancelled if it would destroy the majority of a shard.
+                if self.is_needed(&name) {
+                    self.claims.get_mut(&name).unwrap().deleting = false;
+                    continue;
+                }
                 if let Some(volume) = &claim.volume {
                     self.disks.remove(volume);
                 }
@@ -629,6 +632,12 @@ impl World {
     fn delete_pod(&mut self, instance: &str, uid: &str, end: Deletion) {
         let force = end == Deletion::Force;
         let Some(pod) = self.pods.get(instance).filter(|pod| pod.uid == *uid).cloned() else { return };
+        if self.let_in && self.claims.get(instance).is_some_and(|claim| claim.deleting) {
+            assert!(
+                pod.ended.is_some() || !self.is_needed(instance),
+                "only its pod keeps the PVC of {instance}"
+            );
+        }
         let node =
             self.db.nodes.iter().find(|(_, member)| member.instance == *instance).map(|(id, _)| id.clone());
         if let Some(node) = node.filter(|node| {
@@ -683,7 +692,6 @@ impl World {
         let refusal =
             Refusal { generation: 1, message: "no".into(), again: self.now + 3 * TICK, is_permanent: true };
         self.refusals.insert(action.subject(), refusal);
-        self.objects.has_skipped_check |= matches!(action, Action::CreateCheck { .. });
     }
 
     /// Simulates a kubelet eviction, which terminates the instance's pod permanently.

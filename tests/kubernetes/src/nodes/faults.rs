@@ -205,10 +205,11 @@ impl Kubernetes {
         run(&format!("rm -r {}", folder.display()));
     }
 
-    /// Copies a claim's volume while its pod is suspended, as a snapshot does. Returns the directory of the copy.
+    /// Copies a claim's volume while its pod is suspended, as a snapshot does. Returns the directory of the copy, which
+    /// outlives the machine.
     pub fn snapshot(&self, namespace: &str, pod: &str, claim: &str) -> PathBuf {
         let folder = self.folder(namespace, claim);
-        let copy = folder.with_extension("copy");
+        let copy = self.dir().join(format!("snapshot-{claim}"));
         self.freeze(namespace, pod, true);
         run(&format!("cp -a {} {}", folder.display(), copy.display()));
         self.freeze(namespace, pod, false);

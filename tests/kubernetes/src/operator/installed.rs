@@ -36,7 +36,7 @@ fn an_installed_operator_is_upgraded_and_hands_over_to_another() {
     let operator = concat!(env!("CARGO_MANIFEST_DIR"), "/../../operator");
     std::os::unix::fs::symlink(operator, terminal.path("operator")).expect("a link can be made");
     // Stands in for `kubectl port-forward`.
-    let service = Service::start(&kubernetes, ("sarsen.dev/cluster", "metrics"), 7420);
+    let service = Service::start(&kubernetes, "sarsen", ("sarsen.dev/cluster", "metrics"), 7420);
     terminal.route("127.0.0.1:7420", &service.address());
     let printed = terminal.run(page.through("sarsen query"));
     assert!(printed.contains(" 21.5 "), "{printed}");

@@ -360,3 +360,25 @@ fn a_machine_that_is_rebuilt_under_its_name_needs_no_spare() {
     });
     assert_eq!(case.machine("db-b-2"), "b1");
 }
+
+#[test]
+#[ignore = "needs root and kube-apiserver"]
+fn with_default_settings_a_lost_machine_is_replaced_after_a_minute() {
+    if !inside() {
+        return;
+    }
+    let mut spec = spec();
+    spec.as_object_mut().expect("a spec").retain(|field, _| field != "failurePolicy" && field != "rollout");
+    spec["config"] = json!({"limits": {"disk_free_min": "1MiB"}});
+    let case = Case::ready(three_zones(), spec);
+    case.under_load(|loads| {
+        await_more_writes(loads, 5);
+        let began = Instant::now();
+        case.destroy("db-b-1");
+        case.await_status("the replacement to start", |_| case.claims().contains_key("db-b-3"));
+        let waited = began.elapsed();
+        assert!(waited >= Duration::from_secs(60), "the grace period was only {waited:?}");
+        case.report("machine lost, default settings", waited + case.await_replaced("db-b-1"));
+        await_more_writes(loads, 5);
+    });
+}

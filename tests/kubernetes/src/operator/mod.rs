@@ -55,6 +55,7 @@ const HEALED: Duration = Duration::from_secs(300);
 const PATIENCE: Duration = Duration::from_secs(60);
 const NAME: &str = "db";
 const NAMESPACE: &str = "default";
+const CLAIM: &str = "PersistentVolumeClaim";
 
 /// A test fixture with machines, an operator and one database.
 struct Case {
@@ -101,7 +102,7 @@ impl Case {
         let images = [("sarsen:1", binary()), ("sarsen:2", binary()), ("sarsen:crashing", crashing)];
         let images = images.map(|(image, program)| (image.to_owned(), program)).into();
         let kubernetes = Kubernetes::start(dir.path(), Parameters { images, ..parameters });
-        let service = Service::start(&kubernetes, ("sarsen.dev/cluster", NAME), 7420);
+        let service = Service::start(&kubernetes, NAMESPACE, ("sarsen.dev/cluster", NAME), 7420);
         let case = Case { operator: Mutex::new(None), service, kubernetes, began: Instant::now(), dir };
         case.kubernetes.control.kubeconfig(&case.dir.path().join("kubeconfig"));
         case.install();
@@ -122,11 +123,15 @@ impl Case {
             Some(start_operator(&self.kubernetes.control, &token, self.dir.path(), NAMESPACE).0);
     }
 
-    /// Kills the operator and starts a new process.
-    fn restart_operator(&self) {
+    fn kill_operator(&self) {
         if let Some(mut process) = self.operator.lock().take() {
             process.kill();
         }
+    }
+
+    /// Kills the operator and starts a new process.
+    fn restart_operator(&self) {
+        self.kill_operator();
         self.start_operator();
     }
 
@@ -534,4 +539,15 @@ fn small_spec() -> Value {
     let mut spec = spec();
     spec["groups"].as_array_mut().expect("groups").iter_mut().for_each(|group| group["nodes"] = 1.into());
     spec
+}
+
+/// Returns the pod of another application, which meets the restricted Pod Security Standard and never starts.
+fn other_pod() -> Value {
+    let context = json!({
+        "runAsNonRoot": true, "allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]},
+        "seccompProfile": {"type": "RuntimeDefault"},
+    });
+    let container = json!({"name": "other", "image": "other:1", "securityContext": context});
+    let spec = json!({"securityContext": {"runAsUser": 65532}, "containers": [container]});
+    json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "other"}, "spec": spec})
 }

@@ -4,7 +4,6 @@ use super::losses::await_more_writes;
 use super::*;
 use tests::namespaces::inside;
 
-const CLAIM: &str = "PersistentVolumeClaim";
 const BUDGET: &str = "PodDisruptionBudget";
 
 impl Case {
@@ -110,6 +109,11 @@ fn state_is_marked_against_pruning_and_a_lost_secret_is_reported_and_not_replace
             );
             case.await_ready();
         }
+        case.edit("Secret", "db-credentials", json!({"stringData": {"grafana": "0123"}}));
+        case.await_cause("the Secret db-credentials has the key grafana without a role");
+        case.await_evictions(0);
+        case.edit("Secret", "db-credentials", json!({"data": {"grafana": null}}));
+        case.await_evictions(1);
         case.done("delete serviceaccount own", "");
         case.await_cause("serviceaccount \"own\" not found");
         case.await_evictions(0);
@@ -165,4 +169,82 @@ fn edited_and_deleted_shared_objects_are_restored() {
     let reads = || case.kubernetes.control.requests().iter().filter(|it| it.name == "db-join-token").count();
     case.await_status("two more reconciles", |_| reads() >= 2);
     assert!(case.writes().iter().all(|write| write.subresource == "status"), "{:#?}", case.writes());
+}
+
+#[test]
+#[ignore = "needs root and kube-apiserver"]
+fn a_join_secret_with_another_token_is_reported_and_takes_no_pod_down() {
+    if !inside() {
+        return;
+    }
+    const SECRET: &str = "db-join-token";
+    let case = Case::small();
+    case.await_status("the token of each pod to be recorded", |_| {
+        case.pods().values().all(|pod| pod.annotations().contains_key("sarsen.dev/join-token-hash"))
+    });
+    let (pods, token) = (case.uids(), case.secret(SECRET, "token"));
+    let recreate = |token: &str| {
+        case.delete("Secret", SECRET);
+        case.done(&format!("create secret generic {SECRET} --from-literal=token={token}"), "");
+    };
+    case.under_load(|loads| {
+        await_more_writes(loads, 5);
+        // The operator does not see the moment without a Secret.
+        case.kill_operator();
+        recreate("tls-another-token-of-this-test");
+        case.change(json!({"image": "sarsen:2"}));
+        case.start_operator();
+        case.await_cause("the token in the Secret db-join-token has changed");
+        case.await_evictions(0);
+        await_more_writes(loads, 25);
+        assert_eq!(case.uids(), pods, "no pod was taken down");
+        // The file on a volume ends with a newline.
+        recreate(&format!("{token}\n"));
+        case.await_cause("the Secret db-join-token has an invalid token");
+        recreate(&token);
+        case.await_new_pods("the rollout to continue", &pods);
+        case.await_evictions(1);
+
+        // The other fix that the message names.
+        let pods = case.uids();
+        recreate("tls-another-token-of-this-test");
+        case.await_cause("delete all pods at once");
+        case.done("delete pods -l sarsen.dev/cluster=db --wait=false", "");
+        case.await_new_pods("the pods to start with the new token", &pods);
+        case.await_evictions(1);
+        await_more_writes(loads, 5);
+    });
+}
+
+#[test]
+#[ignore = "needs root and kube-apiserver"]
+fn a_bad_image_that_arrives_with_an_upgrade_of_the_operator_takes_no_pod_down() {
+    if !inside() {
+        return;
+    }
+    let case = Case::small();
+    let pods = case.uids();
+    case.under_load(|loads| {
+        await_more_writes(loads, 5);
+        case.kill_operator();
+        // The operator of 5c43fb3 wrote none of these annotations.
+        let added = ["template", "namespace", "host-claim-uid", "join-token-hash"];
+        let added = added.map(|name| format!("sarsen.dev/{name}")).into_iter();
+        let added = added.chain(operator::render::KEEP.map(|(key, _)| key.into()));
+        let removals: Vec<String> = added.map(|key| key + "-").collect();
+        case.done(&format!("annotate pods,pvc,secrets -l sarsen.dev/cluster=db {}", removals.join(" ")), "");
+        case.change(json!({"image": "sarsen:missing"}));
+        case.start_operator();
+        case.await_stuck("its image cannot be pulled");
+        assert_eq!(case.uids(), pods);
+        case.await_repair("db-b-1");
+        assert_eq!(case.image("db-b-1"), "sarsen:1");
+
+        let pods = case.uids();
+        case.change(json!({"image": "sarsen:1"}));
+        case.await_ready();
+        case.await_templates();
+        assert_eq!(case.uids(), pods);
+        await_more_writes(loads, 5);
+    });
 }

@@ -68,12 +68,8 @@ fn pods_run_as_the_user_that_the_platform_assigns() {
         "apiVersion": version, "kind": "ValidatingAdmissionPolicyBinding", "metadata": {"name": "restricted"},
         "spec": {"policyName": "restricted", "validationActions": ["Deny"]},
     }));
-    let fixed = json!({
-        "apiVersion": "v1", "kind": "Pod", "metadata": {"name": "fixed"},
-        "spec": {"securityContext": {"runAsUser": 65532}, "containers": [{"name": "c", "image": "sarsen:1"}]},
-    });
     until("the policy to apply", HEALED, || {
-        match case.kubectl("create --dry-run=server -f -", &fixed.to_string()) {
+        match case.kubectl("create --dry-run=server -f -", &other_pod().to_string()) {
             (false, text) if text.contains("security context constraint") => Ok(()),
             (_, text) => Err(text),
         }

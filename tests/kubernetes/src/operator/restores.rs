@@ -4,8 +4,6 @@ use super::losses::await_more_writes;
 use super::*;
 use tests::namespaces::inside;
 
-const CLAIM: &str = "PersistentVolumeClaim";
-
 /// The objects of one instance in a backup.
 struct Backup {
     claim: Value,
@@ -100,7 +98,10 @@ fn claims_restored_into_another_namespace_become_a_separate_cluster() {
         let copies: Vec<_> = copies.filter_map(|pod| Some(Client::at(&authority(&pod.status?.pod_ip?, 7420)))).collect();
         assert_eq!(copies.len(), 3);
         for copy in &copies {
-            before.check(copy).unwrap_or_else(|failure| panic!("{}: {failure}", copy.base()));
+            before.check(copy).unwrap_or_else(|failure| {
+                let objects = case.done("-n copy get pods,events -o wide", "");
+                panic!("{}: {failure}\n{objects}\n{}", copy.base(), operator.output())
+            });
             let known = copy.get("/api/v1/status/cluster").expect("an answer").body;
             assert!(!known.contains(".default.svc"), "{known}");
         }
@@ -138,5 +139,5 @@ fn a_restored_claim_that_binds_late_is_not_replaced() {
         case.await_ready();
         await_more_writes(loads, 5);
     });
-    assert!(case.claims().into_keys().eq(["db-a-1", "db-b-1", "db-c-1"]));
+    assert!(case.claims().into_keys().eq(["db-a-1", "db-b-1", "db-c-1"]), "{}", case.diagnostics());
 }

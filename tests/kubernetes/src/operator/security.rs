@@ -7,7 +7,7 @@ use tests::certificates::Authority;
 use tests::namespaces::inside;
 
 impl Case {
-    fn secret(&self, name: &str, key: &str) -> String {
+    pub fn secret(&self, name: &str, key: &str) -> String {
         let api: Api<Secret> = Api::namespaced(self.kubernetes.client(), NAMESPACE);
         let secret = self.kubernetes.must(async move { api.get(name).await });
         String::from_utf8(secret.data.expect("a Secret has data")[key].0.clone()).expect("text")

@@ -13,7 +13,7 @@ impl Case {
     }
 
     /// Waits until the rollout is stopped for a reason that contains `cause`.
-    fn await_stuck(&self, cause: &str) {
+    pub fn await_stuck(&self, cause: &str) {
         self.await_status(cause, |status| {
             status["phase"] == "RolloutStuck" && message(status, "RolloutPaused").contains(cause)
         });
@@ -160,5 +160,58 @@ fn a_rollout_keeps_the_pod_of_a_cordoned_machine() {
         assert_eq!(case.uids()["db-a-1"], pods["db-a-1"]);
         case.kubernetes.cordon(&machine, false);
         case.await_new_pods("the last pod to be updated", &pods);
+    });
+}
+
+#[test]
+#[ignore = "needs root and kube-apiserver"]
+fn mistyped_names_and_resources_are_reported_and_can_be_corrected() {
+    if !inside() {
+        return;
+    }
+    let case = Case::on(Parameters::default());
+    let mut spec = small_spec();
+    spec["storage"]["storageClassName"] = json!("locl");
+    case.create(NAME, spec);
+    case.await_cause("there is no storage class \"locl\"");
+    case.change(json!({"storage": {"storageClassName": "local"}}));
+    case.await_ready();
+    case.await_templates();
+    case.under_load(|loads| {
+        let pods = case.uids();
+        let variable =
+            json!({"name": "A", "valueFrom": {"configMapKeyRef": {"name": "tunning", "key": "a"}}});
+        for (field, value, cause) in [
+            ("imagePullSecrets", json!([{"name": "regcrd"}]), "the Secret regcrd does not exist"),
+            ("resources", json!({"requests": {"memroy": "1Gi"}}), "has 0 of memroy"),
+            ("resources", json!({"requests": {"cpu": "500"}}), "has 4 of cpu"),
+            (
+                "resources",
+                json!({"requests": {"memory": "2Gi"}, "limits": {"memory": "1Gi"}}),
+                "must be less than or equal to memory limit",
+            ),
+            ("podTemplate", json!({"nodeSelector": {"disk": "nvm"}}), "lacks the label disk=nvm"),
+            ("podTemplate", json!({"serviceAccountName": "sarsn"}), "serviceaccount \"sarsn\" not found"),
+            ("podTemplate", json!({"labels": {"team": "a b"}}), "metadata.labels: Invalid value"),
+            ("podTemplate", json!({"env": [variable]}), "the ConfigMap tunning does not exist"),
+        ] {
+            case.change(json!({ field: value }));
+            case.await_cause(cause);
+            case.change(json!({ field: null }));
+            case.await_ready();
+            assert_eq!(case.uids(), pods, "{cause}");
+        }
+
+        // The request fits an empty machine, but another pod has taken the room, so the canary cannot be scheduled.
+        let mut other = other_pod();
+        other["spec"]["nodeName"] = json!(case.machine("db-a-1"));
+        other["spec"]["containers"][0]["resources"] = json!({"requests": {"cpu": "3"}});
+        case.add(&other);
+        case.change(json!({"resources": {"requests": {"cpu": "2"}}}));
+        case.await_stuck("Insufficient cpu");
+        case.change(json!({"resources": null}));
+        case.await_ready();
+        assert!(["db-b-1", "db-c-1"].iter().all(|name| case.uids()[*name] == pods[*name]));
+        await_more_writes(loads, 5);
     });
 }
