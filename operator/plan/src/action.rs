@@ -143,9 +143,8 @@ impl Action {
 
     /// Returns whether the action must be planned from a fresh read, because the caches may be stale.
     ///
-    /// Besides destructive actions, this covers new instances, whose names must never have been used, and the choice of
-    /// the database's creator, because another instance may already have been chosen, and the join token, which must not
-    /// replace one that is in use.
+    /// Besides destructive actions, this covers decisions that must not be made twice: the name of a new instance, the
+    /// creator or founder of a database, and the join token.
     pub fn needs_fresh_read(&self) -> bool {
         let decides = |note: &Note| matches!(note, Note::Create | Note::Found | Note::Leave(_));
         match self {

@@ -10,7 +10,7 @@ use super::instances::Instance;
 use super::observed::{Pod, TroubleKind};
 use super::{rollout, template};
 
-/// Returns whether the instance may be updated as far as the check is concerned. Starts the check if there is none.
+/// Returns whether the instance's check has passed or is skipped. Starts the check if there is none.
 pub fn passes(draft: &mut Draft, instance: &Instance) -> bool {
     let (observed, wanted) = (draft.observed, draft.spec.template(instance.group));
     if template::working(draft.spec, &draft.instances, instance).as_ref() == Some(&wanted) {

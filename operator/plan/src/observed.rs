@@ -94,7 +94,7 @@ pub struct Desired {
     pub surplus: Vec<Shared>,
     /// Validation errors found while observing: invalid settings, unusable Secrets and name conflicts.
     pub problems: Vec<String>,
-    /// Objects that running pods would need in order to start again, and that are missing.
+    /// Objects that running pods would need in order to start again, and that are missing or invalid.
     pub missing: Vec<Missing>,
     /// Pods, PVCs and Secrets that lack some of the operator's labels or annotations.
     pub unmarked: Vec<Shared>,
@@ -102,7 +102,7 @@ pub struct Desired {
     pub token_hashes: BTreeMap<String, String>,
 }
 
-/// A missing object without which a pod cannot start, such as a Secret.
+/// A missing or invalid object without which a pod cannot start, such as a Secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Missing {
     /// Names the object and the fix.

@@ -59,8 +59,8 @@ pub fn is_due(draft: &Draft, instance: &Instance) -> bool {
         && !restore::is_copy(draft.observed, instance)
 }
 
-/// Returns whether another template cannot bring the instance back. It can if the user asks to replace an instance
-/// whose template fails, and the replacement may need that instance for a majority.
+/// Returns whether the instance is lost, so that updating it is pointless. An instance that the user asked to replace is
+/// not lost if only its template fails, because its replacement may need it for a majority.
 fn is_lost(draft: &Draft, instance: &Instance) -> bool {
     let trouble = instance.pod.and_then(|pod| pod.trouble.as_ref()).map(|trouble| trouble.kind);
     let fails = matches!(trouble, Some(TroubleKind::Image | TroubleKind::Start | TroubleKind::Crash));
@@ -118,7 +118,7 @@ fn update_failing(draft: &mut Draft, outdated: &[Instance], is_stopped: bool) ->
     for instance in outdated.iter().filter(|instance| is_idle(instance)) {
         let Some(pod) = instance.pod else { continue };
         let is_safe = match working(draft.spec, &draft.instances, instance) {
-            // A template that has worked may only be starting, and is not given up for one that is in doubt.
+            // The pod may just be slow to start, so it keeps its working template until it clearly fails.
             Some(template) if template != draft.spec.template(instance.group) => {
                 let is_failing = is_on_trial(instance)
                     || trouble(draft.observed, instance).is_some()

@@ -26,8 +26,8 @@ struct Found {
 }
 
 impl Observer {
-    /// Records in `observed` the Secrets to generate, and the required objects that are unusable. An object that only the
-    /// spec requires makes the spec invalid. An object that is in use is never generated again.
+    /// Records in `observed` the Secrets to generate, and the required objects that are unusable. An unusable object that
+    /// no pod needs yet makes the spec invalid. An object that is in use is never generated again.
     pub(super) async fn check_required(
         &self,
         cluster: &SarsenCluster,

@@ -229,7 +229,7 @@ impl World {
                 });
                 assert_eq!(
                     left, None,
-                    "a second cluster is created, and that one is of the first: {:?}",
+                    "a second cluster is created while an instance of the first remains: {:?}",
                     self.db
                 );
                 self.db = Db { id: self.fresh("cluster"), ..Db::default() };
@@ -260,15 +260,15 @@ impl World {
                 {
                     return;
                 }
-                assert_ne!(self.db.nodes[old].state, NodeState::Standby, "nothing is to be replaced");
+                assert_ne!(self.db.nodes[old].state, NodeState::Standby, "a standby node is replaced");
                 assert!(!*lost || self.keeps_quorum(old), "{old} is needed: {:?}", self.db);
                 assert!(
                     !*lost || !self.is_needlessly_lost(old),
-                    "{old} is called lost, and its disk is no machine's"
+                    "{old} is declared lost, but its network volume is intact"
                 );
                 self.db.nodes.get_mut(new).unwrap().state = NodeState::Up;
                 if *lost {
-                    assert!(!self.is_up(old), "{old} answers and is called lost");
+                    assert!(!self.is_up(old), "{old} is declared lost, but is reachable");
                     self.forget(old);
                 } else {
                     self.db.nodes.get_mut(old).unwrap().state = NodeState::Draining;
@@ -285,11 +285,11 @@ impl World {
                 if member.state == NodeState::Standby {
                     self.forget(node);
                 } else if *lost {
-                    assert!(!self.is_up(node), "{node} answers and is called lost");
+                    assert!(!self.is_up(node), "{node} is declared lost, but is reachable");
                     assert!(self.keeps_quorum(node), "{node} is needed");
                     assert!(
                         !self.is_needlessly_lost(node),
-                        "{node} is called lost, and its disk is no machine's"
+                        "{node} is declared lost, but its network volume is intact"
                     );
                     self.forget(node);
                 } else {
@@ -316,7 +316,7 @@ impl World {
                 {
                     return;
                 }
-                assert!(!self.is_up(node), "{node} answers and is called lost");
+                assert!(!self.is_up(node), "{node} is declared lost, but is reachable");
                 if let Some(member) = self.db.nodes.get_mut(node) {
                     member.state = NodeState::Lost;
                     self.db.epoch += 1;

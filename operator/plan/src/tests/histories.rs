@@ -347,7 +347,7 @@ fn history(seed: u64) {
     }
     let why = world.is_healthy().unwrap_err();
     let decided = plan(&world.observe());
-    panic!("not well: {why}\n{:#?}\n{:#?}\n{:#?}", decided.actions, decided.deferrals, world);
+    panic!("not healthy: {why}\n{:#?}\n{:#?}\n{:#?}", decided.actions, decided.deferrals, world);
 }
 
 /// Marks the instances whose volumes are lost for replacement, as an administrator would.
@@ -376,17 +376,17 @@ fn settle(world: &mut World, dice: &mut Dice, old: &Observed) {
         world.tick(dice);
         operate(world, dice, old, true);
     }
-    world.is_healthy().expect("what is well stays well");
+    world.is_healthy().expect("a healthy cluster stays healthy");
     let decided = plan(&world.observe());
-    assert!(decided.actions.is_empty(), "all is well, and yet: {:?}", decided.actions);
+    assert!(decided.actions.is_empty(), "unexpected actions for a healthy cluster: {:?}", decided.actions);
     assert!(world.objects.checks.is_empty() && world.objects.stale.is_empty(), "{:?}", world.objects);
     assert_eq!(decided.status.phase, "Ready", "{}", decided.status.message);
-    assert_eq!(decided.status, world.status, "what is said does not settle");
+    assert_eq!(decided.status, world.status, "the status keeps changing");
     for (name, claim) in &world.claims {
         let kept = claim.leaving.is_some() || claim.retired.is_some();
         assert!(
             !kept || world.spec.storage.delete_policy == DeletePolicy::Retain,
-            "{name} was to go: {claim:?}"
+            "{name} was not deleted: {claim:?}"
         );
     }
 }

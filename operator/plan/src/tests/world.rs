@@ -541,7 +541,7 @@ impl World {
                 if let Some((old, why)) = replaces {
                     assert!(
                         !self.is_of_machine(old, why),
-                        "{old} is replaced ({why}), and its disk is no machine's"
+                        "{old} is replaced ({why}), but its network volume is intact"
                     );
                 }
                 self.claims.entry(instance.clone()).or_insert_with(|| Claim {
@@ -598,15 +598,12 @@ impl World {
                 let is_member = self.db.nodes.values().any(|member| member.instance == *instance);
                 let gone = self.db.gone.contains(instance);
                 let never = claim.contents == Contents::Nothing && (!is_member || !self.let_in);
-                assert!(
-                    gone || never,
-                    "the claim of {instance} is deleted, and the placement has not let it go"
-                );
+                assert!(gone || never, "the claim of {instance} is deleted, but its node is not removed");
                 if claim.leaving == Some(Leaving::ScaleIn) {
                     assert_eq!(
                         self.spec.storage.delete_policy,
                         DeletePolicy::Delete,
-                        "{instance} was to be kept"
+                        "the claim of {instance} must be retained"
                     );
                 }
                 self.claims.get_mut(instance).unwrap().deleting = true;
@@ -655,7 +652,7 @@ impl World {
                 assert!(other.is_none(), "{instance} is disturbed while {other:?} is");
                 self.disturbed.insert(instance.into(), pod.group.clone());
             }
-            assert!(!force, "{instance} is deleted by force and its node is a member that answers");
+            assert!(!force, "{instance} is force-deleted, but its node is reachable");
         }
         if force {
             let disk = self.disk_of(instance).filter(|_| !self.db.gone.contains(instance));
@@ -667,15 +664,15 @@ impl World {
                     Some(Leaving::ScaleIn) => !is_member,
                     None => false,
                 };
-                assert!(network.exclusive || goes, "{instance} is freed and could be run twice");
+                assert!(network.exclusive || goes, "{instance} is force-deleted and could run twice");
             }
             let member = self.db.nodes.iter().find(|(_, member)| member.instance == *instance);
             if let Some((id, _)) = member.filter(|_| self.let_in) {
-                assert!(self.keeps_quorum(id), "{instance} is freed and is needed: {:?}", self.db);
+                assert!(self.keeps_quorum(id), "{instance} is force-deleted, but is needed: {:?}", self.db);
             }
             self.remove_pod(instance);
         } else if end == Deletion::Finished {
-            assert!(pod.ended.is_some(), "{instance} is taken for ended, and lives");
+            assert!(pod.ended.is_some(), "{instance} is deleted as terminated, but is running");
             self.pods.remove(instance);
         } else {
             self.pods.get_mut(instance).unwrap().deleting = true;
