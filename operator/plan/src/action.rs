@@ -32,7 +32,7 @@ pub enum Action {
     CreateCheck { instance: String, group: String, machine: Option<String> },
     /// Deletes an instance's check pod.
     DeleteCheck { instance: String, uid: String },
-    /// Restores the operator's labels and annotations on a pod, PVC or Secret.
+    /// Sets the operator's missing labels and annotations on a pod, PVC or Secret.
     Mark(Shared),
     /// Deletes an instance's pod, and keeps its PVC.
     DeletePod { instance: String, uid: String, end: Deletion, why: String },
@@ -143,9 +143,8 @@ impl Action {
 
     /// Returns whether the action must be planned from a fresh read, because the caches may be stale.
     ///
-    /// Besides destructive actions, this covers new instances, whose names must never have been used, and the choice of
-    /// the database's creator, because another instance may already have been chosen, and the join token, which must not
-    /// replace one that is in use.
+    /// Besides destructive actions, this covers decisions that must not be made twice: the name of a new instance, the
+    /// creator or founder of a database, and the join token.
     pub fn needs_fresh_read(&self) -> bool {
         let decides = |note: &Note| matches!(note, Note::Create | Note::Found | Note::Leave(_));
         match self {
@@ -250,7 +249,7 @@ impl fmt::Display for Action {
             Action::CreateCheck { instance, .. } => write!(f, "check the new template for {instance}"),
             Action::DeleteCheck { instance, .. } => write!(f, "delete the check pod of {instance}"),
             Action::Mark(Shared { kind, name }) => {
-                write!(f, "restore the labels and annotations of {kind} {name}")
+                write!(f, "set the labels and annotations of {kind} {name}")
             }
             Action::SetGate { instance, open, .. } => write!(f, "set readiness gate of {instance} to {open}"),
             Action::Adopt { instance, .. } => write!(f, "adopt orphaned pod {instance}"),

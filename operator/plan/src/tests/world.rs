@@ -199,17 +199,14 @@ impl World {
         })
     }
 
-    /// Takes back the deletion of each PVC that a shard has come to need for its majority, because another node was
-    /// declared lost in the meantime. No operator survives the loss of both.
-    pub fn spare_needed_claims(&mut self) {
-        let short = (0..self.db.shards.len()).filter(|shard| self.intact(*shard, None) < self.majority());
-        let needed = short.flat_map(|shard| &self.db.shards[shard]).map(|copy| &self.db.nodes[&copy.node]);
-        for instance in needed.map(|member| member.instance.clone()).collect::<Vec<_>>() {
-            let claim = self.claims.get_mut(&instance);
-            if let Some(claim) = claim.filter(|claim| claim.leaving.is_none() && claim.retired.is_none()) {
-                claim.deleting = false;
-            }
-        }
+    /// Returns whether the instance is a member with a copy of a shard whose other intact copies are no majority.
+    fn is_needed(&self, instance: &str) -> bool {
+        let is_short = |(shard, copies): (usize, &Vec<Copy>)| {
+            let own = copies.iter().find(|copy| self.db.nodes[&copy.node].instance == instance);
+            own.is_some_and(|own| self.intact(shard, Some(&own.node)) < self.majority())
+        };
+        let stays = |claim: &Claim| claim.leaving.is_none() && claim.retired.is_none();
+        self.claims.get(instance).is_some_and(stays) && self.db.shards.iter().enumerate().any(is_short)
     }
 
     /// Returns whether the machine's disks can be destroyed without permanently losing client data.
@@ -391,6 +388,12 @@ impl World {
             }
             let claim = &self.claims[&name];
             if claim.deleting && !self.pods.contains_key(&name) {
+                // Another copy was lost after the user deleted the PVC. Like every other fault, the deletion is
+                // cancelled if it would destroy the majority of a shard.
+                if self.is_needed(&name) {
+                    self.claims.get_mut(&name).unwrap().deleting = false;
+                    continue;
+                }
                 if let Some(volume) = &claim.volume {
                     self.disks.remove(volume);
                 }
@@ -538,7 +541,7 @@ impl World {
                 if let Some((old, why)) = replaces {
                     assert!(
                         !self.is_of_machine(old, why),
-                        "{old} is replaced ({why}), and its disk is no machine's"
+                        "{old} is replaced ({why}), but its network volume is intact"
                     );
                 }
                 self.claims.entry(instance.clone()).or_insert_with(|| Claim {
@@ -595,15 +598,12 @@ impl World {
                 let is_member = self.db.nodes.values().any(|member| member.instance == *instance);
                 let gone = self.db.gone.contains(instance);
                 let never = claim.contents == Contents::Nothing && (!is_member || !self.let_in);
-                assert!(
-                    gone || never,
-                    "the claim of {instance} is deleted, and the placement has not let it go"
-                );
+                assert!(gone || never, "the claim of {instance} is deleted, but its node is not removed");
                 if claim.leaving == Some(Leaving::ScaleIn) {
                     assert_eq!(
                         self.spec.storage.delete_policy,
                         DeletePolicy::Delete,
-                        "{instance} was to be kept"
+                        "the claim of {instance} must be retained"
                     );
                 }
                 self.claims.get_mut(instance).unwrap().deleting = true;
@@ -629,6 +629,12 @@ impl World {
     fn delete_pod(&mut self, instance: &str, uid: &str, end: Deletion) {
         let force = end == Deletion::Force;
         let Some(pod) = self.pods.get(instance).filter(|pod| pod.uid == *uid).cloned() else { return };
+        if self.let_in && self.claims.get(instance).is_some_and(|claim| claim.deleting) {
+            assert!(
+                pod.ended.is_some() || !self.is_needed(instance),
+                "only its pod keeps the PVC of {instance}"
+            );
+        }
         let node =
             self.db.nodes.iter().find(|(_, member)| member.instance == *instance).map(|(id, _)| id.clone());
         if let Some(node) = node.filter(|node| {
@@ -646,7 +652,7 @@ impl World {
                 assert!(other.is_none(), "{instance} is disturbed while {other:?} is");
                 self.disturbed.insert(instance.into(), pod.group.clone());
             }
-            assert!(!force, "{instance} is deleted by force and its node is a member that answers");
+            assert!(!force, "{instance} is force-deleted, but its node is reachable");
         }
         if force {
             let disk = self.disk_of(instance).filter(|_| !self.db.gone.contains(instance));
@@ -658,15 +664,15 @@ impl World {
                     Some(Leaving::ScaleIn) => !is_member,
                     None => false,
                 };
-                assert!(network.exclusive || goes, "{instance} is freed and could be run twice");
+                assert!(network.exclusive || goes, "{instance} is force-deleted and could run twice");
             }
             let member = self.db.nodes.iter().find(|(_, member)| member.instance == *instance);
             if let Some((id, _)) = member.filter(|_| self.let_in) {
-                assert!(self.keeps_quorum(id), "{instance} is freed and is needed: {:?}", self.db);
+                assert!(self.keeps_quorum(id), "{instance} is force-deleted, but is needed: {:?}", self.db);
             }
             self.remove_pod(instance);
         } else if end == Deletion::Finished {
-            assert!(pod.ended.is_some(), "{instance} is taken for ended, and lives");
+            assert!(pod.ended.is_some(), "{instance} is deleted as terminated, but is running");
             self.pods.remove(instance);
         } else {
             self.pods.get_mut(instance).unwrap().deleting = true;
@@ -683,7 +689,6 @@ impl World {
         let refusal =
             Refusal { generation: 1, message: "no".into(), again: self.now + 3 * TICK, is_permanent: true };
         self.refusals.insert(action.subject(), refusal);
-        self.objects.has_skipped_check |= matches!(action, Action::CreateCheck { .. });
     }
 
     /// Simulates a kubelet eviction, which terminates the instance's pod permanently.
