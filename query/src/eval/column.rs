@@ -4,7 +4,7 @@
 //! selectors never return it as a sample, so a column is a plain `Vec<f64>` with no validity mask. Native histograms
 //! are rare, so they are stored in a separate sparse list sorted by step. A step never has both kinds of value.
 
-use super::budget::Held;
+use super::budget::{Budget, Held};
 use crate::engine::Point;
 use model::Labels;
 use model::histogram::FloatHistogram;
@@ -198,6 +198,36 @@ pub enum Value {
     /// An instant vector. Series without any value are omitted.
     Vector(Vec<Series>),
     String(String),
+}
+
+/// Sets computed points in a column, and reserves the memory of its histograms as it grows. One series of wide
+/// histograms can exceed the budget long before its last step.
+pub struct Filler<'a> {
+    column: &'a mut Column,
+    budget: &'a Arc<Budget>,
+    held: Held,
+    unreserved_bytes: usize,
+}
+
+impl<'a> Filler<'a> {
+    const UNRESERVED_BYTES_MAX: usize = 256 << 10;
+
+    pub fn new(column: &'a mut Column, budget: &'a Arc<Budget>) -> Filler<'a> {
+        Filler { column, budget, held: Held::default(), unreserved_bytes: 0 }
+    }
+
+    /// Like [`Column::set`]. Fails if the query is out of memory.
+    #[inline]
+    pub fn set(&mut self, step: usize, point: Point) -> Result<(), model::Error> {
+        if let Point::Histogram(histogram) = &point {
+            self.unreserved_bytes += histogram_bytes(histogram);
+            if self.unreserved_bytes > Self::UNRESERVED_BYTES_MAX {
+                self.held.join(self.budget.hold_with(0, std::mem::take(&mut self.unreserved_bytes))?);
+            }
+        }
+        self.column.set(step, point);
+        Ok(())
+    }
 }
 
 /// Returns the memory of a histogram in a column, in bytes.

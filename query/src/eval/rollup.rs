@@ -3,6 +3,7 @@
 //! Both ends of the window only move forward, so a series costs O(samples + steps) plus the cost of the function
 //! itself. See [`crate::functions::range`].
 
+use super::column::Filler;
 use super::scan::{Collect, Collector};
 use super::select::estimated_samples;
 use super::{
@@ -193,7 +194,7 @@ impl<'a> Evaluator<'a> {
         /// Maximum total number of window samples processed between cancellation checks.
         const UNCHECKED: usize = 1 << 18;
         let mut notes = Notes::default();
-        let mut unchecked = 0;
+        let (mut column, mut unchecked) = (Filler::new(column, &self.budget), 0);
         let (mut floats, mut histograms) = (0..0, 0..0);
         // Use binary search for the first window, which may hold hours of samples. Later windows advance by a few.
         floats.end = samples.floats.times.partition_point(|&t| t <= windows.ends.start);
@@ -222,7 +223,7 @@ impl<'a> Evaluator<'a> {
                 time: windows.steps.at(step),
             };
             if let Some(point) = function.at(&window, &mut notes) {
-                column.set(step, point);
+                column.set(step, point)?;
             }
         }
         function.end()?;

@@ -1,5 +1,6 @@
 //! Instant selectors, and the fetching of series.
 
+use super::column::Filler;
 use super::samples::histogram_at;
 use super::scan::{Collect, Collector};
 use super::{ABSENT, Column, Detail, Evaluator, Samples, Series, Steps, Track, is_absent, metric_name};
@@ -125,7 +126,8 @@ impl Evaluator<'_> {
             if smoothed {
                 let mut samples = Samples::default();
                 samples.take(read, detail);
-                let notes = smooth(&samples, evaluation_times, self.lookback, column);
+                let notes =
+                    smooth(&samples, evaluation_times, self.lookback, Filler::new(column, &self.budget))?;
                 if !notes.is_empty() {
                     self.annotations.lock().note(span, metric_name(&set.labels(index)), &notes);
                 }
@@ -236,7 +238,12 @@ impl Histograms<'_> {
 
 /// Fills `column` by interpolating between the samples around each evaluation time, or with the previous value if no
 /// sample follows. Skips a step if the nearby samples mix floats and histograms, or incompatible histograms.
-fn smooth(samples: &Samples, evaluation_times: Steps, lookback: i64, column: &mut Column) -> Notes {
+fn smooth(
+    samples: &Samples,
+    evaluation_times: Steps,
+    lookback: i64,
+    mut column: Filler,
+) -> Result<Notes, Error> {
     let mut notes = Notes::default();
     let around = |times: &[i64], t: i64| {
         let (earliest, last) = (t.saturating_sub(lookback), t.saturating_add(lookback));
@@ -258,12 +265,12 @@ fn smooth(samples: &Samples, evaluation_times: Steps, lookback: i64, column: &mu
             level_at(&samples.histograms, histograms, t, was_reset).map(|level| level.map(Point::Histogram))
         };
         match point {
-            Ok(Some(point)) => column.set(step, point),
+            Ok(Some(point)) => column.set(step, point)?,
             Ok(None) => {}
             Err(Incompatible) => notes.add(Note::MixedLayouts),
         }
     }
-    notes
+    Ok(notes)
 }
 
 /// Returns the value at `t`, interpolated from the samples in the index range `around`.

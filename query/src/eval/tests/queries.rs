@@ -152,6 +152,29 @@ fn a_query_that_needs_too_much_memory_fails_and_releases_it() {
 }
 
 #[test]
+fn one_series_of_wide_histograms_fails_before_its_column_is_complete() {
+    let buckets = |count: u32| {
+        format!(
+            "{{{{schema:8 count:{} buckets:[{}]}}}}",
+            count * 2_000,
+            format!("{count} ").repeat(2_000).trim_end()
+        )
+    };
+    let source = Memory::default().load(&format!("h {} {}", buckets(1), buckets(2)));
+    let ledger = model::Ledger::new(4 << 20);
+    for (text, start) in [("rate(h[5m])", 60_000), ("h smoothed", 1)] {
+        let params = Params { account: ledger.account(model::Share::Queries), ..Params::default() };
+        let (start, end) = (Timestamp(start), Timestamp(start + 10_000));
+        match Engine::new(Options::default()).range(&source, text, start, end, 1, &params) {
+            Err(Error::Source(model::Error::Limit { key: model::memory::KEY, got, .. })) => {
+                assert!(got < ledger.budget(), "{text} took {got} bytes")
+            }
+            other => panic!("{text}: {:?}", other.map(drop)),
+        }
+    }
+}
+
+#[test]
 fn start_timestamps_tell_of_resets_that_values_hide() {
     let mut samples = counter().0.remove(0).1;
     samples.starts = samples.timestamps.iter().map(|t| if *t < 300_000 { 1 } else { 295_000 }).collect();
