@@ -59,9 +59,15 @@ fn leave(draft: &mut Draft, instance: &Instance, why: Leaving) {
         let message = format!("{} is unreachable; it will be drained when it returns", instance.name);
         return draft.defer(instance.name, Reason::Starting, message);
     }
-    // Removing a node while another is down would leave even fewer nodes to vote and hold replicas.
-    let quorum =
-        if silent { gates::quorum(database, &BTreeSet::from([id])) } else { gates::others_up(database, id) };
+    // Removing a node while another is down would leave even fewer nodes to vote and hold replicas. The exception is a
+    // node that cannot return because this standby occupies its machine.
+    let displaced = draft.instances.displaced_by(instance).filter(|_| !instance.is_placed());
+    let without = displaced.and_then(Instance::node_id).into_iter().chain([id]).collect();
+    let quorum = if silent {
+        gates::quorum(database, &BTreeSet::from([id]))
+    } else {
+        gates::others_up(database, &without)
+    };
     let gates = [gates::database(observed).map(drop), quorum];
     if draft.may(instance.name, gates) {
         draft.act(Action::Admin(Request::Remove { node: id.into(), lost: silent, epoch: database.epoch }));

@@ -40,9 +40,9 @@ pub fn quorum(database: &Database, without: &BTreeSet<&str>) -> Gate {
 }
 
 /// Checks that all nodes other than `without` are reachable, ignoring standby and lost nodes.
-pub fn others_up(database: &Database, without: &str) -> Gate {
+pub fn others_up(database: &Database, without: &BTreeSet<&str>) -> Gate {
     let away = |(id, node): &(&String, &Node)| {
-        *id != without
+        !without.contains(id.as_str())
             && node.health != Health::Up
             && !matches!(node.state, NodeState::Standby | NodeState::Lost)
     };

@@ -111,6 +111,14 @@ impl<'a> Instances<'a> {
         now.or_else(|| instance.claim?.host.as_ref().map(|host| host.name.as_str()))
     }
 
+    /// Returns an instance whose pod is unschedulable, and whose last machine now runs the pod of `occupant`.
+    pub fn displaced_by(&self, occupant: &Instance) -> Option<&Instance<'a>> {
+        let machine = occupant.pod?.machine.as_deref()?;
+        self.all.values().find(|other| {
+            other.pod.is_some_and(|pod| pod.unschedulable.is_some()) && self.machine(other) == Some(machine)
+        })
+    }
+
     /// Returns the instance's machine, or `None` if it does not exist or the operator may not read Node objects.
     pub fn machine_object(&self, instance: &Instance<'a>) -> Option<&'a Machine> {
         self.observed.machines.as_ref()?.get(self.machine(instance)?)

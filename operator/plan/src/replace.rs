@@ -95,6 +95,20 @@ pub fn advance(draft: &mut Draft) {
     }
     for instance in draft.select(|it| it.role == Role::Member && draft.evidence.contains_key(it.name)) {
         begin(draft, &instance);
+        make_way(draft, &instance);
+    }
+}
+
+/// Deletes the pod of an instance whose machine was rebuilt, if that machine now holds the volume of another instance.
+/// The database may need the other instance before it can replace this one.
+fn make_way(draft: &mut Draft, old: &Instance) {
+    let is_rebuilt =
+        draft.evidence[old.name].kind == Kind::MachineGone && !draft.instances.machine_is_away(old);
+    let is_dead = is_rebuilt && old.is_down() && old.pod.is_some_and(|pod| !pod.deleting);
+    let displaced = draft.instances.displaced_by(old).map(|other| other.name);
+    let displaced = displaced.filter(|other| !draft.evidence.contains_key(other));
+    if let Some(other) = displaced.filter(|_| is_dead && !draft.is_disruptive()) {
+        draft.delete_pod(old, Deletion::Graceful, &format!("{other} needs the machine"));
     }
 }
 
@@ -183,18 +197,17 @@ fn before_commit(draft: &mut Draft, new: &Instance, old: &Instance) {
         return;
     }
     // The new instance may have taken the machine that the old instance needs in order to come back.
-    let machine = new.pod.and_then(|pod| pod.machine.as_deref());
-    let is_in_the_way = machine.is_some()
-        && machine == draft.instances.machine(old)
-        && old.pod.is_some_and(|pod| pod.unschedulable.is_some());
+    let is_in_the_way = draft.instances.displaced_by(new).is_some_and(|other| other.name == old.name);
     if evidence.is_none() && !planned && !is_committed && (old.is_up() || is_in_the_way) {
         let why = if is_growth { "is large enough" } else { "is back" };
         abandon(draft, new, &format!("{} {why}", old.name));
         return;
     }
-    let Some((new_id, newcomer)) = new.node else {
-        let message = trouble(draft.observed, new)
-            .unwrap_or_else(|| format!("{} has not joined the database yet", new.name));
+    let Some((new_id, _)) = new.node.filter(|_| new.is_up()) else {
+        let message = trouble(draft.observed, new).unwrap_or_else(|| match new.node {
+            None => format!("{} has not joined the database yet", new.name),
+            Some(_) => format!("the other nodes cannot reach {} yet", new.name),
+        });
         let unschedulable = new.pod.is_some_and(|pod| pod.unschedulable.is_some());
         draft.defer(old.name, if unschedulable { Reason::NoCapacity } else { Reason::Starting }, message);
         if unschedulable {
@@ -202,10 +215,6 @@ fn before_commit(draft: &mut Draft, new: &Instance, old: &Instance) {
         }
         return;
     };
-    if newcomer.health != Health::Up {
-        draft.defer(old.name, Reason::Starting, format!("the other nodes cannot reach {} yet", new.name));
-        return;
-    }
     let Some((old_id, node)) = old.node.filter(|(_, node)| node.state != NodeState::Standby) else {
         // The old instance never held shards, so drop it. The new instance then becomes an ordinary member.
         abandon(draft, old, "it never held data, and its replacement has joined");

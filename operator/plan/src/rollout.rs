@@ -8,7 +8,7 @@ use super::action::{Deletion, Note, Reason};
 use super::draft::Draft;
 use super::evidence::{Kind, trouble};
 use super::instances::{Instance, Role};
-use super::observed::{Leaving, Observed, TroubleKind};
+use super::observed::{Observed, TroubleKind};
 use super::template::{is_on_trial, working};
 use super::{check, gates, restart, restore};
 use operator_resources::Span;
@@ -43,14 +43,14 @@ pub fn is_halted(draft: &Draft) -> bool {
     draft.spec.rollout.paused || !draft.problems.is_empty()
 }
 
-/// Returns whether the instance's pod is outdated and worth updating. An instance that is lost or being replaced is
-/// not, and an instance that is being drained only if it fails.
+/// Returns whether the instance's pod is outdated and worth updating. A lost instance is not. An instance that is being
+/// replaced or removed is updated only if it fails, because the database may need its vote until then.
 pub fn is_due(draft: &Draft, instance: &Instance) -> bool {
     let is_replaced = draft.instances.successor(instance.name).is_some();
     let is_needed = match instance.role {
         Role::Member => !is_replaced || !instance.is_up(),
         Role::Replacement => !instance.is_up(),
-        Role::Leaving(why) => why == Leaving::ScaleIn && instance.node.is_some() && !instance.is_up(),
+        Role::Leaving(_) => instance.node.is_some() && !instance.is_up() && !draft.is_discardable,
         Role::Retired => false,
     };
     is_needed

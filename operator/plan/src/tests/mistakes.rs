@@ -4,7 +4,7 @@ use super::super::*;
 use super::named::changed;
 use super::objects::SECRET_MISSING;
 use super::spec;
-use super::story::{Input, Story, defers, deleted, is_quiet, newcomers};
+use super::story::{Input, Story, defers, deleted, is_quiet, newcomers, node};
 use super::world::World;
 use k8s_openapi::api::core::v1::{Taint, Toleration};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
@@ -114,6 +114,19 @@ fn a_failing_canary_is_updated_even_if_its_replacement_is_requested() {
     story.until("a reverted canary", |world, _| world.pods.get("db-a-1").is_some_and(|pod| pod.hash == "v1"));
     story.world.boxes.values_mut().for_each(|on| on.cordoned = false);
     story.until_well();
+}
+
+#[test]
+fn a_failing_member_is_updated_even_if_it_is_leaving() {
+    for why in [Leaving::ScaleIn, Leaving::Abandoned] {
+        let mut story = Story::settled(spec(2), 2);
+        story.crash_canary();
+        (story.world.version, story.claim("db-a-1").leaving) = (1, Some(why));
+        // Without its vote, the database cannot remove it.
+        let mut observed = story.observe();
+        observed.database.as_mut().unwrap().has_leader = false;
+        assert_eq!(changed(&plan(&observed).actions), ["db-a-1"], "{why:?}");
+    }
 }
 
 #[test]
@@ -240,6 +253,54 @@ fn a_dead_pod_makes_room_for_its_replacement() {
     let done = story.until_well();
     assert_eq!(newcomers(&done), [("db-a-2", "db-a-1", "VolumeLost")]);
     assert_eq!(story.machine("db-a-2"), machine);
+}
+
+/// Runs until `db-a-2` has taken the only machine of `db-a-1`, whose folder is missing, and has joined as a standby.
+fn vacated() -> Story {
+    let mut story = Story::settled(spec(1), 1);
+    story.world.disks.get_mut("pv-db-a-1").unwrap().missing = true;
+    story.world.pods.get_mut("db-a-1").unwrap().containers_ready = false;
+    // Hold the commit.
+    story.seen = |observed| {
+        if let Some(node) = node(observed, "db-a-2") {
+            node.health = Health::Suspect;
+        }
+    };
+    story.until("a standby", |world, _| world.db.nodes.values().any(|node| node.instance == "db-a-2"));
+    story.seen = |_| {};
+    story
+}
+
+#[test]
+fn a_dead_pod_that_regains_its_machine_makes_room_again() {
+    let mut story = vacated();
+    let pod = story.world.pods.remove("db-a-2").unwrap();
+    story.world.pods.insert("db-a-1".into(), Pod { containers_ready: false, ..pod });
+    story.until_well();
+    assert!(story.world.pods.contains_key("db-a-2"));
+}
+
+#[test]
+fn an_abandoned_standby_makes_room_for_the_instance_that_is_back() {
+    let mut story = vacated();
+    story.world.disks.get_mut("pv-db-a-1").unwrap().missing = false;
+    story.claim("db-a-2").leaving = Some(Leaving::Abandoned);
+    story.until_well();
+    assert!(story.world.pods.contains_key("db-a-1"));
+}
+
+#[test]
+fn the_pod_of_a_rebuilt_machine_makes_room_for_the_volume_there_even_without_a_leader() {
+    let mut observed = Story::settled(spec(2), 2).observe();
+    observed.database.as_mut().unwrap().has_leader = false;
+    node(&mut observed, "db-a-1").unwrap().health = Health::Down;
+    let host = observed.claims["db-a-1"].host.clone();
+    observed.claims.get_mut("db-a-1").unwrap().host.as_mut().unwrap().machine = "earlier".into();
+    assert!(changed(&plan(&observed).actions).is_empty());
+    observed.claims.get_mut("db-a-2").unwrap().host = host;
+    let pod = observed.pods.get_mut("db-a-2").unwrap();
+    (pod.machine, pod.unschedulable) = (None, Some("0 nodes are available".into()));
+    assert_eq!(changed(&plan(&observed).actions), ["db-a-1"]);
 }
 
 #[test]
