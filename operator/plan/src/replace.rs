@@ -198,8 +198,12 @@ fn before_commit(draft: &mut Draft, new: &Instance, old: &Instance) {
     }
     // The new instance may have taken the machine that the old instance needs in order to come back.
     let is_in_the_way = draft.instances.displaced_by(new).is_some_and(|other| other.name == old.name);
-    if evidence.is_none() && !planned && !is_committed && (old.is_up() || is_in_the_way) {
-        let why = if is_growth { "is large enough" } else { "is back" };
+    if evidence.is_none() && !is_committed && (is_in_the_way || (!planned && old.is_up())) {
+        let why = match (is_in_the_way, is_growth) {
+            (true, _) => "needs the machine",
+            (false, true) => "is large enough",
+            (false, false) => "is back",
+        };
         abandon(draft, new, &format!("{} {why}", old.name));
         return;
     }

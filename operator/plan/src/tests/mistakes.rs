@@ -304,6 +304,19 @@ fn the_pod_of_a_rebuilt_machine_makes_room_for_the_volume_there_even_without_a_l
 }
 
 #[test]
+fn a_larger_volume_is_given_up_if_it_takes_the_machine_of_the_instance_that_it_replaces() {
+    let mut story = Story::settled(spec(1), 2);
+    story.world.spec.storage.size = Quantity("200Gi".into());
+    story.until("a scheduled pod", |world, _| world.box_of("db-a-2").is_some());
+    let mut observed = story.observe();
+    let old = observed.pods.get_mut("db-a-1").unwrap();
+    old.unschedulable = Some("0 nodes are available".into());
+    observed.pods.get_mut("db-a-2").unwrap().machine = old.machine.take();
+    let leaves = |action: &Action| matches!(action, Action::Note { note: Note::Leave(_), .. });
+    assert_eq!(plan(&observed).actions.into_iter().find(leaves).unwrap().subject().about, "db-a-2");
+}
+
+#[test]
 fn a_claim_that_is_being_deleted_closes_the_budget() {
     let mut story = Story::settled(spec(1), 2);
     story.claim("db-a-1").deleting = true;
