@@ -44,7 +44,7 @@ pub use samples::{Samples, Track};
 pub use select::Pick;
 
 use crate::annotations::Annotations;
-use crate::ast::{At, Duration, Expr, Kind, UnaryOp};
+use crate::ast::{At, Duration, Expr, Kind, Span, UnaryOp};
 use crate::engine::{Error, Options, Params};
 use budget::{Budget, Held};
 use model::histogram::FloatHistogram;
@@ -117,21 +117,28 @@ impl<'a> Evaluator<'a> {
     pub fn eval(&self, expr: &Expr, steps: Steps) -> Result<Value, Error> {
         self.check_canceled()?;
         let (began, outer_operands) = (self.begin_part(), self.operands.lock().len());
-        let value = if steps.count > 1 && is_invariant(expr) {
-            self.spread(self.eval_node(expr, Steps { count: 1, ..steps })?, steps.count)?
-        } else {
-            self.eval_node(expr, steps)?
-        };
-        let series = if let Value::Vector(vector) = &value { vector.len() } else { 0 };
-        self.end_part(began, expr.span, series);
-        self.replace_operands(outer_operands, value)
+        let spread_to = (steps.count > 1 && is_invariant(expr)).then_some(steps.count);
+        let value = self.eval_node(expr, Steps { count: spread_to.map_or(steps.count, |_| 1), ..steps });
+        self.finish_node(value, spread_to, began, expr.span, outer_operands)
     }
 
-    /// Releases all but the first `kept` operands, and counts `value` as the next.
+    /// Completes a node's value, releases all but the first `kept` operands, and counts the value as the next.
     ///
     /// Not inlined, to keep the stack frames of the recursion small.
     #[inline(never)]
-    fn replace_operands(&self, kept: usize, value: Value) -> Result<Value, Error> {
+    fn finish_node(
+        &self,
+        value: Result<Value, Error>,
+        spread_to: Option<usize>,
+        began: Option<explain::TraceStart>,
+        span: Span,
+        kept: usize,
+    ) -> Result<Value, Error> {
+        let value = match spread_to {
+            Some(count) => self.spread(value?, count)?,
+            None => value?,
+        };
+        self.end_part(began, span, if let Value::Vector(vector) = &value { vector.len() } else { 0 });
         self.operands.lock().truncate(kept);
         self.hold_operand(match &value {
             Value::Scalar(column) => size_of_val(&column[..]),
