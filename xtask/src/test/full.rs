@@ -3,7 +3,7 @@
 use super::catalog::Test;
 use super::needs::Environment;
 use super::tally::Tally;
-use super::{FEATURES_PACKAGE, Runner};
+use super::{FEATURES_PACKAGE, Runner, tiers};
 use crate::process::{Missing, must, output};
 use crate::{sim, workspace};
 use anyhow::{Context, Result};
@@ -26,9 +26,8 @@ pub fn run(
 ) -> Result<()> {
     if let Some(program) = tally.count("the release build", build_release()) {
         environment.set("SARSEN_BIN", program);
-        let again: Vec<Test> =
-            tests.iter().filter(|test| test.name.starts_with(RELEASE_TESTS)).cloned().collect();
-        runner.run(&again, &environment, tally)?;
+        let is_wanted = |test: &&Test| test.name.starts_with(RELEASE_TESTS) || tiers::is_release_only(test);
+        runner.run(&tests.iter().filter(is_wanted).cloned().collect::<Vec<_>>(), &environment, tally)?;
     }
     tally.follow(&mut histories(), Some(1))?;
     tally.count("the build of the fuzz targets", build_fuzz_targets());

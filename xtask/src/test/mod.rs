@@ -72,7 +72,8 @@ pub fn run(options: &Options) -> Result<ExitCode> {
 
     let mut tally = Tally::default();
     let tests = environment.provide_for(tests, &mut tally)?;
-    runner.run(&tests, &environment, &mut tally)?;
+    let is_now = |test: &&Test| !(is_whole && tiers::is_release_only(test));
+    runner.run(&tests.iter().filter(is_now).cloned().collect::<Vec<_>>(), &environment, &mut tally)?;
     if is_whole {
         tally.follow(workspace::cargo().args(["test", "--quiet", "--workspace", "--doc"]), None)?;
     }

@@ -58,6 +58,14 @@ const ALWAYS: &[&str] = &[
 /// Name prefixes of the tests that only the full tier runs, because they need a long build.
 const FULL_ONLY: &[&str] = &["tests::cluster::upgrade::"];
 
+/// Name prefixes of the tests that only the full tier runs, and only with the release build. A debug build needs
+/// minutes of CPU time to index their long labels.
+const RELEASE_ONLY: &[&str] = &["tests::memory::all_loads", "tests::memory::long_labels"];
+
+pub fn is_release_only(test: &Test) -> bool {
+    is_in(RELEASE_ONLY, test)
+}
+
 /// Returns the number of commits up to `HEAD`, or 0 outside a git repository.
 pub fn turn() -> usize {
     let count = output(workspace::at_root(Command::new("git")).args(["rev-list", "--count", "HEAD"]));
@@ -71,7 +79,7 @@ pub fn crash_share(turn: usize) -> String {
 
 /// Returns the tests that run by default. `turn`, the commit count, selects the rotating share of slow tests, if any.
 pub fn default_tier(mut tests: Vec<Test>, turn: Option<usize>) -> Vec<Test> {
-    tests.retain(|test| !is_in(FULL_ONLY, test));
+    tests.retain(|test| !is_in(FULL_ONLY, test) && !is_release_only(test));
     let mut slow_count = 0;
     tests.retain(|test| {
         let rotates = is_in(SLOW, test) && !is_in(ALWAYS, test);
@@ -83,7 +91,7 @@ pub fn default_tier(mut tests: Vec<Test>, turn: Option<usize>) -> Vec<Test> {
 
 /// Fails if a prefix matches none of the workspace's tests, as after a renaming.
 pub fn check(all: &[Test]) -> Result<()> {
-    for prefix in [SLOW, ALWAYS, FULL_ONLY].concat() {
+    for prefix in [SLOW, ALWAYS, FULL_ONLY, RELEASE_ONLY].concat() {
         ensure!(all.iter().any(|test| is_in(&[prefix], test)), "{}: no test starts with {prefix:?}", file!());
     }
     Ok(())
@@ -114,7 +122,7 @@ mod tests {
 
     #[test]
     fn a_prefix_without_a_test_is_an_error() {
-        let all: Vec<Test> = [SLOW, ALWAYS, FULL_ONLY].concat().into_iter().map(test).collect();
+        let all: Vec<Test> = [SLOW, ALWAYS, FULL_ONLY, RELEASE_ONLY].concat().into_iter().map(test).collect();
         assert!(check(&all).is_ok() && check(&all[..all.len() - 1]).is_err());
     }
 }
