@@ -66,6 +66,7 @@ fn the_log_of_a_join_a_kill_a_return_and_a_drain_fits_on_one_screen() {
         story.extend(lines.iter().map(ToString::to_string));
         await_story(&cluster.nodes[1], &story);
     };
+    expect(&cluster, &[]);
     let third = join(&mut cluster);
     expect(&cluster, &[&format!("({third}) joined"), "level=info msg=\"SAFE: "]);
     cluster.await_safe();
