@@ -250,8 +250,10 @@ impl StatusBuilder<'_, '_> {
         let draft = self.draft;
         let deferral = self.deferred(Reason::RestartBlocked).or(self.deferred(Reason::PodFailing));
         let mut needed = draft.instances.all.values().filter(|instance| {
+            // A request to replace an instance does not explain why its pod fails.
+            let evidence = draft.evidence.get(instance.name);
             matches!(instance.role, Role::Member | Role::Replacement)
-                && !draft.evidence.contains_key(instance.name)
+                && evidence.is_none_or(|found| found.kind == super::evidence::Kind::Requested)
         });
         let cause = deferral.map(|deferral| deferral.message.clone());
         match cause.or_else(|| needed.find_map(|instance| trouble(draft.observed, instance))) {
