@@ -49,7 +49,7 @@ pub struct History {
     epoch: Debounced<u64>,
 }
 
-/// What the history knows about a node beyond the last view.
+/// The state of a node that the history keeps in addition to the last view.
 struct Presence {
     first_seen_ms: u64,
     /// Time since which the node has not responded.

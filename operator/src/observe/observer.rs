@@ -59,7 +59,7 @@ pub struct ClusterCache {
     lease: Option<Instant>,
     /// The unwatched kinds of which the cluster is known to have no object.
     pub(super) absent: BTreeSet<&'static str>,
-    /// When the API server last accepted a dry run of the working templates.
+    /// Time of the last dry run of the working templates that the API server accepted.
     pub(super) admitted: Option<Instant>,
     /// Whether a pod has had an IPv6 address.
     has_ipv6: bool,

@@ -12,6 +12,7 @@
 
 use super::{Engine, flush};
 use crate::Result;
+use crate::block::FLOAT_BYTES;
 use crate::head::Head;
 use model::{Batch, Ledger, Pressure, Reservation, Share};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -134,7 +135,7 @@ impl Engine {
         self.budget.is_above(Level::Flush) && {
             let room = self.budget.bytes_at(Level::Full).saturating_sub(self.budget.head_bytes());
             let histograms: usize = batch.histograms.iter().map(|row| row.histogram.memory()).sum();
-            let bytes = (16 * batch.timestamps.len() + histograms) as u64;
+            let bytes = (FLOAT_BYTES * batch.timestamps.len() + histograms) as u64;
             room == 0 || (bytes > room / 16 && self.is_head_full())
         }
     }
