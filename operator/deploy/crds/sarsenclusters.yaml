@@ -626,6 +626,14 @@ spec:
                     - message: secretName and issuerRef are mutually exclusive; remove one
                       rule: "!has(self.secretName) || !has(self.issuerRef)"
                 type: object
+              shards:
+                description: Number of shards, a power of two. The default is 64. Immutable.
+                maximum: 1024.0
+                minimum: 1.0
+                type: integer
+                x-kubernetes-validations:
+                - message: shards must be a power of two
+                  rule: self in [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1024]
               storage:
                 description: Persistent volume of each node.
                 properties:
@@ -660,6 +668,8 @@ spec:
               rule: >-
                 self.groups.filter(g, g.nodes > 0).size() >= self.replicationFactor ||
                 self.paused
+            - message: shards cannot be changed after the database is created
+              rule: "(has(self.shards) ? self.shards : 64) == (has(oldSelf.shards) ? oldSelf.shards : 64)"
           status:
             description: The observed state of the database.
             properties:

@@ -75,6 +75,7 @@ oldSelf.status.groups.exists(g, g.name == n.name \
 )]
 #[x_kube(
     validation = Rule::new("self.groups.filter(g, g.nodes > 0).size() >= self.replicationFactor || self.paused").message("there are fewer groups with nodes than replicationFactor, and each copy of a shard needs its own group: add groups, or add nodes to empty groups"),
+    validation = Rule::new("(has(self.shards) ? self.shards : 64) == (has(oldSelf.shards) ? oldSelf.shards : 64)").message("shards cannot be changed after the database is created"),
 )]
 #[serde(rename_all = "camelCase")]
 pub struct ClusterSpec {
@@ -100,6 +101,12 @@ pub struct ClusterSpec {
         validation = Rule::new("self == oldSelf").message("replicationFactor cannot be changed here; use `sarsen cluster replication-factor` and recreate the SarsenCluster, keeping its claims")
     )]
     pub replication_factor: u8,
+
+    /// Number of shards, a power of two. The default is 64. Immutable.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 1024))]
+    #[x_kube(validation = Rule::new("self in [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1024]").message("shards must be a power of two"))]
+    pub shards: Option<u16>,
 
     /// Groups of nodes. A group is a failure domain, usually a zone, and holds at most one copy of each shard.
     #[schemars(length(min = 1, max = 32))]

@@ -27,6 +27,7 @@ const RESERVED: [(&str, &str); 14] = [
     ("zone", "it is the name of the group"),
     ("standby", "the operator gives nodes their shards"),
     ("replication_factor", "spec.replicationFactor sets it"),
+    ("shards", "spec.shards sets it"),
     ("node_loss_grace", "spec.failurePolicy sets the grace periods"),
     ("node_loss_percent_max", "spec.failurePolicy.maxAffectedNodesPercent sets it"),
 ];
@@ -56,6 +57,7 @@ fn text(cluster: &SarsenCluster) -> String {
     // Drop reserved keys, so that they have no effect before the user notices the error.
     settings.retain(|key, _| !RESERVED.iter().any(|(taken, _)| taken == key));
     settings.insert("replication_factor".into(), cluster.spec.replication_factor.into());
+    settings.extend(cluster.spec.shards.map(|shards| ("shards".into(), shards.into())));
     if security::web_config(cluster).is_some() {
         settings.insert("web_config_file".into(), format!("{MOUNT}/{WEB_FILE}").into());
         // With authentication or TLS, a `preStop` hook cannot call `/drain`, so the node flushes on shutdown instead.
@@ -104,6 +106,8 @@ mod tests {
         let mut cluster = sample::cluster();
         cluster.spec.config = all;
         assert_eq!(text(&cluster), "replication_factor: 3\n");
+        cluster.spec.shards = Some(256);
+        assert_eq!(text(&cluster), "replication_factor: 3\nshards: 256\n");
     }
 
     #[test]

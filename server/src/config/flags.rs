@@ -4,7 +4,7 @@ use super::entries;
 use clap::{Arg, ArgMatches, Command};
 
 /// Settings that `--help` describes. For the others it lists only the flag and its default.
-const EVERYDAY: [&str; 14] = [
+const EVERYDAY: [&str; 15] = [
     "data_dir",
     "http_listen",
     "web_config_file",
@@ -17,6 +17,7 @@ const EVERYDAY: [&str; 14] = [
     "zone",
     "capacity",
     "replication_factor",
+    "shards",
     "log_format",
     "log_level",
 ];

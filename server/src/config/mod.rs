@@ -11,7 +11,8 @@ mod values;
 pub use common::setting::{Auto, Bytes, Durability, Retention, Setting};
 pub use flags::{Flags, others};
 pub use values::{
-    ClusterTls, FilePath, Listen, LogFormat, LogLevel, Name, Origins, PathPrefix, Peers, Secret, Zone,
+    ClusterTls, FilePath, Listen, LogFormat, LogLevel, Name, Origins, PathPrefix, Peers, Secret, ShardCount,
+    Zone,
 };
 
 use common::yaml::{self, closest, is_word};
@@ -228,6 +229,9 @@ settings! {
         /// Copies of each shard that a new cluster keeps, each on another node. With fewer nodes there are fewer copies, and the
         /// status says so.
         replication_factor: NonZeroU8 = "3",
+        /// Number of shards of a new cluster, a power of two up to 1024. It cannot be changed later. `auto` is 64, which suits up to
+        /// 24 nodes.
+        shards: Auto<ShardCount> = "auto",
         /// Interval between comparisons of a shard's copies. Data older than two days is compared once a day.
         repair_interval: Duration = "10m",
         /// Period within which the checksums of all blocks on disk are verified.

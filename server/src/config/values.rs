@@ -63,6 +63,27 @@ impl Setting for Name {
     }
 }
 
+/// The number of shards of a new cluster. The formats allow more, but every write and read has a cost per shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ShardCount(pub u32);
+
+impl Setting for ShardCount {
+    const FORM: &'static str = "N";
+    const EXPECTS: &'static str = "`auto`, or a power of two from 1 to 1024, such as 256";
+
+    fn parse(text: &str) -> Option<Self> {
+        text.trim()
+            .parse()
+            .ok()
+            .filter(|count: &u32| count.is_power_of_two() && *count <= 1024)
+            .map(ShardCount)
+    }
+
+    fn print(&self) -> String {
+        self.0.to_string()
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FilePath(pub Option<std::path::PathBuf>);
 

@@ -72,6 +72,16 @@ pub async fn open(app: &Arc<App>, address: SocketAddr) -> anyhow::Result<Open> {
         save_token(dir, token.secret(), &handle, existing.is_some() && boot.view().nodes.len() > 1)?;
     }
     let directory = boot.directory();
+    if let Auto::Set(wanted) = config.shards
+        && wanted.0 != directory.shards
+    {
+        let (wanted, shards) = (wanted.0, directory.shards);
+        tracing::warn!(
+            wanted,
+            shards,
+            "`shards` applies only to a new cluster, and this one keeps its number; remove the setting"
+        );
+    }
     let identity = storage::Identity {
         cluster: directory.cluster,
         node: directory.node,
@@ -188,6 +198,9 @@ fn cluster_options(
     options.control.loss.grace_ms = config.node_loss_grace.as_millis() as u64;
     options.control.loss.dead_percent_max = u32::from(config.node_loss_percent_max.get());
     options.replication_factor = config.replication_factor.get();
+    if let Auto::Set(shards) = config.shards {
+        options.shards = shards.0;
+    }
     options.version = VERSION;
     options.write_timeout = config.limits.write_timeout;
     options.read_timeout = config.limits.query_timeout;

@@ -218,3 +218,19 @@ fn what_stands_in_the_way_is_named_with_the_way_out() {
     let error = fails_to_start(&["--data-dir", file.to_str().unwrap(), "--http-listen", "127.0.0.1:0"]);
     assert!(error.contains(file.to_str().unwrap()), "{error}");
 }
+
+#[test]
+fn the_number_of_shards_is_set_when_the_cluster_is_created() {
+    let dir = tempfile::tempdir().unwrap();
+    for (asked, is_warned) in [("256", false), ("auto", false), ("16", true)] {
+        let node = Node::on(dir.path(), &[("SARSEN_SHARDS", asked)]);
+        assert_eq!(node.post("/api/v1/import/prometheus", &[], b"m 1\n").status, 204);
+        assert!(node.get("/metrics").text().contains("\nsarsen_cluster_shards 256\n"), "{asked}");
+        let (_, log) = node.stop();
+        assert_eq!(log.contains("applies only to a new cluster"), is_warned, "{log}");
+    }
+    for wrong in ["0", "100", "2048"] {
+        let output = sarsen().args(["server", "--print-config", "--shards", wrong]).output().unwrap();
+        assert!(!output.status.success() && String::from_utf8_lossy(&output.stderr).contains("power of two"));
+    }
+}

@@ -87,6 +87,20 @@ fn the_number_of_copies_stays() {
 }
 
 #[test]
+fn the_number_of_shards_is_a_power_of_two_and_stays() {
+    check_new("/spec/shards", json!(256), "");
+    check_new("/spec/shards", json!(100), "power of two");
+    check_change(&cluster(), "/spec/shards", json!(64), "");
+    check_change(&cluster(), "/spec/shards", json!(256), "cannot be changed");
+    check_change(
+        &with(&cluster(), "/spec/shards", json!(256)),
+        "/spec/shards",
+        Value::Null,
+        "cannot be changed",
+    );
+}
+
+#[test]
 fn a_group_goes_only_without_nodes_and_may_come_and_change_its_number() {
     let old = cluster();
     check_change(&old, "/spec/groups/1", Value::Null, "cannot be removed");
