@@ -16,6 +16,13 @@ impl fmt::Debug for SeriesId {
     }
 }
 
+impl From<SeriesId> for u128 {
+    #[inline]
+    fn from(id: SeriesId) -> u128 {
+        id.0
+    }
+}
+
 impl SeriesId {
     /// Returns the series' shard. It is the top bits of the id, so that a shard can later be split in two.
     ///

@@ -2,6 +2,7 @@
 
 mod body;
 pub mod encode;
+mod fingerprint;
 mod histogram;
 mod seen;
 mod v1;

@@ -4,27 +4,27 @@
 //! the same series in the same order on every scrape, so entries are kept in arrival order, and a lookup first tries
 //! the entry after the previous hit.
 
-use foldhash::quality::RandomState;
-use hashbrown::HashTable;
-use model::{Batch, Ledger, Pressure, Reservation, SeriesId, SeriesKey, Share};
+use super::fingerprint::{Fingerprint, Fingerprinter};
+use model::{Batch, Ledger, Pressure, Reservation, SeriesId, SeriesKey, Share, Table};
 use parking_lot::{RwLock, RwLockReadGuard};
-use std::hash::BuildHasher;
+use smallvec::SmallVec;
 use std::time::{Duration, Instant};
 
 /// Maximum number of cached series. Further series take the slow path.
 const SERIES_MAX: usize = 1 << 21;
 
-/// Memory per entry, with the average spare capacity of its vectors and table.
-const ENTRY_BYTES: usize = 48;
+/// Number of series that are best looked up together, so that their cache misses overlap.
+pub(super) const GROUP_SERIES: usize = 64;
+
+/// Memory per entry, with the average spare capacity of its vector and table.
+const ENTRY_BYTES: usize = 56;
 
 /// Age at which the cache is cleared, to free the entries of series that have ended.
 const AGE_MAX: Duration = Duration::from_secs(3600);
 
-/// A cache of series ids, keyed by a 64-bit hash of the label bytes. Barring hash collisions, it does not affect the
-/// result of decoding.
+/// A cache of series ids, keyed by a [`Fingerprint`] of the label bytes. It does not affect the result of decoding.
 pub struct Seen {
-    /// Randomly seeded per process, so that a sender cannot precompute colliding labels.
-    hasher: RandomState,
+    fingerprinter: Fingerprinter,
     memory: RwLock<Entries>,
     ledger: Ledger,
 }
@@ -32,23 +32,17 @@ pub struct Seen {
 struct Entries {
     key: SeriesKey,
     since: Instant,
-    /// Hashes of the label bytes, in arrival order.
-    hashes: Vec<u64>,
-    ids: Vec<SeriesId>,
-    /// A hash table of indexes into `hashes` and `ids`.
-    places: HashTable<u32>,
+    /// In arrival order.
+    series: Vec<(Fingerprint, SeriesId)>,
+    /// Indexes into `series`.
+    table: Table,
     reservation: Reservation,
 }
 
 impl Entries {
     fn new(key: SeriesKey, ledger: &Ledger) -> Entries {
-        let (hashes, ids, reservation) = (Vec::new(), Vec::new(), ledger.charge(Share::Caches, 0));
-        Entries { key, since: Instant::now(), hashes, ids, places: HashTable::new(), reservation }
-    }
-
-    fn place(&self, hash: u64) -> Option<usize> {
-        let is_it = |&place: &u32| self.hashes.get(place as usize) == Some(&hash);
-        self.places.find(hash, is_it).map(|&place| place as usize)
+        let reservation = ledger.charge(Share::Caches, 0);
+        Entries { key, since: Instant::now(), series: Vec::new(), table: Table::default(), reservation }
     }
 }
 
@@ -62,23 +56,23 @@ impl Seen {
     /// Creates a cache that takes at most a quarter of the caches' share, and is emptied under memory pressure.
     pub fn new(ledger: Ledger) -> Seen {
         let memory = RwLock::new(Entries::new(SeriesKey([0; 4]), &ledger));
-        Seen { hasher: RandomState::default(), memory, ledger }
+        Seen { fingerprinter: Fingerprinter::random(), memory, ledger }
     }
 
     /// Takes the read lock for the lookups of one request. Entries cached under a different `key` are not used.
     pub(super) fn read(&self, key: SeriesKey) -> SeenReader<'_> {
-        if self.ledger.pressure() != Pressure::None && !self.memory.read().hashes.is_empty() {
+        if self.ledger.pressure() != Pressure::None && !self.memory.read().series.is_empty() {
             *self.memory.write() = Entries::new(key, &self.ledger);
         }
         let memory = Some(self.memory.read()).filter(|memory| memory.key == key);
-        SeenReader { hasher: &self.hasher, memory, next: 0 }
+        SeenReader { fingerprinter: &self.fingerprinter, memory, next: 0, slots: SmallVec::new() }
     }
 
     /// Caches the given series of `batch`. Their label bytes must be consecutive, complete `labels` fields.
     pub(super) fn learn(&self, key: SeriesKey, batch: &Batch, series: &[u32]) {
         let is_old = |memory: &Entries| memory.key != key || memory.since.elapsed() > AGE_MAX;
         let series_max = SERIES_MAX.min((self.ledger.limit(Share::Caches) / 4 / ENTRY_BYTES as u64) as usize);
-        let is_full = |memory: &Entries| memory.hashes.len() == series_max && !is_old(memory);
+        let is_full = |memory: &Entries| memory.series.len() == series_max && !is_old(memory);
         // With a full cache, every request has uncached series. Avoid the write lock, which would block all readers.
         if self.ledger.pressure() != Pressure::None || is_full(&self.memory.read()) {
             return;
@@ -87,19 +81,17 @@ impl Seen {
         if is_old(&memory) {
             *memory = Entries::new(key, &self.ledger);
         }
+        let Entries { series: known, table, reservation, .. } = &mut *memory;
         for series in series.iter().filter_map(|&index| batch.series.get(index as usize)) {
-            let hash = self.hasher.hash_one(batch.labels(series));
-            let place = memory.hashes.len();
-            if place == series_max || memory.reservation.cover(ENTRY_BYTES * (place + 1)).is_err() {
+            let Some(fingerprint) = self.fingerprinter.of(batch.labels(series)) else { continue };
+            let slot = known.len();
+            if slot == series_max || reservation.cover(ENTRY_BYTES * (slot + 1)).is_err() {
                 return;
             }
             // Another connection may have added the series in the meantime.
-            if memory.place(hash).is_none() {
-                memory.hashes.push(hash);
-                memory.ids.push(series.id);
-                let Entries { hashes, places, .. } = &mut *memory;
-                let again = |&place: &u32| hashes.get(place as usize).copied().unwrap_or_default();
-                places.insert_unique(hash, place as u32, again);
+            if table.find(fingerprint, |slot| known[slot].0).is_none() {
+                known.push((fingerprint, series.id));
+                table.insert(fingerprint, slot as u32, |slot| known[slot].0);
             }
         }
     }
@@ -107,23 +99,31 @@ impl Seen {
 
 /// A read view of the cache, held while one request is decoded.
 pub(super) struct SeenReader<'a> {
-    hasher: &'a RandomState,
+    fingerprinter: &'a Fingerprinter,
     memory: Option<RwLockReadGuard<'a, Entries>>,
     /// Index of the entry expected next if the sender repeats its order.
-    next: usize,
+    next: u32,
+    slots: SmallVec<[Option<u32>; GROUP_SERIES]>,
 }
 
 impl SeenReader<'_> {
-    /// Returns the cached id of the series with these label bytes.
+    /// Returns the key under which the series with these label bytes may be cached.
     #[inline]
-    pub fn id(&mut self, labels: &[u8]) -> Option<SeriesId> {
-        let memory = self.memory.as_deref()?;
-        let hash = self.hasher.hash_one(labels);
-        let place = match memory.hashes.get(self.next) {
-            Some(next) if *next == hash => self.next,
-            _ => memory.place(hash)?,
-        };
-        self.next = place + 1;
-        memory.ids.get(place).copied()
+    pub fn fingerprint(&self, labels: &[u8]) -> Option<Fingerprint> {
+        self.fingerprinter.of(labels)
+    }
+
+    /// Returns the cached id for each fingerprint. The result may end early if no further one is cached.
+    #[inline]
+    pub fn ids(
+        &mut self,
+        fingerprints: impl Iterator<Item = Fingerprint> + Clone,
+    ) -> impl Iterator<Item = Option<SeriesId>> {
+        let memory = self.memory.as_deref();
+        self.slots.clear();
+        if let Some(Entries { series, table, .. }) = memory {
+            table.locate(fingerprints, &mut self.next, |slot| series[slot].0, &mut self.slots);
+        }
+        self.slots.iter().map(move |slot| Some(memory?.series[(*slot)? as usize].1))
     }
 }

@@ -16,8 +16,9 @@
 //! in [`Seen`]. A hit shows that they consist only of `labels` fields, so they need not be scanned again.
 #![deny(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)]
 
+use super::fingerprint::Fingerprint;
 use super::histogram;
-use super::seen::{Seen, SeenReader};
+use super::seen::{GROUP_SERIES, Seen, SeenReader};
 use super::wire::{Cursor, Malformed, fixed64, len, trailing_six_byte_varint, varint};
 use crate::limits::Budget;
 use crate::problems::{Problems, Reason};
@@ -25,6 +26,7 @@ use crate::series::{Text, label_fields};
 use crate::store::Decoded;
 use crate::{Limits, Refusal, exemplars, metadata};
 use model::{Batch, BatchSeries, Exemplar, Labels, MetricType, SeriesId, SeriesKey};
+use smallvec::SmallVec;
 use std::ops::Range;
 
 const TIMESERIES: u32 = len(1);
@@ -63,16 +65,14 @@ pub fn decode_v1(
         key,
         limits,
         budget: limits.budget(),
-        known: seen.read(key),
         fresh: Vec::new(),
         assembled: Vec::new(),
         pieces: Vec::new(),
         problems: Problems::default(),
         exemplars: 0,
     };
-    let result = visitor.request(&body);
-    let Visitor { batch, known, fresh, assembled, problems, exemplars, .. } = visitor;
-    drop(known);
+    let result = visitor.request(&body, seen.read(key));
+    let Visitor { batch, fresh, assembled, problems, exemplars, .. } = visitor;
     body.extend_from_slice(&assembled);
     batch.bytes = body;
     result?;
@@ -87,7 +87,6 @@ struct Visitor<'a> {
     key: SeriesKey,
     limits: &'a Limits,
     budget: Budget,
-    known: SeenReader<'a>,
     /// Indexes of the series to add to [`Seen`].
     fresh: Vec<u32>,
     /// Assembled label bytes, which are appended to the body after decoding.
@@ -98,14 +97,47 @@ struct Visitor<'a> {
     exemplars: u64,
 }
 
+/// A series that appears to consist of labels and one sample.
+struct Candidate<'a> {
+    message: Cursor<'a>,
+    /// Length and fingerprint of the bytes before the sample.
+    labels_len: usize,
+    fingerprint: Fingerprint,
+    timestamp: i64,
+    value: u64,
+}
+
+impl<'a> Candidate<'a> {
+    /// Consumes the next field of `request` if it is such a series.
+    #[inline]
+    fn take(request: &mut Cursor<'a>, seen: &SeenReader) -> Option<Candidate<'a>> {
+        let mut rest = *request;
+        if rest.is_done() || rest.key().ok()? != TIMESERIES {
+            return None;
+        }
+        let message = rest.message().ok()?;
+        let (labels, timestamp, value) = split_trailing_sample(message)?;
+        let fingerprint = seen.fingerprint(labels)?;
+        *request = rest;
+        Some(Candidate { message, labels_len: labels.len(), fingerprint, timestamp, value })
+    }
+}
+
 impl Visitor<'_> {
-    fn request(&mut self, body: &[u8]) -> Result<(), Refusal> {
-        let mut message = Cursor::new(body);
+    fn request(&mut self, body: &[u8], mut seen: SeenReader) -> Result<(), Refusal> {
+        let (mut message, mut group) = (Cursor::new(body), SmallVec::<[Candidate; GROUP_SERIES]>::new());
         while !message.is_done() {
+            group.clear();
+            group.extend(std::iter::from_fn(|| Candidate::take(&mut message, &seen)).take(GROUP_SERIES));
+            if !group.is_empty() {
+                let mut ids = seen.ids(group.iter().map(|series| series.fingerprint));
+                group.iter().try_for_each(|series| self.candidate(body, series, ids.next().flatten()))?;
+                continue;
+            }
             match message.key()? {
                 TIMESERIES => {
                     let series = message.message()?;
-                    self.series(body, series)?;
+                    self.series(body, series, None)?;
                 }
                 METADATA => {
                     let message = message.message()?;
@@ -122,15 +154,23 @@ impl Visitor<'_> {
         Ok(())
     }
 
-    fn series(&mut self, body: &[u8], mut message: Cursor) -> Result<(), Refusal> {
+    /// Adds a series whose cached id is `id`.
+    #[inline]
+    fn candidate(&mut self, body: &[u8], series: &Candidate, id: Option<SeriesId>) -> Result<(), Refusal> {
+        let Some(id) = id else { return self.series(body, series.message, Some(series.labels_len)) };
         let rows = (self.batch.timestamps.len(), self.batch.histograms.len());
-        let before = split_trailing_sample(message);
-        if let Some((labels, timestamp, value)) = before
-            && let Some(id) = self.known.id(labels)
-        {
-            self.float(timestamp, value)?;
-            return self.end_series(id, (message.at(), labels.len()), rows);
-        }
+        self.float(series.timestamp, series.value)?;
+        self.end_series(id, (series.message.at(), series.labels_len), rows)
+    }
+
+    /// Adds a series that is not cached. It is cached afterwards if its label bytes are `fingerprinted_len` long.
+    fn series(
+        &mut self,
+        body: &[u8],
+        mut message: Cursor,
+        fingerprinted_len: Option<usize>,
+    ) -> Result<(), Refusal> {
+        let rows = (self.batch.timestamps.len(), self.batch.histograms.len());
         let mut labels = message.at()..message.at();
         let mut invalid = None;
         let exemplars_at = self.batch.exemplars.len();
@@ -171,7 +211,7 @@ impl Visitor<'_> {
             }
         }
         let (labels_at, bytes) = if self.pieces.is_empty() {
-            if before.is_some_and(|(before, ..)| before.len() == labels.len()) {
+            if fingerprinted_len == Some(labels.len()) {
                 self.budget.take(size_of::<u32>())?;
                 self.fresh.push(self.batch.series.len() as u32);
             }

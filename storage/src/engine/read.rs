@@ -2,11 +2,11 @@
 
 use super::Engine;
 use super::lru;
-use crate::head::{Head, Snapshot, Table};
+use crate::head::{Head, Snapshot};
 use crate::{block, merge, postings};
 use model::{
     Account, Digest, Error, Exemplar, LabelQuery, Labels, Limited, Matcher, Metadata, Reservation, Samples,
-    Selection, SeriesId, SeriesSet, ShardSet, Source, TimeRange, Timestamp,
+    Selection, SeriesId, SeriesSet, ShardSet, Source, Table, TimeRange, Timestamp,
 };
 use std::cell::RefCell;
 use std::collections::BTreeSet;

@@ -4,9 +4,8 @@
 //! their ids and labels. Head series are looked up on every call.
 
 use super::lru::Cached;
-use crate::head::Table;
 use crate::{Result, block, postings};
-use model::{Labels, Matcher, SeriesId, SeriesKey, TimeRange};
+use model::{Labels, Matcher, SeriesId, SeriesKey, Table, TimeRange};
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 

@@ -33,11 +33,6 @@ impl SeriesList {
         }
     }
 
-    #[inline]
-    pub fn get(&self, slot: usize) -> Option<&Series> {
-        self.pieces.get(slot / PIECE)?.get(slot % PIECE)
-    }
-
     /// Iterates in slot order.
     pub fn iter(&self) -> impl Iterator<Item = &Series> {
         self.pieces.iter().flatten()
@@ -80,7 +75,7 @@ mod tests {
     fn a_series_is_found_in_its_slot_however_many_follow() {
         let mut list = SeriesList::default();
         for slot in 0..3 * PIECE + 1 {
-            assert_eq!((list.len(), list.get(slot).is_none()), (slot, true));
+            assert_eq!(list.len(), slot);
             list.push(Series::new(SeriesId(slot as u128)));
             assert!((0..=slot).all(|slot| list[slot].id == SeriesId(slot as u128)));
         }

@@ -24,7 +24,6 @@ mod run;
 mod series;
 mod side;
 mod spans;
-mod table;
 
 use activity::Activity;
 pub use activity::{Tick, weight};
@@ -33,10 +32,9 @@ use list::SeriesList;
 pub use minutes::{MINUTE_MS, Minutes};
 pub use series::{Frozen, Garbage, Outcome, Scratch, Series, Snapshot};
 use spans::Spans;
-pub use table::Table;
 
 use crate::{Result, postings};
-use model::{Deletion, Labels, SeriesId, TimeRange};
+use model::{Deletion, Labels, SeriesId, Table, TimeRange};
 
 /// Maximum factor by which sharing labels reduces the memory counted for series. A flush, the WAL and queries copy the
 /// labels of each series.
@@ -71,25 +69,16 @@ impl Head {
     }
 
     /// Replaces the contents of `slots` with the slot of each id, or `None` for an unknown series.
-    ///
-    /// Senders repeat their series in the same order, so the slot after the previous one is tried first. That address
-    /// does not depend on a pending load, so the cache misses of many series overlap.
-    pub fn locate(&mut self, ids: impl Iterator<Item = SeriesId>, slots: &mut Vec<Option<u32>>) {
-        let (mut next, mut near) = (self.next, 0);
+    pub fn locate(&mut self, ids: impl Iterator<Item = SeriesId> + Clone, slots: &mut Vec<Option<u32>>) {
+        let mut prefetched = 0;
+        let id_in = |slot: usize| {
+            let series = &self.series[slot];
+            prefetched ^= series.prefetch();
+            series.id
+        };
         slots.clear();
-        slots.extend(ids.map(|id| {
-            let slot = match self.series.get(next as usize) {
-                Some(series) if series.id == id => {
-                    near ^= series.prefetch();
-                    Some(next)
-                }
-                _ => self.find(id),
-            };
-            next = slot.map_or(next, |slot| slot + 1);
-            slot
-        }));
-        std::hint::black_box(near);
-        self.next = next;
+        self.table.locate(ids, &mut self.next, id_in, slots);
+        std::hint::black_box(prefetched);
     }
 
     /// Adds an idle series, which must not exist yet, and returns its slot.

@@ -20,15 +20,18 @@ impl Spans {
     /// Extends the set to cover `range`.
     #[inline]
     pub fn add(&mut self, range: TimeRange) {
-        match self.0.last_mut() {
-            Some(last) if last.min <= range.min && range.min.0 <= last.max.0.saturating_add(GAP_MS) => {
-                last.max = last.max.max(range.max);
-            }
-            _ => self.insert(range),
+        if !self.0.iter().rev().any(|span| span.min <= range.min && range.max <= span.max) {
+            self.insert(range);
         }
     }
 
     fn insert(&mut self, range: TimeRange) {
+        if let Some(last) = self.0.last_mut()
+            && (last.min.0..=last.max.0.saturating_add(GAP_MS)).contains(&range.min.0)
+        {
+            last.max = last.max.max(range.max);
+            return;
+        }
         let from = self.0.partition_point(|span| span.max.0.saturating_add(GAP_MS) < range.min.0);
         let to = self.0.partition_point(|span| span.min.0 <= range.max.0.saturating_add(GAP_MS));
         let joined = self.0.drain(from..to).fold(range, TimeRange::hull);

@@ -224,14 +224,17 @@ impl Coordinator {
             }
         }
         summary.rejected.splice(..0, std::mem::take(&mut self.rejected));
+        let mut located = Vec::new();
         for shard in self.shards.iter_mut().filter(|shard| !appended || shard.copy(me).is_none()) {
             // Without a local append to tell, treat a series as unknown unless it has validated labels or a series
             // number from an earlier write.
-            let Some(numbers) = self.dictionary.shard(shard.shard, 0) else { continue };
+            let Some(mut numbers) = self.dictionary.shard(shard.shard, 0) else { continue };
             let (batch, unknown) = (&self.batch, &mut summary.unknown);
+            numbers.locate(shard.series.iter().map(|&index| batch.series[index as usize].id), &mut located);
+            let mut located = located.iter();
             shard.series.retain(|&index| {
-                let series = &batch.series[index as usize];
-                let known = series.checked || numbers.get(series.id).is_some();
+                let known =
+                    located.next().is_some_and(Option::is_some) || batch.series[index as usize].checked;
                 if !known {
                     unknown.push(index);
                 }
@@ -254,13 +257,14 @@ impl Coordinator {
         self.header.encode(&mut whole);
         let Coordinator { dictionary, batch, shards, .. } = self;
         let mut nodes: BTreeMap<NodeId, usize> = BTreeMap::new();
+        let mut located = Vec::new();
         with_encoder(|encoder| {
             for shard in shards.iter_mut() {
                 let from = whole.len();
                 let others = shard.copies.iter().filter(|(node, _)| *node != me);
                 others.for_each(|(node, _)| *nodes.entry(*node).or_default() += 1);
                 if shard.copies.iter().any(|(node, _)| *node != me) {
-                    section(encoder, dictionary, shard.shard, batch, &shard.series, &mut whole);
+                    section(encoder, dictionary, shard.shard, batch, &shard.series, &mut located, &mut whole);
                 }
                 shard.section = from..whole.len();
             }
@@ -582,19 +586,20 @@ impl ShardWrite {
 }
 
 /// Encodes the rows of one shard. Series are identified by number, and assigned one if they have none yet.
+/// `located` is scratch space.
 fn section(
     encoder: &mut Encoder,
     dictionary: &Dictionary,
     shard: Shard,
     batch: &Batch,
     series: &[u32],
+    located: &mut Vec<Option<u32>>,
     out: &mut Vec<u8>,
 ) {
     let Some(mut numbers) = dictionary.shard(shard, series.len()) else { return };
     let of = |index: &u32| &batch.series[*index as usize];
-    // Do all lookups first: they are independent, so their cache misses overlap.
-    let known: Vec<Option<u32>> = series.iter().map(|index| numbers.get(of(index).id)).collect();
-    for (one, known) in series.iter().map(of).zip(known) {
+    numbers.locate(series.iter().map(|index| of(index).id), located);
+    for (one, known) in series.iter().map(of).zip(located) {
         // A series may appear twice in a request, in which case its first occurrence was just assigned a number.
         let name = match known.or_else(|| numbers.get(one.id)) {
             Some(number) => Name::Ref(number),

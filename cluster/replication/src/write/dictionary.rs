@@ -4,15 +4,14 @@
 
 use crate::rows;
 use cluster_core::faults::{Mistake, planted};
-use hashbrown::HashTable;
-use model::{Ledger, Reservation, SeriesId, Shard, Share};
+use model::{Ledger, Reservation, SeriesId, Shard, Share, Table};
 use parking_lot::{Mutex, MutexGuard};
 
-/// Maximum number of numbered series across all shards. Each costs 16 bytes per receiver and about 48 at the sender.
+/// Maximum number of numbered series across all shards. Each costs 16 bytes per receiver and about 32 at the sender.
 const SERIES_MAX: u32 = 1 << 22;
 
-/// Memory per series of a dictionary whose table has just doubled.
-const ENTRY_BYTES_MAX: u64 = 58;
+/// Memory per series of a dictionary whose list and table have just doubled.
+const ENTRY_BYTES_MAX: u64 = 44;
 
 /// Returns the maximum number of numbered series per shard.
 pub(super) fn series_max(shards: u32) -> u32 {
@@ -52,18 +51,14 @@ pub struct Dictionary {
 pub(super) struct Numbers {
     /// Incremented whenever the numbers are reset. Starts at 1, because 0 marks a section without numbers.
     pub generation: u32,
-    table: HashTable<Numbered>,
-    /// The size of `table`.
+    /// Series ids, indexed by number.
+    ids: Vec<SeriesId>,
+    table: Table,
+    /// The number after the most recently located one.
+    next: u32,
+    /// The size of `ids` and `table`.
     reservation: Reservation,
     series_max: u32,
-}
-
-/// A table entry. Splitting the id keeps it at 24 bytes; the alignment of `u128` would make it 32.
-#[derive(Debug)]
-struct Numbered {
-    high: u64,
-    low: u64,
-    number: u32,
 }
 
 impl Dictionary {
@@ -76,40 +71,48 @@ impl Dictionary {
         let series_max = kept_max(shards, ledger);
         let numbers = || {
             let reservation = ledger.charge(Share::Caches, 0);
-            Mutex::new(Numbers { generation: 1, table: HashTable::new(), reservation, series_max })
+            let (ids, table) = (Vec::new(), Table::default());
+            Mutex::new(Numbers { generation: 1, ids, table, next: 0, reservation, series_max })
         };
         Dictionary { shards: (0..shards).map(|_| numbers()).collect(), series_max }
     }
 
     /// Returns how many series have a number.
     pub fn series(&self) -> usize {
-        self.shards.iter().map(|shard| shard.lock().table.len()).sum()
+        self.shards.iter().map(|shard| shard.lock().ids.len()).sum()
     }
 
     /// Locks a shard's numbers. If there is no room for `series` more, resets them and starts a new generation.
     pub(super) fn shard(&self, shard: Shard, series: usize) -> Option<MutexGuard<'_, Numbers>> {
         let mut numbers = self.shards.get(usize::from(shard.0))?.lock();
-        if numbers.table.len() + series > self.series_max as usize && !numbers.table.is_empty() {
-            numbers.table.clear();
+        if numbers.ids.len() + series > self.series_max as usize && !numbers.ids.is_empty() {
+            numbers.ids.clear();
+            numbers.table = Table::default();
             numbers.generation += 1;
         }
         Some(numbers)
     }
 }
 
+#[expect(clippy::indexing_slicing, reason = "the table holds only indexes into `ids`")]
 impl Numbers {
     #[inline]
     pub fn get(&self, id: SeriesId) -> Option<u32> {
-        let (high, low) = ((id.0 >> 64) as u64, id.0 as u64);
-        self.table.find(low, |known| known.low == low && known.high == high).map(|known| known.number)
+        self.table.find(id, |number| self.ids[number])
+    }
+
+    /// Replaces the contents of `numbers` with the result of [`Numbers::get`] for each id.
+    pub fn locate(&mut self, ids: impl Iterator<Item = SeriesId> + Clone, numbers: &mut Vec<Option<u32>>) {
+        numbers.clear();
+        self.table.locate(ids, &mut self.next, |number| self.ids[number], numbers);
     }
 
     /// Assigns the next number to a series that has none. Returns `None` if the numbers are exhausted.
     pub fn give(&mut self, id: SeriesId) -> Option<u32> {
-        let number = u32::try_from(self.table.len()).ok().filter(|number| *number < self.series_max)?;
-        let (high, low) = ((id.0 >> 64) as u64, id.0 as u64);
-        self.table.insert_unique(low, Numbered { high, low, number }, |known| known.low);
-        self.reservation.set(self.table.allocation_size() as u64);
+        let number = u32::try_from(self.ids.len()).ok().filter(|number| *number < self.series_max)?;
+        self.ids.push(id);
+        self.table.insert(id, number, |number| self.ids[number]);
+        self.reservation.set((self.ids.capacity() * size_of::<SeriesId>() + self.table.bytes()) as u64);
         Some(number)
     }
 }
