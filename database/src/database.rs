@@ -2,6 +2,7 @@
 
 use crate::admin::History;
 use crate::latency::WriteLatencies;
+use crate::result_cache::ResultCache;
 use crate::shortened::Shortening;
 use crate::workers::PanickedWork;
 use crate::{Error, Resources, Settings};
@@ -18,6 +19,7 @@ pub struct Database {
     pub(crate) cluster: Arc<Node>,
     pub(crate) engine: Arc<Engine>,
     pub(crate) resources: Arc<Resources>,
+    pub(crate) results: ResultCache,
     pub(crate) is_creating_too_fast: AtomicBool,
     pub(crate) latencies: WriteLatencies,
     pub(crate) shortening: Shortening,
@@ -30,6 +32,7 @@ impl Database {
     pub fn new(cluster: Arc<Node>, engine: Arc<Engine>, resources: Arc<Resources>) -> Arc<Database> {
         Arc::new(Database {
             history: Mutex::new(History::new(cluster.view())),
+            results: ResultCache::new(resources.ledger.clone(), resources.metrics.query_cache_hits.clone()),
             cluster,
             engine,
             resources,

@@ -21,6 +21,7 @@ pub mod namespaces;
 pub mod query_log;
 mod read;
 mod resources;
+mod result_cache;
 mod scan;
 mod scope;
 mod series_limit;

@@ -19,6 +19,7 @@ pub struct Metrics {
     exemplars_dropped: Counter,
     query_samples: Counter,
     query_queue_seconds: Counter<f64, AtomicU64>,
+    pub(crate) query_cache_hits: Counter,
     pub(crate) query_panics: Counter,
 }
 
@@ -43,6 +44,11 @@ impl Metrics {
             ("ingest_exemplars", "Exemplars stored", &self.exemplars),
             ("ingest_exemplars_dropped", "Exemplars received but not stored", &self.exemplars_dropped),
             ("query_samples_read", "Samples read by queries", &self.query_samples),
+            (
+                "query_cache_hits",
+                "Range queries that reused steps from the result cache",
+                &self.query_cache_hits,
+            ),
             ("query_panics", "Queries that panicked because of a bug", &self.query_panics),
         ] {
             registry.register(name, help, counter.clone());

@@ -1,5 +1,6 @@
 //! The read path: the query log, the concurrency limit, the deadline, and a blocking thread with a [`Reader`].
 
+use crate::result_cache;
 use crate::scope::Restricted;
 use crate::{Database, Deadline, Error, Scope, Settings};
 use cluster::node::ReadOptions;
@@ -10,6 +11,9 @@ use query::{Answer, Params};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout_at;
+
+/// Timeout for validating a cached result. Afterwards the query is evaluated in full.
+const DIGESTS_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Database {
     /// Runs a whole read request, which is listed in the query log and can be stopped there. It also stops if its
@@ -99,6 +103,37 @@ impl Reader {
     pub fn range(&self, text: &str, range: TimeRange, step_ms: i64, params: Params) -> Result<Answer, Error> {
         self.evaluate(params, |engine, params| {
             engine.range(&self.source, text, range.min, range.max, step_ms, params)
+        })
+    }
+
+    /// Like [`Reader::range`], but reuses the steps of earlier queries whose samples have not changed. The statistics
+    /// cover only the other steps.
+    pub fn cached_range(
+        &self,
+        text: &str,
+        range: TimeRange,
+        step_ms: i64,
+        params: Params,
+    ) -> Result<Answer, Error> {
+        let (Database { cluster, engine: storage, results, .. }, scope) = (&*self.database, self.scope());
+        let timeout = scope.deadline.map_or(self.settings.query_timeout, Deadline::remaining) / 8;
+        let timeout = Some(timeout.min(DIGESTS_TIMEOUT));
+        let reading = ReadOptions { consistency: scope.consistency, partial: false, timeout };
+        self.evaluate(params, |engine, params| {
+            results.answer(&result_cache::Request {
+                text,
+                range,
+                step_ms,
+                options: &engine.options,
+                params,
+                scope,
+                deleted: cluster.view().deleted,
+                readable: storage.visible(TimeRange { min: Timestamp::MIN, max: storage.clock().now() }),
+                evaluate: &|part, params| {
+                    engine.range(&self.source, text, part.min, part.max, step_ms, params)
+                },
+                digests: &|ranges| cluster.digests(reading, ranges),
+            })
         })
     }
 

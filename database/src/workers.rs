@@ -67,9 +67,10 @@ impl Workers {
             }
             Ok(())
         });
-        let relieving = engine.clone();
+        let db = database.clone();
         let relieve = every(panicked, RELIEF_INTERVAL, "relieve", move || {
-            let done = relieving.relieve()?;
+            db.results.relieve(db.cluster.view().deleted);
+            let done = db.engine.relieve()?;
             if done != storage::Maintained::default() {
                 tracing::info!(blocks = done.flushed, "flushed early to release memory");
             }

@@ -52,6 +52,11 @@ pub trait Replica: Sink + Source {
     /// from one consistent snapshot.
     fn known_digests(&self, shard: Shard, ranges: &[TimeRange]) -> Vec<Option<Digest>>;
 
+    /// Returns the part of `range` that reads do not hide as expired.
+    fn visible(&self, range: TimeRange) -> TimeRange {
+        range
+    }
+
     /// Returns per-series digests that sum to [`Replica::digest`], sorted by id. Omits series without samples in
     /// `range`.
     fn series_digests(&self, shard: Shard, range: TimeRange) -> Result<Vec<(SeriesId, Digest)>, Error>;

@@ -2,7 +2,8 @@
 
 use crate::engine::Point;
 use crate::eval::column::histogram_bytes;
-use crate::eval::{Column, Samples, Steps, is_absent};
+use crate::eval::{ABSENT, Column, Samples, Steps, is_absent};
+use model::TimeRange;
 use model::histogram::FloatHistogram;
 use std::sync::Arc;
 
@@ -30,6 +31,22 @@ impl Points {
     pub(crate) fn of_samples(Samples { floats, histograms, .. }: Samples) -> Points {
         let histograms = histograms.times.into_iter().zip(histograms.values).collect();
         Points { times: Times::Listed(floats.times), floats: floats.values, histograms }
+    }
+
+    /// Joins results of range queries whose steps are among those of `steps` and `step_ms`. Each piece contributes the
+    /// points in its range, and these ranges must be disjoint. Returns `None` if there are no points.
+    pub fn splice(steps: TimeRange, step_ms: i64, pieces: &[(&Points, TimeRange)]) -> Option<Points> {
+        let index = |time: i64| ((time - steps.min.0) / step_ms) as usize;
+        let steps = Steps { start: steps.min.0, step: step_ms, count: index(steps.max.0) + 1 };
+        let (mut floats, mut histograms) = (vec![ABSENT; steps.count], Vec::new());
+        for (points, range) in pieces {
+            let wanted = points.floats().filter(|(time, _)| range.contains(*time));
+            wanted.for_each(|(time, value)| floats[index(time)] = value);
+            histograms.extend(points.histograms.iter().filter(|(time, _)| range.contains(*time)).cloned());
+        }
+        histograms.sort_by_key(|(time, _)| *time);
+        let points = Points { times: Times::Steps(steps), floats, histograms };
+        (points.floats().next().is_some() || !points.histograms.is_empty()).then_some(points)
     }
 
     /// Returns the floats with their timestamps in milliseconds.
@@ -65,7 +82,7 @@ impl Points {
     }
 
     /// Returns the memory in bytes.
-    pub(crate) fn memory(&self) -> usize {
+    pub fn memory(&self) -> usize {
         let times = if let Times::Listed(times) = &self.times { times.capacity() } else { 0 };
         let histograms: usize = self.histograms.iter().map(|(_, one)| histogram_bytes(one)).sum();
         size_of::<Points>() + 8 * (times + self.floats.capacity()) + histograms

@@ -20,6 +20,7 @@ mod bootstrap;
 mod control;
 mod copies;
 mod deletion;
+mod digests;
 mod features;
 mod founding;
 mod hints;

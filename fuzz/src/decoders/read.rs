@@ -2,7 +2,7 @@
 
 use cluster::placement::NodeId;
 use cluster::quorum::Consistency;
-use cluster::read::{Bounds, Effect, Event, Lookup, LookupKind, Plan, Question, Select, serve};
+use cluster::read::{Body, Bounds, Effect, Event, Lookup, LookupKind, Plan, Question, Select, serve};
 use disk::CrashVfs;
 use model::{
     Batch, BatchSeries, LabelQuery, Labels, Matcher, Replica, Samples, Selection, SeriesSet, TimeRange,
@@ -183,5 +183,14 @@ pub fn seeds() -> Vec<Vec<u8>> {
         }
         seeds.push(super::join(chunks));
     }
+    let query = LabelQuery {
+        selectors: vec![],
+        range: RANGE,
+        limit: None,
+        shards: None,
+        account: Default::default(),
+    };
+    let body = Body::Lookup { what: LookupKind::Digests(vec![RANGE, TimeRange::ALL]), query, damaged: false };
+    seeds.push(Question { epoch: 1, timeout_ms: 1000, body }.encode());
     seeds
 }

@@ -53,7 +53,13 @@ pub fn range(context: &Context, params: &Params) -> Result<Text, ApiError> {
     let text = text(context, params)?;
     let settings = settings(params)?;
     let started = Instant::now();
-    let answer = context.reader.range(text, TimeRange { min: start, max: end }, step, settings)?;
+    let range = TimeRange { min: start, max: end };
+    // Statistics describe the whole query.
+    let wants_statistics = settings.explain || params.get("stats").is_some_and(|stats| !stats.is_empty());
+    let answer = match wants_statistics || is_set(params, "nocache") {
+        true => context.reader.range(text, range, step, settings)?,
+        false => context.reader.cached_range(text, range, step, settings)?,
+    };
     respond(context, params, answer, limit, started)
 }
 
@@ -135,9 +141,13 @@ pub fn lookback_ms(params: &Params) -> Result<Option<i64>, ApiError> {
     Ok((millis > 0).then_some(millis))
 }
 
+fn is_set(params: &Params, name: &str) -> bool {
+    params.get(name).is_some_and(|value| !matches!(value, "" | "0" | "false"))
+}
+
 fn settings(params: &Params) -> Result<query::Params, ApiError> {
     let lookback_ms = lookback_ms(params)?;
-    let explain = params.get("explain").is_some_and(|value| !matches!(value, "" | "0" | "false"));
+    let explain = is_set(params, "explain");
     let by_step = params.get("stats") == Some("all");
     Ok(query::Params { lookback_ms, explain, by_step, ..Default::default() })
 }

@@ -23,6 +23,7 @@ mod parameters;
 mod protection;
 mod read;
 mod reference;
+mod result_cache;
 mod scope;
 mod search;
 mod start_timestamps;

@@ -60,6 +60,10 @@ impl Replica for Engine {
         self.shard(shard).map_or_else(|_| none(), |shard| self.known_digests_of(shard, ranges))
     }
 
+    fn visible(&self, range: TimeRange) -> TimeRange {
+        Engine::visible(self, range)
+    }
+
     fn series_digests(&self, shard: Shard, range: TimeRange) -> Result<Vec<(SeriesId, Digest)>, Error> {
         self.series_digests_of(self.shard(shard)?, range)
     }

@@ -2,6 +2,7 @@
 
 use super::answer::{ChunkOutcome, Incoming};
 use super::coordinator::{self, Coordinator, FailureReason, Mode, Outcome, Plan, ReplicaRead};
+use super::range_digests::Item;
 use super::select::{Bounds, Effect, Event, count_received};
 use super::wire::{Body, Chunk, LookupKind, Question};
 use cluster_core::faults::{Mistake, planted};
@@ -103,6 +104,11 @@ impl Lookup {
         self.finish(|item| String::from_utf8_lossy(item).into_owned())
     }
 
+    /// Returns the encoded items of any lookup.
+    pub(super) fn items(self) -> Result<Limited<Vec<u8>>, Error> {
+        self.finish(<[u8]>::to_vec)
+    }
+
     /// Sorts the union and applies the limit. This is correct because each replica returns its smallest items.
     fn finish<T: Ord>(self, one: impl Fn(&[u8]) -> T) -> Result<Limited<T>, Error> {
         let found = self.end.expect("BUG: the lookup is not done")?;
@@ -142,13 +148,15 @@ impl Lookup {
         let why = match incoming.take(bytes) {
             ChunkOutcome::Begun => return Some(coordinator::Event::Heard { number }),
             ChunkOutcome::Content(Chunk::Items(items)) => {
-                let is_series = self.what == LookupKind::Series;
-                let is_right = |item: &&[u8]| match is_series {
-                    true => {
+                let is_right = |item: &&[u8]| match &self.what {
+                    LookupKind::Series => {
                         labels::is_canonical(item)
                             && incoming.covers(self.view.key.id(item).shard(self.view.shards()))
                     }
-                    false => std::str::from_utf8(item).is_ok(),
+                    LookupKind::Digests(ranges) => {
+                        Item::parse(item, ranges.len()).is_some_and(|item| incoming.covers(item.shard()))
+                    }
+                    LookupKind::Names | LookupKind::Values(_) => std::str::from_utf8(item).is_ok(),
                 };
                 if items.iter().all(is_right) {
                     incoming.add(items.len() as u64);

@@ -3,6 +3,7 @@
 use super::coordinator::{FailureReason, Mode};
 use super::digests::digests;
 use super::packed::{self, Named};
+use super::range_digests;
 use super::summary::Compared;
 use super::wire::{Body, CHUNK_BYTES, Chunk, Group, LookupKind, Question, push_digest};
 use crate::rows::Encoder;
@@ -12,6 +13,7 @@ use model::{
     Account, Batch, Error, Replica, Samples, Selection, SeriesSet, Shard, ShardSet, TimeRange, exemplar,
     memory,
 };
+use prost::Message;
 use std::collections::BTreeMap;
 
 /// Signals that the receiver wants no more chunks, or that the request timed out.
@@ -158,6 +160,12 @@ impl Answer<'_> {
                         let found = self.replica.series(&query)?;
                         let items = found.items.iter().map(|labels| labels.as_bytes());
                         (found.truncated, found.warnings, self.items(items)?)
+                    }
+                    LookupKind::Digests(ranges) => {
+                        let items =
+                            range_digests::items(self.replica, &query.shards.unwrap_or_default(), &ranges);
+                        let items: Vec<_> = items.iter().map(Message::encode_to_vec).collect();
+                        (false, Vec::new(), self.items(items.iter().map(Vec::as_slice))?)
                     }
                     LookupKind::Names => {
                         let found = self.replica.label_names(&query)?;

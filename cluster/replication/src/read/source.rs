@@ -6,12 +6,14 @@
 use super::coordinator::FailureReason;
 use super::executor::{Executor, Inbox, Mailbox, block_on, queue};
 use super::lookup::Lookup;
+use super::range_digests::{self, Item, RANGES_MAX};
 use super::request::{Begin, ClientRead, Effect, Event, Options, Reader, Shared, Token};
 use super::select::Select;
 use super::set::Set;
 use super::wire::{Body, Chunk, LookupKind, Question};
 use cluster_core::machine::{Machine, Now};
 use cluster_core::placement::NodeId;
+use cluster_core::quorum::Consistency;
 use cluster_core::view::{Health, View};
 use model::{
     Error, Exemplar, LabelQuery, Labels, Limited, Matcher, Metadata, Replica, Selection, SeriesSet, ShardSet,
@@ -95,6 +97,26 @@ impl<A: Asker> ClusterSource<A> {
             vec![Lookup::new(view.clone(), what.clone(), query.clone(), plan.clone(), bounds.clone())]
         });
         self.run(executor, begin).await.pop().expect("BUG: a lookup has no reader")
+    }
+
+    /// Returns a digest of all samples in each range, if a quorum of every shard's replicas knows it and agrees. Blocks.
+    ///
+    /// At consistency `one` there are none, because the next read may use a replica that has other samples.
+    pub fn digests(&self, ranges: &[TimeRange]) -> Vec<Option<u64>> {
+        let is_usable = self.options.consistency != Consistency::One && ranges.len() <= RANGES_MAX;
+        let found = ranges.iter().copied().reduce(TimeRange::hull).filter(|_| is_usable).and_then(|range| {
+            let account = self.replica.ledger().account(model::Share::Queries);
+            let query = LabelQuery { selectors: Vec::new(), range, limit: None, shards: None, account };
+            self.lookup(LookupKind::Digests(ranges.to_vec()), &query).items().ok()
+        });
+        let items = found.filter(|found| found.warnings.is_empty()).unwrap_or_default().items;
+        let items = items.iter().filter_map(|item| Item::parse(item, ranges.len()));
+        let digests = range_digests::combine(items, self.replica.shards(), ranges.len());
+        ranges
+            .iter()
+            .zip(digests)
+            .map(|(range, sum)| sum.filter(|_| range.min.0 >= self.options.oldest))
+            .collect()
     }
 
     /// Performs a read's effects until it finishes, and returns the selects or lookups of its last attempt.

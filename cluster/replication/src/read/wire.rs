@@ -6,6 +6,7 @@
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
 use super::coordinator::{FailureReason, Mode};
+use super::range_digests::{decode_ranges, encode_ranges};
 use super::summary::{Compared, Piece, Summaries};
 use cluster_core::wire::{Malformed, Reader, Writer};
 use model::{
@@ -91,6 +92,8 @@ pub enum LookupKind {
     Names,
     /// The values of the named label.
     Values(String),
+    /// Each shard's digests of these ranges. Releases without a result cache reject this request as malformed.
+    Digests(Vec<TimeRange>),
 }
 
 /// One message of a response stream. The letter is the tag byte on the wire.
@@ -181,10 +184,14 @@ impl Question {
                     LookupKind::Series => (0, ""),
                     LookupKind::Names => (1, ""),
                     LookupKind::Values(name) => (2, &name[..]),
+                    LookupKind::Digests(_) => (3, ""),
                 };
                 out.u8(number);
                 out.bytes(name.as_bytes());
                 out.u8(u8::from(*damaged));
+                if let LookupKind::Digests(ranges) = what {
+                    out.bytes(&encode_ranges(ranges));
+                }
                 put_shards(&mut out, query.shards.as_ref().unwrap_or(&ShardSet::default()));
                 put_range(&mut out, query.range);
                 out.varint(query.limit.map_or(0, |limit| (limit as u64).saturating_add(1)));
@@ -251,6 +258,9 @@ impl Question {
                     0 if name.is_empty() => LookupKind::Series,
                     1 if name.is_empty() => LookupKind::Names,
                     2 => LookupKind::Values(name),
+                    3 if name.is_empty() => {
+                        LookupKind::Digests(decode_ranges(r.bytes()?).ok_or(bad.clone())?)
+                    }
                     _ => return Err(bad),
                 };
                 let shards = Some(shards(&mut r)?);

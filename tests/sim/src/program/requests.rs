@@ -182,6 +182,7 @@ impl Api {
             (None, LookupKind::Series) => texts(replica.series(&query)?),
             (None, LookupKind::Names) => replica.label_names(&query)?.items,
             (None, LookupKind::Values(name)) => replica.label_values(name, &query)?.items,
+            (None, LookupKind::Digests(_)) => unreachable!("BUG: no client looks up digests"),
         }))
     }
 }
