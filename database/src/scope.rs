@@ -1,6 +1,7 @@
 //! The series that a request may access (its scope), and a wrapper that restricts reads to them.
 
 use crate::{Consistency, namespaces};
+use model::fragment::{Division, EachPart, Fragment, Part};
 use model::labels::METRIC_NAME;
 use model::{
     Account, Error, Exemplar, LabelQuery, Labels, Limited, MatchOp, Matcher, Metadata, Samples, Selection,
@@ -158,6 +159,26 @@ impl Source for Restricted {
             .iter()
             .map(|selection| union(sets.by_ref().take(each).collect(), selection.series_max))
             .collect()
+    }
+
+    /// Returns the division for the filter with the most series.
+    fn divide(&self, selection: &Selection) -> Option<Division> {
+        if self.scope.is_everything() {
+            return self.source.divide(selection);
+        }
+        let selectors = self.scope.narrow(std::slice::from_ref(&selection.matchers)).ok()?;
+        let divide = |matchers| self.source.divide(&Selection { matchers, ..selection.clone() });
+        selectors.into_iter().filter_map(divide).max_by_key(|division| division.series_per_shard)
+    }
+
+    fn delegate(&self, fragment: &Fragment, parts: &[Part], each: EachPart<'_>) -> Result<(), Error> {
+        let unrestricted = [Vec::new()];
+        let filters = if fragment.filters.is_empty() { &unrestricted[..] } else { &fragment.filters };
+        self.source.delegate(
+            &Fragment { filters: self.scope.narrow(filters)?, ..fragment.clone() },
+            parts,
+            each,
+        )
     }
 
     fn series(&self, query: &LabelQuery) -> Result<Limited<Labels>, Error> {

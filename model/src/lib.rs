@@ -12,6 +12,7 @@ pub mod deletion;
 pub mod digest;
 pub mod error;
 pub mod exemplar;
+pub mod fragment;
 pub mod histogram;
 pub mod id;
 mod input;

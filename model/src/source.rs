@@ -1,5 +1,6 @@
 //! The read interface.
 
+use crate::fragment::{Division, EachPart, Fragment, Part};
 use crate::{Account, Error, Exemplar, Histogram, Labels, Matcher, Metadata, SeriesId, ShardSet, TimeRange};
 use std::sync::Arc;
 
@@ -11,6 +12,19 @@ pub trait Source: Send + Sync {
     /// Runs [`Source::select`] for all selectors of a query, so that a remote source can request them together.
     fn select_all(&self, selections: &[Selection]) -> Result<Vec<Box<dyn SeriesSet>>, Error> {
         selections.iter().map(|selection| self.select(selection)).collect()
+    }
+
+    /// Returns the parts in which the series of `selection` can be aggregated. A source that returns `Some` must honor
+    /// [`Selection::shards`].
+    fn divide(&self, _selection: &Selection) -> Option<Division> {
+        None
+    }
+
+    /// Sends `fragment` to the owners of `parts`, and calls `each` once for every part, in any order, until it breaks.
+    /// A part has no reply if it is this node's own, or if its owner fails or is slow.
+    fn delegate(&self, _fragment: &Fragment, parts: &[Part], each: EachPart<'_>) -> Result<(), Error> {
+        let _ = (0..parts.len()).try_for_each(|index| each(index, None));
+        Ok(())
     }
 
     /// Returns the label sets of the matching series, sorted.

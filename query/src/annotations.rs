@@ -1,6 +1,7 @@
 //! Annotations: the warnings and infos attached to a query result, worded as in Prometheus.
 
 use crate::ast::Span;
+use crate::eval::fragment::wire::{Annotation, EncodedAnnotations};
 use crate::number;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -167,6 +168,24 @@ impl Annotations {
         let key = (text, span);
         let merged = self.forced.get(&key).map_or(forced, |before| before.merge(forced));
         self.forced.insert(key, merged);
+    }
+
+    /// Returns the annotations of a fragment, which never makes buckets monotonic.
+    pub fn encode(self) -> EncodedAnnotations {
+        let encode = |(text, Span { start, end })| Annotation { text, start, end };
+        EncodedAnnotations {
+            warnings: self.warnings.into_iter().map(encode).collect(),
+            infos: self.infos.into_iter().map(encode).collect(),
+            from_source: self.from_source.into_iter().collect(),
+        }
+    }
+
+    /// Adds the annotations of a fragment of the same query.
+    pub fn merge(&mut self, encoded: EncodedAnnotations) {
+        let decode = |Annotation { text, start, end }| (text, Span { start, end });
+        self.warnings.extend(encoded.warnings.into_iter().map(decode));
+        self.infos.extend(encoded.infos.into_iter().map(decode));
+        self.from_source.extend(encoded.from_source);
     }
 
     /// Returns the formatted warnings and infos, each sorted.

@@ -19,7 +19,8 @@ pub struct Options {
     pub subquery_step_ms: i64,
     /// Maximum number of samples that a query may hold in memory at once. Default: 50 million.
     pub samples_max: u64,
-    /// Maximum number of series that one selector may fetch. Default: 500,000.
+    /// Maximum number of series that one selector may fetch. Default: 500,000. From the default upwards, an aggregation
+    /// that runs in fragments may fetch this many from each shard.
     pub series_max: usize,
     /// Maximum number of steps in a range query. Default: 11,000.
     pub steps_max: u64,
@@ -205,7 +206,7 @@ impl Engine {
         finish(evaluator, value)
     }
 
-    fn evaluator<'a>(
+    pub(crate) fn evaluator<'a>(
         &'a self,
         source: &'a dyn Source,
         text: &'a str,
@@ -227,6 +228,7 @@ impl Engine {
             operands: Mutex::default(),
             annotations: Mutex::new(Annotations::default()),
             selected: Mutex::default(),
+            piece: Mutex::default(),
             totals_only: TotalsOnly::of(expr),
             trace: params.explain.then(Trace::default),
             by_step: params.by_step.then(|| ByStep::new(query)),

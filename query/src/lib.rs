@@ -3,6 +3,7 @@
 //! * [`parser`] turns text into an [`ast`] tree, which can be printed as PromQL again.
 //! * [`FUNCTIONS`] lists the signature and implementation of every function.
 //! * [`Engine`] evaluates queries: see [`Engine::instant`] and [`Engine::range`].
+//! * [`run_fragment`] evaluates a part of another node's aggregation.
 
 mod annotations;
 pub mod ast;
@@ -17,5 +18,6 @@ mod print;
 
 pub use engine::{Answer, Engine, Error, Options, Params, Point, Value};
 pub use eval::PlanNode;
+pub use eval::fragment::run_fragment;
 pub use functions::{Argument, FUNCTIONS, Function};
 pub use points::Points;

@@ -38,7 +38,7 @@ mod tasks;
 mod write;
 
 pub use hints::HintStatus;
-pub use options::{Directory, Options, ReadOptions};
+pub use options::{Directory, Options, ReadOptions, RunFragment};
 pub use serve::{Declined, Port, Respond, Serving};
 pub use shared::Facts;
 pub use start::{Boot, Handle, Starting, start};

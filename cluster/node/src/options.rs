@@ -5,12 +5,18 @@ use cluster_core::peer::Bounds;
 use cluster_core::placement::{Domain, NodeId};
 use cluster_core::quorum::Consistency;
 use cluster_replication::{bootstrap, hints, repair};
+use model::fragment::Fragment;
+use model::{ShardSet, Source};
 use std::path::PathBuf;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 /// Number of CPUs. Cached because counting them reads several kernel files.
 static CPUS: LazyLock<usize> = LazyLock::new(|| std::thread::available_parallelism().map_or(1, usize::from));
+
+/// Callback that runs a fragment of another node's query on some shards of a source. Blocks.
+pub type RunFragment =
+    Arc<dyn Fn(Arc<dyn Source>, &Fragment, &ShardSet) -> Result<Vec<u8>, String> + Send + Sync>;
 
 /// Configuration of a cluster node.
 #[derive(Clone)]
@@ -48,6 +54,7 @@ pub struct Options {
     pub read_timeout: Duration,
     /// Maximum number of threads per read.
     pub read_threads: usize,
+    pub run_fragment: RunFragment,
     pub hints: hints::Options,
     /// Maximum bytes of rows fetched from peers that one query may hold in memory.
     pub fetch_bytes_max: u64,
@@ -102,6 +109,7 @@ impl Options {
             write_timeout: Duration::from_secs(10),
             read_timeout: Duration::from_secs(30),
             read_threads: CPUS.div_ceil(2).min(4),
+            run_fragment: Arc::new(|_, _, _| Err("it has no query engine".to_owned())),
             fetch_bytes_max: 1 << 30,
             repair: repair::Options::default(),
             bootstrap: bootstrap::Options::default(),

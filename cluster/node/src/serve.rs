@@ -10,8 +10,10 @@ use cluster_core::peer::{Event as Noticed, Kind, Refusal, Run};
 use cluster_core::placement::NodeId;
 use cluster_core::stop::{Reason, Stop};
 use cluster_core::view::View;
+use cluster_replication::read::{Asker, ClusterSource, FailureReason, FragmentRequest};
 use cluster_replication::write::{self, DescribeMessage, Received};
 use cluster_replication::{bootstrap, read, repair};
+use model::Account;
 use std::sync::{Arc, Weak};
 
 /// The reason why a peer's request was rejected.
@@ -145,6 +147,49 @@ impl Serving {
         if let Err(why) = kept {
             tracing::debug!(peer = %view.address_of(from), %why, "cannot store the metadata or exemplars from a peer");
         }
+    }
+
+    /// Opens the account for a fragment, through which it can be canceled. Returns `None` if the node is not ready.
+    pub fn query_account(&self) -> Option<Account> {
+        self.ready().map(|(_, data)| data.replica.ledger().account(model::Share::Queries))
+    }
+
+    /// Runs a fragment of a peer's query and passes the response chunks to `emit`. Blocks, also on other peers.
+    pub fn fragment(&self, body: &[u8], account: &Account, emit: read::Emit<'_>) {
+        let result = self.accept_fragment(body, account).and_then(|(source, request)| {
+            let result =
+                (self.shared.options.run_fragment)(Arc::new(source), &request.fragment, &request.shards);
+            Ok((request.shards, result.map_err(FailureReason::Failed)?))
+        });
+        if let Err(why) = &result {
+            tracing::debug!(%why, "a fragment is left to the node that sent it");
+        }
+        // The caller may have stopped waiting.
+        let _ = read::fragment::respond(result, emit);
+    }
+
+    /// Runs the first half of [`Serving::fragment`], and returns the source to read. The split lets the simulator wait
+    /// for peers without blocking.
+    ///
+    /// # Errors
+    /// Fails if the request is invalid, or if this node's view is not the sender's.
+    pub fn accept_fragment(
+        &self,
+        body: &[u8],
+        account: &Account,
+    ) -> Result<(ClusterSource<impl Asker + use<>>, FragmentRequest), FailureReason> {
+        let (view, _) = self.ready().filter(|(view, _)| view.has_data).ok_or(FailureReason::NotHeld)?;
+        let (request, timeout_ms) = read::fragment::accept(view, body, account)?;
+        let options = read::Options {
+            consistency: request.consistency,
+            // Only the sender decides to do without a shard, after it has tried itself.
+            partial: false,
+            timeout_ms,
+            fetch_bytes_max: self.shared.options.fetch_bytes_max,
+            threads: self.shared.options.read_threads,
+            oldest: request.oldest,
+        };
+        Ok((self.shared.source(options), request))
     }
 
     /// Serves a read, repair or bootstrap request and passes the response chunks to `emit`. Blocks.

@@ -52,7 +52,7 @@ impl Node {
         {
             return None;
         }
-        let (own, data) = (&self.shared.options, self.data());
+        let own = &self.shared.options;
         let cut_off = own.clock.cut_off(view.retention_ms());
         let options = read::Options {
             consistency: options.consistency.unwrap_or(view.namespace().read),
@@ -62,15 +62,16 @@ impl Node {
             threads: own.read_threads,
             oldest: cut_off.map_or(i64::MIN, |oldest| oldest.saturating_add(CLOCKS_DIFFER_MS)),
         };
-        let shared = self.shared.clone();
+        Some(self.shared.source(options))
+    }
+}
+
+impl Shared {
+    /// Returns a source that queries peers. The node's data must be open.
+    pub fn source(self: &Arc<Shared>, options: read::Options) -> ClusterSource<Shared> {
+        let (shared, data) = (self.clone(), self.open_data());
         let view = Arc::new(move || shared.known_view());
-        Some(ClusterSource::new(
-            view,
-            data.replica.clone(),
-            self.shared.clone(),
-            data.reading.clone(),
-            options,
-        ))
+        ClusterSource::new(view, data.replica.clone(), self.clone(), data.reading.clone(), options)
     }
 }
 

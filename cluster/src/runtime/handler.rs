@@ -1,7 +1,7 @@
 //! Passes peer requests from the transport to the node, and runs blocking requests on worker threads.
 
 use super::slots::{Slot, SlotPool};
-use crate::node::{Declined, Port, Respond};
+use crate::node::{Declined, Port, Respond, Serving};
 use crate::placement::NodeId;
 use crate::read;
 use crate::transport::{Emitter, Handler, Kind, Reply};
@@ -16,9 +16,14 @@ use tokio::time::timeout;
 /// Maximum number of concurrent requests of each kind, per CPU.
 const SLOTS_PER_CPU: [(Kind, usize); 3] = [(Kind::Read, 4), (Kind::Repair, 2), (Kind::Bootstrap, 2)];
 
+/// Maximum number of concurrent fragments, per CPU. They wait for the reads of peers, so sharing the slots of reads
+/// could deadlock.
+const FRAGMENTS_PER_CPU: usize = 4;
+
 pub(super) struct Calls {
     port: Port,
     slots: BTreeMap<Kind, Arc<SlotPool>>,
+    fragments: Arc<SlotPool>,
 }
 
 impl Calls {
@@ -27,7 +32,30 @@ impl Calls {
         Calls {
             port,
             slots: SLOTS_PER_CPU.map(|(kind, each)| (kind, Arc::new(SlotPool::new(each * cpus)))).into(),
+            fragments: Arc::new(SlotPool::new(FRAGMENTS_PER_CPU * cpus)),
         }
+    }
+
+    /// Runs a fragment. It sends nothing until it is done, so it is canceled as soon as its caller stops waiting.
+    fn fragment(&self, from: NodeId, body: Bytes, within: Duration, emitter: Emitter) {
+        let (port, slots) = (self.port.clone(), self.fragments.clone());
+        let Some(account) = port.serve().and_then(|serving| serving.query_account()) else {
+            return emitter.busy();
+        };
+        tokio::spawn(async move {
+            let Ok(slot) = timeout(within, slots.take(from)).await else { return emitter.busy() };
+            let (stopped, working) = (emitter.stopped(), account.clone());
+            let work = spawn_blocking(move || {
+                emit(&port, emitter, slot, |serving, send| {
+                    serving.fragment(&body, &working, send);
+                    Ok(())
+                })
+            });
+            tokio::select! { biased;
+                _ = work => {}
+                () = stopped => account.cancel(),
+            }
+        });
     }
 }
 
@@ -46,12 +74,17 @@ impl Handler for Calls {
     }
 
     fn stream(&self, from: NodeId, kind: Kind, body: Bytes, within: Duration, emitter: Emitter) {
+        if kind == Kind::Read && read::Question::is_fragment(&body) {
+            return self.fragment(from, body, within, emitter);
+        }
         let Some(slots) = self.slots.get(&kind).cloned() else { return emitter.busy() };
         let port = self.port.clone();
         tokio::spawn(async move {
             // Wait for a slot only as long as the caller waits for the response.
             match timeout(within, slots.take(from)).await {
-                Ok(slot) => drop(spawn_blocking(move || emit(&port, from, kind, &body, emitter, slot))),
+                Ok(slot) => drop(spawn_blocking(move || {
+                    emit(&port, emitter, slot, |serving, send| serving.stream(from, kind, &body, send))
+                })),
                 Err(_) => emitter.busy(),
             }
         });
@@ -67,14 +100,19 @@ fn respond(reply: Reply) -> Respond {
 }
 
 /// Streams the node's response. The slot is released to other requests while the send queue is full.
-fn emit(port: &Port, from: NodeId, kind: Kind, body: &[u8], emitter: Emitter, mut slot: Slot) {
+fn emit(
+    port: &Port,
+    emitter: Emitter,
+    mut slot: Slot,
+    serve: impl FnOnce(Serving, read::Emit<'_>) -> Result<(), Declined>,
+) {
     let Some(serving) = port.serve().filter(|_| !emitter.is_stopped()) else { return emitter.busy() };
     let mut send = |chunk: Vec<u8>| {
         let sent =
             if emitter.is_full() { slot.release_during(|| emitter.emit(chunk)) } else { emitter.emit(chunk) };
         sent.map_err(|_| read::Stop)
     };
-    match serving.stream(from, kind, body, &mut send) {
+    match serve(serving, &mut send) {
         Ok(()) => {}
         Err(Declined::Busy) => emitter.busy(),
         Err(Declined::Malformed(why)) => emitter.fail(why),

@@ -491,6 +491,13 @@ impl Emitter {
         self.chunks.is_closed()
     }
 
+    /// Returns a future that completes when the caller cancels, disconnects or times out. The response does not end
+    /// while the future exists.
+    pub fn stopped(&self) -> impl Future<Output = ()> + use<> {
+        let (chunks, deadline) = (self.chunks.clone(), self.deadline);
+        async move { timeout_at(deadline, chunks.closed()).await.unwrap_or(()) }
+    }
+
     fn answer(&self, status: Status, body: Bytes) -> ResponseFrame {
         let answer = ResponseFrame { status, id: 0, body };
         self.counters.sent(self.kind, answer.wire_bytes());

@@ -124,7 +124,7 @@ pub fn check(bytes: &[u8]) -> bool {
 }
 
 /// Creates a replica with matching series. Each series omits the row `lacks`, so that replicas differ.
-fn replica(lacks: i64) -> Arc<Engine> {
+pub fn replica(lacks: i64) -> Arc<Engine> {
     let mut options = Options::new("/data", || 7);
     options.identity = Some(Identity { cluster: super::CLUSTER, node: 1, disk: 1, shards: 2 });
     let clock = Arc::new(|| RANGE.max);

@@ -4,20 +4,73 @@
 //! They consume the series of a selector or rollup as a stream, without keeping each series' column. Each thread has
 //! its own states, which are merged at the end. The other aggregations need all values of a group at each step.
 
+use super::fragment::Accumulator;
+use super::fragment::wire::Row;
 use super::groups::{Groups, Histograms, State, state};
 use super::matching::LabelChoice;
-use super::order::is_ordered;
 use super::scan::Collector;
 use super::select::Pick;
+use super::top::Top;
 use super::{Column, Evaluator, Output, Series, Steps, fail, is_absent, ratio, strip_parens};
 use crate::ast::{Aggregate, AggregateOp, Kind};
 use crate::engine::{Error, Point};
 use crate::functions::labels::is_label_name;
 use crate::functions::math::quantile;
-use crate::functions::order::compare;
 use crate::functions::range::warn_quantiles;
 use crate::number;
 use std::collections::HashMap;
+
+/// An aggregation with the state `A` for each group and step.
+struct Fold<'a, A> {
+    evaluator: &'a Evaluator<'a>,
+    aggregate: &'a Aggregate,
+    choice: &'a LabelChoice<'a>,
+    steps: Steps,
+    groups: Groups<'a, A>,
+}
+
+impl<'a, A: State + 'a> Fold<'a, A> {
+    fn boxed(
+        evaluator: &'a Evaluator<'a>,
+        aggregate: &'a Aggregate,
+        choice: &'a LabelChoice<'a>,
+        steps: Steps,
+    ) -> Box<dyn Accumulator + 'a> {
+        let groups =
+            Groups::<A>::new(choice, !evaluator.options.delayed_name_removal, &evaluator.budget, steps.count);
+        Box::new(Fold { evaluator, aggregate, choice, steps, groups })
+    }
+}
+
+impl<A: State> Accumulator for Fold<'_, A> {
+    fn add(&mut self) -> Result<(), Error> {
+        if self.aggregate.op == AggregateOp::CountValues {
+            let mut counts = self.evaluator.count_values(self.aggregate, self.steps)?.into_iter();
+            return counts
+                .try_for_each(|one| self.groups.merge_row(Row::of_floats(&one.labels, one.column.floats)));
+        }
+        let threads = self.evaluator.fold(self.aggregate, self.choice, self.steps)?;
+        threads.into_iter().for_each(|groups| self.groups.merge(groups));
+        Ok(())
+    }
+
+    fn merge(&mut self, rows: Vec<Row>) -> Result<(), Error> {
+        rows.into_iter().try_for_each(|row| self.groups.merge_row(row))
+    }
+
+    fn names_a_series(&self) -> bool {
+        self.groups.has_incompatible()
+    }
+
+    fn into_rows(self: Box<Self>) -> Result<Vec<Row>, Error> {
+        Ok(self.groups.into_rows())
+    }
+
+    fn finish(self: Box<Self>) -> Result<Vec<Series>, Error> {
+        let (annotations, span) = (&self.evaluator.annotations, self.aggregate.expr.span);
+        Ok(self.groups.finish(|metric, notes| annotations.lock().note(span, metric, notes)))
+    }
+}
 
 impl Evaluator<'_> {
     /// Evaluates an aggregation at all steps.
@@ -39,34 +92,52 @@ impl Evaluator<'_> {
         steps: Steps,
     ) -> Result<Vec<Series>, Error> {
         use AggregateOp::*;
+        if let Some(vector) = self.in_fragments(aggregate, choice, steps)? {
+            return Ok(vector);
+        }
         match aggregate.op {
-            Sum => self.run::<state::Sum>(aggregate, choice, steps),
-            Avg => self.run::<state::Avg>(aggregate, choice, steps),
-            Count => self.run::<state::Count>(aggregate, choice, steps),
-            Group => self.run::<state::Group>(aggregate, choice, steps),
-            Min => self.run::<state::Min>(aggregate, choice, steps),
-            Max => self.run::<state::Max>(aggregate, choice, steps),
-            Stdvar => self.run::<state::Variance>(aggregate, choice, steps),
-            Stddev => {
-                let mut vector = self.run::<state::Variance>(aggregate, choice, steps)?;
-                let floats = vector.iter_mut().flat_map(|s| &mut s.column.floats);
-                floats.filter(|v| !is_absent(**v)).for_each(|v| *v = v.sqrt());
-                Ok(vector)
-            }
             CountValues => self.count_values(aggregate, steps),
             Quantile => self.quantile(aggregate, choice, steps),
-            Topk | Bottomk | Limitk => self.select_k(aggregate, choice, steps),
             LimitRatio => self.limit_ratio(aggregate, steps),
+            _ => {
+                let mut accumulator = self.accumulator(aggregate, choice, steps)?;
+                accumulator.add()?;
+                accumulator.finish()
+            }
         }
     }
 
-    /// Runs a streaming aggregation, folding one series at a time into the state `A`.
-    fn run<A: State>(
-        &self,
-        aggregate: &Aggregate,
-        choice: &LabelChoice,
+    /// Returns the empty state of an aggregation other than `quantile` and `limit_ratio`.
+    pub fn accumulator<'a>(
+        &'a self,
+        aggregate: &'a Aggregate,
+        choice: &'a LabelChoice<'a>,
         steps: Steps,
-    ) -> Result<Vec<Series>, Error> {
+    ) -> Result<Box<dyn Accumulator + 'a>, Error> {
+        use AggregateOp::*;
+        let new = match aggregate.op {
+            Sum => Fold::<state::Sum>::boxed,
+            Avg => Fold::<state::Avg>::boxed,
+            Count | CountValues => Fold::<state::Count>::boxed,
+            Group => Fold::<state::Group>::boxed,
+            Min => Fold::<state::Min>::boxed,
+            Max => Fold::<state::Max>::boxed,
+            Stddev => Fold::<state::Stddev>::boxed,
+            Stdvar => Fold::<state::Stdvar>::boxed,
+            Topk | Bottomk | Limitk => return Ok(Box::new(Top::new(self, aggregate, choice, steps)?)),
+            Quantile | LimitRatio => return fail("BUG: an aggregation without a running state"),
+        };
+        Ok(new(self, aggregate, choice, steps))
+    }
+
+    /// Evaluates the argument of a streaming aggregation, folding one series at a time into the state `A`. Returns the
+    /// groups of each thread.
+    fn fold<'a, A: State>(
+        &'a self,
+        aggregate: &Aggregate,
+        choice: &'a LabelChoice<'a>,
+        steps: Steps,
+    ) -> Result<Vec<Groups<'a, A>>, Error> {
         let groups =
             || Groups::<A>::new(choice, !self.options.delayed_name_removal, &self.budget, steps.count);
         let inner = strip_parens(&aggregate.expr);
@@ -102,21 +173,19 @@ impl Evaluator<'_> {
             }
             parts.push(groups);
         }
-        let mut all = parts.remove(0);
-        parts.into_iter().for_each(|part| all.merge(part));
-        if all.histograms_seen && A::HISTOGRAMS == Histograms::Ignored {
+        if A::HISTOGRAMS == Histograms::Ignored && parts.iter().any(|groups| groups.histograms_seen) {
             self.ignored_histograms(aggregate);
         }
-        Ok(all.finish(|metric, notes| self.annotations.lock().note(aggregate.expr.span, metric, notes)))
+        Ok(parts)
     }
 
-    fn ignored_histograms(&self, aggregate: &Aggregate) {
+    pub fn ignored_histograms(&self, aggregate: &Aggregate) {
         let text = format!("ignored histogram in {} aggregation", aggregate.op.name());
         self.annotations.lock().info(aggregate.expr.span, text);
     }
 
     /// Evaluates the aggregation's parameter at all steps.
-    fn parameter(&self, aggregate: &Aggregate, steps: Steps) -> Result<Vec<f64>, Error> {
+    pub fn parameter(&self, aggregate: &Aggregate, steps: Steps) -> Result<Vec<f64>, Error> {
         match &aggregate.param {
             Some(param) => self.eval_scalar(param, steps),
             None => fail("BUG: an aggregation without its parameter"),
@@ -124,7 +193,7 @@ impl Evaluator<'_> {
     }
 
     /// Returns the series indexes of each group, in order of first appearance.
-    fn members(&self, vector: &[Series], choice: &LabelChoice) -> Vec<Vec<usize>> {
+    pub fn members(&self, vector: &[Series], choice: &LabelChoice) -> Vec<Vec<usize>> {
         let mut index: HashMap<Vec<u8>, usize> = HashMap::new();
         let mut members: Vec<Vec<usize>> = Vec::new();
         let mut key = Vec::new();
@@ -177,83 +246,6 @@ impl Evaluator<'_> {
         }
         output.retain(|s| !s.column.is_empty());
         Ok(output)
-    }
-
-    /// Evaluates `topk`, `bottomk` or `limitk`. The selected series keep all their labels.
-    fn select_k(
-        &self,
-        aggregate: &Aggregate,
-        choice: &LabelChoice,
-        steps: Steps,
-    ) -> Result<Vec<Series>, Error> {
-        let parameter = self.parameter(aggregate, steps)?;
-        if parameter.iter().any(|k| k.is_nan()) {
-            return fail("Parameter value is NaN");
-        }
-        let max = i64::MAX as f64;
-        for k in &parameter {
-            if *k >= max {
-                return fail(format!("Scalar value {} overflows int64", number::general(*k)));
-            }
-            if *k <= -max {
-                return fail(format!("Scalar value {} underflows int64", number::general(*k)));
-            }
-        }
-        let mut vector = self.eval_vector(&aggregate.expr, steps)?;
-        let limit = aggregate.op == AggregateOp::Limitk;
-        if !limit {
-            // As in Prometheus, a step that selects no series does not report ignored histograms.
-            let mut histograms = vector.iter().flat_map(|s| &s.column.histograms);
-            if histograms.any(|(step, _)| parameter[*step as usize] >= 1.0) {
-                self.ignored_histograms(aggregate);
-            }
-            vector.iter_mut().for_each(|s| s.column.histograms.clear());
-        }
-        // Ties go to the earlier series: by labels, unless the argument defines an order.
-        if steps.count > 1 || !is_ordered(&aggregate.expr) {
-            vector.sort_by(|a, b| a.labels.cmp(&b.labels));
-        }
-        let descending = aggregate.op == AggregateOp::Topk;
-        let mut order: Vec<usize> = Vec::new();
-        let mut kept = vec![vec![false; steps.count]; vector.len()];
-        let groups = self.members(&vector, choice);
-        let mut sequence: Vec<usize> = Vec::new();
-        for members in &groups {
-            for (step, k) in parameter.iter().enumerate() {
-                self.check_canceled()?;
-                let k = if *k < 1.0 { 0 } else { *k as usize };
-                order.clear();
-                let there = members.iter().copied().filter(|i| vector[*i].column.has(step));
-                if limit {
-                    order.extend(there.take(k));
-                } else {
-                    order.extend(there);
-                    let rank = |a: &usize, b: &usize| {
-                        let value = |i: usize| vector[i].column.floats[step];
-                        compare(value(*a), value(*b), descending).then(a.cmp(b))
-                    };
-                    // Only the selected `k` series need sorting.
-                    if (1..order.len()).contains(&k) {
-                        order.select_nth_unstable_by(k - 1, rank);
-                    }
-                    order.truncate(k);
-                    order.sort_unstable_by(rank);
-                }
-                order.iter().for_each(|i| kept[*i][step] = true);
-                if steps.count == 1 {
-                    sequence.extend(&order);
-                }
-            }
-        }
-        for (series, kept) in vector.iter_mut().zip(&kept) {
-            series.column.retain(|step| kept[step]);
-        }
-        if steps.count == 1 {
-            let mut slots: Vec<Option<Series>> = vector.into_iter().map(Some).collect();
-            return Ok(sequence.into_iter().filter_map(|i| slots[i].take()).collect());
-        }
-        vector.retain(|s| !s.column.is_empty());
-        Ok(vector)
     }
 
     /// Evaluates `limit_ratio`: keeps a fraction of the series, chosen deterministically by a hash of their labels.

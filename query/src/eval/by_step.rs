@@ -29,6 +29,13 @@ impl ByStep {
         }
     }
 
+    /// Adds the counts of a fragment that ran on another node.
+    pub fn add(&self, counts: &[u64]) {
+        for (count, more) in self.counts.iter().zip(counts) {
+            count.fetch_add(*more, Relaxed);
+        }
+    }
+
     /// Returns the timestamp and sample count of each step.
     pub fn finish(self) -> Vec<(i64, u64)> {
         self.steps.iter().zip(self.counts.into_iter().map(AtomicU64::into_inner)).collect()

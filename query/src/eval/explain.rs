@@ -62,6 +62,28 @@ impl Evaluator<'_> {
         Ok(result)
     }
 
+    /// Runs `evaluate` and returns its cost instead of recording it. The trace stays usable after an error.
+    pub fn explained_apart<T>(
+        &self,
+        evaluate: impl FnOnce() -> Result<T, Error>,
+    ) -> Result<(T, PlanNode), Error> {
+        let Some(Trace(stack)) = &self.trace else { return Ok((evaluate()?, PlanNode::default())) };
+        let depth = stack.lock().len();
+        stack.lock().push(PlanNode::default());
+        let result = self.explained(Span::default(), |_| 0, evaluate);
+        let node = stack.lock().drain(depth..).next().and_then(|mut parent| parent.parts.pop());
+        Ok((result?, node.unwrap_or_default()))
+    }
+
+    /// Records `nodes` as children of the innermost subexpression, and adds up those that repeat for several pieces.
+    pub fn add_explained(&self, nodes: Vec<PlanNode>) {
+        if let Some(Trace(stack)) = &self.trace
+            && let Some(parent) = stack.lock().last_mut()
+        {
+            add_up(&mut parent.parts, nodes);
+        }
+    }
+
     /// Starts measuring a subexpression. Returns `None` if tracing is disabled.
     pub fn begin_part(&self) -> Option<TraceStart> {
         let Trace(parts) = self.trace.as_ref()?;
@@ -87,5 +109,21 @@ impl Evaluator<'_> {
                 parts: own.parts,
             });
         }
+    }
+}
+
+/// Adds each of `nodes` to the node in `totals` that has the same text, and likewise for their children.
+fn add_up(totals: &mut Vec<PlanNode>, nodes: Vec<PlanNode>) {
+    for PlanNode { text, time, series, samples, bytes, parts } in nodes {
+        let at = totals.iter().position(|total| total.text == text).unwrap_or_else(|| {
+            totals.push(PlanNode { text, ..PlanNode::default() });
+            totals.len() - 1
+        });
+        let total = &mut totals[at];
+        total.time += time;
+        total.series += series;
+        total.samples += samples;
+        total.bytes += bytes;
+        add_up(&mut total.parts, parts);
     }
 }

@@ -1,6 +1,7 @@
 //! Running state of aggregations: one group per set of grouping labels, with one slot per step.
 
 use super::budget::{Budget, Held};
+use super::fragment::wire::{HistogramStep, Row, malformed};
 use super::matching::LabelChoice;
 use super::scan::Collector;
 use super::{ABSENT, Column, Series, column, is_absent};
@@ -32,6 +33,10 @@ pub trait State: Copy + Send {
     /// Merges in the state accumulated by another thread.
     fn merge(&mut self, other: Self);
     fn finish(self) -> f64;
+    /// Appends the state to a [`Row`]. The first number is never [`ABSENT`].
+    fn write(self, numbers: &mut Vec<f64>);
+    /// Reads a state from the start of `numbers`, and returns it with the remaining numbers.
+    fn read(numbers: &[f64]) -> Option<(Self, &[f64])>;
 }
 
 struct Group<A> {
@@ -44,16 +49,21 @@ struct Group<A> {
 }
 
 /// The histograms of one group at one step.
-#[derive(Clone)]
 struct HistogramSlot {
     sum: HistogramSum,
     /// Metric name of the first histogram.
     first: Arc<str>,
     /// Metric name of the first histogram whose kind of buckets differs from those before it.
     incompatible: Option<Arc<str>>,
+    held: Held,
 }
 
 impl HistogramSlot {
+    fn new(sum: HistogramSum, first: Arc<str>, budget: &Arc<Budget>) -> Result<Box<HistogramSlot>, Error> {
+        let held = budget.hold_with(sum.size(), 8 * sum.size() + size_of::<HistogramSlot>())?;
+        Ok(Box::new(HistogramSlot { sum, first, incompatible: None, held }))
+    }
+
     fn add(&mut self, histogram: &FloatHistogram, metric: &Arc<str>) {
         if self.sum.add(histogram).is_err() {
             self.incompatible.get_or_insert_with(|| metric.clone());
@@ -101,39 +111,95 @@ impl<'a, A: State> Groups<'a, A> {
         }
     }
 
-    /// Merges in the groups accumulated by another thread.
+    /// Merges in the groups of later series.
     pub fn merge(&mut self, other: Self) {
-        self.histograms_seen |= other.histograms_seen;
-        for group in other.groups {
-            match self.index.get(group.labels.as_bytes()) {
-                Some(&at) => {
-                    let mine = &mut self.groups[at];
-                    for (a, b) in mine.slots.iter_mut().zip(group.slots) {
-                        match (a, b) {
-                            (Some(a), Some(b)) => a.merge(b),
-                            (a @ None, b) => *a = b,
-                            (Some(_), None) => {}
-                        }
-                    }
-                    mine.held.join(group.held);
-                    if mine.histograms.is_empty() {
-                        mine.histograms = group.histograms;
-                        continue;
-                    }
-                    for (a, b) in mine.histograms.iter_mut().zip(group.histograms) {
-                        match (a, b) {
-                            (Some(a), Some(b)) => a.merge(*b),
-                            (a @ None, b) => *a = b,
-                            (Some(_), None) => {}
-                        }
-                    }
-                }
-                None => {
-                    self.index.insert(group.labels.as_bytes().into(), self.groups.len());
-                    self.groups.push(group);
-                }
+        if self.groups.is_empty() {
+            (self.index, self.groups) = (other.index, other.groups);
+        } else {
+            other.groups.into_iter().for_each(|group| self.merge_group(group));
+        }
+    }
+
+    fn merge_group(&mut self, group: Group<A>) {
+        let Some(&at) = self.index.get(group.labels.as_bytes()) else {
+            self.index.insert(group.labels.as_bytes().into(), self.groups.len());
+            return self.groups.push(group);
+        };
+        let mine = &mut self.groups[at];
+        for (a, b) in mine.slots.iter_mut().zip(group.slots) {
+            match (a, b) {
+                (Some(a), Some(b)) => a.merge(b),
+                (a @ None, b) => *a = b,
+                (Some(_), None) => {}
             }
         }
+        if mine.histograms.is_empty() {
+            mine.histograms = group.histograms;
+            return;
+        }
+        for (a, b) in mine.histograms.iter_mut().zip(group.histograms) {
+            match (a, b) {
+                (Some(a), Some(b)) => a.merge(*b),
+                (a @ None, b) => *a = b,
+                (Some(_), None) => {}
+            }
+        }
+    }
+
+    /// Merges in a group from [`Groups::into_rows`].
+    pub fn merge_row(&mut self, row: Row) -> Result<(), Error> {
+        let mut group = Group::<A>::new(row.checked_labels()?, false, self.steps, self.budget)?;
+        let mut rest = &row.numbers[..];
+        for slot in &mut group.slots {
+            (*slot, rest) = match (rest.split_first(), A::read(rest)) {
+                (Some((first, rest)), _) if is_absent(*first) => (None, rest),
+                (_, Some((state, rest))) => (Some(state), rest),
+                (_, None) => return malformed(),
+            };
+        }
+        for HistogramStep { step, sum, first, incompatible } in row.histograms {
+            group.histograms.resize_with(self.steps, || None);
+            let (Some(slot), Some(sum)) =
+                (group.histograms.get_mut(step as usize), HistogramSum::decode(&sum))
+            else {
+                return malformed();
+            };
+            slot.insert(HistogramSlot::new(sum, first.into(), self.budget)?).incompatible =
+                incompatible.map(Arc::from);
+        }
+        self.merge_group(group);
+        Ok(())
+    }
+
+    /// Returns the state of each group.
+    pub fn into_rows(self) -> Vec<Row> {
+        let row = |group: Group<A>| {
+            let mut numbers =
+                Vec::with_capacity(group.slots.len() * size_of::<A>().div_ceil(size_of::<f64>()));
+            for slot in group.slots {
+                match slot {
+                    Some(state) => state.write(&mut numbers),
+                    None => numbers.push(ABSENT),
+                }
+            }
+            let histogram = |(step, slot): (u32, Option<Box<HistogramSlot>>)| {
+                let HistogramSlot { sum, first, incompatible, .. } = *slot?;
+                let incompatible = incompatible.map(|name| name.to_string());
+                Some(HistogramStep { step, sum: sum.encode(), first: first.to_string(), incompatible })
+            };
+            let histograms = (0..).zip(group.histograms).filter_map(histogram).collect();
+            Row { labels: group.labels.as_bytes().to_vec(), numbers, histograms }
+        };
+        self.groups.into_iter().map(row).collect()
+    }
+
+    /// Returns whether any group mixes histograms that cannot be added.
+    pub fn has_incompatible(&self) -> bool {
+        self.groups
+            .iter()
+            .flat_map(|group| &group.histograms)
+            .flatten()
+            .any(|slot| slot.incompatible.is_some())
     }
 
     /// Returns the result series. Calls `report` with a metric name and the warnings and infos from summing histograms.
@@ -156,6 +222,7 @@ impl<'a, A: State> Groups<'a, A> {
                 if !notes.is_empty() {
                     report(summed.incompatible.as_deref().unwrap_or(""), &notes);
                 }
+                column.held.join(summed.held);
             }
             Series { labels: group.labels, drop_name: group.drop_name, column }
         };
@@ -166,6 +233,12 @@ impl<'a, A: State> Groups<'a, A> {
 }
 
 impl<A: State> Group<A> {
+    fn new(labels: Labels, drop_name: bool, steps: usize, budget: &Arc<Budget>) -> Result<Group<A>, Error> {
+        let slots = steps * size_of::<Option<A>>().saturating_sub(size_of::<f64>());
+        let held = budget.hold_with(steps, slots + 2 * (size_of::<Group<A>>() + labels.as_bytes().len()))?;
+        Ok(Group { labels, drop_name, slots: vec![None; steps], histograms: Vec::new(), held })
+    }
+
     #[inline]
     fn add(&mut self, step: usize, value: f64) {
         match &mut self.slots[step] {
@@ -183,13 +256,12 @@ impl<A: State> Group<A> {
         steps: usize,
         budget: &Arc<Budget>,
     ) -> Result<(), Error> {
-        self.histograms.resize(steps, None);
+        self.histograms.resize_with(steps, || None);
         match &mut self.histograms[step] {
             Some(summed) => summed.add(histogram, metric),
             empty => {
                 let sum = HistogramSum::new(histogram, is_mean);
-                self.held.join(budget.hold_with(sum.size(), 8 * sum.size() + size_of::<HistogramSlot>())?);
-                *empty = Some(Box::new(HistogramSlot { sum, first: metric.clone(), incompatible: None }));
+                *empty = Some(HistogramSlot::new(sum, metric.clone(), budget)?);
             }
         }
         Ok(())
@@ -207,16 +279,8 @@ impl<A: State> Collector for Groups<'_, A> {
         let at = match self.index.get(&self.key[..]) {
             Some(at) => *at,
             None => {
-                let slots = self.steps * size_of::<Option<A>>().saturating_sub(size_of::<f64>());
-                let bytes = slots + 2 * (size_of::<Group<A>>() + self.key.len());
-                let held = self.budget.hold_with(self.steps, bytes)?;
-                self.groups.push(Group {
-                    labels: Labels::from_canonical(&self.key),
-                    drop_name: drop_name && !dropped,
-                    slots: vec![None; self.steps],
-                    histograms: Vec::new(),
-                    held,
-                });
+                let labels = Labels::from_canonical(&self.key);
+                self.groups.push(Group::new(labels, drop_name && !dropped, self.steps, self.budget)?);
                 self.index.insert(self.key.as_slice().into(), self.groups.len() - 1);
                 self.groups.len() - 1
             }
@@ -274,6 +338,15 @@ pub mod state {
         fn finish(self) -> f64 {
             self.0.total()
         }
+
+        fn write(self, numbers: &mut Vec<f64>) {
+            numbers.extend([self.0.sum, self.0.correction]);
+        }
+
+        fn read(numbers: &[f64]) -> Option<(Self, &[f64])> {
+            let (&[sum, correction], rest) = numbers.split_first_chunk()?;
+            Some((Sum(math::Sum { sum, correction }), rest))
+        }
     }
 
     /// `avg`
@@ -300,6 +373,14 @@ pub mod state {
         fn finish(self) -> f64 {
             self.0.mean()
         }
+
+        fn write(self, numbers: &mut Vec<f64>) {
+            numbers.extend(self.0.to_numbers());
+        }
+
+        fn read(numbers: &[f64]) -> Option<(Self, &[f64])> {
+            numbers.split_first_chunk().map(|(state, rest)| (Avg(math::Mean::from_numbers(*state)), rest))
+        }
     }
 
     /// `count`
@@ -324,6 +405,14 @@ pub mod state {
         fn finish(self) -> f64 {
             self.0
         }
+
+        fn write(self, numbers: &mut Vec<f64>) {
+            numbers.push(self.0);
+        }
+
+        fn read(numbers: &[f64]) -> Option<(Self, &[f64])> {
+            numbers.split_first().map(|(count, rest)| (Count(*count), rest))
+        }
     }
 
     /// `group`
@@ -343,6 +432,14 @@ pub mod state {
 
         fn finish(self) -> f64 {
             1.0
+        }
+
+        fn write(self, numbers: &mut Vec<f64>) {
+            numbers.push(1.0);
+        }
+
+        fn read(numbers: &[f64]) -> Option<(Self, &[f64])> {
+            numbers.split_first().map(|(_, rest)| (Group, rest))
         }
     }
 
@@ -373,18 +470,29 @@ pub mod state {
         fn finish(self) -> f64 {
             self.0
         }
+
+        fn write(self, numbers: &mut Vec<f64>) {
+            numbers.push(self.0);
+        }
+
+        fn read(numbers: &[f64]) -> Option<(Self, &[f64])> {
+            numbers.split_first().map(|(value, rest)| (Extreme(*value), rest))
+        }
     }
 
-    /// `stdvar`, by Welford's method.
+    /// `stddev` if `IS_ROOT`, and otherwise `stdvar`. Uses Welford's method.
     #[derive(Clone, Copy)]
-    pub struct Variance {
+    pub struct Variance<const IS_ROOT: bool> {
         count: f64,
         mean: f64,
         /// Sum of squared distances from the mean.
         squares: f64,
     }
 
-    impl State for Variance {
+    pub type Stddev = Variance<true>;
+    pub type Stdvar = Variance<false>;
+
+    impl<const IS_ROOT: bool> State for Variance<IS_ROOT> {
         const HISTOGRAMS: Histograms = Histograms::Ignored;
 
         fn first(value: f64) -> Self {
@@ -409,7 +517,17 @@ pub mod state {
         }
 
         fn finish(self) -> f64 {
-            self.squares / self.count
+            let variance = self.squares / self.count;
+            if IS_ROOT { variance.sqrt() } else { variance }
+        }
+
+        fn write(self, numbers: &mut Vec<f64>) {
+            numbers.extend([self.count, self.mean, self.squares]);
+        }
+
+        fn read(numbers: &[f64]) -> Option<(Self, &[f64])> {
+            let (&[count, mean, squares], rest) = numbers.split_first_chunk()?;
+            Some((Variance { count, mean, squares }, rest))
         }
     }
 }

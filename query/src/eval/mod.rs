@@ -5,7 +5,7 @@
 //! decoded samples of one series at a time ([`rollup`]). Aggregations that need only a running state consume each
 //! series as soon as it is computed ([`aggregate`]). Series are processed in parallel ([`Evaluator::in_parts`]), with
 //! a fixed order ([`scan`]) and a fixed assignment to threads, so that results depend on neither the source's order
-//! nor scheduling.
+//! nor scheduling. Wide aggregations are split by shard, and may run on other nodes ([`fragment`]).
 //!
 //! Step-invariant subtrees (`@`, literals) are evaluated once, and the value is copied to all steps.
 
@@ -18,6 +18,7 @@ mod call;
 pub mod column;
 mod detail;
 mod explain;
+pub mod fragment;
 mod groups;
 mod histograms;
 mod info;
@@ -32,6 +33,7 @@ mod select;
 mod subquery;
 #[cfg(test)]
 mod tests;
+mod top;
 
 pub use arguments::Arguments;
 pub use by_step::ByStep;
@@ -48,7 +50,7 @@ use crate::ast::{At, Duration, Expr, Kind, UnaryOp};
 use crate::engine::{Error, Options, Params};
 use budget::{Budget, Held};
 use model::histogram::FloatHistogram;
-use model::{Labels, Source};
+use model::{Labels, SeriesSet, Source};
 use parking_lot::Mutex;
 use std::ops::Range;
 use std::sync::Arc;
@@ -72,6 +74,8 @@ pub struct Evaluator<'a> {
     pub(crate) operands: Mutex<Vec<Held>>,
     pub(crate) annotations: Mutex<Annotations>,
     pub(crate) selected: Mutex<Vec<select::Selected>>,
+    /// The series that stand in for any selection while a piece of a [`fragment`] is evaluated.
+    pub(crate) piece: Mutex<Option<Arc<dyn SeriesSet>>>,
     /// Records the cost of each subexpression, if requested.
     pub(crate) trace: Option<Trace>,
     pub(crate) by_step: Option<ByStep>,

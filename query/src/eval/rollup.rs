@@ -4,7 +4,7 @@
 //! itself. See [`crate::functions::range`].
 
 use super::scan::{Collect, Collector};
-use super::select::estimated_samples;
+use super::select::{estimated_samples, has_metric_name};
 use super::{
     Arguments, Column, Detail, Evaluator, Samples, Series, Steps, column, fail, is_absent, output,
     strip_parens,
@@ -33,7 +33,7 @@ enum RangeVector<'e> {
 
 /// The windows of a range vector.
 #[derive(Clone, Copy)]
-struct Windows {
+pub struct Windows {
     /// The end time of each window.
     ends: Steps,
     width: i64,
@@ -92,11 +92,7 @@ impl<'a> Evaluator<'a> {
     /// Returns whether two series of this rollup may have equal labels once their names are dropped.
     pub fn names_may_collide(&self, rollup: &Rollup) -> bool {
         match rollup.source {
-            RangeVector::Matrix(matrix) => !matrix
-                .selector
-                .matchers
-                .iter()
-                .any(|m| m.name == model::labels::METRIC_NAME && m.op == model::MatchOp::Equal),
+            RangeVector::Matrix(matrix) => !has_metric_name(&matrix.selector.matchers),
             RangeVector::Subquery(_) => true,
         }
     }
@@ -114,6 +110,18 @@ impl<'a> Evaluator<'a> {
         }
     }
 
+    /// Returns the windows of a range selector.
+    pub fn windows(&self, matrix: &MatrixSelector, steps: Steps) -> Result<Windows, Error> {
+        let selector = &matrix.selector;
+        Ok(Windows {
+            ends: self.evaluation_times(selector.at, self.offset(&selector.offset)?, steps),
+            width: self.positive_millis(&matrix.range)?,
+            lookback: self.lookback,
+            extension: selector.extension,
+            steps,
+        })
+    }
+
     fn scan_matrix<S: Collector>(
         &self,
         rollup: &Rollup,
@@ -122,13 +130,7 @@ impl<'a> Evaluator<'a> {
         sink: impl Fn() -> S + Sync,
     ) -> Result<Vec<S>, Error> {
         let selector = &matrix.selector;
-        let windows = Windows {
-            ends: self.evaluation_times(selector.at, self.offset(&selector.offset)?, steps),
-            width: self.positive_millis(&matrix.range)?,
-            lookback: self.lookback,
-            extension: selector.extension,
-            steps,
-        };
+        let windows = self.windows(matrix, steps)?;
         let range = windows.samples();
         let detail = self.totals_only.detail(rollup.span);
         let set = self.select(&selector.matchers, range)?;
@@ -298,7 +300,7 @@ impl Rollup<'_> {
 
 impl Windows {
     /// Returns the time range that covers the samples of all windows.
-    fn samples(&self) -> TimeRange {
+    pub fn samples(&self) -> TimeRange {
         let (before, after) = match self.extension {
             Extension::None => (0, 0),
             Extension::Anchored => (self.lookback, 0),

@@ -8,7 +8,7 @@ use crate::ast::{Extension, Span, VectorSelector};
 use crate::engine::{Error, Point};
 use crate::functions::{Level, between};
 use model::histogram::{FloatHistogram, Incompatible, ResetHint};
-use model::{Matcher, Selection, SeriesSet, TimeRange};
+use model::{MatchOp, Matcher, Selection, SeriesSet, ShardSet, TimeRange};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -29,6 +29,9 @@ pub enum Pick {
     Start,
 }
 
+/// The configuration key of the series limit.
+pub const SERIES_KEY: &str = "limits.query_series_max";
+
 /// In-memory size of a float sample: a timestamp and a value.
 const SAMPLE_BYTES: usize = 16;
 
@@ -38,26 +41,56 @@ const LARGE_SERIES_BYTES: usize = 64 << 10;
 impl Evaluator<'_> {
     /// Returns the series that match `matchers` in `range`. The result is cached for the rest of the query.
     pub fn select(&self, matchers: &[Matcher], range: TimeRange) -> Result<Arc<dyn SeriesSet>, Error> {
+        let piece = self.piece.lock().clone();
+        piece.map_or_else(|| self.select_up_to(matchers, range, self.options.series_max), Ok)
+    }
+
+    /// Like [`Self::select`], with a lower series limit.
+    pub fn select_up_to(
+        &self,
+        matchers: &[Matcher],
+        range: TimeRange,
+        series_max: usize,
+    ) -> Result<Arc<dyn SeriesSet>, Error> {
         let mut selected = self.selected.lock();
         if let Some(known) = selected.iter().find(|s| s.range == range && s.matchers == matchers) {
-            return Ok(known.set.clone());
+            return within(known.set.clone(), series_max);
         }
-        let series_max = self.options.series_max;
-        let account = self.params.account.clone();
-        let selection = Selection { matchers: matchers.to_vec(), range, series_max, shards: None, account };
-        let set: Arc<dyn SeriesSet> = Arc::from(self.source.select(&selection)?);
-        if set.len() > series_max {
-            return Err(Error::Source(model::Error::Limit {
-                what: "series fetched by one selector",
-                key: "limits.query_series_max",
-                max: series_max as u64,
-                got: set.len() as u64,
-            }));
-        }
-        let mut annotations = self.annotations.lock();
-        set.warnings().iter().for_each(|warning| annotations.add_source_warning(warning));
+        let set = self.fetch(matchers, range, series_max, None)?;
         selected.push(Selected { matchers: matchers.to_vec(), range, set: set.clone() });
         Ok(set)
+    }
+
+    /// Selects series without caching them.
+    pub fn fetch(
+        &self,
+        matchers: &[Matcher],
+        range: TimeRange,
+        series_max: usize,
+        shards: Option<ShardSet>,
+    ) -> Result<Arc<dyn SeriesSet>, Error> {
+        let set = self.source.select(&self.selection(matchers, range, series_max, shards))?;
+        let set = within(set.into(), series_max)?;
+        let mut annotations = self.annotations.lock();
+        set.warnings().iter().for_each(|warning| annotations.add_source_warning(warning));
+        Ok(set)
+    }
+
+    /// Builds a selection in this query's account.
+    pub fn selection(
+        &self,
+        matchers: &[Matcher],
+        range: TimeRange,
+        series_max: usize,
+        shards: Option<ShardSet>,
+    ) -> Selection {
+        Selection {
+            matchers: matchers.to_vec(),
+            range,
+            series_max,
+            shards,
+            account: self.params.account.clone(),
+        }
     }
 
     /// Reads the samples of one series into `into`, updates the statistics, and charges them to the budget.
@@ -93,6 +126,27 @@ impl Evaluator<'_> {
         Ok(Collect::join(sinks))
     }
 
+    /// Returns the evaluation times of an instant selector, and the time range of its samples.
+    pub fn instant_times(
+        &self,
+        selector: &VectorSelector,
+        steps: Steps,
+    ) -> Result<(Steps, TimeRange), Error> {
+        let times = self.evaluation_times(selector.at, self.offset(&selector.offset)?, steps);
+        let after = match selector.extension {
+            Extension::None => 0,
+            Extension::Smoothed => self.lookback,
+            Extension::Anchored => {
+                return super::fail("anchored modifier can only be used with range selectors");
+            }
+        };
+        // The lower bound is inclusive: a sample just outside the lookback helps detect a reset in the next sample.
+        Ok((
+            times,
+            TimeRange::new(times.start.saturating_sub(self.lookback), times.end().saturating_add(after)),
+        ))
+    }
+
     /// Streams the series of an instant selector into one collector per thread.
     pub fn scan_instant<S: Collector>(
         &self,
@@ -102,20 +156,8 @@ impl Evaluator<'_> {
         steps: Steps,
         sink: impl Fn() -> S + Sync,
     ) -> Result<Vec<S>, Error> {
-        let evaluation_times = self.evaluation_times(selector.at, self.offset(&selector.offset)?, steps);
-        let smoothed = match selector.extension {
-            Extension::None => false,
-            Extension::Smoothed => true,
-            Extension::Anchored => {
-                return super::fail("anchored modifier can only be used with range selectors");
-            }
-        };
-        let after = if smoothed { self.lookback } else { 0 };
-        // The lower bound is inclusive: a sample just outside the lookback helps detect a reset in the next sample.
-        let range = TimeRange::new(
-            evaluation_times.start.saturating_sub(self.lookback),
-            evaluation_times.end().saturating_add(after),
-        );
+        let (evaluation_times, range) = self.instant_times(selector, steps)?;
+        let smoothed = selector.extension == Extension::Smoothed;
         let detail = self.totals_only.detail(span);
         let set = self.select(&selector.matchers, range)?;
         let work = set.len() as u64 * (4 + estimated_samples(range) + steps.count as u64 / 4);
@@ -135,6 +177,21 @@ impl Evaluator<'_> {
             Ok(())
         })
     }
+}
+
+/// Fails if `set` has more than `series_max` series.
+fn within(set: Arc<dyn SeriesSet>, series_max: usize) -> Result<Arc<dyn SeriesSet>, Error> {
+    let (what, max, got) = ("series fetched by one selector", series_max as u64, set.len() as u64);
+    if got > max {
+        Err(Error::Source(model::Error::Limit { what, key: SERIES_KEY, max, got }))
+    } else {
+        Ok(set)
+    }
+}
+
+/// Returns whether `matchers` select a single metric.
+pub fn has_metric_name(matchers: &[Matcher]) -> bool {
+    matchers.iter().any(|matcher| matcher.name == model::labels::METRIC_NAME && matcher.op == MatchOp::Equal)
 }
 
 /// Estimates the number of samples per series in `range`. Used only to choose the number of threads.

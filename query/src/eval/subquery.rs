@@ -5,14 +5,22 @@ use crate::ast::Subquery;
 use crate::engine::Error;
 
 impl Evaluator<'_> {
-    /// Evaluates the inner expression at every multiple of the subquery's step in `(ends.start - width, ends.end()]`.
-    /// Returns the inner steps and the resulting series.
+    /// Evaluates the inner expression. Returns the inner steps and the resulting series.
     pub fn subquery(
         &self,
         subquery: &Subquery,
         ends: Steps,
         width: i64,
     ) -> Result<(Steps, Vec<Series>), Error> {
+        let inner = self.subquery_steps(subquery, ends, width)?;
+        if inner.count == 0 {
+            return Ok((inner, Vec::new()));
+        }
+        Ok((inner, self.eval_vector(&subquery.expr, inner)?))
+    }
+
+    /// Returns the multiples of the subquery's step in `(ends.start - width, ends.end()]`.
+    pub fn subquery_steps(&self, subquery: &Subquery, ends: Steps, width: i64) -> Result<Steps, Error> {
         let step = match &subquery.step {
             Some(step) => self.positive_millis(step)?,
             None => self.options.subquery_step_ms.max(1),
@@ -29,10 +37,6 @@ impl Evaluator<'_> {
                 got: count,
             }));
         }
-        let inner = Steps { start, step, count: count as usize };
-        if count == 0 {
-            return Ok((inner, Vec::new()));
-        }
-        Ok((inner, self.eval_vector(&subquery.expr, inner)?))
+        Ok(Steps { start, step, count: count as usize })
     }
 }

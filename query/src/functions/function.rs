@@ -23,6 +23,8 @@ pub struct Function {
     /// Whether the result keeps the metric name. If not, the evaluator drops it.
     pub(crate) keeps_name: bool,
     pub(crate) order: Order,
+    /// Whether each result series depends on one input series only, and keeps its labels apart from the metadata.
+    pub(crate) is_per_series: bool,
     /// Whether the function expects counters. If so, a metric name without a counter suffix yields an info.
     pub(crate) wants_counter: bool,
     /// The histogram detail that the function needs from its arguments.
@@ -99,6 +101,7 @@ impl Function {
             varies: false,
             keeps_name: false,
             order: Order::Lost,
+            is_per_series: matches!(run, Run::Value(_) | Run::Histogram(_) | Run::Range(_)),
             wants_counter: false,
             asks: DetailNeeded::For(Detail::Whole),
             extensions: &[],
@@ -171,6 +174,11 @@ impl Function {
     /// See [`Order::Kept`].
     pub(super) const fn keeps_order(self) -> Function {
         Function { order: Order::Kept, ..self }
+    }
+
+    /// See [`Function::is_per_series`]. Such a function also keeps the order.
+    pub(super) const fn per_series(self) -> Function {
+        Function { is_per_series: true, ..self.keeps_order() }
     }
 
     /// See [`Order::Given`]. Sorted series keep their names.

@@ -2,7 +2,10 @@
 
 use super::math::Sum;
 use crate::annotations::{Merging, Note, Notes};
-use model::histogram::{Amount, Combined, FloatHistogram, Incompatible, ResetHint};
+use model::Histogram;
+use model::histogram::{
+    Amount, Combined, Counts, EXPONENTIAL_SCHEMAS, FloatHistogram, Incompatible, ResetHint,
+};
 use std::ops::AddAssign;
 
 /// Scale factor for the terms of a mean, so that their sum cannot overflow. A power of two preserves the mantissa.
@@ -16,6 +19,29 @@ pub struct HistogramSum {
     count: Option<f64>,
     noticed: Result<Combined, Incompatible>,
     hints: Hints,
+}
+
+/// A [`HistogramSum`] as it is sent between nodes.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct EncodedSum {
+    /// The uncompensated sums, as an encoded [`Histogram`].
+    #[prost(bytes = "vec", tag = "1")]
+    sums: Vec<u8>,
+    /// Their rounding errors, in the same form.
+    #[prost(bytes = "vec", tag = "2")]
+    corrections: Vec<u8>,
+    #[prost(double, optional, tag = "3")]
+    count: Option<f64>,
+    #[prost(bool, tag = "4")]
+    is_incompatible: bool,
+    #[prost(bool, tag = "5")]
+    bounds_differ: bool,
+    #[prost(bool, tag = "6")]
+    resets_conflict: bool,
+    #[prost(bool, tag = "7")]
+    has_reset: bool,
+    #[prost(bool, tag = "8")]
+    has_no_reset: bool,
 }
 
 /// The counter reset hints seen so far. Gauge hints are ignored.
@@ -62,6 +88,38 @@ impl HistogramSum {
         result
     }
 
+    pub fn encode(&self) -> EncodedSum {
+        let encode = |part: fn(&Sum) -> f64| {
+            let mut bytes = Vec::new();
+            self.total.map(part).to_sample().encode(&mut bytes);
+            bytes
+        };
+        let Combined { bounds_differ, resets_conflict } = self.noticed.unwrap_or_default();
+        EncodedSum {
+            sums: encode(|sum| sum.sum),
+            corrections: encode(|sum| sum.correction),
+            count: self.count,
+            is_incompatible: self.noticed.is_err(),
+            bounds_differ,
+            resets_conflict,
+            has_reset: self.hints.reset,
+            has_no_reset: self.hints.no_reset,
+        }
+    }
+
+    /// Returns `None` if the histograms are malformed.
+    pub fn decode(encoded: &EncodedSum) -> Option<HistogramSum> {
+        let EncodedSum { count, is_incompatible, bounds_differ, resets_conflict, .. } = *encoded;
+        let mut total = decode_computed(&encoded.sums)?.map(|&sum| Sum { sum, correction: 0.0 });
+        let corrections =
+            decode_computed(&encoded.corrections)?.map(|&correction| Sum { sum: 0.0, correction });
+        total.merge(&corrections).ok()?;
+        let noticed =
+            if is_incompatible { Err(Incompatible) } else { Ok(Combined { bounds_differ, resets_conflict }) };
+        let hints = Hints { reset: encoded.has_reset, no_reset: encoded.has_no_reset };
+        Some(HistogramSum { total, count, noticed, hints })
+    }
+
     /// Returns the memory usage, measured in float samples.
     pub fn size(&self) -> usize {
         self.total.size()
@@ -86,6 +144,17 @@ impl HistogramSum {
             None => sum.total(),
         }))
     }
+}
+
+/// Decodes a histogram whose layout must be valid. Its counts result from arithmetic, and may be anything.
+fn decode_computed(bytes: &[u8]) -> Option<FloatHistogram> {
+    let (sample, []) = Histogram::decode(bytes)? else { return None };
+    let Counts::Float { positive, negative, .. } = &sample.counts else { return None };
+    let (positive, negative) = (vec![0.0; positive.len()], vec![0.0; negative.len()]);
+    let empty =
+        Histogram { counts: Counts::Float { count: 0.0, zero: 0.0, positive, negative }, ..sample.clone() };
+    (empty.validate().is_ok() && sample.schema <= *EXPONENTIAL_SCHEMAS.end())
+        .then(|| FloatHistogram::from(&sample))
 }
 
 impl Amount for Sum {

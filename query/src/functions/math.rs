@@ -88,6 +88,15 @@ impl Mean {
         *self = Mean { state, count, incremental: true };
     }
 
+    /// Returns the state as numbers. A negative count marks an incremental mean.
+    pub fn to_numbers(self) -> [f64; 3] {
+        [if self.incremental { -self.count } else { self.count }, self.state.sum, self.state.correction]
+    }
+
+    pub fn from_numbers([count, sum, correction]: [f64; 3]) -> Mean {
+        Mean { state: Sum { sum, correction }, count: count.abs(), incremental: count < 0.0 }
+    }
+
     fn make_incremental(&mut self, count: f64) {
         if !self.incremental {
             self.incremental = true;

@@ -19,7 +19,7 @@ mod vector;
 
 pub use function::{Argument, Function};
 pub(crate) use function::{Order, Run};
-pub use histogram_sum::HistogramSum;
+pub use histogram_sum::{EncodedSum, HistogramSum};
 pub use level::{Level, between};
 pub use table::{FUNCTIONS, find};
 

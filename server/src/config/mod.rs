@@ -321,7 +321,8 @@ settings! {
         query_queue_timeout: Duration = "10s",
         /// Maximum number of samples that one query holds in memory.
         query_samples_max: u64 = "50000000",
-        /// Maximum number of series that one selector may match.
+        /// Maximum number of series that one selector may match. From the default upwards, most aggregations may
+        /// match this many in each shard.
         query_series_max: u64 = "500000",
         /// Maximum memory for the data that one query fetches from other nodes.
         query_fetch_bytes_max: Bytes = "256MiB",

@@ -4,6 +4,7 @@ use super::Engine;
 use super::lru;
 use crate::head::{Head, Snapshot, Table};
 use crate::{block, merge, postings};
+use model::fragment::Division;
 use model::{
     Account, Digest, Error, Exemplar, LabelQuery, Labels, Limited, Matcher, Metadata, Reservation, Samples,
     Selection, SeriesId, SeriesSet, ShardSet, Source, TimeRange, Timestamp,
@@ -375,6 +376,10 @@ impl Source for Engine {
         let visible = TimeRange { min: Timestamp(self.retention.cut_off()), max: Timestamp::MAX };
         let (places, decoded) = Default::default();
         Ok(Box::new(Set { series, visible, warnings, places, account, _memory, decoded }))
+    }
+
+    fn divide(&self, selection: &Selection) -> Option<Division> {
+        Some(Division::local(self, self.options.shards, selection))
     }
 
     fn series(&self, query: &LabelQuery) -> Result<Limited<Labels>, Error> {

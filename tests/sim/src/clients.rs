@@ -9,6 +9,7 @@ use super::network::Machine;
 use super::operator::Order;
 use super::swarm::Work;
 use super::values::{Row, VERSIONS, Values};
+use crate::checks::queries::Query;
 use crate::random::Random;
 use cluster_core::quorum::Consistency;
 use cluster_core::view::NamespacePatch;
@@ -48,6 +49,8 @@ pub enum ClientRequest {
         /// Read consistency, or `None` for the namespace's default.
         consistency: Option<Consistency>,
     },
+    /// Evaluates an aggregation in fragments.
+    Query(Query),
     /// Deletes the stored samples of matching series.
     Delete {
         /// Selector number for [`Values::matchers`].
@@ -266,6 +269,9 @@ impl Clients {
             _ => None,
         };
         let which = self.rng.below(4);
+        if self.work.queries > 0 && self.rng.percent(self.work.queries) {
+            return ClientRequest::Query(Query::random(&mut self.rng, which, range.1.min(now)));
+        }
         if self.rng.percent(self.work.lookups) {
             let what = match self.rng.below(3) {
                 0 => LookupKind::Series,

@@ -76,6 +76,8 @@ pub struct Report {
     pub faults: u64,
     /// Number of blocks copied from peers as files.
     pub imported: u64,
+    /// Number of results of fragments that went into an answer.
+    pub delegated: u64,
     /// Number of nodes removed by departures.
     pub removed: u64,
     pub operated: operator::Operated,
@@ -100,6 +102,7 @@ pub fn run(seed: u64, with_text: bool) -> Report {
         answered,
         faults,
         imported: env.imported,
+        delegated: env.delegated,
         removed,
         operated: env.operated,
         epochs: env.newest.map_or(0, |(_, view)| view.epoch()),

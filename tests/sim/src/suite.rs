@@ -29,6 +29,8 @@ pub struct Tally {
     pub events: u64,
     /// Number of runs that copied blocks from peers, and number of blocks copied.
     pub imported: (u64, u64),
+    /// Number of results of fragments that went into an answer.
+    pub delegated: u64,
     pub simulated_ms: u64,
     /// Elapsed wall clock time.
     pub real_ms: u64,
@@ -49,6 +51,7 @@ impl Tally {
         self.events += report.events;
         self.imported.0 += u64::from(report.imported > 0);
         self.imported.1 += report.imported;
+        self.delegated += report.delegated;
         self.simulated_ms += report.simulated_ms;
         if report.violation.is_some() {
             self.failures.push(report);
@@ -58,7 +61,7 @@ impl Tally {
 
 impl fmt::Display for Tally {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Tally { seeds, events, faults, removed, epochs, acknowledged, .. } = self;
+        let Tally { seeds, events, faults, removed, epochs, acknowledged, delegated, .. } = self;
         let (importing, imported) = self.imported;
         let Operated { granted, heals, lost_under_way, replaced_again, stale, repeated } = self.operated;
         let ((answered, not), failed) = (self.answered, self.failures.len());
@@ -70,8 +73,8 @@ impl fmt::Display for Tally {
              changes of the placement, {imported} blocks copied in {importing} of them, {granted} operator requests \
              accepted ({heals} heal an absent node, {lost_under_way} declare a leaving node lost, {replaced_again} \
              replace an incoming node), {stale} refused for their epoch, {repeated} asked again, {acknowledged} rows \
-             acknowledged, {answered} requests answered, {not} tries failed; {hours:.1} simulated hours, {times} \
-             times as fast as real ones"
+             acknowledged, {answered} requests answered, {not} tries failed, {delegated} fragments delegated; \
+             {hours:.1} simulated hours, {times} times as fast as real ones"
         )
     }
 }

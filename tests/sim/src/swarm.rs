@@ -177,6 +177,8 @@ pub struct Work {
     pub histograms: u64,
     /// Percentage of reader requests that look up series or labels.
     pub lookups: u64,
+    /// Percentage of reader requests that are aggregations.
+    pub queries: u64,
     /// Percentage of sample reads that accept a partial response.
     pub partial: u64,
 }
@@ -350,6 +352,7 @@ impl Swarm {
                 deletions: if mix(seed ^ mix(12)).is_multiple_of(4) { 3 } else { 0 },
                 histograms: *rng.pick(&[0, 0, 10, 50]),
                 lookups: *rng.pick(&[0, 20, 50]),
+                queries: if mix(seed ^ mix(40)).is_multiple_of(4) { 40 } else { 0 },
                 partial: *rng.pick(&[0, 10, 40]),
             },
         }

@@ -30,7 +30,7 @@ fn nothing_acknowledged_is_lost_whatever_fails_and_everything_heals() {
     );
     println!("{tally}");
     // Guard against a vacuous pass: the seeds must do real work and hit real faults.
-    let work = tally.acknowledged > 100 * seeds && tally.answered.0 > 50 * seeds;
+    let work = tally.acknowledged > 100 * seeds && tally.answered.0 > 50 * seeds && tally.delegated > seeds;
     let trouble = tally.faults > seeds && tally.removed > seeds / 4 && tally.epochs > 4 * seeds;
     let copied = tally.imported.0 > seeds / 8;
     let Operated { granted, heals, lost_under_way, replaced_again, stale, repeated } = tally.operated;

@@ -75,6 +75,10 @@ pub struct Env {
     pub has_lost_disk: Vec<bool>,
     /// Number of blocks copied from peers as files.
     pub imported: u64,
+    /// The rows that the owner of each fragment read, by the ticket in its result.
+    pub fragments: Vec<crate::checks::queries::Rows>,
+    /// Number of results of fragments that went into an answer.
+    pub delegated: u64,
     /// The node stored on each machine's disk.
     pub tenants: Vec<Option<NodeId>>,
     /// Nodes that lost their disk, with the rows that were on it.
@@ -292,6 +296,8 @@ impl World {
             served: BTreeSet::new(),
             has_lost_disk: vec![false; swarm.nodes],
             imported: 0,
+            fragments: Vec::new(),
+            delegated: 0,
             tenants: vec![None; swarm.nodes],
             lost: BTreeMap::new(),
             newest: None,

@@ -192,6 +192,7 @@ impl Coordinator {
     /// Creates a coordinator that prefers the local replica, then ranks replicas by health, distance and load.
     pub fn new(view: &View, shards: &ShardSet, plan: Plan) -> Coordinator {
         let zone = view.nodes.get(&view.me).map(|peer| &peer.zone);
+        let (overlap, first) = (overlap(view, shards), shards.iter().next().unwrap_or(Shard(0)));
         let reading = |shard: Shard| {
             let (may, need) = readers(view.placement.replicas(shard), plan.consistency);
             let need = if planted(Mistake::ReadOne) { 1 } else { need };
@@ -200,7 +201,11 @@ impl Coordinator {
                 let health = peer.map_or(Health::Down, |peer| peer.health);
                 let near = peer.zip(zone).map_or(0, |(peer, zone)| peer.zone.common_depth(zone));
                 let load = plan.load.get(node).copied().unwrap_or(0);
-                (*node != view.me, health, Reverse(near), load, spread(shard, *node), *node)
+                let tie = match overlap.get(node) {
+                    Some(count) => (Reverse(*count), spread(first, *node)),
+                    None => (Reverse(0), spread(shard, *node)),
+                };
+                (*node != view.me, health, Reverse(near), load, tie, *node)
             };
             let mut candidates = may;
             candidates.sort_by_key(rank);
@@ -506,6 +511,18 @@ impl Reading {
 /// Returns the node's address, such as `127.0.0.1:7421`, or its id if it has no address.
 fn name(node: NodeId, address: &str) -> String {
     if address.is_empty() { format!("node {node}") } else { address.to_owned() }
+}
+
+/// Counts how many of `shards` each node holds, if they are a proper subset that this node holds entirely, as in a
+/// fragment. Peers then send only digests, so asking few of them is cheaper than spreading the load.
+fn overlap(view: &View, shards: &ShardSet) -> BTreeMap<NodeId, usize> {
+    let mut counts = BTreeMap::new();
+    if shards.len() < view.shards() as usize {
+        let known = shards.iter().filter(|shard| u32::from(shard.0) < view.shards());
+        let nodes = known.flat_map(|shard| view.placement.replicas(shard)).map(|replica| replica.node);
+        nodes.for_each(|node| *counts.entry(node).or_default() += 1);
+    }
+    if counts.get(&view.me) == Some(&shards.len()) { counts } else { BTreeMap::new() }
 }
 
 /// Hashes a shard and a node into a tie-breaker, so that equally ranked replicas share the load.

@@ -16,6 +16,7 @@
 //!
 //! [`Coordinator`] counts responses without looking at their content. [`Select`] and [`Lookup`] handle the content.
 //! [`ClientRead`] retries them when the placement changes. [`ClusterSource`] performs the effects on the query's thread.
+//! A wide aggregation is split into [`fragment`]s, and the owner of each runs such a read for its own shards.
 //!
 //! Invariants:
 //!
@@ -29,6 +30,7 @@ mod attempts;
 mod coordinator;
 mod digests;
 mod executor;
+pub mod fragment;
 mod hedge_delay;
 mod lookup;
 mod own;
@@ -56,4 +58,4 @@ pub use serve::{Emit, Stop, serve};
 pub use set::Set;
 pub use source::{Asker, ClusterSource};
 pub use summary::{Piece, Summaries};
-pub use wire::{Body, Group, LookupKind, Question};
+pub use wire::{Body, FragmentRequest, Group, LookupKind, Question};

@@ -57,6 +57,12 @@ impl Default for Shared {
     }
 }
 
+impl Shared {
+    pub(super) fn hedge_after_ms(&self) -> u64 {
+        self.0.lock().hedge_delay.hedge_after_ms()
+    }
+}
+
 /// The state machine for one attempt at one selector or lookup.
 pub trait Reader {
     /// Handles an event and returns the effects to perform.

@@ -34,16 +34,12 @@ pub fn serve(
     now_ms: &(dyn Fn() -> u64 + Sync),
     emit: Emit<'_>,
 ) -> Result<(), Stop> {
-    let request = match Question::decode_within(request, account) {
-        Ok(Ok(request)) => request,
-        Err(error) => return emit(Chunk::Refused(FailureReason::Failed(error.to_string())).encode()),
-        Ok(Err(error)) => return emit(Chunk::Refused(FailureReason::Malformed(error.to_string())).encode()),
+    let request = match Question::decode_for(request, account) {
+        Ok(request) => request,
+        Err(why) => return emit(Chunk::Refused(why).encode()),
     };
-    let epoch = view.epoch();
     let is_placed = !matches!(request.body, Body::Metadata { .. } | Body::Exemplars { .. });
-    if is_placed && request.epoch != epoch && !planted(Mistake::ReadAnyEpoch) {
-        let why =
-            if request.epoch < epoch { FailureReason::Stale(epoch) } else { FailureReason::Behind(epoch) };
+    if is_placed && let Err(why) = check_epoch(view, request.epoch) {
         return emit(Chunk::Refused(why).encode());
     }
     let deadline = now_ms().saturating_add(request.timeout_ms);
@@ -58,6 +54,15 @@ pub fn serve(
         Err(End::Error(error)) => {
             (answer.emit)(Chunk::Refused(FailureReason::Failed(error.to_string())).encode())
         }
+    }
+}
+
+/// Fails unless a request was sent under this node's placement.
+pub(super) fn check_epoch(view: &View, asked: u64) -> Result<(), FailureReason> {
+    match view.epoch() {
+        epoch if asked == epoch || planted(Mistake::ReadAnyEpoch) => Ok(()),
+        epoch if asked < epoch => Err(FailureReason::Stale(epoch)),
+        epoch => Err(FailureReason::Behind(epoch)),
     }
 }
 
@@ -200,6 +205,8 @@ impl Answer<'_> {
                 }
                 self.end(false, Vec::new(), found.len() as u64)
             }
+            Body::Fragment(_) => self
+                .send(&Chunk::Refused(FailureReason::Failed("one replica cannot run a fragment".to_owned()))),
         }
     }
 

@@ -4,21 +4,26 @@
 //! then read on a separate thread, while the calling thread processes responses as they arrive.
 
 use super::coordinator::FailureReason;
-use super::executor::{Executor, Inbox, Mailbox, block_on, queue};
+use super::executor::{Executor, Inbox, Mailbox, Post, block_on, queue};
+use super::fragment::{self, Delegation};
 use super::lookup::Lookup;
 use super::request::{Begin, ClientRead, Effect, Event, Options, Reader, Shared, Token};
 use super::select::Select;
+use super::serve::Stop;
 use super::set::Set;
-use super::wire::{Body, Chunk, LookupKind, Question};
+use super::wire::{Body, Chunk, FragmentRequest, LookupKind, Question};
 use cluster_core::machine::{Machine, Now};
 use cluster_core::placement::NodeId;
 use cluster_core::view::{Health, View};
+use model::fragment::{Division, EachPart, Fragment, Part, Reply};
 use model::{
     Error, Exemplar, LabelQuery, Labels, Limited, Matcher, Metadata, Replica, Selection, SeriesSet, ShardSet,
     Source, TimeRange, Timestamp,
 };
+use parking_lot::Mutex;
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -45,6 +50,9 @@ pub struct ClusterSource<A> {
 
 /// Timeout for metadata and exemplar requests, which are broadcast to all other nodes.
 const OTHERS_WAIT_MS: u64 = 2000;
+
+/// Interval at which a query that waits for fragments checks whether it was canceled.
+const CANCEL_CHECK_MS: u64 = 100;
 
 impl<A: Asker> ClusterSource<A> {
     /// Creates a source on the node that owns `replica`.
@@ -95,6 +103,66 @@ impl<A: Asker> ClusterSource<A> {
             vec![Lookup::new(view.clone(), what.clone(), query.clone(), plan.clone(), bounds.clone())]
         });
         self.run(executor, begin).await.pop().expect("BUG: a lookup has no reader")
+    }
+
+    /// Implements [`Source::delegate`].
+    ///
+    /// # Errors
+    /// Fails if the fragment's account does.
+    pub async fn delegate_on(
+        &self,
+        mut executor: impl Executor,
+        fragment: &Fragment,
+        parts: &[Part],
+        mut each: impl FnMut(usize, Option<Reply>) -> ControlFlow<()>,
+    ) -> Result<(), Error> {
+        let view = (self.view)();
+        let Options { consistency, timeout_ms, fetch_bytes_max, oldest, .. } = self.options;
+        // Results arrive while this thread evaluates its own part, so they are counted as they are queued. Each is
+        // copied once more.
+        let (post, memory) = (executor.sender(), Mutex::new(fragment.account.charge(0)));
+        let post: Post = Arc::new(move |event| {
+            if let Event::Chunk(_, bytes) = &event {
+                memory.lock().grow(2 * bytes.len() as u64).map_err(|_| Stop)?;
+            }
+            post(event)
+        });
+        let mailbox = Mailbox::new(post, fetch_bytes_max);
+        let is_asked = |part: &Part| NodeId(part.owner) != view.me && view.answers(NodeId(part.owner));
+        let ask = |(number, part): (u32, &Part)| {
+            let request = FragmentRequest {
+                fragment: fragment.clone(),
+                shards: part.shards.clone(),
+                consistency,
+                oldest,
+            };
+            let request =
+                Question { epoch: view.epoch(), timeout_ms, body: Body::Fragment(request) }.encode();
+            let inbox = mailbox.inbox(Token { number, ..Token::default() });
+            (number as usize, self.asker.ask(NodeId(part.owner), request, timeout_ms, inbox))
+        };
+        let mut asked: BTreeMap<_, _> =
+            (0..).zip(parts).filter(|(_, part)| is_asked(part)).map(ask).collect();
+        let mut delegation =
+            Delegation::new(parts, is_asked, self.asker.now_ms(), self.shared.hedge_after_ms(), timeout_ms);
+        loop {
+            std::iter::from_fn(|| executor.try_receive()).for_each(|event| delegation.step(event));
+            fragment.account.check()?;
+            let now_ms = self.asker.now_ms();
+            if let Some((index, result)) = delegation.next(now_ms) {
+                executor.cancel(asked.remove(&index).into_iter().collect());
+                let reply =
+                    result.map(|bytes| Reply { owner: view.address_of(NodeId(parts[index].owner)), bytes });
+                if each(index, reply).is_break() {
+                    return Ok(());
+                }
+                continue;
+            }
+            let Some(wake_at_ms) = delegation.wake_at_ms() else { return Ok(()) };
+            if let Some(event) = executor.receive(CANCEL_CHECK_MS.min(wake_at_ms - now_ms)).await {
+                delegation.step(event);
+            }
+        }
     }
 
     /// Performs a read's effects until it finishes, and returns the selects or lookups of its last attempt.
@@ -209,6 +277,17 @@ impl<A: Asker> Source for ClusterSource<A> {
     fn select_all(&self, selections: &[Selection]) -> Result<Vec<Box<dyn SeriesSet>>, Error> {
         let sets = self.selects(selections)?;
         Ok(sets.into_iter().map(|set| Box::new(set) as Box<dyn SeriesSet>).collect())
+    }
+
+    fn divide(&self, selection: &Selection) -> Option<Division> {
+        let selection = Selection { range: self.kept(selection.range, None).0, ..selection.clone() };
+        let is_kept = selection.range.min <= selection.range.max;
+        is_kept
+            .then(|| fragment::divide(&(self.view)(), &*self.replica, &selection, self.options.consistency))
+    }
+
+    fn delegate(&self, fragment: &Fragment, parts: &[Part], each: EachPart<'_>) -> Result<(), Error> {
+        block_on(async |executor| self.delegate_on(executor, fragment, parts, each).await)
     }
 
     fn series(&self, query: &LabelQuery) -> Result<Limited<Labels>, Error> {

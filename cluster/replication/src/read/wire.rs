@@ -7,11 +7,14 @@
 
 use super::coordinator::{FailureReason, Mode};
 use super::summary::{Compared, Piece, Summaries};
+use cluster_core::quorum::Consistency;
 use cluster_core::wire::{Malformed, Reader, Writer};
+use model::fragment::Fragment;
 use model::{
     Account, Exemplar, LabelQuery, MatchOp, Matcher, Metadata, MetricType, Selection, SeriesId, Shard,
     ShardSet, TimeRange, exemplar, regex, varint,
 };
+use prost::Message;
 
 /// Format version, the first byte of every request.
 pub(super) const VERSION: u8 = 2;
@@ -70,6 +73,65 @@ pub enum Body {
         selectors: Vec<Vec<Matcher>>,
         range: TimeRange,
     },
+    /// Run a fragment of a query. Releases without fragments reject this request as malformed.
+    Fragment(FragmentRequest),
+}
+
+/// A fragment, and the parameters of the read on which it runs.
+#[derive(Clone, Debug)]
+pub struct FragmentRequest {
+    pub fragment: Fragment,
+    pub shards: ShardSet,
+    pub consistency: Consistency,
+    /// Oldest timestamp to read.
+    pub oldest: i64,
+}
+
+/// The encoding of a [`FragmentRequest`].
+#[derive(Clone, PartialEq, Message)]
+struct EncodedFragment {
+    #[prost(bytes = "vec", tag = "1")]
+    program: Vec<u8>,
+    /// A list of selectors, as in a lookup.
+    #[prost(bytes = "vec", tag = "2")]
+    filters: Vec<u8>,
+    #[prost(uint32, repeated, tag = "3")]
+    shards: Vec<u32>,
+    #[prost(string, tag = "4")]
+    consistency: String,
+    #[prost(sint64, tag = "5")]
+    oldest: i64,
+}
+
+impl FragmentRequest {
+    fn encode(&self) -> Vec<u8> {
+        let mut filters = Writer::default();
+        filters.count(self.fragment.filters.len());
+        self.fragment.filters.iter().for_each(|matchers| put_matchers(&mut filters, matchers));
+        let encoded = EncodedFragment {
+            program: self.fragment.program.clone(),
+            filters: filters.0,
+            shards: self.shards.iter().map(|shard| shard.0.into()).collect(),
+            consistency: self.consistency.to_string(),
+            oldest: self.oldest,
+        };
+        encoded.encode_to_vec()
+    }
+
+    fn decode(bytes: &[u8], room: &mut Room) -> Option<FragmentRequest> {
+        let EncodedFragment { program, filters, shards, consistency, oldest } =
+            Message::decode(bytes).ok()?;
+        let filters = selectors(&mut Reader::new(&filters, "filters"), room).ok()?;
+        Some(FragmentRequest {
+            fragment: Fragment { program, filters, account: room.account.clone() },
+            shards: shards
+                .into_iter()
+                .map(|shard| shard.try_into().ok().map(Shard))
+                .collect::<Option<_>>()?,
+            consistency: consistency.parse().ok()?,
+            oldest,
+        })
+    }
 }
 
 /// The series to fetch from one shard.
@@ -202,8 +264,18 @@ impl Question {
                 out.count(selectors.len());
                 selectors.iter().for_each(|matchers| put_matchers(&mut out, matchers));
             }
+            Body::Fragment(request) => {
+                out.u8(b'Q');
+                out.bytes(&request.encode());
+            }
         }
         out.0
+    }
+
+    /// Returns whether an encoded request is a fragment, without decoding its body.
+    pub fn is_fragment(bytes: &[u8]) -> bool {
+        let mut r = Reader::new(bytes, "read request");
+        r.u8().is_ok() && r.u64().is_ok() && r.varint().is_ok() && r.u8().is_ok_and(|kind| kind == b'Q')
     }
 
     /// Decodes untrusted bytes.
@@ -211,7 +283,14 @@ impl Question {
         Question::decode_within(bytes, &Account::default()).expect("BUG: an unlimited account refused memory")
     }
 
-    /// Like [`Question::decode`], for a request that is served in `account`. The outer error is the account's.
+    /// Like [`Question::decode`], for a request that is served in `account`.
+    pub(super) fn decode_for(bytes: &[u8], account: &Account) -> Result<Question, FailureReason> {
+        let decoded = Question::decode_within(bytes, account);
+        let decoded = decoded.map_err(|error| FailureReason::Failed(error.to_string()))?;
+        decoded.map_err(|error| FailureReason::Malformed(error.to_string()))
+    }
+
+    /// The outer error is the account's.
     pub(super) fn decode_within(
         bytes: &[u8],
         account: &Account,
@@ -271,6 +350,7 @@ impl Question {
                 let range = range(&mut r)?;
                 Body::Exemplars { selectors: selectors(&mut r, room)?, range }
             }
+            b'Q' => Body::Fragment(FragmentRequest::decode(r.bytes()?, room).ok_or(bad)?),
             _ => return Err(bad),
         };
         r.end()?;
@@ -569,7 +649,7 @@ mod tests {
             hex(&Chunk::Header { shards, refused: vec![(Shard(2), FailureReason::NotHeld)] }.encode());
         assert!(page.contains(&format!("`{header}`")), "{header}");
         assert!(PAGE.contains(&format!("This page describes version {VERSION}.")));
-        for kind in ["S", "F", "L", "M", "X", "H", "P", "D", "I", "E", "R"] {
+        for kind in ["S", "F", "L", "M", "X", "Q", "H", "P", "D", "I", "E", "R"] {
             assert!(PAGE.contains(&format!("| `{kind}` ")), "{kind}");
         }
         let whys = [

@@ -1,5 +1,6 @@
 //! Evaluator tests over a small in-memory source.
 
+mod fragments;
 mod functions;
 mod naive;
 mod operators;
@@ -16,7 +17,7 @@ use model::{
 use std::collections::BTreeMap;
 
 /// An in-memory source.
-#[derive(Clone, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Memory(Vec<(Labels, Samples)>);
 
 impl Memory {

@@ -2,6 +2,7 @@
 //! and responses.
 
 pub mod control;
+pub mod queries;
 pub mod reads;
 pub mod served;
 mod violation;

@@ -3,11 +3,13 @@
 use super::{Process, Timer, address};
 use crate::checks::served::Served;
 use crate::network::Machine;
+use crate::program::queries::serve_fragment;
 use crate::world::Out;
 use bytes::Bytes;
 use cluster_core::peer::{Error, Event, Kind};
 use cluster_core::placement::NodeId;
 use cluster_node::{Declined, Port, Respond, Serving};
+use cluster_replication::read::Question;
 use std::collections::BTreeMap;
 use std::fmt;
 use tokio::sync::oneshot;
@@ -179,6 +181,13 @@ impl Process {
             }
             out.send(machine, Packet::Reply { from: process.id(), call, answer });
         };
+        if kind == Kind::Read && Question::is_fragment(&body) {
+            let host = self.host.clone();
+            return self.executor.spawn(Box::pin(async move {
+                let chunks = serve_fragment(&host, &serving, &body).await;
+                host.later(move |process, out| reply(process, out, Ok(chunks)));
+            }));
+        }
         if let (Some(from), true) = (from, kind.is_streamed()) {
             let mut chunks = Vec::new();
             let ended = serving.stream(from, kind, &body, &mut |chunk| {

@@ -3,6 +3,7 @@
 
 mod engine;
 mod operations;
+pub mod queries;
 mod requests;
 
 use super::clients::PATIENCE_MS;

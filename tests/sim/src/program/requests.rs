@@ -59,6 +59,7 @@ impl Api {
             ClientRequest::Look { what, which, range, consistency } => {
                 self.read(Wanted { what: Some(what), which, range, consistency, partial: false }).await
             }
+            ClientRequest::Query(query) => super::queries::ask(&self.host, &self.node, query).await,
             ClientRequest::Delete { which, range: (min, max) } => answer(
                 self.node.delete(None, vec![self.matchers(which).await], TimeRange::new(min, max)).await,
             ),

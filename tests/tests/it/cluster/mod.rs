@@ -6,6 +6,7 @@ mod create;
 mod directories;
 mod encryption;
 mod equal;
+mod fragments;
 mod healing;
 mod history;
 mod hostile;

@@ -9,7 +9,7 @@ use tests::random::Random;
 const TOKEN: &str = "a-token-for-this-test";
 
 /// Returns the binary of the previous release. `cargo xtask test` builds it unless `SARSEN_OLD_BIN` is set.
-fn previous_release() -> PathBuf {
+pub fn previous_release() -> PathBuf {
     let path = PathBuf::from(std::env::var_os("SARSEN_OLD_BIN").expect("SARSEN_OLD_BIN is set"));
     let [old, new] = [&path, &binary()].map(|path| fs::read(path).expect("a program can be read"));
     assert!(old != new, "SARSEN_OLD_BIN names this build, not an earlier release");

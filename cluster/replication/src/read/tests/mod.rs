@@ -1,6 +1,7 @@
 //! Test harness: in-memory replicas, a network with a controlled delivery order, and a clock that advances only when
 //! no message is pending.
 
+mod fragments;
 mod laws;
 mod refusals;
 mod shell;

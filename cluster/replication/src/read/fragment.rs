@@ -1,0 +1,226 @@
+//! Delegates the parts of an aggregation to the owners of their shards.
+//!
+//! ```text
+//! asked node ── fragment ──► owner ── majority read of its part ──► the other replicas
+//!            ◄── result ────
+//! ```
+//!
+//! Delegation is only an optimization. Any node can read any shard, so the asked node evaluates a part itself if the
+//! owner is down, slow, under another placement or of an older release, or fails for any other reason.
+
+use super::answer::{ChunkOutcome, Incoming};
+use super::coordinator::FailureReason;
+use super::request::Event;
+use super::serve::{Emit, Stop, check_epoch};
+use super::wire::{Body, CHUNK_BYTES, Chunk, FragmentRequest, Question};
+use cluster_core::placement::{NodeId, readable};
+use cluster_core::quorum::{Consistency, readers};
+use cluster_core::view::View;
+use model::fragment::{Division, Part};
+use model::{Account, Selection, Shard, ShardSet, Source};
+use std::collections::BTreeMap;
+
+/// Cost of selecting and grouping one series, in samples.
+const SERIES_WORK: u64 = 64;
+
+/// Assumed scrape interval, for estimating the samples of a series.
+const INTERVAL_MS: u64 = 15_000;
+
+/// Work per part, in samples, from which delegation costs less than fetching the rows. An owner sends about three
+/// requests, and each took 0.4 ms of CPU time on loopback.
+const WORK_MIN: u64 = 70_000;
+
+/// The same for a node that holds every shard. It fetches nothing, so delegation adds work and only spreads it.
+const WORK_MIN_IF_HELD: u64 = 600_000;
+
+/// An owner is slow if it takes this many times as long per shard as the first finished part, plus a margin.
+const SLOW_FACTOR: u64 = 4;
+
+/// The margin, in addition to the hedging delay that the owner's own read may need.
+const SLOW_MARGIN_MS: u64 = 250;
+
+/// Divides the shards among their readable replicas, in proportion to the number of shards that each node holds. The
+/// result depends only on the placement.
+fn parts(view: &View) -> Vec<Part> {
+    let replicas: Vec<Vec<NodeId>> =
+        view.placement.shards().iter().map(|replicas| readable(replicas)).collect();
+    // The number of shards that each node owns so far, and that it holds.
+    let mut counts: BTreeMap<NodeId, (u64, u64)> = BTreeMap::new();
+    replicas.iter().flatten().for_each(|node| counts.entry(*node).or_default().1 += 1);
+    let mut parts: Vec<Part> = Vec::new();
+    for (shard, replicas) in replicas.iter().enumerate() {
+        let load = |node: &NodeId| (((counts[node].0 + 1) << 32) / counts[node].1, *node);
+        let owner = replicas.iter().copied().min_by_key(load).unwrap_or(view.me);
+        counts.entry(owner).or_default().0 += 1;
+        let at = parts.iter().position(|part| part.owner == owner.0).unwrap_or_else(|| {
+            parts.push(Part { shards: ShardSet::default(), owner: owner.0 });
+            parts.len() - 1
+        });
+        parts[at].shards.insert(Shard(shard as u16));
+    }
+    parts
+}
+
+/// Returns the parts, and decides from one shard of the local `replica` whether to delegate them.
+pub(super) fn divide(
+    view: &View,
+    replica: &dyn Source,
+    selection: &Selection,
+    consistency: Consistency,
+) -> Division {
+    let (shards, parts) = (view.shards(), parts(view));
+    let (mut held, mut is_available) = (Vec::new(), true);
+    for (shard, replicas) in view.placement.shards().iter().enumerate() {
+        let (may, need) = readers(replicas, consistency);
+        is_available &= may.iter().filter(|node| view.answers(**node)).count() >= need;
+        held.extend(may.contains(&view.me).then_some(Shard(shard as u16)));
+    }
+    let counted = held.first().map(|shard| model::fragment::count(replica, *shard, selection));
+    let samples = selection.range.max.0.saturating_sub(selection.range.min.0).max(0) as u64 / INTERVAL_MS;
+    let work = |series: usize| (series as u64 * u64::from(shards)).saturating_mul(SERIES_WORK + samples);
+    let is_wide = |work_min: u64| counted.is_none_or(|series| work(series) >= work_min * parts.len() as u64);
+    let is_delegated = match held.len() == shards as usize {
+        // A read of one replica stays on this node if it can.
+        true => consistency != Consistency::One && is_wide(WORK_MIN_IF_HELD),
+        false => is_wide(WORK_MIN),
+    };
+    // Without a quorum, a single read gives the error or warning that names all affected shards.
+    Division {
+        shards,
+        series_per_shard: counted.unwrap_or(0),
+        is_delegated: is_delegated && is_available,
+        parts,
+    }
+}
+
+enum State {
+    /// The owner was asked, and has sent these bytes of its result.
+    Pending(Incoming, Vec<u8>),
+    /// The part can be passed to the query, with the owner's result if there is one.
+    Ready(Option<Vec<u8>>),
+    Taken,
+}
+
+/// Decides when each part of a fragment is passed to the query. Requests are numbered by the index of their part.
+pub(super) struct Delegation<'a> {
+    parts: &'a [Part],
+    states: Vec<State>,
+    began_ms: u64,
+    margin_ms: u64,
+    /// How long to wait for owners while no part has finished.
+    patience_ms: u64,
+    /// The part that was passed to the query last.
+    current: Option<usize>,
+    /// The duration and the number of shards of the first finished part.
+    first: Option<(u64, u64)>,
+}
+
+impl<'a> Delegation<'a> {
+    /// Starts waiting for the parts whose owner `is_asked`.
+    pub fn new(
+        parts: &'a [Part],
+        is_asked: impl Fn(&Part) -> bool,
+        now_ms: u64,
+        hedge_after_ms: u64,
+        timeout_ms: u64,
+    ) -> Delegation<'a> {
+        let state = |part: &Part| match is_asked(part) {
+            true => State::Pending(Incoming::new(part.shards.clone()), Vec::new()),
+            false => State::Ready(None),
+        };
+        Delegation {
+            parts,
+            states: parts.iter().map(state).collect(),
+            began_ms: now_ms,
+            margin_ms: SLOW_MARGIN_MS + hedge_after_ms,
+            patience_ms: timeout_ms / 2,
+            current: None,
+            first: None,
+        }
+    }
+
+    /// Handles a chunk or the end of a response.
+    pub fn step(&mut self, event: Event) {
+        let (token, chunk) = match &event {
+            Event::Chunk(token, chunk) => (token, Some(chunk)),
+            Event::Failed(token, _) => (token, None),
+            Event::Tick(_) | Event::Own(..) => return,
+        };
+        let index = token.number as usize;
+        let State::Pending(incoming, bytes) = &mut self.states[index] else { return };
+        let result = match chunk.map(|chunk| incoming.take(chunk)) {
+            Some(ChunkOutcome::Begun) => return,
+            Some(ChunkOutcome::Content(Chunk::Items(items))) => {
+                incoming.add(items.len() as u64);
+                return items.iter().for_each(|item| bytes.extend_from_slice(item));
+            }
+            Some(ChunkOutcome::Complete { shards, .. }) if shards == self.parts[index].shards => {
+                Some(std::mem::take(bytes))
+            }
+            _ => None,
+        };
+        self.states[index] = State::Ready(result);
+    }
+
+    /// Returns the next part for the query, with its owner's result or else to be evaluated locally. The query must
+    /// have finished the previous part.
+    pub fn next(&mut self, now_ms: u64) -> Option<(usize, Option<Vec<u8>>)> {
+        if let Some(index) = self.current.take() {
+            let shards = self.parts[index].shards.len().max(1) as u64;
+            self.first.get_or_insert((now_ms.saturating_sub(self.began_ms), shards));
+        }
+        let ready = self.states.iter().position(|state| matches!(state, State::Ready(_)));
+        let is_slow = |index: &usize| self.slow_at_ms(*index).is_some_and(|at_ms| at_ms <= now_ms);
+        self.current = ready.or_else(|| (0..self.states.len()).find(is_slow));
+        let index = self.current?;
+        match std::mem::replace(&mut self.states[index], State::Taken) {
+            State::Ready(result) => Some((index, result)),
+            _ => Some((index, None)),
+        }
+    }
+
+    /// Returns the time at which the next owner is slow, or `None` if none is awaited.
+    pub fn wake_at_ms(&self) -> Option<u64> {
+        (0..self.states.len()).filter_map(|index| self.slow_at_ms(index)).min()
+    }
+
+    fn slow_at_ms(&self, index: usize) -> Option<u64> {
+        let State::Pending(..) = self.states[index] else { return None };
+        let own_shards = self.parts[index].shards.len() as u64;
+        let expected =
+            |(ms, shards): (u64, u64)| SLOW_FACTOR * ms * own_shards.max(shards) / shards + self.margin_ms;
+        Some(self.began_ms + self.first.map_or(self.patience_ms, expected))
+    }
+}
+
+/// Decodes a fragment for its owner, and returns it with its timeout in milliseconds.
+///
+/// # Errors
+/// Fails unless the owner has the sender's placement, and with it the sender's deletions.
+pub fn accept(
+    view: &View,
+    request: &[u8],
+    account: &Account,
+) -> Result<(FragmentRequest, u64), FailureReason> {
+    let Question { epoch, timeout_ms, body } = Question::decode_for(request, account)?;
+    check_epoch(view, epoch)?;
+    match body {
+        Body::Fragment(request) => Ok((request, timeout_ms)),
+        _ => Err(FailureReason::Malformed("it is not a fragment".to_owned())),
+    }
+}
+
+/// Sends the result of a fragment with the shards that it covers, or the reason why there is none.
+///
+/// # Errors
+/// Fails if `emit` does.
+pub fn respond(result: Result<(ShardSet, Vec<u8>), FailureReason>, emit: Emit<'_>) -> Result<(), Stop> {
+    let (shards, bytes) = match result {
+        Ok(result) => result,
+        Err(why) => return emit(Chunk::Refused(why).encode()),
+    };
+    emit(Chunk::Header { shards, refused: Vec::new() }.encode())?;
+    bytes.chunks(CHUNK_BYTES).try_for_each(|item| emit(Chunk::Items(vec![item]).encode()))?;
+    let count = bytes.len().div_ceil(CHUNK_BYTES) as u64;
+    emit(Chunk::End { truncated: false, warnings: Vec::new(), count }.encode())
+}

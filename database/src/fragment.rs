@@ -1,0 +1,17 @@
+//! Runs the fragments of other nodes' queries.
+
+use crate::scope::Restricted;
+use crate::{Resources, Scope};
+use cluster::node::RunFragment;
+use std::sync::Arc;
+
+/// Returns the callback for [`cluster::node::Options::run_fragment`]. A fragment bypasses the query gate, because its
+/// query has passed the gate of another node, and waiting in two gates could deadlock.
+pub fn fragment_runner(resources: Arc<Resources>) -> RunFragment {
+    Arc::new(move |source, fragment, shards| {
+        let (filters, account) = (fragment.filters.clone(), fragment.account.clone());
+        let source = Restricted { scope: Scope { filters, account, ..Scope::default() }, source };
+        let threads = (resources.settings)().query.threads;
+        query::run_fragment(&source, fragment, shards, threads).map_err(|error| error.to_string())
+    })
+}

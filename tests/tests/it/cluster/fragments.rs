@@ -1,0 +1,88 @@
+//! Tests of wide aggregations, whose fragments run on the owners of the shards.
+
+use super::*;
+use serde_json::Value;
+use std::fmt::Write;
+
+const SERIES: usize = 1500;
+
+/// The long windows make these selectors wide, although they have few samples.
+const QUERIES: [&str; 4] = [
+    "sum by (g) (rate(m_total[1d]))",
+    "stddev(last_over_time(m_total[1d]) / 3)",
+    "topk by (g) (2, increase(m_total[1d]))",
+    "max_over_time(avg(sum_over_time(m_total[1d]))[2m:1m])",
+];
+
+/// Writes the series, and returns the time of their last samples in seconds.
+fn fill(node: &Member) -> String {
+    let (start, mut text) = (yesterday(), String::new());
+    for (i, step) in (0..SERIES).flat_map(|i| (0..3).map(move |step| (i, step))) {
+        let (value, time) = ((i * step) as f64 / 7.0, start + 15_000 * step as i64);
+        writeln!(text, "m_total{{g=\"{}\",i=\"{i}\"}} {value} {time}", i % 3).expect("a string grows");
+    }
+    import(node, &text);
+    (start / 1000 + 30).to_string()
+}
+
+/// Returns the result of a query, and the nodes on which its fragments ran.
+fn ask(node: &Member, query: &str, time: &str, more: &[(&str, &str)]) -> (Value, Vec<String>) {
+    fn owners(part: &Value) -> Vec<String> {
+        let owner = part["expr"].as_str().and_then(|text| text.split_once(" shards on "));
+        let below = part["parts"].as_array().into_iter().flatten().flat_map(owners);
+        owner.map(|(_, owner)| owner.to_owned()).into_iter().chain(below).collect()
+    }
+    let fields = [&[("query", query), ("time", time), ("explain", "1")][..], more].concat();
+    let mut data = node.client.data("/api/v1/query", &fields).expect(query);
+    (data["result"].take(), owners(&data["explain"]))
+}
+
+/// Waits until a query at `node` has its fragments run on `peers` and on the node itself, and returns the results.
+fn await_owners(node: &Member, peers: &[Member], time: &str) -> [Value; 4] {
+    let expected = |owner: &String| owner == "this node" || peers.iter().any(|peer| peer.address == *owner);
+    QUERIES.map(|query| {
+        tests::until::until("fragments on all peers", PATIENCE, || {
+            let (result, owners) = ask(node, query, time, &[]);
+            let remote = owners.iter().filter(|owner| *owner != "this node").count();
+            let others = peers.iter().filter(|peer| peer.address != node.address).count();
+            let is_right = owners.len() == 4 && owners.iter().all(expected) && remote == others;
+            if is_right { Ok(result) } else { Err(format!("{query}: {owners:?}")) }
+        })
+    })
+}
+
+#[test]
+fn a_wide_aggregation_gives_the_same_bytes_at_every_node_and_without_an_owner() {
+    let dir = folder();
+    let mut cluster = Cluster::start(dir.path(), 4);
+    let time = fill(&cluster.nodes[0]);
+    let expected = await_owners(&cluster.nodes[0], &cluster.nodes, &time);
+    for node in &cluster.nodes {
+        assert_eq!(await_owners(node, &cluster.nodes, &time), expected);
+        let count =
+            |more| ask(node, "count(last_over_time(m_total[1d]))", &time, more).0[0]["value"][1].take();
+        assert_eq!([count(&[]), count(&[("extra_label", "g=1")])], ["1500", "500"]);
+        assert_eq!(ask(node, "count(m_total{i=\"1\"})", &time, &[]).1, [""; 0], "a small query stays");
+    }
+    cluster.nodes[3].signal(libc::SIGSTOP);
+    assert_eq!(await_owners(&cluster.nodes[0], &cluster.nodes[..3], &time), expected);
+    cluster.nodes[3].kill();
+    assert_eq!(await_owners(&cluster.nodes[1], &cluster.nodes[..3], &time), expected);
+}
+
+#[test]
+#[ignore = "needs the previous release"]
+fn the_shards_of_an_older_node_are_aggregated_by_the_asked_node() {
+    let dir = folder();
+    let mut cluster = Cluster::start(dir.path(), 3);
+    let (join, home) = ([cluster.nodes[0].address.clone()], dir.path().join("old"));
+    let mut old = Member::new(&home, &Settings::default(), &join, Some(&cluster.token));
+    old.run(Some(super::upgrade::previous_release())).start();
+    cluster.nodes.push(old);
+    cluster.await_safe();
+    let time = fill(&cluster.nodes[0]);
+    let mixed = await_owners(&cluster.nodes[0], &cluster.nodes[..3], &time);
+    cluster.nodes[3].terminate();
+    cluster.nodes[3].run(None).start();
+    assert_eq!(await_owners(&cluster.nodes[0], &cluster.nodes, &time), mixed);
+}
