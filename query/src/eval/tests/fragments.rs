@@ -388,7 +388,9 @@ fn only_aggregations_of_independent_series_are_delegated() {
 
 #[test]
 fn the_compensation_of_sums_survives_the_network() {
-    let values = ["1e100", "1", "-1e100"].into_iter().cycle().take(30).enumerate();
+    // Multiples of 2^60 are exact, but lose the ones that are added to them.
+    let values =
+        ["1152921504606846976", "1", "-1152921504606846976"].into_iter().cycle().take(30).enumerate();
     let memory = values.fold(Memory::default(), |memory, (i, value)| {
         let histogram = format!(r#"h{{i="{i}"}} {{{{count:1 sum:{value} buckets:[1]}}}}x7"#);
         memory.load(&format!(r#"f{{i="{i}"}} {value}x7"#)).load(&histogram)

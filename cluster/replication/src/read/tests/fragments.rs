@@ -12,10 +12,17 @@ fn selection(hours: i64) -> Selection {
     Selection { matchers, range, series_max: 1000, shards: None, account: Default::default() }
 }
 
-/// Returns a cluster of 64 shards, in which this node has 640 series.
+/// Returns a cluster of 64 shards, in which this node has ten series of each.
 fn world(nodes: u128) -> World {
     let world = World::new(nodes, 3, 64);
-    (0..640).for_each(|number| world.nodes[&ME].put(&series(number), &[(10, 1.0)]));
+    let mut counts = [0; 64];
+    for labels in (0..2000).map(series) {
+        let count = &mut counts[usize::from(world.shard(&labels).0)];
+        if *count < 10 {
+            *count += 1;
+            world.nodes[&ME].put(&labels, &[(10, 1.0)]);
+        }
+    }
     world
 }
 
