@@ -40,8 +40,8 @@ macro_rules! all {
 }
 
 all! {
-    control_message control_state damage_file exemplars fragment frame handshake hints identity node_file placement raft_log
-    raft_message read repair rows write_frame
+    control_message control_state damage_file exemplars fragment frame handshake hints identity node_file placement
+    raft_log raft_message read repair rows write_frame
 }
 
 /// Encodes a list of byte strings as one input, each prefixed with a two-byte length.
