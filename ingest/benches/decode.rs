@@ -6,7 +6,7 @@
 use ingest::exposition::{self, Format, Options};
 use ingest::remote_write::encode::{self, Series};
 use ingest::remote_write::{Protocol, Seen, decode, decompress};
-use ingest::{Limits, store};
+use ingest::{Limits, graphite, influx, otlp, store};
 use model::{Appended, Batch, Error, Metadata, SeriesKey, Sink, Written};
 use std::cell::RefCell;
 use std::hint::black_box;
@@ -59,6 +59,56 @@ fn text(series: &[Series]) -> String {
         ));
     }
     out
+}
+
+/// Formats each series with `line`, from its name, its other labels joined by `separator`, and its value.
+fn lines(series: &[Series], separator: &str, line: fn(&str, &str, f64) -> String) -> Vec<u8> {
+    let format = |one: &Series| {
+        let tags: Vec<String> =
+            one.labels[1..].iter().map(|(name, value)| format!("{name}={value}")).collect();
+        line(&one.labels[0].1, &tags.join(separator), one.samples[0].value).into_bytes()
+    };
+    series.iter().flat_map(format).collect()
+}
+
+/// Encodes each series as a gauge of its own, which is the least favorable case for OTLP.
+fn otlp_gauges(series: &[Series]) -> Vec<u8> {
+    let field = |number: u8, payload: &[u8]| {
+        let mut bytes = vec![number << 3 | 2];
+        model::varint::put(&mut bytes, payload.len() as u64);
+        [&bytes, payload].concat()
+    };
+    let metric = |one: &Series| {
+        let mut point = b"\x19\0\0\0\0\0\0\0\x18\x21\0\0\0\0\0\0\0\0".to_vec();
+        for (name, value) in &one.labels[1..] {
+            point.extend(field(
+                7,
+                &[field(1, name.as_bytes()), field(2, &field(1, value.as_bytes()))].concat(),
+            ));
+        }
+        field(2, &[field(1, one.labels[0].1.as_bytes()), field(5, &field(1, &point))].concat())
+    };
+    field(1, &field(2, &series.iter().flat_map(metric).collect::<Vec<u8>>()))
+}
+
+fn other_protocols(fleet: &[Series], limits: &Limits) {
+    let mut batch = Batch::default();
+    let mut run = |what: &str, body: Vec<u8>, decode: &dyn Fn(&[u8], &mut Batch)| {
+        measure(what, body.len(), || (), || decode(black_box(&body), &mut batch));
+    };
+    let body =
+        lines(fleet, ",", |name, tags, value| format!("{name},{tags} value={value} 1750000000000000000\n"));
+    run("Influx decode, one field per line", body, &|body, batch| {
+        influx::decode(body, &Default::default(), batch, KEY, limits).unwrap();
+    });
+    let body = lines(fleet, ";", |name, tags, value| format!("{name};{tags} {value} 1750000000\n"));
+    run("Graphite decode", body, &|body, batch| drop(graphite::decode(body, 0, batch, KEY, limits).unwrap()));
+    run("OTLP decode, one point per metric", otlp_gauges(fleet), &|body, batch| {
+        otlp::decode(body, otlp::Format::Protobuf, &Default::default(), batch, KEY, limits).unwrap();
+    });
+    let level = ruzstd::encoding::CompressionLevel::Fastest;
+    let body = ruzstd::encoding::compress_to_vec(&*encode::v1(fleet, &[]), level);
+    run("V1 decompress zstd", body, &|body, batch| decompress(body, &mut batch.bytes, limits).unwrap());
 }
 
 /// A sink that treats every series as known and does no work, so only the overhead of `store` is measured.
@@ -174,6 +224,7 @@ fn main() {
         },
     );
     drop(batch);
+    other_protocols(&fleet, &limits);
     let text = text(&fleet);
     let options = Options::default();
     measure(

@@ -1,5 +1,5 @@
-//! Decodes wire formats into batches: remote write 1 and 2, Prometheus text, OpenMetrics and JSON lines. Also encodes
-//! remote read responses.
+//! Decodes wire formats into batches: remote write 1 and 2, Prometheus text, OpenMetrics, JSON lines, OTLP, Influx
+//! line protocol and Graphite. Also encodes remote read responses.
 //!
 //! ```text
 //! body --negotiate--> protocol --decompress--> Batch::bytes --decode--> columns --store--> Sink --> Reply
@@ -14,13 +14,18 @@
 //! This crate does no I/O and starts no threads. Every function that takes untrusted bytes returns an error for invalid
 //! input, never panics, and allocates no more than [`Limits::batch_bytes_max`] allows.
 
+mod builder;
+pub mod compression;
 mod exemplars;
 pub mod exposition;
 mod extra;
+pub mod graphite;
 pub mod import;
+pub mod influx;
 mod json_lines;
 pub mod limits;
 mod metadata;
+pub mod otlp;
 pub mod problems;
 pub mod remote_read;
 pub mod remote_write;

@@ -15,7 +15,7 @@ pub enum Reason {
     InvalidLabels,
     /// A repeated label name.
     DuplicateLabel,
-    /// An undecodable label set, or invalid symbol references.
+    /// An undecodable label set, invalid symbol references, or an OTLP point without a usable time or value.
     Malformed,
     /// A remote write 2 series with neither samples nor histograms.
     NoSamples,
@@ -27,13 +27,15 @@ pub enum Reason {
     Exemplar,
     /// A malformed line of text.
     Line,
+    /// An OTLP metric with unset temporality, or with deltas that the node does not accept.
+    Temporality,
     /// The sink rejected the samples.
     Rejected(RejectReason),
 }
 
 impl Reason {
     /// All reasons, so that metrics can be initialized for each.
-    pub const ALL: [Reason; 12] = [
+    pub const ALL: [Reason; 13] = [
         Reason::InvalidLabels,
         Reason::DuplicateLabel,
         Reason::Malformed,
@@ -42,6 +44,7 @@ impl Reason {
         Reason::InvalidHistogram,
         Reason::Exemplar,
         Reason::Line,
+        Reason::Temporality,
         Reason::Rejected(RejectReason::TooOld),
         Reason::Rejected(RejectReason::TooFarInFuture),
         Reason::Rejected(RejectReason::SeriesLimit),
@@ -59,6 +62,7 @@ impl Reason {
             Reason::InvalidHistogram => "invalid_histogram",
             Reason::Exemplar => "exemplar",
             Reason::Line => "line",
+            Reason::Temporality => "temporality",
             Reason::Rejected(RejectReason::TooOld) => "too_old",
             Reason::Rejected(RejectReason::TooFarInFuture) => "too_far_in_future",
             Reason::Rejected(RejectReason::SeriesLimit) => "series_limit",

@@ -1,18 +1,22 @@
-//! Checks for the decoders of untrusted bytes, from other nodes or from a possibly corrupt disk.
+//! Checks for the decoders of untrusted bytes, from senders, other nodes or a possibly corrupt disk.
 //!
 //! Each module has two functions. `check` asserts the invariants that hold for any input, and returns whether the input
 //! was accepted. `seeds` returns valid encodings for the initial corpus. The targets in `fuzz_targets/` run the checks
 //! indefinitely. The system tests (`tests/tests/it/decoders.rs`) run them briefly, without a nightly compiler.
 
+pub mod compression;
 pub mod control_message;
 pub mod control_state;
 pub mod damage_file;
 pub mod exemplars;
 pub mod frame;
+pub mod graphite;
 pub mod handshake;
 pub mod hints;
 pub mod identity;
+pub mod influx;
 pub mod node_file;
+pub mod otlp;
 pub mod placement;
 pub mod raft_log;
 pub mod raft_message;
@@ -41,6 +45,32 @@ macro_rules! all {
 all! {
     control_message control_state damage_file exemplars frame handshake hints identity node_file placement raft_log raft_message
     read repair rows write_frame
+    compression graphite influx otlp
+}
+
+/// Runs the decoder of a sender's format, and asserts that its batch is consistent. Returns whether all input was accepted.
+fn check_batch(
+    decode: impl FnOnce(
+        &mut model::Batch,
+        model::SeriesKey,
+        &ingest::Limits,
+    ) -> Result<ingest::store::Decoded, ingest::Refusal>,
+) -> bool {
+    let (mut batch, key) = (model::Batch::default(), model::SeriesKey([1, 2, 3, 4]));
+    let limits = ingest::Limits { batch_bytes_max: 1 << 20, ..Default::default() };
+    let Ok(decoded) = decode(&mut batch, key, &limits) else { return false };
+    assert!(batch.memory() <= 4 * limits.batch_bytes_max);
+    assert!(batch.starts.is_empty() || batch.starts.len() == batch.timestamps.len());
+    for series in &batch.series {
+        let labels = batch.labels(series);
+        assert_eq!(series.id, key.id(labels));
+        assert!(model::labels::Pairs::new(labels).map(|(name, _)| name).is_sorted());
+        assert!(
+            !batch.values[series.floats()].is_empty() || !batch.histograms[series.histograms()].is_empty()
+        );
+    }
+    batch.histograms.iter().for_each(|row| row.histogram.validate().expect("a valid histogram"));
+    decoded.problems.is_empty()
 }
 
 /// Encodes a list of byte strings as one input, each prefixed with a two-byte length.

@@ -5,7 +5,7 @@
 //! the request names it. Otherwise, lines with invalid UTF-8 are rejected.
 #![deny(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)]
 
-use crate::Refusal;
+use crate::{Limits, Refusal, exposition};
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
 use std::borrow::Cow;
 
@@ -60,6 +60,25 @@ pub(super) fn named<'a>(body: &'a [u8], charset: Option<&str>) -> Result<Cow<'a,
             "the body is not valid {name}, the charset in its Content-Type; save the file as UTF-8"
         ))
     })
+}
+
+/// Converts a complete body, whose `Content-Type` may name a charset.
+pub(crate) fn whole<'a>(
+    body: &'a [u8],
+    content_type: Option<&str>,
+    limits: &Limits,
+) -> Result<Cow<'a, [u8]>, Refusal> {
+    let text = match utf16(body)? {
+        Some(_) if !body.contains(&0) => return Err(no_zero_bytes()),
+        Some(encoding) => into_bytes(
+            encoding.decode_without_bom_handling_and_without_replacement(body).ok_or_else(not_utf16)?,
+        ),
+        None => named(body, exposition::parameter(content_type, "charset"))?,
+    };
+    if let Cow::Owned(text) = &text {
+        limits.reserve(text.len())?;
+    }
+    Ok(text)
 }
 
 fn into_bytes(text: Cow<'_, str>) -> Cow<'_, [u8]> {

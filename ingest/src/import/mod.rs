@@ -7,8 +7,8 @@
 //! Text and JSON lines are cut into pieces at line ends. Protobuf is decoded whole. Text whose `Content-Type` names no
 //! format is buffered up to [`Limits::body_bytes_max`], because only its end tells whether it is OpenMetrics.
 
-mod encoding;
-mod pieces;
+pub(crate) mod encoding;
+pub(crate) mod pieces;
 
 use crate::exposition::{self, Format, Options, Progress, protobuf};
 use crate::problems::Reason;

@@ -8,7 +8,7 @@ use std::ops::Range;
 
 /// A buffer of received text: the current piece (a run of complete lines), followed by text not yet split off.
 #[derive(Default)]
-pub(super) struct Pieces {
+pub(crate) struct Pieces {
     text: Vec<u8>,
     /// Byte range in `text` of the run of lines being decoded.
     piece: Range<usize>,
@@ -102,7 +102,7 @@ impl Pieces {
             return Ok(false);
         }
         let (rest, from) = (self.rest(), self.searched.max(piece_bytes));
-        let line_end = if self.has_line_feed { b'\n' } else { b'\r' };
+        let line_end = self.line_end();
         let found = rest.get(from..).and_then(|tail| tail.iter().position(|&byte| byte == line_end));
         let waiting = rest.len();
         if let Some(len) = found.map(|at| from + at + 1).or(self.is_complete.then_some(waiting)) {
@@ -124,6 +124,17 @@ impl Pieces {
             self.piece = 0..0;
         }
         Ok(false)
+    }
+
+    /// Like [`Pieces::advance`], but the run of lines ends at the last line end received so far.
+    pub fn advance_to_last_line(&mut self, line_bytes_max: usize) -> Result<bool, Refusal> {
+        let unsearched = self.rest().get(self.searched..).unwrap_or_default();
+        self.searched += unsearched.iter().rposition(|&byte| byte == self.line_end()).unwrap_or(0);
+        self.advance(0, line_bytes_max)
+    }
+
+    fn line_end(&self) -> u8 {
+        if self.has_line_feed { b'\n' } else { b'\r' }
     }
 }
 

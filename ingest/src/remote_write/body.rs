@@ -1,7 +1,14 @@
-//! Snappy decompression of request bodies.
+//! Decompression of request bodies.
+//!
+//! Snappy and zstd are told apart by their content, because vmagent can mislabel the blocks in its queue. No snappy block
+//! begins with the magic bytes of zstd.
 
+use crate::compression::Compression;
 use crate::limits::{DECODED_RATIO_MAX, over};
 use crate::{Limits, Refusal};
+
+/// Decompressed size above which decoding takes several milliseconds.
+const LARGE_BYTES: usize = 4 << 20;
 
 /// Replaces the content of `into` with the decompressed `body`.
 ///
@@ -9,6 +16,9 @@ use crate::{Limits, Refusal};
 /// ratio limit rejects only bodies with a false declared length.
 pub fn decompress(body: &[u8], into: &mut Vec<u8>, limits: &Limits) -> Result<(), Refusal> {
     limits.check_body(body.len())?;
+    if is_zstd(body) {
+        return Compression::Zstd.decompress(body, into, limits, 400);
+    }
     let corrupt = |why: &dyn std::fmt::Display| Refusal::bad(format!("snappy: corrupt input ({why})"));
     if body.is_empty() {
         return Err(corrupt(&"the body is empty"));
@@ -35,7 +45,11 @@ pub fn decompress(body: &[u8], into: &mut Vec<u8>, limits: &Limits) -> Result<()
     }
 }
 
-/// Returns the size that `body` claims to have after decompression, or 0 if it is malformed.
-pub fn declared_len(body: &[u8]) -> usize {
-    snap::raw::decompress_len(body).unwrap_or(0)
+/// Returns whether decoding `body` may take long. A zstd frame need not declare its size.
+pub fn is_large(body: &[u8]) -> bool {
+    is_zstd(body) || snap::raw::decompress_len(body).is_ok_and(|declared| declared > LARGE_BYTES)
+}
+
+fn is_zstd(body: &[u8]) -> bool {
+    Compression::detect(body) == Some(Compression::Zstd)
 }

@@ -1,4 +1,4 @@
-//! Prometheus remote write, versions 1 and 2: protobuf in a snappy block.
+//! Prometheus remote write, versions 1 and 2: protobuf in a snappy block or a zstd frame.
 
 mod body;
 pub mod encode;
@@ -8,7 +8,7 @@ mod v1;
 mod v2;
 pub(crate) mod wire;
 
-pub use body::{declared_len, decompress};
+pub use body::{decompress, is_large};
 pub use seen::Seen;
 pub use v1::decode_v1;
 pub use v2::decode_v2;
@@ -36,9 +36,11 @@ const V2_MESSAGE: &str = "io.prometheus.write.v2.Request";
 pub fn negotiate(content_type: Option<&str>, content_encoding: Option<&str>) -> Result<Protocol, Refusal> {
     let refuse = |message: String| Err(Refusal::new(415, message));
     let encoding = content_encoding.map(str::trim).filter(|e| !e.is_empty());
-    if let Some(encoding) = encoding.filter(|e| !e.eq_ignore_ascii_case("snappy")) {
+    if let Some(encoding) =
+        encoding.filter(|e| !["snappy", "zstd"].iter().any(|ok| e.eq_ignore_ascii_case(ok)))
+    {
         return refuse(format!(
-            "{encoding} encoding (compression) is not accepted by this server; only snappy is"
+            "{encoding} encoding (compression) is not accepted by this server; only snappy and zstd are"
         ));
     }
     let Some(content_type) = content_type.map(str::trim).filter(|t| !t.is_empty()) else {

@@ -83,7 +83,7 @@ fn content_type_and_encoding_choose_the_protocol() {
         (Some("application/json"), None),
         (Some("application/x-protobuf;proto=io.prometheus.write.v3.Request"), None),
         (Some("application/x-protobuf;proto="), None),
-        (Some("application/x-protobuf"), Some("zstd")),
+        (Some("application/x-protobuf"), Some("br")),
         (None, Some("gzip")),
         (None, Some("snappy, gzip")),
     ] {

@@ -1,0 +1,72 @@
+//! Tests of gzip and zstd.
+
+use crate::allocations;
+use ingest::Limits;
+use ingest::compression::{Compression, Decompressor, decompress};
+use ruzstd::encoding::{CompressionLevel, compress_to_vec};
+use std::io::Write;
+
+fn compress(compression: Compression, bytes: &[u8]) -> Vec<u8> {
+    if compression == Compression::Zstd {
+        return compress_to_vec(bytes, CompressionLevel::Fastest);
+    }
+    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    encoder.write_all(bytes).unwrap();
+    encoder.finish().unwrap()
+}
+
+const BOTH: [Compression; 2] = [Compression::Gzip, Compression::Zstd];
+
+#[test]
+fn concatenated_files_are_decompressed_however_they_arrive() {
+    let text: String =
+        (0..40_000u64).map(|n| format!("{:x}\n", n.wrapping_mul(0x9e37_79b9_7f4a_7c15))).collect();
+    for compression in BOTH {
+        let skippable: &[u8] =
+            if compression == Compression::Zstd { b"\x50\x2a\x4d\x18\x02\0\0\0ab" } else { b"" };
+        let body =
+            [&compress(compression, text.as_bytes()), skippable, &compress(compression, b"end")].concat();
+        let expected = format!("{text}end");
+        assert!(decompress(&body, None, &Limits::default()).unwrap() == expected.as_bytes());
+        let (mut decompressor, mut pending, mut output) =
+            (Decompressor::new(compression), Vec::new(), Vec::new());
+        for bytes in body.chunks(999).chain([&[][..]]) {
+            pending.extend_from_slice(bytes);
+            let mut input = pending.as_slice();
+            while decompressor.step(&mut input, bytes.is_empty(), &mut output).unwrap() {}
+            pending.drain(..pending.len() - input.len());
+        }
+        assert!(output == expected.as_bytes(), "{compression:?}");
+    }
+}
+
+#[test]
+fn a_body_that_is_cut_off_or_changed_is_refused() {
+    for compression in BOTH {
+        let body = compress(compression, b"m 1\nm 2\n");
+        let status =
+            |body: &[u8]| decompress(body, Some(compression), &Limits::default()).unwrap_err().status;
+        for len in 1..body.len() {
+            assert_eq!(status(&body[..len]), 400, "{compression:?} cut at {len}");
+        }
+        let mut changed = body.clone();
+        changed[body.len() - if compression == Compression::Gzip { 5 } else { 1 }] ^= 1;
+        assert_eq!([status(&changed), status(b"plain text, not compressed")], [400; 2]);
+    }
+}
+
+#[test]
+fn decompression_stops_at_the_limit() {
+    let limits = Limits { decoded_bytes_max: 1 << 20, ..Limits::default() };
+    // A zstd frame with a window of 128 KiB, and blocks that each repeat one byte 131,072 times.
+    let zstd = [&b"\x28\xb5\x2f\xfd\x00\x38"[..], &b"\x02\x00\x10x".repeat(10_000)].concat();
+    for body in [compress(Compression::Gzip, &vec![0; 1 << 20]).repeat(100), zstd.clone()] {
+        let (result, allocated) = allocations::during(|| decompress(&body, None, &limits).map(drop));
+        let refusal = result.unwrap_err();
+        assert_eq!((refusal.status, refusal.limit), (413, Some("limits.write_decoded_bytes_max")));
+        assert!(allocated.peak < 8 << 20, "{allocated:?}");
+    }
+    assert_eq!(ingest::remote_write::decompress(&zstd, &mut Vec::new(), &limits).unwrap_err().status, 400);
+    let wide = decompress(b"\x28\xb5\x2f\xfd\x00\x88\x01\x00\x00", None, &limits).unwrap_err();
+    assert!(wide.message.contains("--long"), "{wide}");
+}
