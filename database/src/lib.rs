@@ -12,6 +12,7 @@ mod admin;
 mod cardinality;
 pub mod conditions;
 mod database;
+mod deltas;
 mod error;
 mod export;
 mod gate;

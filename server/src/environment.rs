@@ -22,10 +22,11 @@ fn files_max() -> u64 {
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 
-/// Returns the configured connection limit, reduced if needed to reserve file descriptors for other uses. At most half
+/// Returns the connection limit of each port, reduced if needed to reserve file descriptors for other uses. At most half
 /// of the open file limit is reserved.
 pub fn connections_max(config: &Config) -> u64 {
-    connections_of(config.limits.connections_max, files_max())
+    let ports = 1 + [&config.otlp_grpc_listen, &config.graphite_listen].into_iter().flatten().count() as u64;
+    connections_of(config.limits.connections_max.saturating_mul(ports), files_max()) / ports
 }
 
 fn connections_of(wanted: u64, files_max: u64) -> u64 {

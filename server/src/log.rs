@@ -9,9 +9,11 @@
 use crate::config::{LogFormat, LogLevel};
 use crate::stderr::{self, Stderr};
 use common::terminal;
+use parking_lot::Mutex;
 use std::fmt::{self, Write};
 use std::panic::PanicHookInfo;
 use std::sync::OnceLock;
+use std::time::{Duration, Instant};
 use tracing::field::{Field, Visit};
 use tracing::level_filters::LevelFilter;
 use tracing::{Event, Level, Subscriber};
@@ -23,6 +25,24 @@ use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Registry, reload};
 
 static FILTER: OnceLock<reload::Handle<LevelFilter, Registry>> = OnceLock::new();
+
+/// Limits a warning that clients can cause to one per minute.
+pub(crate) struct Throttle(Mutex<Option<Instant>>);
+
+impl Throttle {
+    pub const fn new() -> Throttle {
+        Throttle(Mutex::new(None))
+    }
+
+    pub fn admits(&self) -> bool {
+        let mut last = self.0.lock();
+        let is_due = last.is_none_or(|at| at.elapsed() >= Duration::from_secs(60));
+        if is_due {
+            *last = Some(Instant::now());
+        }
+        is_due
+    }
+}
 
 /// Installs the logger and the panic hook. Call once per process.
 pub fn init(format: LogFormat, level: LogLevel) {

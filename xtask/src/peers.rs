@@ -1,9 +1,9 @@
 //! Provides the external programs that tests and tools need: Debian's Prometheus, node exporter, vmagent and faketime;
-//! HAProxy, jq and Compose for the manual; Chromium for the web page; Kubernetes and Helm for the operator; and LLVM
+//! collectd, the clients of InfluxDB and the OpenTelemetry SDKs as senders; HAProxy, jq and Compose for the manual; Chromium for the web page; Kubernetes and Helm for the operator; and LLVM
 //! tools for tuning the simulator.
 //!
 //! A program that is not on the `PATH` is downloaded and unpacked in the target directory, from Debian or (for
-//! Compose, Kubernetes, Helm and LLVM) from conda-forge. This needs no root and starts no service, and `cargo clean` removes it.
+//! Compose, Kubernetes, Helm and LLVM) from conda-forge. Libraries come from PyPI and npm. This needs no root and starts no service, and `cargo clean` removes it.
 
 use crate::process::{Missing, must, output, which};
 use crate::workspace;
@@ -46,6 +46,46 @@ pub fn ensure(path: &OsStr) -> Result<OsString> {
         works(peer.program, &path)?;
     }
     Ok(path)
+}
+
+/// Returns `path` with collectd and InfluxDB's command line added, fetching them if necessary.
+pub fn debian_senders(path: &OsStr) -> Result<OsString> {
+    let home = workspace::target_dir()?.join("peers/senders");
+    let dirs = ["root/usr/sbin", "root/usr/bin"].map(|dir| home.join(dir));
+    if !(dirs[0].join("collectd").is_file() && dirs[1].join("influx").is_file()) {
+        ensure!(is_debian(), Missing("Debian, to fetch collectd and influxdb-client"));
+        fetch(&["download"], &["collectd-core", "influxdb-client"], &home).context("fetching the senders")?;
+    }
+    std::env::join_paths(dirs.into_iter().chain(std::env::split_paths(path))).context("joining the PATH")
+}
+
+/// Installs the libraries that the scripts in `tests/senders` use. Returns the module paths for Python and Node.js.
+pub fn sender_libraries() -> Result<[PathBuf; 2]> {
+    let has_pip = output(Command::new("python3").args(["-m", "pip", "--version"])).is_ok();
+    ensure!(has_pip && which("npm").is_some(), Missing("Python 3 with pip, and Node.js with npm"));
+    let (lists, home) =
+        (workspace::root().join("tests/senders"), workspace::target_dir()?.join("peers/libraries"));
+    let read = |name| fs::read_to_string(lists.join(name)).context("reading the list of libraries");
+    let (requirements, package) = (read("requirements.txt")?, read("package.json")?);
+    // Compiled modules work with only one version of Python.
+    let wanted = [output(Command::new("python3").arg("--version"))?, requirements, package.clone()].concat();
+    let (python, stamp) = (home.join("python"), home.join("installed"));
+    if fs::read_to_string(&stamp).ok().as_ref() != Some(&wanted) {
+        println!("fetching the senders' libraries (from PyPI and npm, below {})", home.display());
+        let _ = fs::remove_dir_all(&home);
+        fs::create_dir_all(&home).and_then(|()| fs::write(home.join("package.json"), package))?;
+        let mut pip = Command::new("python3");
+        pip.args(["-m", "pip", "install", "--target"]).arg(&python);
+        output(pip.arg("--requirement").arg(lists.join("requirements.txt")))?;
+        output(Command::new("npm").current_dir(&home).args([
+            "install",
+            "--ignore-scripts",
+            "--no-audit",
+            "--no-fund",
+        ]))?;
+        fs::write(&stamp, wanted)?;
+    }
+    Ok([python, home.join("node_modules")])
 }
 
 /// Wrapper script that starts the unpacked Chromium with its unpacked libraries and fonts.

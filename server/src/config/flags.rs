@@ -71,8 +71,8 @@ pub fn others() -> String {
         true => format!("--{}", line.flag),
         false => format!("--{} {}", line.flag, line.default),
     });
-    let shown: Vec<String> = shown.collect();
-    let rows = shown.chunks(2).map(|pair| match pair {
+    let (wide, shown): (Vec<String>, Vec<String>) = shown.partition(|flag| flag.len() >= COLUMN);
+    let rows = shown.chunks(2).chain(wide.chunks(1)).map(|pair| match pair {
         [left, right] => format!("  {left:COLUMN$}{right}\n"),
         alone => format!("  {}\n", alone.concat()),
     });

@@ -6,10 +6,12 @@
 //! it is up to date.
 
 mod flags;
+mod otlp;
 mod values;
 
 pub use common::setting::{Auto, Bytes, Durability, Retention, Setting};
 pub use flags::{Flags, others};
+pub use otlp::{Attributes, OtlpDelta, TranslationStrategy};
 pub use values::{
     ClusterTls, FilePath, Listen, LogFormat, LogLevel, Name, Origins, PathPrefix, Peers, Secret, Zone,
 };
@@ -168,6 +170,25 @@ settings! {
         http_path_prefix: PathPrefix = "none",
         /// Whether series can be deleted over the API.
         http_delete_series: bool = "no",
+        /// Address for OTLP over gRPC, usually on port 4317. It has the TLS settings and credentials of `web_config_file`.
+        otlp_grpc_listen: Option<Listen> = "none",
+        /// How OTLP names become metric and label names, as in Prometheus: `UnderscoreEscapingWithSuffixes`,
+        /// `UnderscoreEscapingWithoutSuffixes`, `NoUTF8EscapingWithSuffixes` or `NoTranslation`.
+        otlp_translation_strategy: TranslationStrategy = "UnderscoreEscapingWithSuffixes",
+        /// Resource attributes that become labels of every series: `none`, names separated by commas, or `*` for all.
+        otlp_promote_resource_attributes: Attributes = "none",
+        /// Whether `target_info` also has `service.name`, `service.namespace` and `service.instance.id` as labels.
+        otlp_keep_identifying_resource_attributes: bool = "no",
+        /// Whether the name, version, schema URL and attributes of the instrumentation scope become labels.
+        otlp_promote_scope_metadata: bool = "no",
+        /// Whether OTLP histograms with explicit bounds are stored as native histograms with custom buckets.
+        otlp_convert_histograms_to_nhcb: bool = "no",
+        /// The treatment of [delta points](../use/opentelemetry.md#delta-temporality): `refuse`, `sum` or `keep`.
+        otlp_delta: OtlpDelta = "refuse",
+        /// Address for Graphite's plaintext protocol over TCP and UDP, usually on port 2003.
+        graphite_listen: Option<Listen> = "none",
+        /// Whether `graphite_listen` accepts every sender, even if `web_config_file` requires TLS or credentials.
+        graphite_anonymous: bool = "no",
         /// How long samples are kept: `forever`, or a duration such as `30d`. `auto`: follow the namespace `default`, initially
         /// `forever`. Applies only to a single node; in a cluster, use `sarsen ns apply`.
         retention: Auto<Retention> = "auto",
@@ -255,7 +276,7 @@ settings! {
         /// Memory that this process may use. Three quarters of it are the [budget](../operate/sizing.md#memory) for data and requests.
         /// `auto`: the limit of its cgroup, or else the machine's memory.
         memory_bytes_max: Auto<Bytes> = "auto",
-        /// Maximum number of open connections. At the limit, the oldest closes after its current request.
+        /// Maximum number of open connections on each port. At the limit, the oldest closes after its current request.
         connections_max: u64 = "10000",
         /// How long a new connection may take to send its first bytes.
         header_timeout: Duration = "10s",
@@ -270,7 +291,7 @@ settings! {
         write_body_bytes_max: Bytes = "16MiB",
         /// Maximum decompressed size of one write. The declared size is checked before memory is allocated.
         write_decoded_bytes_max: Bytes = "32MiB",
-        /// Maximum ratio of a write's decompressed size to its compressed size.
+        /// Maximum ratio of a write's decompressed size to its size in snappy.
         write_decoded_ratio_max: u64 = "100",
         /// Maximum memory for the decoded samples of one write.
         write_batch_bytes_max: Bytes = "128MiB",

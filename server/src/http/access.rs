@@ -10,9 +10,12 @@ use crate::security::https::Caller;
 use crate::security::web::Denial;
 use axum::body::Body;
 use axum::extract::{Extension, State};
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Method, Request, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use std::sync::Arc;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,15 +39,33 @@ impl Access {
 
     /// Passes an authorized request to its handler. Rejects other requests without reading the body.
     pub(super) async fn guard(self, app: &App, request: Request<Body>, next: Next) -> Response {
-        if let Some(role) = self.role(request.method()) {
-            let caller = request.extensions().get().expect("BUG: a request without its caller");
-            let authorization = request.headers().get(header::AUTHORIZATION).map(HeaderValue::as_bytes);
-            if let Err(denial) = app.security.web().admit(caller, authorization, role).await {
-                return refusal(denial, role);
-            }
+        let (parts, body) = request.into_parts();
+        if let Some(role) = self.role(&parts.method)
+            && let Err(error) = admit(app, &parts, role).await
+        {
+            return challenge(error);
         }
-        next.run(request).await
+        next.run(Request::from_parts(parts, body)).await
     }
+}
+
+/// Fails unless the request may act in `role`.
+pub(super) async fn admit(app: &App, request: &Parts, role: Role) -> Result<(), ApiError> {
+    let caller = request.extensions.get().expect("BUG: a request without its caller");
+    let header = request.headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes);
+    let in_url = (header.is_none() && role == Role::Write).then(|| url_credentials(request)).flatten();
+    let authorization = header.or(in_url.as_deref().map(str::as_bytes));
+    app.security.web().admit(caller, authorization, role).await.map_err(|denial| refusal(denial, role))
+}
+
+/// Converts the parameters `u` and `p`, which clients of InfluxDB 1 send, to an `Authorization` header.
+fn url_credentials(request: &Parts) -> Option<String> {
+    let find = |wanted: &str| {
+        let mut pairs = form_urlencoded::parse(request.uri.query()?.as_bytes());
+        pairs.find_map(|(name, value)| (name == wanted).then_some(value))
+    };
+    let pair = find("p").map(|password| format!("{}:{password}", find("u").unwrap_or_default()))?;
+    Some(format!("Basic {}", BASE64_STANDARD.encode(pair)))
 }
 
 #[derive(Default, serde::Deserialize)]
@@ -64,21 +85,21 @@ pub(super) async fn user(
     let authorization = headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes);
     match app.security.web().identify(&caller, authorization).await {
         Ok((_, roles)) if params.sign_in && !roles.allow(Role::Admin) => {
-            refusal(Denial::Anonymous, Role::Admin)
+            challenge(refusal(Denial::Anonymous, Role::Admin))
         }
         Ok((name, roles)) => {
             let roles = Role::ALL.into_iter().filter(|role| roles.allow(*role));
             answer(&api::User { name, roles: roles.map(|role| role.word().to_owned()).collect() })
         }
-        Err(denial) => refusal(denial, Role::Read),
+        Err(denial) => challenge(refusal(denial, Role::Read)),
     }
 }
 
-fn refusal(denial: Denial, role: Role) -> Response {
+pub fn refusal(denial: Denial, role: Role) -> ApiError {
     let role = role.word();
     let unauthorized = |text: &str| ApiError::new(Kind::Unauthorized, text).by(Rejected("unauthorized"));
     let forbidden = |text: &str| ApiError::new(Kind::Forbidden, text).by(Rejected("forbidden"));
-    let error = match denial {
+    match denial {
         Denial::Plain => {
             ApiError::bad_data("this port requires TLS; use https://").by(Rejected("plain_http"))
         }
@@ -91,7 +112,10 @@ fn refusal(denial: Denial, role: Role) -> Response {
         Denial::Rate => {
             ApiError::busy("more requests than `rate_limit` allows", 1).by(Rejected("rate_limit"))
         }
-    };
+    }
+}
+
+fn challenge(error: ApiError) -> Response {
     let challenge = [(header::WWW_AUTHENTICATE, "Basic realm=\"Sarsen\", charset=\"UTF-8\"")];
     ((error.kind == Kind::Unauthorized).then_some(challenge), error).into_response()
 }

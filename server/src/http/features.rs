@@ -2,6 +2,7 @@
 
 use super::json::answer;
 use crate::app::App;
+use crate::config::OtlpDelta;
 use axum::extract::State;
 use axum::response::Response;
 use query::FUNCTIONS;
@@ -28,7 +29,7 @@ pub async fn features(State(app): State<Arc<App>>) -> Response {
             "exclude_alerts": true,
             "label_values_match": true,
             "lifecycle": true,
-            "otlp_write_receiver": false,
+            "otlp_write_receiver": true,
             "query_stats": true,
             "query_warnings": true,
             "remote_read": true,
@@ -37,7 +38,10 @@ pub async fn features(State(app): State<Arc<App>>) -> Response {
             "time_range_labels": true,
             "time_range_series": true,
         },
-        "otlp_receiver": {"delta_conversion": false, "native_delta_ingestion": false},
+        "otlp_receiver": {
+            "delta_conversion": app.config.otlp_delta == OtlpDelta::Sum,
+            "native_delta_ingestion": app.config.otlp_delta == OtlpDelta::Keep,
+        },
         "prometheus": {"agent_mode": false, "auto_reload_config": false, "server_mode": true},
         "promql": promql,
         "promql_functions": functions,

@@ -23,6 +23,14 @@ fn writes(path: &str) -> bool {
         "/api/v1/push",
         "/api/v1/prom/",
         "/api/v1/import",
+        "/api/v1/otlp/",
+        "/otlp/",
+        "/opentelemetry/",
+        "/v1/metrics",
+        "/write",
+        "/api/v2/",
+        "/influx/",
+        "/api/v1/influxdb/",
         "/api/v1/admin/",
         "/metrics/",
         "/-/reload",
@@ -57,7 +65,9 @@ pub async fn run(State(app): State<Arc<App>>, mut request: Request<Body>, next: 
     let mut response = match *request.method() {
         Method::OPTIONS if path.starts_with("/api/v1/") => StatusCode::NO_CONTENT.into_response(),
         // Prometheus supports HEAD only for the health probes. Elsewhere it would run a query and discard the result.
-        Method::HEAD if !path.starts_with("/-/") => StatusCode::METHOD_NOT_ALLOWED.into_response(),
+        Method::HEAD if !path.starts_with("/-/") && !path.ends_with("/ping") => {
+            StatusCode::METHOD_NOT_ALLOWED.into_response()
+        }
         Method::GET if path == "/drain" && is_browser(request.headers()) => {
             let text = "a browser must POST /drain, because any web page can trigger a GET without revealing its origin";
             ApiError::new(Kind::Forbidden, text).into_response()

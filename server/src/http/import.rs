@@ -11,16 +11,12 @@ use axum::extract::State;
 use axum::http::{HeaderMap, Request, header};
 use axum::response::Response;
 use database::Error;
-use flate2::write::MultiGzDecoder;
-use ingest::{Import, Refusal, Stored, exposition};
+use ingest::compression::{Compression, Decompressor};
+use ingest::{Import, Stored, exposition};
 use model::{Batch, Reservation, Timestamp};
-use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-
-/// Maximum input bytes to decompress at once. Gzip expands by at most 1,032 times, so this yields about 1 MiB.
-const COMPRESSED_BYTES: usize = 1 << 10;
 
 /// Size above which text is not decoded between other requests. Extra labels can make every short line expensive.
 const LARGE_BYTES: u64 = 4 << 10;
@@ -28,7 +24,7 @@ const LARGE_BYTES: u64 = 4 << 10;
 /// Maximum time that an import keeps retrying one batch while the node is busy.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// `POST /api/v1/import/prometheus`: imports text, OpenMetrics or protobuf, optionally gzipped.
+/// `POST /api/v1/import/prometheus`: imports text, OpenMetrics or protobuf, optionally compressed.
 pub async fn prometheus(State(app): State<Arc<App>>, request: Request<Body>) -> Response {
     import_exposition(&app, request, Vec::new(), None).await
 }
@@ -62,7 +58,7 @@ pub(super) async fn import_exposition(
     run(begin(), &parts.headers, body).await
 }
 
-/// `POST /api/v1/import`: imports JSON lines, optionally gzipped.
+/// `POST /api/v1/import`: imports JSON lines, optionally compressed.
 pub async fn lines(State(app): State<Arc<App>>, request: Request<Body>) -> Response {
     let (parts, body) = request.into_parts();
     let writer = Params::of_url(&parts)
@@ -124,44 +120,59 @@ impl<'a> Upload<'a> {
     }
 
     async fn receive(&mut self, headers: &HeaderMap, body: Body) -> Result<(), Failure> {
-        let is_declared = is_gzip(headers)?;
+        let declared = Compression::declared(text(headers, header::CONTENT_ENCODING))?;
         let mut incoming = Incoming::new(body, self.app.config.limits.body_rate_min.0);
-        // Detect gzip by its magic bytes, in case the sender omitted `Content-Encoding`.
-        let mut head = Vec::new();
-        while head.len() < 2
+        let mut pending = Vec::new();
+        while pending.len() < Compression::MAGIC_BYTES
             && let Some(bytes) = incoming.next().await?
         {
-            head.extend_from_slice(&bytes);
+            pending.extend_from_slice(&bytes);
         }
-        let mut gzip =
-            (is_declared || head.starts_with(b"\x1f\x8b")).then(|| MultiGzDecoder::new(Vec::new()));
-        let mut next = Some(bytes::Bytes::from(head));
-        while let Some(bytes) = next {
-            match &mut gzip {
-                None => self.take(&bytes).await?,
-                Some(gzip) => {
-                    for chunk in bytes.chunks(COMPRESSED_BYTES) {
-                        gzip.write_all(chunk).map_err(not_gzip)?;
-                        self.take(&std::mem::take(gzip.get_mut())).await?;
-                    }
+        match Compression::detect(&pending).or(declared) {
+            Some(compression) => self.decompress(Decompressor::new(compression), pending, incoming).await?,
+            None => {
+                self.take(&std::mem::take(&mut pending), 0).await?;
+                while let Some(bytes) = incoming.next().await? {
+                    self.take(&bytes, 0).await?;
                 }
             }
-            next = incoming.next().await?;
-        }
-        if let Some(gzip) = gzip {
-            self.take(&gzip.finish().map_err(not_gzip)?).await?;
         }
         self.import.push(&[])?;
         self.store_pieces().await
     }
 
-    /// Buffers decompressed bytes, and stores each batch of lines that is now complete.
-    async fn take(&mut self, bytes: &[u8]) -> Result<(), Failure> {
-        if bytes.is_empty() {
-            return Ok(());
+    /// Stores a compressed body, whose first bytes are `pending`.
+    async fn decompress(
+        &mut self,
+        mut decompressor: Decompressor,
+        mut pending: Vec<u8>,
+        mut incoming: Incoming,
+    ) -> Result<(), Failure> {
+        let mut is_end = false;
+        loop {
+            let (mut input, mut output) = (pending.as_slice(), Vec::new());
+            while decompressor.step(&mut input, is_end, &mut output)? {
+                self.take(&std::mem::take(&mut output), pending.len() + decompressor.memory()).await?;
+            }
+            if is_end {
+                return Ok(());
+            }
+            pending.drain(..pending.len() - input.len());
+            match incoming.next().await? {
+                Some(bytes) => pending.extend_from_slice(&bytes),
+                None => is_end = true,
+            }
         }
-        self.import.push(bytes)?;
-        self.app.resources.reserve_body(&mut self.memory, self.import.memory() as u64).await?;
+    }
+
+    /// Buffers decompressed bytes, and stores each batch of lines that is now complete. `other_memory` is that of the
+    /// decompression.
+    async fn take(&mut self, bytes: &[u8], other_memory: usize) -> Result<(), Failure> {
+        if !bytes.is_empty() {
+            self.import.push(bytes)?;
+        }
+        let memory = self.import.memory() + other_memory;
+        self.app.resources.reserve_body(&mut self.memory, memory as u64).await?;
         self.store_pieces().await
     }
 
@@ -199,20 +210,4 @@ impl<'a> Upload<'a> {
             }
         }
     }
-}
-
-/// Returns whether `Content-Encoding` is gzip. Rejects other compressions with 415.
-fn is_gzip(headers: &HeaderMap) -> Result<bool, Refusal> {
-    match text(headers, header::CONTENT_ENCODING).map(str::trim) {
-        None | Some("" | "identity") => Ok(false),
-        Some(coding) if coding.eq_ignore_ascii_case("gzip") => Ok(true),
-        Some(other) => {
-            let message = format!("{other} encoding (compression) is not accepted here; only gzip is");
-            Err(Refusal::new(415, message))
-        }
-    }
-}
-
-fn not_gzip(error: std::io::Error) -> Refusal {
-    Refusal::new(400, format!("the body is not gzip: {error}"))
 }

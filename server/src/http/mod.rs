@@ -17,13 +17,16 @@ mod export;
 mod features;
 mod federate;
 mod front;
+pub mod grpc;
 mod gzip;
 mod health;
 pub mod histogram;
 mod import;
+mod influx;
 pub mod json;
 mod linger;
 mod lookup;
+mod otlp;
 mod page;
 pub mod params;
 mod pieces;
@@ -41,7 +44,7 @@ pub mod status;
 mod target;
 mod text;
 mod tree;
-mod write;
+pub(crate) mod write;
 
 use crate::app::App;
 use crate::security::accounts::Role;
@@ -81,6 +84,8 @@ pub fn routes() -> Vec<(&'static str, Access, MethodRouter<Arc<App>>)> {
         // VictoriaMetrics's health path, which its tools check before importing.
         ("/health", get(health::healthy)),
         ("/-/ready", get(health::ready)),
+        ("/ping", get(influx::ping)),
+        ("/influx/ping", get(influx::ping)),
     ];
     let writing = vec![
         ("/api/v1/write", post(write::remote_write)),
@@ -94,6 +99,19 @@ pub fn routes() -> Vec<(&'static str, Access, MethodRouter<Arc<App>>)> {
         // VictoriaMetrics's paths for Pushgateway-style pushes.
         ("/api/v1/import/prometheus/metrics/job/{*group}", pushes()),
         ("/api/v1/import/prometheus/metrics/job@base64/{*group}", pushes()),
+        // The OTLP paths of the specification, Prometheus, Mimir and VictoriaMetrics.
+        ("/v1/metrics", post(otlp::metrics)),
+        ("/api/v1/otlp/v1/metrics", post(otlp::metrics)),
+        ("/otlp/v1/metrics", post(otlp::metrics)),
+        ("/opentelemetry/v1/metrics", post(otlp::metrics)),
+        // The line protocol paths of InfluxDB, VictoriaMetrics and M3.
+        ("/write", post(influx::write)),
+        ("/api/v2/write", post(influx::write)),
+        ("/query", get(influx::query).post(influx::query)),
+        ("/influx/write", post(influx::write)),
+        ("/influx/api/v2/write", post(influx::write)),
+        ("/influx/query", get(influx::query).post(influx::query)),
+        ("/api/v1/influxdb/write", post(influx::write)),
     ];
     let reading = vec![
         ("/api/v1/read", post(read::remote_read)),
@@ -177,7 +195,7 @@ pub fn routes() -> Vec<(&'static str, Access, MethodRouter<Arc<App>>)> {
 
 impl App {
     /// Returns the database, or a 503 error with the startup progress.
-    fn database(&self) -> Result<&Arc<Database>, ApiError> {
+    pub(crate) fn database(&self) -> Result<&Arc<Database>, ApiError> {
         self.opened().ok_or_else(|| ApiError::busy(self.phase().reason(), 1).by(Rejected("starting")))
     }
 }

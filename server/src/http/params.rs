@@ -71,6 +71,12 @@ impl Params {
         Ok(())
     }
 
+    /// Removes the parameter `name` where it has one of `values`.
+    pub fn without(mut self, name: &str, values: &[&str]) -> Params {
+        self.0.retain(|(given, value)| given != name || !values.contains(&value.as_str()));
+        self
+    }
+
     /// Removes the parameters named `GROUP.NAME`, which JSON spells `{"GROUP":{"NAME":…}}`, and returns them by group.
     pub fn take_groups(&mut self) -> Result<BTreeMap<String, BTreeMap<String, String>>, ApiError> {
         let mut groups = BTreeMap::<String, BTreeMap<String, String>>::new();

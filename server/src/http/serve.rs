@@ -4,7 +4,8 @@
 //! cannot lock out new clients.
 
 use super::linger::{Lingering, Unread};
-use super::socket::{Client, Socket};
+pub use super::socket::Client;
+use super::socket::Socket;
 use super::target::{Framing, Targets};
 use crate::config::Config;
 use crate::environment;
@@ -21,7 +22,7 @@ use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use model::Ledger;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{join, split};
@@ -75,49 +76,19 @@ pub async fn serve(
     options: Options,
     stop: impl Future<Output = ()>,
 ) -> usize {
-    let slots_max = options.connections_max.clamp(1, 1 << 20) as u32;
-    let slots = SlotPool { free: Arc::new(Semaphore::new(slots_max as usize)), evict: Arc::default() };
     let mut builder = Builder::new();
     // Half-close: a client that has shut down its write half still gets its response. See [`super::socket`].
     builder.timer(TokioTimer::new()).header_read_timeout(options.idle_timeout).half_close(true);
-    let (stopping, stopped) = watch::channel(false);
-    let mut stop = std::pin::pin!(stop);
-    loop {
-        let next = async { (slots.acquire().await, listener.accept().await) };
-        let (slot, accepted) = tokio::select! {
-            next = next => next,
-            () = &mut stop => break,
-        };
-        let (stream, from) = match accepted {
-            Ok(accepted) => accepted,
-            Err(error) => {
-                // Usually the process is out of file descriptors. Back off until some connections close.
-                tracing::warn!(%error, "a connection could not be accepted");
-                tokio::time::sleep(Duration::from_millis(100)).await;
-                continue;
-            }
-        };
-        // Responses are written in one piece, so Nagle's algorithm would only add latency.
-        let _ = stream.set_nodelay(true);
+    let connection = |stream, from: SocketAddr, leave: Leave| {
         let router = TowerToHyperService::new(router.clone());
         let (builder, options) = (builder.clone(), options.clone());
-        let (mut stopped, evict) = (stopped.clone(), slots.evict.clone());
-        tokio::spawn(async move {
-            let _slot = slot;
-            let mut leave = std::pin::pin!(async {
-                tokio::select! {
-                    _ = stopped.wait_for(|stopped| *stopped) => {}
-                    () = evict.notified() => {}
-                }
-            });
+        async move {
+            let mut leave = std::pin::pin!(leave.requested());
             let (unread, client, framing) = (Unread::default(), Client::default(), Framing::default());
-            let opening = timeout(options.header_timeout, open(stream, from.ip(), client.clone(), &options));
+            let opening = open(stream, from.ip(), client.clone(), None, &options);
             let (socket, caller) = tokio::select! {
-                opened = opening => match opened.unwrap_or_else(|late| Err(late.into())) {
-                    Ok(opened) => opened,
-                    Err(error) => return tracing::debug!(%error, %from, "a connection ended before its first request"),
-                },
-                () = &mut leave => return,
+                opened = timeout(options.header_timeout, opening) => opened??,
+                () = &mut leave => return Ok(()),
             };
             let (read, write) = split(Lingering::new(socket, unread.clone()));
             let stream = join(Targets::new(read, framing.clone(), options.ledger.clone()), write);
@@ -139,16 +110,69 @@ pub async fn serve(
                 async move { answering.await.map(finish) }
             });
             let mut connection = std::pin::pin!(builder.serve_connection(TokioIo::new(stream), service));
-            let ended = tokio::select! {
-                ended = &mut connection => ended,
+            tokio::select! {
+                ended = &mut connection => Ok(ended?),
                 () = &mut leave => {
                     connection.as_mut().graceful_shutdown();
-                    connection.await
+                    Ok(connection.await?)
                 }
-            };
-            // These errors are caused by the client: resets, timeouts or malformed HTTP.
-            if let Err(error) = ended {
-                tracing::debug!(%error, "a connection ended early");
+            }
+        }
+    };
+    accept(listener, &options, stop, connection).await
+}
+
+/// The signal for a connection to finish its current work and close.
+pub struct Leave {
+    stopped: watch::Receiver<bool>,
+    evict: Arc<Notify>,
+}
+
+impl Leave {
+    /// Resolves when the node stops, or when another client needs this connection's slot.
+    pub async fn requested(mut self) {
+        tokio::select! {
+            _ = self.stopped.wait_for(|stopped| *stopped) => {}
+            () = self.evict.notified() => {}
+        }
+    }
+}
+
+/// Runs `connection` in a task for each client. Stops and returns like [`serve`].
+pub async fn accept<F: Future<Output = anyhow::Result<()>> + Send + 'static>(
+    listener: TcpListener,
+    options: &Options,
+    stop: impl Future<Output = ()>,
+    connection: impl Fn(TcpStream, SocketAddr, Leave) -> F,
+) -> usize {
+    let slots_max = options.connections_max.clamp(1, 1 << 20) as u32;
+    let slots = SlotPool { free: Arc::new(Semaphore::new(slots_max as usize)), evict: Arc::default() };
+    let (stopping, stopped) = watch::channel(false);
+    let mut stop = std::pin::pin!(stop);
+    loop {
+        let next = async { (slots.acquire().await, listener.accept().await) };
+        let (slot, accepted) = tokio::select! {
+            next = next => next,
+            () = &mut stop => break,
+        };
+        let (stream, from) = match accepted {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                // Usually the process is out of file descriptors. Back off until some connections close.
+                tracing::warn!(%error, "a connection could not be accepted");
+                tokio::time::sleep(Duration::from_millis(100)).await;
+                continue;
+            }
+        };
+        // Responses are written in one piece, so Nagle's algorithm would only add latency.
+        let _ = stream.set_nodelay(true);
+        let serving =
+            connection(stream, from, Leave { stopped: stopped.clone(), evict: slots.evict.clone() });
+        tokio::spawn(async move {
+            let _slot = slot;
+            // These errors are caused by the client: resets, timeouts or malformed requests.
+            if let Err(error) = serving.await {
+                tracing::debug!(%error, %from, "a connection ended early");
             }
         });
     }
@@ -161,11 +185,12 @@ pub async fn serve(
 }
 
 /// Waits for the first byte, and performs the TLS handshake if the client starts one. [`super::access`] decides whether
-/// plaintext requests are allowed.
-async fn open(
+/// plaintext requests are allowed. `alpn` is the protocol that the handshake must confirm, if any.
+pub async fn open(
     stream: TcpStream,
     address: IpAddr,
     client: Client,
+    alpn: Option<&[u8]>,
     options: &Options,
 ) -> std::io::Result<(Stream, Caller)> {
     let mut first = [0];
@@ -174,7 +199,11 @@ async fn open(
     let Some(https) = web.https.as_ref().filter(|_| first == [tls::FIRST_BYTE]) else {
         return Ok((Box::new(socket), Caller { address, is_encrypted: false, names: None }));
     };
-    let accepted = TlsAcceptor::from(https.config.clone()).accept(socket).await;
+    let mut config = https.config.clone();
+    if let Some(protocol) = alpn {
+        Arc::make_mut(&mut config).alpn_protocols = vec![protocol.to_vec()];
+    }
+    let accepted = TlsAcceptor::from(config).accept(socket).await;
     let stream = accepted.inspect_err(|error| options.security.log_failed_handshake(address, error))?;
     let names = https.verified_names(stream.get_ref().1);
     Ok((Box::new(stream), Caller { address, is_encrypted: true, names }))

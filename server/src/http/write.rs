@@ -6,15 +6,16 @@ use super::error::ApiError;
 use super::params::Params;
 use super::scope;
 use crate::app::App;
-use axum::body::Body;
+use axum::body::{Body, HttpBody};
 use axum::extract::State;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use database::{Database, Error, Scope};
 use ingest::remote_write::{self, Protocol};
+use ingest::store::Decoded;
 use ingest::{Refusal, Reply, Stored};
-use model::{Batch, Share};
+use model::{Batch, SeriesKey, Share, Timestamp};
 use std::sync::Arc;
 
 /// The parameters of every write. The last six have no effect on a write: vmagent sends one, and proxies add the
@@ -30,8 +31,14 @@ pub(super) const PARAMS: [&str; 8] = [
     "deny_partial_response",
 ];
 
-/// Decompressed size above which a write is not decoded between other requests. It takes a few milliseconds.
-const LARGE_BYTES: usize = 4 << 20;
+/// The header with which vmagent announces its variant of remote write.
+const VMAGENT_VERSION: &str = "x-victoriametrics-remote-write-version";
+
+/// Returns whether a body of text or OTLP is too large to decode between other requests. Compression and shared labels
+/// can make it much larger than it is.
+pub fn may_expand(body: &[u8]) -> bool {
+    body.len() > 4 << 10
+}
 
 /// `POST /api/v1/write`
 pub async fn remote_write(State(app): State<Arc<App>>, request: Request<Body>) -> Response {
@@ -41,7 +48,24 @@ pub async fn remote_write(State(app): State<Arc<App>>, request: Request<Body>) -
         Ok(protocol) => protocol,
         Err(refusal) => return respond(Reply::refused(None, &refusal)),
     };
-    answer(Some(protocol), receive(&app, request, protocol).await)
+    // Older versions of vmagent ask whether they may send zstd.
+    if request
+        .uri()
+        .query()
+        .is_some_and(|query| query.split('&').any(|pair| pair == "get_vm_proto_version=1"))
+        && request.body().is_end_stream()
+    {
+        return "1".into_response();
+    }
+    let is_vmagent = headers.contains_key(VMAGENT_VERSION);
+    let outcome = receive(&app, request, protocol).await;
+    let has_rejections = outcome.as_ref().is_ok_and(|stored| !stored.problems.is_empty());
+    let mut response = answer(Some(protocol), outcome);
+    // After 400, vmagent would send the block again, and give up zstd until it restarts.
+    if is_vmagent && has_rejections {
+        *response.status_mut() = StatusCode::CONFLICT;
+    }
+    response
 }
 
 pub(super) fn answer(protocol: Option<Protocol>, outcome: Result<Stored, Failure>) -> Response {
@@ -56,16 +80,7 @@ pub(super) fn answer_with(
 ) -> Response {
     let (mut reply, rejected) = match outcome {
         Ok(stored) => (Reply::stored(protocol, &stored), None),
-        Err(Failure::Refused(refusal)) => {
-            (Reply::refused(protocol, &refusal), refusal.limit.map(Rejected::by))
-        }
-        Err(Failure::Store(error)) => (Reply::failed(protocol, &error), Rejected::of(&error)),
-        Err(Failure::Api(error)) => {
-            let refusal = Refusal::new(error.status().as_u16(), error.message);
-            let mut reply = Reply::refused(protocol, &refusal);
-            reply.headers.extend(error.retry_after_s.map(|s| ("Retry-After", s.to_string())));
-            (reply, error.rejected)
-        }
+        Err(failure) => failure.into_reply(protocol),
     };
     if !reply.body.is_empty() {
         reply.body.push_str(note);
@@ -83,6 +98,40 @@ pub(super) enum Failure {
     Store(model::Error),
     /// Any other error, such as an exceeded concurrency limit or a body that could not be received.
     Api(ApiError),
+}
+
+impl Failure {
+    fn into_reply(self, protocol: Option<Protocol>) -> (Reply, Option<Rejected>) {
+        match self {
+            Failure::Refused(refusal) => {
+                (Reply::refused(protocol, &refusal), refusal.limit.map(Rejected::by))
+            }
+            Failure::Store(error) => (Reply::failed(protocol, &error), Rejected::of(&error)),
+            Failure::Api(error) => {
+                let refusal = Refusal::new(error.status().as_u16(), error.message);
+                let mut reply = Reply::refused(protocol, &refusal);
+                reply.headers.extend(error.retry_after_s.map(|s| ("Retry-After", s.to_string())));
+                (reply, error.rejected)
+            }
+        }
+    }
+
+    /// Responds for a protocol with an error format of its own, which `format` creates. A request that is too large in
+    /// any way gets 413, on which senders split it.
+    pub fn respond_with(self, format: impl FnOnce(&Reply) -> Response) -> Response {
+        let is_too_large = matches!(&self, Failure::Refused(Refusal { status: 400, limit: Some(_), .. }));
+        let (mut reply, rejected) = self.into_reply(None);
+        if is_too_large {
+            reply.status = 413;
+        }
+        let mut response = format(&reply);
+        *response.status_mut() = StatusCode::from_u16(reply.status).expect("BUG: not a status");
+        insert_headers(&mut response, reply.headers);
+        if let Some(rejected) = rejected {
+            response.extensions_mut().insert(rejected);
+        }
+        response
+    }
 }
 
 impl From<ApiError> for Failure {
@@ -110,31 +159,16 @@ impl From<Refusal> for Failure {
 /// Receives a remote write body, decodes it into a batch and stores the batch.
 async fn receive(app: &App, request: Request<Body>, protocol: Protocol) -> Result<Stored, Failure> {
     let (parts, body) = request.into_parts();
-    let RequestWriter { db, scope } =
-        RequestWriter::open(app, &parts, &Params::of_url(&parts)?, &PARAMS, Vec::new())?;
-    let mut buffers = app.buffers.take();
-    let limits = &app.config.limits;
-    let bounds = Bounds {
-        bytes_max: limits.write_body_bytes_max.0,
-        key: ingest::limits::BODY_BYTES_MAX,
-        rate_min: limits.body_rate_min.0,
-        account: &scope.account,
-        waits_in: Some(&app.resources),
-    };
-    let memory = body::receive(&parts.headers, body, &mut buffers.body, bounds).await?;
-    let decode = |rows: &mut Batch, key, limits: &ingest::Limits| {
-        remote_write::decompress(&buffers.body, &mut rows.bytes, limits)?;
+    let writer = RequestWriter::open(app, &parts, &Params::of_url(&parts)?, &PARAMS, Vec::new())?;
+    let decode = |body: &[u8], rows: &mut Batch, key, limits: &ingest::Limits| {
+        remote_write::decompress(body, &mut rows.bytes, limits)?;
         remote_write::decode(protocol, rows, key, &app.seen, limits)
     };
-    let is_large = remote_write::declared_len(&buffers.body) > LARGE_BYTES;
-    let stored = db.write(&scope, &mut buffers.batch, None, is_large, decode).await;
-    app.buffers.give(buffers);
-    drop(memory);
-    Ok(stored?)
+    writer.store_body(app, &parts.headers, body, None, remote_write::is_large, decode).await
 }
 
 pub(super) struct RequestWriter<'a> {
-    pub db: &'a Database,
+    pub db: &'a Arc<Database>,
     pub scope: Scope,
 }
 
@@ -158,6 +192,36 @@ impl RequestWriter<'_> {
         let account = app.resources.ledger.account(Share::Writes);
         Ok(RequestWriter { db, scope: Scope { consistency, account, ..scope } })
     }
+
+    /// Receives a whole body, and stores the batch that `decode` makes of it. See [`Database::write`].
+    pub async fn store_body(
+        &self,
+        app: &App,
+        headers: &HeaderMap,
+        body: Body,
+        assigned_time: Option<Timestamp>,
+        is_large: fn(&[u8]) -> bool,
+        mut decode: impl FnMut(&[u8], &mut Batch, SeriesKey, &ingest::Limits) -> Result<Decoded, Refusal>,
+    ) -> Result<Stored, Failure> {
+        let RequestWriter { db, scope } = self;
+        let mut buffers = app.buffers.take();
+        let limits = &app.config.limits;
+        let bounds = Bounds {
+            bytes_max: limits.write_body_bytes_max.0,
+            key: ingest::limits::BODY_BYTES_MAX,
+            rate_min: limits.body_rate_min.0,
+            account: &scope.account,
+            waits_in: Some(&app.resources),
+        };
+        let memory = body::receive(headers, body, &mut buffers.body, bounds).await?;
+        let decode =
+            |rows: &mut Batch, key, limits: &ingest::Limits| decode(&buffers.body, rows, key, limits);
+        let stored =
+            db.write(scope, &mut buffers.batch, assigned_time, is_large(&buffers.body), decode).await;
+        app.buffers.give(buffers);
+        drop(memory);
+        Ok(stored?)
+    }
 }
 
 pub(super) fn text(headers: &HeaderMap, name: HeaderName) -> Option<&str> {
@@ -177,8 +241,14 @@ fn respond(reply: Reply) -> Response {
     } else {
         headers.insert("X-Content-Type-Options", HeaderValue::from_static("nosniff"));
     }
-    for (name, value) in reply.headers {
-        headers.insert(name, HeaderValue::from_str(&value).expect("BUG: invalid header value"));
-    }
+    insert_headers(&mut response, reply.headers);
     response
+}
+
+fn insert_headers(response: &mut Response, headers: Vec<(&'static str, String)>) {
+    for (name, value) in headers {
+        response
+            .headers_mut()
+            .insert(name, HeaderValue::from_str(&value).expect("BUG: invalid header value"));
+    }
 }

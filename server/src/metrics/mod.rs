@@ -22,6 +22,7 @@ pub struct Metrics {
     request_seconds: Family<Labels<1>, Histogram, fn() -> Histogram>,
     requests_rejected: Family<Labels<2>, Counter>,
     pub self_scrape_failures: Counter,
+    pub influx_strings_skipped: Counter,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -43,6 +44,7 @@ impl Metrics {
             request_seconds: Family::new_with_constructor(seconds as fn() -> Histogram),
             requests_rejected: Family::default(),
             self_scrape_failures: Counter::default(),
+            influx_strings_skipped: Counter::default(),
             registry: Registry::default(),
         };
         registry.register("http_requests", "Requests by route and status", metrics.requests.clone());
@@ -58,6 +60,11 @@ impl Metrics {
             metrics.requests_rejected.clone(),
         );
         database.metrics.register(&mut registry);
+        registry.register(
+            "ingest_influx_strings_skipped",
+            "String fields of Influx lines, which are not stored",
+            metrics.influx_strings_skipped.clone(),
+        );
         registry.register(
             "self_scrape_failures",
             "Failed attempts to store the node's own metrics",

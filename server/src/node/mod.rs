@@ -14,6 +14,8 @@
 //! commits and closes the WAL.
 
 mod banner;
+mod graphite;
+mod listeners;
 mod open;
 mod self_scrape;
 mod settings;
@@ -22,21 +24,20 @@ mod token;
 pub use open::{Open, open, storage_options};
 
 use crate::app::App;
-use crate::config::{Config, Listen, Sources};
-use crate::http::serve;
-use crate::{clock, environment, http, memory, reload, security, systemd};
+use crate::config::{Config, Sources};
+use crate::{clock, environment, memory, reload, security, systemd};
 use anyhow::Context;
 use database::{Database, Workers};
-use std::net::SocketAddr;
+use listeners::Listeners;
 use std::sync::Arc;
-use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 
 /// Runs a node until it receives a stop signal or fails. All acknowledged writes are durable when this returns.
 pub async fn run(config: Config, sources: Sources, credentials: security::Loaded) -> anyhow::Result<()> {
     let mut signals = Signals::new()?;
-    let (listener, address) = listen(&config.http_listen).await?;
+    let listeners = Listeners::bind(&config).await?;
+    let address = listeners.http_address()?;
     let app = Arc::new(App::new(config));
     app.config.read_from(sources);
     app.security.apply(credentials);
@@ -47,16 +48,7 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
     let watcher = std::thread::Builder::new().name("memory".to_owned());
     watcher.spawn(move || memory::watch(&ledger)).context("starting threads")?;
     let (stop, stopped) = watch::channel(false);
-    let serving = tokio::spawn(serve::serve(
-        listener,
-        http::router(app.clone()),
-        serve::Options {
-            security: app.security.clone(),
-            ledger: app.resources.ledger.clone(),
-            ..serve::Options::of(&app.config)
-        },
-        until(stopped.clone()),
-    ));
+    let serving = tokio::spawn(listeners.serve(app.clone(), stopped.clone()));
 
     let Open { cluster, engine, token, http_address } = tokio::select! {
         opened = open(&app, address) => opened?,
@@ -126,22 +118,6 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
 /// Resolves when `stopped` becomes true or its sender is dropped.
 async fn until(mut stopped: watch::Receiver<bool>) {
     let _ = stopped.wait_for(|stopped| *stopped).await;
-}
-
-async fn listen(listen: &Listen) -> anyhow::Result<(TcpListener, SocketAddr)> {
-    let listener = TcpListener::bind(&listen.0).await.map_err(|error| match error.kind() {
-        std::io::ErrorKind::AddrInUse => anyhow::anyhow!(
-            "{} is in use by another process, perhaps another Sarsen; stop it, or choose another address with --http-listen",
-            listen.0
-        ),
-        std::io::ErrorKind::PermissionDenied => anyhow::anyhow!(
-            "this user may not listen on {}; choose a port above 1023 with --http-listen",
-            listen.0
-        ),
-        _ => anyhow::anyhow!("cannot listen on {}: {error}; choose another address with --http-listen", listen.0),
-    })?;
-    let address = listener.local_addr()?;
-    Ok((listener, address))
 }
 
 /// Listeners for SIGTERM and SIGINT.

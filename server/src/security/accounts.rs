@@ -117,8 +117,16 @@ impl Accounts {
         if scheme.eq_ignore_ascii_case("bearer") {
             return token(value.trim().as_bytes());
         }
-        let pair =
-            BASE64_STANDARD.decode(value.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
+        // InfluxDB's clients send `Token TOKEN` or `Token USER:PASSWORD`.
+        let pair = match scheme.eq_ignore_ascii_case("token") {
+            true => match token(value.trim().as_bytes()) {
+                None => value.trim().into(),
+                account => return account,
+            },
+            false => {
+                BASE64_STANDARD.decode(value.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?
+            }
+        };
         let colon = pair.iter().position(|byte| *byte == b':')?;
         let (name, password) = (str::from_utf8(&pair[..colon]).ok()?, &pair[colon + 1..]);
         // Try the password as a token first, because a browser can only send a token that way.

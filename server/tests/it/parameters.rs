@@ -163,6 +163,15 @@ pub fn write_example(path: &str, name: &str) -> (String, Vec<u8>) {
         "/api/v1/import" => {
             json!({"metric": {"__name__": name}, "values": [1], "timestamps": [now]}).to_string().into()
         }
+        _ if path.ends_with("/v1/metrics") => {
+            let nest = |inner: Vec<u8>, field: u8| [vec![field << 3 | 2, inner.len() as u8], inner].concat();
+            let point =
+                [&[0x19][..], &(now * 1_000_000).to_le_bytes(), &[0x21], &1f64.to_le_bytes()].concat();
+            let metric = [nest(name.into(), 1), nest(nest(point, 1), 5)].concat();
+            [2, 2, 1].into_iter().fold(metric, nest)
+        }
+        "/write" | "/api/v2/write" => format!(",a=b {name}=1\n").into(),
+        _ if path.contains("/influx") => format!(",a=b {name}=1\n").into(),
         _ if path.contains("/import/") || path.contains("/metrics/") => format!("{name} 1\n").into(),
         _ => encode::compress(&encode::v1(&[Series::new(&[("__name__", name)], &[(now, 1.0)])], &[])),
     };
@@ -192,6 +201,15 @@ fn write_routes_refuse_unknown_parameters_and_dry_runs() {
         }
     }
     assert_eq!(node.get("/api/v1/labels").json()["data"], json!([]));
+}
+
+#[test]
+fn pages_of_other_origins_cannot_use_any_route_that_stores_samples() {
+    let node = Node::start();
+    for path in routes_of(Role::Write).filter(|path| !path.ends_with("/query")) {
+        let (target, body) = write_example(path, "a");
+        assert_eq!(node.post(&target, &[("Origin", "https://page.example")], &body).status, 403, "{path}");
+    }
 }
 
 #[test]

@@ -91,7 +91,7 @@ fn sites(node: &Node, metric: &str) -> Value {
 #[test]
 fn every_write_route_sets_extra_labels() {
     let node = Node::start();
-    for (number, path) in routes_of(Role::Write).enumerate() {
+    for (number, path) in routes_of(Role::Write).filter(|path| !path.ends_with("/query")).enumerate() {
         let name = format!("m{number}");
         let (target, body) = write_example(path, &name);
         for query in ["extra_label=site=north", "extra_label=site=east&extra_label=site=south&nocache=1"] {

@@ -14,6 +14,7 @@ mod expressions;
 mod manual;
 mod memory;
 mod prometheus;
+mod protocols;
 mod released;
 mod remote_write;
 mod repair;

@@ -164,7 +164,7 @@ fn without_headers_a_body_is_version_1_in_snappy_and_any_other_encoding_is_415()
     let response = receiver.client().send("POST", "/api/v1/write", &[], &body).unwrap();
     assert_eq!(response.status, 204, "{response:?}");
     assert_eq!(receiver.values("good"), [1.0]);
-    for encoding in ["gzip", "zstd", "identity"] {
+    for encoding in ["gzip", "br", "identity"] {
         let headers = [("Content-Type", V1_TYPE), ("Content-Encoding", encoding)];
         let response = receiver.client().send("POST", "/api/v1/write", &headers, &body).unwrap();
         assert_eq!(response.status, 415, "{encoding}: {response:?}");

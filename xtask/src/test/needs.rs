@@ -19,6 +19,8 @@ enum Need {
     SharedFiles,
     PreviousRelease,
     DebianPeers,
+    DebianSenders,
+    SenderLibraries,
     ManualTools,
     Compose,
     Kubernetes,
@@ -40,6 +42,8 @@ fn parse(reason: &str) -> Result<Vec<Need>> {
             "the xtask program" => &[],
             "kube-apiserver" => &[Need::Kubernetes],
             "haproxy" | "jq" => &[Need::ManualTools],
+            "collectd" | "influx" => &[Need::DebianSenders],
+            "the senders' libraries" => &[Need::SenderLibraries],
             "docker-compose" => &[Need::Compose],
             "helm" => &[Need::Helm],
             "chromium" => &[Need::Browser],
@@ -102,12 +106,21 @@ impl Environment {
             }
             Need::SharedFiles => {
                 let is_there = workspace::root().join("../shared").is_dir();
-                ensure!(is_there, Missing("the PromQL test scripts in ../shared; see CONTRIBUTING.md"));
+                ensure!(
+                    is_there,
+                    Missing("the PromQL test scripts and OTLP cases in ../shared; see CONTRIBUTING.md")
+                );
             }
             Need::PreviousRelease if std::env::var_os("SARSEN_OLD_BIN").is_some() => {}
             Need::PreviousRelease => self.set("SARSEN_OLD_BIN", full::previous_release()?),
             _ if self.without_peers => bail!(Missing("another program, and --without-peers is given")),
             Need::DebianPeers => self.set("PATH", peers::ensure(&self.variables["PATH"])?),
+            Need::DebianSenders => self.set("PATH", peers::debian_senders(&self.variables["PATH"])?),
+            Need::SenderLibraries => {
+                let [python, node] = peers::sender_libraries()?;
+                self.set("PYTHONPATH", python);
+                self.set("NODE_PATH", node);
+            }
             Need::ManualTools => self.set("PATH", peers::manual_tools(&self.variables["PATH"])?),
             Need::Compose => self.set("PATH", peers::compose(&self.variables["PATH"])?),
             Need::Kubernetes => self.set("PATH", peers::kubernetes(&self.variables["PATH"])?),

@@ -1,0 +1,69 @@
+//! Performs the steps that sum OTLP's delta points. [`ingest::otlp::deltas`] explains them.
+
+use crate::write::block_if;
+use crate::{Consistency, Database, Error, Reader, Scope};
+use cluster::node::ReadOptions;
+use ingest::otlp::deltas::{Deltas, Target};
+use ingest::store::Decoded;
+use ingest::{Problems, Stored};
+use model::{Batch, Busy};
+use std::sync::Arc;
+
+const MAJORITY: Option<Consistency> = Some(Consistency::Majority);
+
+impl Database {
+    /// Adds the delta `points` to the totals of their series, and stores the totals with [`Database::write`].
+    pub async fn write_deltas(self: &Arc<Self>, scope: &Scope, points: Batch) -> Result<Stored, Error> {
+        let (key, mut problems) = (self.cluster.sink(None).key(), Problems::default());
+        let limits = ingest::Limits { account: scope.account.clone(), ..self.settings().ingest };
+        let mut deltas = block_if(true, || Deltas::new(points, &scope.labels, key, &limits, &mut problems))?;
+        problems.extend(self.write_helper_series(scope, &deltas, Target::Points).await?);
+
+        let sum = move |reader: &Reader| {
+            let selections = deltas.selections(reader.account());
+            let selections = selections.map_err(|error| Error::Invalid(error.to_string()))?;
+            // Every point counts, so this bypasses the scope and the settings of the namespace.
+            let timeout = Some(reader.settings.write_timeout);
+            let source = reader.database.cluster.source(ReadOptions {
+                consistency: MAJORITY,
+                partial: false,
+                timeout,
+            });
+            deltas.sum(&source.select_all(&selections)?, key, reader.account())?;
+            Ok::<_, Error>(deltas)
+        };
+        let deltas = self.query(scope.clone(), sum).await?;
+
+        problems.extend(self.write_helper_series(scope, &deltas, Target::Totals).await?);
+        let fill = |batch: &mut Batch, key, limits: &ingest::Limits| {
+            deltas.fill(Target::Series, batch, key, limits).map(|()| Decoded::default())
+        };
+        let mut stored = self.write(scope, &mut Arc::default(), None, true, fill).await?;
+        stored.problems.extend(problems);
+        Ok(stored)
+    }
+
+    /// Stores helper series on a majority. They are not a sender's series, so nothing may change their labels.
+    async fn write_helper_series(
+        &self,
+        scope: &Scope,
+        deltas: &Deltas,
+        target: Target,
+    ) -> Result<Problems, Error> {
+        let (settings, sink) = (self.settings(), self.cluster.sink(MAJORITY));
+        let limits = ingest::Limits { account: scope.account.nested(), ..settings.ingest };
+        let permit = self.resources.writes.enter().await?;
+        let (mut stored, batch) = block_if(true, || {
+            let mut batch = Batch::default();
+            deltas.fill(target, &mut batch, sink.key(), &limits)?;
+            self.engine.clock().compare(&batch, None)?;
+            let mut batch = Arc::new(batch);
+            Ok::<_, Error>((ingest::store(&*sink, &mut batch, Decoded::default(), &limits)?, batch))
+        })?;
+        drop(permit);
+        let durable = tokio::time::timeout(settings.write_timeout, stored.wait(&batch)).await;
+        durable.unwrap_or(Err(model::Error::Busy(Busy::WriteTimeout)))?;
+        self.resources.metrics.stored(&stored);
+        Ok(stored.problems)
+    }
+}

@@ -1,0 +1,197 @@
+//! Receives Graphite's plaintext protocol over TCP and UDP.
+//!
+//! The protocol has no answers. While the database cannot take a write, the node retries and stops reading, which holds
+//! a TCP sender back. Rejected lines are counted and logged.
+
+use crate::app::App;
+use crate::http::error::{ApiError, Kind};
+use crate::http::serve::{self, Client, Leave, Options};
+use crate::http::{access, write};
+use crate::log::Throttle;
+use crate::security::accounts::Role;
+use crate::security::https::Caller;
+use database::Scope;
+use ingest::{Stored, graphite};
+use model::{Batch, Share, Timestamp};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream, UdpSocket};
+use tokio::time::{Instant, sleep, timeout_at};
+
+/// Size of the buffer with which a connection waits for lines.
+const IDLE_BYTES: usize = 2 << 10;
+
+/// Size above which received bytes are stored before more are read. Each batch waits for an fsync.
+const BATCH_BYTES: usize = 512 << 10;
+
+const DATAGRAM_BYTES_MAX: usize = 64 << 10;
+
+/// How long a connection is still read after the node has closed its side, for the lines in transit.
+const LINGER: Duration = Duration::from_secs(1);
+
+/// Serves like [`serve::serve`].
+pub async fn serve_tcp(
+    listener: TcpListener,
+    app: Arc<App>,
+    options: Options,
+    stop: impl Future<Output = ()>,
+) -> usize {
+    let connection = |stream, from, leave| {
+        let (app, options) = (app.clone(), options.clone());
+        async move {
+            let received = receive(&app, stream, from, leave, &options).await;
+            // A reset is how health checks and many senders end a connection.
+            received.inspect_err(|error| {
+                if !error.is::<std::io::Error>() {
+                    warn(from, error)
+                }
+            })
+        }
+    };
+    serve::accept(listener, &options, stop, connection).await
+}
+
+/// Stores the lines of one connection. It has no idle timeout, because a sender loses the first lines that it writes to
+/// a closed connection.
+async fn receive(
+    app: &App,
+    stream: TcpStream,
+    from: SocketAddr,
+    leave: Leave,
+    options: &Options,
+) -> anyhow::Result<()> {
+    let mut leave = std::pin::pin!(leave.requested());
+    let (mut socket, caller) = tokio::select! {
+        biased;
+        opened = serve::open(stream, from.ip(), Client::default(), None, options) => opened?,
+        () = &mut leave => return Ok(()),
+    };
+    let (mut text, mut closes_at) = (graphite::Stream::default(), None);
+    let (mut memory, mut is_first) = (app.resources.ledger.charge(Share::Writes, 0), true);
+    loop {
+        memory.set((IDLE_BYTES + text.memory()) as u64);
+        let mut bytes = Vec::with_capacity(IDLE_BYTES);
+        match closes_at {
+            None => tokio::select! {
+                read = socket.read_buf(&mut bytes) => read?,
+                () = &mut leave => {
+                    closes_at = Some(Instant::now() + LINGER);
+                    socket.shutdown().await?;
+                    continue;
+                }
+            },
+            Some(at) => match timeout_at(at, socket.read_buf(&mut bytes)).await {
+                Ok(read) => read?,
+                Err(_) => return Ok(()),
+            },
+        };
+        // This also keeps a web page from writing through a visitor's browser.
+        let is_http = std::mem::take(&mut is_first)
+            && [&b"POST /"[..], b"GET /"].iter().any(|start| bytes.starts_with(start));
+        anyhow::ensure!(!is_http, "this port takes Graphite's plaintext protocol, not HTTP");
+        loop {
+            let is_full = bytes.len() == bytes.capacity() && bytes.len() < BATCH_BYTES;
+            let more = if is_full { 3 * bytes.len() } else { 0 };
+            // The text gets a copy of the bytes.
+            let needed = (2 * (bytes.len() + more) + text.memory()) as u64;
+            while let Err(error) = app.resources.reserve_body(&mut memory, needed).await {
+                pause_if_temporary(error.into()).await?;
+            }
+            bytes.reserve_exact(more);
+            tokio::select! {
+                biased;
+                read = socket.read_buf(&mut bytes), if is_full => read?,
+                () = std::future::ready(()) => break,
+            };
+        }
+        text.push(&bytes)?;
+        let limits = (app.resources.settings)().ingest;
+        while let Some(lines) = text.lines(&limits)? {
+            store(app, &caller, from, lines).await?;
+        }
+        if bytes.is_empty() || closes_at.is_some_and(|at| at <= Instant::now()) {
+            return Ok(());
+        }
+    }
+}
+
+/// Stores datagrams until `stop` resolves. Those that arrive during a write are stored together.
+pub async fn serve_udp(socket: UdpSocket, app: Arc<App>, stop: impl Future<Output = ()>) {
+    let _memory = app.resources.ledger.charge(Share::Writes, (BATCH_BYTES + DATAGRAM_BYTES_MAX) as u64);
+    let mut lines = Vec::with_capacity(BATCH_BYTES + DATAGRAM_BYTES_MAX);
+    let receive = async {
+        while socket.readable().await.is_ok() {
+            let mut last = None;
+            lines.clear();
+            while lines.len() < BATCH_BYTES
+                && let Ok((_, from)) = socket.try_recv_buf_from(&mut lines)
+            {
+                lines.push(b'\n');
+                last = Some(from);
+            }
+            let Some(from) = last else { continue };
+            let caller = Caller { address: from.ip(), is_encrypted: false, names: None };
+            if let Err(error) = store(&app, &caller, from, &lines).await {
+                warn(from, &error);
+            }
+        }
+    };
+    tokio::select! {
+        () = receive => {}
+        () = stop => {}
+    }
+}
+
+/// Stores complete lines. Fails if the caller may not write, or if all lines were lost.
+async fn store(app: &App, caller: &Caller, from: SocketAddr, lines: &[u8]) -> Result<(), ApiError> {
+    let now = crate::time::now();
+    let stored = loop {
+        match attempt(app, caller, lines, now).await {
+            Ok(stored) => break stored,
+            Err(error) => pause_if_temporary(error).await.inspect_err(|error| {
+                error.rejected.iter().for_each(|rejected| app.metrics.rejected("graphite", rejected.0));
+            })?,
+        }
+    };
+    if let Some(problem) = stored.problems.messages().first() {
+        warn(from, &problem.message);
+    }
+    Ok(())
+}
+
+async fn attempt(app: &App, caller: &Caller, lines: &[u8], now: Timestamp) -> Result<Stored, ApiError> {
+    if !app.config.graphite_anonymous {
+        app.security.web().admit(caller, None, Role::Write).await.map_err(|denial| {
+            let error = access::refusal(denial, Role::Write);
+            let fix = "`graphite_anonymous` lets Graphite senders write without TLS and credentials";
+            ApiError { message: format!("{}; {fix}", error.message), ..error }
+        })?;
+    }
+    let db = app.database()?;
+    db.admit_write()?;
+    let scope = Scope { account: app.resources.ledger.account(Share::Writes), ..Scope::default() };
+    let decode =
+        |batch: &mut Batch, key, limits: &ingest::Limits| graphite::decode(lines, now.0, batch, key, limits);
+    let mut buffers = app.buffers.take();
+    let stored = db.write(&scope, &mut buffers.batch, Some(now), write::may_expand(lines), decode).await;
+    app.buffers.give(buffers);
+    Ok(stored?)
+}
+
+/// Waits until the next attempt, or returns the error if it is permanent.
+async fn pause_if_temporary(error: ApiError) -> Result<(), ApiError> {
+    if error.kind != Kind::Unavailable {
+        return Err(error);
+    }
+    sleep(Duration::from_secs(error.retry_after_s.unwrap_or(1).into())).await;
+    Ok(())
+}
+
+fn warn(from: SocketAddr, error: &dyn std::fmt::Display) {
+    static WARNINGS: Throttle = Throttle::new();
+    if WARNINGS.admits() {
+        tracing::warn!(%from, %error, "Graphite lines were rejected");
+    }
+}
