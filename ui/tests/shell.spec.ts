@@ -15,7 +15,11 @@ test("an empty node shows how to send data, and turns green at the first sample"
   await expect(snippet).toContainText(`url: ${node.url}/api/v1/write`);
   await inspect(page, "start");
   await button(page, "OpenTelemetry").click();
-  await expect(snippet).toContainText(`endpoint: ${node.url}/api/v1/write`);
+  await expect(snippet).toContainText(`otlphttp:\n    endpoint: ${node.url}\n`);
+  await button(page, "Telegraf").click();
+  await expect(snippet).toContainText(`urls = ["${node.url}"]`);
+  await button(page, "Graphite").click();
+  await expect(snippet).toContainText(`Host "${new URL(node.url).hostname}"`);
   await button(page, "Shell").click();
   await expect(page.getByRole("status")).toContainText("Waiting for the first sample");
   execSync(await snippet.innerText(), { stdio: "pipe" });

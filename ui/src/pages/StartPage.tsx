@@ -7,7 +7,13 @@ import { CopyButton, Tabs } from "../parts/controls";
 import { Failure } from "../parts/Notice";
 import { POLL_MS } from "../shell/status";
 
-const SENDERS = { prometheus: "Prometheus", otel: "OpenTelemetry", shell: "Shell" };
+const SENDERS = {
+  prometheus: "Prometheus",
+  otel: "OpenTelemetry",
+  telegraf: "Telegraf",
+  graphite: "Graphite",
+  shell: "Shell",
+};
 
 const RECIPES = {
   prometheus: {
@@ -15,15 +21,29 @@ const RECIPES = {
     code: `remote_write:\n  - url: ${BASE}/api/v1/write`,
   },
   otel: {
-    hint: "Add this exporter to the configuration of your OpenTelemetry Collector.",
+    hint: "Add this exporter to your OpenTelemetry Collector. An SDK takes the same endpoint, over HTTP.",
     code: `exporters:
-  prometheusremotewrite:
-    endpoint: ${BASE}/api/v1/write
+  otlphttp:
+    endpoint: ${BASE}
 service:
   pipelines:
     metrics:
       receivers: [otlp]
-      exporters: [prometheusremotewrite]`,
+      exporters: [otlphttp]`,
+  },
+  telegraf: {
+    hint: "Add this to telegraf.conf. Other InfluxDB clients take the same URL.",
+    code: `[[outputs.influxdb]]\n  urls = ["${BASE}"]`,
+  },
+  graphite: {
+    hint: "Start the node with --graphite-listen :2003, and point your senders at that port. For collectd:",
+    code: `LoadPlugin write_graphite
+<Plugin write_graphite>
+  <Node "sarsen">
+    Host "${location.hostname}"
+    Port "2003"
+  </Node>
+</Plugin>`,
   },
   shell: {
     hint: "This writes one sample.",
