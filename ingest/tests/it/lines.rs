@@ -67,7 +67,7 @@ fn influx_escapes_are_resolved_and_other_backslashes_stay() {
 #[test]
 fn an_influx_string_is_stored_only_if_it_is_a_number() {
     let body = "m a=\"up, b=2 \\\" \nfake c=3\n\\\\\",n=\"12.5\",e=\"\",i=\"inf\",z=4\nm s=\"only\"\n";
-    assert_eq!(influx(body), ["m_n{} 1700000000999=12.5", "m_z{} 1700000000999=4"]);
+    assert_eq!(influx(body), ["m_n 1700000000999=12.5", "m_z 1700000000999=4"]);
     let skipped =
         influx::decode(body.as_bytes(), &Options::default(), &mut Batch::default(), KEY, &Limits::default());
     assert_eq!(skipped.unwrap().1, 4);
@@ -100,7 +100,7 @@ fn influx_timestamps_follow_the_precision_or_their_size() {
             precision: precision.map(|text| Precision::parse(text).unwrap()),
             ..Options::default()
         };
-        assert_eq!(influx_with(format!("m v=1 {timestamp}"), options).0, [format!("m_v{{}} {expected}=1")]);
+        assert_eq!(influx_with(format!("m v=1 {timestamp}"), options).0, [format!("m_v {expected}=1")]);
     }
     assert!(Precision::parse("d").unwrap_err().message.contains("precision"));
 }
@@ -125,7 +125,7 @@ fn a_bad_influx_line_is_named_and_stores_none_of_its_fields() {
         (&format!("m{} a=1", ",t=1".repeat(65)), "limits.labels_per_series_max"),
     ] {
         let (series, problems) = influx_with(format!("before v=1 1\r\n{line}\r\nafter v=1 1"), hours);
-        assert_eq!(series, ["after_v{} 3600000=1", "before_v{} 3600000=1"], "{line}");
+        assert_eq!(series, ["after_v 3600000=1", "before_v 3600000=1"], "{line}");
         assert!(problems.contains(cause), "{line}: {problems}");
     }
 }
@@ -170,9 +170,9 @@ fn a_graphite_path_is_the_name_and_its_tags_are_labels() {
     assert_eq!(
         series,
         [
-            "ms{} 1700000000123=1",
-            "now{} 1700000000999=1",
-            "zero{} 1700000000999=NaN",
+            "ms 1700000000123=1",
+            "now 1700000000999=1",
+            "zero 1700000000999=NaN",
             r#"{"a.b", A="x=y", z="1"} 1700000000000=1.5"#,
             r#"{"with space"} 1700000000000=-2"#,
         ]
@@ -190,7 +190,7 @@ fn a_bad_graphite_line_is_quoted_and_the_others_are_stored() {
         ("a;t=1;t=2 1 1", "duplicated label t"),
     ] {
         let (series, problems) = graphite(format!("{line}\ngood 1 1\n"), 1000);
-        assert_eq!(series, ["good{} 1000=1"]);
+        assert_eq!(series, ["good 1000=1"]);
         assert!(problems.contains(cause), "{line}: {problems}");
     }
 }

@@ -141,7 +141,7 @@ fn exponential_buckets_keep_their_place_when_merged_across_a_gap() {
         &[],
         json!([{"name": "x", "exponentialHistogram": {"aggregationTemporality": 2, "dataPoints": [point]}}]),
     );
-    let histogram = accepted(&request, &Options::default()).histogram("x{}", T).unwrap();
+    let histogram = accepted(&request, &Options::default()).histogram("x", T).unwrap();
     assert_eq!(histogram.positive_spans, [Span { offset: 0, length: 1 }, Span { offset: 3, length: 1 }]);
     assert_eq!(
         (histogram.schema, histogram.counts),
@@ -176,7 +176,7 @@ fn invalid_points_are_counted_in_a_partial_success() {
     ] {
         let (sink, stored, points) =
             store(&request(&[], json!([metric, gauge("good", one())])), &Options::default()).unwrap();
-        assert_eq!(sink.dump(), ["good{} 5000=1"]);
+        assert_eq!(sink.dump(), ["good 5000=1"]);
         let response: Value = serde_json::from_slice(&Format::Json.response(&stored, points)).unwrap();
         assert_eq!(response["partialSuccess"]["rejectedDataPoints"], rejected, "{response}");
         assert!(response["partialSuccess"]["errorMessage"].as_str().unwrap().contains(cause), "{response}");
@@ -216,7 +216,7 @@ fn kept_deltas_have_their_start_and_no_counter_type() {
         json!([{"name": "c", "unit": "s", "sum": {"aggregationTemporality": 1, "isMonotonic": true, "dataPoints": [point]}}]),
     );
     let sink = accepted(&request, &Options { delta: DeltaPolicy::Keep, ..Options::default() });
-    assert_eq!(sink.dump(), ["c_seconds_total{} 5000=2@4000"]);
+    assert_eq!(sink.dump(), ["c_seconds_total 5000=2@4000"]);
     assert_eq!(sink.metadata()[0].metric_type, MetricType::Unknown);
     assert_eq!(
         accepted(&request, &Options { delta: DeltaPolicy::Sum, ..Options::default() }).dump(),
