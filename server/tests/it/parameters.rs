@@ -192,11 +192,13 @@ fn write_routes_refuse_unknown_parameters_and_dry_runs() {
             {
                 let body = if method == "DELETE" { &[][..] } else { &body[..] };
                 let answer = request(&node.url, method, &with(&target, query), &[], body);
-                let is_refused = answer.status == 400 && answer.text().contains(" parameter ");
-                assert!(is_refused || answer.status == 405, "{method} {target}?{query}: {}", answer.text());
+                // OTLP's errors are protobuf.
+                let text = String::from_utf8_lossy(&answer.body);
+                let is_refused = answer.status == 400 && text.contains(" parameter ");
+                assert!(is_refused || answer.status == 405, "{method} {target}?{query}: {text}");
             }
             for answer in everywhere(&node, method, &target, "dry_run", "true") {
-                assert!([400, 405, 415].contains(&answer.status), "{method} {target}: {}", answer.text());
+                assert!([400, 405, 415].contains(&answer.status), "{method} {target}: {answer:?}");
             }
         }
     }
