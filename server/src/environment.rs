@@ -25,7 +25,7 @@ fn files_max() -> u64 {
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 
-/// Returns the configured connection limit, reduced if needed to reserve file descriptors for other uses. At most half
+/// Returns the connection limit of each port, reduced if needed to reserve file descriptors for other uses. At most half
 /// of the open file limit is reserved.
 pub fn connections_max(config: &Config) -> u64 {
     connections_of(connections_in_memory(config), files_max())

@@ -163,6 +163,15 @@ pub fn write_example(path: &str, name: &str) -> (String, Vec<u8>) {
         "/api/v1/import" => {
             json!({"metric": {"__name__": name}, "values": [1], "timestamps": [now]}).to_string().into()
         }
+        _ if path.ends_with("/v1/metrics") => {
+            let nest = |inner: Vec<u8>, field: u8| [vec![field << 3 | 2, inner.len() as u8], inner].concat();
+            let point =
+                [&[0x19][..], &(now * 1_000_000).to_le_bytes(), &[0x21], &1f64.to_le_bytes()].concat();
+            let metric = [nest(name.into(), 1), nest(nest(point, 1), 5)].concat();
+            [2, 2, 1].into_iter().fold(metric, nest)
+        }
+        "/write" | "/api/v2/write" => format!(",a=b {name}=1\n").into(),
+        _ if path.contains("/influx") => format!(",a=b {name}=1\n").into(),
         _ if path.contains("/import/") || path.contains("/metrics/") => format!("{name} 1\n").into(),
         _ => encode::compress(&encode::v1(&[Series::new(&[("__name__", name)], &[(now, 1.0)])], &[])),
     };
@@ -183,15 +192,26 @@ fn write_routes_refuse_unknown_parameters_and_dry_runs() {
             {
                 let body = if method == "DELETE" { &[][..] } else { &body[..] };
                 let answer = request(&node.url, method, &with(&target, query), &[], body);
-                let is_refused = answer.status == 400 && answer.text().contains(" parameter ");
-                assert!(is_refused || answer.status == 405, "{method} {target}?{query}: {}", answer.text());
+                // OTLP's errors are protobuf.
+                let text = String::from_utf8_lossy(&answer.body);
+                let is_refused = answer.status == 400 && text.contains(" parameter ");
+                assert!(is_refused || answer.status == 405, "{method} {target}?{query}: {text}");
             }
             for answer in everywhere(&node, method, &target, "dry_run", "true") {
-                assert!([400, 405, 415].contains(&answer.status), "{method} {target}: {}", answer.text());
+                assert!([400, 405, 415].contains(&answer.status), "{method} {target}: {answer:?}");
             }
         }
     }
     assert_eq!(node.get("/api/v1/labels").json()["data"], json!([]));
+}
+
+#[test]
+fn pages_of_other_origins_cannot_use_any_route_that_stores_samples() {
+    let node = Node::start();
+    for path in routes_of(Role::Write).filter(|path| !path.ends_with("/query")) {
+        let (target, body) = write_example(path, "a");
+        assert_eq!(node.post(&target, &[("Origin", "https://page.example")], &body).status, 403, "{path}");
+    }
 }
 
 #[test]
