@@ -2,6 +2,7 @@
 
 use crate::Amount;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// An item of `GET /api/v1/admin/namespaces`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -20,6 +21,68 @@ pub struct Namespace {
     /// `one`, `majority` or `all`.
     #[serde(default)]
     pub read_consistency: String,
+    /// The label that names a replica of a sender. This and the following settings are absent at their defaults.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ha_replica_label: Option<String>,
+    /// The labels that name a group of replicas, separated by commas.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ha_group_labels: Option<String>,
+    /// The interval in which reads return one sample.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dedup_interval: Option<String>,
+    /// A JSON list of relabelling rules.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub write_relabel_configs: Option<String>,
+    /// The elected replica by group.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub elected: BTreeMap<String, String>,
+}
+
+/// One rule of `write_relabel_configs`, as in Prometheus.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct RelabelRule {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub action: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub source_labels: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub separator: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub regex: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub modulus: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub target_label: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replacement: Option<String>,
+}
+
+/// The effect that relabelling rules would have on the series of the last hour.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct RelabelPreview {
+    /// Number of series examined.
+    pub series: u64,
+    /// Whether those are only a random part of all series.
+    pub is_sample: bool,
+    pub rules: Vec<RuleEffect>,
+    /// Number of series that would get the labels of another one.
+    pub merged: u64,
+    /// Number of series that would lose their metric name, and not be stored.
+    pub unnamed: u64,
+}
+
+/// The numbers of series that one rule would drop or change.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct RuleEffect {
+    pub dropped: u64,
+    pub changed: u64,
+    /// Some of these series, as they are stored.
+    pub examples: Vec<String>,
 }
 
 /// The response of `POST /api/v1/admin/namespaces`.
@@ -33,6 +96,9 @@ pub struct NamespaceChanges {
     /// The samples on this node that a shorter retention hides.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hides: Option<Hidden>,
+    /// In a dry run, the effect of the given `write_relabel_configs`. Absent if the series cannot be read.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub relabeling: Option<RelabelPreview>,
 }
 
 /// A change to one setting of a namespace.

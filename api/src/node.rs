@@ -59,6 +59,9 @@ pub struct NodeStatus {
     /// Present while the node refuses the new series of a metric.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub explosion: Option<Explosion>,
+    /// Present while the node sees a pair of senders that no setting handles. It names the setting.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub suggestion: Option<String>,
     /// Present only during startup.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub progress: Option<StartProgress>,

@@ -11,6 +11,9 @@ use std::path::Path;
 const PATH: &str = "/api/v1/admin/namespaces";
 const PURGE: &str = "/api/v1/admin/purge";
 
+/// The setting that takes a list of rules.
+const RELABEL: &str = "write_relabel_configs";
+
 /// Requested values by namespace and then by setting name.
 type Wanted = BTreeMap<String, BTreeMap<String, String>>;
 
@@ -39,11 +42,25 @@ fn ls(remote: &Remote) -> anyhow::Result<()> {
     if remote.output == Output::Json {
         return print_json(&data);
     }
-    let row = |ns: api::Namespace| {
-        vec![ns.name, ns.retention, ns.durability, ns.write_consistency, ns.read_consistency]
-    };
-    let rows: Vec<Vec<String>> = read::<Vec<_>>(&data)?.into_iter().map(row).collect();
-    Ok(table::print(&["NAMESPACE", "RETENTION", "DURABILITY", "WRITE", "READ"], &rows)?)
+    let (mut rows, mut details) = (Vec::new(), Vec::new());
+    for ns in read::<Vec<api::Namespace>>(&data)? {
+        let settings = [
+            ("ha_replica_label", ns.ha_replica_label),
+            ("ha_group_labels", ns.ha_group_labels),
+            ("dedup_interval", ns.dedup_interval),
+            (RELABEL, ns.write_relabel_configs),
+        ];
+        let setting =
+            |(setting, value): (_, Option<String>)| Some(format!("{}: {setting}={}", ns.name, value?));
+        details.extend(settings.into_iter().filter_map(setting));
+        let elected =
+            |(group, replica)| format!("{}: {group} is stored from the replica {replica:?}", ns.name);
+        details.extend(ns.elected.into_iter().map(elected));
+        rows.push(vec![ns.name, ns.retention, ns.durability, ns.write_consistency, ns.read_consistency]);
+    }
+    table::print(&["NAMESPACE", "RETENTION", "DURABILITY", "WRITE", "READ"], &rows)?;
+    details.iter().for_each(|line| println!("{line}"));
+    Ok(())
 }
 
 /// Parses `[NAME] SETTING=VALUE…`. The argument parser passes the first argument as `name`, even if it is a setting.
@@ -65,8 +82,8 @@ fn from_arguments(name: String, settings: &[String]) -> anyhow::Result<Wanted> {
 
 fn from_file(file: &Path) -> anyhow::Result<Wanted> {
     let name = file.display().to_string();
-    let mut wanted = Wanted::new();
-    for scalar in yaml::scalars(&name, &yaml::read(file)?)? {
+    let (text, mut wanted) = (yaml::read(file)?, Wanted::new());
+    for scalar in yaml::scalars_beside(&name, &text, &[RELABEL])? {
         let (namespace, setting) = scalar.key.split_once('.').with_context(|| {
             format!(
                 "{name}:{}: `{}` is not inside a namespace; indent it under `default:`",
@@ -74,6 +91,21 @@ fn from_file(file: &Path) -> anyhow::Result<Wanted> {
             )
         })?;
         wanted.entry(namespace.to_string()).or_default().insert(setting.to_string(), scalar.value);
+    }
+    if text.contains(RELABEL) && !wanted.values().any(|settings| settings.contains_key(RELABEL)) {
+        #[derive(serde::Deserialize)]
+        struct Lists {
+            #[serde(default, deserialize_with = "yaml::present")]
+            write_relabel_configs: Option<Vec<api::RelabelRule>>,
+        }
+        for (namespace, lists) in yaml::parse::<BTreeMap<String, Lists>>(&name, &text)? {
+            if let Some(rules) = lists.write_relabel_configs {
+                wanted
+                    .entry(namespace)
+                    .or_default()
+                    .insert(RELABEL.to_owned(), serde_json::to_string(&rules)?);
+            }
+        }
     }
     Ok(wanted)
 }
@@ -85,7 +117,7 @@ fn apply(remote: &Remote, wanted: &Wanted, dry_run: bool, yes: bool) -> anyhow::
         http::send("POST", &remote.url, PATH, &params, Some(&body))
     };
     let plan = post(true)?;
-    let api::NamespaceChanges { changes, hides, .. } = read(&plan)?;
+    let api::NamespaceChanges { changes, hides, relabeling, .. } = read(&plan)?;
     let shorter = changes.iter().find(|change| change.removes);
     let told = shorter.map(|change| hidden(change, &hides.unwrap_or_default()));
     if let Some(told) = told.as_ref().filter(|_| !dry_run && !yes) {
@@ -101,12 +133,34 @@ fn apply(remote: &Remote, wanted: &Wanted, dry_run: bool, yes: bool) -> anyhow::
     if let Some(told) = told {
         println!("{told}");
     }
+    match relabeling {
+        Some(preview) => print_preview(&preview),
+        None if changes.iter().any(|change| change.setting == RELABEL && change.to != "off") => {
+            println!("the effect of the rules is unknown, because the stored series cannot be read");
+        }
+        None => {}
+    }
     match (changes.is_empty(), dry_run) {
         (true, _) => println!("no changes"),
         (false, true) => println!("not applied (--dry-run)"),
         (false, false) => println!("applied; all nodes use the new settings within seconds"),
     }
     Ok(())
+}
+
+/// Prints the effect of relabelling rules on the stored series.
+fn print_preview(api::RelabelPreview { series, is_sample, rules, merged, unnamed }: &api::RelabelPreview) {
+    println!("of {}{series} series of the last hour:", if *is_sample { "a random " } else { "the " });
+    for (api::RuleEffect { dropped, changed, examples }, number) in rules.iter().zip(1..) {
+        println!("  rule {number} drops {dropped} and changes {changed}");
+        examples.iter().for_each(|series| println!("    {series}"));
+    }
+    if *merged > 0 {
+        println!("  warning: {merged} get the labels of another series, and their samples mix");
+    }
+    if *unnamed > 0 {
+        println!("  warning: {unnamed} lose their metric name, and are not stored");
+    }
 }
 
 /// Describes which samples a shorter retention hides, when they are deleted, and how to undo the change.
@@ -180,6 +234,12 @@ mod tests {
         assert_eq!(from_file(&file).unwrap(), from_arguments(arguments[0].clone(), &arguments[1..]).unwrap());
         std::fs::write(&file, "retention: 30d\n").unwrap();
         assert!(from_file(&file).unwrap_err().to_string().contains("ns.yaml:1: `retention` is not inside"));
+        std::fs::write(&file, "default:\n  write_relabel_configs:\n    - regex: 007\n  retention: 1d\n")
+            .unwrap();
+        let arguments = [r#"write_relabel_configs=[{"regex":"007"}]"#, "retention=1d"].map(str::to_string);
+        assert_eq!(from_file(&file).unwrap(), from_arguments("default".into(), &arguments).unwrap());
+        std::fs::write(&file, "default:\n  retention: [1d]\n").unwrap();
+        assert!(from_file(&file).unwrap_err().to_string().contains("ns.yaml:2: expected a single value"));
         assert!(from_arguments("default".into(), &[]).is_err());
         assert!(from_arguments("default".into(), &["retention".into()]).is_err());
     }

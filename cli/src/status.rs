@@ -62,6 +62,7 @@ pub fn run(remote: &Remote) -> anyhow::Result<()> {
             format!("{metric} has {series} series and grows by its label {label}; new ones are refused"),
         )
     }));
+    rows.extend(node.suggestion.map(|text| ("suggestion", text)));
     let mut rows: Vec<Vec<String>> =
         rows.into_iter().map(|(key, value)| vec![key.to_string(), value]).collect();
     // Skip the damage condition: each damaged location already has its own row.

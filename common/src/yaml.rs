@@ -1,10 +1,12 @@
 //! Reads YAML files and flattens them to dotted keys with scalar values.
 
 use encoding_rs::{Encoding, UTF_8};
-use serde::de::{Deserialize, DeserializeOwned, Deserializer, MapAccess, Visitor};
+use serde::de::{Deserialize, DeserializeOwned, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_saphyr::Spanned;
 use std::fmt;
 use std::path::Path;
+
+const NO_LIST: &str = "a single value or a group of keys (this key takes no list)";
 
 /// A file that is unreadable, is not valid YAML, or has the wrong structure.
 #[derive(Debug, thiserror::Error)]
@@ -69,15 +71,25 @@ pub fn present<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
 }
 
 pub fn scalars(name: &str, text: &str) -> Result<Vec<Scalar>, Error> {
-    let mut out = Vec::new();
+    scalars_beside(name, text, &[])
+}
+
+/// Like [`scalars`], but skips a list under a key that ends in one of `lists`.
+pub fn scalars_beside(name: &str, text: &str, lists: &[&str]) -> Result<Vec<Scalar>, Error> {
+    let (mut out, mut found_lists) = (Vec::new(), Vec::new());
     match parse(name, text)? {
-        Node::Map(entries) => flatten("", entries, &mut out),
+        Node::Map(entries) => flatten("", entries, &mut out, &mut found_lists),
         Node::Empty => {}
-        Node::Scalar(_) => {
+        Node::Scalar(_) | Node::List => {
             return Err(Error { place: name.to_string(), what: "expected `key: value` lines".to_string() });
         }
     }
-    Ok(out)
+    match found_lists.iter().find(|(key, _)| !lists.iter().any(|list| key.ends_with(list))) {
+        Some((_, line)) => {
+            Err(Error { place: format!("{name}:{line}"), what: format!("expected {NO_LIST}") })
+        }
+        None => Ok(out),
+    }
 }
 
 /// Describes a parser error. Most of the parser's own messages quote the input, so only listed parts are used.
@@ -127,13 +139,19 @@ pub fn closest<'a>(
     (distance <= distance_max).then(|| closest.to_owned())
 }
 
-fn flatten(prefix: &str, entries: Vec<(Spanned<String>, Node)>, out: &mut Vec<Scalar>) {
+fn flatten(
+    prefix: &str,
+    entries: Vec<(Spanned<String>, Node)>,
+    out: &mut Vec<Scalar>,
+    lists: &mut Vec<(String, u64)>,
+) {
     for (key, node) in entries {
         let line = key.referenced.line();
         let key = format!("{prefix}{}", key.value);
         match node {
             Node::Scalar(value) => out.push(Scalar { key, value, line }),
-            Node::Map(entries) => flatten(&format!("{key}."), entries, out),
+            Node::Map(entries) => flatten(&format!("{key}."), entries, out, lists),
+            Node::List => lists.push((key, line)),
             // In braces, `key:value` without a space is a key without a value. Keep it, so that it is refused.
             Node::Empty if key.contains(':') => out.push(Scalar { key, value: String::new(), line }),
             Node::Empty => {}
@@ -144,6 +162,7 @@ fn flatten(prefix: &str, entries: Vec<(Spanned<String>, Node)>, out: &mut Vec<Sc
 enum Node {
     Empty,
     Scalar(String),
+    List,
     Map(Vec<(Spanned<String>, Node)>),
 }
 
@@ -155,7 +174,7 @@ impl<'de> Deserialize<'de> for Node {
             type Value = Node;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a single value or a group of keys (no key takes a list)")
+                f.write_str(NO_LIST)
             }
             fn visit_bool<E>(self, value: bool) -> Result<Node, E> {
                 Ok(Node::Scalar(value.to_string()))
@@ -174,6 +193,9 @@ impl<'de> Deserialize<'de> for Node {
             }
             fn visit_unit<E>(self) -> Result<Node, E> {
                 Ok(Node::Empty)
+            }
+            fn visit_seq<A: SeqAccess<'de>>(self, items: A) -> Result<Node, A::Error> {
+                IgnoredAny.visit_seq(items).map(|_| Node::List)
             }
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Node, A::Error> {
                 let mut entries = Vec::new();

@@ -2,8 +2,10 @@
 
 use crate::admin::History;
 use crate::latency::WriteLatencies;
+use crate::pairs::{self, HeldSamples, PairDetector};
 use crate::shortened::Shortening;
 use crate::workers::PanickedWork;
+use crate::write_rules::WriteRules;
 use crate::{Error, Resources, Settings};
 use cluster::node::{Node, Status};
 use cluster::view::View;
@@ -23,6 +25,9 @@ pub struct Database {
     pub(crate) shortening: Shortening,
     pub(crate) history: Mutex<History>,
     pub(crate) panicked_work: Arc<PanickedWork>,
+    pub(crate) write_rules: Mutex<Option<Arc<WriteRules>>>,
+    pub(crate) held: Mutex<HeldSamples>,
+    pub(crate) detector: PairDetector,
 }
 
 impl Database {
@@ -30,6 +35,9 @@ impl Database {
     pub fn new(cluster: Arc<Node>, engine: Arc<Engine>, resources: Arc<Resources>) -> Arc<Database> {
         Arc::new(Database {
             history: Mutex::new(History::new(cluster.view())),
+            write_rules: Mutex::default(),
+            held: Mutex::new(pairs::held_samples(&resources.ledger)),
+            detector: PairDetector::default(),
             cluster,
             engine,
             resources,

@@ -15,6 +15,7 @@ pub struct Metrics {
     samples: ByLabel,
     rejected: ByLabel,
     rejected_samples: ByLabel,
+    skipped_samples: ByLabel,
     exemplars: Counter,
     exemplars_dropped: Counter,
     query_samples: Counter,
@@ -36,6 +37,11 @@ impl Metrics {
                 "Permanently rejected samples and histograms, by reason",
                 &self.rejected_samples,
             ),
+            (
+                "ingest_skipped_samples",
+                "Samples dropped by relabelling, or sent by a standby replica",
+                &self.skipped_samples,
+            ),
         ] {
             registry.register(name, help, family.clone());
         }
@@ -53,6 +59,7 @@ impl Metrics {
         for kind in ["float", "histogram"] {
             drop(self.samples.get_or_create(&[("type", kind)]));
         }
+        self.skipped(0, 0);
         for reason in Reason::ALL {
             let label = [("reason", reason.as_str())];
             drop(self.rejected.get_or_create(&label));
@@ -70,6 +77,11 @@ impl Metrics {
             self.rejected.get_or_create(&label).inc_by(tally.problems);
             self.rejected_samples.get_or_create(&label).inc_by(tally.rows);
         }
+    }
+
+    pub(crate) fn skipped(&self, relabeled: u64, standby: u64) {
+        self.skipped_samples.get_or_create(&[("reason", "relabeling")]).inc_by(relabeled);
+        self.skipped_samples.get_or_create(&[("reason", "standby")]).inc_by(standby);
     }
 
     pub(crate) fn query(&self, samples_read: u64, queued: Duration) {

@@ -3,13 +3,16 @@
 //! An update names only the settings to change. The user sees the diff first, and must confirm a change that removes
 //! samples.
 
+use crate::text_settings::{self, DEDUP_INTERVAL, GROUP_LABELS, RELABEL, REPLICA_LABEL, TextSetting};
 use crate::{Database, Error};
 use api::SettingChange;
+use cluster::details::{Details, DetailsPatch};
 use cluster::quorum::Consistency;
-use cluster::state::Command;
+use cluster::state::{Command, DETAILS};
 use cluster::view::{Namespace, NamespacePatch, View};
 use common::setting::{Durability, Retention, Setting};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The namespace that all series belong to.
@@ -18,7 +21,7 @@ pub const DEFAULT: &str = "default";
 /// Requested values as the user wrote them, by namespace and then by setting name.
 pub type Wanted = BTreeMap<String, BTreeMap<String, String>>;
 
-/// Setting names, in display order.
+/// Names of the settings in a [`Namespace`], in display order. The others are in `text_settings`.
 pub const SETTINGS: [&str; 4] = ["retention", "durability", "write_consistency", "read_consistency"];
 
 impl Database {
@@ -27,17 +30,36 @@ impl Database {
     }
 
     pub fn namespaces(&self) -> Vec<api::Namespace> {
+        let view = self.cluster.view();
         let describe = |(name, namespace): (&String, &Namespace)| {
             let [retention, durability, write_consistency, read_consistency] =
                 SETTINGS.map(|setting| get(namespace, setting));
-            api::Namespace { name: name.clone(), retention, durability, write_consistency, read_consistency }
+            let details = view.details.of(name);
+            let [ha_replica_label, ha_group_labels, dedup_interval, write_relabel_configs] =
+                [REPLICA_LABEL, GROUP_LABELS, DEDUP_INTERVAL, RELABEL]
+                    .map(|setting| details.settings.get(setting.name).cloned());
+            let elections = details.elections.iter().filter(|_| ha_replica_label.is_some());
+            let elected =
+                elections.map(|(group, election)| (group.clone(), election.replica.clone())).collect();
+            api::Namespace {
+                name: name.clone(),
+                retention,
+                durability,
+                write_consistency,
+                read_consistency,
+                ha_replica_label,
+                ha_group_labels,
+                dedup_interval,
+                write_relabel_configs,
+                elected,
+            }
         };
-        self.cluster.view().namespaces.iter().map(describe).collect()
+        view.namespaces.iter().map(describe).collect()
     }
 
     /// Applies a partial update, unless `dry_run` is set, and returns the changes.
     pub async fn apply_namespaces(
-        &self,
+        self: &Arc<Self>,
         command_id: Option<&[u8]>,
         wanted: &Wanted,
         dry_run: bool,
@@ -46,18 +68,33 @@ impl Database {
             self.cluster.catch_up().await?;
         }
         let view = self.cluster.view();
-        let (patches, changes) = plan(&view.namespaces, wanted).map_err(Error::Invalid)?;
+        let (patches, mut changes) = plan(&view.namespaces, wanted).map_err(Error::Invalid)?;
+        let (details, text_changes) = plan_details(&view.details, wanted).map_err(Error::Invalid)?;
+        let rules = details.iter().find_map(|patch| patch.set.get(RELABEL.name)).filter(|_| dry_run);
+        let relabeling = match rules {
+            Some(rules) => self.preview_relabeling(rules.clone()).await.ok(),
+            None => None,
+        };
+        if !dry_run && let Some(change) = text_changes.first() {
+            self.cluster.require_feature(DETAILS, &format!("`{}`", change.setting)).await?;
+        }
+        // Without the feature version there are no details, and a patch that changes nothing would be rejected.
+        let has_details = !text_changes.is_empty() || !view.details.namespaces.is_empty();
+        changes.extend(text_changes);
         let hides = match changes.iter().find(|change| change.removes).map(|change| &change.namespace) {
             Some(name) => Some(self.hidden_by(&patches[name].apply(view.namespaces[name])).await),
             None => None,
         };
         // A command with an id is recorded even if it changes nothing now, so that its repetition changes nothing either.
         if !dry_run && (!changes.is_empty() || command_id.is_some()) {
+            for patch in details.into_iter().filter(|_| has_details) {
+                self.cluster.propose_once(command_id, Command::PatchDetails { patch }).await?;
+            }
             for (name, patch) in patches {
                 self.cluster.propose_once(command_id, Command::PatchNamespace { name, patch }).await?;
             }
         }
-        Ok(api::NamespaceChanges { applied: !dry_run, changes, hides })
+        Ok(api::NamespaceChanges { applied: !dry_run, changes, hides, relabeling })
     }
 
     pub async fn delete_namespace(&self, command_id: Option<&[u8]>, name: &str) -> Result<(), Error> {
@@ -110,7 +147,11 @@ fn set(patch: &mut NamespacePatch, setting: &str, text: &str) -> Result<(), Stri
         }
         "write_consistency" => patch.write = Some(consistency()?),
         "read_consistency" => patch.read = Some(consistency()?),
-        _ => return Err(format!("unknown setting `{setting}`; a namespace has {}", SETTINGS.join(", "))),
+        _ if text_settings::ALL.iter().any(|known| known.name == setting) => {}
+        _ => {
+            let known = [&SETTINGS[..], &text_settings::ALL.map(|known| known.name)].concat().join(", ");
+            return Err(format!("unknown setting `{setting}`; a namespace has {known}"));
+        }
     }
     Ok(())
 }
@@ -123,6 +164,9 @@ fn plan(
     let (mut patches, mut changes) = (BTreeMap::new(), Vec::new());
     for (name, settings) in wanted {
         let before = now.get(name).ok_or_else(|| {
+            if name.ends_with(&format!(".{}", RELABEL.name)) {
+                return format!("give `{}` as one string that contains the list", RELABEL.name);
+            }
             format!(
                 "there is no namespace `{name}`, and this version cannot create one: every series belongs to `{DEFAULT}`, \
                  so another namespace would hold nothing"
@@ -151,6 +195,30 @@ fn plan(
             }
         }
         patches.insert(name.clone(), patch);
+    }
+    Ok((patches, changes))
+}
+
+/// Like [`plan`], for the settings that are stored as text. Omits the namespaces for which `wanted` has none.
+fn plan_details(now: &Details, wanted: &Wanted) -> Result<(Vec<DetailsPatch>, Vec<SettingChange>), String> {
+    let (mut patches, mut changes) = (Vec::new(), Vec::new());
+    for (name, settings) in wanted {
+        let (mut values, invalid) =
+            (now.of(name).settings.clone(), |why| format!("namespace `{name}`: {why}"));
+        let mut patch = DetailsPatch { namespace: name.clone(), ..DetailsPatch::default() };
+        let given = |known: TextSetting| Some((settings.get(known.name)?, known));
+        for (text, known) in text_settings::ALL.into_iter().filter_map(given) {
+            let (from, to) = (known.get(&values).to_owned(), known.set(&mut patch, text).map_err(invalid)?);
+            if from != to {
+                let (namespace, setting) = (name.clone(), known.name.to_owned());
+                changes.push(SettingChange { namespace, setting, from, to, removes: false });
+            }
+        }
+        patch.apply_to(&mut values);
+        text_settings::check(&values).map_err(invalid)?;
+        if !patch.set.is_empty() || !patch.reset.is_empty() {
+            patches.push(patch);
+        }
     }
     Ok((patches, changes))
 }

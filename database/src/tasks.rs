@@ -30,6 +30,9 @@ impl Database {
                 () = db.report_latency() => {}
                 () = db.record_history() => {}
                 () = db.count_hidden_samples() => {}
+                () = db.follow_elections() => {}
+                () = db.store_held_samples() => {}
+                () = db.detect_pairs() => {}
             }
         })
     }

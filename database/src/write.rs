@@ -3,10 +3,11 @@
 //! A typical batch takes well under a millisecond and holds no lock for long, so it is decoded and appended on the
 //! caller's runtime thread. For a large one, the runtime first moves its other tasks away from that thread.
 
+use crate::pairs::Senders;
 use crate::resources::Backoff;
 use crate::{Database, Deadline, Error, Scope};
 use ingest::store::Decoded;
-use ingest::{Refusal, Stored, exposition};
+use ingest::{Counted, Refusal, Stored, exposition};
 use model::{Batch, Busy, SeriesKey, Sink, Timestamp};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -29,6 +30,8 @@ impl Database {
     ///
     /// `assigned_time` is the timestamp that this node gave to samples without one; the clock check ignores those.
     /// `is_large` says that decoding may take long. If memory is short, `decode` is called again after a delay.
+    /// So it is after the first election of a group of replicas. Samples that the namespace's settings drop count as
+    /// written, because senders treat other counts as a failure.
     pub async fn write(
         &self,
         scope: &Scope,
@@ -40,7 +43,8 @@ impl Database {
         scope.check_namespace()?;
         let (start, settings, sink) = (Instant::now(), self.settings(), self.cluster.sink(scope.consistency));
         let mut backoff = Backoff::new(settings.write_queue_timeout);
-        let (mut stored, _batch_memory) = loop {
+        let rules = self.write_rules(&scope.namespace)?;
+        let ((mut stored, relabeled, senders), _batch_memory) = loop {
             let permit = self.resources.writes.enter().await?;
             let limits = ingest::Limits { account: scope.account.nested(), ..settings.ingest.clone() };
             let append = || {
@@ -54,12 +58,28 @@ impl Database {
                 let decoded = decode(rows, sink.key(), &limits)?;
                 ingest::add_labels(rows, &scope.labels, sink.key(), &limits)?;
                 self.engine.clock().compare(rows, assigned_time)?;
-                Ok(ingest::store(&*sink, batch, decoded, &limits)?)
+                let (mut relabeled, mut senders) = (Counted::default(), Senders::default());
+                if let Some(relabeler) = rules.as_ref().and_then(|rules| rules.relabeler.as_ref()) {
+                    relabeled =
+                        relabeler.apply(rows, sink.key(), &limits, self.engine.clock().running_ms())?;
+                }
+                if let Some(labels) = rules.as_ref().and_then(|rules| rules.pairs.as_ref()) {
+                    senders = self.split_senders(labels, rows, sink.key(), &limits)?;
+                }
+                if !senders.candidates.is_empty() {
+                    return Ok((Stored::nothing(), relabeled, senders));
+                }
+                self.detector.offer(rows);
+                Ok((ingest::store(&*sink, batch, decoded, &limits)?, relabeled, senders))
             };
             let appended = block_if(is_large, || catch_unwind(AssertUnwindSafe(append)));
             drop(permit);
             match appended.unwrap_or(Err(Error::Panicked)) {
                 Err(Error::Decode(refusal)) if refusal.is_temporary() => *batch = Arc::default(),
+                Ok((.., senders)) if !senders.candidates.is_empty() => {
+                    self.elect_first(senders.candidates).await?;
+                    continue;
+                }
                 appended => break (appended?, limits.account),
             }
             drop(limits);
@@ -68,10 +88,20 @@ impl Database {
             }
         };
         let timeout = scope.deadline.map_or(settings.write_timeout, Deadline::remaining);
-        let durable = tokio::time::timeout(timeout, stored.wait(batch)).await;
+        let durable = async {
+            stored.wait(batch).await?;
+            self.finish_senders(scope, senders, &mut stored).await
+        };
+        let durable = tokio::time::timeout(timeout, durable).await;
         self.latencies.record(start.elapsed());
-        durable.unwrap_or(Err(model::Error::Busy(Busy::WriteTimeout)))?;
+        let standby = durable.unwrap_or(Err(model::Error::Busy(Busy::WriteTimeout).into()))?;
         self.resources.metrics.stored(&stored);
+        if rules.is_some() {
+            let total = |skipped: Counted| skipped.samples + skipped.histograms;
+            self.resources.metrics.skipped(total(relabeled), total(standby));
+            stored.written.samples += relabeled.samples + standby.samples;
+            stored.written.histograms += relabeled.histograms + standby.histograms;
+        }
         self.finish_write(&mut stored, batch).await;
         Ok(stored)
     }

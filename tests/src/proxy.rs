@@ -1,8 +1,9 @@
-//! A reverse proxy with common quirks: it adds a path prefix, doubles slashes, and stalls some request bodies.
+//! Reverse proxies: a load balancer, and one that adds a path prefix, doubles slashes and stalls some request bodies.
 
+use crate::client::Client;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
 
@@ -66,6 +67,31 @@ fn pass_on(client: &TcpStream, address: &str, prefix: &str, seen: &Seen) -> io::
         (&mut &*client).write_all(&[head.as_bytes(), b"\r\n", &body].concat())?;
     }
     Ok(())
+}
+
+/// Forwards requests to `nodes` in turn, and closes the connection if a node fails or exceeds `timeout`. Returns the
+/// port, and a delay for each request in milliseconds, which is 0 at first.
+pub fn balance(nodes: &[Client], timeout: Duration) -> io::Result<(u16, &'static AtomicU64)> {
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let (port, delay_ms) = (listener.local_addr()?.port(), &*Box::leak(Box::<AtomicU64>::default()));
+    let addresses: Vec<String> = nodes.iter().map(|node| node.base().replace("http://", "")).collect();
+    let forward = move |mut client: &TcpStream, address: String| {
+        let mut request = BufReader::new(client);
+        let Some((head, length)) = read_head(&mut request)? else { return Ok(()) };
+        let mut body = vec![0; length];
+        request.read_exact(&mut body)?;
+        thread::park_timeout(Duration::from_millis(delay_ms.load(Ordering::Relaxed)));
+        let mut server = TcpStream::connect(address)?;
+        server.set_read_timeout(Some(timeout))?;
+        server.write_all(&[head.concat().as_bytes(), b"Connection: close\r\n\r\n", &body].concat())?;
+        io::copy(&mut server, &mut client).map(drop)
+    };
+    thread::spawn(move || {
+        for (client, address) in listener.incoming().flatten().zip(addresses.into_iter().cycle()) {
+            thread::spawn(move || forward(&client, address));
+        }
+    });
+    Ok((port, delay_ms))
 }
 
 /// Reads an HTTP head. Returns its lines without the final empty line, and the content length.

@@ -15,6 +15,7 @@ use super::start::{Start, StartMode};
 use crate::raft::{self, Durable, Member, Membership};
 use cluster_core::faults::{Mistake, planted};
 use cluster_core::machine::{Machine, Now};
+use cluster_core::pairs::Progress;
 use cluster_core::placement::{Domain, NodeId, NodeState};
 use cluster_core::state::{Command, CommandRequest, FEATURES, Fault, Outcome, Profile, Refusal, State};
 use cluster_core::stop::{Reason, Stop};
@@ -63,6 +64,8 @@ pub struct Controller {
     pub(super) autopilot: Autopilot,
     pub(super) tracker: ProgressTracker,
     pub(super) publisher: Publisher,
+    /// The progress of elected senders, as reported while this node was the leader.
+    senders: Progress,
     pub(super) now_ms: u64,
     /// Latest wall-clock time, in Unix milliseconds.
     pub(super) wall_ms: u64,
@@ -145,6 +148,7 @@ impl Controller {
             state: None,
             member: None,
             must_compact: false,
+            senders: Progress::default(),
             joining: Joining::new(join, make),
             meeting: Meeting::default(),
             status: OwnStatus::default(),
@@ -306,6 +310,11 @@ impl Controller {
                 self.respond(id, Answer::NotLeader(None))
             }
             Call::Heartbeat(beat, details) => self.receive_beat(from, id, beat, details),
+            Call::Progress(reported) => {
+                self.senders.merge(&reported);
+                self.senders.retain(self.state.iter().flat_map(|state| state.details().elections()));
+                self.respond(id, Answer::Progress(self.senders.clone()));
+            }
             Call::Propose(_) if self.pending.is_full() => self.respond(id, Answer::Busy),
             Call::Propose(request) => self.submit(request, Waiting::Request { id, joins: claim.is_some() }),
         }

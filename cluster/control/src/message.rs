@@ -6,6 +6,7 @@ use super::event::NodeReport;
 use super::health::{COPIES_MAX, Copies, HealthEntry, Heard, Heartbeat, HeartbeatDetails};
 use cluster_core::jobs::Outlook;
 use cluster_core::layout;
+use cluster_core::pairs::Progress;
 use cluster_core::placement::NodeId;
 use cluster_core::state::{CommandRequest, Outcome, Refusal};
 use cluster_core::wire::{Malformed, Reader, Rest, Wire, Writer};
@@ -27,6 +28,8 @@ pub enum Call {
     Introduce(Vec<u8>),
     /// Asks for the receiver's node id.
     Identify,
+    /// Reports to the leader how far the elected senders have come.
+    Progress(Progress),
 }
 
 /// The response to a [`Call`].
@@ -56,6 +59,8 @@ pub enum Answer {
     Features(u32),
     /// The receiver's node id.
     Node(NodeId),
+    /// The merged progress that all nodes have reported.
+    Progress(Progress),
 }
 
 impl Call {
@@ -106,6 +111,7 @@ layout! {
         4 => Features,
         5 => Introduce(state: Rest),
         6 => Identify,
+        7 => Progress(progress),
     }
 }
 
@@ -120,6 +126,7 @@ layout! {
         7 => Cluster(cluster),
         8 => Features(version),
         9 => Node(node),
+        10 => Progress(progress),
     }
 }
 

@@ -79,6 +79,7 @@ impl Controller {
             nodes: self.peers(state),
             gone: state.nodes().iter().filter_map(|(id, node)| Some((*id, departed(node)?))).collect(),
             namespaces: state.namespaces().clone(),
+            details: state.details().clone(),
             jobs: state.jobs().clone(),
             deleted: state.deleted(),
             deletions: deletions(state, self.publisher.view.as_deref()),

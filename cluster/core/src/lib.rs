@@ -1,9 +1,11 @@
 //! The types and rules that all parts of the cluster share: placement, quorums, the replicated state and a node's view
 //! of it. This crate does no I/O.
 
+pub mod details;
 pub mod faults;
 pub mod jobs;
 pub mod machine;
+pub mod pairs;
 pub mod peer;
 pub mod placement;
 pub mod probe;

@@ -1,5 +1,6 @@
 //! A node's immutable snapshot of the cluster. Requests run under a view, and any change replaces the whole view.
 
+use crate::details::Details;
 use crate::jobs::Job;
 use crate::placement::{Domain, Node, NodeId, NodeState, Placement, Replica};
 use crate::quorum::{Consistency, readers};
@@ -24,6 +25,8 @@ pub struct View {
     pub gone: BTreeMap<NodeId, Departed>,
     /// Namespaces by name. Always contains `default`.
     pub namespaces: BTreeMap<String, Namespace>,
+    /// Further settings of the namespaces, and their elected replicas.
+    pub details: Arc<Details>,
     /// Active and recently finished jobs, by id.
     pub jobs: BTreeMap<u64, Job>,
     /// Number of the latest deletion. A node accepts this view only after applying that deletion.
@@ -183,6 +186,7 @@ impl View {
             nodes: nodes.iter().map(|node| (node.id, peer(node))).collect(),
             gone: BTreeMap::new(),
             namespaces: BTreeMap::from([("default".to_owned(), Namespace::default())]),
+            details: Arc::default(),
             jobs: BTreeMap::new(),
             deleted: 0,
             deletions: Arc::default(),

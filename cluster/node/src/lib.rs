@@ -24,6 +24,7 @@ mod features;
 mod founding;
 mod hints;
 mod options;
+mod pairs;
 pub mod performer;
 mod probes;
 mod race;

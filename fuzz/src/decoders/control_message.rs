@@ -36,6 +36,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let calls = [
         Call::Propose(CommandRequest { token: 9, command: Command::NoteData }),
         Call::Whose,
+        Call::Progress(Default::default()),
         Call::Heartbeat(
             beat,
             HeartbeatDetails {
@@ -80,6 +81,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         Answer::NotLeader(Some((NodeId(2), "n2:7421".to_owned()))),
         Answer::NotLeader(None),
         Answer::Busy,
+        Answer::Progress(Default::default()),
         Answer::Health(healthy, outlook),
         Answer::Health(Vec::new(), Outlook::default()),
         Answer::Stop(refusal),

@@ -1,9 +1,11 @@
 //! The replicated state and its commands. Accepted input must re-encode to the same bytes, and applying a decoded
 //! command must leave a state that round-trips.
 
+use cluster::details::DetailsPatch;
 use cluster::jobs::{Kind, Step};
+use cluster::pairs::Election;
 use cluster::placement::{NodeId, NodeState};
-use cluster::state::{Cluster, Command, CommandRequest, Profile, State, Table};
+use cluster::state::{Cluster, Command, CommandRequest, DETAILS, Profile, State, Table};
 use cluster::view::Namespace;
 
 fn profile(n: u128) -> Profile {
@@ -66,6 +68,13 @@ fn commands() -> Vec<Command> {
         change(4, Step::Finish),
     ]);
     all.push(Command::Delete { table: Table::Tombstones, id: 1, revision: 1 });
+    let patch = DetailsPatch {
+        namespace: "default".to_owned(),
+        set: [("dedup_interval".to_owned(), "15s".to_owned())].into(),
+        reset: vec!["ha_group_labels".to_owned()],
+        elect: [("{}".to_owned(), Election::first("a"))].into(),
+    };
+    all.extend([Command::RaiseFeatures { version: DETAILS }, Command::PatchDetails { patch }]);
     all.push(Command::DeleteNamespace { name });
     all
 }

@@ -9,5 +9,6 @@ mod hostile;
 mod json_lines;
 mod oracle;
 mod protobuf;
+mod relabel;
 mod remote_read;
 mod sink;

@@ -13,19 +13,19 @@ use std::sync::Arc;
 
 /// An expression and a replacement template. The template syntax is that of Go's `Regexp.ExpandString`: `$1`, `${1}`,
 /// `$name`, `${name}`, `$$`.
-pub struct Rewrite<'t> {
+pub struct Rewrite {
     /// Tests for a match first, which is faster than locating the groups.
     automaton: Automaton,
     finder: PikeVM,
     cache: Cache,
     /// Start and end offset of each group.
     slots: Vec<Option<NonMaxUsize>>,
-    template: Vec<TemplateItem<'t>>,
+    template: Vec<TemplateItem>,
     _memory: Reservation,
 }
 
-enum TemplateItem<'t> {
-    Text(&'t str),
+enum TemplateItem {
+    Text(Box<str>),
     /// Expands to the first of these groups that matched. The list is shared, because many references can use a name
     /// that many groups have.
     Groups(Arc<[usize]>),
@@ -34,8 +34,8 @@ enum TemplateItem<'t> {
 /// Maximum memory for capture offsets, which are stored for every NFA state.
 const SLOT_BYTES_MAX: usize = 64 << 20;
 
-impl<'t> Rewrite<'t> {
-    pub fn new(expression: &str, template: &'t str, account: &Account) -> Result<Rewrite<'t>, Error> {
+impl Rewrite {
+    pub fn new(expression: &str, template: &str, account: &Account) -> Result<Rewrite, Error> {
         let mut memory = account.reserve(parse::memory(expression) + 64 * template.len() as u64)?;
         let template = split(template);
         let asked: HashSet<&str> = template.iter().filter_map(|token| token.err()).collect();
@@ -52,8 +52,8 @@ impl<'t> Rewrite<'t> {
         }
         let groups: HashMap<String, Arc<[usize]>> =
             groups.into_iter().map(|(reference, groups)| (reference, groups.into())).collect();
-        let part = |token| match token {
-            Ok(text) => TemplateItem::Text(text),
+        let part = |token: Result<&str, &str>| match token {
+            Ok(text) => TemplateItem::Text(text.into()),
             Err(reference) => TemplateItem::Groups(groups.get(reference).cloned().unwrap_or_default()),
         };
         let template = template.into_iter().map(part).collect();
@@ -96,7 +96,7 @@ impl<'t> Rewrite<'t> {
             _ => Some(&value[places[2 * group]?..places[2 * group + 1]?]),
         };
         let pieces = self.template.iter().filter_map(|part| match part {
-            TemplateItem::Text(text) => Some(*text),
+            TemplateItem::Text(text) => Some(&**text),
             TemplateItem::Groups(groups) => groups.iter().find_map(group),
         });
         Some(pieces.collect())

@@ -200,6 +200,7 @@ pub async fn node(State(app): State<Arc<App>>, params: Params) -> Result<Respons
             suspect: stats.suspect,
         }),
         explosion: app.opened().and_then(|db| db.explosion()),
+        suggestion: app.opened().and_then(|db| db.suggestion()),
         progress: start_progress(&phase),
         clock: clock::describe(&app.clock),
     }))

@@ -13,6 +13,7 @@ mod exchange;
 mod expressions;
 mod manual;
 mod memory;
+mod pairs;
 mod prometheus;
 mod released;
 mod remote_write;

@@ -45,7 +45,7 @@ function Settings({ namespace, onApplied }: { namespace: Namespace; onApplied: (
   const [edits, setEdits] = useState<Partial<Namespace>>({});
   const isAdmin = useContext(IsAdmin);
   const [reviewing, setReviewing] = useState(false);
-  const field = (setting: keyof Namespace) => ({
+  const field = (setting: "retention" | "durability" | `${"read" | "write"}_consistency`) => ({
     value: edits[setting] ?? namespace[setting],
     onChange: (value: string) => setEdits({ ...edits, [setting]: value }),
   });

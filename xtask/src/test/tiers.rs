@@ -32,6 +32,7 @@ const SLOW: &[&str] = &[
     "tests::cluster::operations::nodes_are_drained",
     "tests::exchange::series_move",
     "tests::memory::",
+    "tests::pairs::two_prometheus",
     "tests::prometheus::answers_",
     "tests::prometheus::remote_read::a_prometheus_reads_back",
     "tests::surroundings::a_reader_of_the_log",

@@ -21,9 +21,13 @@ impl State {
             }
             Command::ApplyNamespace { name, namespace } => self.apply_namespace(name, *namespace),
             Command::PatchNamespace { .. } => self.change(&self.resolve(command.clone())),
+            Command::PatchDetails { patch } => self.patch_details(patch),
             Command::DeleteNamespace { name } => match name.as_str() {
                 "default" => Err(Refusal::invalid("the namespace `default` cannot be deleted")),
-                _ if self.namespaces.remove(name).is_some() => Ok(Outcome::Done),
+                _ if self.namespaces.remove(name).is_some() => {
+                    Arc::make_mut(&mut self.details).namespaces.remove(name);
+                    Ok(Outcome::Done)
+                }
                 _ => Err(Refusal::new(Fault::NotFound, format!("there is no namespace {name:?}"))),
             },
             Command::AdoptPlacement { from_epoch, placement } => self.adopt(*from_epoch, placement),

@@ -39,6 +39,9 @@ impl State {
         out.put(&self.tombstones);
         out.count(self.answers.len());
         self.answers.iter().for_each(|answer| out.put(answer));
+        if *self.details != Details::default() {
+            out.message(&*self.details);
+        }
         out.0
     }
 
@@ -69,6 +72,7 @@ impl State {
             jobs: reader.get()?,
             tombstones: reader.get()?,
             answers: reader.list(Reader::get)?.into(),
+            details: Arc::new(read_details(&mut reader)?),
         };
         reader.end()?;
         let fits = state.placement.shards().len() == state.cluster.shards as usize
@@ -79,6 +83,14 @@ impl State {
             && state.namespaces.contains_key("default");
         if fits { Ok(state) } else { Err(reader.malformed()) }
     }
+}
+
+/// Reads the details that end a state. Empty details are omitted, so that older releases can read the state.
+fn read_details(reader: &mut Reader<'_>) -> Result<Details, Malformed> {
+    if reader.end().is_ok() {
+        return Ok(Details::default());
+    }
+    Some(reader.message()?).filter(|details| *details != Details::default()).ok_or(reader.malformed())
 }
 
 impl CommandRequest {
@@ -136,6 +148,7 @@ layout! {
         21 => ChangeJob { id, revision, step, at_ms },
         22 => DeleteSeries { deletion },
         23 => PatchNamespace { name, patch },
+        24 => PatchDetails { patch },
     }
 }
 

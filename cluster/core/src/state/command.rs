@@ -1,6 +1,7 @@
 //! Commands that change the state, and their results.
 
 use super::Profile;
+use crate::details::DetailsPatch;
 use crate::jobs;
 use crate::placement::{Change, NodeId, NodeState, Placement};
 use crate::stop::{Reason, Stop};
@@ -58,6 +59,10 @@ pub enum Command {
     PatchNamespace {
         name: String,
         patch: NamespacePatch,
+    },
+    /// Changes a namespace's further settings, or elects replicas. Older binaries stop at this command.
+    PatchDetails {
+        patch: DetailsPatch,
     },
     DeleteNamespace {
         name: String,

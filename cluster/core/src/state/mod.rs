@@ -20,11 +20,13 @@
 mod change;
 mod codec;
 mod command;
+mod details;
 mod jobs;
 mod preview;
 
 pub use command::{Command, CommandRequest, Fault, Outcome, Refusal, Table};
 
+use crate::details::Details;
 use crate::faults::{Mistake, planted};
 use crate::jobs::Job;
 use crate::placement::{Domain, NodeId, NodeState, Placement, Policy, Target, compute};
@@ -32,15 +34,18 @@ use crate::view::Namespace;
 use model::SeriesKey;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::num::{NonZeroU8, NonZeroU32};
+use std::sync::Arc;
 
 /// Number of results kept for deduplication. Proposers retry for seconds, and there are a few commands per second.
 pub const TOKENS_MAX: usize = 1024;
 /// Highest feature version that this binary supports.
-pub const FEATURES: u32 = 2;
+pub const FEATURES: u32 = 3;
 /// Feature version of a new cluster. The first request that needs a higher one raises it, if all nodes support it.
 const FEATURES_AT_FIRST: u32 = 1;
 /// Minimum feature version for deleting series.
 pub const DELETING: u32 = 2;
+/// Minimum feature version for the [`Details`] of namespaces.
+pub const DETAILS: u32 = 3;
 /// Maximum number of nodes, excluding permanently removed ones.
 const NODES_MAX: usize = 256;
 const REPLICATION_FACTOR_MAX: u8 = 9;
@@ -158,6 +163,7 @@ pub struct State {
     nodes: BTreeMap<NodeId, Node>,
     members_given: u64,
     namespaces: BTreeMap<String, Namespace>,
+    details: Arc<Details>,
     placement: Placement,
     jobs: Jobs,
     tombstones: Records,
@@ -203,6 +209,7 @@ impl State {
             nodes: BTreeMap::new(),
             members_given: 0,
             namespaces: BTreeMap::from([("default".to_owned(), Namespace::default())]),
+            details: Arc::default(),
             placement,
             jobs: Jobs::default(),
             tombstones: Records::default(),
@@ -265,6 +272,10 @@ impl State {
 
     pub fn namespaces(&self) -> &BTreeMap<String, Namespace> {
         &self.namespaces
+    }
+
+    pub fn details(&self) -> &Arc<Details> {
+        &self.details
     }
 
     pub fn placement(&self) -> &Placement {

@@ -63,6 +63,11 @@ impl Writer {
         self.count(bytes.len());
         self.0.extend_from_slice(bytes);
     }
+
+    /// Appends a protobuf message with its length.
+    pub fn message(&mut self, message: &impl prost::Message) {
+        self.bytes(&message.encode_to_vec());
+    }
 }
 
 /// Reads values from the front of a slice.
@@ -135,6 +140,13 @@ impl<'a> Reader<'a> {
     pub fn bytes(&mut self) -> Result<&'a [u8], Malformed> {
         let count = self.count()?;
         self.take(count)
+    }
+
+    /// Reads a protobuf message with its length. Only the canonical encoding is accepted, so a field that this release
+    /// does not know is never dropped silently.
+    pub fn message<T: prost::Message + Default>(&mut self) -> Result<T, Malformed> {
+        let bytes = self.bytes()?;
+        T::decode(bytes).ok().filter(|message| message.encode_to_vec() == bytes).ok_or(self.malformed())
     }
 
     pub fn varint_u32(&mut self) -> Result<u32, Malformed> {

@@ -31,6 +31,24 @@ fn series_are_counted_and_deleted() {
 }
 
 #[test]
+fn series_are_relabeled_and_pairs_are_deduplicated() {
+    let mut terminal = Terminal::new();
+    terminal.check("sarsen server", "");
+    let client = terminal.client(HTTP);
+    import(&client, "go_threads{job=\"api\"} 1\nhits{request_id=\"1\"} 1\nhits{request_id=\"2\"} 1\n");
+    terminal.write("rules.yaml", &yaml_block("docs/use/relabeling.md"));
+    terminal.run(Page::open("docs/use/relabeling.md").rest());
+    terminal.run(Page::open("docs/use/pairs.md").rest());
+    for (replica, value) in [("a", 1), ("b", 2)] {
+        let labels = format!("{{cluster=\"eu\",__replica__=\"{replica}\",request_id=\"3\"}}");
+        import(&client, &format!("go_threads{labels} {value}\nhits{labels} {value}\n"));
+    }
+    let printed = terminal.check("sarsen query instant '{cluster=\"eu\"}'", "hits{cluster=\"eu\"} 1 …");
+    assert!(!printed.contains("go_threads"), "{printed}");
+    terminal.check("sarsen ns list", "default: {cluster=\"eu\"} is stored from the replica \"a\"");
+}
+
+#[test]
 #[ignore = "needs prometheus"]
 fn data_arrives_from_prometheus_and_from_files() {
     let (mut terminal, page) = (Terminal::new(), Page::open("docs/use/sending.md"));

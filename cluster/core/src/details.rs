@@ -1,0 +1,72 @@
+//! The extensible part of the namespaces' state, as protobuf messages: settings by name, and elected replicas.
+//!
+//! Settings are text, which the control plane does not interpret. A new setting therefore needs no new command or field,
+//! only a feature version that keeps older releases from ignoring it.
+
+use crate::layout;
+use crate::pairs::Election;
+use crate::wire::Plain;
+use prost::Message;
+use std::collections::BTreeMap;
+
+/// The details of all namespaces.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Details {
+    /// Namespaces without details may be missing.
+    #[prost(btree_map = "string, message", tag = "1")]
+    pub namespaces: BTreeMap<String, NamespaceDetails>,
+    /// The last [`Election::term`] assigned. Terms are never reused.
+    #[prost(uint64, tag = "2")]
+    pub terms_given: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct NamespaceDetails {
+    /// The settings that differ from their defaults.
+    #[prost(btree_map = "string, string", tag = "1")]
+    pub settings: BTreeMap<String, String>,
+    /// The elected replica of each group of senders.
+    #[prost(btree_map = "string, message", tag = "2")]
+    pub elections: BTreeMap<String, Election>,
+}
+
+/// Changes some details of one namespace, and keeps the others.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct DetailsPatch {
+    #[prost(string, tag = "1")]
+    pub namespace: String,
+    /// New values of settings.
+    #[prost(btree_map = "string, string", tag = "2")]
+    pub set: BTreeMap<String, String>,
+    /// Settings that return to their defaults.
+    #[prost(string, repeated, tag = "3")]
+    pub reset: Vec<String>,
+    /// Candidates by group. Each names the term that it ends, or 0, and is ignored unless that is the current term.
+    #[prost(btree_map = "string, message", tag = "4")]
+    pub elect: BTreeMap<String, Election>,
+}
+
+impl DetailsPatch {
+    pub fn apply_to(&self, settings: &mut BTreeMap<String, String>) {
+        settings.retain(|name, _| !self.reset.contains(name));
+        settings.extend(self.set.clone());
+    }
+}
+
+impl Details {
+    /// Returns the details of a namespace, which are empty if it has none.
+    pub fn of(&self, namespace: &str) -> &NamespaceDetails {
+        static NONE: NamespaceDetails =
+            NamespaceDetails { settings: BTreeMap::new(), elections: BTreeMap::new() };
+        self.namespaces.get(namespace).unwrap_or(&NONE)
+    }
+
+    /// Returns the current elections of all namespaces.
+    pub fn elections(&self) -> impl Iterator<Item = &Election> {
+        self.namespaces.values().flat_map(|details| details.elections.values())
+    }
+}
+
+layout! {
+    DetailsPatch as Plain: |patch, out| out.message(patch), |input| input.message();
+}

@@ -1,0 +1,91 @@
+//! Decides which samples of replicated senders are stored. `docs/decisions/0011-pairs.md` has the reasons.
+//!
+//! The replicas of a *group* scrape the same targets. The control plane records one [`Election`] for each group:
+//!
+//! ```text
+//! sample time ──────────────────┬──────────────────────┬─────────────────────────►
+//!                           handover_ms            settled_ms
+//! former replica   stored ──────┘ late samples fill gaps
+//! new replica      held in memory, then fill gaps ─────┴ stored without a check
+//! ```
+//!
+//! Each node holds the other replicas' samples in its [`Standby`], until the [`Progress`] of the elected replica has
+//! passed them. If it does not, the node proposes a failover. [`Gaps`] then joins the two replicas, series by series.
+
+mod gaps;
+mod standby;
+#[cfg(test)]
+mod tests;
+
+pub use gaps::Gaps;
+pub use standby::{Elections, Piece, Standby};
+
+use crate::layout;
+use crate::wire::Plain;
+use prost::Message;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Maximum number of groups per namespace.
+pub const GROUPS_MAX: usize = 10_000;
+
+/// The replica of a group whose samples are stored. Times are sample times.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Election {
+    #[prost(string, tag = "1")]
+    pub replica: String,
+    /// The election's number, which is unique in the cluster.
+    #[prost(uint64, tag = "2")]
+    pub term: u64,
+    /// The time that the former replica had reached.
+    #[prost(sint64, tag = "3")]
+    pub handover_ms: i64,
+    /// The time from which no samples of a former replica are expected in the database.
+    #[prost(sint64, tag = "4")]
+    pub settled_ms: i64,
+}
+
+impl Election {
+    /// Returns the candidate for a group that has no election yet.
+    pub fn first(replica: &str) -> Election {
+        Election { replica: replica.to_owned(), term: 0, handover_ms: i64::MIN, settled_ms: i64::MIN }
+    }
+
+    /// Returns the time from which the samples of `replica` are stored without a check, or `None` for a standby. A node
+    /// without a [lease](Standby::has_lease) may have missed a failover, so it checks every sample.
+    pub fn unchecked_from(&self, replica: &str, has_lease: bool) -> Option<i64> {
+        (self.replica == replica).then_some(if has_lease { self.settled_ms } else { i64::MAX })
+    }
+}
+
+/// The newest sample time that the elected replica has stored, by term. The nodes merge theirs at the leader, outside
+/// the Raft log.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Progress {
+    #[prost(btree_map = "uint64, sint64", tag = "1")]
+    newest_ms: BTreeMap<u64, i64>,
+}
+
+impl Progress {
+    fn advance(&mut self, term: u64, newest_ms: i64) {
+        let known = self.newest_ms.entry(term).or_insert(newest_ms);
+        *known = newest_ms.max(*known);
+    }
+
+    pub fn merge(&mut self, other: &Progress) {
+        other.newest_ms.iter().for_each(|(term, newest_ms)| self.advance(*term, *newest_ms));
+    }
+
+    /// Forgets all terms except those of `elections`.
+    pub fn retain<'a>(&mut self, elections: impl Iterator<Item = &'a Election>) {
+        let terms: BTreeSet<u64> = elections.map(|election| election.term).collect();
+        self.newest_ms.retain(|term, _| terms.contains(term));
+    }
+
+    fn of(&self, election: &Election) -> i64 {
+        self.newest_ms.get(&election.term).copied().unwrap_or(i64::MIN).max(election.handover_ms)
+    }
+}
+
+layout! {
+    Progress as Plain: |progress, out| out.message(progress), |input| input.message();
+}

@@ -1,0 +1,277 @@
+//! Seeded random histories of two senders and three nodes, and the cases that they do not reach.
+
+use super::*;
+use crate::details::DetailsPatch;
+use crate::placement::NodeId;
+use crate::state::{Cluster, Command, CommandRequest, DETAILS, Profile, State};
+use disk::Rng;
+use model::TimeRange;
+use std::collections::VecDeque;
+use std::ops::Range;
+
+const GROUP: &str = "group";
+const REPLICAS: [&str; 2] = ["a", "b"];
+const SERIES: usize = 3;
+const TICK_MS: i64 = 250;
+const END_MS: i64 = 900_000;
+
+/// A series number, and its samples.
+type Rows = (usize, Vec<(i64, f64)>);
+
+fn apply(state: &mut State, command: Command) {
+    let index = state.applied() + 1;
+    state.apply(index, &CommandRequest { token: index.into(), command }).unwrap();
+}
+
+fn new_state() -> State {
+    let (address, http_address, zone) = ("n:1".to_owned(), String::new(), Default::default());
+    let profile = Profile { address, http_address, zone, capacity: 1, standby: false, starts: 1, boot: 1 };
+    let cluster = Cluster { id: 1, shards: 1, origin: None };
+    let mut state = State::create(cluster, 1, NodeId(1), (1, 1), profile, false).unwrap();
+    apply(&mut state, Command::RaiseFeatures { version: DETAILS });
+    state
+}
+
+/// Proposes the candidates, and returns the resulting elections.
+fn elect(state: &mut State, elect: Elections) -> Elections {
+    let patch = DetailsPatch { namespace: "default".to_owned(), elect, ..DetailsPatch::default() };
+    apply(state, Command::PatchDetails { patch });
+    state.details().of("default").elections.clone()
+}
+
+fn only(election: Election) -> Elections {
+    Elections::from([(GROUP.to_owned(), election)])
+}
+
+fn piece(replica: &str, rows: Rows) -> Piece<Rows> {
+    let range = TimeRange::new(rows.1[0].0, rows.1[rows.1.len() - 1].0);
+    Piece { group: GROUP.to_owned(), replica: replica.to_owned(), range, bytes: 1, rows }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Fault {
+    /// The sender stops, and loses its queue.
+    Killed,
+    Frozen,
+    /// The sender's requests arrive later by this time.
+    Delayed(i64),
+}
+
+/// A history. Only one sender has a fault at a time.
+#[derive(Debug)]
+struct Plan {
+    interval_ms: i64,
+    batch_ms: i64,
+    skew_ms: [i64; 2],
+    /// The node of each sender, or `None` behind a load balancer.
+    nodes: Option<[usize; 2]>,
+    pieces_max: u64,
+    faults: Vec<(usize, Fault, Range<i64>)>,
+    leaderless: Range<i64>,
+    /// The time in which node 0 is cut off from the leader, and node 1 is frozen.
+    cut_off: Range<i64>,
+    frozen: Range<i64>,
+}
+
+impl Plan {
+    fn new(rng: &mut Rng) -> Plan {
+        let mut below = |n: i64| rng.below(n as u64) as i64;
+        let mut faults = Vec::new();
+        for start in [100_000, 400_000].into_iter().take(below(3) as usize) {
+            let fault = [Fault::Killed, Fault::Frozen, Fault::Delayed(below(60_000))][below(3) as usize];
+            let start = start + below(30_000);
+            faults.push((below(2) as usize, fault, start..start + 10_000 + below(120_000)));
+        }
+        let [leaderless, cut_off, frozen] = [(); 3].map(|()| {
+            let start = 90_000 + below(60_000);
+            start..start + below(2) * below(60_000)
+        });
+        Plan {
+            interval_ms: [1_000, 5_000, 15_000][below(3) as usize],
+            batch_ms: [1_000, 5_000][below(2) as usize],
+            skew_ms: [below(2_000), below(2_000)],
+            nodes: (below(2) == 0).then_some([below(3) as usize, below(3) as usize]),
+            pieces_max: [200, u64::MAX][below(2) as usize],
+            faults,
+            leaderless,
+            cut_off,
+            frozen,
+        }
+    }
+}
+
+struct Node {
+    standby: Standby<Rows>,
+    elections: Elections,
+}
+
+/// The stored samples of each series. Values are the true time of the scrape, so each series is a counter.
+#[derive(Default)]
+struct Database([BTreeMap<i64, f64>; SERIES]);
+
+impl Database {
+    fn fill(
+        &mut self,
+        Piece { replica, range, rows: (series, samples), .. }: Piece<Rows>,
+        election: &Election,
+    ) {
+        let window = self.0[series].range(range.min.0 - 300_000..range.max.0 + 300_000);
+        let stored: Vec<(i64, f64)> = window.map(|(time, value)| (*time, *value)).collect();
+        let gaps = Gaps::new(&stored, true, election, &replica, range.min.0);
+        self.0[series].extend(samples.into_iter().filter(|(time, value)| gaps.admits(*time, *value)));
+    }
+
+    /// Handles a request. Returns false if the sender must retry.
+    fn write(&mut self, now_ms: u64, Node { standby, elections }: &mut Node, piece: Piece<Rows>) -> bool {
+        let (election, newest_ms) = (&elections[GROUP], piece.range.max.0);
+        match election.unchecked_from(&piece.replica, standby.has_lease(now_ms)) {
+            None => return standby.hold(now_ms, piece, elections),
+            Some(from_ms) if piece.range.min.0 >= from_ms => self.0[piece.rows.0].extend(piece.rows.1),
+            Some(_) if now_ms < standby.fills_from_ms(now_ms, election) => return false,
+            Some(_) => self.fill(piece, election),
+        }
+        standby.advance(election, newest_ms);
+        true
+    }
+}
+
+/// Runs a history, and returns the stored samples and the number of failovers.
+fn run(plan: &Plan, rng: &mut Rng) -> (Database, u64) {
+    let mut state = new_state();
+    let elections = elect(&mut state, only(Election::first(REPLICAS[0])));
+    let mut nodes =
+        [(); 3].map(|()| Node { standby: Standby::new(plan.pieces_max), elections: elections.clone() });
+    let (mut database, mut at_leader) = (Database::default(), Progress::default());
+    let mut offset = |period_ms: i64| rng.below((period_ms / TICK_MS) as u64) as i64 * TICK_MS;
+    // Each series has its own queue, with the offsets of its scrapes and its requests.
+    let mut queues = REPLICAS
+        .map(|_| [(); SERIES].map(|()| (VecDeque::new(), offset(plan.interval_ms), offset(plan.batch_ms))));
+    for now in (0..END_MS).step_by(TICK_MS as usize) {
+        let (now_ms, is_frozen) = (now as u64, |node| node == 1 && plan.frozen.contains(&now));
+        for (sender, queues) in queues.iter_mut().enumerate() {
+            let fault = plan.faults.iter().find(|(of, _, time)| *of == sender && time.contains(&now));
+            for (series, (queue, scrape_ms, send_ms)) in queues.iter_mut().enumerate() {
+                let delay_ms = match fault.map(|fault| fault.1) {
+                    Some(Fault::Killed) => {
+                        queue.clear();
+                        continue;
+                    }
+                    Some(Fault::Frozen) => continue,
+                    Some(Fault::Delayed(delay_ms)) => delay_ms,
+                    None => 0,
+                };
+                if now % plan.interval_ms == *scrape_ms {
+                    queue.push_back(now);
+                }
+                let count = queue.partition_point(|scraped| scraped + delay_ms <= now);
+                let node = plan.nodes.map_or_else(|| rng.below(3) as usize, |nodes| nodes[sender]);
+                if now % plan.batch_ms == *send_ms && count > 0 && !is_frozen(node) {
+                    let sample = |scraped: &i64| (scraped + plan.skew_ms[sender], *scraped as f64);
+                    let rows = (series, queue.iter().take(count).map(sample).collect());
+                    if database.write(now_ms, &mut nodes[node], piece(REPLICAS[sender], rows)) {
+                        queue.drain(..count);
+                    }
+                }
+            }
+        }
+        let number = (now / TICK_MS % 4) as usize;
+        let Some(Node { standby, elections }) = nodes.get_mut(number).filter(|_| !is_frozen(number)) else {
+            continue;
+        };
+        if plan.leaderless.contains(&now) || number == 0 && plan.cut_off.contains(&now) {
+            standby.exchanged(None);
+        } else {
+            elections.clone_from(&state.details().of("default").elections);
+            standby.renew_lease(now_ms);
+            at_leader.merge(standby.progress());
+            standby.exchanged(Some((NodeId(1), at_leader.clone())));
+        }
+        if plan.leaderless.contains(&now) {
+            at_leader = Progress::default();
+        }
+        let candidates = standby.step(now_ms, elections);
+        if !candidates.is_empty() {
+            elect(&mut state, candidates);
+        }
+        while let Some((piece, election)) = standby.take_due(now_ms, elections) {
+            database.fill(piece, &election);
+        }
+    }
+    (database, state.details().terms_given - 1)
+}
+
+#[test]
+fn no_history_has_a_gap_a_false_reset_or_a_doubled_scrape() {
+    let seed = std::env::var("SEED").ok().map(|seed| seed.parse().expect("SEED is a number"));
+    let mut failovers = 0;
+    for seed in seed.map_or(0..2_000, |seed| seed..seed + 1) {
+        let rng = &mut Rng(seed);
+        let plan = Plan::new(rng);
+        let (database, count) = run(&plan, rng);
+        let context = format!("SEED={seed} {plan:?}");
+        let is_calm = plan.faults.is_empty() && plan.cut_off.is_empty() && plan.frozen.is_empty();
+        assert!(!is_calm || count == 0, "{count} failovers without a cause: {context}");
+        let gap_max_ms = 2 * plan.interval_ms + (plan.skew_ms[0] - plan.skew_ms[1]).abs();
+        for series in database.0 {
+            let samples: Vec<(i64, f64)> = series.into_iter().collect();
+            assert!(samples[0].0 < 20_000 && samples[samples.len() - 1].0 > END_MS - 25_000, "{context}");
+            for [a, b] in samples.array_windows() {
+                assert!(b.0 - a.0 <= gap_max_ms, "a gap from {a:?} to {b:?}: {context}");
+                assert!(b.1 >= a.1, "a false reset from {a:?} to {b:?}: {context}");
+                assert!(b.0 - a.0 >= plan.interval_ms / 2, "{a:?} and {b:?} are one scrape: {context}");
+            }
+        }
+        failovers += count;
+    }
+    assert!(seed.is_some() || failovers > 500, "only {failovers} failovers");
+}
+
+#[test]
+fn a_full_buffer_refuses_only_samples_that_may_be_needed() {
+    let elections = only(Election { term: 1, ..Election::first("a") });
+    let mut standby = Standby::new(2);
+    let hold =
+        |standby: &mut Standby<Rows>, time| standby.hold(0, piece("b", (0, vec![(time, 0.0)])), &elections);
+    standby.advance(&elections[GROUP], 1_000);
+    assert_eq!([2_000, 3_000, 4_000, 500].map(|time| hold(&mut standby, time)), [true, true, false, true]);
+    standby.advance(&elections[GROUP], 2_000);
+    assert_eq!([4_000, 5_000].map(|time| hold(&mut standby, time)), [true, false]);
+}
+
+#[test]
+fn one_waiting_piece_causes_a_failover_after_a_minute_and_only_with_a_leader() {
+    let elections = only(Election { term: 1, ..Election::first("a") });
+    let mut standby = Standby::new(10);
+    assert!(standby.hold(0, piece("b", (0, vec![(5, 0.0)])), &elections));
+    standby.step(0, &elections);
+    assert!(standby.step(60_000, &elections).is_empty());
+    (0..3).for_each(|_| standby.exchanged(Some((NodeId(1), Progress::default()))));
+    assert_eq!(standby.step(60_000, &elections)[GROUP].replica, "b");
+    standby.exchanged(Some((NodeId(2), Progress::default())));
+    assert!(standby.step(61_000, &elections).is_empty(), "a new leader does not know the progress yet");
+}
+
+#[test]
+fn a_real_reset_and_the_end_of_a_series_survive_a_failover() {
+    let election = Election { replica: "b".to_owned(), term: 2, handover_ms: 20_000, settled_ms: 60_000 };
+    let stored: Vec<(i64, f64)> = (0..=20).map(|second| (second * 1_000, 100.0 + second as f64)).collect();
+    let [counter, gauge] = [true, false].map(|is_counter| Gaps::new(&stored, is_counter, &election, "b", 0));
+    assert!(!counter.admits(21_000, 119.0) && gauge.admits(21_000, 119.0));
+    assert!(counter.admits(21_000, 0.0));
+    assert!(counter.admits(20_100, model::value::stale()) && !counter.admits(19_100, model::value::stale()));
+    assert!(counter.admits(20_000, 120.0) && !counter.admits(20_000, 121.0));
+    let former = Gaps::new(&stored, true, &election, "a", 0);
+    assert!(former.admits(59_000, 200.0) && !former.admits(60_000, 200.0));
+}
+
+#[test]
+fn a_candidate_must_name_the_current_term_and_the_oldest_groups_are_forgotten() {
+    let mut state = new_state();
+    let first = elect(&mut state, only(Election::first("a")));
+    assert_eq!(elect(&mut state, only(Election::first("b"))), first);
+    let second = elect(&mut state, only(Election { term: 1, ..Election::first("b") }));
+    assert_eq!((second[GROUP].replica.as_str(), second[GROUP].term), ("b", 2));
+    let all = elect(&mut state, (0..GROUPS_MAX).map(|n| (n.to_string(), Election::first("a"))).collect());
+    assert!(all.len() == GROUPS_MAX && !all.contains_key(GROUP));
+    assert_eq!(State::decode(&state.encode()), Ok(state));
+}

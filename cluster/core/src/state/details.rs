@@ -1,0 +1,43 @@
+//! Applies changes to the [`Details`] of namespaces.
+
+use super::*;
+use crate::details::DetailsPatch;
+use crate::pairs::{Election, GROUPS_MAX};
+
+impl State {
+    pub(super) fn patch_details(&mut self, patch: &DetailsPatch) -> Result<Outcome, Refusal> {
+        let DetailsPatch { namespace, elect, .. } = patch;
+        if self.feature_version < DETAILS {
+            return Err(Refusal::invalid(format!("these settings need feature version {DETAILS}")));
+        }
+        if !self.namespaces.contains_key(namespace) {
+            return Err(Refusal::new(Fault::NotFound, format!("there is no namespace {namespace:?}")));
+        }
+        let mut settings = self.details.of(namespace).settings.clone();
+        patch.apply_to(&mut settings);
+        if settings.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() > RECORD_BYTES_MAX {
+            let text = format!("the settings of a namespace have at most {RECORD_BYTES_MAX} bytes");
+            return Err(Refusal::new(Fault::Limit, text));
+        }
+        if elect.iter().any(|(group, candidate)| group.len().max(candidate.replica.len()) > TEXT_BYTES_MAX) {
+            let text = format!("the name of a group or replica has at most {TEXT_BYTES_MAX} bytes");
+            return Err(Refusal::invalid(text));
+        }
+        let Details { namespaces, terms_given } = Arc::make_mut(&mut self.details);
+        let details = namespaces.entry(namespace.clone()).or_default();
+        details.settings = settings;
+        for (group, candidate) in elect {
+            if details.elections.get(group).map_or(0, |current| current.term) == candidate.term {
+                *terms_given += 1;
+                details.elections.insert(group.clone(), Election { term: *terms_given, ..candidate.clone() });
+            }
+        }
+        // Forget the oldest elections. A group that still sends elects a replica again.
+        if let Some(excess) = details.elections.len().checked_sub(GROUPS_MAX + 1) {
+            let mut terms: Vec<u64> = details.elections.values().map(|election| election.term).collect();
+            let last_forgotten = *terms.select_nth_unstable(excess).1;
+            details.elections.retain(|_, election| election.term > last_forgotten);
+        }
+        Ok(Outcome::Done)
+    }
+}
