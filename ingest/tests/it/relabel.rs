@@ -1,7 +1,7 @@
 //! Tests of relabelling, and of separating replicated senders.
 
 use crate::sink::{KEY, Memory};
-use ingest::pairs::{Packed, PairLabels};
+use ingest::pairs::{Packed, PairLabels, Part};
 use ingest::relabel::{LabelMap, Program, Relabeler};
 use ingest::remote_write::encode::{self, Exemplar, Series};
 use ingest::remote_write::{Protocol, Seen, decode};
@@ -59,7 +59,7 @@ fn every_action_works_as_in_prometheus() {
             [("a", "foo"), ("b", "Bär"), ("c", "baz")].map(|(n, v)| (n.into(), v.into())).into();
         let is_kept = program(json!([rule])).unwrap().run(&mut labels, |_, _| ());
         let text = labels.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ");
-        assert_eq!(if is_kept { &text } else { "dropped" }, expected, "{rule}");
+        assert_eq!(if is_kept { text.as_str() } else { "dropped" }, expected, "{rule}");
     }
 }
 
@@ -109,7 +109,7 @@ fn known_series_get_the_same_outcome_from_the_cache() {
 
 #[test]
 fn a_request_is_split_by_group_and_replica() {
-    let of = |cluster, replica, time| {
+    let of = |cluster: &str, replica: &str, time: i64| {
         with_exemplar(&[("__name__", "m"), ("cluster", cluster), ("replica", replica)], &[(time, 1.0)])
     };
     let long = "x".repeat(1_000);
@@ -128,7 +128,7 @@ fn a_request_is_split_by_group_and_replica() {
     let sink = stored(batch);
     assert_eq!(sink.dump(), [r#"m{cluster="eu"} 10=1"#, r#"m{cluster="us"} 13=1"#, r#"m{replica="b"} 12=1"#]);
     assert!(sink.exemplars().iter().all(|one| !one.contains("xxx") && !one.contains(r#"replica="a""#)));
-    let [a, b, abbreviated] = parts.try_into().ok().unwrap();
+    let [a, b, abbreviated]: [Part; 3] = parts.try_into().ok().unwrap();
     assert_eq!((&*a.group, &*a.replica, a.range), (r#"{cluster="eu"}"#, "a", TimeRange::new(9, 10)));
     assert_eq!(stored(a.moved).dump(), [r#"m{cluster="eu"} 9=1"#]);
     assert_eq!(stored(Packed::new(b.moved).unpack()).dump(), [r#"m{cluster="eu"} 11=1"#]);

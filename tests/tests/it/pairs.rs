@@ -70,7 +70,7 @@ fn each_group_of_a_request_fails_over_alone_and_despite_a_wrong_clock() {
     let mut node = Sarsen::start_silent(dir.path(), port);
     apply(&node.client, "ha_replica_label", "__replica__");
     let start_ms = now_ms() - 300_000;
-    let of = |cluster, replica, seconds: std::ops::Range<i64>| {
+    let of = |cluster: &str, replica: &str, seconds: std::ops::Range<i64>| {
         let ahead_ms = if replica == "b" { 2_300 } else { 0 };
         counter(&[("__replica__", replica), ("cluster", cluster)], start_ms, seconds, ahead_ms)
     };
@@ -105,7 +105,7 @@ fn the_status_suggests_the_setting_for_each_kind_of_pair() {
     let dir = tempfile::tempdir().unwrap();
     let Sarsen { client, process: _process, .. } = Sarsen::start_silent(dir.path(), free_port());
     let start_ms = now_ms() / 15_000 * 15_000 - 150_000;
-    let scrapes = |offset| (0..10).map(move |scrape| 15 * scrape + offset);
+    let scrapes = |offset: i64| (0..10).map(move |scrape| 15 * scrape + offset);
     // The second sender scrapes earlier, but its clock is ahead.
     let equal = [counter(&[], start_ms, scrapes(2), 0), counter(&[], start_ms, scrapes(1), 1_500)];
     await_suggestion(&client, &equal, Some("dedup_interval=15s"));
@@ -205,7 +205,7 @@ impl System {
 }
 
 #[test]
-#[ignore = "needs prometheus and prometheus-node-exporter"]
+#[ignore = "needs prometheus, prometheus-node-exporter"]
 fn two_prometheus_servers_give_one_series_without_gaps_whatever_fails() {
     let dir = tempfile::tempdir().unwrap();
     let (cluster, exporter) = (Cluster::start(dir.path(), 3), peers::node_exporter(dir.path()));

@@ -13,7 +13,7 @@ import { isAuthError, type Status } from "./status";
 export function NodeNotices({ status: { data, error } }: { status: Loaded<Status> }) {
   if (error) return isAuthError(error) ? <Failure error={error} /> : <Unreachable last={data} />;
   if (!data) return null;
-  const { state, reason, conditions, explosion } = data.node;
+  const { state, reason, conditions, explosion, suggestion } = data.node;
   return (
     <>
       {data.cluster && state !== "ready" && (
@@ -27,6 +27,11 @@ export function NodeNotices({ status: { data, error } }: { status: Loaded<Status
         </Notice>
       ))}
       {explosion && <ExplosionNotice {...explosion} />}
+      {suggestion && (
+        <Notice tone="warn" title="Suggestion:">
+          <Prose text={suggestion} />.
+        </Notice>
+      )}
     </>
   );
 }
