@@ -44,6 +44,9 @@ impl Database {
         let (start, settings, sink) = (Instant::now(), self.settings(), self.cluster.sink(scope.consistency));
         let mut backoff = Backoff::new(settings.write_queue_timeout);
         let rules = self.write_rules(&scope.namespace)?;
+        if rules.as_ref().is_some_and(|rules| rules.pairs.is_some()) {
+            self.await_lease().await;
+        }
         let ((mut stored, relabeled, senders), _batch_memory) = loop {
             let permit = self.resources.writes.enter().await?;
             let limits = ingest::Limits { account: scope.account.nested(), ..settings.ingest.clone() };

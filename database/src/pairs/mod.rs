@@ -53,6 +53,13 @@ impl Database {
         self.engine.clock().running_ms()
     }
 
+    /// Tries to renew an expired lease, so that a node that was paused learns of failovers before it stores samples.
+    pub(crate) async fn await_lease(&self) {
+        if self.held.lock().expects_lease(self.running_ms()) {
+            let _ = timeout(BACKGROUND_TIMEOUT, self.renew_lease()).await;
+        }
+    }
+
     /// Leaves only the series in `batch` that are stored without a check.
     pub(crate) fn split_senders(
         &self,

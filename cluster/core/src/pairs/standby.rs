@@ -23,6 +23,8 @@ const GRACE_MS: u64 = LEASE_MS + 1_000;
 const FORMER_GRACE_MS: u64 = 20_000;
 /// Consecutive exchanges with one leader after which it has the progress of all nodes.
 const EXCHANGES_MIN: u32 = 3;
+/// Consecutive failed exchanges after which writes no longer wait for a lease.
+const FAILURES_MAX: u32 = 2;
 /// Time without progress after which the elected replica may have missed a scrape.
 const STALL_MS: u64 = 3_000;
 /// Pieces that arrive within this time of a stall are compared with the stored samples.
@@ -66,17 +68,34 @@ pub struct Standby<T> {
     lease_until_ms: u64,
     /// The leader of the last exchange, and the number of consecutive exchanges with it.
     exchanges: Option<(NodeId, u32)>,
+    /// Failed exchanges since the lease was renewed.
+    failures: u32,
 }
 
 impl<T> Standby<T> {
     pub fn new(bytes_max: u64) -> Standby<T> {
         let (held, terms, progress) = Default::default();
-        Standby { held, bytes: 0, bytes_max, terms, progress, lease_until_ms: 0, exchanges: None }
+        Standby {
+            held,
+            bytes: 0,
+            bytes_max,
+            terms,
+            progress,
+            lease_until_ms: 0,
+            exchanges: None,
+            failures: 0,
+        }
     }
 
     /// Returns whether the node knows of every failover that has taken effect.
     pub fn has_lease(&self, now_ms: u64) -> bool {
         now_ms < self.lease_until_ms
+    }
+
+    /// Returns whether a write should wait for a new lease, as after a pause of this process. Once the leader is known to
+    /// be unreachable, writes go on without one.
+    pub fn expects_lease(&self, now_ms: u64) -> bool {
+        !self.has_lease(now_ms) && self.failures < FAILURES_MAX
     }
 
     /// Returns the time from which the elected replica may fill gaps.
@@ -97,11 +116,13 @@ impl<T> Standby<T> {
     /// Records that the node's elections include everything that was committed before `asked_ms`.
     pub fn renew_lease(&mut self, asked_ms: u64) {
         self.lease_until_ms = self.lease_until_ms.max(asked_ms + LEASE_MS);
+        self.failures = 0;
     }
 
     /// Records the outcome of an exchange of progress: the leader and its answer, or `None` after a failure.
     pub fn exchanged(&mut self, answer: Option<(NodeId, Progress)>) {
         let before = self.exchanges.take();
+        self.failures = self.failures.saturating_add(answer.is_none().into());
         if let Some((leader, progress)) = answer {
             self.progress.merge(&progress);
             let count = before.filter(|(former, _)| *former == leader).map_or(0, |(_, count)| count);
