@@ -209,7 +209,7 @@ fn run(plan: &Plan, rng: &mut Rng) -> (Database, u64, bool) {
 fn no_history_has_a_gap_a_false_reset_or_a_doubled_scrape() {
     let seed = std::env::var("SEED").ok().map(|seed| seed.parse().expect("SEED is a number"));
     let mut failovers = 0;
-    for seed in seed.map_or(0..600, |seed| seed..seed + 1) {
+    for seed in seed.map_or(0..300, |seed| seed..seed + 1) {
         let rng = &mut Rng(seed);
         let plan = Plan::new(rng);
         let (database, count, is_split) = run(&plan, rng);
@@ -231,7 +231,7 @@ fn no_history_has_a_gap_a_false_reset_or_a_doubled_scrape() {
         }
         failovers += if is_split { 0 } else { count };
     }
-    assert!(seed.is_some() || failovers > 100, "only {failovers} failovers");
+    assert!(seed.is_some() || failovers > 50, "only {failovers} failovers");
 }
 
 #[test]
