@@ -12,5 +12,6 @@ mod lines;
 mod oracle;
 mod otlp;
 mod protobuf;
+mod relabel;
 mod remote_read;
 mod sink;

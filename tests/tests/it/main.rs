@@ -13,6 +13,7 @@ mod exchange;
 mod expressions;
 mod manual;
 mod memory;
+mod pairs;
 mod prometheus;
 mod protocols;
 mod released;
