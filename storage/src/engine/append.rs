@@ -193,7 +193,7 @@ impl Engine {
                 }
             }
             let State { head, counted, .. } = &mut *state;
-            self.budget.update(head, counted);
+            self.budget.update_samples(head, counted);
             self.log_rows(shard.number, &mut state, writer, record)?;
             // Wait for the fsync even for duplicate rows, because the original write may not be durable yet.
             outcomes.upto = outcomes.upto.max(state.logged);

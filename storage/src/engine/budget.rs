@@ -43,6 +43,8 @@ pub(super) struct Budget {
 pub(crate) struct Counted {
     pub(super) active_series: u64,
     active_bytes: u64,
+    /// The head's sample bytes at the last update.
+    sample_bytes: usize,
     reservation: Reservation,
 }
 
@@ -54,7 +56,7 @@ impl Budget {
     /// Starts counting a head.
     pub fn add(&self, head: &Head) -> Counted {
         let reservation = self.ledger.charge(Share::Head, 0);
-        let mut counted = Counted { active_series: 0, active_bytes: 0, reservation };
+        let mut counted = Counted { active_series: 0, active_bytes: 0, sample_bytes: 0, reservation };
         self.update(head, &mut counted);
         counted
     }
@@ -73,6 +75,17 @@ impl Budget {
         update(&self.active_bytes, &mut counted.active_bytes, head.active_bytes());
         update(&self.head_bytes, &mut counted.reservation.bytes(), bytes);
         counted.reservation.set(bytes as u64);
+        counted.sample_bytes = head.sample_bytes;
+    }
+
+    /// Like [`Budget::update`], after rows were appended to existing series. Skips changes below [`STEP_BYTES`].
+    #[inline]
+    pub fn update_samples(&self, head: &Head, counted: &mut Counted) {
+        if head.sample_bytes.abs_diff(counted.sample_bytes) >= STEP_BYTES
+            || head.active_count() as u64 != counted.active_series
+        {
+            self.update(head, counted);
+        }
     }
 
     pub fn bytes_at(&self, level: Level) -> u64 {

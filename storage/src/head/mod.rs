@@ -88,6 +88,8 @@ impl Head {
             next = slot.map_or(next, |slot| slot + 1);
             slot
         }));
+        // The append reads each series' activity. Loading them all here overlaps the cache misses.
+        near ^= slots.iter().flatten().fold(0, |all, &slot| all ^ self.activity.until(slot)) as usize;
         std::hint::black_box(near);
         self.next = next;
     }
