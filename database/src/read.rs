@@ -117,6 +117,10 @@ impl Reader {
         params: Params,
     ) -> Result<Answer, Error> {
         let (Database { cluster, engine: storage, results, .. }, scope) = (&*self.database, self.scope());
+        // Deduplication reads samples beyond those whose digests the cache compares.
+        if self.database.dedup_interval_ms(&scope.namespace).is_some() {
+            return self.range(text, range, step_ms, params);
+        }
         let timeout = scope.deadline.map_or(self.settings.query_timeout, Deadline::remaining) / 8;
         let timeout = Some(timeout.min(DIGESTS_TIMEOUT));
         let reading = ReadOptions { consistency: scope.consistency, partial: false, timeout };

@@ -106,8 +106,7 @@ fn other_protocols(fleet: &[Series], limits: &Limits) {
     run("OTLP decode, one point per metric", otlp_gauges(fleet), &|body, batch| {
         otlp::decode(body, otlp::Format::Protobuf, &Default::default(), batch, KEY, limits).unwrap();
     });
-    let level = ruzstd::encoding::CompressionLevel::Fastest;
-    let body = ruzstd::encoding::compress_to_vec(&*encode::v1(fleet, &[]), level);
+    let body = zstd::bulk::compress(&encode::v1(fleet, &[]), 1).unwrap();
     run("V1 decompress zstd", body, &|body, batch| decompress(body, &mut batch.bytes, limits).unwrap());
 }
 

@@ -3,19 +3,16 @@
 
 use crate::{Limits, Refusal};
 use flate2::write::MultiGzDecoder;
-use ruzstd::decoding::errors::{FrameDecoderError, ReadFrameHeaderError};
-use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
 use std::borrow::Cow;
 use std::io::Write;
+use zstd::zstd_safe::{DCtx, DParameter, InBuffer, OutBuffer, get_error_name};
 
 /// Maximum input of one gzip step. Gzip expands by at most 1,032 times, so this yields about 1 MiB.
 const GZIP_STEP_BYTES: usize = 1 << 10;
 
-/// Maximum size of a zstd block, before and after compression.
-const BLOCK_BYTES: usize = 128 << 10;
-
-/// Maximum size of a zstd window, as in RFC 9659. Only `zstd --long` and `zstd --ultra` use larger ones.
-const WINDOW_BYTES: usize = 8 << 20;
+/// Maximum size of a zstd window as a power of two: 8 MiB, as in RFC 9659. Only `zstd --long` and `zstd --ultra` use
+/// larger ones.
+const WINDOW_LOG_MAX: u32 = 23;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compression {
@@ -94,23 +91,20 @@ enum State {
     Zstd(Zstd),
 }
 
-#[derive(Default)]
 struct Zstd {
-    /// `None` between frames.
-    frame: Option<Box<FrameDecoder>>,
-    /// Remaining bytes of a skippable frame.
-    skip: usize,
+    context: DCtx<'static>,
+    is_within_frame: bool,
 }
 
 impl Decompressor {
     pub fn new(compression: Compression) -> Decompressor {
         Decompressor(match compression {
             Compression::Gzip => State::Gzip(Some(Box::new(MultiGzDecoder::new(Vec::new())))),
-            Compression::Zstd => State::Zstd(Zstd::default()),
+            Compression::Zstd => State::Zstd(Zstd::new()),
         })
     }
 
-    /// Consumes the front of `input` and appends to `into`: about 1 MiB, or at most the [`Decompressor::memory`].
+    /// Consumes the front of `input` and appends to `into`: about 1 MiB at most.
     ///
     /// Returns false if more input is needed or, if `is_end`, the stream is complete. Input that was not consumed must
     /// be passed again.
@@ -124,13 +118,11 @@ impl Decompressor {
         }
     }
 
-    /// Returns an upper bound of the decompressed bytes that are held back for later references.
+    /// Returns the size of the decompressor's own buffers.
     pub fn memory(&self) -> usize {
         match &self.0 {
-            State::Zstd(Zstd { frame: Some(frame), .. }) => {
-                frame.blocks_decoded().saturating_mul(BLOCK_BYTES).min(WINDOW_BYTES)
-            }
-            _ => 0,
+            State::Zstd(zstd) => zstd.context.sizeof(),
+            State::Gzip(_) => 0,
         }
     }
 }
@@ -154,53 +146,34 @@ fn gzip(
 }
 
 impl Zstd {
-    fn step(
-        &mut self,
-        input: &mut &[u8],
-        is_end: bool,
-        into: &mut Vec<u8>,
-    ) -> Result<bool, Box<dyn std::error::Error>> {
-        self.skip -= input.split_off(..self.skip.min(input.len())).map_or(0, <[u8]>::len);
-        // The decoder cannot pause within a block, so wait for the largest one, with its header and the checksum.
-        if !is_end && input.len() < BLOCK_BYTES + 7 {
-            return Ok(false);
-        }
-        match &mut self.frame {
-            None if self.skip > 0 => return Err("a skippable frame is cut off".into()),
-            None if input.is_empty() => return Ok(false),
-            None => self.begin_frame(input)?,
-            Some(frame) => {
-                let is_last = frame.decode_blocks(&mut *input, BlockDecodingStrategy::UptoBlocks(1))?;
-                frame.collect_to_writer(into)?;
-                if is_last {
-                    let checksum = frame.get_checksum_from_data();
-                    if checksum.is_some() && checksum != frame.get_calculated_checksum() {
-                        return Err("its checksum does not match".into());
-                    }
-                    self.frame = None;
-                }
-            }
-        }
-        Ok(true)
+    fn new() -> Zstd {
+        let mut context = DCtx::create();
+        let result = context.set_parameter(DParameter::WindowLogMax(WINDOW_LOG_MAX));
+        assert!(result.is_ok(), "BUG: zstd refuses the window limit");
+        Zstd { context, is_within_frame: false }
     }
 
-    fn begin_frame(&mut self, input: &mut &[u8]) -> Result<(), Box<dyn std::error::Error>> {
-        let mut frame = Box::new(FrameDecoder::new());
-        frame.set_max_window_size(WINDOW_BYTES as u64);
-        match frame.init(input) {
-            Ok(()) => self.frame = Some(frame),
-            Err(FrameDecoderError::ReadFrameHeaderError(ReadFrameHeaderError::SkipFrame {
-                length, ..
-            })) => {
-                self.skip = length as usize;
-            }
-            Err(FrameDecoderError::WindowSizeTooBig { .. }) => {
-                return Err(
-                    "its window is larger than 8 MiB; compress it without `--long` and `--ultra`".into()
-                );
-            }
-            Err(error) => return Err(error.into()),
+    fn step(&mut self, input: &mut &[u8], is_end: bool, into: &mut Vec<u8>) -> Result<bool, &'static str> {
+        if input.is_empty() && !self.is_within_frame {
+            return Ok(false);
         }
-        Ok(())
+        // A frame that fits into the output is decompressed in one pass, without a window.
+        let start = into.len();
+        into.resize(start + input.len().saturating_mul(24).clamp(128 << 10, 1 << 20), 0);
+        let (mut source, mut target) = (InBuffer::around(input), OutBuffer::around_pos(into.as_mut_slice(), start));
+        let result = self.context.decompress_stream(&mut target, &mut source);
+        let (read, end) = (source.pos(), target.pos());
+        into.truncate(end);
+        *input = input.get(read..).unwrap_or_default();
+        self.is_within_frame = 0 != result.map_err(|code| match get_error_name(code) {
+            "Frame requires too much memory for decoding" => {
+                "its window is larger than 8 MiB; compress it without `--long` and `--ultra`"
+            }
+            other => other,
+        })?;
+        match read > 0 || end > start {
+            false if is_end => Err("it is cut off"),
+            has_progressed => Ok(has_progressed),
+        }
     }
 }

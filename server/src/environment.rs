@@ -28,13 +28,17 @@ fn files_max() -> u64 {
 /// Returns the connection limit of each port, reduced if needed to reserve file descriptors for other uses. At most half
 /// of the open file limit is reserved.
 pub fn connections_max(config: &Config) -> u64 {
-    connections_of(connections_in_memory(config), files_max())
+    connections_of(connections_in_memory(config) * ports(config), files_max()) / ports(config)
 }
 
-/// Returns the configured connection limit, reduced to what fits into the memory budget.
+fn ports(config: &Config) -> u64 {
+    1 + [&config.otlp_grpc_listen, &config.graphite_listen].into_iter().flatten().count() as u64
+}
+
+/// Returns the configured connection limit of each port, reduced to what fits into the memory budget.
 fn connections_in_memory(config: &Config) -> u64 {
     let budget = crate::memory::ledger(&config.limits).budget();
-    config.limits.connections_max.min(budget / BUDGET_BYTES_PER_CONNECTION)
+    config.limits.connections_max.min(budget / BUDGET_BYTES_PER_CONNECTION / ports(config))
 }
 
 fn connections_of(wanted: u64, files_max: u64) -> u64 {

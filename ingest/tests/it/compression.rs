@@ -3,12 +3,13 @@
 use crate::allocations;
 use ingest::Limits;
 use ingest::compression::{Compression, Decompressor, decompress};
-use ruzstd::encoding::{CompressionLevel, compress_to_vec};
 use std::io::Write;
 
 fn compress(compression: Compression, bytes: &[u8]) -> Vec<u8> {
     if compression == Compression::Zstd {
-        return compress_to_vec(bytes, CompressionLevel::Fastest);
+        let mut compressor = zstd::bulk::Compressor::new(1).unwrap();
+        compressor.include_checksum(true).unwrap();
+        return compressor.compress(bytes).unwrap();
     }
     let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     encoder.write_all(bytes).unwrap();

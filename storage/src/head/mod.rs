@@ -78,7 +78,9 @@ impl Head {
         };
         slots.clear();
         self.table.locate(ids, &mut self.next, id_in, slots);
-        std::hint::black_box(prefetched);
+        // The append reads each series' activity. Loading them all here overlaps the cache misses.
+        let until = slots.iter().flatten().fold(0, |all, &slot| all ^ self.activity.until(slot));
+        std::hint::black_box((prefetched, until));
     }
 
     /// Adds an idle series, which must not exist yet, and returns its slot.

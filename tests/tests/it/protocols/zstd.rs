@@ -1,13 +1,12 @@
 //! zstd on every write route, and vmagent's variant of remote write.
 
 use super::Node;
-use ruzstd::encoding::{CompressionLevel, compress_to_vec};
 use serde_json::json;
 use tests::random::now_ms;
 use tests::wire::{Message, Series, v1, v2};
 
 fn zstd(bytes: &[u8]) -> Vec<u8> {
-    compress_to_vec(bytes, CompressionLevel::Fastest)
+    ::zstd::bulk::compress(bytes, 1).unwrap()
 }
 
 fn uncompressed(message: Message) -> Vec<u8> {
