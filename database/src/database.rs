@@ -2,8 +2,8 @@
 
 use crate::admin::History;
 use crate::latency::WriteLatencies;
-use crate::result_cache::ResultCache;
 use crate::pairs::{self, HeldSamples, PairDetector};
+use crate::result_cache::ResultCache;
 use crate::shortened::Shortening;
 use crate::workers::PanickedWork;
 use crate::write_rules::WriteRules;

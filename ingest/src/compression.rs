@@ -160,17 +160,19 @@ impl Zstd {
         // A frame that fits into the output is decompressed in one pass, without a window.
         let start = into.len();
         into.resize(start + input.len().saturating_mul(24).clamp(128 << 10, 1 << 20), 0);
-        let (mut source, mut target) = (InBuffer::around(input), OutBuffer::around_pos(into.as_mut_slice(), start));
+        let (mut source, mut target) =
+            (InBuffer::around(input), OutBuffer::around_pos(into.as_mut_slice(), start));
         let result = self.context.decompress_stream(&mut target, &mut source);
         let (read, end) = (source.pos(), target.pos());
         into.truncate(end);
         *input = input.get(read..).unwrap_or_default();
-        self.is_within_frame = 0 != result.map_err(|code| match get_error_name(code) {
-            "Frame requires too much memory for decoding" => {
-                "its window is larger than 8 MiB; compress it without `--long` and `--ultra`"
-            }
-            other => other,
-        })?;
+        self.is_within_frame = 0
+            != result.map_err(|code| match get_error_name(code) {
+                "Frame requires too much memory for decoding" => {
+                    "its window is larger than 8 MiB; compress it without `--long` and `--ultra`"
+                }
+                other => other,
+            })?;
         match read > 0 || end > start {
             false if is_end => Err("it is cut off"),
             has_progressed => Ok(has_progressed),

@@ -14,7 +14,7 @@ const WEB_FILE: &str = "web.yaml";
 pub const MOUNT: &str = "/etc/sarsen";
 
 /// Settings that users may not put in `spec.config`, each with the reason.
-const RESERVED: [(&str, &str); 14] = [
+const RESERVED: [(&str, &str); 15] = [
     ("data_dir", "the operator sets it to the volume's mount path"),
     ("http_listen", "the operator sets it, since probes and services rely on it"),
     ("cluster_listen", "the operator sets it, since the nodes find each other by it"),

@@ -170,7 +170,6 @@ async fn attempt(app: &App, caller: &Caller, lines: &[u8], now: Timestamp) -> Re
         })?;
     }
     let db = app.database()?;
-    db.admit_write()?;
     let scope = Scope { account: app.resources.ledger.account(Share::Writes), ..Scope::default() };
     let decode =
         |batch: &mut Batch, key, limits: &ingest::Limits| graphite::decode(lines, now.0, batch, key, limits);
