@@ -4,10 +4,10 @@
 //! A pod waiting for CPU or memory, a cordoned machine, a crash loop and a failed image pull are *not* evidence,
 //! because rebuilding the data elsewhere would not fix them. [`trouble`] describes such problems to the user.
 
-use super::instances::{Instance, Instances};
+use super::instances::{Instance, Instances, Role};
 use super::observed::{ClaimPhase, Health, Host, Machine, Membership, Node, Observed, TroubleKind, Volume};
 use super::restore;
-use operator_resources::{FailurePolicy, Span};
+use operator_resources::{FailurePolicy, Span, names};
 
 /// Evidence that an instance is lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,7 +37,8 @@ pub enum Kind {
     VolumeLost,
     /// The machine's Node object was deleted, or a different machine now has its name.
     MachineGone,
-    /// The pod is unschedulable because its volume is tied to a machine that does not exist.
+    /// The pod is unschedulable because its volume is tied to a machine that does not exist, or that another instance
+    /// has taken.
     VolumeUnreachable,
     /// The machine is not ready, and the other database nodes cannot reach the instance.
     MachineSilent,
@@ -97,6 +98,9 @@ pub fn evidence(observed: &Observed, instances: &Instances, instance: &Instance)
     }
     if let Some(message) = volume_lost(observed, instance) {
         return found(Kind::VolumeLost, message);
+    }
+    if let Some(message) = taken(observed, instances, instance) {
+        return found(Kind::VolumeUnreachable, message);
     }
     if has_moved(observed, instance, name) {
         return None;
@@ -184,22 +188,26 @@ pub fn trouble(observed: &Observed, instance: &Instance) -> Option<String> {
             kind @ TroubleKind::Copied => format!(
                 "{name}: {}: {message}; if the claims were restored from another namespace, annotate each with {}=ORIGINAL_NAMESPACE",
                 kind.words(),
-                operator_resources::names::HOME
+                names::HOME
             ),
             kind => format!("{name}: {}: {message}", kind.words()),
         });
     }
     let message = pod.unschedulable.as_ref()?;
-    Some(match cordoned(observed, instance) {
-        Some(machine) => format!(
-            "{name} waits for machine {machine}, which holds its volume and is cordoned: kubectl uncordon {machine}, or, if it does not come back, \
-             kubectl annotate pvc {claim} {replace}=true",
-            name = instance.name,
-            claim = operator_resources::names::claim(instance.name),
-            replace = operator_resources::names::REPLACE,
-        ),
-        None => format!("{} cannot be scheduled: {message}", instance.name),
-    })
+    let name = instance.name;
+    let replace = format!("kubectl annotate pvc {} {}=true", names::claim(name), names::REPLACE);
+    if let Some(machine) = cordoned(observed, instance) {
+        return Some(format!(
+            "{name} waits for machine {machine}, which holds its volume and is cordoned: kubectl uncordon {machine}, or, if it does not come back, {replace}"
+        ));
+    }
+    // An operator that may not read volumes cannot tell whether the pod needs its last machine.
+    let last = instance.claim.and_then(|claim| claim.host.as_ref()).filter(|_| observed.volumes.is_none());
+    let occupant = last.and_then(|host| {
+        let (other, _) = observed.pods.iter().find(|(_, pod)| pod.machine.as_ref() == Some(&host.name))?;
+        Some(format!("; {other} now runs on its machine {}, so if its volume is local: {replace}", host.name))
+    });
+    Some(format!("{name} cannot be scheduled: {message}{}", occupant.unwrap_or_default()))
 }
 
 /// Returns the instance's last machine. Uses the identity recorded on the PVC, unless the pod is now on a machine with
@@ -299,6 +307,24 @@ fn unreachable(observed: &Observed, instance: &Instance) -> Option<String> {
         let values: Vec<&str> = values.iter().map(String::as_str).collect();
         format!("its volume is on machine {}, which does not exist", values.join(", "))
     })
+}
+
+/// Returns a message if the instance's local volume is on a machine where another instance runs and will stay. Only
+/// one pod runs on a machine, so the instance can never return.
+fn taken(observed: &Observed, instances: &Instances, instance: &Instance) -> Option<String> {
+    instance.pod.filter(|pod| pod.unschedulable.is_some() && pod.machine.is_none())?;
+    pinned(observed, instance).filter(|is_pinned| *is_pinned)?;
+    let (label, values) = volume(observed, instance)?.pinned.as_ref()?;
+    let (machine, _) = observed.machines.as_ref()?.iter().find(|(_, machine)| machine.has(label, values))?;
+    let occupant = instances.all.values().find(|other| {
+        other
+            .pod
+            .is_some_and(|pod| pod.machine.as_ref() == Some(machine) && pod.containers_ready && !pod.deleting)
+    })?;
+    let stays = occupant.role == Role::Member
+        && instances.successor(occupant.name).is_none()
+        && evidence(observed, instances, occupant).is_none();
+    stays.then(|| format!("its volume is on machine {machine}, where {} runs", occupant.name))
 }
 
 /// Returns whether more than half of the other live nodes cannot reach the node. Returns false if that is unknown.

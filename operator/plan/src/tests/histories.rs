@@ -9,7 +9,7 @@ use super::spec;
 use super::story::deleted_pods;
 use super::world::{Dice, TICK, World};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
-use operator_resources::{DeletePolicy, Grace, Lose, Span};
+use operator_resources::{DeletePolicy, Grace, Lose, Span, names};
 use std::collections::BTreeSet;
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;
@@ -350,7 +350,7 @@ fn history(seed: u64) {
     panic!("not healthy: {why}\n{:#?}\n{:#?}\n{:#?}", decided.actions, decided.deferrals, world);
 }
 
-/// Marks the instances whose volumes are lost for replacement, as an administrator would.
+/// Marks the instances whose volumes are lost for replacement, as an administrator would, also on the status's advice.
 fn help(world: &mut World) {
     let lost: Vec<String> = world
         .claims
@@ -360,7 +360,10 @@ fn help(world: &mut World) {
             let there = disk.is_some_and(|disk| {
                 disk.object && (disk.network.is_some() || world.boxes.contains_key(&disk.machine))
             });
-            claim.volume.is_some() && !there && world.pods.contains_key(*name)
+            let advice = format!("if its volume is local: kubectl annotate pvc {} ", names::claim(name));
+            let is_advised =
+                disk.is_some_and(|disk| disk.network.is_none()) && world.status.message.contains(&advice);
+            claim.volume.is_some() && (!there || is_advised) && world.pods.contains_key(*name)
         })
         .map(|(name, _)| name.clone())
         .collect();

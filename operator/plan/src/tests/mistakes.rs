@@ -304,6 +304,17 @@ fn the_pod_of_a_rebuilt_machine_makes_room_for_the_volume_there_even_without_a_l
 }
 
 #[test]
+fn an_instance_whose_machine_another_member_has_taken_is_replaced() {
+    let mut story = Story::settled(spec(2), 3);
+    let machine = story.world.pods["db-a-2"].machine.clone().unwrap();
+    story.world.pods.remove("db-a-1");
+    story.world.disks.get_mut("pv-db-a-1").unwrap().machine = machine;
+    let done = story.until_well();
+    let replaced: Vec<&str> = newcomers(&done).into_iter().map(|(_, old, _)| old).collect();
+    assert_eq!(replaced, ["db-a-1"]);
+}
+
+#[test]
 fn a_larger_volume_is_given_up_if_it_takes_the_machine_of_the_instance_that_it_replaces() {
     let mut story = Story::settled(spec(1), 2);
     story.world.spec.storage.size = Quantity("200Gi".into());
