@@ -53,9 +53,11 @@ impl Database {
         let Scope { consistency, partial, .. } = scope;
         let source =
             self.cluster.source(ReadOptions { consistency, partial, timeout: Some(deadline.remaining()) });
-        let source = crate::dedup::deduplicate(source, self.dedup_interval_ms(&scope.namespace));
-        let source = Restricted { scope, source };
-        let reader = Reader { settings, queued: start.elapsed(), source, database: self.clone() };
+        let dedup_interval_ms = self.dedup_interval_ms(&scope.namespace);
+        let source = Restricted { scope, source: crate::dedup::deduplicate(source, dedup_interval_ms) };
+        let is_deduplicated = dedup_interval_ms.is_some();
+        let reader =
+            Reader { settings, queued: start.elapsed(), source, is_deduplicated, database: self.clone() };
         // The permit moves to the thread, so that abandoned work counts until it actually stops.
         let task = tokio::task::spawn_blocking(move || {
             let _permit = permit;
@@ -75,6 +77,8 @@ pub struct Reader {
     /// Time between the start of the request and that of its evaluation.
     pub queued: Duration,
     pub(crate) source: Restricted,
+    /// Whether `source` deduplicates. The namespace's setting may have changed since it was built.
+    is_deduplicated: bool,
     pub(crate) database: Arc<Database>,
 }
 
@@ -118,7 +122,7 @@ impl Reader {
     ) -> Result<Answer, Error> {
         let (Database { cluster, engine: storage, results, .. }, scope) = (&*self.database, self.scope());
         // Deduplication reads samples beyond those whose digests the cache compares.
-        if self.database.dedup_interval_ms(&scope.namespace).is_some() {
+        if self.is_deduplicated {
             return self.range(text, range, step_ms, params);
         }
         let timeout = scope.deadline.map_or(self.settings.query_timeout, Deadline::remaining) / 8;
