@@ -3,6 +3,7 @@
 //! The first sample of each aligned interval is kept, so that later samples do not change past results. A stale marker
 //! takes effect only when no sender has had a sample for a whole interval.
 
+use model::fragment::Division;
 use model::value::is_stale;
 use model::{
     Error, Exemplar, LabelQuery, Labels, Limited, Matcher, Metadata, Samples, Selection, SeriesId, SeriesSet,
@@ -45,6 +46,13 @@ impl Source for Deduplicated<Arc<dyn Source>> {
             .into_iter()
             .map(|inner| Box::new(Deduplicated { inner, interval_ms: self.interval_ms }) as _)
             .collect())
+    }
+
+    /// Never delegates, because the owners would aggregate the samples of both senders.
+    fn divide(&self, selection: &Selection) -> Option<Division> {
+        let division =
+            self.inner.divide(&Selection { range: self.widen(selection.range), ..selection.clone() })?;
+        Some(Division { is_delegated: false, ..division })
     }
 
     fn series(&self, query: &LabelQuery) -> Result<Limited<Labels>, Error> {
@@ -204,6 +212,48 @@ mod tests {
         assert!(samples.values.iter().map(|value| *value as i64).eq(samples.starts));
         let value = |value: f64| if is_stale(value) { STALE } else { value as i64 };
         samples.timestamps.iter().zip(samples.values).map(|(ms, v)| (ms / 1000, value(v))).collect()
+    }
+
+    /// A source that would delegate every aggregation.
+    struct Wide;
+
+    impl Source for Wide {
+        fn divide(&self, _: &Selection) -> Option<Division> {
+            Some(Division { shards: 64, parts: Vec::new(), series_per_shard: 50_000, is_delegated: true })
+        }
+
+        fn select(&self, _: &Selection) -> Result<Box<dyn SeriesSet>, Error> {
+            unreachable!()
+        }
+
+        fn series(&self, _: &LabelQuery) -> Result<Limited<Labels>, Error> {
+            unreachable!()
+        }
+
+        fn label_names(&self, _: &LabelQuery) -> Result<Limited<String>, Error> {
+            unreachable!()
+        }
+
+        fn label_values(&self, _: &str, _: &LabelQuery) -> Result<Limited<String>, Error> {
+            unreachable!()
+        }
+
+        fn metadata(&self, _: Option<&str>) -> Result<Vec<Metadata>, Error> {
+            unreachable!()
+        }
+    }
+
+    #[test]
+    fn an_aggregation_is_divided_but_not_delegated() {
+        let selection = Selection {
+            matchers: Vec::new(),
+            range: TimeRange::ALL,
+            series_max: 1,
+            shards: None,
+            account: Default::default(),
+        };
+        let division = deduplicate(Arc::new(Wide), Some(15_000)).divide(&selection).unwrap();
+        assert_eq!((division.series_per_shard, division.is_delegated), (50_000, false));
     }
 
     #[test]
