@@ -3,7 +3,7 @@
 use super::Runtime;
 use crate::control::{ControlError, CopyStatus};
 use crate::node::performer::{Performer, Thread};
-use crate::node::{Boot, Directory, Error, Node, Options, ReadOptions, Task};
+use crate::node::{Boot, Directory, Error, Node, Options, ReadOptions, RunFragment, Task};
 use crate::placement::ReplicaState;
 use crate::quorum::Consistency;
 use crate::safety::{self, Shards};
@@ -13,14 +13,17 @@ use crate::transport::{Kind, Listener};
 use crate::view::{Health, Namespace};
 use cluster_testing::{Memory, batch_with_key, labels};
 use disk::CrashVfs;
+use model::fragment::{Fragment, Part};
 use model::{
-    Error as DataError, Labels, Matcher, Replica as _, Samples, Selection, SeriesKey, Source as _, TimeRange,
-    Timestamp,
+    Account, Error as DataError, Labels, Matcher, Replica as _, Samples, Selection, SeriesKey, ShardSet,
+    Source as _, TimeRange, Timestamp,
 };
 use parking_lot::Mutex;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
+use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, interval, timeout};
 
@@ -525,6 +528,48 @@ async fn every_copy_answers_for_the_same_range_whatever_its_clock_says_of_the_re
         assert_eq!(read(&one.node, ReadOptions::default()).await.unwrap(), (10, vec![]));
     }
     for one in &running {
+        one.node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_owner_stops_its_fragment_when_the_query_is_canceled() {
+    let accounts: Arc<Mutex<Vec<Account>>> = Arc::default();
+    let started = accounts.clone();
+    let run_until_canceled: RunFragment = Arc::new(move |_, fragment, _| {
+        started.lock().push(fragment.account.clone());
+        let ended = Handle::current().block_on(timeout(2 * LONG, fragment.account.ended()));
+        Err(format!("{ended:?}"))
+    });
+    let mut machines = [Machine::new(1), Machine::new(2)];
+    let asked = machines[0].start(|_| ()).await;
+    let change = |options: &mut Options| {
+        options.join = vec![asked.node.address()];
+        options.run_fragment = run_until_canceled;
+    };
+    let owner = machines[1].start(change).await;
+    until(|| is_whole(&asked.node, 2) && is_whole(&owner.node, 2)).await;
+    write(&asked.node, None, 1, NOW).await.unwrap();
+    until(|| {
+        let (own, other) = (asked.node.view(), owner.node.view());
+        other.has_data && own.epoch() == other.epoch() && own.answers(other.me)
+    })
+    .await;
+
+    // The timeout must not be what stops the owner.
+    let source = asked.node.source(ReadOptions { timeout: Some(10 * LONG), ..ReadOptions::default() });
+    let account = Account::default();
+    let fragment = Fragment { program: vec![1], filters: Vec::new(), account: account.clone() };
+    let parts = [Part { shards: ShardSet::all(SHARDS), owner: owner.node.me().0 }];
+    let query =
+        spawn_blocking(move || source.delegate(&fragment, &parts, &mut |_, _| ControlFlow::Break(())));
+    until(|| !accounts.lock().is_empty()).await;
+    let remote = accounts.lock()[0].clone();
+    assert!(remote.check().is_ok());
+    account.cancel();
+    assert!(matches!(query.await.unwrap(), Err(DataError::Canceled)));
+    until(|| matches!(remote.check(), Err(DataError::Canceled))).await;
+    for one in [asked, owner] {
         one.node.stop().await;
     }
 }
