@@ -268,6 +268,9 @@ impl Replica for Ghosted {
     fn known_digests(&self, shard: Shard, ranges: &[TimeRange]) -> Vec<Option<Digest>> {
         self.engine.known_digests(shard, ranges)
     }
+    fn visible(&self, range: TimeRange) -> TimeRange {
+        Replica::visible(&*self.engine, range)
+    }
     fn series_digests(&self, shard: Shard, range: TimeRange) -> Result<Vec<(SeriesId, Digest)>, Error> {
         self.engine.series_digests(shard, range)
     }

@@ -78,6 +78,8 @@ pub struct Report {
     pub imported: u64,
     /// Number of results of fragments that went into an answer.
     pub delegated: u64,
+    /// Number of earlier reads with rows that were reused because of their digest.
+    pub reused: u64,
     /// Number of nodes removed by departures.
     pub removed: u64,
     pub operated: operator::Operated,
@@ -103,6 +105,7 @@ pub fn run(seed: u64, with_text: bool) -> Report {
         faults,
         imported: env.imported,
         delegated: env.delegated,
+        reused: env.reused,
         removed,
         operated: env.operated,
         epochs: env.newest.map_or(0, |(_, view)| view.epoch()),

@@ -31,6 +31,8 @@ pub struct Tally {
     pub imported: (u64, u64),
     /// Number of results of fragments that went into an answer.
     pub delegated: u64,
+    /// Number of earlier reads with rows that were reused because of their digest.
+    pub reused: u64,
     pub simulated_ms: u64,
     /// Elapsed wall clock time.
     pub real_ms: u64,
@@ -52,6 +54,7 @@ impl Tally {
         self.imported.0 += u64::from(report.imported > 0);
         self.imported.1 += report.imported;
         self.delegated += report.delegated;
+        self.reused += report.reused;
         self.simulated_ms += report.simulated_ms;
         if report.violation.is_some() {
             self.failures.push(report);
@@ -61,7 +64,7 @@ impl Tally {
 
 impl fmt::Display for Tally {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Tally { seeds, events, faults, removed, epochs, acknowledged, delegated, .. } = self;
+        let Tally { seeds, events, faults, removed, epochs, acknowledged, delegated, reused, .. } = self;
         let (importing, imported) = self.imported;
         let Operated { granted, heals, lost_under_way, replaced_again, stale, repeated } = self.operated;
         let ((answered, not), failed) = (self.answered, self.failures.len());
@@ -73,8 +76,8 @@ impl fmt::Display for Tally {
              changes of the placement, {imported} blocks copied in {importing} of them, {granted} operator requests \
              accepted ({heals} heal an absent node, {lost_under_way} declare a leaving node lost, {replaced_again} \
              replace an incoming node), {stale} refused for their epoch, {repeated} asked again, {acknowledged} rows \
-             acknowledged, {answered} requests answered, {not} tries failed, {delegated} fragments delegated; \
-             {hours:.1} simulated hours, {times} times as fast as real ones"
+             acknowledged, {answered} requests answered, {not} tries failed, {delegated} fragments delegated, \
+             {reused} reads reused; {hours:.1} simulated hours, {times} times as fast as real ones"
         )
     }
 }

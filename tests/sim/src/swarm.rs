@@ -179,6 +179,8 @@ pub struct Work {
     pub lookups: u64,
     /// Percentage of reader requests that are aggregations.
     pub queries: u64,
+    /// Percentage of reader requests that reuse an earlier read if its digest is unchanged.
+    pub refreshes: u64,
     /// Percentage of sample reads that accept a partial response.
     pub partial: u64,
 }
@@ -353,6 +355,7 @@ impl Swarm {
                 histograms: *rng.pick(&[0, 0, 10, 50]),
                 lookups: *rng.pick(&[0, 20, 50]),
                 queries: if mix(seed ^ mix(40)).is_multiple_of(4) { 40 } else { 0 },
+                refreshes: if mix(seed ^ mix(8_804)).is_multiple_of(8) { 50 } else { 0 },
                 partial: *rng.pick(&[0, 10, 40]),
             },
         }

@@ -36,7 +36,7 @@ fn nothing_acknowledged_is_lost_whatever_fails_and_everything_heals() {
     let Operated { granted, heals, lost_under_way, replaced_again, stale, repeated } = tally.operated;
     let hard = heals.min(lost_under_way).min(replaced_again) > seeds / 200;
     let operated = granted > seeds / 4 && hard && stale.min(repeated) > seeds / 20;
-    assert!(work && trouble && copied && operated, "the seeds do too little");
+    assert!(work && trouble && copied && operated && tally.reused > 0, "the seeds do too little");
 }
 
 #[test]

@@ -79,6 +79,10 @@ pub struct Env {
     pub fragments: Vec<crate::checks::queries::Rows>,
     /// Number of results of fragments that went into an answer.
     pub delegated: u64,
+    /// The rows of earlier reads, by their time range, the number of the latest deletion, and their digest.
+    pub cached: BTreeMap<((i64, i64), i64, u64), crate::checks::queries::Rows>,
+    /// Number of earlier reads with rows that were reused because of their digest.
+    pub reused: u64,
     /// The node stored on each machine's disk.
     pub tenants: Vec<Option<NodeId>>,
     /// Nodes that lost their disk, with the rows that were on it.
@@ -298,6 +302,8 @@ impl World {
             imported: 0,
             fragments: Vec::new(),
             delegated: 0,
+            cached: BTreeMap::new(),
+            reused: 0,
             tenants: vec![None; swarm.nodes],
             lost: BTreeMap::new(),
             newest: None,

@@ -111,12 +111,18 @@ impl<A: Asker> ClusterSource<A> {
     ///
     /// At consistency `one` there are none, because the next read may use a replica that has other samples.
     pub fn digests(&self, ranges: &[TimeRange]) -> Vec<Option<u64>> {
+        block_on(async |executor| self.digests_on(executor, ranges).await)
+    }
+
+    /// Implements [`ClusterSource::digests`].
+    pub async fn digests_on(&self, executor: impl Executor, ranges: &[TimeRange]) -> Vec<Option<u64>> {
         let is_usable = self.options.consistency != Consistency::One && ranges.len() <= RANGES_MAX;
-        let found = ranges.iter().copied().reduce(TimeRange::hull).filter(|_| is_usable).and_then(|range| {
-            let account = self.replica.ledger().account(model::Share::Queries);
-            let query = LabelQuery { selectors: Vec::new(), range, limit: None, shards: None, account };
-            self.lookup(LookupKind::Digests(ranges.to_vec()), &query).items().ok()
-        });
+        let Some(range) = ranges.iter().copied().reduce(TimeRange::hull).filter(|_| is_usable) else {
+            return vec![None; ranges.len()];
+        };
+        let account = self.replica.ledger().account(model::Share::Queries);
+        let query = LabelQuery { selectors: Vec::new(), range, limit: None, shards: None, account };
+        let found = self.lookup_on(executor, LookupKind::Digests(ranges.to_vec()), &query).await.items().ok();
         let items = found.filter(|found| found.warnings.is_empty()).unwrap_or_default().items;
         let items = items.iter().filter_map(|item| Item::parse(item, ranges.len()));
         let digests = range_digests::combine(items, self.replica.shards(), ranges.len());

@@ -1,6 +1,7 @@
 //! A stand-in for `sarsen server` without HTTP and configuration. It starts the node, opens the engine and forwards
 //! requests.
 
+mod cache;
 mod engine;
 mod operations;
 pub mod queries;

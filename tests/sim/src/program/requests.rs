@@ -60,6 +60,7 @@ impl Api {
                 self.read(Wanted { what: Some(what), which, range, consistency, partial: false }).await
             }
             ClientRequest::Query(query) => super::queries::ask(&self.host, &self.node, query).await,
+            ClientRequest::Refresh { range } => super::cache::refresh(&self.host, &self.node, range).await,
             ClientRequest::Delete { which, range: (min, max) } => answer(
                 self.node.delete(None, vec![self.matchers(which).await], TimeRange::new(min, max)).await,
             ),
