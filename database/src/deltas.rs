@@ -5,17 +5,21 @@ use crate::{Consistency, Database, Error, Reader, Scope};
 use cluster::node::ReadOptions;
 use ingest::otlp::deltas::{Deltas, Target};
 use ingest::store::Decoded;
-use ingest::{Problems, Stored};
-use model::{Batch, Busy};
+use ingest::{Counted, Problems, Stored};
+use model::{Batch, Busy, SeriesKey};
 use std::sync::Arc;
 
 const MAJORITY: Option<Consistency> = Some(Consistency::Majority);
 
 impl Database {
     /// Adds the delta `points` to the totals of their series, and stores the totals with [`Database::write`].
-    pub async fn write_deltas(self: &Arc<Self>, scope: &Scope, points: Batch) -> Result<Stored, Error> {
+    pub async fn write_deltas(self: &Arc<Self>, scope: &Scope, mut points: Batch) -> Result<Stored, Error> {
         let (key, mut problems) = (self.cluster.sink(None).key(), Problems::default());
         let limits = ingest::Limits { account: scope.account.clone(), ..self.settings().ingest };
+        let dropped = block_if(true, || self.drop_by_rules(scope, &mut points, key, &limits))?;
+        if points.series.is_empty() {
+            return Ok(Stored { written: dropped, ..Stored::nothing() });
+        }
         let mut deltas = block_if(true, || Deltas::new(points, &scope.labels, key, &limits, &mut problems))?;
         problems.extend(self.write_helper_series(scope, &deltas, Target::Points).await?);
 
@@ -39,8 +43,26 @@ impl Database {
             deltas.fill(Target::Series, batch, key, limits).map(|()| Decoded::default())
         };
         let mut stored = self.write(scope, &mut Arc::default(), None, true, fill).await?;
-        stored.problems.extend(problems);
+        stored.add(Stored { written: dropped, problems, ..Stored::nothing() });
         Ok(stored)
+    }
+
+    /// Removes the series that relabelling drops, so that they get no helper series.
+    fn drop_by_rules(
+        &self,
+        scope: &Scope,
+        points: &mut Batch,
+        key: SeriesKey,
+        limits: &ingest::Limits,
+    ) -> Result<Counted, Error> {
+        let rules = self.write_rules(&scope.namespace)?;
+        let Some(relabeler) = rules.as_ref().and_then(|rules| rules.relabeler.as_ref()) else {
+            return Ok(Counted::default());
+        };
+        ingest::add_labels(points, &scope.labels, key, limits)?;
+        let dropped = relabeler.filter(points, key, limits, self.engine.clock().running_ms())?;
+        self.resources.metrics.skipped(dropped.samples + dropped.histograms, 0);
+        Ok(dropped)
     }
 
     /// Stores helper series on a majority. They are not a sender's series, so nothing may change their labels.

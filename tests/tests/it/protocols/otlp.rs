@@ -105,6 +105,25 @@ fn deltas_are_summed_once_whatever_their_node_order_and_retries() {
     assert!(unavailable.status == 503 && unavailable.header("retry-after").is_some(), "{unavailable:?}");
 }
 
+#[test]
+fn deltas_are_relabeled_once_and_dropped_ones_get_no_helper_series() {
+    let node = Node::start("", &["--otlp-delta=sum"]);
+    let rules = json!([
+        {"action": "drop", "source_labels": ["__name__", "site"], "regex": "size;.*|.*;test"},
+        {"source_labels": ["__name__"], "target_label": "__name__", "replacement": "app_$1"},
+    ]);
+    let rules = rules.to_string();
+    node.client().data("/api/v1/admin/namespaces", &[("default.write_relabel_configs", &*rules)]).unwrap();
+    let first = now_ms() - 10_000;
+    for (query, n) in [("", 1), ("", 2), ("?extra_label=site=test", 3)] {
+        let answer = post(node.client(), query, deltas(first + n * 1000, n as u64)).unwrap();
+        assert_eq!((answer.status, &*answer.body), (200, "{}"));
+    }
+    assert_eq!(node.values("{__name__=~'.*mails_total|.*size'}"), [3.0]);
+    assert_eq!(node.values("app_mails_total"), [3.0]);
+    assert_eq!(node.values("count({__name__=~'sarsen_delta_(points|totals)'})"), [2.0]);
+}
+
 /// Returns the command for an SDK that writes as the service `job`.
 fn sdk(node: &Node, name: &str, protocol: &str, scheme: &str, job: &str) -> Command {
     let port = if protocol == "grpc" { node.grpc_port } else { node.sarsen.port };
