@@ -20,6 +20,7 @@ use cluster::state::Command;
 use ingest::pairs::{Packed, PairLabels, Part};
 use ingest::{Counted, Refusal, Stored};
 use model::{Batch, Ledger, Reservation, SeriesKey, Share, TimeRange};
+use std::collections::HashSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -81,10 +82,15 @@ impl Database {
                 None => drop(senders.candidates.entry(part.group).or_insert(Election::first(&part.replica))),
             }
         }
-        if senders.candidates.len() > GROUPS_MAX / 2 {
+        if senders.candidates.is_empty() {
+            return Ok(senders);
+        }
+        // With too many groups, each election would make the namespace forget another group of this request.
+        let known: HashSet<&str> = senders.parts.iter().map(|(part, _)| part.group.as_str()).collect();
+        let (new, all) = (senders.candidates.len(), senders.candidates.len() + known.len());
+        if new > GROUPS_MAX / 2 || all > GROUPS_MAX {
             let text = format!(
-                "the request has {} new groups of replicas, and a namespace has at most {GROUPS_MAX}; `ha_group_labels` should name the labels of a sender, not of its targets",
-                senders.candidates.len()
+                "the request has {all} groups of replicas, {new} of them new, and a namespace has at most {GROUPS_MAX}; `ha_group_labels` should name the labels of a sender, not of its targets"
             );
             return Err(Refusal::new(400, text));
         }

@@ -101,6 +101,23 @@ fn each_group_of_a_request_fails_over_alone_and_despite_a_wrong_clock() {
 }
 
 #[test]
+fn a_request_with_more_groups_than_a_namespace_remembers_is_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    let Sarsen { client, process: _process, .. } = Sarsen::start_silent(dir.path(), free_port());
+    apply(&client, "ha_replica_label", "__replica__");
+    let send = |groups: std::ops::Range<u32>| {
+        let lines: String = groups.map(|n| format!("m,cluster={n},__replica__=a v=1\n")).collect();
+        until("an answer", BOUND, || match client.send("POST", "/write", &[], lines.as_bytes())? {
+            answer if answer.status == 503 => Err(answer.body),
+            answer => Ok(answer),
+        })
+    };
+    assert_eq!((send(0..5_000).status, send(5_000..10_000).status), (204, 204));
+    let refused = send(0..10_001);
+    assert!(refused.status == 400 && refused.body.contains("ha_group_labels"), "{refused:?}");
+}
+
+#[test]
 fn the_status_suggests_the_setting_for_each_kind_of_pair() {
     let dir = tempfile::tempdir().unwrap();
     let Sarsen { client, process: _process, .. } = Sarsen::start_silent(dir.path(), free_port());
