@@ -4,7 +4,8 @@ use serde_json::{Value, json};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tests::client::Client;
-use tests::cluster::Cluster;
+use tests::cluster::{Cluster, Member, Settings};
+use tests::distance::Distance;
 use tests::peers::{self, Peer};
 use tests::process::{BOUND, Sarsen, free_port};
 use tests::proxy;
@@ -141,6 +142,23 @@ fn the_status_suggests_the_setting_for_each_kind_of_pair() {
     await_suggestion(&client, &labeled, None);
 }
 
+/// Starts three nodes. The other nodes reach each over its own distance.
+fn distant_cluster(dir: &std::path::Path, distances: &[Distance; 3]) -> Cluster {
+    let mut cluster = Cluster { nodes: Vec::new(), token: "a-token-for-this-test".into() };
+    let settings = Settings { environment: vec![("SARSEN_REPLICATION_FACTOR", "3".into())] };
+    for (number, distance) in distances.iter().enumerate() {
+        let join: Vec<String> = cluster.nodes.iter().take(1).map(|node| node.address.clone()).collect();
+        let mut node =
+            Member::new(&dir.join(format!("node{number}")), &settings, &join, Some(&cluster.token));
+        let proxy = distance.proxy(&node.address);
+        node.set("SARSEN_CLUSTER_ADVERTISE", &proxy).start();
+        node.address = proxy;
+        cluster.nodes.push(node);
+    }
+    cluster.await_safe();
+    cluster
+}
+
 /// Two Prometheus servers that scrape one node exporter, and write to three nodes through load balancers.
 struct System {
     dir: tempfile::TempDir,
@@ -225,7 +243,8 @@ impl System {
 #[ignore = "needs prometheus, prometheus-node-exporter"]
 fn two_prometheus_servers_give_one_series_without_gaps_whatever_fails() {
     let dir = tempfile::tempdir().unwrap();
-    let (cluster, exporter) = (Cluster::start(dir.path(), 3), peers::node_exporter(dir.path()));
+    let distances: [Distance; 3] = Default::default();
+    let (cluster, exporter) = (distant_cluster(dir.path(), &distances), peers::node_exporter(dir.path()));
     let client = cluster.nodes[0].client.clone();
     apply(&client, "ha_replica_label", "__replica__");
     for client in cluster.clients() {
@@ -251,6 +270,20 @@ fn two_prometheus_servers_give_one_series_without_gaps_whatever_fails() {
     system.balancers[elected].1.store(20_000, Relaxed);
     system.await_failover(elected);
     system.balancers[elected].1.store(0, Relaxed);
+
+    println!("the leader is delayed beyond the timeouts of its callers");
+    let (_, leader) = (system.await_scrapes(25.0), system.leader());
+    distances[leader].set_round_trip(3_000);
+    system.await_scrapes(15.0);
+    distances[leader].set_round_trip(0);
+
+    println!("the leader is delayed, and the elected replica is killed");
+    let (elected, leader) = (system.await_scrapes(10.0), system.leader());
+    distances[leader].set_round_trip(600);
+    senders[elected].process.kill();
+    system.await_failover(elected);
+    senders[elected] = system.prometheus(elected);
+    distances[leader].set_round_trip(0);
 
     println!("the elected replica and the leader are frozen");
     let (elected, leader) = (system.await_scrapes(25.0), system.leader());
