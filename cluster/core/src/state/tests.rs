@@ -859,3 +859,37 @@ proptest! {
         }
     }
 }
+
+/// These bytes must stay readable. When the encoding changes, keep them and add new ones.
+#[test]
+fn the_golden_bytes_of_feature_version_3_read_as_they_did() {
+    use crate::details::DetailsPatch;
+    use crate::pairs::Election;
+    const COMMAND: &[u8] = b"\x01\x07\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x18\x42\
+        \x0a\x07default\
+        \x12\x15\x0a\x0ededup_interval\x12\x0315s\
+        \x1a\x0fha_group_labels\
+        \x22\x0f\x0a\x02{}\x12\x09\x0a\x01b\x18\xcf\x0f\x20\xa0\x1f";
+    // The part before this is in the data of released builds, in `tests/released`.
+    const END_OF_STATE: &[u8] = b"\x39\x0a\x35\x0a\x07default\x12\x2a\
+        \x0a\x15\x0a\x0ededup_interval\x12\x0315s\
+        \x12\x11\x0a\x02{}\x12\x0b\x0a\x01b\x10\x01\x18\xcf\x0f\x20\xa0\x1f\
+        \x10\x01";
+    let election = Election { replica: "b".to_owned(), term: 0, handover_ms: -1_000, settled_ms: 2_000 };
+    let patch = DetailsPatch {
+        namespace: "default".to_owned(),
+        set: [("dedup_interval".to_owned(), "15s".to_owned())].into(),
+        reset: vec!["ha_group_labels".to_owned()],
+        elect: [("{}".to_owned(), election)].into(),
+    };
+    let request = CommandRequest { token: 7, command: Command::PatchDetails { patch } };
+    assert_eq!(CommandRequest::decode(COMMAND).as_ref(), Ok(&request));
+    assert_eq!(request.encode(), COMMAND);
+
+    let mut state = State { feature_version: 3, ..first(false) };
+    apply(&mut state, request.command).unwrap();
+    let mut bytes = State { details: Arc::default(), ..state.clone() }.encode();
+    bytes.extend_from_slice(END_OF_STATE);
+    assert_eq!(State::decode(&bytes).as_ref(), Ok(&state));
+    assert_eq!(state.encode(), bytes);
+}
