@@ -1,7 +1,8 @@
 //! OTLP over gRPC, on a port of its own with the TLS settings and credentials of the HTTP port.
 //!
-//! A call is received like the body of any other write, and not by `tonic`'s decoder, whose buffers the ledger would not
-//! count.
+//! A call is received like the body of any other write, and not by `tonic::server::Grpc`. That allocates the declared
+//! length and decompresses on the runtime's thread before a codec sees the message, so the ledger could not refuse
+//! either. It also answers an oversized message with `OUT_OF_RANGE`, which OTLP senders retry.
 
 use super::error::ApiError;
 use super::params::Params;
