@@ -182,7 +182,7 @@ pub(super) fn label<'a>(
         scratch.extend(characters.map(|byte| if byte.is_ascii_alphanumeric() { *byte } else { b'_' }));
         let prefix: &[u8] = match scratch.as_slice() {
             [b'0'..=b'9', ..] => b"key_",
-            [b'_', second, ..] if *second != b'_' => b"key",
+            [b'_', rest @ ..] if !rest.starts_with(b"_") => b"key",
             _ => b"",
         };
         if !prefix.is_empty() {

@@ -66,6 +66,15 @@ fn names_follow_the_strategy() {
 }
 
 #[test]
+fn an_attribute_name_of_one_escaped_character_gets_a_prefix() {
+    for name in ["_", ".", "é"] {
+        let point = json!({"timeUnixNano": NANOS, "asInt": 1, "attributes": attributes(&[(name, "x")])});
+        let sink = accepted(&request(&[], json!([gauge("m", point)])), &Options::default());
+        assert_eq!(sink.dump(), [r#"m{key_="x"} 5000=1"#]);
+    }
+}
+
+#[test]
 fn the_resource_gives_job_instance_and_promoted_labels() {
     let resource = [
         ("service.name", "cart"),
