@@ -113,6 +113,15 @@ impl SeenReader<'_> {
         self.fingerprinter.of(labels)
     }
 
+    /// Returns the cached id if the series is the one expected next.
+    #[inline]
+    pub fn expected(&mut self, fingerprint: Fingerprint) -> Option<SeriesId> {
+        let entry = self.memory.as_ref()?.series.get(self.next as usize);
+        let (_, id) = entry.filter(|entry| entry.0 == fingerprint)?;
+        self.next += 1;
+        Some(*id)
+    }
+
     /// Returns the cached id for each fingerprint. The result may end early if no further one is cached.
     #[inline]
     pub fn ids(

@@ -109,7 +109,7 @@ struct Candidate<'a> {
 
 impl<'a> Candidate<'a> {
     /// Consumes the next field of `request` if it is such a series.
-    #[inline]
+    #[inline(always)]
     fn take(request: &mut Cursor<'a>, seen: &SeenReader) -> Option<Candidate<'a>> {
         let mut rest = *request;
         if rest.is_done() || rest.key().ok()? != TIMESERIES {
@@ -127,9 +127,18 @@ impl Visitor<'_> {
     fn request(&mut self, body: &[u8], mut seen: SeenReader) -> Result<(), Refusal> {
         let (mut message, mut group) = (Cursor::new(body), SmallVec::<[Candidate; GROUP_SERIES]>::new());
         while !message.is_done() {
-            group.clear();
-            group.extend(std::iter::from_fn(|| Candidate::take(&mut message, &seen)).take(GROUP_SERIES));
-            if !group.is_empty() {
+            if let Some(first) = Candidate::take(&mut message, &seen) {
+                if let Some(id) = seen.expected(first.fingerprint) {
+                    self.candidate(body, &first, Some(id))?;
+                    continue;
+                }
+                group.clear();
+                group.push(first);
+                while group.len() < GROUP_SERIES
+                    && let Some(next) = Candidate::take(&mut message, &seen)
+                {
+                    group.push(next);
+                }
                 let mut ids = seen.ids(group.iter().map(|series| series.fingerprint));
                 group.iter().try_for_each(|series| self.candidate(body, series, ids.next().flatten()))?;
                 continue;
@@ -155,7 +164,7 @@ impl Visitor<'_> {
     }
 
     /// Adds a series whose cached id is `id`.
-    #[inline]
+    #[inline(always)]
     fn candidate(&mut self, body: &[u8], series: &Candidate, id: Option<SeriesId>) -> Result<(), Refusal> {
         let Some(id) = id else { return self.series(body, series.message, Some(series.labels_len)) };
         let rows = (self.batch.timestamps.len(), self.batch.histograms.len());
@@ -305,7 +314,7 @@ impl Visitor<'_> {
 
 /// Splits a series message into its prefix and the timestamp and value bits of its final sample. Returns `None` unless
 /// that sample has the usual encoding, with a six-byte timestamp.
-#[inline]
+#[inline(always)]
 fn split_trailing_sample(message: Cursor<'_>) -> Option<(&[u8], i64, u64)> {
     // Layout: sample key and length, value key and 8 bytes (omitted if the value is 0), timestamp key and 6 bytes.
     let (rest, timestamp) = trailing_six_byte_varint(message.rest(), SAMPLE_TIMESTAMP)?;

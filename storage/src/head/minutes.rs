@@ -76,6 +76,12 @@ impl Minutes {
         self.sealed = self.sealed.max(last);
     }
 
+    /// Prefetches the newest minute by returning a value stored in it.
+    #[inline]
+    pub fn prefetch(&self) -> usize {
+        usize::from(self.ring[slot_of(self.newest)].is_mixed)
+    }
+
     /// Adds an in-order float to the digest of its minute.
     #[inline]
     pub fn count(&mut self, now: i64, key: DigestKey, t: i64, value: f64) {

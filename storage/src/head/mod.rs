@@ -70,17 +70,16 @@ impl Head {
 
     /// Replaces the contents of `slots` with the slot of each id, or `None` for an unknown series.
     pub fn locate(&mut self, ids: impl Iterator<Item = SeriesId> + Clone, slots: &mut Vec<Option<u32>>) {
-        let mut prefetched = 0;
+        // Load all that an append needs now, so that the cache misses overlap.
+        let mut prefetched = self.minutes.prefetch() ^ self.oldest().unwrap_or(0) as usize;
         let id_in = |slot: usize| {
             let series = &self.series[slot];
-            prefetched ^= series.prefetch();
+            prefetched ^= series.prefetch() ^ self.activity.until(slot as u32) as usize;
             series.id
         };
         slots.clear();
         self.table.locate(ids, &mut self.next, id_in, slots);
-        // The append reads each series' activity. Loading them all here overlaps the cache misses.
-        let until = slots.iter().flatten().fold(0, |all, &slot| all ^ self.activity.until(slot));
-        std::hint::black_box((prefetched, until));
+        std::hint::black_box(prefetched);
     }
 
     /// Adds an idle series, which must not exist yet, and returns its slot.
