@@ -72,7 +72,7 @@ impl Database {
         let (details, text_changes) = plan_details(&view.details, wanted).map_err(Error::Invalid)?;
         let rules = details.iter().find_map(|patch| patch.set.get(RELABEL.name)).filter(|_| dry_run);
         let relabeling = match rules {
-            Some(rules) => self.preview_relabeling(rules.clone()).await.ok(),
+            Some(rules) => Some(self.preview_relabeling(rules.clone()).await?),
             None => None,
         };
         if !dry_run && let Some(change) = text_changes.first() {
