@@ -225,7 +225,7 @@ fn the_number_of_shards_is_set_when_the_cluster_is_created() {
     for (asked, is_warned) in [("256", false), ("auto", false), ("16", true)] {
         let node = Node::on(dir.path(), &[("SARSEN_SHARDS", asked)]);
         assert_eq!(node.post("/api/v1/import/prometheus", &[], b"m 1\n").status, 204);
-        assert!(node.get("/metrics").text().contains("\nsarsen_cluster_shards 256\n"), "{asked}");
+        assert!(node.get("/metrics").text().contains("\nsarsen_cluster_shards 256.0\n"), "{asked}");
         let (_, log) = node.stop();
         assert_eq!(log.contains("applies only to a new cluster"), is_warned, "{log}");
     }
