@@ -14,11 +14,16 @@ pub fn must(command: &mut Command) -> Result<()> {
 
 /// Runs a command that must succeed, and returns its standard output.
 pub fn output(command: &mut Command) -> Result<String> {
+    Ok(String::from_utf8_lossy(&output_bytes(command)?).into_owned())
+}
+
+/// Like [`output`], for binary output.
+pub fn output_bytes(command: &mut Command) -> Result<Vec<u8>> {
     let Output { status, stdout, stderr } =
         command.output().with_context(|| format!("starting {command:?}"))?;
-    let (stdout, stderr) = (String::from_utf8_lossy(&stdout), String::from_utf8_lossy(&stderr));
-    anyhow::ensure!(status.success(), "{command:?} ended with {status}:\n{stdout}{stderr}");
-    Ok(stdout.into_owned())
+    let text = String::from_utf8_lossy;
+    anyhow::ensure!(status.success(), "{command:?} ended with {status}:\n{}{}", text(&stdout), text(&stderr));
+    Ok(stdout)
 }
 
 /// Runs a command and returns its exit code.

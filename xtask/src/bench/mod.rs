@@ -3,7 +3,9 @@
 //! The load comes from `tsbench`, an external harness that also measures the server's CPU time and memory.
 
 mod blocks;
+mod bodies;
 mod ingest;
+mod protocols;
 mod restart;
 mod server;
 mod table;
@@ -31,10 +33,10 @@ pub struct Options {
     /// How often each system is measured; the tables show medians
     #[arg(long, default_value_t = 3)]
     rounds: usize,
-    /// Active series of the part `ingest`
+    /// Active series of the parts `ingest` and `protocols`
     #[arg(long, default_value_t = 100_000)]
     series: u64,
-    /// Its scrapes after the first
+    /// Their scrapes after the first
     #[arg(long, default_value_t = 40)]
     scrapes: u64,
     /// Connections
@@ -52,6 +54,8 @@ pub struct Options {
 enum Part {
     /// CPU time and memory of writes
     Ingest,
+    /// CPU time of remote write, Influx, Graphite and OTLP with the same series; needs the program `zstd`
+    Protocols,
     /// Memory with a million series, and the start after `kill -9`
     Restart,
     /// Size and queries of six hours on disk; Sarsen merges them after ten minutes
@@ -101,6 +105,9 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     let stored = wants(Part::Blocks).then(|| blocks::store(&bench, &mut table)).transpose()?;
     if wants(Part::Ingest) {
         ingest::measure(&bench, &mut table)?;
+    }
+    if wants(Part::Protocols) {
+        protocols::measure(&bench, &mut table)?;
     }
     if wants(Part::Restart) {
         restart::measure(&bench, &mut table)?;

@@ -25,6 +25,7 @@ pub struct Server {
     pub system: System,
     dir: PathBuf,
     port: u16,
+    pub graphite_port: u16,
     command: Command,
     child: Child,
 }
@@ -42,13 +43,14 @@ impl Server {
             fs::remove_dir_all(&dir).with_context(|| format!("removing {}", dir.display()))?;
         }
         fs::create_dir_all(&dir).with_context(|| format!("creating {}", dir.display()))?;
-        let port = TcpListener::bind("127.0.0.1:0").context("looking for a port")?.local_addr()?.port();
+        let listen = || TcpListener::bind("127.0.0.1:0").context("looking for a port");
+        let (port, graphite_port) = (listen()?.local_addr()?.port(), listen()?.local_addr()?.port());
         let log = fs::OpenOptions::new().create(true).append(true).open(dir.join("log"));
         let log = log.context("opening the server's log")?;
-        let mut command = command(system, &dir, port)?;
+        let mut command = command(system, &dir, port, graphite_port)?;
         command.env("PATH", path).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         let child = command.spawn().with_context(|| format!("starting {system:?}"))?;
-        let mut server = Server { system, dir, port, command, child };
+        let mut server = Server { system, dir, port, graphite_port, command, child };
         server.wait_until_ready()?;
         Ok(server)
     }
@@ -93,16 +95,27 @@ impl Server {
         Ok(())
     }
 
-    /// Sends a request without a body and returns the response body. Any status other than 200 is an error.
+    /// Sends a request without a body and returns the response body.
     pub fn call(&self, method: &str, path: &str) -> Result<String> {
+        self.request(method, path, "", &[])
+    }
+
+    /// Sends a request and returns the response body. Any status other than 200 and 204 is an error.
+    pub fn request(&self, method: &str, path: &str, headers: &str, body: &[u8]) -> Result<String> {
         let mut stream = TcpStream::connect(("127.0.0.1", self.port))?;
         stream.set_read_timeout(Some(READY_WAIT_MAX))?;
         // HTTP/1.0 has no chunked encoding: the body ends when the connection closes.
-        stream.write_all(format!("{method} {path} HTTP/1.0\r\nHost: localhost\r\n\r\n").as_bytes())?;
+        let length = body.len();
+        let head = format!(
+            "{method} {path} HTTP/1.0\r\nHost: localhost\r\n{headers}Content-Length: {length}\r\n\r\n"
+        );
+        stream.write_all(&[head.as_bytes(), body].concat())?;
         let mut answer = String::new();
         stream.read_to_string(&mut answer)?;
         match answer.split_once("\r\n\r\n") {
-            Some((head, body)) if head.split(' ').nth(1) == Some("200") => Ok(body.to_owned()),
+            Some((head, body)) if matches!(head.split(' ').nth(1), Some("200" | "204")) => {
+                Ok(body.to_owned())
+            }
             _ => bail!("{:?} answers {method} {path} with {answer}", self.system),
         }
     }
@@ -115,13 +128,23 @@ impl Server {
         self.child.id()
     }
 
+    /// Returns the CPU time of the process in seconds.
+    pub fn cpu_s(&self) -> Result<f64> {
+        /// `USER_HZ`, which is the same on all architectures that Sarsen runs on.
+        const TICKS_PER_S: f64 = 100.0;
+        let stat = fs::read_to_string(format!("/proc/{}/stat", self.pid()))?;
+        let fields = stat.rsplit(") ").next().unwrap_or_default().split(' ');
+        Ok(fields.skip(11).take(2).map(str::parse::<f64>).sum::<Result<f64, _>>()? / TICKS_PER_S)
+    }
+
     /// Returns the data directory.
     pub fn data(&self) -> PathBuf {
         self.dir.join("data")
     }
 }
 
-fn command(system: System, dir: &Path, port: u16) -> Result<Command> {
+fn command(system: System, dir: &Path, port: u16, graphite_port: u16) -> Result<Command> {
+    let graphite = format!("127.0.0.1:{graphite_port}");
     let (data, address) = (dir.join("data").display().to_string(), format!("127.0.0.1:{port}"));
     // `env` searches the child's `PATH` and then execs the program, so the child's PID is the server's.
     let mut command = Command::new("env");
@@ -129,10 +152,11 @@ fn command(system: System, dir: &Path, port: u16) -> Result<Command> {
         System::Sarsen => command
             .arg(workspace::sarsen()?)
             .args(["server", "--data-dir", &data, "--http-listen", &address])
-            .args(["--cluster-listen", "127.0.0.1:0"]),
+            .args(["--cluster-listen", "127.0.0.1:0", "--graphite-listen", &graphite]),
         System::Victoria => command
             .args(["victoria-metrics", "-retentionPeriod=100y", "-loggerLevel=WARN"])
             .args([format!("-storageDataPath={data}"), format!("-httpListenAddr={address}")])
+            .arg(format!("-graphiteListenAddr={graphite}"))
             .args(["-search.latencyOffset=0s", "-search.maxSeries=1000000"]),
         System::Prometheus => {
             let config = dir.join("prometheus.yml");

@@ -1,0 +1,99 @@
+//! Benchmark of each protocol with the same series, after a first scrape has created them.
+
+use super::bodies::{METRICS, SERIES_PER_HOST, Scrape, name};
+use super::server::{Server, System};
+use super::tsbench::{Fleet, SCRAPE_INTERVAL_S};
+use super::{Bench, Options, Table};
+use crate::process::output_bytes;
+use anyhow::{Context, Result, ensure};
+use serde_json::Value;
+use std::io::Write;
+use std::net::TcpStream;
+use std::ops::Range;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+const HOSTS_PER_REQUEST: u64 = 5;
+
+/// Time after the last request in which the server's work still counts.
+const SETTLE: Duration = Duration::from_secs(3);
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Protocol {
+    RemoteWrite,
+    RemoteWriteZstd,
+    Influx,
+    Graphite,
+    Otlp,
+    OtlpJson,
+}
+
+use Protocol::*;
+
+pub fn measure(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
+    let Options { series, scrapes, .. } = *bench.options;
+    let hosts = series.div_ceil(SERIES_PER_HOST * HOSTS_PER_REQUEST) * HOSTS_PER_REQUEST;
+    for system in bench.turns() {
+        let protocols: &[Protocol] = match system {
+            System::Sarsen => &[RemoteWrite, RemoteWriteZstd, Influx, Graphite, Otlp, OtlpJson],
+            System::Victoria => &[RemoteWrite, Influx, Graphite],
+            System::Prometheus => &[RemoteWrite],
+        };
+        for &protocol in protocols {
+            let (server, fleet) = (bench.start("protocols", system)?, Fleet::until_now(series, 1 + scrapes)?);
+            let write = |scrapes: Range<u64>| -> Result<f64> {
+                for time_s in scrapes.map(|scrape| fleet.start_s + scrape * SCRAPE_INTERVAL_S) {
+                    for first in (0..hosts).step_by(HOSTS_PER_REQUEST as usize) {
+                        let scrape = Scrape::new(first..first + HOSTS_PER_REQUEST, time_s);
+                        send(&server, protocol, &scrape, &bench.home)?;
+                    }
+                }
+                std::thread::park_timeout(SETTLE);
+                server.cpu_s()
+            };
+            let (before, after) = (write(0..1)?, write(1..1 + scrapes)?);
+            let (stored, sent) = (count(&server)?, hosts * SERIES_PER_HOST * (1 + scrapes));
+            ensure!(stored == sent, "{system:?} stored {stored} of {sent} samples of {protocol:?}");
+            let measured = hosts * SERIES_PER_HOST * scrapes;
+            table.add(&format!("{protocol:?}, samples/CPU-s"), system, measured as f64 / (after - before));
+        }
+    }
+    Ok(())
+}
+
+fn send(server: &Server, protocol: Protocol, scrape: &Scrape, scratch: &Path) -> Result<()> {
+    let protobuf = "Content-Type: application/x-protobuf\r\n";
+    let encoded = |encoding| format!("{protobuf}Content-Encoding: {encoding}\r\n");
+    let (path, headers, body) = match protocol {
+        RemoteWrite => (
+            "/api/v1/write",
+            encoded("snappy"),
+            snap::raw::Encoder::new().compress_vec(&scrape.remote_write())?,
+        ),
+        RemoteWriteZstd => {
+            let file = scratch.join("body");
+            std::fs::write(&file, scrape.remote_write())?;
+            ("/api/v1/write", encoded("zstd"), output_bytes(Command::new("zstd").arg("-1c").arg(file))?)
+        }
+        Influx => ("/write", String::new(), scrape.influx()),
+        Otlp => ("/v1/metrics", protobuf.to_owned(), scrape.otlp()),
+        OtlpJson => ("/v1/metrics", "Content-Type: application/json\r\n".to_owned(), scrape.otlp_json()),
+        Graphite => {
+            // The server closes the connection when it has read all lines.
+            let mut stream = TcpStream::connect(("127.0.0.1", server.graphite_port))?;
+            stream.write_all(&scrape.graphite())?;
+            stream.shutdown(std::net::Shutdown::Write)?;
+            return Ok(std::io::copy(&mut stream, &mut std::io::sink()).map(drop)?);
+        }
+    };
+    server.request("POST", path, &headers, &body).map(drop)
+}
+
+/// Returns the number of stored samples, extrapolated from the metric that each request sends last.
+fn count(server: &Server) -> Result<u64> {
+    let query = format!("sum(count_over_time({}%5B1d%5D))", name(METRICS - 1));
+    let answer: Value = serde_json::from_str(&server.call("GET", &format!("/api/v1/query?query={query}"))?)?;
+    let count = answer.pointer("/data/result/0/value/1").and_then(Value::as_str);
+    Ok(count.with_context(|| format!("no samples: {answer}"))?.parse::<u64>()? * METRICS)
+}
