@@ -24,9 +24,20 @@ pub(crate) enum Rank<'a> {
 /// The position of one encoded label in [`LabelSet::added`].
 struct Entry<'a> {
     start: usize,
+    /// The [`prefix`] of the name, which decides most comparisons.
+    prefix: u64,
     name: Range<usize>,
     value: Range<usize>,
     rank: Rank<'a>,
+}
+
+/// Returns the first eight bytes of a name as a number that sorts like them.
+#[inline]
+fn prefix(name: &[u8]) -> u64 {
+    match name.first_chunk() {
+        Some(bytes) => u64::from_be_bytes(*bytes),
+        None => (0..).zip(name).fold(0, |prefix, (at, byte)| prefix | u64::from(*byte) << (56 - 8 * at)),
+    }
 }
 
 /// The labels of a group of series, without the metric name.
@@ -67,17 +78,21 @@ impl<'a> LabelSet<'a> {
         let value = self.added.len() - value.len()..self.added.len();
         // A tag and a varint lie between the name and the value.
         let name_end = value.start - 2 - value.len().ilog2() as usize / 7;
-        self.entries.push(Entry { start, name: name_end - name.len()..name_end, value, rank });
+        let (prefix, name) = (prefix(name), name_end - name.len()..name_end);
+        self.entries.push(Entry { start, prefix, name, value, rank });
     }
 
     /// Sorts the labels and resolves equal names. `varying` is empty, or a name that sorts after the metric name.
     pub fn finish(&mut self, varying: &'static str) {
         let LabelSet { added, entries, encoded, .. } = self;
         let name = |entry: &Entry| &added[entry.name.clone()];
-        entries.sort_unstable_by(|a, b| (name(a), a.rank, a.start).cmp(&(name(b), b.rank, b.start)));
+        entries.sort_unstable_by(|a, b| {
+            let in_full = || (name(a), a.rank, a.start).cmp(&(name(b), b.rank, b.start));
+            a.prefix.cmp(&b.prefix).then_with(in_full)
+        });
         encoded.clear();
         let (mut name_at, mut replaced) = (0, 0..0);
-        for group in entries.chunk_by(|a, b| name(a) == name(b)) {
+        for group in entries.chunk_by(|a, b| a.prefix == b.prefix && name(a) == name(b)) {
             let (first, start) = (&group[0], encoded.len());
             match first.rank {
                 Rank::Joined(_) if group.len() > 1 => {
@@ -92,7 +107,8 @@ impl<'a> LabelSet<'a> {
                 }
                 _ => encoded.extend_from_slice(&added[first.start..first.value.end]),
             }
-            if name(first) < METRIC_NAME.as_bytes() {
+            // The metric name has eight bytes, so its prefix is all of it.
+            if first.prefix < prefix(METRIC_NAME.as_bytes()) {
                 name_at = encoded.len();
             }
             if !varying.is_empty() && name(first) <= varying.as_bytes() {

@@ -16,6 +16,7 @@ use crate::problems::{Problems, Reason};
 use crate::series::Quoted;
 use crate::store::Decoded;
 use crate::{Limits, Refusal};
+use memchr::{memchr, memchr2_iter};
 use model::{Batch, SeriesKey};
 
 /// Splits the bytes of a connection into runs of complete lines.
@@ -67,15 +68,17 @@ pub fn decode(
     key: SeriesKey,
     limits: &Limits,
 ) -> Result<Decoded, Refusal> {
-    let (mut builder, mut labels) = (Builder::new(batch, key, limits), LabelSet::default());
-    let mut problems = Problems::default();
-    for line in text.split(|byte| matches!(byte, b'\n' | b'\r')).map(without_marks) {
+    let (mut builder, mut tags) = (Builder::new(batch, key, limits), Tags::default());
+    let (mut problems, mut start) = (Problems::default(), 0);
+    for end in memchr2_iter(b'\n', b'\r', text).chain([text.len()]) {
+        let line = without_marks(text.get(start..end).unwrap_or_default());
+        start = end + 1;
         if matches!(line, [] | [b'#', ..]) {
             continue;
         }
-        match read(line, now, &mut labels, limits) {
+        match read(line, now, &mut tags, limits) {
             Ok((path, timestamp, value)) => {
-                builder.series(path, &labels, None)?;
+                builder.series(path, &tags.labels, None)?;
                 builder.float(timestamp, 0, value)?;
             }
             Err(fault) => problems.add(Reason::Line, 1, || format!("{fault}: {}", Quoted(line))),
@@ -84,11 +87,11 @@ pub fn decode(
     Ok(Decoded { problems, exemplars: 0 })
 }
 
-/// Returns the path, timestamp and value of a line, and puts its tags into `labels`.
+/// Returns the path, timestamp and value of a line, and updates `tags`.
 fn read<'a>(
     line: &'a [u8],
     now: i64,
-    labels: &mut LabelSet,
+    tags: &mut Tags<'a>,
     limits: &Limits,
 ) -> Result<(&'a [u8], i64, f64), Fault> {
     let (rest, last) = split_last_word(line).ok_or(Fault::Syntax)?;
@@ -97,18 +100,38 @@ fn read<'a>(
         None => (rest, last, now),
     };
     let value = parse(value).ok_or(Fault::Value)?;
-    let mut parts = series.split(|byte| *byte == b';');
-    let path = parts.next().filter(|path| !path.is_empty()).ok_or(Fault::Syntax)?;
-    labels.clear();
-    for tag in parts.filter(|tag| !tag.is_empty()) {
-        let mut halves = tag.splitn(2, |byte| *byte == b'=');
-        let (name, value) = halves.next().zip(halves.next()).ok_or(Fault::Tag)?;
-        limits.check_label(name, value)?;
-        labels.push(name, value, Rank::Unique);
-        limits.check_label_count(labels.len())?;
+    let (path, text) = series.split_at(memchr(b';', series).unwrap_or(series.len()));
+    if path.is_empty() {
+        return Err(Fault::Syntax);
     }
-    labels.finish("");
+    tags.parse(text, limits)?;
     Ok((path, timestamp, value))
+}
+
+/// The tags of the latest line. Senders write the metrics of a host together, so the next line often has the same.
+#[derive(Default)]
+struct Tags<'a> {
+    /// The text that `labels` were parsed from, if it was valid.
+    text: Option<&'a [u8]>,
+    labels: LabelSet<'a>,
+}
+
+impl<'a> Tags<'a> {
+    fn parse(&mut self, text: &'a [u8], limits: &Limits) -> Result<(), Fault> {
+        if self.text.take() != Some(text) {
+            self.labels.clear();
+            for tag in text.split(|byte| *byte == b';').filter(|tag| !tag.is_empty()) {
+                let mut halves = tag.splitn(2, |byte| *byte == b'=');
+                let (name, value) = halves.next().zip(halves.next()).ok_or(Fault::Tag)?;
+                limits.check_label(name, value)?;
+                self.labels.push(name, value, Rank::Unique);
+                limits.check_label_count(self.labels.len())?;
+            }
+            self.labels.finish("");
+        }
+        self.text = Some(text);
+        Ok(())
+    }
 }
 
 fn split_last_word(text: &[u8]) -> Option<(&[u8], &[u8])> {

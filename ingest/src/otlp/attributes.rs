@@ -40,8 +40,27 @@ pub(super) enum Value<'a> {
 }
 
 /// Reads a `KeyValue`.
-#[inline]
-pub(super) fn read(mut message: Cursor<'_>) -> Result<(&[u8], Value<'_>), Malformed> {
+#[inline(always)]
+pub(super) fn read(message: Cursor<'_>) -> Result<(&[u8], Value<'_>), Malformed> {
+    match short_string(message.rest()) {
+        Some((name, text)) => Ok((name, Value::String(text))),
+        None => read_any(message),
+    }
+}
+
+/// Returns the name and text of the usual attribute: a string whose lengths each take one byte.
+#[inline(always)]
+fn short_string(message: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (&[key, name_len], rest) = message.split_first_chunk()?;
+    let (name, rest) = rest.split_at_checked(name_len.into())?;
+    let (head, text) = rest.split_first_chunk()?;
+    let len = text.len() as u8;
+    let is_usual =
+        message.len() < 0x80 && key == KEY as u8 && *head == [VALUE as u8, len + 2, STRING as u8, len];
+    is_usual.then_some((name, text))
+}
+
+fn read_any(mut message: Cursor<'_>) -> Result<(&[u8], Value<'_>), Malformed> {
     let (mut name, mut value) = (&[][..], Value::Empty);
     while !message.is_done() {
         match message.key()? {

@@ -169,9 +169,18 @@ pub(super) fn label<'a>(
     options: &Options,
     scratch: &'a mut Vec<u8>,
 ) -> Result<&'a [u8], Fault> {
+    #[expect(clippy::indexing_slicing, reason = "evaluated at compile time")]
+    const IS_PLAIN: [bool; 256] = {
+        let (mut table, mut byte) = ([false; 256], 0u8);
+        while byte.is_ascii() {
+            table[byte as usize] = byte.is_ascii_alphanumeric() || byte == b'_';
+            byte += 1;
+        }
+        table
+    };
     let is_plain = || {
         name.first().is_some_and(u8::is_ascii_alphabetic)
-            && name.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'_')
+            && name.iter().all(|byte| IS_PLAIN.get(usize::from(*byte)) == Some(&true))
     };
     let label = if !options.escape_names || is_plain() {
         name

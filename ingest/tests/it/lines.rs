@@ -130,6 +130,16 @@ fn a_bad_influx_line_is_named_and_stores_none_of_its_fields() {
     }
 }
 
+#[test]
+fn a_graphite_line_has_only_its_own_tags() {
+    let text = "a;x=1 1\nb;x=1 2\nc;y=2;bad 3\nd;y=2;bad 4\ne;x=1 5\nf 6\ng;long_name_b=1;long_name_a=2 7\n";
+    let (series, problems) = graphite(text, 1000);
+    let names: Vec<&str> = series.iter().map(|series| series.rsplit_once(' ').unwrap().0).collect();
+    let long = r#"g{long_name_a="2", long_name_b="1"}"#;
+    assert_eq!(names, [r#"a{x="1"}"#, r#"b{x="1"}"#, r#"e{x="1"}"#, "f", long]);
+    assert!(problems.contains("a tag has no `=`"), "{problems}");
+}
+
 /// Returns `text` as editors and shells on several systems save it.
 fn variants(text: &str) -> Vec<Vec<u8>> {
     let windows = text.replace('\n', "\r\n");

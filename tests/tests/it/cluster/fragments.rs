@@ -70,6 +70,71 @@ fn a_wide_aggregation_gives_the_same_bytes_at_every_node_and_without_an_owner() 
     assert_eq!(await_owners(&cluster.nodes[1], &cluster.nodes[..3], &time), expected);
 }
 
+/// A range query over recent samples that is wide enough for fragments, and large enough for the result cache.
+struct Panel<'a> {
+    node: &'a Member,
+    end_s: i64,
+}
+
+impl Panel<'_> {
+    fn fill(node: &Member) -> Panel<'_> {
+        let (end_s, mut text) = (now_ms() / 60_000 * 60, String::new());
+        for (i, minute) in (0..SERIES).flat_map(|i| (1..=100).rev().map(move |minute| (i, minute))) {
+            let time = 1000 * (end_s - 60 * minute);
+            writeln!(text, "recent{{g=\"{}\",i=\"{i}\"}} {minute} {time}", i % 3).expect("a string grows");
+        }
+        import(node, &text);
+        Panel { node, end_s }
+    }
+
+    fn ask(&self, more: &[(&str, &str)]) -> Value {
+        let (start, end) = ((self.end_s - 6000).to_string(), self.end_s.to_string());
+        let query = "sum by (g) (sum_over_time(recent[1m]))";
+        let fields = [("query", query), ("start", &start), ("end", &end), ("step", "60")];
+        self.node.client.data("/api/v1/query_range", &[&fields, more].concat()).expect(query)
+    }
+
+    /// Returns the result, which must be the same without the cache.
+    fn refresh(&self) -> Value {
+        let result = self.ask(&[])["result"].take();
+        assert_eq!(result, self.ask(&[("nocache", "1")])["result"]);
+        result
+    }
+
+    /// Refreshes until steps are reused, and returns that result.
+    fn await_hit(&self) -> Value {
+        let hits = || {
+            let metrics = self.node.client.get("/metrics").expect("metrics").body;
+            metrics.lines().find(|line| line.starts_with("sarsen_query_cache_hits_total ")).map(str::to_owned)
+        };
+        tests::until::until("a cache hit", PATIENCE, || {
+            let (before, result) = (hits(), self.refresh());
+            if hits() == before { Err(format!("{before:?}")) } else { Ok(result) }
+        })
+    }
+}
+
+#[test]
+fn cached_steps_of_fragments_follow_late_and_deleted_samples() {
+    let dir = folder();
+    let settings = Settings { environment: vec![("SARSEN_HTTP_DELETE_SERIES", "yes".into())] };
+    let cluster = Cluster::start_with(dir.path(), 4, &settings);
+    let (panel, other) = (Panel::fill(&cluster.nodes[0]), &cluster.nodes[1]);
+    tests::until::until("fragments on peers", PATIENCE, || {
+        let explained = panel.ask(&[("explain", "1")])["explain"].to_string();
+        if explained.contains(&other.address) { Ok(()) } else { Err(explained) }
+    });
+    let first = panel.await_hit();
+
+    import(other, &format!("recent{{g=\"1\",i=\"late\"}} 0.5 {}\n", 1000 * (panel.end_s - 600)));
+    assert!(panel.refresh().to_string().contains("5000.5"));
+    assert!(panel.await_hit().to_string().contains("5000.5"));
+
+    let delete = "/api/v1/admin/tsdb/delete_series?match[]=recent{i=%22late%22}";
+    assert_eq!(other.client.send("POST", delete, &[], b"").expect("an answer").status, 204);
+    assert_eq!(panel.refresh(), first);
+}
+
 #[test]
 #[ignore = "needs the previous release"]
 fn the_shards_of_an_older_node_are_aggregated_by_the_asked_node() {
@@ -82,6 +147,10 @@ fn the_shards_of_an_older_node_are_aggregated_by_the_asked_node() {
     cluster.await_safe();
     let time = fill(&cluster.nodes[0]);
     let mixed = await_owners(&cluster.nodes[0], &cluster.nodes[..3], &time);
+    // The older node also refuses the digests of the result cache.
+    let panel = Panel::fill(&cluster.nodes[0]);
+    let refreshed = [(); 4].map(|()| panel.refresh());
+    assert!(refreshed.iter().all(|result| *result == refreshed[0] && result[2]["values"][99].is_array()));
     cluster.nodes[3].terminate();
     cluster.nodes[3].run(None).start();
     assert_eq!(await_owners(&cluster.nodes[0], &cluster.nodes, &time), mixed);
