@@ -3,16 +3,22 @@
 use crate::ast::Span;
 use crate::eval::fragment::wire::{Annotation, EncodedAnnotations};
 use crate::number;
+use model::TimeRange;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::fmt::Display;
+
+/// Maximum number of [`Corrections`] that are kept apart, which bounds their memory to about 2 MiB.
+const CORRECTIONS_MAX: usize = 16_384;
 
 /// The deduplicated annotations of one query.
 #[derive(Debug, Default)]
 pub struct Annotations {
     warnings: BTreeSet<(String, Span)>,
     infos: BTreeSet<(String, Span)>,
-    forced: BTreeMap<(String, Span), MonotonicityFixes>,
+    corrections: Corrections,
+    /// Whether some of the `corrections` do not belong to one step of the query.
+    are_corrections_merged: bool,
     from_source: BTreeSet<String>,
 }
 
@@ -90,6 +96,50 @@ impl MonotonicityFixes {
     }
 }
 
+/// The monotonicity corrections of a query, by expression, metric name and step. Their info counts the steps, so an
+/// answer that is joined from several ranges must be given a new one.
+#[derive(Clone, Debug, Default)]
+pub struct Corrections(BTreeMap<(Span, String, i64), MonotonicityFixes>);
+
+impl Corrections {
+    fn add(&mut self, key: (Span, String, i64), fixes: MonotonicityFixes) {
+        self.0.entry(key).and_modify(|before| *before = before.merge(fixes)).or_insert(fixes);
+    }
+
+    /// Copies the corrections of `other` at the steps in `range`. They replace any at the same step.
+    pub fn copy_from(&mut self, other: &Corrections, range: TimeRange) {
+        let within = other.0.iter().filter(|((.., time), _)| range.contains(*time));
+        self.0.extend(within.map(|(key, fixes)| (key.clone(), *fixes)));
+    }
+
+    /// Returns the approximate memory usage in bytes.
+    pub fn memory(&self) -> usize {
+        self.0.keys().map(|key| 2 * size_of::<((Span, String, i64), MonotonicityFixes)>() + key.1.len()).sum()
+    }
+
+    /// Returns one formatted info for each expression and metric name.
+    pub fn infos(&self, query: &str) -> Vec<String> {
+        let mut totals = Corrections::default();
+        self.0.iter().for_each(|((span, metric, _), fixes)| totals.add((*span, metric.clone(), 0), *fixes));
+        let text = "input to histogram_quantile needed to be fixed for monotonicity (see \
+                    https://prometheus.io/docs/prometheus/latest/querying/functions/#histogram_quantile)";
+        let format = |((span, metric, _), fixes): (&(Span, String, i64), &MonotonicityFixes)| {
+            format!(
+                "PromQL info: {}, from buckets {} to {}, with a max diff of {}, over {} samples from {} to {} ({})",
+                for_metric(text, metric),
+                number::general(fixes.buckets.0),
+                number::general(fixes.buckets.1),
+                number::two_digits(fixes.diff_max),
+                fixes.count,
+                rfc3339(fixes.times.0),
+                rfc3339(fixes.times.1),
+                position(query, *span)
+            )
+        };
+        totals.0.iter().map(format).collect()
+    }
+}
+
 impl Annotations {
     /// Adds a warning about the expression at `span`.
     pub fn warn(&mut self, span: Span, text: impl Into<String>) {
@@ -158,16 +208,18 @@ impl Annotations {
         self.from_source.insert(warning.to_string());
     }
 
-    /// Records that the buckets of `metric` had to be made monotonic.
-    pub fn forced_monotonicity(&mut self, span: Span, metric: &str, forced: MonotonicityFixes) {
-        let text = for_metric(
-            "input to histogram_quantile needed to be fixed for monotonicity (see \
-             https://prometheus.io/docs/prometheus/latest/querying/functions/#histogram_quantile)",
-            metric,
-        );
-        let key = (text, span);
-        let merged = self.forced.get(&key).map_or(forced, |before| before.merge(forced));
-        self.forced.insert(key, merged);
+    /// Records that the buckets of `metric` had to be made monotonic. `step` is the time of the query's step, or `None`
+    /// within a subquery.
+    pub fn forced_monotonicity(
+        &mut self,
+        span: Span,
+        metric: &str,
+        step: Option<i64>,
+        fixes: MonotonicityFixes,
+    ) {
+        let step = step.filter(|_| self.corrections.0.len() < CORRECTIONS_MAX);
+        self.are_corrections_merged |= step.is_none();
+        self.corrections.add((span, metric.to_owned(), step.unwrap_or(i64::MIN)), fixes);
     }
 
     /// Returns the annotations of a fragment, which never makes buckets monotonic.
@@ -188,8 +240,8 @@ impl Annotations {
         self.from_source.extend(encoded.from_source);
     }
 
-    /// Returns the formatted warnings and infos, each sorted.
-    pub fn into_texts(self, query: &str) -> (Vec<String>, Vec<String>) {
+    /// Returns the formatted warnings and infos, each sorted, and the corrections if their steps are known.
+    pub fn into_texts(self, query: &str) -> (Vec<String>, Vec<String>, Corrections) {
         let finish = |kind: &str, texts: BTreeSet<(String, Span)>| -> BTreeSet<String> {
             texts
                 .into_iter()
@@ -199,19 +251,9 @@ impl Annotations {
         let mut warnings = finish("warning", self.warnings);
         warnings.extend(self.from_source);
         let mut infos = finish("info", self.infos);
-        for ((text, span), forced) in self.forced {
-            infos.insert(format!(
-                "PromQL info: {text}, from buckets {} to {}, with a max diff of {}, over {} samples from {} to {} ({})",
-                number::general(forced.buckets.0),
-                number::general(forced.buckets.1),
-                number::two_digits(forced.diff_max),
-                forced.count,
-                rfc3339(forced.times.0),
-                rfc3339(forced.times.1),
-                position(query, span)
-            ));
-        }
-        (warnings.into_iter().collect(), infos.into_iter().collect())
+        infos.extend(self.corrections.infos(query));
+        let corrections = if self.are_corrections_merged { Corrections::default() } else { self.corrections };
+        (warnings.into_iter().collect(), infos.into_iter().collect(), corrections)
     }
 }
 
@@ -244,7 +286,7 @@ mod tests {
         annotations.warn(span, "b");
         annotations.warn(span, "b");
         annotations.warn(Span::default(), "a");
-        let (warnings, infos) = annotations.into_texts("a\nb c");
+        let (warnings, infos, _) = annotations.into_texts("a\nb c");
         assert_eq!(warnings, ["PromQL warning: a (1:1)", "PromQL warning: b (2:3)"]);
         assert!(infos.is_empty());
     }

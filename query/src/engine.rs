@@ -1,6 +1,6 @@
 //! The query engine: the entry points for instant and range queries, and their result types.
 
-use crate::annotations::Annotations;
+use crate::annotations::{Annotations, Corrections};
 use crate::ast::{Expr, Kind};
 use crate::eval::budget::Budget;
 use crate::eval::{self, ByStep, Evaluator, PlanNode, Series, Steps, TotalsOnly, Trace, strip_parens};
@@ -76,6 +76,8 @@ pub struct Answer {
     pub warnings: Vec<String>,
     /// Hints about possible mistakes in the query.
     pub infos: Vec<String>,
+    /// The causes of those `infos` that count steps. Empty if they cannot be told apart by step.
+    pub corrections: Corrections,
     pub samples_read: u64,
     /// Peak number of samples held in memory.
     pub samples_peak: u64,
@@ -237,13 +239,13 @@ impl Engine {
 }
 
 fn finish(evaluator: Evaluator, value: Value) -> Result<Answer, Error> {
-    let (warnings, infos) = evaluator.annotations.into_inner().into_texts(evaluator.text);
+    let (warnings, infos, corrections) = evaluator.annotations.into_inner().into_texts(evaluator.text);
     let (samples_read, samples_peak) = (evaluator.budget.read().samples, evaluator.budget.peak());
     let explained = evaluator.trace.and_then(Trace::finish);
     let by_step = evaluator.by_step.map(ByStep::finish).unwrap_or_default();
     drop((evaluator.operands, evaluator.budget, evaluator.selected));
-    evaluator.params.account.keep(value.memory() as u64)?;
-    Ok(Answer { value, warnings, infos, samples_read, samples_peak, explained, by_step })
+    evaluator.params.account.keep((value.memory() + corrections.memory()) as u64)?;
+    Ok(Answer { value, warnings, infos, corrections, samples_read, samples_peak, explained, by_step })
 }
 
 fn instant_value(evaluator: &Evaluator, expr: &Expr, at: i64) -> Result<Value, Error> {

@@ -15,6 +15,7 @@
 //! * The last step is always evaluated, and each evaluated part includes the adjacent reused step. So no part is
 //!   evaluated like an instant query, and no inner step of a subquery is skipped.
 //! * Parts are joined only if all have the same annotations, because those do not say which steps caused them.
+//!   [`Corrections`] do, so they are joined like points.
 
 mod cells;
 mod reach;
@@ -26,7 +27,7 @@ use cells::Cell;
 use model::{Labels, Ledger, Pressure, Reservation, Share, TimeRange};
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
-use query::{Answer, Error, Params, Points, Value};
+use query::{Answer, Corrections, Error, Params, Points, Value};
 use reach::{MILLIS_MAX, Reach};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -78,7 +79,9 @@ struct Entry {
     /// In time order.
     cells: Vec<Cell>,
     matrix: Matrix,
+    /// Without those of the `corrections`.
     infos: Vec<String>,
+    corrections: Corrections,
     memory: Reservation,
 }
 
@@ -104,7 +107,7 @@ impl ResultCache {
             if answer.samples_read >= self.samples_min
                 && let Some(reach) = request.reach()
             {
-                self.insert(key, request.deleted, reach, steps, None);
+                self.insert(key, request, reach, steps, None);
             }
             return Ok(answer);
         };
@@ -128,7 +131,7 @@ impl ResultCache {
         {
             let mut cells = request.cells(before.iter().map(|cell| cell.0));
             cells.retain(|cell| before.contains(cell));
-            self.insert(key, request.deleted, entry.reach, steps, Some((cells, &answer)));
+            self.insert(key, request, entry.reach, steps, Some((cells, &answer)));
         }
         Ok(answer)
     }
@@ -145,18 +148,21 @@ impl ResultCache {
     fn insert(
         &self,
         key: String,
-        deleted: i64,
+        request: &Request,
         reach: Reach,
         steps: TimeRange,
         content: Option<(Vec<Cell>, &Answer)>,
     ) {
-        let (cells, matrix, infos) = match content {
-            Some((cells, answer)) => (cells, matrix_of(answer), &answer.infos[..]),
+        let (cells, matrix, infos, corrections) = match content {
+            Some((cells, answer)) => {
+                (cells, matrix_of(answer), request.constant_infos(answer), answer.corrections.clone())
+            }
             None => Default::default(),
         };
         let points: usize = matrix.iter().map(|(labels, points)| labels.memory() + points.memory()).sum();
         let texts: usize = infos.iter().chain([&key]).map(String::capacity).sum();
-        let bytes = (size_of::<Entry>() + size_of_val(&cells[..]) + points + texts) as u64;
+        let bytes =
+            (size_of::<Entry>() + size_of_val(&cells[..]) + points + texts + corrections.memory()) as u64;
         // One answer may take a quarter of the cache.
         let bytes_max = self.ledger.limit(Share::Caches) / 4;
         if bytes > bytes_max / 4 {
@@ -165,12 +171,13 @@ impl ResultCache {
         let Ok(memory) = self.ledger.reserve(Share::Caches, bytes) else { return };
         let entry = Entry {
             key,
-            deleted,
+            deleted: request.deleted,
             reach,
             steps,
             cells,
             matrix: matrix.to_vec(),
-            infos: infos.to_vec(),
+            infos,
+            corrections,
             memory,
         };
         let mut entries = self.entries.lock();
@@ -211,6 +218,12 @@ impl Request<'_> {
         Reach::of(&expr, self.text, self.params.lookback_ms.unwrap_or(self.options.lookback_ms))
     }
 
+    /// Returns the infos whose text does not depend on the steps.
+    fn constant_infos(&self, answer: &Answer) -> Vec<String> {
+        let counting = answer.corrections.infos(self.text);
+        answer.infos.iter().filter(|info| !counting.contains(info)).cloned().collect()
+    }
+
     /// Returns those of `ranges` that have a digest now.
     fn cells(&self, ranges: impl Iterator<Item = TimeRange>) -> Vec<Cell> {
         let ranges: Vec<TimeRange> = ranges.collect();
@@ -246,7 +259,7 @@ impl Request<'_> {
         for range in [TimeRange { max: reused.min, ..steps }, TimeRange { min: reused.max, ..steps }] {
             match (range.min < range.max).then(|| (self.evaluate)(range, &params)) {
                 None => {}
-                Some(Ok(part)) if part.warnings.is_empty() && part.infos == entry.infos => {
+                Some(Ok(part)) if part.warnings.is_empty() && self.constant_infos(&part) == entry.infos => {
                     parts.push((part, range))
                 }
                 Some(Ok(_) | Err(Error::Execution(_))) => return Ok(None),
@@ -269,7 +282,13 @@ impl Request<'_> {
             matrix.push((labels.clone(), points));
         }
         let samples_read = parts.iter().map(|(part, _)| part.samples_read).sum();
-        Ok(parts.pop().map(|(last, _)| Answer { value: Value::Matrix(matrix), samples_read, ..last }))
+        let mut corrections = Corrections::default();
+        corrections.copy_from(&entry.corrections, inner);
+        parts.iter().for_each(|(part, range)| corrections.copy_from(&part.corrections, *range));
+        let mut infos = [entry.infos.clone(), corrections.infos(self.text)].concat();
+        infos.sort();
+        let value = Value::Matrix(matrix);
+        Ok(parts.pop().map(|(last, _)| Answer { value, infos, corrections, samples_read, ..last }))
     }
 }
 

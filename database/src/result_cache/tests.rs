@@ -33,7 +33,7 @@ const SERIES: [(&str, &str); 8] = [
     ("h", "1"),
 ];
 
-const QUERIES: [&str; 20] = [
+const QUERIES: [&str; 21] = [
     "g",
     "{i='1'}",
     "sum(rate(c_total[10m]))",
@@ -50,10 +50,11 @@ const QUERIES: [&str; 20] = [
     "predict_linear(g[30m], 60)",
     "sum by (i) (rate(h[10m]))",
     "h",
-    // These have annotations at all steps, at some steps, and with a count of steps.
+    // These have annotations at all steps, with a count of steps, at some steps, and with a count of inner steps.
     "rate(g[10m])",
+    "histogram_quantile(0.5, sum by (le) (rate(b_bucket[10m])))",
     "quantile(scalar(sum(g)) / 150, c_total)",
-    "histogram_quantile(0.5, sum by (le) (b_bucket))",
+    "max_over_time(histogram_quantile(0.5, sum by (le) (rate(b_bucket[10m])))[30m:5m])",
     // This fails at some steps.
     "c_total{i='1'} + on () (g > 95)",
 ];
@@ -354,9 +355,9 @@ fn random_histories_give_the_same_answers_on_a_node_without_all_shards() {
 }
 
 #[test]
-fn floats_histograms_and_constant_annotations_are_reused() {
+fn floats_histograms_and_most_annotations_are_reused() {
     let world = World::new(1, 10, 1, true);
-    QUERIES[..17].iter().for_each(|text| world.warm(text));
+    QUERIES[..18].iter().for_each(|text| world.warm(text));
 }
 
 #[test]

@@ -189,8 +189,13 @@ fn quantiles_of(
                 diff_max: fixed.diff_max,
                 count: 1,
             };
-            let mut annotations = args.evaluator.annotations.lock();
-            annotations.forced_monotonicity(args.expr(index).span, reported_name(args, labels), forced);
+            let (span, step) = (args.expr(index).span, (args.steps == args.evaluator.query).then_some(time));
+            args.evaluator.annotations.lock().forced_monotonicity(
+                span,
+                reported_name(args, labels),
+                step,
+                forced,
+            );
         }
         value
     })
