@@ -3,6 +3,7 @@
 //! Labels are counted by their hashes, and only the texts of the largest are copied, in a second pass.
 
 use super::{Cardinality, Engine};
+use model::Share;
 use model::labels::METRIC_NAME;
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
@@ -36,6 +37,7 @@ impl Engine {
         // The number of distinct values and their bytes by label name, and the number of series by label.
         let (mut names, mut pairs) = (HashMap::<u64, (u64, u64)>::new(), HashMap::<u64, u64>::new());
         let (mut series, mut label_pairs) = (0, 0);
+        let mut memory = self.budget.ledger.charge(Share::Queries, 0);
         for shard in &self.shards {
             let state = shard.state.lock();
             series += state.head.series.len() as u64;
@@ -49,6 +51,7 @@ impl Engine {
                     label_pairs += 1;
                 }
             }
+            memory.set(((names.capacity() + pairs.capacity()) * size_of::<(u64, (u64, u64))>()) as u64);
         }
         let [mut metrics, mut by_values, mut by_bytes, mut by_pair] =
             [(); 4].map(|()| Top { entries: BTreeSet::new(), limit });

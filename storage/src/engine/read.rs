@@ -294,7 +294,8 @@ impl Engine {
         let (mut series, mut bytes, mut memory) = (Vec::new(), size_of::<Set>(), account.charge(0));
         self.caches.selections.with_entry(lru::key(None, [matchers]), |found| {
             let mut matchers = matchers.iter().collect();
-            for shard in self.wanted(shards) {
+            let shard_count = self.wanted(shards).count();
+            for (done, shard) in (1..).zip(self.wanted(shards)) {
                 account.check()?;
                 let first = series.len();
                 let mut collector = self.collector(range, true, &mut series);
@@ -311,11 +312,17 @@ impl Engine {
                 found.limit(self.caches.selections.bytes_max);
                 // One shard has a small part of the series, so counting it afterwards is early enough.
                 bytes += series[first..].iter().map(Selected::memory).sum::<usize>();
-                memory.cover(bytes)?;
+                // Shards are random samples, so the list can grow to its final size at once, instead of doubling.
+                let (each, spare) = (series.len() / done, series.capacity() - series.len());
+                let expected = ((each + each / 16) * (shard_count - done)).min(series_max - series.len());
+                let room = if spare < 2 * each { expected.max(spare) } else { spare };
+                memory.cover(bytes + room * size_of::<Selected>())?;
+                series.reserve_exact(room);
             }
             Ok::<(), Error>(())
         })?;
         series.shrink_to_fit();
+        memory.set(bytes as u64);
         Ok((series, memory))
     }
 
