@@ -354,7 +354,7 @@ impl Swarm {
                 deletions: if mix(seed ^ mix(12)).is_multiple_of(4) { 3 } else { 0 },
                 histograms: *rng.pick(&[0, 0, 10, 50]),
                 lookups: *rng.pick(&[0, 20, 50]),
-                queries: if mix(seed ^ mix(40)).is_multiple_of(4) { 40 } else { 0 },
+                queries: if mix(seed ^ mix(853_788)).is_multiple_of(4) { 40 } else { 0 },
                 refreshes: if mix(seed ^ mix(8_804)).is_multiple_of(8) { 50 } else { 0 },
                 partial: *rng.pick(&[0, 10, 40]),
             },
