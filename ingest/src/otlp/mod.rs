@@ -199,7 +199,7 @@ impl From<Malformed> for Fault {
     }
 }
 
-/// Iterates over the payloads of the length-delimited fields with the key `wanted`. Stop at the first error.
+/// Iterates over the payloads of the length-delimited fields whose key is `wanted`. Stop at the first error.
 fn fields(mut message: Cursor<'_>, wanted: u32) -> impl Iterator<Item = Result<Cursor<'_>, Malformed>> {
     let mut next = move || {
         while !message.is_done() {

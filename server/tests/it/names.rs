@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 /// Flags of other programs that the texts mention, by program.
-const OTHERS: [(&str, &[&str]); 11] = [
+const OTHERS: [(&str, &[&str]); 12] = [
     ("prometheus, whose flags have dots", &["web"]),
     ("vmctl", &["prom-snapshot", "vm-addr", "vm-extra-label"]),
     ("cargo", &["release", "bin", "bins", "workspace", "examples", "example", "features", "locked", "path"]),
@@ -31,6 +31,7 @@ const OTHERS: [(&str, &[&str]); 11] = [
     ),
     ("helm", &["create-namespace", "set-string"]),
     ("systemctl", &["no-block"]),
+    ("zstd", &["long", "ultra"]),
     ("unshare", &["mount", "net"]),
     ("the simulation", &["seed", "seeds", "first", "planted", "plant", "trace"]),
     (
@@ -43,6 +44,10 @@ const OTHERS: [(&str, &[&str]); 11] = [
             "prebuild",
             "repetitions",
             "series",
+            "scrapes",
+            "sarsen",
+            "victoria",
+            "dir",
             "settle",
             "steps",
             "systems",

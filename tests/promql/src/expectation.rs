@@ -369,6 +369,7 @@ mod tests {
             warnings: warnings.iter().map(|w| w.to_string()).collect(),
             infos: Vec::new(),
             samples_read: 0,
+            corrections: Default::default(),
             samples_peak: 0,
             explained: None,
             by_step: vec![],
