@@ -17,6 +17,7 @@ mod placement;
 mod queries;
 #[cfg(test)]
 mod schema;
+mod usage;
 mod user;
 mod words;
 
@@ -30,4 +31,5 @@ pub use namespaces::*;
 pub use node::*;
 pub use placement::*;
 pub use queries::*;
+pub use usage::*;
 pub use user::*;

@@ -33,6 +33,19 @@ pub struct Namespace {
     /// A JSON list of relabelling rules.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub write_relabel_configs: Option<String>,
+    /// Shorter retentions for some series, as in `{env="dev"}:7d`, separated by commas.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retention_rules: Option<String>,
+    /// Maximum number of active series. Like the following limits, it is for the whole cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub series_max: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub samples_per_second_max: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub query_concurrency_max: Option<String>,
+    /// Maximum number of samples that one query holds in memory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub query_samples_max: Option<String>,
     /// The elected replica by group.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub elected: BTreeMap<String, String>,
@@ -93,6 +106,9 @@ pub struct NamespaceChanges {
     /// False for a dry run.
     pub applied: bool,
     pub changes: Vec<SettingChange>,
+    /// The new namespaces. Their changes are relative to the settings of `default`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub created: Vec<String>,
     /// The samples on this node that a shorter retention hides.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hides: Option<Hidden>,
@@ -134,4 +150,12 @@ pub struct Hidden {
 pub struct NamespaceDeleted {
     /// Always true.
     pub deleted: bool,
+}
+
+/// The request and the response of `/api/v1/admin/tenancy`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct Tenancy {
+    /// The meaning of the header `X-Scope-OrgID`: `off`, `known` or `auto`.
+    pub mode: String,
 }

@@ -106,6 +106,9 @@ pub struct MemoryShare {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Explosion {
+    /// Absent for `default`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<String>,
     pub metric: String,
     /// The label with the most distinct values among the metric's newest series.
     pub label: String,

@@ -22,6 +22,8 @@ pub struct Queries {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct QueryTotal {
+    /// The namespace, or several separated by `|`.
+    pub namespace: String,
     /// URL path of the requests.
     pub path: String,
     /// The expression or the selectors, truncated if long.
@@ -43,6 +45,8 @@ pub struct QueryTotal {
 pub struct QueryRecord {
     /// Identifies the query on this node.
     pub id: u64,
+    /// The namespace, or several separated by `|`.
+    pub namespace: String,
     /// URL path of the request.
     pub path: String,
     /// The expression or the selectors, truncated if long.

@@ -14,12 +14,15 @@ fn schema() -> String {
         generator.subschema_for::<JobAnswer>(),
         generator.subschema_for::<Namespace>(),
         generator.subschema_for::<NamespaceChanges>(),
+        generator.subschema_for::<NamespaceUsage>(),
         generator.subschema_for::<NodeStatus>(),
         generator.subschema_for::<OperationRequest>(),
         generator.subschema_for::<Placement>(),
         generator.subschema_for::<PlanAnswer>(),
         generator.subschema_for::<Queries>(),
+        generator.subschema_for::<Tenancy>(),
         generator.subschema_for::<Throttle>(),
+        generator.subschema_for::<Usage>(),
         generator.subschema_for::<User>(),
     ];
     let schema = serde_json::json!({ "anyOf": roots, "definitions": generator.take_definitions(true) });

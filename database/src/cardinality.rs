@@ -33,7 +33,7 @@ impl Reader {
 
 /// Counts the series in the hour before `end`. Metrics are looked up in groups to bound memory, and a group with more
 /// than `limits.query_series_max` series is split in half.
-fn count_hour(
+pub(crate) fn count_hour(
     reader: &Reader,
     selectors: &[Vec<Matcher>],
     end: i64,
@@ -88,7 +88,7 @@ fn narrow(selectors: &[Vec<Matcher>], metrics: &[String]) -> Result<Vec<Vec<Matc
 
 /// Series counts for one time range.
 #[derive(Debug, Default)]
-struct Census {
+pub(crate) struct Census {
     series: u64,
     labels: HashMap<String, Label>,
     /// Approximate memory used by the counts.
@@ -147,7 +147,7 @@ impl Census {
         let gains = self
             .values(METRIC_NAME)
             .map(|(name, count)| (name, count.saturating_sub(before.count(METRIC_NAME, name))));
-        let names = || self.labels.keys().map(String::as_str).filter(|name| *name != METRIC_NAME);
+        let names = || self.names();
         let labels =
             top(names().map(|name| (name, self.value_count(name))), limit).map(|name| api::LabelCount {
                 name: name.to_owned(),
@@ -175,7 +175,13 @@ impl Census {
         }
     }
 
-    fn values(&self, name: &str) -> impl Iterator<Item = (&str, u64)> {
+    /// Returns the label names, except that of the metric name.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.labels.keys().map(String::as_str).filter(|name| *name != METRIC_NAME)
+    }
+
+    /// Returns the values of a label, each with its number of series.
+    pub fn values(&self, name: &str) -> impl Iterator<Item = (&str, u64)> {
         let values = self.labels.get(name).into_iter().flat_map(|label| &label.series_by_value);
         values.map(|(value, count)| (value.as_str(), *count))
     }

@@ -2,18 +2,20 @@
 
 use crate::admin::History;
 use crate::latency::WriteLatencies;
-use crate::pairs::{self, HeldSamples, PairDetector};
+use crate::pairs::{self, AllElections, HeldSamples, PairDetector};
 use crate::result_cache::ResultCache;
 use crate::shortened::Shortening;
+use crate::tenant::Tenant;
+use crate::usage::ReadLog;
 use crate::workers::PanickedWork;
-use crate::write_rules::WriteRules;
 use crate::{Error, Resources, Settings};
 use cluster::node::{Node, Status};
 use cluster::view::View;
 use model::{Digest, Replica, Shard, TimeRange};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
+use std::collections::HashMap;
 use std::sync::Arc;
-use storage::{Cardinality, Engine, ScrubProgress, Stats, block};
+use storage::{Engine, ScrubProgress, Stats, block};
 
 pub struct Database {
     /// Routes reads and writes to the replicas.
@@ -25,7 +27,11 @@ pub struct Database {
     pub(crate) shortening: Shortening,
     pub(crate) history: Mutex<History>,
     pub(crate) panicked_work: Arc<PanickedWork>,
-    pub(crate) write_rules: Mutex<Option<Arc<WriteRules>>>,
+    pub(crate) tenants: RwLock<HashMap<String, Arc<Tenant>>>,
+    /// The view whose settings the engine has.
+    pub(crate) applied: Mutex<Option<Arc<View>>>,
+    pub(crate) reads: ReadLog,
+    pub(crate) elections: AllElections,
     pub(crate) held: Mutex<HeldSamples>,
     pub(crate) detector: PairDetector,
 }
@@ -36,7 +42,10 @@ impl Database {
         Arc::new(Database {
             history: Mutex::new(History::new(cluster.view())),
             results: ResultCache::new(resources.ledger.clone(), resources.metrics.query_cache_hits.clone()),
-            write_rules: Mutex::default(),
+            tenants: RwLock::default(),
+            applied: Mutex::default(),
+            reads: ReadLog::open(&engine, &resources.ledger),
+            elections: AllElections::default(),
             held: Mutex::new(pairs::held_samples(&resources.ledger)),
             detector: PairDetector::default(),
             cluster,
@@ -75,11 +84,6 @@ impl Database {
     /// Returns this node's storage statistics. Visits every series in memory.
     pub fn stats(&self) -> Stats {
         self.engine.stats()
-    }
-
-    /// Returns the `limit` largest metrics, labels and label pairs among the series in this node's memory.
-    pub fn head_cardinality(&self, limit: usize) -> Cardinality {
-        self.engine.cardinality(limit)
     }
 
     pub fn series_count(&self) -> u64 {

@@ -1,12 +1,13 @@
 //! Performs the steps that sum OTLP's delta points. [`ingest::otlp::deltas`] explains them.
 
+use crate::tenant::Resolved;
 use crate::write::block_if;
-use crate::{Consistency, Database, Error, Reader, Scope};
-use cluster::node::ReadOptions;
+use crate::{Consistency, Database, Deadline, Error, Reader, Scope};
+
 use ingest::otlp::deltas::{Deltas, Target};
 use ingest::store::Decoded;
 use ingest::{Problems, Stored};
-use model::{Batch, Busy};
+use model::{Batch, Busy, Source};
 use std::sync::Arc;
 
 const MAJORITY: Option<Consistency> = Some(Consistency::Majority);
@@ -14,31 +15,30 @@ const MAJORITY: Option<Consistency> = Some(Consistency::Majority);
 impl Database {
     /// Adds the delta `points` to the totals of their series, and stores the totals with [`Database::write`].
     pub async fn write_deltas(self: &Arc<Self>, scope: &Scope, points: Batch) -> Result<Stored, Error> {
+        let namespace = self.resolve(&scope.namespace).await?;
         let (key, mut problems) = (self.cluster.sink(None).key(), Problems::default());
         let limits = ingest::Limits { account: scope.account.clone(), ..self.settings().ingest };
         let mut deltas = block_if(true, || Deltas::new(points, &scope.labels, key, &limits, &mut problems))?;
-        problems.extend(self.write_helper_series(scope, &deltas, Target::Points).await?);
+        problems.extend(self.write_helper_series(&namespace, scope, &deltas, Target::Points).await?);
 
         let sum = move |reader: &Reader| {
             let selections = deltas.selections(reader.account());
             let selections = selections.map_err(|error| Error::Invalid(error.to_string()))?;
-            // Every point counts, so this bypasses the scope and the settings of the namespace.
-            let timeout = Some(reader.settings.write_timeout);
-            let source = reader.database.cluster.source(ReadOptions {
-                consistency: MAJORITY,
-                partial: false,
-                timeout,
-            });
-            deltas.sum(&source.select_all(&selections)?, key, reader.account())?;
+            // Every point counts, so this bypasses the scope's labels and deduplication.
+            let sets = reader.raw().select_all(&selections)?;
+            reader.forget_reads();
+            deltas.sum(&sets, reader.account())?;
             Ok::<_, Error>(deltas)
         };
-        let deltas = self.query(scope.clone(), sum).await?;
+        let deadline = Some(Deadline::after(self.settings().write_timeout));
+        let deltas = self.query(Scope { consistency: MAJORITY, deadline, ..scope.clone() }, sum).await?;
 
-        problems.extend(self.write_helper_series(scope, &deltas, Target::Totals).await?);
+        problems.extend(self.write_helper_series(&namespace, scope, &deltas, Target::Totals).await?);
         let fill = |batch: &mut Batch, key, limits: &ingest::Limits| {
             deltas.fill(Target::Series, batch, key, limits).map(|()| Decoded::default())
         };
-        let mut stored = self.write(scope, &mut Arc::default(), None, true, fill).await?;
+        let mut stored =
+            self.write_admitted(&namespace, scope, &mut Arc::default(), None, true, fill).await?;
         stored.problems.extend(problems);
         Ok(stored)
     }
@@ -46,17 +46,19 @@ impl Database {
     /// Stores helper series on a majority. They are not a sender's series, so nothing may change their labels.
     async fn write_helper_series(
         &self,
+        namespace: &Resolved,
         scope: &Scope,
         deltas: &Deltas,
         target: Target,
     ) -> Result<Problems, Error> {
-        let (settings, sink) = (self.settings(), self.cluster.sink(MAJORITY));
+        let (settings, sink) = (self.settings(), self.cluster.sink_of(&namespace.settings, MAJORITY));
         let limits = ingest::Limits { account: scope.account.nested(), ..settings.ingest };
-        let permit = self.resources.writes.enter().await?;
+        let permit = self.resources.writes.enter(&namespace.name).await?;
         let (mut stored, batch) = block_if(true, || {
             let mut batch = Batch::default();
             deltas.fill(target, &mut batch, sink.key(), &limits)?;
             self.engine.clock().compare(&batch, None)?;
+            ingest::assign_namespace(&mut batch, &namespace.name, sink.key());
             let mut batch = Arc::new(batch);
             Ok::<_, Error>((ingest::store(&*sink, &mut batch, Decoded::default(), &limits)?, batch))
         })?;

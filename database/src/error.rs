@@ -19,6 +19,9 @@ pub enum Error {
     /// A limit is temporarily reached. `key` is its configuration key.
     #[error("{message}")]
     Overloaded { message: String, key: &'static str, retry_after_s: u32 },
+    /// A request is too large for a limit of its namespace. `key` is the setting.
+    #[error("{message}")]
+    NamespaceLimit { message: String, key: &'static str },
     /// `key` is the parameter or configuration key that set the timeout.
     #[error("query timed out after {} s (`{key}`)", timeout.as_secs_f64())]
     Timeout { timeout: Duration, key: &'static str },

@@ -3,7 +3,7 @@
 //! ```text
 //! Database::write   write gate ─► decode ─► cluster's sink ─► wait until durable
 //! Database::track   query log, and the end of all work of a read request
-//! Database::query   query gate ─► blocking thread ─► Reader ─► scope ─► cluster's source
+//! Database::query   query gate ─► blocking thread ─► Reader ─► scope ─► namespace ─► cluster's source
 //! ```
 //!
 //! Callers never see the storage engine, a sink or a source, so they cannot bypass a [`Scope`] or a limit.
@@ -11,14 +11,17 @@
 mod admin;
 mod cardinality;
 pub mod conditions;
+mod confined;
 mod database;
 mod dedup;
 mod deltas;
 mod error;
 mod export;
+mod federated;
 mod fragment;
 mod gate;
 mod latency;
+mod limits;
 mod metrics;
 pub mod namespaces;
 mod pairs;
@@ -26,12 +29,16 @@ pub mod query_log;
 mod read;
 mod resources;
 mod result_cache;
+mod retention;
 mod scan;
 mod scope;
+mod selector;
 mod series_limit;
 mod shortened;
 mod tasks;
+mod tenant;
 mod text_settings;
+mod usage;
 mod workers;
 mod write;
 mod write_rules;
@@ -47,5 +54,6 @@ pub use resources::{Resources, Settings};
 pub use scan::Scan;
 pub use scope::{Deadline, Scope};
 pub use storage::{Cardinality, Stats};
+pub use tenant::Tenancy;
 pub use workers::Workers;
 pub use write::block_if;

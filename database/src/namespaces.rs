@@ -3,20 +3,22 @@
 //! An update names only the settings to change. The user sees the diff first, and must confirm a change that removes
 //! samples.
 
-use crate::text_settings::{self, DEDUP_INTERVAL, GROUP_LABELS, RELABEL, REPLICA_LABEL, TextSetting};
-use crate::{Database, Error};
+use crate::limits::{QUERIES, QUERY_SAMPLES, RATE, SERIES};
+use crate::retention::{self, RETENTION_RULES};
+use crate::text_settings::{self, DEDUP_INTERVAL, GROUP_LABELS, RELABEL, REPLICA_LABEL, TextSetting, Values};
+use crate::{Database, Error, Reader, Scope};
 use api::SettingChange;
-use cluster::details::{Details, DetailsPatch};
+use cluster::details::DetailsPatch;
 use cluster::quorum::Consistency;
 use cluster::state::{Command, DETAILS};
 use cluster::view::{Namespace, NamespacePatch, View};
 use common::setting::{Durability, Retention, Setting};
+use model::{Share, TimeRange};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The namespace that all series belong to.
-pub const DEFAULT: &str = "default";
+pub use model::namespace::DEFAULT;
 
 /// Requested values as the user wrote them, by namespace and then by setting name.
 pub type Wanted = BTreeMap<String, BTreeMap<String, String>>;
@@ -35,10 +37,8 @@ impl Database {
             let [retention, durability, write_consistency, read_consistency] =
                 SETTINGS.map(|setting| get(namespace, setting));
             let details = view.details.of(name);
-            let [ha_replica_label, ha_group_labels, dedup_interval, write_relabel_configs] =
-                [REPLICA_LABEL, GROUP_LABELS, DEDUP_INTERVAL, RELABEL]
-                    .map(|setting| details.settings.get(setting.name).cloned());
-            let elections = details.elections.iter().filter(|_| ha_replica_label.is_some());
+            let text = |setting: TextSetting| details.settings.get(setting.name).cloned();
+            let elections = details.elections.iter().filter(|_| text(REPLICA_LABEL).is_some());
             let elected =
                 elections.map(|(group, election)| (group.clone(), election.replica.clone())).collect();
             api::Namespace {
@@ -47,17 +47,23 @@ impl Database {
                 durability,
                 write_consistency,
                 read_consistency,
-                ha_replica_label,
-                ha_group_labels,
-                dedup_interval,
-                write_relabel_configs,
+                ha_replica_label: text(REPLICA_LABEL),
+                ha_group_labels: text(GROUP_LABELS),
+                dedup_interval: text(DEDUP_INTERVAL),
+                write_relabel_configs: text(RELABEL),
+                retention_rules: text(RETENTION_RULES),
+                series_max: text(SERIES.setting),
+                samples_per_second_max: text(RATE.setting),
+                query_concurrency_max: text(QUERIES.setting),
+                query_samples_max: text(QUERY_SAMPLES.setting),
                 elected,
             }
         };
         view.namespaces.iter().map(describe).collect()
     }
 
-    /// Applies a partial update, unless `dry_run` is set, and returns the changes.
+    /// Applies a partial update, unless `dry_run` is set, and returns the changes. It creates the namespaces that do not
+    /// exist, with the current settings of `default` for those that it omits.
     pub async fn apply_namespaces(
         self: &Arc<Self>,
         command_id: Option<&[u8]>,
@@ -69,62 +75,113 @@ impl Database {
         }
         let view = self.cluster.view();
         let (patches, mut changes) = plan(&view.namespaces, wanted).map_err(Error::Invalid)?;
-        let (details, text_changes) = plan_details(&view.details, wanted).map_err(Error::Invalid)?;
-        let rules = details.iter().find_map(|patch| patch.set.get(RELABEL.name)).filter(|_| dry_run);
-        let relabeling = match rules {
-            Some(rules) => self.preview_relabeling(rules.clone()).await.ok(),
+        let (mut details, text_changes) = plan_details(&view, wanted).map_err(Error::Invalid)?;
+        let is_new = |name: &&String| view.namespace_named(name).is_none();
+        let created: Vec<String> = wanted.keys().filter(is_new).cloned().collect();
+        let has_rules = |(name, patch): (&String, &DetailsPatch)| {
+            Some((name.clone(), patch.set.get(RELABEL.name)?.clone())).filter(|_| dry_run && !is_new(&name))
+        };
+        let relabeling = match details.iter().find_map(has_rules) {
+            Some((name, rules)) => self.preview_relabeling(name, rules).await.ok(),
             None => None,
         };
-        if !dry_run && let Some(change) = text_changes.first() {
-            self.cluster.require_feature(DETAILS, &format!("`{}`", change.setting)).await?;
+        let feature = text_changes.first().map(|change| format!("`{}`", change.setting));
+        let feature = created.first().map(|_| "a second namespace".to_owned()).or(feature);
+        if !dry_run && let Some(feature) = &feature {
+            self.cluster.require_feature(DETAILS, feature).await?;
         }
         // Without the feature version there are no details, and a patch that changes nothing would be rejected.
-        let has_details = !text_changes.is_empty() || !view.details.namespaces.is_empty();
+        let has_details = feature.is_some() || !view.details.namespaces.is_empty();
         changes.extend(text_changes);
-        let hides = match changes.iter().find(|change| change.removes).map(|change| &change.namespace) {
-            Some(name) => Some(self.hidden_by(&patches[name].apply(view.namespaces[name])).await),
-            None => None,
-        };
-        // A command with an id is recorded even if it changes nothing now, so that its repetition changes nothing either.
-        if !dry_run && (!changes.is_empty() || command_id.is_some()) {
-            for patch in details.into_iter().filter(|_| has_details) {
-                self.cluster.propose_once(command_id, Command::PatchDetails { patch }).await?;
+
+        let (mut before, mut after) = (Vec::new(), Vec::new());
+        for (name, patch) in patches.iter().filter(|(name, _)| !is_new(name)) {
+            let (settings, mut values) = (view.namespaces[name], view.details.of(name).settings.clone());
+            let old = retention::all_of(&settings, &values);
+            details.get(name).into_iter().for_each(|patch| patch.apply_to(&mut values));
+            let new = retention::all_of(&patch.apply(settings), &values);
+
+            for rule in new.iter().filter(|rule| retention::is_shorter(rule, &old)) {
+                let setting = if rule.selector.is_empty() { "retention" } else { RETENTION_RULES.name };
+                let change = changes.iter_mut().find(|one| one.namespace == *name && one.setting == setting);
+                change.into_iter().for_each(|change| change.removes = true);
             }
-            for (name, patch) in patches {
-                self.cluster.propose_once(command_id, Command::PatchNamespace { name, patch }).await?;
+            if changes.iter().any(|change| change.namespace == *name && change.removes) {
+                before.extend(old.into_iter().map(|rule| (name.as_str(), rule)));
+                after.extend(new.into_iter().map(|rule| (name.as_str(), rule)));
             }
         }
-        Ok(api::NamespaceChanges { applied: !dry_run, changes, hides, relabeling })
+        let hides = if after.is_empty() { None } else { Some(self.hidden_by(before, after).await) };
+
+        // A command with an id is recorded even if it changes nothing now, so that its repetition changes nothing either.
+        if !dry_run && (!changes.is_empty() || !created.is_empty() || command_id.is_some()) {
+            // New namespaces come first, because they copy the settings that `default` had when the changes were computed.
+            for name in &created {
+                let patch = details.get(name).cloned();
+                let patch =
+                    patch.unwrap_or_else(|| DetailsPatch { namespace: name.clone(), ..Default::default() });
+                self.cluster.propose_once(command_id, Command::CreateNamespace { patch }).await?;
+            }
+            // A write may have created one of them first, so they are patched as well.
+            details.retain(|_, _| has_details);
+            for patch in details.into_values() {
+                self.cluster.propose_once(command_id, Command::PatchDetails { patch }).await?;
+            }
+            for (name, patch) in patches.into_iter().filter(|(_, patch)| *patch != NamespacePatch::default())
+            {
+                self.cluster.propose_once(command_id, Command::PatchNamespace { name, patch }).await?;
+            }
+            self.apply_to_engine();
+        }
+        Ok(api::NamespaceChanges { applied: !dry_run, changes, created, hides, relabeling })
     }
 
-    pub async fn delete_namespace(&self, command_id: Option<&[u8]>, name: &str) -> Result<(), Error> {
+    /// Deletes a namespace. Fails with [`Error::Conflict`] if it has series, unless they are to be deleted too.
+    pub async fn delete_namespace(
+        self: &Arc<Self>,
+        command_id: Option<&[u8]>,
+        name: &str,
+        with_series: bool,
+    ) -> Result<(), Error> {
+        self.cluster.catch_up().await?;
         if let Some(why) = refuse_deletion(&self.cluster.view().namespaces, name) {
             return Err(Error::Invalid(why));
         }
+        let has_series = |reader: &Reader| {
+            Ok::<_, Error>(
+                !reader.label_names(&reader.lookup(Vec::new(), TimeRange::ALL, 1))?.items.is_empty(),
+            )
+        };
+        let scope = Scope {
+            namespace: name.to_owned().into(),
+            account: self.account(name, Share::Queries),
+            ..Scope::default()
+        };
+        if !with_series && self.query(scope, has_series).await? {
+            return Err(Error::Conflict(format!(
+                "the namespace `{name}` has series, which would be permanently deleted; confirm with --yes, or in the API with `delete_series=true`"
+            )));
+        }
         self.cluster.propose_once(command_id, Command::DeleteNamespace { name: name.to_owned() }).await?;
+        tracing::info!(namespace = name, "deleted a namespace on request");
         Ok(())
     }
 }
 
-/// Returns the retention, or `None` if samples are kept forever.
-pub(crate) fn retention_ms(namespace: &Namespace) -> Option<i64> {
-    i64::try_from(namespace.retention_ms).ok().filter(|&ms| ms > 0)
-}
-
 pub fn storage_settings(namespace: &Namespace) -> (Option<i64>, storage::Durability) {
     let interval = storage::Durability::Interval(Duration::from_millis(200));
-    (retention_ms(namespace), if namespace.fsync { storage::Durability::Fsync } else { interval })
+    (namespace.retention(), if namespace.fsync { storage::Durability::Fsync } else { interval })
 }
 
-/// Returns the engine's size limit. With several nodes there is none, because repair would restore the removed data.
-pub fn size_limit(retention_bytes: u64, view: &View) -> Option<u64> {
-    (retention_bytes > 0 && view.nodes.len() == 1).then_some(retention_bytes)
+/// Returns whether other nodes have copies of this node's data.
+pub fn is_replicated(view: &View) -> bool {
+    view.nodes.len() > 1 && view.replication_factor > 1
 }
 
 /// Returns the value of `setting` as text that an update accepts. Panics if it is not one of [`SETTINGS`].
 pub fn get(namespace: &Namespace, setting: &str) -> String {
     match setting {
-        "retention" => retention_ms(namespace).map_or(Retention::Forever, Retention::Millis).print(),
+        "retention" => namespace.retention().map_or(Retention::Forever, Retention::Millis).print(),
         "durability" => if namespace.fsync { Durability::Fsync } else { Durability::Interval }.print(),
         "write_consistency" => namespace.write.to_string(),
         "read_consistency" => namespace.read.to_string(),
@@ -163,15 +220,11 @@ fn plan(
 ) -> Result<(BTreeMap<String, NamespacePatch>, Vec<SettingChange>), String> {
     let (mut patches, mut changes) = (BTreeMap::new(), Vec::new());
     for (name, settings) in wanted {
-        let before = now.get(name).ok_or_else(|| {
-            if name.ends_with(&format!(".{}", RELABEL.name)) {
-                return format!("give `{}` as one string that contains the list", RELABEL.name);
-            }
-            format!(
-                "there is no namespace `{name}`, and this version cannot create one: every series belongs to `{DEFAULT}`, \
-                 so another namespace would hold nothing"
-            )
-        })?;
+        if name.ends_with(&format!(".{}", RELABEL.name)) {
+            return Err(format!("give `{}` as one string that contains the list", RELABEL.name));
+        }
+        model::namespace::check_name(name)?;
+        let before = now.get(name).unwrap_or(&now[DEFAULT]);
         let mut patch = NamespacePatch::default();
         for (setting, text) in settings {
             set(&mut patch, setting, text).map_err(|why| format!("namespace `{name}`: {why}"))?;
@@ -184,7 +237,8 @@ fn plan(
         for setting in SETTINGS {
             let (from, to) = (get(before, setting), get(&after, setting));
             if from != to {
-                let removes = setting == "retention" && keeps(&after) < keeps(before);
+                let removes =
+                    setting == "retention" && now.contains_key(name) && keeps(&after) < keeps(before);
                 changes.push(SettingChange {
                     namespace: name.clone(),
                     setting: setting.to_owned(),
@@ -200,11 +254,15 @@ fn plan(
 }
 
 /// Like [`plan`], for the settings that are stored as text. Omits the namespaces for which `wanted` has none.
-fn plan_details(now: &Details, wanted: &Wanted) -> Result<(Vec<DetailsPatch>, Vec<SettingChange>), String> {
-    let (mut patches, mut changes) = (Vec::new(), Vec::new());
+fn plan_details(
+    view: &View,
+    wanted: &Wanted,
+) -> Result<(BTreeMap<String, DetailsPatch>, Vec<SettingChange>), String> {
+    let (mut patches, mut changes) = (BTreeMap::new(), Vec::new());
     for (name, settings) in wanted {
+        let origin = if view.namespace_named(name).is_some() { name } else { DEFAULT };
         let (mut values, invalid) =
-            (now.of(name).settings.clone(), |why| format!("namespace `{name}`: {why}"));
+            (view.details.of(origin).settings.clone(), |why| format!("namespace `{name}`: {why}"));
         let mut patch = DetailsPatch { namespace: name.clone(), ..DetailsPatch::default() };
         let given = |known: TextSetting| Some((settings.get(known.name)?, known));
         for (text, known) in text_settings::ALL.into_iter().filter_map(given) {
@@ -216,18 +274,35 @@ fn plan_details(now: &Details, wanted: &Wanted) -> Result<(Vec<DetailsPatch>, Ve
         }
         patch.apply_to(&mut values);
         text_settings::check(&values).map_err(invalid)?;
+        let mut fixed = NamespacePatch::default();
+        settings.iter().try_for_each(|(setting, text)| set(&mut fixed, setting, text))?;
+        let before = view.namespaces.get(name).copied().unwrap_or(view.namespace());
+        check_rules(&patch.set, &fixed.apply(before)).map_err(invalid)?;
         if !patch.set.is_empty() || !patch.reset.is_empty() {
-            patches.push(patch);
+            patches.insert(name.clone(), patch);
         }
     }
     Ok((patches, changes))
+}
+
+/// Fails if one of the retention rules in `values` could have no effect.
+fn check_rules(values: &Values, namespace: &Namespace) -> Result<(), String> {
+    let longest = retention::parse(RETENTION_RULES.get(values))?.iter().map(|rule| rule.retention_ms).max();
+    match longest.zip(namespace.retention()) {
+        Some((longest, own)) if longest > own => Err(format!(
+            "`{}` can only shorten the retention of {}; to keep some series longer, raise `retention`, and give the others a rule with `!=`",
+            RETENTION_RULES.name,
+            get(namespace, "retention")
+        )),
+        _ => Ok(()),
+    }
 }
 
 /// Returns the reason why the namespace cannot be deleted, or `None` if it can.
 fn refuse_deletion(now: &BTreeMap<String, Namespace>, name: &str) -> Option<String> {
     match name {
         DEFAULT => Some(format!(
-            "`{DEFAULT}` cannot be deleted: every series belongs to it; to delete old samples, set a retention \
+            "`{DEFAULT}` cannot be deleted; to delete old samples, set a retention \
              (`sarsen ns apply {DEFAULT} retention=30d`)"
         )),
         _ if !now.contains_key(name) => {
@@ -273,7 +348,7 @@ mod tests {
         let why = |name: &str, setting: &str, text: &str| {
             plan(&now(), &wanted(name, &[(setting, text)])).unwrap_err()
         };
-        assert!(why("other", "retention", "1d").contains("every series belongs to `default`"));
+        assert!(why("a b", "retention", "1d").contains("not a valid namespace name"));
         assert!(why(DEFAULT, "retention", "15m").contains("at least 1h"));
         assert!(
             why(DEFAULT, "retentoin", "15d")

@@ -76,25 +76,35 @@ impl QueryLog {
         id
     }
 
-    /// Stops a query. Returns false if no running query has this id.
-    pub fn stop(&self, id: u64) -> bool {
-        self.0.lock().running.get(&id).map(|running| running.stop.notify_one()).is_some()
+    /// Stops a query of the namespaces `only`, or of any. Returns false if no such query with this id is running.
+    pub fn stop(&self, id: u64, only: Option<&[String]>) -> bool {
+        let state = self.0.lock();
+        let found = state.running.get(&id).filter(|running| is_within(&running.record.namespace, only));
+        found.map(|running| running.stop.notify_one()).is_some()
     }
 
-    pub fn list(&self) -> api::Queries {
+    /// Lists the queries that read nothing but the namespaces `only`, or all queries.
+    pub fn list(&self, only: Option<&[String]>) -> api::Queries {
         let mut state = self.0.lock();
-        let costliest = state.totals.list(Instant::now());
-        let running = state.running.values().map(|running| QueryRecord {
-            seconds: running.since.elapsed().as_secs_f64(),
-            ..running.record.clone()
-        });
+        let costliest = state.totals.list(Instant::now(), only);
+        let running =
+            state.running.values().filter(|running| is_within(&running.record.namespace, only)).map(
+                |running| QueryRecord {
+                    seconds: running.since.elapsed().as_secs_f64(),
+                    ..running.record.clone()
+                },
+            );
         api::Queries {
             running: running.collect(),
-            slow: state.slow.iter().cloned().collect(),
+            slow: state.slow.iter().filter(|record| is_within(&record.namespace, only)).cloned().collect(),
             slow_seconds: SLOW.as_secs_f64(),
             costliest,
         }
     }
+}
+
+fn is_within(namespaces: &str, only: Option<&[String]>) -> bool {
+    only.is_none_or(|only| namespaces.split('|').all(|name| only.iter().any(|allowed| allowed == name)))
 }
 
 /// Truncates `text` for storage in the query log. A query can be a megabyte long.
@@ -146,7 +156,7 @@ mod tests {
                 .await
                 .unwrap();
         }
-        let api::Queries { running, slow, .. } = log.list();
+        let api::Queries { running, slow, .. } = log.list(None);
         assert_eq!((running.len(), slow.len()), (0, SLOW_COUNT_MAX));
         assert_eq!((&*slow[0].query, &*slow[1].query, &slow[0].error), ("298", "296", &None));
     }
@@ -155,11 +165,12 @@ mod tests {
     async fn a_query_leaves_the_list_when_it_is_stopped_or_abandoned() {
         let log = QueryLog::default();
         let endless = || log.track::<(), Error>(QueryRecord::default(), pending());
-        let (result, found) = tokio::join!(biased; endless(), async { log.stop(log.list().running[0].id) });
+        let (result, found) =
+            tokio::join!(biased; endless(), async { log.stop(log.list(None).running[0].id, None) });
         assert!(found && matches!(result, Err(Error::Stopped)));
         timeout(SLOW, endless()).await.unwrap_err();
-        let api::Queries { running, slow, .. } = log.list();
-        assert!(running.is_empty() && !log.stop(slow[0].id));
+        let api::Queries { running, slow, .. } = log.list(None);
+        assert!(running.is_empty() && !log.stop(slow[0].id, None));
         let errors: Vec<_> = slow.into_iter().filter_map(|record| record.error).collect();
         assert_eq!(errors, ["the client disconnected", "query was stopped by an administrator"]);
     }

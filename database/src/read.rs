@@ -1,16 +1,22 @@
 //! The read path: the query log, the concurrency limit, the deadline, and a blocking thread with a [`Reader`].
 
-use crate::result_cache;
+use crate::confined::Confined;
+use crate::federated::Federated;
+use crate::gate::{self, Permit};
+use crate::limits::{self, QUERIES, QUERY_SAMPLES};
 use crate::scope::Restricted;
-use crate::{Database, Deadline, Error, Scope, Settings};
+use crate::tenant::{Resolved, has_several};
+use crate::text_settings::dedup_interval_ms;
+use crate::{Cardinality, Database, Deadline, Error, Scope, Settings, Stats, result_cache};
 use cluster::node::ReadOptions;
 use model::{
     Account, Exemplar, LabelQuery, Labels, Limited, Matcher, Metadata, Source, TimeRange, Timestamp,
 };
 use query::{Answer, Params};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-use tokio::time::timeout_at;
+use tokio::time::{Instant, timeout_at};
 
 /// Timeout for validating a cached result. Afterwards the query is evaluated in full.
 const DIGESTS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -42,30 +48,73 @@ impl Database {
         scope: Scope,
         work: impl FnOnce(&Reader) -> Result<T, E> + Send + 'static,
     ) -> Result<T, E> {
-        scope.check_namespace()?;
+        let namespaces = self.resolve_all(&scope.namespace).await?;
         let settings = self.settings();
         let deadline = scope.deadline.unwrap_or_else(|| Deadline::after(settings.query_timeout));
         let Deadline { start, timeout } = deadline;
         let key = if timeout < settings.query_timeout { "timeout" } else { "limits.query_timeout" };
         let late = |_| Error::Timeout { timeout, key };
-        let permit = timeout_at(start + timeout, self.resources.queries.enter()).await.map_err(late)??;
+        let permit = timeout_at(start + timeout, self.enter_query(&namespaces)).await.map_err(late)??;
         self.cluster.before_read(deadline.remaining()).await.map_err(Error::from)?;
         let Scope { consistency, partial, .. } = scope;
-        let source =
-            self.cluster.source(ReadOptions { consistency, partial, timeout: Some(deadline.remaining()) });
-        let source = crate::dedup::deduplicate(source, self.dedup_interval_ms(&scope.namespace));
+        let options = ReadOptions { consistency, partial, timeout: Some(deadline.remaining()) };
+        let with_source = |namespace: Resolved| (self.source_of(&namespace, options), namespace);
+        let namespaces: Vec<_> = namespaces.into_iter().map(with_source).collect();
+        let deduplicated = |(source, namespace): &(Arc<Confined>, Resolved)| {
+            crate::dedup::deduplicate(source.clone(), dedup_interval_ms(namespace.values()))
+        };
+        let source = match &namespaces[..] {
+            [only] => deduplicated(only),
+            several => Arc::new(Federated(
+                several.iter().map(|one| (one.1.name.clone(), deduplicated(one))).collect(),
+            )),
+        };
         let source = Restricted { scope, source };
-        let reader = Reader { settings, queued: start.elapsed(), source, database: self.clone() };
+        let reader = Reader { settings, queued: start.elapsed(), source, namespaces, database: self.clone() };
         // The permit moves to the thread, so that abandoned work counts until it actually stops.
         let task = tokio::task::spawn_blocking(move || {
-            let _permit = permit;
-            work(&reader)
+            let (_permit, start) = (permit, Instant::now());
+            let result = work(&reader);
+            let seconds = start.elapsed().as_secs_f64() / reader.namespaces.len() as f64;
+            for (source, namespace) in &reader.namespaces {
+                reader.database.count_read(namespace, std::mem::take(&mut *source.reads.lock()), seconds);
+            }
+            result
         });
         timeout_at(start + timeout, task).await.map_err(late)?.map_err(|_| {
             self.resources.metrics.query_panics.inc();
             Error::Panicked
         })?
     }
+
+    /// Returns the series of a namespace. `options.consistency` defaults to its setting.
+    pub(crate) fn source_of(&self, namespace: &Resolved, options: ReadOptions) -> Arc<Confined> {
+        let consistency = options.consistency.or(Some(namespace.settings.read));
+        let source = self.cluster.source(ReadOptions { consistency, ..options });
+        Arc::new(Confined::new(namespace.name.clone(), self.expired(namespace), source))
+    }
+
+    /// Enters the query gate. A read of several namespaces counts for the one with the lowest limit.
+    async fn enter_query(&self, namespaces: &[Resolved]) -> Result<Permit, Error> {
+        let (gate, Some((max, namespace))) = (&self.resources.queries, lowest(&QUERIES, namespaces.iter()))
+        else {
+            return self.resources.queries.enter(&namespaces[0].name).await;
+        };
+        let elsewhere = namespace.tenant.queries_elsewhere.load(Relaxed);
+        let running_max = limits::queries_on_node(max, gate.demand(&namespace.name) + 1, elsewhere);
+        gate.enter_within(&namespace.name, running_max).await.map_err(|is_at_max| match is_at_max {
+            true => QUERIES.overloaded(namespace, gate::RETRY_AFTER_S),
+            false => gate.full(),
+        })
+    }
+}
+
+/// Returns the lowest value of a limit, and the namespace that has it.
+fn lowest<'a>(
+    limit: &limits::Limit,
+    namespaces: impl Iterator<Item = &'a Resolved>,
+) -> Option<(u64, &'a Resolved)> {
+    namespaces.filter_map(|one| Some((limit.of(one.values())?, one))).min_by_key(|(max, _)| *max)
 }
 
 /// Reads the series within a [`Scope`]. Its methods block.
@@ -75,6 +124,8 @@ pub struct Reader {
     /// Time between the start of the request and that of its evaluation.
     pub queued: Duration,
     pub(crate) source: Restricted,
+    /// The namespaces that `source` consists of. There is at least one.
+    namespaces: Vec<(Arc<Confined>, Resolved)>,
     pub(crate) database: Arc<Database>,
 }
 
@@ -95,6 +146,30 @@ impl Reader {
     /// Returns the whole database, unless the scope excludes some series.
     pub fn unrestricted(&self) -> Option<&Database> {
         self.source.scope.is_everything().then_some(&*self.database)
+    }
+
+    /// Returns the name of the scope's namespace, if it has one and includes all of its series.
+    pub fn whole_namespace(&self) -> Option<&str> {
+        let [(_, namespace)] = &self.namespaces[..] else { return None };
+        self.source.scope.is_everything().then_some(&namespace.name)
+    }
+
+    /// Returns the `limit` largest metrics, labels and label pairs of a [whole namespace](Reader::whole_namespace) in this
+    /// node's memory. The statistics are empty if they would cover other namespaces.
+    pub fn head_cardinality(&self, limit: usize) -> Option<(Stats, Cardinality)> {
+        let (engine, name) = (&self.database.engine, self.whole_namespace()?);
+        let stats = if has_several(&self.namespaces[0].1.view) { Stats::default() } else { engine.stats() };
+        Some((stats, engine.cardinality_of(name, limit)))
+    }
+
+    /// Returns the first namespace's source, without the scope's restrictions and deduplication.
+    pub(crate) fn raw(&self) -> &Confined {
+        &self.namespaces[0].0
+    }
+
+    /// Keeps the series selected so far from counting as read by a query.
+    pub(crate) fn forget_reads(&self) {
+        self.namespaces.iter().for_each(|(source, _)| source.reads.lock().clear());
     }
 
     pub fn instant(&self, text: &str, at: Timestamp, params: Params) -> Result<Answer, Error> {
@@ -118,12 +193,22 @@ impl Reader {
     ) -> Result<Answer, Error> {
         let (Database { cluster, engine: storage, results, .. }, scope) = (&*self.database, self.scope());
         // Deduplication reads samples beyond those whose digests the cache compares.
-        if self.database.dedup_interval_ms(&scope.namespace).is_some() {
+        if self.namespaces.iter().any(|(_, namespace)| dedup_interval_ms(namespace.values()).is_some()) {
             return self.range(text, range, step_ms, params);
         }
+        let stored = storage.visible(TimeRange { min: Timestamp::MIN, max: storage.clock().now() });
+        let readable =
+            self.namespaces.iter().fold(stored, |range, (source, _)| source.expired.clip_for_all(range));
         let timeout = scope.deadline.map_or(self.settings.query_timeout, Deadline::remaining) / 8;
         let timeout = Some(timeout.min(DIGESTS_TIMEOUT));
-        let reading = ReadOptions { consistency: scope.consistency, partial: false, timeout };
+        let levels = self.namespaces.iter().map(|(_, namespace)| namespace.settings.read);
+        let consistency = scope.consistency.or(levels.max_by_key(|level| *level as u8));
+        let reading = ReadOptions { consistency, partial: false, timeout };
+        // Samples that a namespace's retention hides are still in the digests.
+        let digests = |ranges: &[TimeRange]| {
+            let digests = cluster.digests(reading, ranges).into_iter().zip(ranges);
+            digests.map(|(digest, range)| digest.filter(|_| range.min >= readable.min)).collect()
+        };
         self.evaluate(params, |engine, params| {
             results.answer(&result_cache::Request {
                 text,
@@ -133,11 +218,11 @@ impl Reader {
                 params,
                 scope,
                 deleted: cluster.view().deleted,
-                readable: storage.visible(TimeRange { min: Timestamp::MIN, max: storage.clock().now() }),
+                readable,
                 evaluate: &|part, params| {
                     engine.range(&self.source, text, part.min, part.max, step_ms, params)
                 },
-                digests: &|ranges| cluster.digests(reading, ranges),
+                digests: &digests,
             })
         })
     }
@@ -147,9 +232,23 @@ impl Reader {
         params: Params,
         attempt: impl Fn(&query::Engine, &Params) -> Result<Answer, query::Error>,
     ) -> Result<Answer, Error> {
-        let engine = query::Engine::new(self.settings.query.clone());
-        let params = Params { account: self.account().clone(), ..params };
-        let answer = retry_after_damage(|_| Ok(attempt(&engine, &params)?))?;
+        let mut options = self.settings.query.clone();
+        let own = lowest(&QUERY_SAMPLES, self.namespaces.iter().map(|(_, namespace)| namespace));
+        let own =
+            own.filter(|(max, _)| *max < options.samples_max).inspect(|(max, _)| options.samples_max = *max);
+        let (engine, params) =
+            (query::Engine::new(options), Params { account: self.account().clone(), ..params });
+        let answer = match (retry_after_damage(|_| Ok(attempt(&engine, &params)?)), own) {
+            (
+                Err(Error::Data(model::Error::Limit { key: "limits.query_samples_max", .. })),
+                Some((_, namespace)),
+            ) => {
+                namespace.tenant.counters.lock().refused_requests += 1;
+                let (message, key) = (QUERY_SAMPLES.reached(namespace), QUERY_SAMPLES.setting.name);
+                return Err(Error::NamespaceLimit { message, key });
+            }
+            (answer, _) => answer?,
+        };
         self.count_query(answer.samples_read);
         Ok(answer)
     }
@@ -157,6 +256,7 @@ impl Reader {
     /// Adds a finished query to the metrics. PromQL queries are counted automatically.
     pub fn count_query(&self, samples_read: u64) {
         self.database.resources.metrics.query(samples_read, self.queued);
+        self.namespaces.iter().for_each(|(_, namespace)| namespace.tenant.counters.lock().queries += 1);
     }
 
     pub fn series(&self, query: &LabelQuery) -> Result<Limited<Labels>, Error> {

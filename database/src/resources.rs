@@ -57,7 +57,10 @@ impl Resources {
         loop {
             let others = self.ledger.used(Share::Writes).saturating_sub(body.bytes());
             // A body of any size gets its turn once half of the limit is free.
-            let error = match (others + bytes.min(max / 2) <= max).then(|| body.resize(bytes)) {
+            let fits = |others: u64, max: u64| others + bytes.min(max / 2) <= max;
+            // One of several namespaces leaves a third to the others.
+            let own = body.owner_used().map_or(0, |own| own.saturating_sub(body.bytes()));
+            let error = match (fits(others, max) && fits(own, max / 3 * 2)).then(|| body.resize(bytes)) {
                 Some(Err(error @ model::Error::Busy(Busy::Memory))) => error.into(),
                 Some(outcome) => return Ok(outcome?),
                 None => {

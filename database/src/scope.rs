@@ -3,6 +3,7 @@
 use crate::{Consistency, namespaces};
 use model::fragment::{Division, EachPart, Fragment, Part};
 use model::labels::METRIC_NAME;
+use model::namespace::FAMILY_SUFFIXES;
 use model::{
     Account, Error, Exemplar, LabelQuery, Labels, Limited, MatchOp, Matcher, Metadata, Samples, Selection,
     SeriesId, SeriesSet, Source, TimeRange, Timestamp,
@@ -16,14 +17,10 @@ use tokio::time::Instant;
 /// Maximum size of the selectors that result from combining a request's selectors with its filters.
 const COMBINED_BYTES_MAX: usize = 16 << 20;
 
-/// Suffixes that the metrics of a family may add to its name.
-const SUFFIXES: [&str; 9] =
-    ["", "_total", "_bucket", "_sum", "_count", "_gsum", "_gcount", "_created", "_info"];
-
 /// The series that a request may read, write or delete, and the guarantees that it needs.
 #[derive(Clone, Debug)]
 pub struct Scope {
-    /// Only [`namespaces::DEFAULT`] holds series.
+    /// The namespace. A read may name several, separated by `|`.
     pub namespace: Cow<'static, str>,
     /// `None` selects the namespace's setting.
     pub consistency: Option<Consistency>,
@@ -66,14 +63,6 @@ impl Default for Scope {
 }
 
 impl Scope {
-    /// Fails unless the namespace can hold series.
-    pub(crate) fn check_namespace(&self) -> Result<(), crate::Error> {
-        match &*self.namespace {
-            namespaces::DEFAULT => Ok(()),
-            name => Err(crate::Error::NotFound(format!("namespace `{name}` holds no series"))),
-        }
-    }
-
     /// Returns whether the scope includes every series of its namespace.
     pub(crate) fn is_everything(&self) -> bool {
         self.labels.is_empty() && (self.filters.is_empty() || self.filters.iter().any(Vec::is_empty))
@@ -208,7 +197,7 @@ impl Source for Restricted {
             let names = self.label_values(METRIC_NAME, &query)?.items;
             let families: HashSet<&str> = names
                 .iter()
-                .flat_map(|name| SUFFIXES.iter().filter_map(|suffix| name.strip_suffix(*suffix)))
+                .flat_map(|name| FAMILY_SUFFIXES.iter().filter_map(|suffix| name.strip_suffix(*suffix)))
                 .collect();
             found.retain(|metadata| families.contains(metadata.family.as_str()));
         }

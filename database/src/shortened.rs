@@ -21,11 +21,11 @@ impl Shortening {
     }
 
     /// Recomputes the warning about a lowered limit if it is outdated, and logs it the first time. Blocks.
-    pub fn count(&self, engine: &Engine) {
+    pub fn count(&self, engine: &Engine, namespace: &str) {
         let Some(now) = engine.shortened().filter(|now| self.cached(now, RECOUNT_MS).is_none()) else {
             return;
         };
-        let message = describe(engine, now);
+        let message = describe(engine, namespace, now);
         if let Some(message) = message.as_ref().filter(|_| self.message(engine).is_none()) {
             tracing::warn!("{message}");
         }
@@ -52,13 +52,17 @@ fn is_alike<T: PartialEq>(then: Option<Lowered<T>>, now: Option<Lowered<T>>, age
 }
 
 /// Describes the samples that a lowered limit will remove and how to keep them. Returns `None` if there are none.
-fn describe(engine: &Engine, LoweredLimits { retention_ms, bytes }: LoweredLimits) -> Option<String> {
+fn describe(
+    engine: &Engine,
+    namespace: &str,
+    LoweredLimits { retention_ms, bytes }: LoweredLimits,
+) -> Option<String> {
     let by_time = retention_ms.and_then(|lowered| {
         let (samples, left) = describe_affected(engine, &lowered)?;
         let was = lowered.was.map_or("forever".to_owned(), print_duration_ms);
         Some(format!(
             "the retention was shortened: {samples} are hidden, and removed for good after {left} of running time. \
-             `sarsen ns apply default retention={was}` brings them back; "
+             `sarsen ns apply {namespace} retention={was}` brings them back; "
         ))
     });
     let by_size = bytes.and_then(|lowered| {

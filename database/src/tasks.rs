@@ -1,11 +1,15 @@
 //! Periodic tasks of the database on the async runtime.
 
 use crate::latency::LatencyTracker;
+use crate::limits::{self, SERIES};
+use crate::tenant::has_several;
 use crate::workers::MAINTENANCE_INTERVAL;
+use crate::write_rules::has_write_rules;
 use crate::{Database, namespaces};
 use cluster::view::Namespace;
 use std::sync::Arc;
 use std::time::Duration;
+use storage::NamespaceOptions;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
@@ -18,13 +22,17 @@ impl Database {
         self: &Arc<Self>,
         stopped: impl Future<Output = ()> + Send + 'static,
     ) -> JoinHandle<()> {
-        let (db, view) = (self.clone(), self.cluster.view());
-        self.apply_to_engine(&view.namespace());
-        self.engine.set_size_limit(namespaces::size_limit(self.settings().retention_bytes, &view));
+        let (db, default) = (self.clone(), self.default_namespace());
+        self.apply_to_engine();
+        self.apply_size_limit();
+        self.answer_peers();
         tokio::spawn(async move {
             tokio::select! {
                 () = stopped => {}
-                () = db.follow_namespace(view.namespace()) => {}
+                () = db.follow_namespaces(default) => {}
+                () = db.follow_load() => {}
+                () = db.maintain_usage() => {}
+                () = db.delete_expired_samples() => {}
                 () = db.limit_series_creation() => {}
                 () = db.report_latency() => {}
                 () = db.record_history() => {}
@@ -33,16 +41,39 @@ impl Database {
                 () = db.store_held_samples() => {}
                 () = db.detect_pairs() => {}
             }
+            db.save_reads().await;
         })
     }
 
-    fn apply_to_engine(&self, namespace: &Namespace) {
-        let (retention_ms, durability) = namespaces::storage_settings(namespace);
+    /// Passes the settings of the namespaces to the engine, and drops the state of the settings that are gone.
+    pub(crate) fn apply_to_engine(&self) {
+        let mut applied = self.applied.lock();
+        let view = self.cluster.view();
+        if applied.replace(view.clone()).is_some_and(|applied| Arc::ptr_eq(&applied, &view)) {
+            return;
+        }
+        let held = view.held_by(view.me).len() as f64 / f64::from(view.shards());
+        let options = |(name, namespace): (&str, &Namespace)| {
+            let series_max =
+                SERIES.of(&view.details.of(name).settings).map(|max| limits::series_on_node(max, held));
+            (name.to_owned(), NamespaceOptions { series_max, fsync: namespace.fsync })
+        };
+        self.engine.set_namespaces(view.namespaces_in_use().map(options).collect());
+        let (retention_ms, durability) = namespaces::storage_settings(&view.shared_settings());
         self.engine.set_retention_and_durability(retention_ms, durability);
+        self.tenants.write().retain(|name, tenant| {
+            tenant.write_rules.lock().take_if(|_| !has_write_rules(&view.details.of(name).settings));
+            view.namespaces.contains_key(name)
+        });
     }
 
-    /// Keeps the engine's retention and durability in sync with the namespace.
-    async fn follow_namespace(&self, mut applied: Namespace) {
+    pub(crate) fn apply_size_limit(&self) {
+        self.engine.set_replicated(namespaces::is_replicated(&self.cluster.view()));
+        self.engine.set_size_limit(Some(self.settings().retention_bytes).filter(|bytes| *bytes > 0));
+    }
+
+    /// Keeps the engine in sync with the namespaces, and logs the changes of `default`.
+    async fn follow_namespaces(&self, mut applied: Namespace) {
         let text = |namespace: &Namespace| {
             namespaces::SETTINGS
                 .map(|setting| format!("{setting}={}", namespaces::get(namespace, setting)))
@@ -50,6 +81,7 @@ impl Database {
         };
         loop {
             sleep(INTERVAL).await;
+            self.apply_to_engine();
             let now = self.cluster.view().namespace();
             if now != applied {
                 tracing::info!(
@@ -57,7 +89,7 @@ impl Database {
                     is = text(&now),
                     "the settings of the namespace `default` changed"
                 );
-                self.apply_to_engine(&now);
+
                 applied = now;
             }
         }
@@ -94,9 +126,12 @@ impl Database {
     async fn count_hidden_samples(self: &Arc<Self>) {
         loop {
             if self.engine.shortened().is_some() {
-                let db = self.clone();
+                let (db, name) = (
+                    self.clone(),
+                    if has_several(&self.cluster.view()) { "NAME" } else { namespaces::DEFAULT },
+                );
                 // The panic hook logs a panic.
-                let _ = tokio::task::spawn_blocking(move || db.shortening.count(&db.engine)).await;
+                let _ = tokio::task::spawn_blocking(move || db.shortening.count(&db.engine, name)).await;
             }
             sleep(INTERVAL).await;
         }

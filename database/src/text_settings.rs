@@ -1,6 +1,7 @@
 //! The namespace settings that the control plane stores as text. A new one needs a row in [`ALL`].
 
-use crate::Database;
+use crate::limits::{QUERIES, QUERY_SAMPLES, RATE, SERIES};
+use crate::retention::RETENTION_RULES;
 use api::RelabelRule;
 use cluster::details::DetailsPatch;
 use common::setting::Setting;
@@ -10,7 +11,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The value that turns a setting off.
-const OFF: &str = "off";
+pub(crate) const OFF: &str = "off";
 
 /// Maximum deduplication interval. A longer one is probably a mistake in the unit.
 const DEDUP_INTERVAL_MAX: Duration = Duration::from_secs(3600);
@@ -20,9 +21,9 @@ pub(crate) type Values = BTreeMap<String, String>;
 
 pub(crate) struct TextSetting {
     pub name: &'static str,
-    default: &'static str,
+    pub default: &'static str,
     /// Returns the value in its normal form, or the reason why it is invalid.
-    normalize: fn(&str) -> Result<String, String>,
+    pub normalize: fn(&str) -> Result<String, String>,
 }
 
 pub(crate) const REPLICA_LABEL: TextSetting =
@@ -35,7 +36,17 @@ pub(crate) const RELABEL: TextSetting =
     TextSetting { name: "write_relabel_configs", default: OFF, normalize: rules };
 
 /// The settings, in display order.
-pub(crate) const ALL: [TextSetting; 4] = [REPLICA_LABEL, GROUP_LABELS, DEDUP_INTERVAL, RELABEL];
+pub(crate) const ALL: [TextSetting; 9] = [
+    RETENTION_RULES,
+    SERIES.setting,
+    RATE.setting,
+    QUERIES.setting,
+    QUERY_SAMPLES.setting,
+    REPLICA_LABEL,
+    GROUP_LABELS,
+    DEDUP_INTERVAL,
+    RELABEL,
+];
 
 impl TextSetting {
     /// Returns the value as text that an update accepts.
@@ -54,13 +65,9 @@ impl TextSetting {
     }
 }
 
-impl Database {
-    /// Returns the interval in which reads of a namespace return one sample, if there is one.
-    pub(crate) fn dedup_interval_ms(&self, namespace: &str) -> Option<i64> {
-        common::time::parse_duration_ms(
-            self.cluster.view().details.of(namespace).settings.get(DEDUP_INTERVAL.name)?,
-        )
-    }
+/// Returns the interval in which reads return one sample, if there is one.
+pub(crate) fn dedup_interval_ms(values: &Values) -> Option<i64> {
+    common::time::parse_duration_ms(values.get(DEDUP_INTERVAL.name)?)
 }
 
 pub(crate) fn pair_labels(values: &Values) -> Option<PairLabels> {

@@ -3,7 +3,7 @@
 //! They run until the node stops. A panic during a commit or flush aborts the process ([`storage::critical`]). After
 //! any other panic, the work is retried.
 
-use crate::{Database, namespaces};
+use crate::Database;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -56,8 +56,7 @@ impl Workers {
         });
         let db = database.clone();
         let maintain = every(panicked, MAINTENANCE_INTERVAL, "maintain", move || {
-            db.engine
-                .set_size_limit(namespaces::size_limit(db.settings().retention_bytes, &db.cluster.view()));
+            db.apply_size_limit();
             let storage::Maintained { flushed, expired, .. } = db.engine.maintain()?;
             if flushed > 0 {
                 tracing::info!(blocks = flushed, "flushed samples from memory to blocks");

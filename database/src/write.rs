@@ -3,8 +3,10 @@
 //! A typical batch takes well under a millisecond and holds no lock for long, so it is decoded and appended on the
 //! caller's runtime thread. For a large one, the runtime first moves its other tasks away from that thread.
 
+use crate::limits::RATE;
 use crate::pairs::Senders;
 use crate::resources::Backoff;
+use crate::tenant::Resolved;
 use crate::{Database, Deadline, Error, Scope};
 use ingest::store::Decoded;
 use ingest::{Counted, Refusal, Stored, exposition};
@@ -27,17 +29,35 @@ impl Database {
         batch: &mut Arc<Batch>,
         assigned_time: Option<Timestamp>,
         is_large: bool,
+        decode: impl FnMut(&mut Batch, SeriesKey, &ingest::Limits) -> Result<Decoded, Refusal>,
+    ) -> Result<Stored, Error> {
+        let namespace = self.resolve(&scope.namespace).await?;
+        if let Some(rate) = RATE.of(namespace.values()) {
+            let wait_s = namespace.tenant.rate.lock().wait_s(rate, self.engine.clock().running_ms());
+            wait_s.map_or(Ok(()), |wait_s| Err(RATE.overloaded(&namespace, wait_s)))?;
+        }
+        self.write_admitted(&namespace, scope, batch, assigned_time, is_large, decode).await
+    }
+
+    /// Like [`Database::write`], for a request that the rate limit has admitted.
+    pub(crate) async fn write_admitted(
+        &self,
+        namespace: &Resolved,
+        scope: &Scope,
+        batch: &mut Arc<Batch>,
+        assigned_time: Option<Timestamp>,
+        is_large: bool,
         mut decode: impl FnMut(&mut Batch, SeriesKey, &ingest::Limits) -> Result<Decoded, Refusal>,
     ) -> Result<Stored, Error> {
-        scope.check_namespace()?;
-        let (start, settings, sink) = (Instant::now(), self.settings(), self.cluster.sink(scope.consistency));
+        let sink = self.cluster.sink_of(&namespace.settings, scope.consistency);
+        let (start, settings) = (Instant::now(), self.settings());
         let mut backoff = Backoff::new(settings.write_queue_timeout);
-        let rules = self.write_rules(&scope.namespace)?;
+        let rules = self.write_rules(namespace)?;
         if rules.as_ref().is_some_and(|rules| rules.pairs.is_some()) {
             self.await_lease().await;
         }
         let ((mut stored, relabeled, senders), _batch_memory) = loop {
-            let permit = self.resources.writes.enter().await?;
+            let permit = self.resources.writes.enter(&namespace.name).await?;
             let limits = ingest::Limits { account: scope.account.nested(), ..settings.ingest.clone() };
             let append = || {
                 // If the sink still holds a reference to the batch, allocate a new one.
@@ -56,12 +76,21 @@ impl Database {
                         relabeler.apply(rows, sink.key(), &limits, self.engine.clock().running_ms())?;
                 }
                 if let Some(labels) = rules.as_ref().and_then(|rules| rules.pairs.as_ref()) {
-                    senders = self.split_senders(labels, rows, sink.key(), &limits)?;
+                    senders = self.split_senders(namespace, labels, rows, sink.key(), &limits)?;
                 }
                 if !senders.candidates.is_empty() {
                     return Ok((Stored::nothing(), relabeled, senders));
                 }
-                self.detector.offer(rows);
+                self.detector.offer(&namespace.name, rows);
+                let samples = rows.series.iter().map(|one| u64::from(one.floats_len + one.histograms_len));
+                // Relabelling and elections remove series, but leave their rows.
+                let samples = if rules.is_some() {
+                    samples.sum()
+                } else {
+                    (rows.timestamps.len() + rows.histograms.len()) as u64
+                };
+                self.count_samples(namespace, samples);
+                ingest::assign_namespace(rows, &namespace.name, sink.key());
                 Ok((ingest::store(&*sink, batch, decoded, &limits)?, relabeled, senders))
             };
             let appended = block_if(is_large, || catch_unwind(AssertUnwindSafe(append)));
@@ -69,7 +98,7 @@ impl Database {
             match appended.unwrap_or(Err(Error::Panicked)) {
                 Err(Error::Decode(refusal)) if refusal.is_temporary() => *batch = Arc::default(),
                 Ok((.., senders)) if !senders.candidates.is_empty() => {
-                    self.elect_first(senders.candidates).await?;
+                    self.elect_first(&namespace.name, senders.candidates).await?;
                     continue;
                 }
                 appended => break (appended?, limits.account),
@@ -82,7 +111,7 @@ impl Database {
         let timeout = scope.deadline.map_or(settings.write_timeout, Deadline::remaining);
         let durable = async {
             stored.wait(batch).await?;
-            self.finish_senders(scope, senders, &mut stored).await
+            self.finish_senders(namespace, scope, senders, &mut stored).await
         };
         let durable = tokio::time::timeout(timeout, durable).await;
         self.latencies.record(start.elapsed());
@@ -94,8 +123,15 @@ impl Database {
             stored.written.samples += relabeled.samples + standby.samples;
             stored.written.histograms += relabeled.histograms + standby.histograms;
         }
-        self.finish_write(&mut stored, batch).await;
+        self.finish_write(namespace, &mut stored, batch).await;
         Ok(stored)
+    }
+
+    fn count_samples(&self, namespace: &Resolved, samples: u64) {
+        namespace.tenant.counters.lock().samples += samples;
+        if let Some(rate) = RATE.of(namespace.values()) {
+            namespace.tenant.rate.lock().add(rate, self.engine.clock().running_ms(), samples);
+        }
     }
 
     /// Stores this node's own metrics, given as OpenMetrics text. They bypass the write queue and ingest counters.

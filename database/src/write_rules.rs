@@ -1,6 +1,7 @@
 //! A namespace's rules for incoming series, compiled once per change, and the dry run of relabelling.
 
-use crate::text_settings::{self, RELABEL, Values};
+use crate::tenant::Resolved;
+use crate::text_settings::{self, RELABEL, REPLICA_LABEL, Values};
 use crate::{Database, Error, Reader, Scan, Scope};
 use ingest::pairs::PairLabels;
 use ingest::relabel::{Effect, LabelMap, Program, Relabeler};
@@ -24,15 +25,18 @@ pub(crate) struct WriteRules {
     pub pairs: Option<PairLabels>,
 }
 
+pub(crate) fn has_write_rules(values: &Values) -> bool {
+    values.contains_key(RELABEL.name) || values.contains_key(REPLICA_LABEL.name)
+}
+
 impl Database {
-    /// Returns the namespace's rules, or `None` if it has only default settings.
-    pub(crate) fn write_rules(&self, namespace: &str) -> Result<Option<Arc<WriteRules>>, Error> {
-        let view = self.cluster.view();
-        let values = &view.details.of(namespace).settings;
-        if values.is_empty() {
+    /// Returns the namespace's rules, or `None` if it has none.
+    pub(crate) fn write_rules(&self, namespace: &Resolved) -> Result<Option<Arc<WriteRules>>, Error> {
+        let values = namespace.values();
+        if !has_write_rules(values) {
             return Ok(None);
         }
-        let mut compiled = self.write_rules.lock();
+        let mut compiled = namespace.tenant.write_rules.lock();
         if compiled.as_ref().is_none_or(|compiled| compiled.values != *values) {
             let compile = |text: &String| {
                 Relabeler::new(text_settings::relabel_rules(text)?, self.resources.ledger.clone())
@@ -47,20 +51,19 @@ impl Database {
         Ok(compiled.clone())
     }
 
-    /// Frees the compiled rules and their cache if no setting needs them.
-    pub(crate) fn release_write_rules(&self) {
-        if self.cluster.view().details.of(crate::namespaces::DEFAULT).settings.is_empty() {
-            *self.write_rules.lock() = None;
-        }
-    }
-
     /// Applies relabelling rules to the recently stored series, without changing anything.
     pub(crate) async fn preview_relabeling(
         self: &Arc<Self>,
+        namespace: String,
         rules: String,
     ) -> Result<api::RelabelPreview, Error> {
         let account = self.resources.ledger.account(Share::Queries);
-        self.query(Scope { account, ..Scope::default() }, move |reader| preview(reader, &rules)).await
+        let work = move |reader: &Reader| {
+            let preview = preview(reader, &rules);
+            reader.forget_reads();
+            preview
+        };
+        self.query(Scope { namespace: namespace.into(), account, ..Scope::default() }, work).await
     }
 }
 

@@ -8,6 +8,7 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     if !is_canonical(bytes) {
         return;
     }
+    let (_, bytes) = model::namespace::split(bytes);
     let pairs: Vec<(&str, &str)> = Iter::new(bytes).collect();
     assert!(pairs.is_sorted_by(|a, b| a.0 < b.0), "names are sorted and unique");
     assert!(pairs.iter().all(|(name, value)| !name.is_empty() && !value.is_empty()));

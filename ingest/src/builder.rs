@@ -150,7 +150,7 @@ impl<'a> Builder<'a> {
         self.budget.take(size_of::<BatchSeries>())?;
         let labels = &self.batch.bytes[labels_at..];
         self.batch.series.push(BatchSeries {
-            id: self.key.id(labels),
+            id: self.key.hash(labels),
             checked: false,
             labels_at: labels_at as u32,
             labels_len: labels.len() as u32,

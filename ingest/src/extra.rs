@@ -25,7 +25,7 @@ pub fn add_labels(
         if merge(batch.labels(&batch.series[index]), &extra, &mut merged).is_some() {
             budget.take(merged.len())?;
             let one = &mut batch.series[index];
-            (one.id, one.checked) = (key.id(&merged), false);
+            (one.id, one.checked) = (key.hash(&merged), false);
             (one.labels_at, one.labels_len) = (batch.bytes.len() as u32, merged.len() as u32);
             batch.bytes.extend_from_slice(&merged);
         }

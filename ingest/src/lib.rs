@@ -41,4 +41,4 @@ pub use import::Import;
 pub use limits::Limits;
 pub use problems::{Problem, Problems, Reason};
 pub use reply::{Refusal, Reply};
-pub use store::{Counted, Stored, store};
+pub use store::{Counted, Stored, assign_namespace, store};

@@ -15,7 +15,9 @@ pub(crate) fn add(
 ) -> Result<(), Refusal> {
     let max = limits.metadata_bytes_max;
     let nothing = metric_type == MetricType::Unknown && help.is_empty() && unit.is_empty();
-    if family.is_empty() || nothing || family.len() > max || unit.len() > max {
+    // A name that begins with the qualifier would belong to another namespace.
+    let is_invalid = family.first().is_none_or(|first| char::from(*first) == model::namespace::QUALIFIER);
+    if is_invalid || nothing || family.len() > max || unit.len() > max {
         return Ok(());
     }
     let Ok(family) = std::str::from_utf8(family) else { return Ok(()) };

@@ -57,7 +57,7 @@ impl PairLabels {
                 };
                 let (part, range) = (&mut parts[place], range_of(batch, &one));
                 part.range = part.range.hull(range);
-                (one.id, one.checked) = (key.id(&rest), false);
+                (one.id, one.checked) = (key.hash(&rest), false);
                 budget.take(rest.len())?;
                 if part.stays_from.is_none_or(|from| range.min.0 < from) {
                     let histograms = batch.histograms[one.histograms()].iter().map(histogram_memory);
@@ -119,7 +119,7 @@ impl PairLabels {
             }
         }
         let abbreviate = |name: String, bytes: &[u8]| match name.len() > NAME_BYTES_MAX {
-            true => format!("{}…{:?}", &name[..name.floor_char_boundary(NAME_BYTES_MAX)], key.id(bytes)),
+            true => format!("{}…{:?}", &name[..name.floor_char_boundary(NAME_BYTES_MAX)], key.hash(bytes)),
             false => name,
         };
         let (group_name, replica_name) = (series::Text(&group).to_string(), String::from_utf8_lossy(replica));

@@ -133,6 +133,15 @@ impl Problems {
         }
     }
 
+    /// Replaces the text of `reason` at the start of its messages with `text`.
+    pub fn reword(&mut self, reason: RejectReason, text: &str) {
+        for problem in &mut self.messages {
+            if let Some(rest) = problem.message.strip_prefix(reason.as_str()) {
+                problem.message = format!("{text}{rest}");
+            }
+        }
+    }
+
     /// Returns the problems whose messages were kept, in the order they were found.
     pub fn messages(&self) -> &[Problem] {
         &self.messages

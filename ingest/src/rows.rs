@@ -87,7 +87,7 @@ impl<'a> Rows<'a> {
         }
         let bytes = self.batch.bytes.get(at..).unwrap_or_default();
         self.batch.series.push(BatchSeries {
-            id: self.key.id(bytes),
+            id: self.key.hash(bytes),
             checked: true,
             labels_at: at as u32,
             labels_len: bytes.len() as u32,

@@ -92,7 +92,7 @@ fn is_valid_canonical(raw: &[u8], limits: &Limits) -> bool {
     let is_within = |name: &[u8], value: &[u8]| {
         count += 1;
         is_named |= name == METRIC_NAME.as_bytes();
-        name.len() <= limits.label_name_bytes_max && value.len() <= limits.label_value_bytes_max
+        (1..=limits.label_name_bytes_max).contains(&name.len()) && value.len() <= limits.label_value_bytes_max
     };
     labels::is_canonical_and(raw, is_within) && is_named && count <= limits.labels_max
 }

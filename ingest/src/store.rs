@@ -3,7 +3,7 @@
 use crate::Limits;
 use crate::problems::{Problems, Reason};
 use crate::series::{self, Fault};
-use model::{Batch, Durable, Error, Rejection, Sink, Written, combine_durable};
+use model::{Batch, Durable, Error, Labels, Rejection, SeriesKey, Sink, Written, combine_durable, namespace};
 use std::sync::Arc;
 
 /// The outcome of decoding a request, apart from the batch itself.
@@ -86,6 +86,26 @@ impl std::fmt::Debug for Stored {
     }
 }
 
+/// Moves the series, exemplars and metadata of a decoded batch from `default` into the namespace `name`. This is the last
+/// step before [`store`]. It neither copies nor hashes the labels of a series.
+pub fn assign_namespace(batch: &mut Batch, name: &str, key: SeriesKey) {
+    batch.prefix = namespace::prefix(name);
+    if batch.prefix.is_empty() {
+        return;
+    }
+    let mask = key.mask(&batch.prefix);
+    for one in &mut batch.series {
+        (one.id.0, one.checked) = (one.id.0 ^ mask, false);
+    }
+    for exemplars in batch.exemplars.chunk_by_mut(|a, b| a.series == b.series) {
+        let series = Labels::from_canonical(&[&batch.prefix, exemplars[0].series.as_bytes()].concat());
+        exemplars.iter_mut().for_each(|one| one.series = series.clone());
+    }
+    for one in &mut batch.metadata {
+        one.family = namespace::qualify(name, &one.family).into_owned();
+    }
+}
+
 /// Sends the rows of `batch` to `sink`.
 ///
 /// The whole batch is appended first. Series that the sink reports as unknown are validated and appended again.
@@ -116,6 +136,11 @@ pub fn store(
         let mut canonical = Vec::new();
         // This copies the batch if the sink still holds a reference to it.
         let batch = Arc::make_mut(batch);
+        // Each new series of a namespace is copied behind its prefix.
+        let copied = |index: &u32| batch.prefix.len() + batch.series[*index as usize].labels_len as usize;
+        if !batch.prefix.is_empty() {
+            limits.account.keep(checked.iter().map(copied).sum::<usize>() as u64)?;
+        }
         checked.retain(|&index| check_one(batch, index as usize, key, &mut canonical, limits, &mut problems));
     }
     if !checked.is_empty() {
@@ -146,21 +171,33 @@ pub fn store(
 fn check_one(
     batch: &mut Batch,
     index: usize,
-    key: model::SeriesKey,
+    key: SeriesKey,
     canonical: &mut Vec<u8>,
     limits: &Limits,
     problems: &mut Problems,
 ) -> bool {
     let (mut one, at) = (batch.series[index], batch.bytes.len());
     let checked = match series::check(batch.labels(&one), canonical, limits) {
-        Ok(Some(rewritten)) if at + rewritten.len() > u32::MAX as usize => Err(Fault::TooLarge),
-        checked => checked,
+        Ok(None) if batch.prefix.is_empty() => Ok(None),
+        Ok(rewritten) => match rewritten.map_or(one.labels_len as usize, <[u8]>::len) + batch.prefix.len() {
+            len if at + len > u32::MAX as usize => Err(Fault::TooLarge),
+            len => Ok(Some((rewritten, len))),
+        },
+        Err(fault) => Err(fault),
     };
     match checked {
         Ok(None) => {}
-        Ok(Some(rewritten)) => {
-            batch.bytes.extend_from_slice(rewritten);
-            (one.labels_at, one.labels_len, one.id) = (at as u32, rewritten.len() as u32, key.id(rewritten));
+        Ok(Some((rewritten, len))) => {
+            batch.bytes.extend_from_slice(&batch.prefix);
+            if let Some(rewritten) = rewritten {
+                batch.bytes.extend_from_slice(rewritten);
+                one.id = key.id(&batch.bytes[at..]);
+            } else {
+                batch
+                    .bytes
+                    .extend_from_within(one.labels_at as usize..(one.labels_at + one.labels_len) as usize);
+            }
+            (one.labels_at, one.labels_len) = (at as u32, len as u32);
         }
         Err(fault) => {
             let rows = u64::from(one.floats_len) + u64::from(one.histograms_len);
@@ -177,7 +214,8 @@ fn reject(batch: &Batch, rejected: &[Rejection], problems: &mut Problems) {
     for rejection in rejected {
         let Some(series) = batch.series.get(rejection.series as usize) else { continue };
         problems.add(Reason::Rejected(rejection.reason), u64::from(rejection.rows), || {
-            let (reason, labels) = (rejection.reason.as_str(), series::Text(batch.labels(series)));
+            let (reason, labels) =
+                (rejection.reason.as_str(), series::Text(namespace::split(batch.labels(series)).1));
             let noun = if rejection.rows == 1 { "sample" } else { "samples" };
             format!(
                 "{reason} for series {labels} ({} {noun} from timestamp {})",

@@ -3,6 +3,7 @@
 //! A batch owns the decompressed request body, so labels are not copied and a reused batch does not allocate.
 
 use crate::{Exemplar, Histogram, Metadata, SeriesId};
+use std::borrow::Cow;
 use std::ops::Range;
 
 /// The samples of one request. Call `clear` to reuse it for the next request.
@@ -10,6 +11,8 @@ use std::ops::Range;
 pub struct Batch {
     /// The decompressed body, followed by any label sets that had to be re-encoded. [`Batch::labels`] slices it.
     pub bytes: Vec<u8>,
+    /// The [prefix](crate::namespace::prefix) of the batch's namespace. Only `checked` series have it in their bytes.
+    pub prefix: Vec<u8>,
     /// One entry per series of the request; a series may occur more than once.
     pub series: Vec<BatchSeries>,
     /// Timestamps of the float samples, in milliseconds.
@@ -28,7 +31,7 @@ pub struct Batch {
 /// One series of a batch, with the locations of its labels and rows.
 #[derive(Clone, Copy, Debug)]
 pub struct BatchSeries {
-    /// Hash of the label bytes exactly as they are in the batch. It is the series id only if they are canonical.
+    /// Hash of [`Batch::whole_labels`]. It is the series id only if they are canonical.
     pub id: SeriesId,
     /// Whether the label bytes are known to be canonical. A sink requires this to create a series, but not to append to
     /// a known series, because only canonical bytes can hash to a known id.
@@ -63,6 +66,7 @@ impl Batch {
 
     /// Empties everything except `bytes`, for callers that overwrite that buffer.
     pub fn clear_rows(&mut self) {
+        self.prefix.clear();
         self.series.clear();
         self.timestamps.clear();
         self.values.clear();
@@ -88,6 +92,14 @@ impl Batch {
     pub fn labels(&self, series: &BatchSeries) -> &[u8] {
         let at = series.labels_at as usize;
         &self.bytes[at..at + series.labels_len as usize]
+    }
+
+    /// Returns the label bytes of a series, including those of its namespace.
+    pub fn whole_labels(&self, series: &BatchSeries) -> Cow<'_, [u8]> {
+        match series.checked || self.prefix.is_empty() {
+            true => self.labels(series).into(),
+            false => [&self.prefix, self.labels(series)].concat().into(),
+        }
     }
 
     /// Returns the start timestamp of float row `row`, or 0 if unset.

@@ -18,10 +18,23 @@ impl Deletion {
     /// Maximum number of matchers in one deletion.
     pub const MATCHERS_MAX: usize = 1024;
 
+    /// The start of the range of an [expiry](Deletion::expiry).
+    const EXPIRY_START: i64 = i64::MIN + 1;
+
+    /// Creates the deletion of the samples before `end` that a retention has expired. Their series go on, and keep their
+    /// metadata.
+    pub fn expiry(selectors: Vec<Vec<Matcher>>, end: i64) -> Deletion {
+        let last = end.saturating_sub(1).max(Deletion::EXPIRY_START);
+        Deletion { number: 0, selectors, range: TimeRange::new(Deletion::EXPIRY_START, last) }
+    }
+
+    pub fn is_expiry(&self) -> bool {
+        self.range.min.0 == Deletion::EXPIRY_START
+    }
+
     /// Returns whether the deletion applies to the series with these labels.
     pub fn concerns(&self, labels: &Labels) -> bool {
-        let satisfies = |matcher: &Matcher| matcher.matches(labels.get(&matcher.name).unwrap_or_default());
-        self.selectors.iter().any(|selector| selector.iter().all(satisfies))
+        self.selectors.iter().any(|selector| crate::namespace::selects(selector, labels))
     }
 
     /// Encodes all fields except `number`. Each list and string is prefixed with its length.

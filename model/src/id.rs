@@ -64,7 +64,23 @@ impl SeriesKey {
     /// Returns the id of the series with these canonical label bytes.
     #[inline]
     pub fn id(&self, canonical: &[u8]) -> SeriesId {
-        let [low, high] = HighwayHasher::new(Key(self.0)).hash128(canonical);
+        let (prefix, labels) = crate::namespace::split(canonical);
+        SeriesId(self.hash(labels).0 ^ self.mask(prefix))
+    }
+
+    /// Returns the bits in which the ids of the namespace with this [prefix](crate::namespace::prefix) differ from those
+    /// of `default`.
+    #[inline]
+    pub fn mask(&self, prefix: &[u8]) -> u128 {
+        // Without the rotation, labels that equal the prefix would cancel it.
+        if prefix.is_empty() { 0 } else { self.hash(prefix).0.rotate_left(1) }
+    }
+
+    /// Returns the id that a client's labels have in `default`. Unlike [`SeriesKey::id`], it finds no namespace in the
+    /// bytes, so forged bytes cannot have the id of a stored series.
+    #[inline]
+    pub fn hash(&self, labels: &[u8]) -> SeriesId {
+        let [low, high] = HighwayHasher::new(Key(self.0)).hash128(labels);
         SeriesId(u128::from(high) << 64 | u128::from(low))
     }
 }

@@ -1,13 +1,15 @@
 //! Label sets and their canonical encoding.
 //!
 //! ```text
-//! labels := label*                      sorted by name (bytewise), names unique, no empty name or value
+//! labels := label*                      sorted by name (bytewise), names unique, no empty value
 //! label  := 0x0a len(pair) pair         len: varint
 //! pair   := 0x0a len(name) name 0x12 len(value) value
 //! ```
 //!
 //! This is exactly the remote write 1.0 encoding of the `labels` field of a `TimeSeries`. The labels of a well-formed
 //! request can therefore be hashed in place, and a known series is found without parsing them.
+//!
+//! Only the [label of a namespace](crate::namespace) has an empty name.
 
 use crate::varint;
 use std::cmp::Ordering;
@@ -68,7 +70,7 @@ fn varint_len(value: usize) -> usize {
 }
 
 /// Returns whether `bytes` are canonical: minimally encoded, valid UTF-8, strictly sorted by name, and without empty
-/// names or values.
+/// values.
 pub fn is_canonical(bytes: &[u8]) -> bool {
     is_canonical_and(bytes, |_, _| true)
 }
@@ -80,7 +82,7 @@ pub fn is_canonical_and(bytes: &[u8], mut accepts: impl FnMut(&[u8], &[u8]) -> b
     let is_ascii = bytes.is_ascii();
     let is_text = |bytes| is_ascii || std::str::from_utf8(bytes).is_ok();
     let mut rest = bytes;
-    let mut previous: &[u8] = b"";
+    let mut previous: Option<&[u8]> = None;
     while !rest.is_empty() {
         let Some((name, value, after)) = take_pair(rest) else { return false };
         let shortest =
@@ -88,14 +90,14 @@ pub fn is_canonical_and(bytes: &[u8], mut accepts: impl FnMut(&[u8], &[u8]) -> b
         let body = 2 + varint_len(name.len()) + name.len() + varint_len(value.len()) + value.len();
         if rest.len() - after.len() != shortest + body
             || value.is_empty()
-            || name.iter().le(previous)
+            || previous.is_some_and(|previous| name.iter().le(previous))
             || !is_text(name)
             || !is_text(value)
             || !accepts(name, value)
         {
             return false;
         }
-        previous = name;
+        previous = Some(name);
         rest = after;
     }
     true
@@ -103,7 +105,7 @@ pub fn is_canonical_and(bytes: &[u8], mut accepts: impl FnMut(&[u8], &[u8]) -> b
 
 /// Parses the first label into name, value and remaining bytes. Accepts only the canonical field order.
 #[inline(always)]
-fn take_pair(bytes: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
+pub(crate) fn take_pair(bytes: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
     let (&tag, rest) = bytes.split_first()?;
     let (len, rest) = varint::take(rest)?;
     let (pair, after) = rest.split_at_checked(usize::try_from(len).ok()?)?;

@@ -21,6 +21,7 @@ pub mod matcher;
 pub mod memory;
 pub mod merge;
 pub mod metadata;
+pub mod namespace;
 pub mod regex;
 pub mod replica;
 pub mod sealed;

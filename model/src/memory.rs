@@ -92,6 +92,10 @@ struct Totals {
     queries: Mutex<Vec<Weak<Balance>>>,
 }
 
+/// The bytes in use by all accounts of one namespace, by share. Clones share the counts.
+#[derive(Clone, Debug, Default)]
+pub struct Owner(Arc<[AtomicU64; Share::ALL.len()]>);
+
 impl Default for Ledger {
     fn default() -> Ledger {
         Ledger::unlimited()
@@ -142,9 +146,15 @@ impl Ledger {
 
     /// Opens an account for one request, whose reservations are counted together.
     pub fn account(&self, share: Share) -> Account {
+        self.account_of(share, None)
+    }
+
+    /// Like [`Ledger::account`], for a request whose memory also counts for its `owner`.
+    pub fn account_of(&self, share: Share, owner: Option<Owner>) -> Account {
         let balance = Arc::new(Balance {
             ledger: self.clone(),
             share,
+            owner,
             used: AtomicU64::new(0),
             is_responding: AtomicBool::new(false),
             end: OnceLock::new(),
@@ -185,7 +195,7 @@ impl Ledger {
         lock(&self.0.queries).iter().filter_map(Weak::upgrade).collect()
     }
 
-    /// Revokes the largest queries until the others fit, after the share `cause` has grown.
+    /// Revokes the largest queries of the largest owners until the others fit, after the share `cause` has grown.
     ///
     /// Small queries are spared, because failing them would free almost nothing. A response that has begun can only be
     /// cut off, so it is revoked last, and never for another query.
@@ -197,7 +207,8 @@ impl Ledger {
         let mut queries = self.queries();
         // Queries that have already ended come first, because their memory is about to be released.
         queries.sort_by_cached_key(|query| {
-            Reverse((query.end.get().is_some(), !query.is_responding.load(Relaxed), query.used.load(Relaxed)))
+            let (used, is_responding) = (query.used.load(Relaxed), query.is_responding.load(Relaxed));
+            Reverse((query.end.get().is_some(), !is_responding, query.owner_used().unwrap_or(used), used))
         });
         for query in queries {
             let used = query.used.load(Relaxed);
@@ -222,6 +233,7 @@ pub struct Account {
 struct Balance {
     ledger: Ledger,
     share: Share,
+    owner: Option<Owner>,
     used: AtomicU64,
     is_responding: AtomicBool,
     /// The reason why the request must stop.
@@ -233,6 +245,10 @@ impl Balance {
     #[inline]
     fn check(&self) -> Result<(), Error> {
         self.end.get().map_or(Ok(()), |error| Err(error.clone()))
+    }
+
+    fn owner_used(&self) -> Option<u64> {
+        self.owner.as_ref().map(|owner| owner.0[self.share as usize].load(Relaxed))
     }
 
     fn end_with(&self, error: Error) {
@@ -350,6 +366,11 @@ impl Reservation {
         self.bytes
     }
 
+    /// Returns the bytes that the account's [`Owner`] uses in its share, if it has one.
+    pub fn owner_used(&self) -> Option<u64> {
+        self.balance.owner_used()
+    }
+
     /// Reserves `bytes` more. Fails with [`Error::Limit`] if the account alone would exceed the limit of its share,
     /// with [`Busy::Memory`] if others are using the memory, and like [`Account::check`]. A failure leaves the
     /// reservation unchanged.
@@ -419,6 +440,9 @@ impl Reservation {
         if change != 0 {
             self.balance.used.fetch_add(change, Relaxed);
             self.balance.ledger.0.used[self.balance.share as usize].fetch_add(change, Relaxed);
+            if let Some(owner) = &self.balance.owner {
+                owner.0[self.balance.share as usize].fetch_add(change, Relaxed);
+            }
         }
     }
 }
@@ -528,5 +552,18 @@ mod tests {
         let account = Account::default();
         account.cancel();
         assert!(matches!(account.reserve(1), Err(Error::Canceled)));
+    }
+
+    #[test]
+    fn the_queries_of_the_largest_owner_are_revoked_first() {
+        let (ledger, heavy) = (Ledger::new(1600), Owner::default());
+        let query = |owner: &Owner, bytes| {
+            let account = ledger.account_of(Share::Queries, Some(owner.clone()));
+            account.keep(bytes).map(|()| account)
+        };
+        let many = [140, 150, 160, 170].map(|bytes| query(&heavy, bytes).unwrap());
+        let largest = query(&Owner::default(), 400).unwrap();
+        assert!(largest.check().is_ok());
+        assert_eq!(many.map(|account| account.check().is_ok()), [true, true, true, false]);
     }
 }

@@ -24,7 +24,8 @@ mod wal;
 pub use ::block::{self, Error, Result, codec, faults};
 pub use engine::{
     Amount, Cardinality, Compacted, Durability, Engine, Explosion, Lowered, LoweredLimits, Maintained,
-    Options, Progress, ScrubProgress, SeriesLimit, Snapshot, Stats, pace,
+    NamespaceOptions, NamespaceRefusal, Options, Progress, ScrubProgress, SeriesLimit, Snapshot, Stats,
+    Usage, pace,
 };
 pub use identity::Identity;
 

@@ -1,23 +1,31 @@
 //! The extensible part of the namespaces' state, as protobuf messages: settings by name, and elected replicas.
 //!
 //! Settings are text, which the control plane does not interpret. A new setting therefore needs no new command or field,
-//! only a feature version that keeps older releases from ignoring it.
+//! only a feature version that keeps older releases from ignoring it. A change of a setting whose name begins with
+//! `retention` restarts the namespace's [grace period](crate::expiry).
 
+use crate::expiry::Round;
 use crate::layout;
 use crate::pairs::Election;
 use crate::wire::Plain;
 use prost::Message;
 use std::collections::BTreeMap;
 
+/// The name under which [`Details::namespaces`] has the settings of the whole cluster.
+pub const CLUSTER: &str = "";
+
 /// The details of all namespaces.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Details {
-    /// Namespaces without details may be missing.
+    /// Apart from `default`, only the namespaces in this map hold series. Older releases could create others.
     #[prost(btree_map = "string, message", tag = "1")]
     pub namespaces: BTreeMap<String, NamespaceDetails>,
     /// The last [`Election::term`] assigned. Terms are never reused.
     #[prost(uint64, tag = "2")]
     pub terms_given: u64,
+    /// `None` until retentions first differ.
+    #[prost(message, optional, tag = "3")]
+    pub round: Option<Round>,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]

@@ -2,6 +2,7 @@
 //! of it. This crate does no I/O.
 
 pub mod details;
+pub mod expiry;
 pub mod faults;
 pub mod jobs;
 pub mod machine;

@@ -4,6 +4,7 @@ use crate::details::Details;
 use crate::jobs::Job;
 use crate::placement::{Domain, Node, NodeId, NodeState, Placement, Replica};
 use crate::quorum::{Consistency, readers};
+use model::namespace::DEFAULT;
 use model::{Deletion, SeriesKey, Shard, ShardSet};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -154,6 +155,13 @@ impl NamespacePatch {
     }
 }
 
+impl Namespace {
+    /// Returns the retention in milliseconds, or `None` if samples are kept forever.
+    pub fn retention(&self) -> Option<i64> {
+        i64::try_from(self.retention_ms).ok().filter(|retention_ms| *retention_ms > 0)
+    }
+}
+
 impl Default for Namespace {
     fn default() -> Namespace {
         Namespace { retention_ms: 0, fsync: true, write: Consistency::Majority, read: Consistency::Majority }
@@ -222,14 +230,46 @@ impl View {
         self.nodes.get(&node).map_or_else(|| format!("node {node}"), |peer| peer.address.clone())
     }
 
-    /// Returns the settings of `default`, the only namespace that holds series.
+    /// Returns the settings of `default`.
     pub fn namespace(&self) -> Namespace {
-        self.namespaces.get("default").copied().unwrap_or_default()
+        self.namespaces.get(DEFAULT).copied().unwrap_or_default()
     }
 
-    /// Returns the retention period, or `None` if unlimited. It is cluster-wide so that replicas do not diverge.
+    /// Returns the settings of a namespace, if it exists and can hold series.
+    pub fn namespace_named(&self, name: &str) -> Option<Namespace> {
+        self.namespaces.get(name).copied().filter(|_| self.holds_series(name))
+    }
+
+    /// Returns the namespaces that can hold series.
+    pub fn namespaces_in_use(&self) -> impl Iterator<Item = (&str, &Namespace)> {
+        let all = self.namespaces.iter().map(|(name, namespace)| (name.as_str(), namespace));
+        all.filter(|(name, _)| self.holds_series(name))
+    }
+
+    fn holds_series(&self, name: &str) -> bool {
+        name == DEFAULT || self.details.namespaces.contains_key(name)
+    }
+
+    /// Returns the longest retention of all namespaces, or `None` if one is unlimited. Replicas keep and compare all
+    /// samples within it.
     pub fn retention_ms(&self) -> Option<i64> {
-        i64::try_from(self.namespace().retention_ms).ok().filter(|retention_ms| *retention_ms > 0)
+        self.namespaces.iter().try_fold(self.namespace().retention()?, |longest, (name, namespace)| {
+            match namespace.retention() {
+                Some(retention_ms) if retention_ms <= longest => Some(longest),
+                longer if self.holds_series(name) => longer,
+                _ => Some(longest),
+            }
+        })
+    }
+
+    /// Returns the settings for the storage that all namespaces share: the longest retention and the safest durability.
+    pub fn shared_settings(&self) -> Namespace {
+        let retention_ms = self.retention_ms().map_or(0, i64::unsigned_abs);
+        Namespace {
+            retention_ms,
+            fsync: self.namespaces_in_use().any(|(_, one)| one.fsync),
+            ..self.namespace()
+        }
     }
 
     /// Returns the placement epoch.

@@ -37,6 +37,7 @@ mod source;
 mod start;
 mod status;
 mod tasks;
+mod usage;
 mod write;
 
 pub use hints::HintStatus;
@@ -55,7 +56,7 @@ use cluster_core::probe::Evidence;
 use cluster_core::quorum::Consistency;
 use cluster_core::state::{Command, CommandRequest, Outcome};
 use cluster_core::stop::{Reason, Stop};
-use cluster_core::view::{Health, View};
+use cluster_core::view::{Health, Namespace, View};
 use cluster_replication::bootstrap::Notice;
 use control::Input;
 use model::{Batch, Sink};
@@ -133,9 +134,15 @@ impl Node {
         self.shared.performer.address()
     }
 
-    /// Returns a sink that writes to the cluster. `None` selects the namespace's write consistency.
+    /// Returns a sink that writes to the cluster with the settings of `default`. `None` selects its write consistency.
     pub fn sink(&self, consistency: Option<Consistency>) -> Arc<dyn Sink> {
-        Arc::new(sink::ClusterSink { shared: self.shared.clone(), consistency })
+        self.sink_of(&self.view().namespace(), consistency)
+    }
+
+    /// Like [`Node::sink`], with the settings of any namespace.
+    pub fn sink_of(&self, namespace: &Namespace, consistency: Option<Consistency>) -> Arc<dyn Sink> {
+        let (consistency, retention_ms) = (consistency.or(Some(namespace.write)), namespace.retention());
+        Arc::new(sink::ClusterSink { shared: self.shared.clone(), consistency, retention_ms })
     }
 
     /// Runs the first half of [`Sink::append`]; [`Write::append`] is the second. The split lets the simulator
@@ -146,7 +153,7 @@ impl Node {
         batch: &Arc<Batch>,
         only: Option<&[u32]>,
     ) -> Write {
-        Write::begin(&self.shared, consistency, batch, only)
+        Write::begin(&self.shared, consistency, self.view().retention_ms(), batch, only)
     }
 
     /// Proposes a change to the replicated state. This node need not be the leader.

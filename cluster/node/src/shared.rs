@@ -58,6 +58,7 @@ pub(super) struct Shared {
     /// The peers that this node's writes do not reach.
     pub unreachable: Mutex<BTreeSet<NodeId>>,
     pub pending_syncs: Mutex<PendingSyncs>,
+    pub usage: OnceLock<super::usage::Responder>,
     /// Sequence numbers of the last batch that was queued for the Raft log, and of the last one that was written.
     pub log_progress: watch::Sender<(u64, u64)>,
     data: OnceLock<Data>,
@@ -151,6 +152,7 @@ impl Shared {
             is_leaving: AtomicBool::new(false),
             unreachable: Mutex::default(),
             pending_syncs: Mutex::default(),
+            usage: OnceLock::new(),
             log_progress: watch::channel((0, 0)).0,
             data: OnceLock::new(),
             control_refused: AtomicU64::new(0),

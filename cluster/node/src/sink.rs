@@ -14,6 +14,8 @@ use std::sync::Arc;
 pub(super) struct ClusterSink {
     pub shared: Arc<Shared>,
     pub consistency: Option<Consistency>,
+    /// Age beyond which samples are rejected.
+    pub retention_ms: Option<i64>,
 }
 
 impl Sink for ClusterSink {
@@ -22,7 +24,7 @@ impl Sink for ClusterSink {
     }
 
     fn append(&self, batch: &Arc<Batch>, only: Option<&[u32]>) -> Result<Appended, Error> {
-        Write::begin(&self.shared, self.consistency, batch, only).append(None)
+        Write::begin(&self.shared, self.consistency, self.retention_ms, batch, only).append(None)
     }
 
     fn describe(&self, metadata: &[Metadata]) -> Result<(), Error> {

@@ -48,6 +48,7 @@ impl Write {
     pub(super) fn begin(
         shared: &Arc<Shared>,
         consistency: Option<Consistency>,
+        retention_ms: Option<i64>,
         batch: &Arc<Batch>,
         only: Option<&[u32]>,
     ) -> Write {
@@ -55,7 +56,7 @@ impl Write {
         let now = Now::at(shared.performer.now_ms());
         let deadline_ms = now.ms.saturating_add(options.write_timeout.as_millis() as u64);
         let future_ms = i64::try_from(options.future_max.as_millis()).unwrap_or(i64::MAX);
-        let (oldest, newest) = options.clock.bounds(view.retention_ms(), future_ms);
+        let (oldest, newest) = options.clock.bounds(retention_ms, future_ms);
         let write_options = WriteOptions {
             consistency,
             bounds: Bounds { oldest, newest },

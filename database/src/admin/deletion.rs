@@ -17,6 +17,7 @@ impl Reader {
             found.series += 1;
             found.samples += (samples.timestamps.len() + samples.histograms.len()) as u64;
         }
+        self.forget_reads();
         Ok(found)
     }
 }
@@ -31,9 +32,11 @@ impl Database {
         selectors: &[Vec<Matcher>],
         range: TimeRange,
     ) -> Result<Vec<String>, Error> {
-        let late = self.cluster.delete(command_id, narrow(scope, selectors)?, range).await?;
+        let selectors = narrow(scope, selectors)?;
+        self.resolve(&scope.namespace).await?;
+        let late = self.cluster.delete(command_id, selectors, range).await?;
         // Do not log the selectors: the series may be being deleted because a label contains a secret.
-        tracing::info!(start = %range.min, end = %range.max, "deleted series on request");
+        tracing::info!(namespace = &*scope.namespace, start = %range.min, end = %range.max, "deleted series on request");
         Ok(late)
     }
 
@@ -47,8 +50,10 @@ impl Database {
 
 /// Restricts `selectors` to the scope, and checks that they fit into one deletion.
 fn narrow(scope: &Scope, selectors: &[Vec<Matcher>]) -> Result<Vec<Vec<Matcher>>, Error> {
-    scope.check_namespace()?;
-    let (selectors, max) = (scope.narrow(selectors)?, Deletion::MATCHERS_MAX);
+    crate::tenant::check_single(&scope.namespace)?;
+    let confine = |selector: &Vec<Matcher>| model::namespace::confine(&scope.namespace, selector);
+    let (selectors, max): (Vec<_>, _) =
+        (scope.narrow(selectors)?.iter().map(confine).collect(), Deletion::MATCHERS_MAX);
     if selectors.iter().map(Vec::len).sum::<usize>() > max {
         return Err(Error::Invalid(format!(
             "a deletion may have at most {max} matchers; split it into several requests"

@@ -1,13 +1,14 @@
 //! Compares a replica's samples with the stored series, and stores those that fill [`Gaps`].
 
-use crate::{Database, Error, Scope};
+use crate::tenant::Resolved;
+use crate::{Database, Error, Scope, text_settings};
 use cluster::node::ReadOptions;
 use cluster::pairs::{Election, Gaps};
 use ingest::Stored;
 use ingest::pairs::{copy_series, labels_of, level, range_of};
 use model::labels::METRIC_NAME;
 use model::value::is_stale;
-use model::{Account, Batch, Labels, MatchOp, Matcher, Samples, Selection, SeriesKey, Source, TimeRange};
+use model::{Account, Batch, Labels, MatchOp, Matcher, Samples, Selection, Source, TimeRange};
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
@@ -20,6 +21,7 @@ impl Database {
     /// Stores the samples of `replica` that fill gaps, and waits until they are durable.
     pub(super) async fn fill_gaps(
         &self,
+        namespace: &Resolved,
         scope: &Scope,
         rows: Batch,
         election: &Election,
@@ -27,22 +29,27 @@ impl Database {
     ) -> Result<Stored, Error> {
         let settings = self.settings();
         self.cluster.before_read(settings.write_timeout).await?;
-        let source =
-            self.cluster.source(ReadOptions { timeout: Some(settings.write_timeout), ..Default::default() });
-        let sink = self.cluster.sink(scope.consistency);
+        let source = self.source_of(
+            namespace,
+            ReadOptions { timeout: Some(settings.write_timeout), ..Default::default() },
+        );
+        let sink = self.cluster.sink_of(&namespace.settings, scope.consistency);
         let limits = ingest::Limits { account: scope.account.nested(), ..settings.ingest };
-        let mut names = self.pair_labels().map(|labels| labels.group).unwrap_or_default();
+        let mut names =
+            text_settings::pair_labels(namespace.values()).map(|labels| labels.group).unwrap_or_default();
         names.extend([METRIC_NAME, "job", "instance"].map(str::to_owned));
-        let (election, replica) = (election.clone(), replica.to_owned());
+        let (election, replica, namespace) = (election.clone(), replica.to_owned(), namespace.name.clone());
         let account = self.resources.ledger.account(model::Share::Queries);
         let work = move || {
-            let comparison = Comparison { election, replica, names, key: sink.key(), account };
+            let comparison = Comparison { election, replica, names, account };
             let _memory = limits.account.charge(2 * rows.memory() as u64);
-            let mut batch = Arc::new(match comparison.missing(&*source, &rows, &limits) {
+            let mut batch = match comparison.missing(&*source, &rows, &limits) {
                 // A retry would fail again, and samples that overlap are better than none.
                 Err(model::Error::Limit { .. }) => rows,
                 missing => missing?,
-            });
+            };
+            ingest::assign_namespace(&mut batch, &namespace, sink.key());
+            let mut batch = Arc::new(batch);
             ingest::store(&*sink, &mut batch, Default::default(), &limits).map(|stored| (stored, batch))
         };
         let (mut stored, batch) = tokio::task::spawn_blocking(work).await.map_err(|_| Error::Panicked)??;
@@ -56,7 +63,6 @@ struct Comparison {
     replica: String,
     /// The labels that narrow the read to about the series of one request.
     names: Vec<String>,
-    key: SeriesKey,
     account: Account,
 }
 
@@ -80,14 +86,16 @@ impl Comparison {
             shards: None,
             account: self.account.clone(),
         })?;
-        let _memory = self.account.reserve(48 * set.len() as u64)?;
-        let places: HashMap<_, _> = (0..set.len()).map(|index| (set.id(index), index)).collect();
+        let mut places: HashMap<Labels, Option<usize>> =
+            labels.iter().flatten().map(|one| (one.clone(), None)).collect();
+        let _memory = self.account.reserve(48 * places.len() as u64)?;
+        for index in 0..set.len() {
+            places.get_mut(&set.labels(index)).into_iter().for_each(|place| *place = Some(index));
+        }
         let (mut missing, mut samples, mut stored) = (Batch::default(), Samples::default(), Vec::new());
         for (one, labels) in rows.series.iter().zip(&labels) {
             samples.clear();
-            if let Some(index) =
-                labels.as_ref().and_then(|labels| places.get(&self.key.id(labels.as_bytes())))
-            {
+            if let Some(index) = labels.as_ref().and_then(|labels| places.get(labels)?.as_ref()) {
                 set.read(*index, widen(range_of(rows, one)), &mut samples)?;
             }
             stored.clear();

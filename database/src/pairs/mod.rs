@@ -11,15 +11,18 @@ mod suggestion;
 
 pub(crate) use suggestion::PairDetector;
 
-use crate::namespaces::DEFAULT;
-use crate::text_settings::{self, REPLICA_LABEL};
+use crate::tenant::Resolved;
+use crate::text_settings::REPLICA_LABEL;
 use crate::{Database, Error, Scope};
-use cluster::details::DetailsPatch;
+use cluster::details::{Details, DetailsPatch};
 use cluster::pairs::{Election, Elections, GROUPS_MAX, Piece, Standby};
 use cluster::state::Command;
 use ingest::pairs::{Packed, PairLabels, Part};
 use ingest::{Counted, Refusal, Stored};
+use model::namespace::{qualify, unqualify};
 use model::{Batch, Ledger, Reservation, SeriesKey, Share, TimeRange};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -40,6 +43,10 @@ pub(crate) fn held_samples(ledger: &Ledger) -> HeldSamples {
     Standby::new(ledger.limit(Share::Writes) / 8)
 }
 
+/// Caches [`Database::elections`] for the details that they were taken from.
+#[derive(Default)]
+pub(crate) struct AllElections(Mutex<(Arc<Details>, Arc<Elections>)>);
+
 /// The senders of one request, each with the election of its group.
 #[derive(Default)]
 pub(crate) struct Senders {
@@ -53,6 +60,23 @@ impl Database {
         self.engine.clock().running_ms()
     }
 
+    /// Returns the elections of all namespaces that elect replicas. Like held samples, they are by qualified group.
+    fn elections(&self) -> Arc<Elections> {
+        let mut cached = self.elections.0.lock();
+        let details = self.cluster.view().details.clone();
+        if !Arc::ptr_eq(&cached.0, &details) {
+            let electing =
+                details.namespaces.iter().filter(|(_, one)| one.settings.contains_key(REPLICA_LABEL.name));
+            let all = electing.flat_map(|(name, one)| {
+                one.elections
+                    .iter()
+                    .map(|(group, election)| (qualify(name, group).into_owned(), election.clone()))
+            });
+            *cached = (details.clone(), Arc::new(all.collect()));
+        }
+        cached.1.clone()
+    }
+
     /// Tries to renew an expired lease, so that a node that was paused learns of failovers before it stores samples.
     pub(crate) async fn await_lease(&self) {
         if self.held.lock().expects_lease(self.running_ms()) {
@@ -63,6 +87,7 @@ impl Database {
     /// Leaves only the series in `batch` that are stored without a check.
     pub(crate) fn split_senders(
         &self,
+        namespace: &Resolved,
         labels: &PairLabels,
         batch: &mut Batch,
         key: SeriesKey,
@@ -71,7 +96,7 @@ impl Database {
         // The lease vouches only for a view that is at least as new.
         let has_lease = self.held.lock().has_lease(self.running_ms());
         let view = self.cluster.view();
-        let elections = &view.details.of(DEFAULT).elections;
+        let elections = &view.details.of(&namespace.name).elections;
         let stays_from =
             |group: &str, replica: &str| elections.get(group)?.unchecked_from(replica, has_lease);
         let mut senders = Senders::default();
@@ -92,9 +117,9 @@ impl Database {
     }
 
     /// Holds the first election of new groups, and waits until this node knows the result.
-    pub(crate) async fn elect_first(&self, candidates: Elections) -> Result<(), Error> {
+    pub(crate) async fn elect_first(&self, namespace: &str, candidates: Elections) -> Result<(), Error> {
         let group = candidates.keys().next().cloned().unwrap_or_default();
-        let why = match timeout(ELECTION_TIMEOUT, self.elect(candidates)).await {
+        let why = match timeout(ELECTION_TIMEOUT, self.elect(namespace, candidates)).await {
             Ok(Ok(())) => return Ok(()),
             Ok(Err(error)) => error.to_string(),
             Err(_) => "no leader answers".to_owned(),
@@ -103,10 +128,10 @@ impl Database {
         Err(Error::Overloaded { message, key: REPLICA_LABEL.name, retry_after_s: 5 })
     }
 
-    async fn elect(&self, mut candidates: Elections) -> Result<(), cluster::node::Error> {
+    async fn elect(&self, namespace: &str, mut candidates: Elections) -> Result<(), cluster::node::Error> {
         while !candidates.is_empty() {
             let elect = std::iter::from_fn(|| candidates.pop_first()).take(CANDIDATES_MAX).collect();
-            let patch = DetailsPatch { namespace: DEFAULT.to_owned(), elect, ..DetailsPatch::default() };
+            let patch = DetailsPatch { namespace: namespace.to_owned(), elect, ..DetailsPatch::default() };
             self.cluster.propose(Command::PatchDetails { patch }).await?;
         }
         self.renew_lease().await
@@ -122,6 +147,7 @@ impl Database {
     /// Completes a write whose unchecked samples are durable. Returns the samples that were accepted but not stored.
     pub(crate) async fn finish_senders(
         &self,
+        namespace: &Resolved,
         scope: &Scope,
         senders: Senders,
         stored: &mut Stored,
@@ -136,6 +162,7 @@ impl Database {
                 let rows = Packed::new(moved);
                 let bytes = rows.memory() as u64;
                 let rows = (rows, self.resources.ledger.charge(Share::Writes, bytes));
+                let group = qualify(&namespace.name, &group).into_owned();
                 outcome = outcome.and(self.hold(Piece { group, replica, range, bytes, rows }));
                 continue;
             }
@@ -143,7 +170,7 @@ impl Database {
                 let now_ms = self.running_ms();
                 let from_ms = self.held.lock().fills_from_ms(now_ms, &election);
                 sleep(Duration::from_millis(from_ms.saturating_sub(now_ms))).await;
-                let filled = self.fill_gaps(scope, moved, &election, &replica).await?;
+                let filled = self.fill_gaps(namespace, scope, moved, &election, &replica).await?;
                 skipped.samples -= filled.written.samples;
                 skipped.histograms -= filled.written.histograms;
                 stored.add(filled);
@@ -154,8 +181,7 @@ impl Database {
     }
 
     fn hold(&self, piece: Piece<(Packed, Reservation)>) -> Result<(), Error> {
-        let (mut held, view) = (self.held.lock(), self.cluster.view());
-        if held.hold(self.running_ms(), piece, &view.details.of(DEFAULT).elections) {
+        if self.held.lock().hold(self.running_ms(), piece, &self.elections()) {
             return Ok(());
         }
         let key = model::memory::KEY;
@@ -168,8 +194,8 @@ impl Database {
     pub(crate) async fn follow_elections(&self) {
         loop {
             sleep(INTERVAL).await;
-            self.release_write_rules();
-            if !self.cluster.view().details.of(DEFAULT).settings.contains_key(REPLICA_LABEL.name) {
+            let view = self.cluster.view();
+            if !view.details.namespaces.values().any(|one| one.settings.contains_key(REPLICA_LABEL.name)) {
                 self.held.lock().step(self.running_ms(), &Elections::new());
                 continue;
             }
@@ -182,39 +208,44 @@ impl Database {
             let candidates = {
                 let mut held = self.held.lock();
                 held.exchanged(answer);
-                held.step(self.running_ms(), &self.cluster.view().details.of(DEFAULT).elections)
+                held.step(self.running_ms(), &self.elections())
             };
-            for (group, Election { replica, .. }) in &candidates {
+            let mut by_namespace = std::collections::BTreeMap::<&str, Elections>::new();
+            for (qualified, candidate) in &candidates {
+                let (namespace, group) = unqualify(qualified);
                 tracing::info!(
+                    namespace,
                     group,
-                    replica,
+                    replica = candidate.replica,
                     "the elected replica of a group is behind; proposing its standby"
                 );
+                by_namespace.entry(namespace).or_default().insert(group.to_owned(), candidate.clone());
             }
-            if !candidates.is_empty() {
-                // After a failure, the next step proposes them again.
-                let _ = timeout(BACKGROUND_TIMEOUT, self.elect(candidates)).await;
-            }
+            let elect_all = async {
+                for (namespace, candidates) in by_namespace {
+                    let _ = self.elect(namespace, candidates).await;
+                }
+            };
+            // After a failure, the next step proposes them again.
+            let _ = timeout(BACKGROUND_TIMEOUT, elect_all).await;
         }
     }
 
     /// Stores the held samples that fill gaps.
     pub(crate) async fn store_held_samples(&self) {
         loop {
-            let due = self
-                .held
-                .lock()
-                .take_due(self.running_ms(), &self.cluster.view().details.of(DEFAULT).elections);
+            let due = self.held.lock().take_due(self.running_ms(), &self.elections());
             let Some((piece, election)) = due else {
                 sleep(INTERVAL).await;
                 continue;
             };
+            let Some(namespace) = self.find(unqualify(&piece.group).0) else { continue };
             let (start, account) = (Instant::now(), self.resources.ledger.account(Share::Maintenance));
             let (scope, rows) = (Scope { account, ..Scope::default() }, piece.rows.0.unpack());
             let _memory = scope.account.charge(rows.memory() as u64);
             let filled = timeout(
                 self.settings().write_timeout,
-                self.fill_gaps(&scope, rows, &election, &piece.replica),
+                self.fill_gaps(&namespace, &scope, rows, &election, &piece.replica),
             );
             match filled.await.unwrap_or(Err(model::Error::Busy(model::Busy::WriteTimeout).into())) {
                 Ok(stored) => {
@@ -226,16 +257,11 @@ impl Database {
                     }
                 }
                 Err(error) => {
-                    tracing::debug!(%error, group = piece.group, "cannot store held samples yet");
+                    tracing::debug!(%error, namespace = namespace.name, group = unqualify(&piece.group).1, "cannot store held samples yet");
                     self.held.lock().restore(self.running_ms(), piece);
                     sleep(INTERVAL).await;
                 }
             }
         }
-    }
-
-    /// Returns the labels that identify senders, if replicas are elected.
-    fn pair_labels(&self) -> Option<PairLabels> {
-        text_settings::pair_labels(&self.cluster.view().details.of(DEFAULT).settings)
     }
 }

@@ -1,7 +1,7 @@
 //! Notices a pair of senders that no setting handles, by looking at one written series every few seconds.
 
 use crate::Database;
-use crate::namespaces::DEFAULT;
+use crate::confined::Confined;
 use crate::text_settings::{DEDUP_INTERVAL, REPLICA_LABEL};
 use cluster::node::ReadOptions;
 use common::time::print_duration_ms;
@@ -27,20 +27,21 @@ const GROUP_LABELS: [&str; 2] = ["cluster", "prometheus"];
 pub(crate) struct PairDetector {
     /// Whether `offered` is set.
     has_series: AtomicBool,
-    offered: Mutex<Option<Labels>>,
+    /// A series and its namespace.
+    offered: Mutex<Option<(String, Labels)>>,
     suggestion: Mutex<Option<String>>,
 }
 
 impl PairDetector {
     /// Takes one series of a write if the next look needs it. Otherwise this only loads a flag.
-    pub fn offer(&self, batch: &Batch) {
+    pub fn offer(&self, namespace: &str, batch: &Batch) {
         if self.has_series.load(Relaxed) || batch.series.is_empty() {
             return;
         }
         let bytes = batch.labels(&batch.series[crate::random() as usize % batch.series.len()]);
         self.has_series.store(true, Relaxed);
-        *self.offered.lock() =
-            (bytes.len() < 1 << 16 && labels::is_canonical(bytes)).then(|| Labels::from_canonical(bytes));
+        *self.offered.lock() = (bytes.len() < 1 << 16 && labels::is_canonical(bytes))
+            .then(|| (namespace.to_owned(), Labels::from_canonical(bytes)));
     }
 }
 
@@ -60,24 +61,26 @@ impl Database {
             let mut found = None;
             if evidence.is_some() || offered.is_some() {
                 let (db, candidates) = (self.clone(), [evidence, offered]);
-                let look =
-                    move || candidates.into_iter().flatten().find_map(|one| Some((db.advise(&one)?, one)));
+                let look = move || {
+                    candidates.into_iter().flatten().find_map(|one| Some((db.advise(&one.0, &one.1)?, one)))
+                };
                 found = tokio::task::spawn_blocking(look).await.ok().flatten();
             }
             (*self.detector.suggestion.lock(), evidence) = found.unzip();
         }
     }
 
-    fn advise(&self, series: &Labels) -> Option<String> {
-        let view = self.cluster.view();
-        let is_set = |name| view.details.of(DEFAULT).settings.contains_key(name);
+    fn advise(&self, name: &str, series: &Labels) -> Option<String> {
+        let namespace = self.find(name)?;
+        let is_set = |setting| namespace.values().contains_key(setting);
         let range = TimeRange::new(self.engine.clock().now().0 - RECENT_MS, i64::MAX);
         let account = self.resources.ledger.account(Share::Queries);
         if let Some((replica, _)) =
             series.iter().find(|(name, _)| REPLICA_LABELS.contains(name) || *name == "replica")
             && !is_set(REPLICA_LABEL.name)
         {
-            let source = self.cluster.source(ReadOptions { timeout: Some(INTERVAL), ..Default::default() });
+            let source =
+                self.source_of(&namespace, ReadOptions { timeout: Some(INTERVAL), ..Default::default() });
             let times = sample_times(&*source, series, replica, range, &account)?;
             // The series of one sender, such as those of a database's replicas, share the times of their scrapes.
             let has_own_times =
@@ -88,7 +91,7 @@ impl Database {
                 let group: Vec<&str> =
                     GROUP_LABELS.into_iter().filter(|name| series.get(name).is_some()).collect();
                 return Some(format!(
-                    "two senders write the same series with different values of the label {replica}, so sums count them twice; store one with `sarsen ns apply {DEFAULT} ha_replica_label={replica} ha_group_labels={}`",
+                    "two senders write the same series with different values of the label {replica}, so sums count them twice; store one with `sarsen ns apply {name} ha_replica_label={replica} ha_group_labels={}`",
                     group.join(",")
                 ));
             }
@@ -96,10 +99,10 @@ impl Database {
         if is_set(DEDUP_INTERVAL.name) {
             return None;
         }
-        let interval_ms =
-            shared_interval_ms(sample_times(&*self.engine, series, "", range, &account)?.first()?)?;
+        let local = Confined::new(name.to_owned(), Default::default(), self.engine.clone());
+        let interval_ms = shared_interval_ms(sample_times(&local, series, "", range, &account)?.first()?)?;
         Some(format!(
-            "two senders write series with equal labels, which can cause false counter resets; read one sample per scrape with `sarsen ns apply {DEFAULT} dedup_interval={}`",
+            "two senders write series with equal labels, which can cause false counter resets; read one sample per scrape with `sarsen ns apply {name} dedup_interval={}`",
             print_duration_ms(interval_ms)
         ))
     }

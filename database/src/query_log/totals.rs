@@ -17,8 +17,8 @@ const QUERIES_MAX: usize = 200;
 /// Maximum number of queries that are listed.
 const LISTED_MAX: usize = 50;
 
-/// The entries of one period, by path and query.
-type Period = HashMap<(String, String), Entry>;
+/// The entries of one period, by namespace, path and query.
+type Period = HashMap<(String, String, String), Entry>;
 
 #[derive(Default)]
 struct Entry {
@@ -43,9 +43,13 @@ impl Totals {
     }
 
     /// Adds a query that ended at `now`.
-    pub fn add(&mut self, now: Instant, QueryRecord { path, query, client, seconds, .. }: QueryRecord) {
+    pub fn add(
+        &mut self,
+        now: Instant,
+        QueryRecord { namespace, path, query, client, seconds, .. }: QueryRecord,
+    ) {
         self.advance(now);
-        let (key, mut rank) = ((path, query), 0.0);
+        let (key, mut rank) = ((namespace, path, query), 0.0);
         if self.current.len() == QUERIES_MAX && !self.current.contains_key(&key) {
             rank = self.current.values().map(|entry| entry.rank).fold(f64::INFINITY, f64::min);
             self.current.extract_if(|_, entry| entry.rank == rank).next();
@@ -59,11 +63,18 @@ impl Totals {
     }
 
     /// Returns the queries with the most total time, highest first.
-    pub fn list(&mut self, now: Instant) -> Vec<QueryTotal> {
+    pub fn list(&mut self, now: Instant, only: Option<&[String]>) -> Vec<QueryTotal> {
         self.advance(now);
         let mut totals: HashMap<_, QueryTotal> = HashMap::new();
-        for (key @ (path, query), entry) in self.previous.iter().chain(&self.current) {
-            let empty = || QueryTotal { path: path.clone(), query: query.clone(), ..Default::default() };
+        let entries =
+            self.previous.iter().chain(&self.current).filter(|(key, _)| super::is_within(&key.0, only));
+        for (key @ (namespace, path, query), entry) in entries {
+            let empty = || QueryTotal {
+                namespace: namespace.clone(),
+                path: path.clone(),
+                query: query.clone(),
+                ..Default::default()
+            };
             let total = totals.entry(key).or_insert_with(empty);
             total.count += entry.count;
             total.seconds += entry.seconds;
@@ -102,7 +113,7 @@ mod tests {
                 totals.add(now, record("frequent", 0.25));
             }
         }
-        let listed = totals.list(now);
+        let listed = totals.list(now, None);
         assert_eq!((totals.current.len(), listed.len()), (QUERIES_MAX, LISTED_MAX));
         assert_eq!((&*listed[0].query, listed[0].seconds), ("frequent", listed[0].count as f64 * 0.25));
         assert!(listed[0].count > 8 * QUERIES_MAX as u64, "{:?}", listed[0]);
@@ -116,7 +127,7 @@ mod tests {
         totals.add(start, record("up", 2.0));
         totals.add(start + PERIOD, record("up", 1.0));
         let mut list = |periods: u32| -> Vec<_> {
-            let listed = totals.list(start + PERIOD * periods);
+            let listed = totals.list(start + PERIOD * periods, None);
             listed.iter().map(|total| (total.count, total.seconds, total.seconds_max)).collect()
         };
         assert_eq!(list(1), [(2, 3.0, 2.0)]);

@@ -104,7 +104,7 @@ impl Deltas {
                     .add(Reason::Malformed, 1, || format!("a delta is not finite for series {}", Text(raw)));
                 continue;
             }
-            let id = key.id(bytes);
+            let id = key.hash(bytes);
             let stream = streams.entry(id).or_insert_with(|| {
                 let series = Labels::from_canonical(bytes);
                 let helper = |name| {
@@ -178,21 +178,16 @@ impl Deltas {
     }
 
     /// Replaces the points with totals. `sets` are the results of the selections, made after the points were stored.
-    pub fn sum(
-        &mut self,
-        sets: &[Box<dyn SeriesSet>],
-        key: SeriesKey,
-        account: &Account,
-    ) -> Result<(), Error> {
+    pub fn sum(&mut self, sets: &[Box<dyn SeriesSet>], account: &Account) -> Result<(), Error> {
         let found: HashMap<_, _> = sets
             .iter()
-            .flat_map(|set| (0..set.len()).map(move |index| (set.id(index), (set, index))))
+            .flat_map(|set| (0..set.len()).map(move |index| (set.labels(index), (set, index))))
             .collect();
         let mut samples = Samples::default();
         for stream in self.streams.values_mut() {
-            let mut read = |labels| {
+            let mut read = |labels: &[u8]| {
                 samples.clear();
-                if let Some((set, index)) = found.get(&key.id(labels)) {
+                if let Some((set, index)) = found.get(&Labels::from_canonical(labels)) {
                     set.read(*index, stream.range(), &mut samples)?;
                 }
                 let floats =

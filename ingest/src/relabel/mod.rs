@@ -117,7 +117,7 @@ impl Relabeler {
         }
         batch.series.truncate(kept);
         for mut exemplar in std::mem::take(&mut batch.exemplars) {
-            let (raw, id) = (exemplar.series.as_bytes(), key.id(exemplar.series.as_bytes()));
+            let (raw, id) = (exemplar.series.as_bytes(), key.hash(exemplar.series.as_bytes()));
             match cache
                 .outcomes
                 .get(&id)
@@ -175,7 +175,7 @@ fn relabel(program: &mut Program, raw: &[u8], key: SeriesKey) -> Outcome {
         (true, false) => {
             let mut bytes = Vec::with_capacity(raw.len());
             map.iter().for_each(|(name, value)| labels::push(&mut bytes, name.as_bytes(), value.as_bytes()));
-            Outcome::Rewritten(key.id(&bytes), bytes.into())
+            Outcome::Rewritten(key.hash(&bytes), bytes.into())
         }
     }
 }

@@ -235,7 +235,7 @@ impl Visitor<'_> {
         if rows == (self.batch.timestamps.len(), self.batch.histograms.len()) {
             return Ok(());
         }
-        let (id, len) = (self.key.id(bytes), bytes.len());
+        let (id, len) = (self.key.hash(bytes), bytes.len());
         self.end_series(id, (labels_at, len), rows)
     }
 

@@ -329,7 +329,7 @@ impl Visitor<'_> {
             return Ok(());
         }
         self.batch.series.push(BatchSeries {
-            id: self.key.id(labels),
+            id: self.key.hash(labels),
             checked: false,
             labels_at: at as u32,
             labels_len: len as u32,

@@ -3,6 +3,7 @@
 use super::Rejected;
 use super::error::{ApiError, Kind};
 use super::json::answer;
+use super::namespace::Addressed;
 use super::params::Typed;
 use crate::app::App;
 use crate::security::accounts::Role;
@@ -22,6 +23,9 @@ use std::sync::Arc;
 pub enum Access {
     /// Open to all clients, even without TLS, because load balancer and Kubernetes probes have no credentials.
     Probe,
+    /// The route shows and changes nothing outside the request's namespaces, so that bound credentials may call it.
+    Namespaced(Role),
+    /// The route covers the node or the cluster.
     Only(Role),
     /// `GET` requires the `read` role; other methods require `admin`.
     Setting,
@@ -31,7 +35,7 @@ impl Access {
     fn role(self, method: &Method) -> Option<Role> {
         match self {
             Access::Probe => None,
-            Access::Only(role) => Some(role),
+            Access::Namespaced(role) | Access::Only(role) => Some(role),
             Access::Setting if method == Method::GET => Some(Role::Read),
             Access::Setting => Some(Role::Admin),
         }
@@ -39,23 +43,31 @@ impl Access {
 
     /// Passes an authorized request to its handler. Rejects other requests without reading the body.
     pub(super) async fn guard(self, app: &App, request: Request<Body>, next: Next) -> Response {
-        let (parts, body) = request.into_parts();
-        if let Some(role) = self.role(&parts.method)
-            && let Err(error) = admit(app, &parts, role).await
-        {
+        let (mut parts, body) = request.into_parts();
+        if let Err(error) = self.admit(app, &mut parts).await {
             return challenge(error);
         }
         next.run(Request::from_parts(parts, body)).await
     }
-}
 
-/// Fails unless the request may act in `role`.
-pub(super) async fn admit(app: &App, request: &Parts, role: Role) -> Result<(), ApiError> {
-    let caller = request.extensions.get().expect("BUG: a request without its caller");
-    let header = request.headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes);
-    let in_url = (header.is_none() && role == Role::Write).then(|| url_credentials(request)).flatten();
-    let authorization = header.or(in_url.as_deref().map(str::as_bytes));
-    app.security.web().admit(caller, authorization, role).await.map_err(|denial| refusal(denial, role))
+    /// Fails unless the request is allowed. Otherwise adds its [`Addressed`] namespaces to it.
+    pub(super) async fn admit(self, app: &App, request: &mut Parts) -> Result<(), ApiError> {
+        let Some(role) = self.role(&request.method) else { return Ok(()) };
+        let caller = request.extensions.get().expect("BUG: a request without its caller");
+        let header = request.headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes);
+        let in_url = (header.is_none() && role == Role::Write).then(|| url_credentials(request)).flatten();
+        let authorization = header.or(in_url.as_deref().map(str::as_bytes));
+        let bound = app
+            .security
+            .web()
+            .admit(caller, authorization, role)
+            .await
+            .map_err(|denial| refusal(denial, role))?;
+        let addressed =
+            Addressed::admit(app, request, bound, role, matches!(self, Access::Namespaced(_))).await?;
+        request.extensions.insert(addressed);
+        Ok(())
+    }
 }
 
 /// Converts the parameters `u` and `p`, which clients of InfluxDB 1 send, to an `Authorization` header.
@@ -80,6 +92,7 @@ pub(super) async fn user(
     State(app): State<Arc<App>>,
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
+    addressed: Addressed,
     Typed(params): Typed<UserParams>,
 ) -> Response {
     let authorization = headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes);
@@ -89,7 +102,11 @@ pub(super) async fn user(
         }
         Ok((name, roles)) => {
             let roles = Role::ALL.into_iter().filter(|role| roles.allow(*role));
-            answer(&api::User { name, roles: roles.map(|role| role.word().to_owned()).collect() })
+            let (roles, namespaces) = (
+                roles.map(|role| role.word().to_owned()).collect(),
+                addressed.bound.as_deref().map(<[_]>::to_vec),
+            );
+            answer(&api::User { name, roles, namespaces })
         }
         Err(denial) => challenge(refusal(denial, Role::Read)),
     }

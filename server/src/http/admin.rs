@@ -108,9 +108,32 @@ pub async fn apply_namespaces(app: Shared, id: CommandId, mut params: Params) ->
     Ok(answer(&db.apply_namespaces(id.bytes(), &wanted, dry_run).await?))
 }
 
+/// `GET /api/v1/admin/tenancy`
+pub async fn tenancy(app: Shared, _: NoParams) -> Reply {
+    Ok(answer(&api::Tenancy { mode: app.database()?.tenancy().word().to_owned() }))
+}
+
+/// `POST /api/v1/admin/tenancy`
+pub async fn set_tenancy(app: Shared, id: CommandId, Typed(tenancy): Typed<api::Tenancy>) -> Reply {
+    app.database()?.set_tenancy(id.bytes(), &tenancy.mode).await?;
+    Ok(answer(&tenancy))
+}
+
+#[derive(serde::Deserialize)]
+pub struct DeleteRequest {
+    /// Confirms that the namespace's series are deleted with it.
+    #[serde(default)]
+    delete_series: bool,
+}
+
 /// `DELETE /api/v1/admin/namespaces/{name}`
-pub async fn delete_namespace(app: Shared, Path(name): Path<String>, id: CommandId, _: NoParams) -> Reply {
-    match app.database()?.delete_namespace(id.bytes(), &name).await {
+pub async fn delete_namespace(
+    app: Shared,
+    Path(name): Path<String>,
+    id: CommandId,
+    Typed(request): Typed<DeleteRequest>,
+) -> Reply {
+    match app.database()?.delete_namespace(id.bytes(), &name, request.delete_series).await {
         Ok(()) => Ok(answer(&api::NamespaceDeleted { deleted: true })),
         Err(error @ Error::Invalid(_)) if name != namespaces::DEFAULT => {
             Err(ApiError { status: Some(StatusCode::NOT_FOUND), ..error.into() })

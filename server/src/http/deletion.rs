@@ -27,9 +27,9 @@ pub async fn delete_series(
     {
         return Err(ApiError::parameter(name, "it is empty; give it a value or omit it"));
     }
-    if let Some(header) = scope::tenant_header(&read.request.headers) {
+    if let Some(header) = scope::ignored_tenant_header(&read.request) {
         let text = format!(
-            "the header `{header}` would not limit the deletion, because all tenants share the same series; omit it"
+            "the header `{header}` would not limit the deletion, because it is ignored; omit it, and name a namespace with the path prefix /ns/NAME"
         );
         return Err(ApiError::bad_data(text));
     }

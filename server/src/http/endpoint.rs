@@ -4,6 +4,7 @@
 //! ledger and one entry in the query log, and a disconnect, a deadline or a lack of memory stops all of it.
 
 use super::error::{ApiError, Kind};
+use super::namespace::Addressed;
 use super::params::Params;
 use super::pieces::{self, Answer, Content};
 use super::socket::Client;
@@ -81,16 +82,19 @@ impl FromRequest<Arc<App>> for Read {
     type Rejection = ApiError;
 
     async fn from_request(request: Request, app: &Arc<App>) -> Result<Read, ApiError> {
-        // A node that is starting answers before it reads the body.
-        app.database()?;
         let (parts, body) = request.into_parts();
-        let account = app.resources.ledger.account(Share::Queries);
+        let account = Read::account(app, &parts)?;
         let params = Params::receive(app, &parts, body, &account).await?;
         Read::new(app.clone(), parts, params, account)
     }
 }
 
 impl Read {
+    /// Opens the account of a request. A node that is starting fails here, before it reads the body.
+    pub fn account(app: &App, request: &Parts) -> Result<Account, ApiError> {
+        Ok(app.database()?.account(&Addressed::of(request).namespace()?, Share::Queries))
+    }
+
     pub fn new(app: Arc<App>, request: Parts, params: Params, account: Account) -> Result<Read, ApiError> {
         let (db, limits) = (app.database()?.clone(), &app.config.limits);
         account.keep(params.memory() as u64)?;
@@ -99,7 +103,7 @@ impl Read {
             consistency: params.consistency(&request.headers)?,
             partial: params.partial()?,
             account,
-            ..scope::of_read(&params, &request.headers, limits.labels_per_series_max)?
+            ..scope::of_read(&params, &request, limits.labels_per_series_max)?
         };
         Ok(Read { request, params, app, db, scope, now: crate::time::now() })
     }
@@ -132,7 +136,7 @@ impl Read {
         handler: impl FnOnce(&Context, &Params) -> Result<Answer, ApiError> + Send + 'static,
     ) -> Result<Response, ApiError> {
         let guard = self.request.extensions.get::<Client>().map(Client::abort_on_disconnect);
-        let record = queries::record(&self.request, &self.params, self.now);
+        let record = queries::record(&self.request, &self.scope, &self.params, self.now);
         let (db, account) = (self.db.clone(), self.scope.account.clone());
         let (sender, receiver) = mpsc::channel(1);
         // In a task of its own, the request can free its memory while the connection waits for a slow client.
@@ -165,7 +169,7 @@ impl Read {
     ) -> Result<(Scope, T), ApiError> {
         let record = api::QueryRecord {
             query: String::new(),
-            ..queries::record(&self.request, &self.params, self.now)
+            ..queries::record(&self.request, &self.scope, &self.params, self.now)
         };
         let (db, account) = (self.db.clone(), self.scope.account.clone());
         db.track(account, record, self.run(work)).await

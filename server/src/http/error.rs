@@ -157,6 +157,7 @@ impl From<database::Error> for ApiError {
             Overloaded { key, retry_after_s, .. } => {
                 ApiError::busy(message, retry_after_s).by(Rejected::by(key))
             }
+            NamespaceLimit { key, .. } => ApiError::new(Kind::Execution, message).by(Rejected::by(key)),
             Timeout { key, .. } => ApiError::new(Kind::Timeout, message).by(Rejected::by(key)),
             NotFound(_) => ApiError::new(Kind::NotFound, message),
             Conflict(_) => ApiError::new(Kind::Conflict, message),

@@ -1,10 +1,11 @@
-//! Middleware that runs before routing: path normalization, CORS, `OPTIONS` and `HEAD`.
+//! Middleware that runs before routing: path normalization, `/ns/NAME`, CORS, `OPTIONS` and `HEAD`.
 //!
 //! Any page that a user visits can make the browser send requests to the user's machine and to hosts reachable from it,
 //! with stored passwords attached. Only the page's origin distinguishes such a request from a legitimate one. Pages
 //! from an origin that is not in `http_cors_origins` can therefore neither read (no CORS headers) nor write (403).
 
 use super::error::{ApiError, Kind};
+use super::namespace::split_path;
 use super::target::{LINE_BYTES_MAX, LongQuery, clean};
 use crate::app::App;
 use crate::config::Origins;
@@ -55,10 +56,18 @@ pub async fn run(State(app): State<Arc<App>>, mut request: Request<Body>, next: 
         return ApiError { status: Some(StatusCode::URI_TOO_LONG), ..ApiError::bad_data(text) }
             .into_response();
     }
-    if let Cow::Owned(path) = clean(request.uri().path(), app.config.http_path_prefix.text()) {
+    let mut path = clean(request.uri().path(), app.config.http_path_prefix.text());
+    let mut namespace = None;
+    if let Some((name, route)) = split_path(&path) {
+        (namespace, path) = (Some(name), Cow::Owned(route.to_owned()));
+    }
+    if let Cow::Owned(path) = path {
         let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
-        // Cannot fail: the URI was valid, and `clean` only removes slashes and the prefix.
+        // Cannot fail: the URI was valid, and only slashes and prefixes were removed.
         *request.uri_mut() = format!("{path}{query}").parse().expect("BUG: invalid path");
+    }
+    if let Some(name) = namespace {
+        request.extensions_mut().insert(name);
     }
     let cors = Cors::of(request.headers(), &app.config.http_cors_origins);
     let path = request.uri().path();

@@ -90,8 +90,8 @@ async fn export(State(app): State<Arc<App>>, request: Request<Body>) -> Response
 }
 
 async fn receive(app: &App, request: Request<Body>) -> Result<Vec<u8>, Failure> {
-    let (parts, body) = request.into_parts();
-    access::admit(app, &parts, Role::Write).await?;
+    let (mut parts, body) = request.into_parts();
+    access::Access::Namespaced(Role::Write).admit(app, &mut parts).await?;
     if !matches!(
         text(&parts.headers, header::CONTENT_TYPE),
         Some("application/grpc" | "application/grpc+proto")

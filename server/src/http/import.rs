@@ -200,13 +200,13 @@ impl<'a> Upload<'a> {
             };
             let RequestWriter { db, scope } = &self.writer;
             let outcome = db.write(scope, &mut Arc::default(), self.assigned_time, is_large, decode).await;
-            match outcome {
-                Err(Error::Data(model::Error::Busy(cause)))
-                    if Instant::now() + Duration::from_secs(cause.retry_after_s().into()) < until =>
-                {
-                    tokio::time::sleep(Duration::from_secs(cause.retry_after_s().into())).await;
-                }
-                outcome => return Ok(outcome?),
+            let delay_s = match &outcome {
+                Err(Error::Data(model::Error::Busy(cause))) => Some(cause.retry_after_s()),
+                outcome => outcome.as_ref().err().and_then(Error::throttled_s),
+            };
+            match delay_s.map(|seconds| Duration::from_secs(seconds.into())) {
+                Some(delay) if Instant::now() + delay < until => tokio::time::sleep(delay).await,
+                _ => return Ok(outcome?),
             }
         }
     }

@@ -95,6 +95,8 @@ fn error(failure: Failure) -> Response {
     failure.respond_with(|reply| {
         let code = match reply.status {
             400 => "invalid",
+            403 => "forbidden",
+            404 => "not found",
             413 => "request too large",
             415 => "unsupported media type",
             503 => "unavailable",

@@ -26,6 +26,7 @@ mod influx;
 pub mod json;
 mod linger;
 mod lookup;
+pub mod namespace;
 mod otlp;
 mod page;
 pub mod params;
@@ -44,6 +45,7 @@ pub mod status;
 mod target;
 mod text;
 mod tree;
+mod usage;
 pub(crate) mod write;
 
 use crate::app::App;
@@ -137,10 +139,20 @@ pub fn routes() -> Vec<(&'static str, Access, MethodRouter<Arc<App>>)> {
         ("/api/v1/scrape_pools", get(scraping::pools)),
         ("/api/v1/features", get(features::features)),
         ("/api/v1/status/buildinfo", get(status::buildinfo)),
+        ("/api/v1/status/tsdb", read_only(status::tsdb)),
+        ("/api/v1/status/cardinality", read(cardinality::cardinality)),
+        ("/api/v1/status/namespaces", get(usage::namespaces)),
+        ("/api/v1/status/usage", read_only(usage::metrics)),
+        ("/api/v1/status/queries", get(queries::list)),
+        ("/api/v1/status/user", get(access::user)),
+        ("/", get(status::index)),
+        ("/ui/{file}", get(page::file)),
+        ("/federate", get(federate::federate)),
+    ];
+    let monitoring = vec![
         ("/api/v1/status/runtimeinfo", get(status::runtimeinfo)),
         ("/api/v1/status/config", get(status::config)),
         ("/api/v1/status/flags", get(status::flags)),
-        ("/api/v1/status/tsdb", read_only(status::tsdb)),
         ("/api/v1/status/tsdb/blocks", read_only(status::blocks)),
         ("/api/v1/status/walreplay", get(status::wal_replay)),
         ("/api/v1/status/node", get(status::node)),
@@ -148,26 +160,23 @@ pub fn routes() -> Vec<(&'static str, Access, MethodRouter<Arc<App>>)> {
         ("/api/v1/status/events", get(status::events)),
         ("/api/v1/status/placement", get(status::placement)),
         ("/api/v1/status/digests", read_only(status::digests)),
-        ("/api/v1/status/cardinality", read(cardinality::cardinality)),
-        ("/api/v1/status/queries", get(queries::list)),
-        ("/api/v1/status/user", get(access::user)),
         ("/api/v1/admin/jobs", get(admin::jobs)),
         ("/api/v1/admin/jobs/{id}", get(admin::job)),
-        ("/", get(status::index)),
-        ("/ui/{file}", get(page::file)),
         ("/metrics", get(status::metrics)),
-        ("/federate", get(federate::federate)),
+    ];
+    let removing = vec![
+        ("/api/v1/admin/queries/{id}/stop", post(queries::stop)),
+        ("/api/v1/admin/tsdb/delete_series", post(deletion::delete_series).put(deletion::delete_series)),
     ];
     let settings = vec![
         ("/api/v1/admin/namespaces", get(admin::namespaces).post(admin::apply_namespaces)),
+        ("/api/v1/admin/tenancy", get(admin::tenancy).post(admin::set_tenancy)),
         ("/api/v1/admin/cluster/autopilot", get(admin::autopilot).post(admin::pause_autopilot)),
         ("/api/v1/admin/cluster/lease", get(admin::autopilot).post(admin::hold_lease)),
     ];
     let administration = vec![
         ("/api/v1/admin/namespaces/{name}", delete(admin::delete_namespace)),
         ("/api/v1/admin/purge", post(admin::purge)),
-        ("/api/v1/admin/queries/{id}/stop", post(queries::stop)),
-        ("/api/v1/admin/tsdb/delete_series", post(deletion::delete_series).put(deletion::delete_series)),
         (
             "/api/v1/admin/tsdb/clean_tombstones",
             post(deletion::clean_tombstones).put(deletion::clean_tombstones),
@@ -182,8 +191,10 @@ pub fn routes() -> Vec<(&'static str, Access, MethodRouter<Arc<App>>)> {
     ];
     let groups = [
         (Access::Probe, probes),
-        (Access::Only(Role::Write), writing),
-        (Access::Only(Role::Read), reading),
+        (Access::Namespaced(Role::Write), writing),
+        (Access::Namespaced(Role::Read), reading),
+        (Access::Namespaced(Role::Admin), removing),
+        (Access::Only(Role::Read), monitoring),
         (Access::Setting, settings),
         (Access::Only(Role::Admin), administration),
     ];

@@ -43,6 +43,7 @@ pub(super) fn code(reply: &Reply) -> Code {
         400 => Code::InvalidArgument,
         401 => Code::Unauthenticated,
         403 => Code::PermissionDenied,
+        404 => Code::NotFound,
         413 => Code::ResourceExhausted,
         415 => Code::Unimplemented,
         503 => Code::Unavailable,

@@ -16,7 +16,7 @@ use axum::http::{HeaderValue, Request, StatusCode, header};
 use axum::response::Response;
 use database::{Error, Reader, Scan};
 use ingest::remote_read::{self, Frames, Query, ResponseType, Results};
-use model::{Samples, Share};
+use model::Samples;
 use std::sync::Arc;
 
 /// Configuration key that limits the request size. A read request is the equivalent of a query's text.
@@ -40,7 +40,7 @@ pub async fn remote_read(State(app): State<Arc<App>>, request: Request<Body>) ->
 
 async fn begin(app: Arc<App>, request: Request<Body>) -> Result<Response, ApiError> {
     let (parts, body) = request.into_parts();
-    let (params, account) = (Params::of_url(&parts)?, app.resources.ledger.account(Share::Queries));
+    let (params, account) = (Params::of_url(&parts)?, Read::account(&app, &parts)?);
     let read = Read::new(app.clone(), parts, params, account.clone())?;
     let limits = &app.config.limits;
     let (bytes_max, rate_min) = (limits.query_text_bytes_max.0, limits.body_rate_min.0);

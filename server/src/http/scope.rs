@@ -3,8 +3,9 @@
 //! Proxies rely on these to keep users apart, so they are obeyed or refused.
 
 use super::error::ApiError;
+use super::namespace::{self, Addressed};
 use super::params::{self, Params};
-use axum::http::HeaderMap;
+use axum::http::request::Parts;
 use database::Scope;
 use model::{Account, Error, Matcher};
 use std::collections::HashSet;
@@ -19,26 +20,29 @@ const FILTERS: &str = "extra_filters[]";
 const REFUSED_HEADERS: [&str; 3] = ["x-prom-label-policy", "m3-restrict-by-tags-json", "m3-map-tags-json"];
 
 /// Headers that name a tenant in Mimir, Thanos and VictoriaMetrics.
-const TENANT_HEADERS: [&str; 4] = ["x-scope-orgid", "thanos-tenant", "accountid", "projectid"];
+const TENANT_HEADERS: [&str; 4] = [namespace::HEADER, "thanos-tenant", "accountid", "projectid"];
 
-pub fn tenant_header(headers: &HeaderMap) -> Option<&str> {
-    headers.keys().map(|name| name.as_str()).find(|name| TENANT_HEADERS.contains(name))
+/// Returns a header that names a tenant, and has no effect.
+pub fn ignored_tenant_header(request: &Parts) -> Option<&str> {
+    let mut names =
+        request.headers.keys().map(|name| name.as_str()).filter(|name| TENANT_HEADERS.contains(name));
+    names.find(|name| *name != namespace::HEADER || !Addressed::of(request).is_by_header)
 }
 
 /// Refuses the headers that would restrict or change labels.
 ///
-/// A tenant header is accepted, as in Mimir without multi-tenancy: senders and dashboards that were set up for Mimir
+/// An ignored tenant header is accepted, as in Mimir without multi-tenancy: senders and dashboards that were set up for Mimir
 /// always send it, and a sender drops its samples when it is refused.
-fn check_headers(headers: &HeaderMap) -> Result<(), ApiError> {
+fn check_headers(request: &Parts) -> Result<(), ApiError> {
     static WARNING: Once = Once::new();
-    if let Some(name) = headers.keys().find(|name| REFUSED_HEADERS.contains(&name.as_str())) {
+    if let Some(name) = request.headers.keys().find(|name| REFUSED_HEADERS.contains(&name.as_str())) {
         let text =
             format!("the header `{name}` is not supported; use the parameter `{LABEL}` or `{FILTERS}`");
         return Err(ApiError::bad_data(text));
     }
-    if let Some(header) = tenant_header(headers) {
+    if let Some(header) = ignored_tenant_header(request) {
         WARNING.call_once(|| {
-            tracing::warn!(header, "a request names a tenant, but all tenants share the same series; keep them apart with `extra_label`");
+            tracing::warn!(header, "a request names a tenant, but all tenants share the same series; keep them apart with the path prefix /ns/NAME, or `X-Scope-OrgID` and `sarsen ns tenancy`");
         });
     }
     Ok(())
@@ -64,11 +68,11 @@ fn extra_labels(params: &Params, labels_max: u64) -> Result<Vec<(String, String)
 /// Returns the scope of a write, which sets `labels` and `extra_label` on every series. The last value of a name wins.
 pub fn of_write(
     params: &Params,
-    headers: &HeaderMap,
+    request: &Parts,
     mut labels: Vec<(String, String)>,
     labels_max: u64,
 ) -> Result<Scope, ApiError> {
-    check_headers(headers)?;
+    check_headers(request)?;
     if labels.len() as u64 > labels_max {
         let (what, key, got) = ("labels in the path", ingest::limits::LABELS_MAX, labels.len() as u64);
         return Err(ApiError::bad_data(Error::Limit { what, key, max: labels_max, got }.to_string()));
@@ -77,18 +81,19 @@ pub fn of_write(
         labels.retain(|(other, _)| *other != name);
         labels.push((name, value));
     }
-    Ok(Scope { labels, ..Scope::default() })
+    Ok(Scope { namespace: Addressed::of(request).namespace()?, labels, ..Scope::default() })
 }
 
 /// Returns the scope of a read or deletion, still without its [`filters`]. Refuses names similar to [`PARAMS`], because
 /// a typo would expose all series.
-pub fn of_read(params: &Params, headers: &HeaderMap, labels_max: u64) -> Result<Scope, ApiError> {
-    check_headers(headers)?;
+pub fn of_read(params: &Params, request: &Parts, labels_max: u64) -> Result<Scope, ApiError> {
+    check_headers(request)?;
     let is_similar = |name: &str| name.get(..5).is_some_and(|start| start.eq_ignore_ascii_case("extra"));
     if let Some(name) = params.names().find(|name| is_similar(name) && !params::is_among(name, &PARAMS)) {
         return Err(params::unknown(name, &PARAMS));
     }
-    Ok(Scope { labels: extra_labels(params, labels_max)?, ..Scope::default() })
+    let namespace = Addressed::of(request).namespace()?;
+    Ok(Scope { namespace, labels: extra_labels(params, labels_max)?, ..Scope::default() })
 }
 
 pub fn has_filters(params: &Params) -> bool {

@@ -77,7 +77,7 @@ pub async fn flags(State(app): State<Arc<App>>) -> Response {
 
 /// `/api/v1/status/tsdb`
 pub fn tsdb(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
-    let db = context.unrestricted()?;
+    context.unrestricted()?;
     // Reject VictoriaMetrics's filter parameters, which this route would otherwise silently ignore.
     if let Some(name) = ["match[]", "date", "focusLabel"].into_iter().find(|name| params.get(name).is_some())
     {
@@ -93,8 +93,10 @@ pub fn tsdb(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
     if limit > 10_000 {
         return Err(ApiError::bad_data("limit must not exceed 10000"));
     }
+    let several = || ApiError::bad_data("this route covers one namespace; use /api/v1/status/cardinality");
+    let (stats, top) = context.reader.head_cardinality(limit).ok_or_else(several)?;
     json::success(&Notes::default(), |json| {
-        write_tsdb(json, &db.stats(), &db.head_cardinality(limit));
+        write_tsdb(json, &stats, &top);
         Ok(())
     })
 }

@@ -282,6 +282,7 @@ pub fn clean<'a>(path: &'a str, prefix: &str) -> Cow<'a, str> {
 
 /// Returns whether `segments` begin a Pushgateway path and end with a label name, so that its value comes next.
 fn ends_with_label_name(segments: &[&str]) -> bool {
+    let segments = if let ["ns", _, route @ ..] = segments { route } else { segments };
     let segments = segments.strip_prefix(&["api", "v1", "import", "prometheus"]).unwrap_or(segments);
     matches!(segments, ["metrics", "job" | "job@base64", ..]) && segments.len().is_multiple_of(2)
 }

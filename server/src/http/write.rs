@@ -186,9 +186,8 @@ impl RequestWriter<'_> {
         let db = app.database()?;
         let consistency = params.consistency(&request.headers)?;
         params.only(known)?;
-        let scope =
-            scope::of_write(params, &request.headers, labels, app.config.limits.labels_per_series_max)?;
-        let account = app.resources.ledger.account(Share::Writes);
+        let scope = scope::of_write(params, request, labels, app.config.limits.labels_per_series_max)?;
+        let account = db.account(&scope.namespace, Share::Writes);
         Ok(RequestWriter { db, scope: Scope { consistency, account, ..scope } })
     }
 

@@ -5,11 +5,13 @@
 
 use crate::app::App;
 use crate::http::error::{ApiError, Kind};
+use crate::http::namespace::Addressed;
 use crate::http::serve::{self, Client, Leave, Options};
 use crate::http::{access, write};
 use crate::log::Throttle;
 use crate::security::accounts::Role;
 use crate::security::https::Caller;
+use crate::security::web::Denial;
 use database::Scope;
 use ingest::{Stored, graphite};
 use model::{Batch, Share, Timestamp};
@@ -162,15 +164,17 @@ async fn store(app: &App, caller: &Caller, from: SocketAddr, lines: &[u8]) -> Re
 }
 
 async fn attempt(app: &App, caller: &Caller, lines: &[u8], now: Timestamp) -> Result<Stored, ApiError> {
-    if !app.config.graphite_anonymous {
-        app.security.web().admit(caller, None, Role::Write).await.map_err(|denial| {
+    let bound = match app.security.web().admit(caller, None, Role::Write).await {
+        Ok(bound) => bound,
+        Err(denial) if app.config.graphite_anonymous && denial != Denial::Rate => None,
+        Err(denial) => {
             let error = access::refusal(denial, Role::Write);
             let fix = "`graphite_anonymous` lets Graphite senders write without TLS and credentials";
-            ApiError { message: format!("{}; {fix}", error.message), ..error }
-        })?;
-    }
-    let db = app.database()?;
-    let scope = Scope { account: app.resources.ledger.account(Share::Writes), ..Scope::default() };
+            return Err(ApiError { message: format!("{}; {fix}", error.message), ..error });
+        }
+    };
+    let (db, namespace) = (app.database()?, Addressed::bound_to(bound).namespace()?);
+    let scope = Scope { account: db.account(&namespace, Share::Writes), namespace, ..Scope::default() };
     let decode =
         |batch: &mut Batch, key, limits: &ingest::Limits| graphite::decode(lines, now.0, batch, key, limits);
     let mut buffers = app.buffers.take();

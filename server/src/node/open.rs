@@ -249,10 +249,10 @@ fn open_engine(
     identity: storage::Identity,
     view: &View,
 ) -> anyhow::Result<Arc<storage::Engine>> {
-    let mut options = storage_options(&app.config, &view.namespace(), &*vfs)?;
-    // With one node or a replication factor of 1, no other node has a copy of this data.
-    options.alone = view.nodes.len() == 1 || view.replication_factor == 1;
-    options.retention_bytes = namespaces::size_limit(app.config.retention_bytes.0, view);
+    let mut options = storage_options(&app.config, &view.shared_settings(), &*vfs)?;
+    options.is_replicated = namespaces::is_replicated(view);
+    options.alone = !options.is_replicated;
+    options.retention_bytes = Some(app.config.retention_bytes.0).filter(|bytes| *bytes > 0);
     options.identity = Some(identity);
     options.ledger = app.resources.ledger.clone();
     let logged = Mutex::new(Instant::now());

@@ -65,6 +65,9 @@ impl BitOr for Roles {
     }
 }
 
+/// The namespaces that credentials are bound to. With `None`, they reach all namespaces and the node itself.
+pub type Bound = Option<Arc<[String]>>;
+
 /// SHA-256 hash of a secret. Comparing hashes does not leak the secret through timing.
 pub(super) type Fingerprint = [u8; 32];
 
@@ -77,37 +80,51 @@ pub(super) fn fingerprint(secret: &[u8]) -> Fingerprint {
 pub(super) struct Account {
     pub name: Arc<str>,
     pub roles: Roles,
+    pub bound: Bound,
 }
 
 /// The users and tokens that an `Authorization` header can identify.
 #[derive(Default)]
 pub(super) struct Accounts {
-    /// The bcrypt password hash and roles of each user, by name.
-    users: BTreeMap<String, (String, Roles)>,
+    /// The bcrypt password hash and the account of each user, by name.
+    users: BTreeMap<String, (String, Account)>,
     tokens: BTreeMap<Fingerprint, Account>,
 }
 
 impl Accounts {
-    pub fn add_user(&mut self, name: String, hash: String, roles: Roles) -> Result<()> {
+    pub fn add_user(&mut self, name: String, hash: String, roles: Roles, bound: Bound) -> Result<()> {
         ensure!(
             hash.parse::<bcrypt::HashParts>().is_ok(),
             "the password is not a bcrypt hash; `htpasswd -nBC 10 USER` makes one"
         );
-        self.users.insert(name, (hash, roles));
+        self.users.insert(name.clone(), (hash, Account { name: name.into(), roles, bound }));
         Ok(())
     }
 
     /// Adds a token. A token that is added again keeps its first name and gains `roles`.
-    pub fn add_token(&mut self, name: &str, token: &str, roles: Roles) -> Result<()> {
+    pub fn add_token(&mut self, name: &str, token: &str, roles: Roles, bound: Bound) -> Result<()> {
         let token = token.trim();
         ensure!(
             !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic()),
             "the token must be one word of ASCII; `openssl rand -hex 24` makes one"
         );
-        let known =
-            self.tokens.entry(fingerprint(token.as_bytes())).or_insert(Account { name: name.into(), roles });
+        let account = Account { name: name.into(), roles, bound: bound.clone() };
+        let known = self.tokens.entry(fingerprint(token.as_bytes())).or_insert(account);
+        ensure!(
+            known.bound == bound,
+            "another entry has the same token and other namespaces; use two tokens"
+        );
         known.roles = known.roles | roles;
         Ok(())
+    }
+
+    /// Returns whether any user or token is bound to namespaces.
+    pub fn are_bound(&self) -> bool {
+        self.users
+            .values()
+            .map(|(_, account)| account)
+            .chain(self.tokens.values())
+            .any(|one| one.bound.is_some())
     }
 
     /// Returns the account for a valid `Authorization` header. Checking a password runs bcrypt, which is slow.
@@ -135,7 +152,7 @@ impl Accounts {
             // Run bcrypt for unknown users too, so that timing does not reveal which names exist.
             let (hash, _) = user.or(self.users.values().next())?;
             let is_right = bcrypt::verify(password, hash).unwrap_or(false);
-            user.filter(|_| is_right).map(|(_, roles)| Account { name: name.into(), roles: *roles })
+            user.filter(|_| is_right).map(|(_, account)| account.clone())
         })
     }
 }

@@ -108,7 +108,7 @@ mod tests {
     async fn guesses_take_turns_and_a_working_client_beside_them_does_not_wait() {
         let mut accounts = Accounts::default();
         accounts.add_token("sender", "working", Role::Write.into()).unwrap();
-        accounts.add_token("admin", "guess99", Role::Admin.into()).unwrap();
+        accounts.add_token("admin", "guess99", Role::Admin.into(), None).unwrap();
         let (logins, from) = (Arc::new(Logins::new(accounts)), IpAddr::from([192, 0, 2, 1]));
         assert_eq!(logins.check(from, b"Bearer working").await.unwrap().roles, Role::Write.into());
         let mut guesses = tokio::task::JoinSet::new();

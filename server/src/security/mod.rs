@@ -151,7 +151,7 @@ impl Security {
         if is_settled && next.digest != self.loaded.read().digest {
             ensure!(
                 !next.web.turns_off(&self.web()),
-                "`web_config_file` has lost its TLS, its demand for client certificates, its `client_allowed_sans`, its `user_roles` or all its credentials; if that is meant, confirm it with SIGHUP or /-/reload"
+                "`web_config_file` has lost its TLS, its demand for client certificates, its `client_allowed_sans`, its `user_roles`, its bindings to namespaces or all its credentials; if that is meant, confirm it with SIGHUP or /-/reload"
             );
             self.apply(next);
             tracing::info!("reloaded changed certificates or credentials");

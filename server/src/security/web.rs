@@ -2,7 +2,7 @@
 //!
 //! Errors give the file and line, and quote no text that could be a misplaced secret.
 
-use super::accounts::{Account, Accounts, Role, Roles};
+use super::accounts::{Account, Accounts, Bound, Role, Roles};
 use super::https::{self, Caller, Https};
 use super::logins::{Failure, Logins};
 use super::rate::{self, Rate};
@@ -14,6 +14,9 @@ use serde::Deserialize;
 use serde_saphyr::Spanned;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+
+/// A list of namespaces.
+type Names = Vec<String>;
 
 /// The file as deserialized from YAML.
 #[derive(Default, Deserialize)]
@@ -36,6 +39,12 @@ struct File {
     #[serde(deserialize_with = "yaml::present")]
     anonymous_roles: Option<Roles>,
     allow_plain_http: bool,
+    #[serde(deserialize_with = "yaml::or_default")]
+    user_namespaces: BTreeMap<String, Spanned<Names>>,
+    #[serde(deserialize_with = "yaml::or_default")]
+    client_certificate_namespaces: BTreeMap<String, Spanned<Names>>,
+    #[serde(deserialize_with = "yaml::present")]
+    anonymous_namespaces: Option<Names>,
 }
 
 #[derive(Default, Deserialize)]
@@ -54,6 +63,8 @@ struct TokenSection {
     token: Option<String>,
     token_file: Option<PathBuf>,
     roles: Roles,
+    #[serde(default, deserialize_with = "yaml::present")]
+    namespaces: Option<Names>,
 }
 
 /// TLS and access rules of the HTTP port. The default allows everything.
@@ -77,6 +88,11 @@ struct Authentication {
     anonymous: Roles,
     certificates: BTreeMap<String, Roles>,
     logins: Logins,
+    anonymous_bound: Bound,
+    /// The certificates that are bound to namespaces.
+    certificates_bound: BTreeMap<String, Bound>,
+    /// Whether any user or token is bound to namespaces.
+    has_bound_accounts: bool,
 }
 
 /// The reason why a request was denied.
@@ -113,37 +129,49 @@ impl Web {
     /// Returns whether a client without credentials has full access.
     pub fn is_open(&self) -> bool {
         !self.https.as_ref().is_some_and(Https::requires_certificate)
-            && self.authentication.as_ref().is_none_or(|rules| rules.anonymous.allow(Role::Admin))
+            && self
+                .authentication
+                .as_ref()
+                .is_none_or(|rules| rules.anonymous.allow(Role::Admin) && rules.anonymous_bound.is_none())
     }
 
     /// Returns whether replacing `before` with these rules would disable TLS, client certificate rules,
-    /// authentication or user roles.
+    /// authentication, user roles or a kind of binding to namespaces.
     pub(super) fn turns_off(&self, before: &Web) -> bool {
         before
             .https
             .as_ref()
             .is_some_and(|before| self.https.as_ref().is_none_or(|now| now.turns_off(before)))
             || self.is_open() && !before.is_open()
+            || before.bindings().into_iter().zip(self.bindings()).any(|(before, now)| before && !now)
             || before.authentication.is_some()
                 && (self.authentication.is_none() || self.has_only_admins && !before.has_only_admins)
     }
 
-    /// Checks TLS, the credentials and the rate limit for a request that requires `role`.
+    fn bindings(&self) -> [bool; 3] {
+        self.authentication.as_ref().map_or([false; 3], |rules| {
+            [rules.has_bound_accounts, !rules.certificates_bound.is_empty(), rules.anonymous_bound.is_some()]
+        })
+    }
+
+    /// Checks TLS, the credentials and the rate limit for a request that requires `role`. Returns the namespaces in which
+    /// the client has that role.
     pub async fn admit(
         &self,
         caller: &Caller,
         authorization: Option<&[u8]>,
         role: Role,
-    ) -> Result<(), Denial> {
+    ) -> Result<Bound, Denial> {
         match &self.https {
             Some(_) if !caller.is_encrypted && !self.allows_plain => return Err(Denial::Plain),
             Some(https) if !https.allows(caller) => return Err(Denial::Certificate),
             _ => {}
         }
-        if let Some(authentication) = &self.authentication {
-            authentication.admit(caller, authorization, role).await?;
-        }
-        if self.rate.as_ref().is_none_or(Rate::admits) { Ok(()) } else { Err(Denial::Rate) }
+        let bound = match &self.authentication {
+            Some(authentication) => authentication.admit(caller, authorization, role).await?,
+            None => None,
+        };
+        if self.rate.as_ref().is_none_or(Rate::admits) { Ok(bound) } else { Err(Denial::Rate) }
     }
 
     /// Returns the name and all roles of a client. Unlike [`Web::admit`], it checks credentials that are not needed.
@@ -166,14 +194,29 @@ impl Web {
 }
 
 impl Authentication {
-    async fn admit(&self, caller: &Caller, authorization: Option<&[u8]>, role: Role) -> Result<(), Denial> {
-        let certified = self.certified(caller);
-        if (self.anonymous | certified.unwrap_or_default()).allow(role) {
-            return Ok(());
-        }
-        let header =
-            authorization.ok_or(if certified.is_some() { Denial::Role } else { Denial::Anonymous })?;
-        if self.account(caller, header).await?.roles.allow(role) { Ok(()) } else { Err(Denial::Role) }
+    /// Of the password or token, the certificate and the anonymous roles, the first that has `role` decides.
+    async fn admit(
+        &self,
+        caller: &Caller,
+        authorization: Option<&[u8]>,
+        role: Role,
+    ) -> Result<Bound, Denial> {
+        let has_role = |name: &&String| self.certificates.get(*name).is_some_and(|roles| roles.allow(role));
+        let certified = caller.names.as_deref().unwrap_or_default().iter().find(has_role);
+        let certified = certified.map(|name| self.certificates_bound.get(name).cloned().flatten());
+        let otherwise =
+            certified.or_else(|| self.anonymous.allow(role).then(|| self.anonymous_bound.clone()));
+        // Credentials that cannot change the outcome are not checked.
+        let matters = self.has_bound_accounts || otherwise != Some(None);
+        let Some(header) = authorization.filter(|_| matters) else {
+            return otherwise.ok_or(if self.certified(caller).is_some() {
+                Denial::Role
+            } else {
+                Denial::Anonymous
+            });
+        };
+        let account = self.account(caller, header).await?;
+        account.roles.allow(role).then_some(account.bound).or(otherwise).ok_or(Denial::Role)
     }
 
     /// Returns the roles of the client's certificate, if it has a name in `client_certificate_roles`.
@@ -209,6 +252,22 @@ impl File {
             "{}: `client_certificate_roles` needs `client_auth_type: VerifyClientCertIfGiven` or RequireAndVerifyClientCert",
             name()
         );
+        let mut certificates_bound = BTreeMap::new();
+        for (certificate, names) in &self.client_certificate_namespaces {
+            let place = || place(path, names);
+            ensure!(
+                certificates.contains_key(certificate),
+                "{}: `client_certificate_namespaces` has this name, and `client_certificate_roles` does not",
+                place()
+            );
+            certificates_bound.insert(certificate.clone(), bind(Some(&names.value)).with_context(place)?);
+        }
+        ensure!(
+            self.anonymous_namespaces.is_none() || self.anonymous_roles.is_some(),
+            "{}: `anonymous_namespaces` needs `anonymous_roles`",
+            name()
+        );
+        let anonymous_bound = bind(self.anonymous_namespaces.as_deref()).with_context(name)?;
         let mut headers = HeaderMap::new();
         for (name, entry) in self.http_server_config.unwrap_or_default().headers {
             let header = name.parse::<HeaderName>().ok().zip(entry.value.parse().ok());
@@ -231,6 +290,9 @@ impl File {
             authentication: authenticates.then(|| Authentication {
                 anonymous: self.anonymous_roles.unwrap_or_default(),
                 certificates,
+                anonymous_bound,
+                certificates_bound,
+                has_bound_accounts: accounts.are_bound(),
                 logins: Logins::new(accounts),
             }),
         })
@@ -246,8 +308,17 @@ impl File {
             };
             // Validate the password hash before quoting the user name in an error. In a malformed entry, the name may
             // be a misplaced secret.
+            let bound = self
+                .user_namespaces
+                .get(name)
+                .map(|names| bind(Some(&names.value)).with_context(|| place(path, names)));
             accounts
-                .add_user(name.clone(), hash.value.clone(), roles.unwrap_or_default())
+                .add_user(
+                    name.clone(),
+                    hash.value.clone(),
+                    roles.unwrap_or_default(),
+                    bound.transpose()?.flatten(),
+                )
                 .with_context(|| place(path, hash))?;
             ensure!(
                 roles.is_some(),
@@ -262,9 +333,18 @@ impl File {
                 place(path, roles)
             );
         }
+        for (name, names) in &self.user_namespaces {
+            ensure!(
+                self.basic_auth_users.as_ref().is_some_and(|users| users.contains_key(name)),
+                "{}: `user_namespaces` has this user, and `basic_auth_users` does not",
+                place(path, names)
+            );
+        }
         for (name, entry) in self.bearer_tokens.iter().flatten() {
             let token = entry.value.token(dir, files);
-            let added = token.and_then(|token| accounts.add_token(name, &token, entry.value.roles));
+            let TokenSection { roles, namespaces, .. } = &entry.value;
+            let added = token
+                .and_then(|token| accounts.add_token(name, &token, *roles, bind(namespaces.as_deref())?));
             added.with_context(|| place(path, entry))?;
         }
         if let Some(folder) = self.bearer_tokens_dir.as_ref().filter(|folder| !folder.as_os_str().is_empty())
@@ -274,13 +354,19 @@ impl File {
                 format!("{}: the folder that `bearer_tokens_dir` names cannot be read", path.display())
             })?;
             for name in names {
-                let role = Role::ALL.into_iter().find(|role| name.split('-').next() == Some(role.word()));
+                // The form `ns.NAMESPACE.ROLE-NAME` fits into a key of a Kubernetes Secret.
+                let (namespace, rest) =
+                    name.strip_prefix("ns.").and_then(|rest| rest.rsplit_once('.')).unzip();
+                let word = rest.unwrap_or(&name).split('-').next();
+                let role = Role::ALL.into_iter().find(|role| word == Some(role.word()));
                 let role = role.with_context(|| {
                     format!("{name:?} in `bearer_tokens_dir` has no role; call it read-{name}, write-{name} or admin-{name}")
                 })?;
                 let file = folder.join(&name);
-                accounts
-                    .add_token(&name, &files.text(&file)?, role.into())
+                let (token, names) =
+                    (files.text(&file)?, namespace.map(|namespace| vec![namespace.to_owned()]));
+                bind(names.as_deref())
+                    .and_then(|bound| accounts.add_token(&name, &token, role.into(), bound))
                     .with_context(|| file.display().to_string())?;
             }
         }
@@ -296,6 +382,16 @@ impl TokenSection {
             _ => bail!("a token needs either `token` or `token_file`"),
         }
     }
+}
+
+/// Checks a list of namespaces. An empty list reaches none.
+fn bind(names: Option<&[String]>) -> Result<Bound> {
+    let is_valid = |name: &String| model::namespace::check_name(name).is_ok();
+    ensure!(
+        names.unwrap_or_default().iter().all(is_valid),
+        "a namespace has an invalid name; list each name on its own"
+    );
+    Ok(names.map(Into::into))
 }
 
 /// Formats the file and line of `entry`.
@@ -391,6 +487,14 @@ mod tests {
             ("basic_auth_users: {a:hunter2}", "web.yml:1"),
             ("basic_auth_users: {hunter2: a}\nuser_roles: {}", "web.yml:1: the password"),
             ("basic_auth_users:\n  a:hunter2", "web.yml:2"),
+            ("user_namespaces: {hunter2: [a]}", "`basic_auth_users` does not"),
+            ("client_certificate_namespaces: {hunter2: [a]}", "`client_certificate_roles` does not"),
+            ("anonymous_namespaces: [a]", "needs `anonymous_roles`"),
+            ("bearer_tokens: {a: {token: a, roles: [read], namespaces: [hunter2 b]}}", "invalid name"),
+            (
+                "bearer_tokens: {a: {token: hunter2, roles: [read], namespaces: [a]}, b: {token: hunter2, roles: [read]}}",
+                "use two tokens",
+            ),
             ("allow_plain_http: hunter2", "web.yml:1"),
             ("http_server_config: {headers: {a b: hunter2}}", "web.yml:1: invalid HTTP header"),
             ("tls_server_config: {key_file: hunter2}", "`key_file`"),
@@ -434,12 +538,34 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn the_most_specific_credentials_with_the_role_decide_the_namespaces() {
+        let tokens = "bearer_tokens: {a: {token: a, roles: [write], namespaces: [a]}, all: {token: all, roles: [admin]}, \
+                      cut: {token: cut, roles: [read], namespaces: }}\nanonymous_roles: [read, write]\n";
+        let (open, mut web) =
+            (read(tokens).unwrap(), read(&format!("{tokens}anonymous_namespaces: [public]")).unwrap());
+        assert!(open.turns_off(&web) && !web.turns_off(&open));
+        let mut caller = Caller { address: [192, 0, 2, 1].into(), is_encrypted: false, names: None };
+        let only = |names: &[&str]| Ok(Some(names.iter().map(|name| name.to_string()).collect()));
+        assert_eq!(open.admit(&caller, Some(b"Bearer a"), Role::Write).await, only(&["a"]));
+        assert_eq!(open.admit(&caller, Some(b"Bearer typo"), Role::Write).await, Err(Denial::Wrong));
+        assert_eq!(web.admit(&caller, Some(b"Bearer a"), Role::Read).await, only(&["public"]));
+        assert_eq!(web.admit(&caller, Some(b"Bearer a"), Role::Admin).await, Err(Denial::Role));
+        assert_eq!(web.admit(&caller, Some(b"Bearer all"), Role::Read).await, Ok(None));
+        assert_eq!(web.admit(&caller, Some(b"Bearer cut"), Role::Read).await, only(&[]));
+        let rules = web.authentication.as_mut().unwrap();
+        rules.certificates.insert("agent".into(), Role::Write.into());
+        rules.certificates_bound.insert("agent".into(), Some(["b".to_owned()].into()));
+        caller.names = Some(["agent".to_owned()].into());
+        assert_eq!(web.admit(&caller, None, Role::Write).await, only(&["b"]));
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn requests_over_the_rate_are_put_off() {
         let web = read("rate_limit: {interval: 1s, burst: 2}").unwrap();
         let caller = Caller { address: [192, 0, 2, 1].into(), is_encrypted: false, names: None };
         let ask = async || web.admit(&caller, None, Role::Read).await;
-        assert_eq!([ask().await, ask().await, ask().await], [Ok(()), Ok(()), Err(Denial::Rate)]);
+        assert_eq!([ask().await, ask().await, ask().await], [Ok(None), Ok(None), Err(Denial::Rate)]);
         tokio::time::advance(std::time::Duration::from_secs(1)).await;
-        assert_eq!([ask().await, ask().await], [Ok(()), Err(Denial::Rate)]);
+        assert_eq!([ask().await, ask().await], [Ok(None), Err(Denial::Rate)]);
     }
 }

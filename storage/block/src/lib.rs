@@ -40,6 +40,7 @@ pub mod postings;
 mod reader;
 mod samples;
 mod series;
+mod sizes;
 mod slices;
 mod symbols;
 #[cfg(test)]

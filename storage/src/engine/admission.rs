@@ -8,14 +8,17 @@
 //! refused first, and small ones get in until the end. Growth is halved whenever a fifth of the limit has been
 //! admitted, and after every block window.
 //!
+//! Namespaces have limits of their own ([`super::namespaces`]).
+//!
 //! Lock order: shard ▸ growth.
 
 use super::budget::{Budget, Counted, Level};
+use super::namespaces::{NamespaceRefusal, Namespaces};
 use super::{Engine, Options};
 use crate::head::{self, Tick};
 use foldhash::quality::FixedState;
 use model::labels::{METRIC_NAME, Pairs};
-use model::{Busy, Clock, Share};
+use model::{Busy, Clock, Shard, Share, namespace};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::hash::BuildHasher;
@@ -63,12 +66,13 @@ pub(super) struct Admission {
     /// Whether series are being created too fast.
     is_paused: AtomicBool,
     growth: Mutex<Growth>,
+    pub namespaces: Namespaces,
 }
 
 /// The recent admissions and refusals of each metric. Shares are fractions of the limit.
 #[derive(Default)]
 struct Growth {
-    /// By the hash of the metric name, the share and the number of the series.
+    /// By the hash of the qualified metric name, the share and the number of the series.
     metrics: HashMap<u64, (f64, u32)>,
     /// The share admitted since the last halving.
     admitted: f64,
@@ -133,6 +137,7 @@ impl Admission {
             released: AtomicU32::new(0),
             is_paused: AtomicBool::new(false),
             growth: Mutex::default(),
+            namespaces: Namespaces::default(),
         }
     }
 
@@ -160,16 +165,28 @@ impl Admission {
 
     /// Decides on a new series that takes memory until the next flush, but no place.
     pub(super) fn admit_backfill(&self, budget: &Budget) -> Verdict {
-        self.reason_to_wait(budget, Level::NewBackfill).map_or(Verdict::Admit, Verdict::Wait)
+        self.reason_to_wait(budget, Level::NewBackfill, || false).map_or(Verdict::Admit, Verdict::Wait)
     }
 
     /// Decides whether a series becomes active. If so, its place is taken in `counted`, and the caller activates it.
-    pub(super) fn admit(&self, budget: &Budget, counted: &mut Counted, labels: &[u8]) -> Verdict {
-        let (metric, mut growth) = (metric_of(labels), self.growth.lock());
+    pub(super) fn admit(
+        &self,
+        budget: &Budget,
+        counted: &mut Counted,
+        shard: Shard,
+        labels: &[u8],
+    ) -> Verdict {
+        let (namespace, name) = (namespace::of(labels), String::from_utf8_lossy(metric_of(labels)));
+        let qualified = namespace::qualify(namespace, &name);
+        let (metric, mut counts, mut growth) =
+            (qualified.as_bytes(), self.namespaces.counts.lock(), self.growth.lock());
         let (series, bytes) = self.free(budget);
         let free = series.min(bytes);
+        if counts.refusal(namespace, free).is_some() && !growth.refuses(metric, free) {
+            return Verdict::Refuse;
+        }
         // A refusal comes first, because a sender that waits also holds back its other series.
-        if let Some(reason) = self.reason_to_wait(budget, Level::NewSeries)
+        if let Some(reason) = self.reason_to_wait(budget, Level::NewSeries, || counts.creates_few(namespace))
             && !growth.refuses(metric, free)
         {
             return Verdict::Wait(reason);
@@ -180,28 +197,39 @@ impl Admission {
         }
         budget.active_series.fetch_add(1, Relaxed);
         counted.active_series += 1;
+        counts.admit(namespace, shard);
         Verdict::Admit
     }
 
-    /// Returns the metric with the most refused series, if its new series are still refused.
+    /// Returns the qualified name of the metric with the most refused series, if its new series are still refused.
     pub(super) fn refused_metric(&self, budget: &Budget) -> Option<String> {
         let (growth, (series, bytes)) = (self.growth.lock(), self.free(budget));
         let is_refused = growth.votes > 0 && growth.refuses(&growth.most_refused, series.min(bytes));
         is_refused.then(|| String::from_utf8_lossy(&growth.most_refused).into_owned())
     }
 
-    fn reason_to_wait(&self, budget: &Budget, level: Level) -> Option<Busy> {
+    fn reason_to_wait(&self, budget: &Budget, level: Level, creates_few: impl Fn() -> bool) -> Option<Busy> {
         if budget.is_above(level) || budget.ledger.available(Share::Head) == 0 {
             return Some(Busy::HeadFull);
         }
-        self.is_paused.load(Relaxed).then_some(Busy::SeriesRate)
+        (self.is_paused.load(Relaxed) && !creates_few()).then_some(Busy::SeriesRate)
     }
 }
 
 impl Engine {
-    /// Sets whether new series fail with [`Busy::SeriesRate`]. Active series are unaffected.
+    /// Sets whether new series fail with [`Busy::SeriesRate`]. Active series are unaffected, and so are namespaces that
+    /// create few. Call it every few seconds.
     pub fn pause_new_series(&self, is_paused: bool) {
         self.admission.is_paused.store(is_paused, Relaxed);
+        if !is_paused {
+            self.admission.namespaces.counts.lock().halve_created();
+        }
+    }
+
+    /// Returns the reason if new series of `namespace` are currently refused, while those of others are not.
+    pub fn namespace_refusal(&self, namespace: &str) -> Option<NamespaceRefusal> {
+        let (series, bytes) = self.admission.free(&self.budget);
+        self.admission.namespaces.counts.lock().refusal(namespace, series.min(bytes))
     }
 
     /// Returns the number of active series, with one atomic load.
@@ -234,6 +262,7 @@ impl Engine {
                 self.count_head(&mut state, dropped);
             }
         }
+        self.recount_namespaces();
     }
 }
 

@@ -14,6 +14,7 @@ use model::{
     Rejection, SeriesKey, Shard, Sink, TimeRange, Written, value,
 };
 use std::cell::RefCell;
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -73,6 +74,8 @@ struct AppendResults {
     unknown: Vec<u32>,
     rejected: Vec<Rejection>,
     upto: Option<Position>,
+    /// The namespaces that do not wait for the fsync, as long as all series so far are in them.
+    relaxed: Option<Arc<HashSet<String>>>,
 }
 
 impl Sink for Engine {
@@ -136,6 +139,7 @@ impl Engine {
             unknown: Vec::new(),
             rejected: Vec::new(),
             upto: None,
+            relaxed: self.admission.namespaces.relaxed(),
         };
         let appended = SCRATCH.with_borrow_mut(|scratch| {
             let appended = self.append_all(batch, only, scratch, &mut outcomes);
@@ -155,7 +159,7 @@ impl Engine {
             outcomes.rejected.clear();
         }
         let durable: Durable = match (outcomes.upto, self.wal.durability()) {
-            (Some(upto), Durability::Fsync) => {
+            (Some(upto), Durability::Fsync) if outcomes.relaxed.is_none() => {
                 let ticket = log.ticket(upto);
                 Box::pin(async move { ticket.await.map_err(|e| crate::Error::from(e).into()) })
             }
@@ -194,6 +198,10 @@ impl Engine {
             }
             let State { head, counted, .. } = &mut *state;
             self.budget.update_samples(head, counted);
+            outcomes.relaxed.take_if(|relaxed| {
+                let mut stored = rows.iter().filter_map(|&index| head.find(batch.series[index as usize].id));
+                stored.any(|slot| !relaxed.contains(head.index.namespace(slot)))
+            });
             self.log_rows(shard.number, &mut state, writer, record)?;
             // Wait for the fsync even for duplicate rows, because the original write may not be durable yet.
             outcomes.upto = outcomes.upto.max(state.logged);
@@ -329,11 +337,12 @@ impl Engine {
         let (series, State { head, counted, generation, next_number, .. }) =
             (&batch.series[index as usize], state);
         let is_current = outcomes.is_current(batch, series);
+        let shard = series.id.shard(self.options.shards);
         let verdict = match found {
             _ if !is_current => self.admission.admit_backfill(&self.budget),
             // Another node sends only the id of a known series.
-            Some(slot) => self.admission.admit(&self.budget, counted, head.labels(slot).as_bytes()),
-            None => self.admission.admit(&self.budget, counted, batch.labels(series)),
+            Some(slot) => self.admission.admit(&self.budget, counted, shard, head.labels(slot).as_bytes()),
+            None => self.admission.admit(&self.budget, counted, shard, batch.labels(series)),
         };
         match verdict {
             Verdict::Admit => {}

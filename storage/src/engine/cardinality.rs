@@ -4,6 +4,7 @@
 
 use super::{Cardinality, Engine};
 use model::labels::METRIC_NAME;
+use model::namespace;
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
 use std::hash::{BuildHasher, RandomState};
@@ -30,22 +31,35 @@ impl Top {
 }
 
 impl Engine {
-    /// Returns the top `limit` entries of each statistic. Time and memory are linear in the number of distinct labels.
+    /// Returns [`Engine::cardinality_of`] the namespace `default`.
     pub fn cardinality(&self, limit: usize) -> Cardinality {
+        self.cardinality_of(namespace::DEFAULT, limit)
+    }
+
+    /// Returns the top `limit` entries of each statistic for one namespace. Memory is linear in the number of distinct
+    /// labels.
+    pub fn cardinality_of(&self, namespace: &str, limit: usize) -> Cardinality {
         let hasher = RandomState::new();
         // The number of distinct values and their bytes by label name, and the number of series by label.
         let (mut names, mut pairs) = (HashMap::<u64, (u64, u64)>::new(), HashMap::<u64, u64>::new());
         let (mut series, mut label_pairs) = (0, 0);
         for shard in &self.shards {
             let state = shard.state.lock();
-            series += state.head.series.len() as u64;
-            for (name, values) in state.head.index.names() {
-                let (distinct, bytes) = names.entry(hasher.hash_one(name)).or_default();
+            let index = &state.head.index;
+            let is_own: Vec<bool> =
+                state.head.slots().map(|slot| index.namespace(slot) == namespace).collect();
+            series += is_own.iter().filter(|is_own| **is_own).count() as u64;
+            for (name, values) in index.names().filter(|(name, _)| *name != namespace::LABEL) {
                 for (value, slots) in values {
+                    let own = slots.iter().filter(|&&slot| is_own[slot as usize]).count();
+                    if own == 0 {
+                        continue;
+                    }
+                    let (distinct, bytes) = names.entry(hasher.hash_one(name)).or_default();
                     let count = pairs.entry(hasher.hash_one((name, value))).or_default();
                     *distinct += u64::from(*count == 0);
-                    *count += slots.len() as u64;
-                    *bytes += (value.len() * slots.len()) as u64;
+                    *count += own as u64;
+                    *bytes += (value.len() * own) as u64;
                     label_pairs += 1;
                 }
             }

@@ -49,7 +49,8 @@ impl Engine {
     /// Deletes the blocks that are entirely expired or over the size limit, and sweeps all obsolete files. Returns the
     /// size of the expired blocks in bytes.
     pub(super) fn expire(&self, maintenance: &Maintenance, done: &mut Maintained) -> Result<u64> {
-        let bytes_max = self.retention.effective_bytes_max();
+        let is_replicated = self.retention.is_replicated.load(Relaxed);
+        let bytes_max = if is_replicated { u64::MAX } else { self.retention.effective_bytes_max() };
         let (removable, mut bytes) = (self.retention.removable().max(self.size_cut_off(bytes_max)), 0);
         let before = TimeRange::new(i64::MIN, removable.saturating_sub(1));
         self.exemplars.expire(removable);

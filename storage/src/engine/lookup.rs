@@ -40,9 +40,11 @@ struct LookupKey {
 
 /// Returns the series of `index` that match any selector, or `None` for all series.
 fn matching_series(selectors: &[Vec<Matcher>], index: &impl postings::Index) -> Result<Option<Vec<u32>>> {
-    if selectors.is_empty() || selectors.iter().any(Vec::is_empty) {
+    if (selectors.is_empty() || selectors.iter().any(Vec::is_empty)) && !index.has_namespaces()? {
         return Ok(None);
     }
+    let default = [Vec::new()];
+    let selectors = if selectors.is_empty() { &default } else { selectors };
     // Merge a few lists at a time, because each of thousands of selectors may match every series.
     let mut all = Vec::new();
     for some in selectors.chunks(16) {

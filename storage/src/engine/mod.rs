@@ -38,6 +38,7 @@ mod levels;
 mod lookup;
 mod lru;
 mod metadata;
+mod namespaces;
 mod options;
 mod quarantine;
 mod read;
@@ -50,6 +51,7 @@ mod selection;
 mod size;
 mod snapshot;
 mod space;
+mod usage;
 mod writer;
 
 pub use admission::SeriesLimit;
@@ -59,9 +61,11 @@ pub(crate) use digests::Digests;
 pub use expiry::{Amount, Lowered, LoweredLimits};
 pub use explosion::Explosion;
 pub use flush::Maintained;
+pub use namespaces::{NamespaceOptions, NamespaceRefusal};
 pub use options::{Cardinality, Durability, Options, Progress, Stats};
 pub use scrub::{ScrubProgress, pace};
 pub use snapshot::Snapshot;
+pub use usage::Usage;
 
 use crate::directory::Directory;
 use crate::identity::Identity;

@@ -18,6 +18,8 @@ pub struct Options {
     pub retention_ms: Option<i64>,
     /// Maximum total size of the blocks. See [`super::Engine::set_size_limit`].
     pub retention_bytes: Option<u64>,
+    /// See [`super::Engine::set_replicated`].
+    pub is_replicated: bool,
     /// Uptime for which samples must be expired, or a lower size limit must be set, before they are deleted.
     pub retention_grace_ms: u64,
     /// Maximum distance into the future of an accepted sample.
@@ -74,6 +76,7 @@ impl Options {
             identity: None,
             retention_ms: None,
             retention_bytes: None,
+            is_replicated: false,
             retention_grace_ms: 86_400_000,
             future_max_ms: 10 * 60_000,
             block_window_ms: 2 * 3_600_000,

@@ -25,7 +25,7 @@ use crate::shard::{ShardStore, State};
 use model::{Clock, Timestamp};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
 
 const FILE: &str = "retention";
 /// Number of intervals that the grace period is divided into. The retention history has one entry per interval.
@@ -90,13 +90,13 @@ impl Expiry {
             bytes: options.retention_bytes.unwrap_or(u64::MAX),
         };
         // If no size limit was recorded and the data exceeds the configured limit, assume that there was no limit
-        // before, so that the grace period applies.
+        // before, so that the grace period applies. The limit of a new replica affects the data of other nodes too.
         let total =
             |bytes: fn(&State) -> u64| shards.iter().map(|shard| bytes(&shard.state.lock())).sum::<u64>();
         let in_blocks = total(|state| state.blocks.iter().map(|block| block.meta().bytes).sum());
         let in_heads = total(|state| state.head.rows_bytes() as u64);
         let is_new_limit = options.retention_bytes.is_some() && expiry.bytes_max() == 0;
-        if is_new_limit && in_blocks.max(in_heads) > limits.bytes {
+        if is_new_limit && (options.is_replicated || in_blocks.max(in_heads) > limits.bytes) {
             limits.bytes = u64::MAX;
         }
         expiry.record(
@@ -190,6 +190,8 @@ pub(super) struct Retention {
     ms: AtomicI64,
     /// Maximum total size of all blocks. `u64::MAX` means unlimited.
     bytes_max: AtomicU64,
+    /// See [`super::Engine::set_replicated`].
+    pub is_replicated: AtomicBool,
     grace_ms: u64,
     future_max_ms: i64,
     expiry: Mutex<Expiry>,
@@ -211,6 +213,7 @@ impl Retention {
             clock: clock.clone(),
             ms: options.retention_ms.unwrap_or(i64::MAX).into(),
             bytes_max: options.retention_bytes.unwrap_or(u64::MAX).into(),
+            is_replicated: options.is_replicated.into(),
             grace_ms: options.retention_grace_ms,
             future_max_ms: options.future_max_ms,
         })

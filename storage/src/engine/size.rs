@@ -5,15 +5,33 @@
 //! that fits in the limit, estimated from the current blocks, like a time-based retention.
 
 use super::Engine;
-use model::TimeRange;
+use model::{Deletion, TimeRange, namespace};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 impl Engine {
     /// Limits the total size of the blocks in bytes. `None` means unlimited. A lower limit than before applies after
     /// [`super::Options::retention_grace_ms`]; until then, raising it again keeps all data.
-    ///
-    /// Use this only without replication, because repair would restore the deleted data from another replica.
     pub fn set_size_limit(&self, max: Option<u64>) {
         self.retention.set_bytes_max(max);
+    }
+
+    /// Sets whether other nodes have copies of the data. Repair would then restore what the size limit removes here, so
+    /// the caller must delete the [excess](Engine::size_excess) on all nodes instead.
+    pub fn set_replicated(&self, is_replicated: bool) {
+        self.retention.is_replicated.store(is_replicated, Relaxed);
+    }
+
+    /// Returns the timestamp before which samples must be deleted to meet the size limit, unless they already are.
+    pub fn size_excess(&self) -> Option<i64> {
+        let end = self.size_cut_off(self.retention.effective_bytes_max());
+        let everything = [[namespace::any()]];
+        let is_left = self.map_blocks(|block| {
+            let covers =
+                |one: &Arc<Deletion>| block.meta().span.max <= one.range.max && one.selectors == everything;
+            block.meta().span.max.0 < end && !block.deletions().iter().any(covers)
+        });
+        is_left.contains(&true).then_some(end)
     }
 
     /// Returns the time span and the size in bytes of every block.

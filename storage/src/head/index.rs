@@ -9,7 +9,7 @@ use crate::Result;
 use crate::postings::{self, Values};
 use foldhash::quality::RandomState;
 use hashbrown::HashTable;
-use model::{labels, varint};
+use model::{labels, namespace, varint};
 use smallvec::SmallVec;
 use std::borrow::Cow;
 use std::hash::BuildHasher;
@@ -166,6 +166,11 @@ impl Index {
         numbers.map(|(number, _)| number as u32)
     }
 
+    /// Returns the namespace of a series.
+    pub fn namespace(&self, slot: u32) -> &str {
+        self.labels_in(slot).next().map_or(namespace::DEFAULT, |first| namespace::of(self.label(first)))
+    }
+
     /// Returns the length of a series' canonical label bytes.
     pub fn label_bytes(&self, slot: u32) -> usize {
         self.labels_in(slot).map(|number| self.label(number).len()).sum()
@@ -288,6 +293,19 @@ impl postings::Index for Index {
     fn having(&self, name: &str) -> Result<Cow<'_, [u32]>> {
         let lists = self.labels_of(name).iter().map(|&n| Cow::from(self.slots(n)));
         Ok(postings::union(lists.collect()).into())
+    }
+
+    fn has_namespaces(&self) -> Result<bool> {
+        Ok(!self.labels_of(namespace::LABEL).is_empty())
+    }
+
+    fn retain_default(&self, series: &mut Vec<u32>) -> Result<()> {
+        // The posting lists of other namespaces may be far longer than `series`.
+        if self.has_namespaces()? {
+            let is_default = |first| namespace::split(self.label(first)).0.is_empty();
+            series.retain(|&slot| self.labels_in(slot).next().is_none_or(is_default));
+        }
+        Ok(())
     }
 
     fn matching(&self, name: &str, values: &Values<'_>) -> Result<Vec<Cow<'_, [u32]>>> {

@@ -227,12 +227,12 @@ impl Head {
     /// becomes idle, and its labels stay in the index until [`Head::drop_idle`]. No samples may be frozen.
     pub fn delete(&mut self, deletion: &Deletion, now: i64) -> Result<bool> {
         let (is_touched, mut has_empty) = (self.may_overlap(deletion.range), false);
-        for selector in &deletion.selectors {
+        for selector in deletion.selectors.iter().filter(|_| is_touched || !deletion.is_expiry()) {
             for slot in postings::resolve(&self.index, selector)? {
                 if is_touched && self.overlaps(slot, deletion.range) {
                     self.series[slot as usize].delete(deletion.range, &mut self.scratch);
                 }
-                if self.series[slot as usize].is_empty() {
+                if self.series[slot as usize].is_empty() && !deletion.is_expiry() {
                     self.set_active(slot, 0);
                     has_empty = true;
                 }

@@ -44,7 +44,8 @@ fn an_explosion_is_named_and_leaves_room_for_a_new_service() {
     assert_eq!(offer(&engine, "steady", 0..1_000, NOW), 1_000);
     assert_eq!((engine.series_limit(), engine.explosion()), (None, None));
     assert_eq!(offer(&engine, "boom", 0..5_000, NOW), 800);
-    let named = Explosion { metric: "boom".into(), label: "i".into(), series: 800 };
+    let named =
+        Explosion { namespace: "default".into(), metric: "boom".into(), label: "i".into(), series: 800 };
     assert_eq!(engine.explosion(), Some(named));
     assert!(engine.is_at_series_limit() && !engine.series_limit().unwrap().is_full);
     assert_eq!(offer(&engine, "deployed", 0..90, NOW), 90);

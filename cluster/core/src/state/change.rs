@@ -22,14 +22,9 @@ impl State {
             Command::ApplyNamespace { name, namespace } => self.apply_namespace(name, *namespace),
             Command::PatchNamespace { .. } => self.change(&self.resolve(command.clone())),
             Command::PatchDetails { patch } => self.patch_details(patch),
-            Command::DeleteNamespace { name } => match name.as_str() {
-                "default" => Err(Refusal::invalid("the namespace `default` cannot be deleted")),
-                _ if self.namespaces.remove(name).is_some() => {
-                    Arc::make_mut(&mut self.details).namespaces.remove(name);
-                    Ok(Outcome::Done)
-                }
-                _ => Err(Refusal::new(Fault::NotFound, format!("there is no namespace {name:?}"))),
-            },
+            Command::CreateNamespace { patch } => self.create_namespace(patch),
+            Command::DeleteNamespace { name } => self.delete_namespace(name),
+            Command::AdvanceExpiry { step } => self.advance_expiry(step),
             Command::AdoptPlacement { from_epoch, placement } => self.adopt(*from_epoch, placement),
             Command::MoveShards { from_epoch, changes } => self.move_shards(*from_epoch, changes),
             Command::NoteData => {
@@ -84,7 +79,7 @@ impl State {
         }
     }
 
-    fn delete_series(&mut self, bytes: &[u8]) -> Result<Outcome, Refusal> {
+    pub(super) fn delete_series(&mut self, bytes: &[u8]) -> Result<Outcome, Refusal> {
         if self.feature_version < DELETING {
             return Err(Refusal::invalid(format!("deletions need feature version {DELETING}")));
         }
@@ -350,23 +345,6 @@ impl State {
             }
             Err(why) => conflict(why.to_string()),
         }
-    }
-
-    fn apply_namespace(&mut self, name: &str, namespace: Namespace) -> Result<Outcome, Refusal> {
-        let fit = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || matches!(c, '-' | '_');
-        if name.is_empty() || name.len() > 63 || !name.chars().all(fit) {
-            return Err(Refusal::invalid(format!(
-                "{name:?} is not a valid namespace name: use 1 to 63 characters of a-z, 0-9, - and _"
-            )));
-        }
-        if self.namespaces.len() >= NAMESPACES_MAX && !self.namespaces.contains_key(name) {
-            return Err(Refusal::new(
-                Fault::Limit,
-                format!("a cluster has at most {NAMESPACES_MAX} namespaces"),
-            ));
-        }
-        self.namespaces.insert(name.to_owned(), namespace);
-        Ok(Outcome::Done)
     }
 
     fn adopt(&mut self, from_epoch: u64, placement: &Placement) -> Result<Outcome, Refusal> {

@@ -149,6 +149,8 @@ layout! {
         22 => DeleteSeries { deletion },
         23 => PatchNamespace { name, patch },
         24 => PatchDetails { patch },
+        25 => CreateNamespace { patch },
+        26 => AdvanceExpiry { step },
     }
 }
 

@@ -46,27 +46,19 @@ pub enum Command {
         boot: u128,
     },
     /// Changes a node's state. `Gone` is irreversible.
-    SetNodeState {
-        id: NodeId,
-        state: NodeState,
-    },
+    SetNodeState { id: NodeId, state: NodeState },
     /// Creates or updates a namespace.
-    ApplyNamespace {
-        name: String,
-        namespace: Namespace,
-    },
+    ApplyNamespace { name: String, namespace: Namespace },
     /// Changes only the given settings. The leader logs it as [`Command::ApplyNamespace`], which all releases know.
-    PatchNamespace {
-        name: String,
-        patch: NamespacePatch,
-    },
+    PatchNamespace { name: String, patch: NamespacePatch },
     /// Changes a namespace's further settings, or elects replicas. Older binaries stop at this command.
-    PatchDetails {
-        patch: DetailsPatch,
-    },
-    DeleteNamespace {
-        name: String,
-    },
+    PatchDetails { patch: DetailsPatch },
+    /// Creates a namespace with the settings of `default` and the patch. Does not change one that holds series.
+    CreateNamespace { patch: DetailsPatch },
+    /// Removes a namespace, and deletes its series.
+    DeleteNamespace { name: String },
+    /// Counts running time towards the removal of expired samples.
+    AdvanceExpiry { step: crate::expiry::Step },
     /// Replaces the placement without moving data. Returns [`Outcome::Epoch`].
     AdoptPlacement {
         /// Epoch from which the new placement was computed.
@@ -87,9 +79,7 @@ pub enum Command {
         factor: u8,
     },
     /// Stops or resumes automatically declaring unreachable nodes lost.
-    PauseAutopilot {
-        paused: bool,
-    },
+    PauseAutopilot { paused: bool },
     /// Acquires or renews the lease under which an external operator, such as the Kubernetes one, heals the cluster
     /// instead of the autopilot.
     HoldLease {
@@ -108,9 +98,7 @@ pub enum Command {
         bytes_per_second: u64,
     },
     /// Raises the feature version once all nodes support it. Irreversible.
-    RaiseFeatures {
-        version: u32,
-    },
+    RaiseFeatures { version: u32 },
     /// Starts a job and applies its initial effect, unless it conflicts with another job. Returns [`Outcome::Record`].
     /// A repeated request for an active or completed job returns that job's record.
     StartJob {

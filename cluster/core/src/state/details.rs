@@ -1,19 +1,38 @@
 //! Applies changes to the [`Details`] of namespaces.
 
 use super::*;
-use crate::details::DetailsPatch;
+use crate::details::{CLUSTER, DetailsPatch};
 use crate::pairs::{Election, GROUPS_MAX};
+use prost::Message;
 
 impl State {
-    pub(super) fn patch_details(&mut self, patch: &DetailsPatch) -> Result<Outcome, Refusal> {
-        let DetailsPatch { namespace, elect, .. } = patch;
+    pub(super) fn require_details(&self) -> Result<(), Refusal> {
         if self.feature_version < DETAILS {
             return Err(Refusal::invalid(format!("these settings need feature version {DETAILS}")));
         }
-        if !self.namespaces.contains_key(namespace) {
+        Ok(())
+    }
+
+    pub(super) fn patch_details(&mut self, patch: &DetailsPatch) -> Result<Outcome, Refusal> {
+        self.require_details()?;
+        let namespace = &patch.namespace;
+        if namespace != CLUSTER && !self.namespaces.contains_key(namespace) {
             return Err(Refusal::new(Fault::NotFound, format!("there is no namespace {namespace:?}")));
         }
-        let mut settings = self.details.of(namespace).settings.clone();
+        self.change_details(patch)
+    }
+
+    pub(super) fn change_details(&mut self, patch: &DetailsPatch) -> Result<Outcome, Refusal> {
+        let DetailsPatch { namespace, set, elect, .. } = patch;
+        let before = self.details.of(namespace);
+        let grows = !set.is_empty() || elect.keys().any(|group| !before.elections.contains_key(group));
+        if grows && self.details.encoded_len() + patch.encoded_len() > DETAILS_BYTES_MAX {
+            let text = format!(
+                "the settings and groups of replicas of all namespaces have at most {DETAILS_BYTES_MAX} bytes"
+            );
+            return Err(Refusal::new(Fault::Limit, text));
+        }
+        let mut settings = before.settings.clone();
         patch.apply_to(&mut settings);
         if settings.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() > RECORD_BYTES_MAX {
             let text = format!("the settings of a namespace have at most {RECORD_BYTES_MAX} bytes");
@@ -23,7 +42,11 @@ impl State {
             let text = format!("the name of a group or replica has at most {TEXT_BYTES_MAX} bytes");
             return Err(Refusal::invalid(text));
         }
-        let Details { namespaces, terms_given } = Arc::make_mut(&mut self.details);
+        let is_retention = |(name, _): &(&String, &String)| name.starts_with("retention");
+        if !settings.iter().filter(is_retention).eq(before.settings.iter().filter(is_retention)) {
+            self.mark_retention_changed(namespace);
+        }
+        let Details { namespaces, terms_given, .. } = Arc::make_mut(&mut self.details);
         let details = namespaces.entry(namespace.clone()).or_default();
         details.settings = settings;
         for (group, candidate) in elect {

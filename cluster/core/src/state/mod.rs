@@ -22,6 +22,7 @@ mod codec;
 mod command;
 mod details;
 mod jobs;
+mod namespaces;
 mod preview;
 
 pub use command::{Command, CommandRequest, Fault, Outcome, Refusal, Table};
@@ -44,12 +45,17 @@ pub const FEATURES: u32 = 3;
 const FEATURES_AT_FIRST: u32 = 1;
 /// Minimum feature version for deleting series.
 pub const DELETING: u32 = 2;
-/// Minimum feature version for the [`Details`] of namespaces.
+/// Minimum feature version for the [`Details`] of namespaces, and for series outside `default`.
 pub const DETAILS: u32 = 3;
 /// Maximum number of nodes, excluding permanently removed ones.
 const NODES_MAX: usize = 256;
 const REPLICATION_FACTOR_MAX: u8 = 9;
+/// Maximum number of namespaces that [`Command::ApplyNamespace`] creates, as in older releases.
 const NAMESPACES_MAX: usize = 256;
+/// Maximum number of namespaces that [`Command::CreateNamespace`] creates.
+const CREATED_NAMESPACES_MAX: usize = 10_000;
+/// Maximum encoded size of the [`Details`]. A snapshot must fit in one message.
+const DETAILS_BYTES_MAX: usize = 5 << 20;
 /// Maximum length of an address or name, in bytes.
 const TEXT_BYTES_MAX: usize = 255;
 pub const RECORD_BYTES_MAX: usize = 64 << 10;

@@ -816,11 +816,7 @@ impl Repair {
             return Some((resting.pull, Next::Ask(resting.ask)));
         }
         let view = self.view.as_deref()?;
-        let retention_ms = match view.namespaces.get("default").map_or(0, |namespace| namespace.retention_ms)
-        {
-            0 => self.options.retention_ms,
-            own => own,
-        };
+        let retention_ms = view.retention_ms().map_or(self.options.retention_ms, i64::unsigned_abs);
         let settled = now.wall.0.saturating_sub(self.options.settle_ms);
         let floor = windows::floor(now.wall.0, retention_ms);
         let kept = |range: TimeRange, until: i64| {

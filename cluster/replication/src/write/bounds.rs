@@ -47,7 +47,8 @@ impl Bounds {
         if self.contain(batch) {
             return Clipped { batch: batch.clone(), rejected: Vec::new() };
         }
-        let mut kept = Batch { bytes: batch.bytes.clone(), series: batch.series.clone(), ..Batch::default() };
+        let (bytes, prefix) = (batch.bytes.clone(), batch.prefix.clone());
+        let mut kept = Batch { bytes, prefix, series: batch.series.clone(), ..Batch::default() };
         let mut rejected: Vec<Rejection> = Vec::new();
         for index in wanted {
             let series = &batch.series[index as usize];

@@ -397,7 +397,7 @@ impl Coordinator {
                 let Some(numbers) = self.dictionary.shard(shard, 0) else { continue };
                 for index in series {
                     let one = &self.batch.series[index as usize];
-                    let labels = self.batch.labels(one);
+                    let labels = &*self.batch.whole_labels(one);
                     let name = match (by_labels.contains(&index), numbers.get(one.id)) {
                         (false, Some(number)) => Name::Define(number, one.id),
                         (false, None) => Name::Id(one.id),

@@ -52,8 +52,8 @@ pub(super) fn indices<'a>(batch: &Batch, only: Option<&'a [u32]>) -> impl Iterat
     (0..count).map(move |i| only.map_or(i as u32, |only| only[i]))
 }
 
-fn series_bytes(series: &BatchSeries) -> usize {
-    SERIES_BYTES + ID_BYTES.max(series.labels_len as usize)
+fn series_bytes(batch: &Batch, series: &BatchSeries) -> usize {
+    SERIES_BYTES + ID_BYTES.max(batch.prefix.len() + series.labels_len as usize)
 }
 
 fn row_bytes(batch: &Batch) -> usize {
@@ -84,7 +84,7 @@ impl Size {
     fn of(batch: &Batch, series: &BatchSeries) -> Size {
         let histograms = batch.histograms[series.histograms()].iter().map(histogram_bytes);
         let rows = series.floats_len as usize;
-        let bytes = series_bytes(series) + rows * row_bytes(batch) + histograms.sum::<usize>();
+        let bytes = series_bytes(batch, series) + rows * row_bytes(batch) + histograms.sum::<usize>();
         Size { bytes, series: 1, rows }
     }
 
@@ -147,7 +147,7 @@ impl Cutter<'_> {
         // The series alone is too large for one piece, so split its rows.
         let (mut floats, mut histograms) = (series.floats(), series.histograms());
         while !floats.is_empty() || !histograms.is_empty() {
-            let mut size = Size { bytes: series_bytes(series), series: 1, rows: 0 };
+            let mut size = Size { bytes: series_bytes(self.batch, series), series: 1, rows: 0 };
             let room = self.frame_limits.bytes.saturating_sub(size.bytes) / row_bytes(self.batch);
             size.rows = room
                 .min(self.frame_limits.limits.rows_max as usize)
@@ -183,6 +183,7 @@ impl Cutter<'_> {
             ..*series
         });
         piece.bytes.extend_from_slice(batch.labels(series));
+        piece.prefix.clone_from(&batch.prefix);
         piece.timestamps.extend_from_slice(&batch.timestamps[floats.clone()]);
         piece.values.extend_from_slice(&batch.values[floats.clone()]);
         if !batch.starts.is_empty() {

@@ -10,7 +10,7 @@ pub use values::Values;
 
 use crate::Result;
 use model::regex::Anchored;
-use model::{MatchOp, Matcher};
+use model::{MatchOp, Matcher, namespace};
 use std::borrow::Cow;
 
 /// An inverted index that provides posting lists.
@@ -27,6 +27,17 @@ pub trait Index {
     fn count(&self, name: &str, value: &str) -> Result<usize> {
         Ok(self.postings(name, value)?.len())
     }
+    /// Returns whether any series is outside the namespace `default`.
+    fn has_namespaces(&self) -> Result<bool> {
+        Ok(!self.having(namespace::LABEL)?.is_empty())
+    }
+
+    /// Removes the series that are outside the namespace `default`.
+    fn retain_default(&self, series: &mut Vec<u32>) -> Result<()> {
+        subtract(series, &self.having(namespace::LABEL)?);
+        Ok(())
+    }
+
     /// Filters `series` by checking their labels against `matchers`, and returns `true`. Does nothing and returns
     /// `false` if that is no faster than using posting lists in this index.
     fn retain(&self, _series: &mut Vec<u32>, _matchers: &[&Matcher]) -> Result<bool> {
@@ -40,7 +51,7 @@ const LABEL_READ_COST: usize = 512;
 /// Assumed cost of any matcher other than an exact lookup, in decoded posting list entries.
 const SEARCH_COST: usize = 8 * LABEL_READ_COST;
 
-/// Returns the series that satisfy all matchers.
+/// Returns the series that satisfy all matchers. They are in `default` unless a matcher selects a [namespace].
 pub fn resolve(index: &impl Index, matchers: &[Matcher]) -> Result<Vec<u32>> {
     resolve_next(index, &mut matchers.iter().collect())
 }
@@ -48,6 +59,14 @@ pub fn resolve(index: &impl Index, matchers: &[Matcher]) -> Result<Vec<u32>> {
 /// Like [`resolve`], but reorders `matchers` to speed up the next index. An exact label that is absent from this index
 /// moves to the front; otherwise the most selective one does.
 pub fn resolve_next(index: &impl Index, matchers: &mut Vec<&Matcher>) -> Result<Vec<u32>> {
+    let mut found = satisfying(index, matchers)?;
+    if !found.is_empty() && matchers.iter().all(|matcher| matcher.name != namespace::LABEL) {
+        index.retain_default(&mut found)?;
+    }
+    Ok(found)
+}
+
+fn satisfying(index: &impl Index, matchers: &mut Vec<&Matcher>) -> Result<Vec<u32>> {
     // Exact lookups are cheapest and can end the search, so they come first, shortest list first. Matchers that only
     // subtract series come last.
     let mut plan = Vec::with_capacity(matchers.len());

@@ -6,35 +6,43 @@
 use crate::engine::Engine;
 use crate::{Result, block};
 use model::labels::METRIC_NAME;
+use model::namespace::{self, FAMILY_SUFFIXES};
 use model::{Deletion, Matcher};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The suffixes that metric names add to the name of their family.
-const SUFFIXES: [&str; 9] =
-    ["", "_total", "_created", "_bucket", "_sum", "_count", "_gsum", "_gcount", "_info"];
-
-/// Returns the families that the metric `name` may belong to.
-fn families_of(name: &str) -> impl Iterator<Item = &str> {
-    SUFFIXES.into_iter().filter_map(move |suffix| name.strip_suffix(suffix))
+/// Returns the qualified names of the families that the metric `name` of `namespace` may belong to.
+fn families_of<'a>(namespace: &'a str, name: &'a str) -> impl Iterator<Item = std::borrow::Cow<'a, str>> {
+    FAMILY_SUFFIXES
+        .into_iter()
+        .filter_map(move |suffix| Some(namespace::qualify(namespace, name.strip_suffix(suffix)?)))
 }
 
-/// Returns whether a selector of `deletion` can match series of `family`.
+/// Returns whether a selector of `deletion` can match series of the family with this qualified name.
 fn may_match(deletion: &Deletion, family: &str) -> bool {
-    SUFFIXES.into_iter().map(|suffix| format!("{family}{suffix}")).any(|name| {
-        let admits = |matcher: &Matcher| matcher.name != METRIC_NAME || matcher.matches(&name);
-        deletion.selectors.iter().any(|selector| selector.iter().all(admits))
+    let (namespace, family) = namespace::unqualify(family);
+    let label = namespace::matcher(namespace).value;
+    let admits = |selector: &[Matcher], name: &str, value: &str| {
+        selector.iter().all(|matcher| matcher.name != name || matcher.matches(value))
+    };
+    deletion.selectors.iter().any(|selector| {
+        (label.is_empty() || namespace::is_named_in(selector))
+            && admits(selector, namespace::LABEL, &label)
+            && FAMILY_SUFFIXES
+                .iter()
+                .any(|suffix| admits(selector, METRIC_NAME, &format!("{family}{suffix}")))
     })
 }
 
-/// Removes the families that have visible series in `block` from `families`.
-fn exclude_stored(block: &block::Reader, families: &mut BTreeSet<String>) -> Result<()> {
+/// Removes the families of `namespace` that have visible series in `block` from `families`.
+fn exclude_stored(block: &block::Reader, namespace: &str, families: &mut BTreeSet<String>) -> Result<()> {
     for name in block.label_values(METRIC_NAME)? {
-        if families_of(&name).any(|family| families.contains(family)) {
-            let mut series = block.select(&[Matcher::equal(METRIC_NAME, name.as_str())])?;
+        if families_of(namespace, &name).any(|family| families.contains(&*family)) {
+            let selector = namespace::confine(namespace, &[Matcher::equal(METRIC_NAME, name.as_str())]);
+            let mut series = block.select(&selector)?;
             block.retain_visible(&mut series)?;
             if !series.is_empty() {
-                families_of(&name).for_each(|family| _ = families.remove(family));
+                families_of(namespace, &name).for_each(|family| _ = families.remove(&*family));
             }
         }
     }
@@ -45,22 +53,33 @@ impl Engine {
     /// Durably removes the metadata that `new` has left without series. The caller holds the write lock on
     /// [`Engine::deleted`], and has applied `new` to all shards.
     pub(super) fn delete_metadata(&self, new: &[Arc<Deletion>]) -> Result<()> {
+        let new: Vec<_> = new.iter().filter(|one| !one.is_expiry()).collect();
         let mut families = self.metadata.families(|family| new.iter().any(|one| may_match(one, family)));
+        let namespaces: BTreeSet<String> =
+            families.iter().map(|one| namespace::unqualify(one).0.to_owned()).collect();
         let mut blocks = Vec::new();
         for shard in &self.shards {
             let state = shard.state.lock();
             let head = &state.head;
             for &label in head.index.labels_of(METRIC_NAME) {
-                if head.index.slots(label).iter().any(|&slot| !head.series[slot as usize].is_empty()) {
-                    families_of(head.index.value(label)).for_each(|family| _ = families.remove(family));
+                for namespace in &namespaces {
+                    let is_left = |&slot: &u32| {
+                        !head.series[slot as usize].is_empty() && head.index.namespace(slot) == namespace
+                    };
+                    if head.index.slots(label).iter().any(is_left) {
+                        let name = head.index.value(label);
+                        families_of(namespace, name).for_each(|family| _ = families.remove(&*family));
+                    }
                 }
             }
             blocks.extend(state.blocks.iter().cloned());
         }
         for block in &blocks {
-            if !families.is_empty() {
-                // An unreadable block must not fail the deletion. Senders repeat their metadata.
-                let _ = exclude_stored(block, &mut families);
+            for namespace in &namespaces {
+                if !families.is_empty() {
+                    // An unreadable block must not fail the deletion. Senders repeat their metadata.
+                    let _ = exclude_stored(block, namespace, &mut families);
+                }
             }
         }
         if families.is_empty() {

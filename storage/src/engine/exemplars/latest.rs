@@ -80,7 +80,11 @@ impl Latest {
 
     /// Removes the exemplars that match `deletion`.
     pub fn delete(&mut self, deletion: &Deletion) {
-        let concerned = self.by_series.iter().filter(|(series, _)| deletion.concerns(series));
+        let is_reached = |known: &BTreeSet<Exemplar>| {
+            known.first().is_some_and(|one| one.timestamp <= deletion.range.max.0)
+        };
+        let concerned =
+            self.by_series.iter().filter(|(series, known)| is_reached(known) && deletion.concerns(series));
         let deleted =
             concerned.flat_map(|(_, known)| known).filter(|one| deletion.range.contains(one.timestamp));
         let deleted: Vec<Exemplar> = deleted.cloned().collect();
@@ -105,11 +109,9 @@ impl Latest {
 
     /// Returns the exemplars in `range` whose series match any of `selectors`, in sorted order.
     pub fn select(&self, selectors: &[Vec<Matcher>], range: TimeRange) -> Vec<Exemplar> {
-        let satisfies = |series: &Labels, selector: &Vec<Matcher>| {
-            selector.iter().all(|matcher| matcher.matches(series.get(&matcher.name).unwrap_or_default()))
-        };
+        let chosen = self.by_series.iter();
         let chosen =
-            self.by_series.iter().filter(|(series, _)| selectors.iter().any(|s| satisfies(series, s)));
+            chosen.filter(|(series, _)| selectors.iter().any(|one| model::namespace::selects(one, series)));
         chosen.flat_map(|(_, known)| known).filter(|one| range.contains(one.timestamp)).cloned().collect()
     }
 }

@@ -1,0 +1,80 @@
+//! Applies the commands that create, change and delete namespaces.
+
+use super::*;
+use crate::details::DetailsPatch;
+use crate::expiry::{Round, Step};
+use model::namespace::{self, DEFAULT};
+use model::{Deletion, TimeRange};
+
+impl State {
+    pub(super) fn apply_namespace(&mut self, name: &str, namespace: Namespace) -> Result<Outcome, Refusal> {
+        let fit = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || matches!(c, '-' | '_');
+        let before = self.namespaces.get(name);
+        if before.is_none() && (name.is_empty() || name.len() > 63 || !name.chars().all(fit)) {
+            return Err(Refusal::invalid(format!(
+                "{name:?} is not a valid namespace name: use 1 to 63 characters of a-z, 0-9, - and _"
+            )));
+        }
+        if before.is_none() && self.namespaces.len() >= NAMESPACES_MAX {
+            return Err(too_many(NAMESPACES_MAX));
+        }
+        if before.is_none_or(|before| before.retention_ms != namespace.retention_ms) {
+            self.mark_retention_changed(name);
+        }
+        self.namespaces.insert(name.to_owned(), namespace);
+        Ok(Outcome::Done)
+    }
+
+    pub(super) fn create_namespace(&mut self, patch: &DetailsPatch) -> Result<Outcome, Refusal> {
+        let name = &patch.namespace;
+        self.require_details()?;
+        namespace::check_name(name).map_err(Refusal::invalid)?;
+        if name == DEFAULT || self.details.namespaces.contains_key(name) {
+            return Ok(Outcome::Done);
+        }
+        if self.namespaces.len() >= CREATED_NAMESPACES_MAX && !self.namespaces.contains_key(name) {
+            return Err(too_many(CREATED_NAMESPACES_MAX));
+        }
+        let mut set = self.details.of(DEFAULT).settings.clone();
+        patch.apply_to(&mut set);
+        self.change_details(&DetailsPatch { namespace: name.clone(), set, ..DetailsPatch::default() })?;
+        let default = self.namespaces.get(DEFAULT).copied().unwrap_or_default();
+        self.namespaces.entry(name.clone()).or_insert(default);
+        self.mark_retention_changed(name);
+        Ok(Outcome::Done)
+    }
+
+    pub(super) fn delete_namespace(&mut self, name: &str) -> Result<Outcome, Refusal> {
+        if name == DEFAULT {
+            return Err(Refusal::invalid("the namespace `default` cannot be deleted"));
+        }
+        if !self.namespaces.contains_key(name) {
+            return Err(Refusal::new(Fault::NotFound, format!("there is no namespace {name:?}")));
+        }
+        if self.details.namespaces.contains_key(name) {
+            let selectors = vec![vec![namespace::matcher(name)]];
+            self.delete_series(&Deletion { number: 0, selectors, range: TimeRange::ALL }.encode())?;
+            let details = Arc::make_mut(&mut self.details);
+            details.namespaces.remove(name);
+            details.round.iter_mut().for_each(|round| round.changed.retain(|changed| changed != name));
+        }
+        self.namespaces.remove(name);
+        Ok(Outcome::Done)
+    }
+
+    pub(super) fn advance_expiry(&mut self, step: &Step) -> Result<Outcome, Refusal> {
+        self.require_details()?;
+        Round::advance(&mut Arc::make_mut(&mut self.details).round, step);
+        Ok(Outcome::Done)
+    }
+
+    pub(super) fn mark_retention_changed(&mut self, name: &str) {
+        if self.details.round.is_some() {
+            Arc::make_mut(&mut self.details).round.iter_mut().for_each(|round| round.mark(name));
+        }
+    }
+}
+
+fn too_many(max: usize) -> Refusal {
+    Refusal::new(Fault::Limit, format!("a cluster has at most {max} namespaces"))
+}

@@ -1,0 +1,118 @@
+//! Combines the answers of all nodes into the costs of namespaces, metrics and labels.
+
+use super::ReadKey;
+use super::reads::UNREAD_MS;
+use super::wire::Topic;
+use crate::cardinality::count_hour;
+use crate::limits::SERIES;
+use crate::{Database, Error, Reader, selector};
+use model::labels::METRIC_NAME;
+use model::namespace::DEFAULT;
+use model::{Source, TimeRange};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+impl Database {
+    /// Returns the usage of the namespaces in `only`, or of all, and warnings.
+    pub async fn usage(
+        self: &Arc<Self>,
+        only: Option<&[String]>,
+    ) -> Result<(Vec<api::NamespaceUsage>, Vec<String>), Error> {
+        let _permit =
+            self.resources.queries.enter(only.and_then(<[_]>::first).map_or(DEFAULT, |name| name)).await?;
+        let (answers, warnings) = self.ask_all(Topic::Namespaces, "").await;
+        let view = self.cluster.view();
+        let usage = |name: &String| {
+            let series_max = SERIES.of(&view.details.of(name).settings);
+            let mut usage = api::NamespaceUsage { name: name.clone(), series_max, ..Default::default() };
+            answers
+                .values()
+                .filter_map(|answer| answer.namespaces.get(name))
+                .for_each(|part| part.add_to(&mut usage));
+            usage
+        };
+        let names = view.namespaces.keys().filter(|name| only.is_none_or(|only| only.contains(name)));
+        Ok((names.map(usage).collect(), warnings))
+    }
+}
+
+impl Reader {
+    /// Returns the `limit` largest metrics, labels and unread metrics of the namespace, and warnings.
+    pub fn usage(&self, limit: usize) -> Result<(api::Usage, Vec<String>), Error> {
+        let Some(namespace) = self.whole_namespace() else {
+            return Err(Error::Invalid(
+                "the usage is of one whole namespace; name one, without `extra_label`".into(),
+            ));
+        };
+        let asking = self.database.ask_all(Topic::Metrics, namespace);
+        let (answers, mut warnings) = tokio::runtime::Handle::current().block_on(asking);
+        let (now_ms, is_complete) = (self.database.engine.clock().now().0, warnings.is_empty());
+        let census = count_hour(self, &[], now_ms, &mut warnings)?;
+
+        // Each metric has whether it was read.
+        let mut metrics = BTreeMap::<&str, (api::MetricUsage, bool)>::new();
+        census
+            .values(METRIC_NAME)
+            .for_each(|(name, series)| metrics.entry(name).or_default().0.series = series);
+        for (name, bytes) in answers.values().flat_map(|answer| &answer.bytes_by_metric) {
+            metrics.entry(name).or_default().0.bytes += bytes;
+        }
+        let since_ms =
+            answers.values().map(|answer| answer.reads_since_ms).fold(now_ms - UNREAD_MS, i64::max);
+        let mut reads = BTreeMap::<ReadKey, f64>::new();
+        for read in answers.values().flat_map(|answer| &answer.reads) {
+            if let Some(key) =
+                ReadKey::from_parts(&read.kind, &read.text).filter(|_| read.last_ms >= now_ms - UNREAD_MS)
+            {
+                *reads.entry(key).or_default() += read.seconds;
+            }
+        }
+        for (key, seconds) in &reads {
+            let names = match key {
+                ReadKey::Label(_) => continue,
+                ReadKey::Metric(name) => vec![name.clone()],
+                ReadKey::Selector(text) => {
+                    let selectors = selector::parse(text).into_iter().collect();
+                    let query = self.lookup(selectors, TimeRange::ALL, self.settings.lookup_names_max);
+                    self.source.label_values(METRIC_NAME, &query)?.items
+                }
+            };
+            for name in &names {
+                if let Some((usage, is_read)) = metrics.get_mut(name.as_str()) {
+                    (usage.query_seconds, *is_read) =
+                        (usage.query_seconds + seconds / names.len() as f64, true);
+                }
+            }
+        }
+        let named = |(name, (usage, is_read)): (&str, _)| {
+            (api::MetricUsage { name: name.to_owned(), ..usage }, is_read)
+        };
+        let mut metrics: Vec<(api::MetricUsage, bool)> = metrics.into_iter().map(named).collect();
+        metrics.sort_by_key(|(usage, _)| Reverse((usage.bytes, usage.series)));
+        let unread = || metrics.iter().filter(|(_, is_read)| !is_read).map(|(usage, _)| usage);
+        let unread = is_complete.then(|| api::Unread {
+            seconds: u64::try_from((now_ms - since_ms) / 1000).unwrap_or(0),
+            count: unread().count() as u64,
+            series: unread().map(|usage| usage.series).sum(),
+            bytes: unread().map(|usage| usage.bytes).sum(),
+            metrics: unread().take(limit).cloned().collect(),
+        });
+
+        let label = |name: &str| api::LabelUsage {
+            name: name.to_owned(),
+            series: census.values(name).map(|(_, series)| series).sum(),
+            values: census.values(name).count() as u64,
+            bytes: census
+                .values(name)
+                .map(|(value, series)| (name.len() + value.len()) as u64 * series)
+                .sum(),
+            query_seconds: reads.get(&ReadKey::Label(name.to_owned())).copied().unwrap_or(0.0),
+        };
+        let mut labels: Vec<api::LabelUsage> = census.names().map(label).collect();
+        labels.sort_by(|a, b| (b.bytes, &a.name).cmp(&(a.bytes, &b.name)));
+        labels.truncate(limit);
+        let metrics = metrics.into_iter().map(|(usage, _)| usage).take(limit).collect();
+        Ok((api::Usage { metrics, labels, unread }, warnings))
+    }
+}
