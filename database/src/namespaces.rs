@@ -82,7 +82,7 @@ impl Database {
             Some((name.clone(), patch.set.get(RELABEL.name)?.clone())).filter(|_| dry_run && !is_new(&name))
         };
         let relabeling = match details.iter().find_map(has_rules) {
-            Some((name, rules)) => self.preview_relabeling(name, rules).await.ok(),
+            Some((name, rules)) => Some(self.preview_relabeling(name, rules).await?),
             None => None,
         };
         let feature = text_changes.first().map(|change| format!("`{}`", change.setting));
