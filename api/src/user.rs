@@ -11,7 +11,7 @@ pub struct User {
     pub name: Option<String>,
     /// The client's roles, out of `read`, `write` and `admin`. An admin has all three.
     pub roles: Vec<String>,
-    /// The namespaces that the client is bound to. Absent if it may read all.
+    /// The namespaces that the client's credentials or its request confine it to. Absent if there is no such limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub namespaces: Option<Vec<String>>,
 }

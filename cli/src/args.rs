@@ -26,7 +26,7 @@ pub enum Command {
     /// List, watch, pause and cancel cluster jobs.
     #[command(subcommand)]
     Jobs(JobsCommand),
-    /// List namespaces and change their settings.
+    /// Create and list namespaces, change their settings, and show their costs.
     #[command(subcommand)]
     Ns(NsCommand),
     /// Take a snapshot of a running node's data. Blocks are hard-linked, so it takes seconds. See docs/operate/backup.md.
@@ -44,6 +44,8 @@ pub enum Command {
         selectors: Vec<String>,
         #[command(flatten)]
         between: TimeRangeArgs,
+        #[command(flatten)]
+        namespace: InNamespace,
         /// Count the matching samples without deleting them
         #[arg(long)]
         dry_run: bool,
@@ -64,6 +66,24 @@ pub struct Remote {
     /// Output format
     #[arg(short, long, value_enum, default_value_t = Output::Table)]
     pub output: Output,
+}
+
+/// The namespace whose series a command addresses.
+#[derive(Debug, Args)]
+pub struct InNamespace {
+    /// The namespace [default: the only one of the credentials, or `default`]
+    #[arg(short, long, value_name = "NAME", env = "SARSEN_NAMESPACE")]
+    pub namespace: Option<String>,
+}
+
+impl InNamespace {
+    /// Returns the path of `route` in the namespace.
+    pub(crate) fn path(&self, route: &str) -> String {
+        match self.namespace.as_deref() {
+            None | Some("") => route.to_owned(),
+            Some(name) => format!("/ns/{}{route}", crate::http::encode(name)),
+        }
+    }
 }
 
 #[derive(Debug, Subcommand)]
@@ -198,7 +218,7 @@ pub struct JobArgs {
 pub enum NsCommand {
     /// List the namespaces and their settings.
     List(Remote),
-    /// Change the given settings, keep the others, and show the changes.
+    /// Change the given settings, keep the others, and show the changes. A new namespace starts as a copy of `default`, without series.
     Apply {
         /// The namespace [default: default]
         #[arg(required_unless_present = "file")]
@@ -229,10 +249,31 @@ pub enum NsCommand {
         #[command(flatten)]
         remote: Remote,
     },
+    /// Show the costs of all namespaces, or of the metrics and labels of one.
+    Usage {
+        /// The namespace
+        name: Option<String>,
+        /// Number of rows in each list of a namespace
+        #[arg(long, default_value_t = 10, requires = "name")]
+        limit: usize,
+        #[command(flatten)]
+        remote: Remote,
+    },
+    /// Show or set the meaning of the header X-Scope-OrgID.
+    Tenancy {
+        /// `off` ignores it. With `known`, it names an existing namespace. With `auto`, a write creates the namespace
+        #[arg(value_parser = ["off", "known", "auto"])]
+        mode: Option<String>,
+        #[command(flatten)]
+        remote: Remote,
+    },
     /// Delete a namespace with its samples.
     Delete {
         /// The namespace
         name: String,
+        /// Confirm the deletion of a namespace that has series
+        #[arg(long)]
+        yes: bool,
         #[command(flatten)]
         remote: Remote,
     },
@@ -258,6 +299,8 @@ pub struct QueryOptions {
     /// Number of copies of each shard to read [default: the namespace's read_consistency]
     #[arg(long, value_name = "LEVEL", value_parser = ["one", "majority", "all"])]
     pub consistency: Option<String>,
+    #[command(flatten)]
+    pub namespace: InNamespace,
     /// Address of the node [env: SARSEN_URL]
     #[arg(long, default_value = profile::url(), value_name = "URL")]
     pub url: String,

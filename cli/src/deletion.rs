@@ -1,6 +1,6 @@
 //! `sarsen delete`.
 
-use crate::args::{Remote, TimeRangeArgs};
+use crate::args::{InNamespace, Remote, TimeRangeArgs};
 use crate::{Output, http, print_json, query, read};
 use anyhow::bail;
 use common::time;
@@ -11,17 +11,19 @@ const DELETE: &str = "/api/v1/admin/tsdb/delete_series";
 pub fn run(
     selectors: &[String],
     between: &TimeRangeArgs,
+    namespace: &InNamespace,
     (dry_run, yes): (bool, bool),
     remote: &Remote,
 ) -> anyhow::Result<()> {
     let params = query::lookup(selectors, between, None, time::now_ms())?;
+    let path = namespace.path(DELETE);
     let counted = [&params[..], &[("dry_run", "true".to_owned())]].concat();
-    let found = http::send("POST", &remote.url, DELETE, &counted, None)?;
+    let found = http::send("POST", &remote.url, &path, &counted, None)?;
     let api::Matched { series, samples } = read(&found)?;
     let told = format!("{samples} samples of {series} series");
     let is_done = yes && !dry_run;
     if is_done {
-        http::send("POST", &remote.url, DELETE, &params, None)?;
+        http::send("POST", &remote.url, &path, &params, None)?;
     }
     if remote.output == Output::Json {
         print_json(&found)?;

@@ -14,6 +14,11 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 /// Timeout for status requests, which a node serves from memory even when it is busy.
 const TIMEOUT_STATUS: Duration = Duration::from_secs(10);
 
+/// Encodes a name for use in a path.
+pub fn encode(name: &str) -> String {
+    form_urlencoded::byte_serialize(name.as_bytes()).collect::<String>().replace('+', "%20")
+}
+
 /// Sends a `GET` to a status endpoint, with a short timeout to detect a frozen node.
 pub fn status(url: &str, path: &str) -> anyhow::Result<Value> {
     exchange("GET", url, path, &[], None, TIMEOUT_STATUS)

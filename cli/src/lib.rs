@@ -19,6 +19,7 @@ mod status;
 pub mod table;
 mod tls;
 pub mod tsdb;
+mod usage;
 
 use args::Command;
 use common::terminal::escaped;
@@ -36,8 +37,8 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Jobs(command) => jobs::run(command),
         Command::Ns(command) => ns::run(command),
         Command::Snapshot { to, remote } => snapshot::run(&remote, to.as_deref()),
-        Command::Delete { selectors, between, dry_run, yes, remote } => {
-            deletion::run(&selectors, &between, (dry_run, yes), &remote)
+        Command::Delete { selectors, between, namespace, dry_run, yes, remote } => {
+            deletion::run(&selectors, &between, &namespace, (dry_run, yes), &remote)
         }
     };
     outcome.map(|()| ExitCode::SUCCESS)

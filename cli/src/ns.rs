@@ -1,7 +1,7 @@
 //! `sarsen ns …`: namespaces.
 
 use crate::args::{NsCommand, Remote};
-use crate::{Output, cluster, http, print_json, read, table};
+use crate::{Output, cluster, http, print_json, read, table, usage};
 use anyhow::{Context, bail};
 use common::yaml;
 use serde_json::Value;
@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 const PATH: &str = "/api/v1/admin/namespaces";
+const TENANCY: &str = "/api/v1/admin/tenancy";
 const PURGE: &str = "/api/v1/admin/purge";
 
 /// The setting that takes a list of rules.
@@ -29,12 +30,31 @@ pub fn run(command: NsCommand) -> anyhow::Result<()> {
             apply(&remote, &wanted, dry_run, yes)
         }
         NsCommand::Purge { yes, trust_clock, remote } => purge(&remote, yes, trust_clock),
-        NsCommand::Delete { name, remote } => {
-            http::send("DELETE", &remote.url, &format!("{PATH}/{name}"), &[], None)?;
+        NsCommand::Usage { name: None, remote, .. } => usage::namespaces(&remote),
+        NsCommand::Usage { name: Some(name), limit, remote } => usage::metrics(&remote, name, limit),
+        NsCommand::Tenancy { mode, remote } => tenancy(&remote, mode),
+        NsCommand::Delete { name, yes, remote } => {
+            // Older nodes reject the parameter.
+            let params = Vec::from_iter(yes.then(|| ("delete_series", "true".to_owned())));
+            http::send("DELETE", &remote.url, &format!("{PATH}/{}", http::encode(&name)), &params, None)?;
             println!("{name} is deleted");
             Ok(())
         }
     }
+}
+
+fn tenancy(remote: &Remote, mode: Option<String>) -> anyhow::Result<()> {
+    let data = match mode {
+        Some(mode) => {
+            http::send("POST", &remote.url, TENANCY, &[], Some(&serde_json::json!(api::Tenancy { mode })))?
+        }
+        None => http::get(&remote.url, TENANCY, &[])?,
+    };
+    if remote.output == Output::Json {
+        return print_json(&data);
+    }
+    println!("{}", read::<api::Tenancy>(&data)?.mode);
+    Ok(())
 }
 
 fn ls(remote: &Remote) -> anyhow::Result<()> {
@@ -45,6 +65,11 @@ fn ls(remote: &Remote) -> anyhow::Result<()> {
     let (mut rows, mut details) = (Vec::new(), Vec::new());
     for ns in read::<Vec<api::Namespace>>(&data)? {
         let settings = [
+            ("retention_rules", ns.retention_rules),
+            ("series_max", ns.series_max),
+            ("samples_per_second_max", ns.samples_per_second_max),
+            ("query_concurrency_max", ns.query_concurrency_max),
+            ("query_samples_max", ns.query_samples_max),
             ("ha_replica_label", ns.ha_replica_label),
             ("ha_group_labels", ns.ha_group_labels),
             ("dedup_interval", ns.dedup_interval),
@@ -68,7 +93,7 @@ fn from_arguments(name: String, settings: &[String]) -> anyhow::Result<Wanted> {
     if name.contains('=') {
         return from_arguments("default".to_owned(), &[&[name], settings].concat());
     }
-    if settings.is_empty() {
+    if settings.is_empty() && name == "default" {
         bail!("no setting given; try `sarsen ns apply {name} retention=90d`");
     }
     let pair = |text: &String| {
@@ -84,7 +109,7 @@ fn from_file(file: &Path) -> anyhow::Result<Wanted> {
     let name = file.display().to_string();
     let (text, mut wanted) = (yaml::read(file)?, Wanted::new());
     for scalar in yaml::scalars_beside(&name, &text, &[RELABEL])? {
-        let (namespace, setting) = scalar.key.split_once('.').with_context(|| {
+        let (namespace, setting) = scalar.key.rsplit_once('.').with_context(|| {
             format!(
                 "{name}:{}: `{}` is not inside a namespace; indent it under `default:`",
                 scalar.line, scalar.key
@@ -117,16 +142,18 @@ fn apply(remote: &Remote, wanted: &Wanted, dry_run: bool, yes: bool) -> anyhow::
         http::send("POST", &remote.url, PATH, &params, Some(&body))
     };
     let plan = post(true)?;
-    let api::NamespaceChanges { changes, hides, relabeling, .. } = read(&plan)?;
+    let api::NamespaceChanges { changes, created, hides, relabeling, .. } = read(&plan)?;
     let shorter = changes.iter().find(|change| change.removes);
     let told = shorter.map(|change| hidden(change, &hides.unwrap_or_default()));
     if let Some(told) = told.as_ref().filter(|_| !dry_run && !yes) {
         bail!("{told}. Preview with --dry-run, and confirm with --yes");
     }
-    let done = if dry_run || changes.is_empty() { plan } else { post(false)? };
+    let is_same = changes.is_empty() && created.is_empty();
+    let done = if dry_run || is_same { plan } else { post(false)? };
     if remote.output == Output::Json {
         return print_json(&done);
     }
+    created.iter().for_each(|name| println!("{name}: new, with the settings of default"));
     for api::SettingChange { namespace, setting, from, to, .. } in &changes {
         println!("{namespace}: {setting} {from} -> {to}");
     }
@@ -135,12 +162,14 @@ fn apply(remote: &Remote, wanted: &Wanted, dry_run: bool, yes: bool) -> anyhow::
     }
     match relabeling {
         Some(preview) => print_preview(&preview),
-        None if changes.iter().any(|change| change.setting == RELABEL && change.to != "off") => {
+        None if created.is_empty()
+            && changes.iter().any(|change| change.setting == RELABEL && change.to != "off") =>
+        {
             println!("the effect of the rules is unknown, because the stored series cannot be read");
         }
         None => {}
     }
-    match (changes.is_empty(), dry_run) {
+    match (is_same, dry_run) {
         (true, _) => println!("no changes"),
         (false, true) => println!("not applied (--dry-run)"),
         (false, false) => println!("applied; all nodes use the new settings within seconds"),
@@ -165,9 +194,13 @@ fn print_preview(api::RelabelPreview { series, is_sample, rules, merged, unnamed
 
 /// Describes which samples a shorter retention hides, when they are deleted, and how to undo the change.
 fn hidden(change: &api::SettingChange, hides: &api::Hidden) -> String {
-    let api::SettingChange { namespace, from, to, .. } = change;
+    let api::SettingChange { namespace, setting, from, to, .. } = change;
+    let (which, from) = match setting.as_str() {
+        "retention" => (format!("older than {to}"), from.clone()),
+        _ => ("that the rules expire".to_owned(), format!("'{}'", from.replace('\'', r"'\''"))),
+    };
     format!(
-        "samples older than {to} are hidden: {}. They are removed for good after {} of running time; until then `sarsen ns apply {namespace} retention={from}` brings them back",
+        "samples {which} are hidden: {}. They are removed for good after {} of running time; until then `sarsen ns apply {namespace} {setting}={from}` brings them back",
         amount(&hides.amount),
         hides.removed_after,
     )
@@ -241,6 +274,8 @@ mod tests {
         assert_eq!(from_file(&file).unwrap(), from_arguments("default".into(), &arguments).unwrap());
         std::fs::write(&file, "default:\n  retention: [1d]\n").unwrap();
         assert!(from_file(&file).unwrap_err().to_string().contains("ns.yaml:2: expected a single value"));
+        std::fs::write(&file, "team.a:\n  retention: 1d\n").unwrap();
+        assert_eq!(from_file(&file).unwrap(), from_arguments("team.a".into(), &arguments[1..]).unwrap());
         assert!(from_arguments("default".into(), &[]).is_err());
         assert!(from_arguments("default".into(), &["retention".into()]).is_err());
     }

@@ -59,7 +59,7 @@ pub fn run(command: QueryCommand) -> anyhow::Result<()> {
 fn get(options: &QueryOptions, path: &str, mut params: Vec<(&'static str, String)>) -> anyhow::Result<Value> {
     params.extend(options.partial.then(|| ("partial", "true".to_owned())));
     params.extend(options.consistency.clone().map(|level| ("consistency", level)));
-    http::get(&options.url, path, &params)
+    http::get(&options.url, &options.namespace.path(path), &params)
 }
 
 /// Builds the parameters of a range query. `start` computes the default start time from the end time.

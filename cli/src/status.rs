@@ -56,7 +56,9 @@ pub fn run(remote: &Remote) -> anyhow::Result<()> {
         ]);
         rows.extend(storage.suspect.into_iter().map(|place| ("damaged", place)));
     }
-    rows.extend(node.explosion.map(|api::Explosion { metric, label, series }| {
+    rows.extend(node.explosion.map(|api::Explosion { metric, label, series, namespace }| {
+        let metric =
+            namespace.map_or(metric.clone(), |namespace| format!("{metric} in the namespace {namespace}"));
         (
             "explosion",
             format!("{metric} has {series} series and grows by its label {label}; new ones are refused"),

@@ -1,10 +1,15 @@
 //! `sarsen tsdb analyze`.
 
+use crate::args::InNamespace;
 use crate::{Output, http, print_json, profile, table};
 use serde_json::Value;
 
-pub fn fetch_cardinality(url: Option<&str>, limit: usize) -> anyhow::Result<Value> {
-    http::get(url.unwrap_or(profile::url()), "/api/v1/status/tsdb", &[("limit", limit.to_string())])
+pub fn fetch_cardinality(url: Option<&str>, namespace: &InNamespace, limit: usize) -> anyhow::Result<Value> {
+    http::get(
+        url.unwrap_or(profile::url()),
+        &namespace.path("/api/v1/status/tsdb"),
+        &[("limit", limit.to_string())],
+    )
 }
 
 /// Prints the `data` of `/api/v1/status/tsdb`.

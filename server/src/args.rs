@@ -90,6 +90,8 @@ pub enum TsdbCommand {
         #[arg(long = "match", value_name = "SELECTOR")]
         selector: Option<String>,
         #[command(flatten)]
+        namespace: cli::args::InNamespace,
+        #[command(flatten)]
         between: TimeRangeArgs,
     },
     /// Show the metrics, labels and label pairs with the highest cardinality, of a running node (--url) or a data directory.
@@ -100,6 +102,8 @@ pub enum TsdbCommand {
         /// Address of a running node [env: SARSEN_URL]
         #[arg(long, value_name = "URL")]
         url: Option<String>,
+        #[command(flatten)]
+        namespace: cli::args::InNamespace,
         /// Number of rows in each list
         #[arg(long, default_value_t = 10)]
         limit: usize,

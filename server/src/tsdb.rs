@@ -5,10 +5,11 @@ use crate::config::Config;
 use crate::http::json::put_float;
 use crate::{node, time};
 use anyhow::{Context, bail};
+use cli::args::InNamespace;
 use cluster::view::Namespace;
 use common::terminal::escaped;
 use disk::{RealVfs, Vfs};
-use model::{MatchOp, Matcher, Samples, Selection, Source, TimeRange};
+use model::{MatchOp, Matcher, Samples, Selection, Source, TimeRange, namespace};
 use serde_json::Value;
 use std::io::Write;
 use std::path::Path;
@@ -16,20 +17,24 @@ use std::sync::Arc;
 
 pub fn run(command: TsdbCommand) -> anyhow::Result<()> {
     match command {
-        TsdbCommand::Dump { data, selector, between } => {
+        TsdbCommand::Dump { data, selector, namespace, between } => {
             let (start, end) = cli::query::range(&between, time::now().0)?;
             let range = TimeRange::new(start.unwrap_or(i64::MIN), end.unwrap_or(i64::MAX));
-            dump(&data, selector.as_deref(), range)
+            dump(&data, name_of(&namespace), selector.as_deref(), range)
         }
         TsdbCommand::Verify { data } => verify(&data),
-        TsdbCommand::Analyze { data_dir, url, limit, output } => {
+        TsdbCommand::Analyze { data_dir, url, namespace, limit, output } => {
             let data = match (data_dir, url) {
-                (Some(dir), _) => analyze(&dir, limit)?,
-                (None, url) => cli::tsdb::fetch_cardinality(url.as_deref(), limit)?,
+                (Some(dir), _) => analyze(&dir, name_of(&namespace), limit)?,
+                (None, url) => cli::tsdb::fetch_cardinality(url.as_deref(), &namespace, limit)?,
             };
             cli::tsdb::print_cardinality(&data, output)
         }
     }
+}
+
+fn name_of(InNamespace { namespace }: &InNamespace) -> &str {
+    namespace.as_deref().filter(|name| !name.is_empty()).unwrap_or(namespace::DEFAULT)
 }
 
 /// Opens a data directory read-only. Nothing in it is modified, even if it is damaged.
@@ -43,7 +48,7 @@ fn open(dir: &Path) -> anyhow::Result<Arc<storage::Engine>> {
     Ok(storage::Engine::open_read_only(vfs, options, Arc::new(time::now), &|_| {})?)
 }
 
-fn dump(data: &Offline, selector: Option<&str>, range: TimeRange) -> anyhow::Result<()> {
+fn dump(data: &Offline, name: &str, selector: Option<&str>, range: TimeRange) -> anyhow::Result<()> {
     let matchers = match selector {
         Some(text) => crate::http::params::selector(text, &Default::default())
             .map_err(|e| anyhow::anyhow!(e.message))?,
@@ -51,13 +56,13 @@ fn dump(data: &Offline, selector: Option<&str>, range: TimeRange) -> anyhow::Res
     };
     let engine = open(&data.data_dir)?;
     let set = engine.select(&Selection {
-        matchers,
+        matchers: namespace::confine(name, &matchers),
         range,
         series_max: usize::MAX,
         shards: None,
         account: Default::default(),
     })?;
-    let mut order: Vec<_> = (0..set.len()).map(|i| (set.labels(i), i)).collect();
+    let mut order: Vec<_> = (0..set.len()).map(|i| (namespace::strip(set.labels(i)), i)).collect();
     order.sort();
     let mut out = std::io::BufWriter::new(std::io::stdout().lock());
     let (mut samples, mut value) = (Samples::default(), Vec::new());
@@ -107,10 +112,10 @@ fn verify(data: &Offline) -> anyhow::Result<()> {
 }
 
 /// Returns the data of `/api/v1/status/tsdb` for an offline data directory.
-fn analyze(dir: &Path, limit: usize) -> anyhow::Result<Value> {
+fn analyze(dir: &Path, namespace: &str, limit: usize) -> anyhow::Result<Value> {
     let engine = open(dir)?;
     let mut body = crate::http::json::Json::default();
-    crate::http::status::write_tsdb(&mut body, &engine.stats(), &engine.cardinality(limit));
+    crate::http::status::write_tsdb(&mut body, &engine.stats(), &engine.cardinality_of(namespace, limit));
     serde_json::from_slice(&body.0).context("BUG: not JSON")
 }
 

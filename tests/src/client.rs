@@ -85,6 +85,11 @@ impl Client {
         Client { agent: config(Some(timeout)).build().new_agent(), base: format!("http://{address}") }
     }
 
+    /// Returns a client for the series of one namespace.
+    pub fn in_namespace(&self, name: &str) -> Client {
+        Client { agent: self.agent.clone(), base: format!("{}/ns/{name}", self.base) }
+    }
+
     /// Returns a TLS client for the same server that trusts the PEM certificates in `trusted`. It presents the client
     /// certificate `own` and the `Authorization` header, if given.
     pub fn secured(&self, trusted: &str, own: Option<&Issued>, authorization: Option<&str>) -> Client {

@@ -62,6 +62,51 @@ pub struct NamespaceSpec {
     #[schemars(extend("enum" = ["majority", "all", "one"]))]
     pub write_consistency: Option<String>,
 
+    /// Shorter retentions for some series, such as `{env="dev"}:7d`, separated by commas.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 65536))]
+    pub retention_rules: Option<String>,
+
+    /// Maximum number of active series, or 0 for no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(max = 2147483647))]
+    pub series_max: Option<u32>,
+
+    /// Maximum rate of written samples, or 0 for no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(max = 2147483647))]
+    pub samples_per_second_max: Option<u32>,
+
+    /// Maximum number of concurrent queries, or 0 for no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(max = 2147483647))]
+    pub query_concurrency_max: Option<u32>,
+
+    /// Maximum number of samples that one query holds, or 0 for no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(max = 2147483647))]
+    pub query_samples_max: Option<u32>,
+
+    /// The label that names a replica of a sender, or `off`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 256))]
+    pub ha_replica_label: Option<String>,
+
+    /// The labels that name a group of replicas, separated by commas.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 1024))]
+    pub ha_group_labels: Option<String>,
+
+    /// The interval in which reads return one sample, or `off`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 32))]
+    pub dedup_interval: Option<String>,
+
+    /// Relabelling rules for written series, as the text of a YAML list.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 65536))]
+    pub write_relabel_configs: Option<String>,
+
     /// Whether to Retain or Delete the database namespace when this object is deleted.
     #[serde(default)]
     pub deletion_policy: DeletePolicy,

@@ -119,6 +119,8 @@ impl Context {
         let wanted = json!({ object.spec.name.clone(): settings });
         let ips = ips.iter().map(String::as_str);
         match self.nodes(object).any(ips, Method::POST, PATH, Some(&wanted)).await {
+            // The database prints some values in another form, and omits those at their defaults.
+            Ok(response) if response["changes"] == json!([]) && response["created"].is_null() => applied,
             Ok(_) => {
                 tracing::info!(namespace = object.name_any(), %wanted, "applied");
                 self.shared
@@ -135,8 +137,14 @@ impl Context {
     }
 
     async fn delete(&self, object: &SarsenNamespace, ips: &[String]) -> Result<(), Verdict> {
-        let (path, ips) = (format!("{PATH}/{}", object.spec.name), ips.iter().map(String::as_str));
-        match self.nodes(object).any(ips, Method::DELETE, &path, None).await {
+        let (nodes, ips) = (self.nodes(object), || ips.iter().map(String::as_str));
+        let path = format!("{PATH}/{}", object.spec.name);
+        let mut response = nodes.any(ips(), Method::DELETE, &path, None).await;
+        // The namespace has series. Older nodes have none in it, and reject the parameter.
+        if let Err(database::Error::Refused { status: StatusCode::CONFLICT, .. }) = response {
+            response = nodes.any(ips(), Method::DELETE, &format!("{path}?delete_series=true"), None).await;
+        }
+        match response {
             Ok(_) => Ok(()),
             // Another client has already deleted the namespace.
             Err(database::Error::Refused { status: StatusCode::NOT_FOUND, .. }) => Ok(()),

@@ -37,7 +37,7 @@ pub enum Step {
     /// Add the finalizer, so that the namespace is deleted with the object.
     AddFinalizer,
     RemoveFinalizer,
-    /// Apply the given settings, which differ from the database's.
+    /// Apply the given settings, whose text differs from the database's. They may still mean the same.
     Apply(Settings),
     /// Delete the namespace from the database, then remove the finalizer.
     Delete,
@@ -135,7 +135,7 @@ fn leave(input: &Input) -> (Step, Verdict) {
     }
     if name == DEFAULT {
         let way = "to remove old samples, give it a retention";
-        return kept(format!("namespace {DEFAULT} cannot be deleted: every series belongs to it; {way}"));
+        return kept(format!("namespace {DEFAULT} cannot be deleted; {way}"));
     }
     if let Some(other) = others(input).next() {
         let other = other.name_any();
@@ -182,11 +182,21 @@ fn older(input: &Input) -> Option<String> {
 
 /// Returns the settings that the spec sets, under the database's names for them.
 fn settings(spec: &NamespaceSpec) -> Settings {
+    let limit = |max: Option<u32>| max.map(|max| max.to_string());
     let all = [
         ("retention", &spec.retention),
         ("durability", &spec.durability),
         ("read_consistency", &spec.read_consistency),
         ("write_consistency", &spec.write_consistency),
+        ("retention_rules", &spec.retention_rules),
+        ("series_max", &limit(spec.series_max)),
+        ("samples_per_second_max", &limit(spec.samples_per_second_max)),
+        ("query_concurrency_max", &limit(spec.query_concurrency_max)),
+        ("query_samples_max", &limit(spec.query_samples_max)),
+        ("ha_replica_label", &spec.ha_replica_label),
+        ("ha_group_labels", &spec.ha_group_labels),
+        ("dedup_interval", &spec.dedup_interval),
+        ("write_relabel_configs", &spec.write_relabel_configs),
     ];
     all.into_iter().filter_map(|(setting, text)| Some((setting.to_owned(), text.clone()?))).collect()
 }
@@ -252,6 +262,16 @@ mod tests {
         all.get_mut(DEFAULT).unwrap().extend(different);
         assert_eq!(decided(&wanted, Database::Namespaces(all)), (Step::Nothing, Verdict::applied()));
         assert_eq!(step(&namespace(json!({})), says()), Step::Nothing);
+    }
+
+    #[test]
+    fn limits_and_rules_are_applied_under_the_names_of_the_database() {
+        let wanted = namespace(json!({ "seriesMax": 1000, "retentionRules": "up:1d", "haGroupLabels": "" }));
+        let settings = [("series_max", "1000"), ("retention_rules", "up:1d"), ("ha_group_labels", "")];
+        assert_eq!(
+            step(&wanted, says()),
+            Step::Apply(settings.map(|(key, value)| (key.into(), value.into())).into())
+        );
     }
 
     #[test]

@@ -102,10 +102,8 @@ pub(super) async fn user(
         }
         Ok((name, roles)) => {
             let roles = Role::ALL.into_iter().filter(|role| roles.allow(*role));
-            let (roles, namespaces) = (
-                roles.map(|role| role.word().to_owned()).collect(),
-                addressed.bound.as_deref().map(<[_]>::to_vec),
-            );
+            let (roles, namespaces) =
+                (roles.map(|role| role.word().to_owned()).collect(), addressed.visible());
             answer(&api::User { name, roles, namespaces })
         }
         Err(denial) => challenge(refusal(denial, Role::Read)),

@@ -13,7 +13,7 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header};
 use axum::middleware::Next;
-use axum::response::{IntoResponse, Response};
+use axum::response::{IntoResponse, Redirect, Response};
 use std::borrow::Cow;
 use std::sync::Arc;
 
@@ -59,6 +59,14 @@ pub async fn run(State(app): State<Arc<App>>, mut request: Request<Body>, next: 
     let mut path = clean(request.uri().path(), app.config.http_path_prefix.text());
     let mut namespace = None;
     if let Some((name, route)) = split_path(&path) {
+        // The links of the web page are relative.
+        if route == "/"
+            && let Some((_, last)) = request.uri().path().rsplit_once('/')
+            && !last.is_empty()
+            && last.is_ascii()
+        {
+            return Redirect::temporary(&format!("./{last}/")).into_response();
+        }
         (namespace, path) = (Some(name), Cow::Owned(route.to_owned()));
     }
     if let Cow::Owned(path) = path {

@@ -3,6 +3,7 @@
 use super::endpoint::Context;
 use super::error::ApiError;
 use super::json::{self, Json, Notes, answer, data, raw_data};
+use super::namespace::Addressed;
 use super::page;
 use super::params::Params;
 use crate::app::{App, Phase};
@@ -246,16 +247,18 @@ pub fn start_progress(phase: &Phase) -> Option<api::StartProgress> {
 }
 
 /// `/`: the web UI for browsers, and a plain-text summary for other clients.
-pub async fn index(State(app): State<Arc<App>>, headers: HeaderMap) -> Response {
+pub async fn index(State(app): State<Arc<App>>, headers: HeaderMap, addressed: Addressed) -> Response {
     let body = match page::is_accepted(&headers) {
         true => page::html(app.config.http_path_prefix.text()),
-        false => summary(&app).into_response(),
+        false => summary(&app, &addressed).into_response(),
     };
     ([(header::VARY, "Accept")], body).into_response()
 }
 
-fn summary(app: &App) -> String {
-    let (phase, conditions) = (app.phase(), app.conditions());
+fn summary(app: &App, addressed: &Addressed) -> String {
+    // A condition can name any namespace or metric.
+    let conditions = if addressed.bound.is_some() { Default::default() } else { app.conditions() };
+    let phase = app.phase();
     let mut now = format!("This node: {}.\n", phase.reason_with(&conditions));
     if let Some(db) = app.opened() {
         let (safety, summary) = safety::assess(&db.view());

@@ -80,6 +80,7 @@ impl Snapshot {
         if let Some(db) = node.database {
             let status = db.node_status();
             snapshot.storage(db);
+            snapshot.namespaces(&db.local_usage());
             snapshot.cluster(&status);
             snapshot.machine(&status, node.clock, usage.map(|usage| usage.resident_bytes));
             snapshot.traffic(&status);
@@ -197,6 +198,27 @@ impl Snapshot {
             Counter sarsen_scrub_rounds = scrub.rounds;
             /// Damaged blocks found in the current scrub round
             Gauge sarsen_scrub_damaged = scrub.damaged;
+        }
+    }
+
+    fn namespaces(&mut self, all: &[api::NamespaceUsage]) {
+        let each =
+            |value: fn(&api::NamespaceUsage) -> u64| all.iter().map(move |one| ([&one.name], value(one)));
+        collect! { self;
+            /// Active series on this node, for the 100 largest namespaces if there are several
+            Gauge sarsen_namespace_active_series{namespace} = each(|one| one.active_series);
+            /// Approximate size of the namespace's samples on this node, measured every 15 minutes
+            Gauge sarsen_namespace_bytes{namespace} = each(|one| one.bytes);
+            /// Samples that clients sent to this node
+            Counter sarsen_namespace_samples{namespace} = each(|one| one.samples);
+            /// Samples that clients sent to this node and that were rejected
+            Counter sarsen_namespace_rejected_samples{namespace} = each(|one| one.rejected_samples);
+            /// Requests that the namespace's own limits refused
+            Counter sarsen_namespace_refused_requests{namespace} = each(|one| one.refused_requests);
+            /// Queries that clients sent to this node
+            Counter sarsen_namespace_queries{namespace} = each(|one| one.queries);
+            /// Time spent on the namespace's queries and lookups
+            Counter sarsen_namespace_query_seconds{namespace} = all.iter().map(|one| ([&one.name], one.query_seconds));
         }
     }
 

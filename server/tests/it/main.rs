@@ -16,6 +16,7 @@ mod memory;
 mod metrics;
 mod monitoring;
 mod names;
+mod namespaces;
 mod node;
 mod page;
 mod panics;

@@ -37,6 +37,7 @@ fn example(path: &str) -> (String, bool) {
     let (query, has_dry_run) = match path.trim_start_matches("/api/v1/admin/") {
         "namespaces" => ("?default.durability=interval", true),
         "purge" => ("", true),
+        "tenancy" => ("?mode=auto", false),
         "tsdb/delete_series" => ("?match[]=kept", true),
         "cluster/{operation}" => ("?factor=2", true),
         "cluster/autopilot" => ("?paused=true", false),
@@ -59,6 +60,7 @@ fn state(node: &Node) -> Value {
         node.get("/api/v1/export?match[]={__name__!=%22%22}").text(),
         node.post("/api/v1/admin/purge", &[], br#"{"dry_run":true}"#).json()["data"]["samples"],
         data("admin/namespaces"),
+        data("admin/tenancy"),
         data("admin/jobs").as_array().unwrap().len(),
         [&cluster["autopilot"], &cluster["replication_factor"], &cluster["moves"]["limit_bytes_per_second"]],
         own["state"],
@@ -179,7 +181,8 @@ pub fn write_example(path: &str, name: &str) -> (String, Vec<u8>) {
 }
 
 pub fn routes_of(role: Role) -> impl Iterator<Item = &'static str> {
-    server::http::routes().into_iter().filter(move |route| route.1 == Access::Only(role)).map(|route| route.0)
+    let accesses = [Access::Namespaced(role), Access::Only(role)];
+    server::http::routes().into_iter().filter(move |route| accesses.contains(&route.1)).map(|route| route.0)
 }
 
 #[test]

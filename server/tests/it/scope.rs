@@ -16,7 +16,7 @@ fn filled() -> Node {
 }
 
 /// Encodes a remote read request for all series with a name.
-fn remote_read(is_streamed: bool) -> Vec<u8> {
+pub fn remote_read(is_streamed: bool) -> Vec<u8> {
     let mut query = vec![0x10];
     model::varint::put(&mut query, server::time::now().0 as u64);
     query.extend_from_slice(b"\x1a\x0c\x08\x01\x12\x08__name__");
@@ -25,8 +25,8 @@ fn remote_read(is_streamed: bool) -> Vec<u8> {
 }
 
 /// The read routes whose answers contain no stored series.
-const WITHOUT_SERIES: &str = "format_query parse_query rules alerts alertmanagers targets targets/metadata scrape_pools \
-    status/events \
+pub const WITHOUT_SERIES: &str = "format_query parse_query rules alerts alertmanagers targets targets/metadata scrape_pools \
+    status/events status/namespaces \
     features status/buildinfo status/runtimeinfo status/config status/flags status/walreplay status/node status/cluster \
     status/placement status/queries status/user admin/jobs admin/jobs/{id} / /ui/{file} /metrics";
 
@@ -59,7 +59,8 @@ fn every_read_route_obeys_or_refuses_extra_labels_and_filters() {
                 let answer = request(&node.url, method, &with(&target, query), headers, &body);
                 (answer.status, String::from_utf8_lossy(&answer.body).into_owned())
             };
-            let is_refused = ["status/tsdb", "status/tsdb/blocks", "status/digests"].contains(&name);
+            let is_refused =
+                ["status/tsdb", "status/tsdb/blocks", "status/digests", "status/usage"].contains(&name);
             let (status, text) = ask("nocache=1", &[("X-Scope-OrgID", "a")]);
             assert!(status == 200 && (is_refused || text.contains("secret")), "{path}: {text}");
             for query in [

@@ -8,7 +8,7 @@ use super::machine::EPOCH_MS;
 use super::network::Machine;
 use super::operator::Order;
 use super::swarm::Work;
-use super::values::{Row, VERSIONS, Values};
+use super::values::{Row, SELECTORS, VERSIONS, Values};
 use crate::checks::queries::Query;
 use crate::random::Random;
 use cluster_core::quorum::Consistency;
@@ -217,6 +217,12 @@ impl Clients {
         Some(self.pause_ms())
     }
 
+    /// Returns a random selector number for [`Values::matchers`].
+    fn selector(&mut self) -> u64 {
+        let groups = if self.work.namespaces > 1 { 1 + u64::from(self.work.namespaces) } else { 1 };
+        self.rng.below(SELECTORS * groups)
+    }
+
     fn write(&mut self, now_ms: u64, ledger: &Ledger, values: &Values) -> ClientRequest {
         let now = EPOCH_MS + now_ms as i64;
         if self.rng.percent(self.work.administration) {
@@ -229,7 +235,13 @@ impl Clients {
         if self.work.deletions > 0 && self.rng.percent(self.work.deletions) {
             let from = now - self.rng.below(PAST_MS as u64) as i64;
             let to = if self.rng.percent(50) { now } else { from + self.rng.below(3_600_000) as i64 };
-            return ClientRequest::Delete { which: self.rng.below(4), range: (from, to) };
+            return ClientRequest::Delete { which: self.selector(), range: (from, to) };
+        }
+        if self.work.namespaces > 1 && self.rng.percent(2) {
+            // What the leader proposes for a namespace or selector with a retention of one to eight hours.
+            let which = SELECTORS + self.rng.below(SELECTORS * u64::from(self.work.namespaces));
+            let range = model::Deletion::expiry(Vec::new(), now - 3_600_000 * (1 + which as i64 % 8)).range;
+            return ClientRequest::Delete { which, range: (range.min.0, range.max.0) };
         }
         let mut rows = Vec::new();
         let first = self.rng.below(u64::from(values.len()));
@@ -273,7 +285,7 @@ impl Clients {
             1 => Some(Consistency::Majority),
             _ => None,
         };
-        let which = self.rng.below(4);
+        let which = self.selector();
         if self.work.refreshes > 0 && self.rng.percent(self.work.refreshes) {
             let (size, count): (i64, u64) = *self.rng.pick(&[(60_000, 2), (7_200_000, 6)]);
             let from = now - now % size - size * self.rng.below(count) as i64;

@@ -272,7 +272,7 @@ mod tests {
 
     #[test]
     fn what_is_lost_wrong_stale_or_invented_is_told() {
-        let values = Values::new(7, 3, 40);
+        let values = Values::new(7, 3, 1, 40);
         let mut ledger = Ledger::default();
         for r in [row(10, 0), row(20, 0), row(30, 0), row(30, 1)] {
             ledger.sent(r, 1);

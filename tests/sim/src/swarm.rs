@@ -173,6 +173,8 @@ pub struct Work {
     pub administration: u64,
     /// Percentage of writer requests that delete samples.
     pub deletions: u64,
+    /// Number of namespaces. With several, their retentions also expire samples.
+    pub namespaces: u16,
     /// Percentage of values that are histograms.
     pub histograms: u64,
     /// Percentage of reader requests that look up series or labels.
@@ -352,6 +354,7 @@ impl Swarm {
                 conflicting: *rng.pick(&[0, 5, 30]),
                 administration: *rng.pick(&[0, 0, 2]),
                 deletions: if mix(seed ^ mix(12)).is_multiple_of(4) { 3 } else { 0 },
+                namespaces: if mix(seed ^ mix(4_242)).is_multiple_of(6) { 3 } else { 1 },
                 histograms: *rng.pick(&[0, 0, 10, 50]),
                 lookups: *rng.pick(&[0, 20, 50]),
                 queries: if mix(seed ^ mix(40)).is_multiple_of(4) { 40 } else { 0 },

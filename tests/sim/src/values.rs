@@ -6,7 +6,7 @@
 use crate::random::mix;
 use model::histogram::{Counts, ResetHint, Span};
 use model::value::{Value, stale};
-use model::{Batch, BatchSeries, Histogram, HistogramRow, Labels, Matcher, Samples, SeriesKey};
+use model::{Batch, BatchSeries, Histogram, HistogramRow, Labels, Matcher, Samples, SeriesKey, namespace};
 use std::sync::Arc;
 
 /// Maximum number of versions of a row.
@@ -26,6 +26,7 @@ pub struct Values {
     seed: u64,
     /// Percentage of values that are histograms.
     histograms: u64,
+    namespaces: u16,
     labels: Vec<Labels>,
     /// The label sets with their series numbers, sorted for binary search.
     by_labels: Vec<(Labels, u16)>,
@@ -33,19 +34,28 @@ pub struct Values {
 
 /// Number of metric names.
 const METRICS: u16 = 3;
+/// Number of selectors for all namespaces, and for each one.
+pub const SELECTORS: u64 = METRICS as u64 + 1;
+const NAMESPACES: [&str; 3] = [namespace::DEFAULT, "a", "b"];
 
 impl Values {
-    /// Creates `series` series. `histograms` is the percentage of values that are histograms.
-    pub fn new(seed: u64, series: u16, histograms: u64) -> Values {
-        let of = |n: u16| {
+    /// Creates `series` series in up to three `namespaces`, which have the same label sets. `histograms` is the
+    /// percentage of values that are histograms.
+    pub fn new(seed: u64, series: u16, namespaces: u16, histograms: u64) -> Values {
+        let of = |series: u16| {
+            let (n, prefix) =
+                (series / namespaces, namespace::prefix(NAMESPACES[usize::from(series % namespaces)]));
             let (name, instance) = (format!("m{}", n % METRICS), format!("i{n}"));
-            Labels::from_pairs([("__name__", name.as_str()), ("instance", &instance), ("job", "sim")])
-                .expect("BUG: labels of the simulation are not valid")
+            let labels =
+                Labels::from_pairs([("__name__", name.as_str()), ("instance", &instance), ("job", "sim")]);
+            Labels::from_canonical(
+                &[&prefix, labels.expect("BUG: labels of the simulation are not valid").as_bytes()].concat(),
+            )
         };
         let labels: Vec<Labels> = (0..series).map(of).collect();
         let mut by_labels: Vec<(Labels, u16)> = labels.iter().cloned().zip(0..).collect();
         by_labels.sort();
-        Values { seed, histograms, labels, by_labels }
+        Values { seed, histograms, namespaces, labels, by_labels }
     }
 
     /// Returns the number of the series with the given labels.
@@ -119,25 +129,24 @@ impl Values {
         batch
     }
 
-    /// Returns the matchers for selector number `which`: all series for 0, otherwise one metric.
+    /// Returns the matchers for selector number `which`. Of each [`SELECTORS`] numbers, the first selects all series and
+    /// the others one metric. The first such group covers all namespaces, and each further one a single namespace.
     pub fn matchers(&self, which: u64) -> Vec<Matcher> {
-        match which % u64::from(METRICS + 1) {
-            0 => vec![
-                Matcher::new("job", model::MatchOp::Equal, "sim").expect("BUG: a plain matcher is refused"),
-            ],
-            n => vec![
-                Matcher::new("__name__", model::MatchOp::Equal, format!("m{}", n - 1).as_str())
-                    .expect("BUG: a plain matcher is refused"),
-            ],
+        let matcher = match which % SELECTORS {
+            0 => Matcher::equal("job", "sim"),
+            n => Matcher::equal("__name__", &format!("m{}", n - 1)),
+        };
+        match which / SELECTORS {
+            0 if self.namespaces > 1 => vec![matcher, namespace::any()],
+            group => namespace::confine(NAMESPACES[group.saturating_sub(1) as usize], &[matcher]),
         }
     }
 
     /// Returns whether the [`Values::matchers`] for `which` match a series.
     pub fn matches(&self, which: u64, series: u16) -> bool {
-        match which % u64::from(METRICS + 1) {
-            0 => true,
-            n => u64::from(series % METRICS) == n - 1,
-        }
+        let (metric, namespace) = (series / self.namespaces % METRICS, series % self.namespaces);
+        [0, u64::from(metric) + 1].contains(&(which % SELECTORS))
+            && [0, u64::from(namespace) + 1].contains(&(which / SELECTORS))
     }
 }
 
@@ -183,7 +192,7 @@ mod tests {
 
     #[test]
     fn histograms_are_such_as_a_sender_may_send_and_of_every_kind() {
-        let values = Values::new(1, 3, 50);
+        let values = Values::new(1, 3, 1, 50);
         let mut kinds = std::collections::BTreeSet::new();
         for t in 0..1_000 {
             if let Value::Histogram(histogram) = values.value(Row { series: 1, t, version: 0 }) {

@@ -291,7 +291,7 @@ impl World {
             schedule: Schedule::default(),
             trace: Trace::new(with_text),
             network: Network::new(swarm.network, network),
-            values: Values::new(swarm.seed, swarm.work.series, swarm.work.histograms),
+            values: Values::new(swarm.seed, swarm.work.series, swarm.work.namespaces, swarm.work.histograms),
             ledger: Ledger::default(),
             ghosts: (0..swarm.nodes).map(|_| Ghost::default()).collect(),
             clocks_since_ms: 0,

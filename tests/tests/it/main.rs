@@ -13,6 +13,7 @@ mod exchange;
 mod expressions;
 mod manual;
 mod memory;
+mod namespaces;
 mod pairs;
 mod prometheus;
 mod protocols;

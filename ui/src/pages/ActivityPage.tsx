@@ -12,13 +12,13 @@ import { IsAdmin } from "../shell/user";
 
 const QUERY: Column<QueryRecord | QueryTotal> = {
   title: "Query",
-  cell: ({ query, path, client }) => (
+  cell: ({ namespace, query, path, client }) => (
     <>
       <div class="series query-text" tabIndex={0}>
         {query}
       </div>
       <small>
-        {path} · {client}
+        {path} · {client}{namespace && namespace !== "default" && ` · ${namespace}`}
       </small>
     </>
   ),

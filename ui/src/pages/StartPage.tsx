@@ -1,5 +1,5 @@
 import { useState } from "preact/hooks";
-import { api, BASE } from "../api/client";
+import { api, DATA_BASE } from "../api/client";
 import { useLoad } from "../api/hooks";
 import { link } from "../lib/route";
 import { Card } from "../parts/Card";
@@ -18,13 +18,13 @@ const SENDERS = {
 const RECIPES = {
   prometheus: {
     hint: "Add this to prometheus.yml, and reload Prometheus.",
-    code: `remote_write:\n  - url: ${BASE}/api/v1/write`,
+    code: `remote_write:\n  - url: ${DATA_BASE}/api/v1/write`,
   },
   otel: {
     hint: "Add this exporter to your OpenTelemetry Collector. An SDK takes the same endpoint, over HTTP.",
     code: `exporters:
   otlphttp:
-    endpoint: ${BASE}
+    endpoint: ${DATA_BASE}
 service:
   pipelines:
     metrics:
@@ -33,7 +33,7 @@ service:
   },
   telegraf: {
     hint: "Add this to telegraf.conf. Other InfluxDB clients take the same URL.",
-    code: `[[outputs.influxdb]]\n  urls = ["${BASE}"]`,
+    code: `[[outputs.influxdb]]\n  urls = ["${DATA_BASE}"]`,
   },
   graphite: {
     hint: "Start the node with --graphite-listen :2003, and point your senders at that port. For collectd:",
@@ -47,7 +47,7 @@ service:
   },
   shell: {
     hint: "This writes one sample.",
-    code: `echo 'hello_sarsen{from="shell"} 1' |\n  curl --data-binary @- '${BASE}/api/v1/import/prometheus'`,
+    code: `echo 'hello_sarsen{from="shell"} 1' |\n  curl --data-binary @- '${DATA_BASE}/api/v1/import/prometheus'`,
   },
 };
 
@@ -102,7 +102,7 @@ export function StartPage() {
       </Card>
       <Card title="Read it in Grafana">
         <p>Add a data source of the type Prometheus with this URL.</p>
-        <Snippet code={BASE} />
+        <Snippet code={DATA_BASE} />
       </Card>
     </div>
   );

@@ -1,9 +1,10 @@
 import { useEffect, useErrorBoundary, useLayoutEffect, useRef } from "preact/hooks";
-import { BASE } from "../api/client";
+import { BASE, NAMESPACE } from "../api/client";
 import { elapsed, shortIds } from "../lib/format";
 import { link, useRoute } from "../lib/route";
 import { Dark, useTheme } from "../lib/theme";
 import { Failure } from "../parts/Notice";
+import { NamespacePicker } from "./NamespacePicker";
 import { NodeNotices, StartupCard } from "./NodeNotices";
 import { PAGES } from "./pages";
 import { Shortcuts } from "./Shortcuts";
@@ -13,12 +14,15 @@ import { IsAdmin, UserButton, useUser } from "./user";
 export function App() {
   const { page, params } = useRoute();
   const theme = useTheme();
-  const status = useStatus();
-  const { user, isAdmin } = useUser();
+  const { user, isAdmin, isKnown } = useUser();
+const isBound = !!user?.namespaces;
+const status = useStatus(isBound);
   const [crash, clearCrash] = useErrorBoundary();
   const { node, cluster } = status.data ?? {};
   const verdict = verdictOf(status);
-  const current = PAGES.find(({ path }) => path === page);
+  const pages = PAGES.filter(({ Page }) => Page || !isBound);
+  const current = pages.find(({ path }) => path === page);
+  const isOpen = isBound || !!cluster;
 
   // Menu links restore each page's last URL, so that visiting another page does not discard a query.
   const visited = useRef(new Map<string, string>()).current;
@@ -27,12 +31,12 @@ export function App() {
 
   useEffect(clearCrash, [page]);
   useLayoutEffect(() => {
-    if (cluster && !current) location.replace(link(cluster.has_data ? "query" : "start"));
-  }, [cluster, current]);
+    if (isOpen && !current) location.replace(link(isBound || cluster?.has_data ? "query" : "start"));
+}, [isOpen, cluster, current]);
   // Put the verdict first, so that it is visible on a background tab.
   useLayoutEffect(() => {
-    document.title = [verdict.title, current?.title, "Sarsen"].filter(Boolean).join(" · ");
-  }, [verdict.title, current]);
+    document.title = [!isBound && verdict.title, current?.title, NAMESPACE, "Sarsen"].filter(Boolean).join(" · ");
+  }, [verdict.title, isBound, current]);
 
   return (
     <Dark.Provider value={theme.dark}>
@@ -42,16 +46,17 @@ export function App() {
           Sarsen
         </a>
         <nav aria-label="Pages">
-          {PAGES.map(({ path, title }) => (
+          {pages.map(({ path, title }) => (
             <a href={addressOf(path)} aria-current={path === page ? "page" : undefined}>
               {title}
             </a>
           ))}
         </nav>
         <div class="row">
-          <a class={`badge dot ${verdict.tone}`} href={link("cluster")} aria-live="polite">
+          {user && <NamespacePicker bound={user.namespaces} />}
+{!isBound && <a class={`badge dot ${verdict.tone}`} href={link("cluster")} aria-live="polite">
             {verdict.title}
-          </a>
+</a>}
           {user && <UserButton user={user} />}
           <button class="quiet" onClick={theme.toggle}>
             {theme.dark ? "Light" : "Dark"}
@@ -61,12 +66,13 @@ export function App() {
       </header>
       <main class={status.error ? "stack stale" : "stack"}>
         <h1 class="unseen">{current?.title ?? "Sarsen"}</h1>
-        <NodeNotices status={status} />
+        {isKnown && <NodeNotices status={status} />}
         <Failure error={crash} />
         {node && !cluster && <StartupCard node={node} />}
-        {node && cluster && current && !crash && (
+        {isOpen && current && !crash && (
           <IsAdmin.Provider value={isAdmin}>
-            <current.Page node={node} cluster={cluster} verdict={verdict} params={params} />
+            {current.Page && <current.Page node={node} params={params} />}
+{current.ClusterPage && node && cluster && <current.ClusterPage node={node} cluster={cluster} verdict={verdict} params={params} />}
           </IsAdmin.Provider>
         )}
       </main>

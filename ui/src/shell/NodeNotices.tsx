@@ -1,6 +1,6 @@
 // Notices about the serving node's state, shown on every page.
 
-import { BASE } from "../api/client";
+import { BASE, baseOf } from "../api/client";
 import type { Loaded } from "../api/hooks";
 import type { Explosion, NodeStatus } from "../api/types";
 import { bytes, capitalize, count, localTime } from "../lib/format";
@@ -36,12 +36,13 @@ export function NodeNotices({ status: { data, error } }: { status: Loaded<Status
   );
 }
 
-function ExplosionNotice({ metric, label, series }: Explosion) {
+function ExplosionNotice({ namespace, metric, label, series }: Explosion) {
+const values = link("cardinality", { match: selector({ __name__: metric }), label });
   return (
     <Notice tone="warn" title="New series of a metric are refused:">
-      <code>{metric}</code> has {count(series)} series on this node, and grows by its label{" "}
+      <code>{metric}</code>{namespace && ` in ${namespace}`} has {count(series)} series on this node, and grows by its label{" "}
       <code>{label}</code>. Drop that label at the sender.{" "}
-      <a href={link("cardinality", { match: selector({ __name__: metric }), label })}>See its values</a>
+      <a href={`${baseOf(namespace ?? "")}/${values}`}>See its values</a>
     </Notice>
   );
 }

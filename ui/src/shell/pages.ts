@@ -3,17 +3,17 @@ import { CardinalityPage } from "../pages/CardinalityPage";
 import { ClusterPage } from "../pages/cluster/ClusterPage";
 import { ExplorePage } from "../pages/explore/ExplorePage";
 import { JobsPage } from "../pages/cluster/JobsPage";
-import { NamespacesPage } from "../pages/NamespacesPage";
+import { NamespacesPage } from "../pages/namespaces/NamespacesPage";
 import { QueryPage } from "../pages/query/QueryPage";
 import { StartPage } from "../pages/StartPage";
 
-/** All pages, in menu order. Pressing `g` and then `key` opens a page. */
+/** All pages, in menu order. Pressing `g` and then `key` opens a page. A `ClusterPage` needs unbound credentials. */
 export const PAGES = [
   { path: "query", title: "Query", key: "q", Page: QueryPage },
   { path: "explore", title: "Explore", key: "e", Page: ExplorePage },
   { path: "cardinality", title: "Cardinality", key: "y", Page: CardinalityPage },
-  { path: "cluster", title: "Cluster", key: "c", Page: ClusterPage },
-  { path: "jobs", title: "Jobs", key: "j", Page: JobsPage },
+  { path: "cluster", title: "Cluster", key: "c", ClusterPage },
+  { path: "jobs", title: "Jobs", key: "j", ClusterPage: JobsPage },
   { path: "activity", title: "Activity", key: "a", Page: ActivityPage },
   { path: "namespaces", title: "Namespaces", key: "n", Page: NamespacesPage },
   { path: "start", title: "Send data", key: "s", Page: StartPage },

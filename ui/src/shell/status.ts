@@ -22,19 +22,26 @@ export interface Verdict {
 }
 
 export interface PageProps {
+  params: URLSearchParams;
+  /** Absent for a user who is bound to namespaces. */
+  node?: NodeStatus;
+}
+
+export interface ClusterPageProps extends PageProps {
   node: NodeStatus;
   cluster: ClusterStatus;
   verdict: Verdict;
-  params: URLSearchParams;
 }
 
-export function useStatus() {
-  async function load(): Promise<Status> {
+/** Polls the status, unless the user is bound to namespaces and so cannot read it. */
+export function useStatus(isBound: boolean) {
+  async function load(): Promise<Status | undefined> {
+    if (isBound) return undefined;
     const node = await api.node();
     const isOpen = node.state !== "starting" && node.state !== "waiting";
     return { node, cluster: isOpen ? await api.cluster() : undefined, receivedMs: Date.now() };
   }
-  return useLoad(load, [], POLL_MS);
+  return useLoad(load, [isBound], POLL_MS) as Loaded<Status>;
 }
 
 export const isAuthError = (error: Error) => error instanceof ApiError && [401, 403].includes(error.status);

@@ -19,11 +19,11 @@ export function AdminOnly({ children }: { children: ComponentChildren }) {
 export function useUser() {
   const { data: user, error } = useLoad(api.user, [], 5 * POLL_MS);
   // Behind a load balancer, an older node may respond, which does not report roles.
-  return { user, isAdmin: user ? user.roles.includes("admin") : !!error };
+  return { user, isAdmin: user ? user.roles.includes("admin") : !!error, isKnown: !!(user ?? error) };
 }
 
 /** Shows the user's name and roles, unless the node lets anonymous clients do everything. */
-export function UserButton({ user: { name, roles } }: { user: User }) {
+export function UserButton({ user: { name, roles, namespaces } }: { user: User }) {
   const [open, setOpen] = useState(false);
   const action = useAction(() => location.reload());
   const isAdmin = roles.includes("admin");
@@ -46,9 +46,8 @@ export function UserButton({ user: { name, roles } }: { user: User }) {
           action={!isAdmin && signIn}
         >
           <p>
-            You have the {isAdmin || roles.length === 1 ? "role" : "roles"} <code>{role}</code>.{" "}
-            {isAdmin
-              ? "You can change nodes, jobs and settings, and stop queries."
+            You have the {isAdmin || roles.length === 1 ? "role" : "roles"} <code>{role}</code>{namespaces && ` in ${namespaces.join(", ")}`}.{" "}
+{isAdmin && namespaces ? "You can stop queries there." : isAdmin ? "You can change nodes, jobs and settings, and stop queries."
               : "The controls that change nodes, jobs and settings or stop queries are hidden."}
           </p>
           {name !== null && <small>To sign out, close the browser.</small>}

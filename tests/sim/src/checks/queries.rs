@@ -1,6 +1,7 @@
 //! Random aggregations, and the comparison of their answers.
 
 use crate::random::Random;
+use crate::values::SELECTORS;
 use model::{Error, Labels, Samples, SeriesId, SeriesSet, ShardSet, Source, TimeRange, Timestamp};
 use query::{Engine, Options, Params, Point, Value};
 
@@ -19,8 +20,9 @@ pub struct Query {
 pub type Seen = (Vec<f64>, String);
 
 impl Query {
-    /// Returns a random aggregation of selector number `which`, with windows that end at about `end`.
+    /// Returns a random aggregation of selector number `which` in `default`, with windows that end at about `end`.
     pub fn random(rng: &mut Random, which: u64, end: i64) -> Query {
+        let which = which % SELECTORS;
         let selector = if which == 0 { r#"{job="sim"}"#.to_owned() } else { format!("m{}", which - 1) };
         let inner = *rng.pick(&[
             "S",
@@ -48,7 +50,7 @@ impl Query {
         let window = *rng.pick(if inner.contains(':') { &["30s", "10m"] } else { &["30s", "10h"] });
         let inner = inner.replace('W', window).replace('S', &selector);
         let text = outer.replace('G', grouping).replace('?', &inner);
-        Query { which, text, end, step_ms: *rng.pick(&[1_000, 600_000]) }
+        Query { which: SELECTORS + which, text, end, step_ms: *rng.pick(&[1_000, 600_000]) }
     }
 
     pub fn evaluate(&self, source: &dyn Source) -> Seen {

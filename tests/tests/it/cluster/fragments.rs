@@ -71,6 +71,28 @@ fn a_wide_aggregation_gives_the_same_bytes_at_every_node_and_without_an_owner() 
 }
 
 #[test]
+fn fragments_read_only_their_namespace_and_obey_its_retention() {
+    let dir = folder();
+    let mut cluster = Cluster::start(dir.path(), 4);
+    let (admin, time) = (cluster.nodes[0].client.clone(), fill(&cluster.nodes[0]));
+    admin.data("/api/v1/admin/namespaces", &[("a.retention", "forever")]).unwrap();
+    cluster.nodes[0].client = admin.in_namespace("a");
+    fill(&cluster.nodes[0]);
+    admin.data("/api/v1/admin/namespaces", &[("a.retention_rules", "{g='1'}:1h")]).unwrap();
+    for (client, count) in [(admin.in_namespace("a"), "1000"), (admin, "1500")] {
+        cluster.nodes[0].client = client;
+        tests::until::until("fragments on all peers", PATIENCE, || {
+            let (result, owners) =
+                ask(&cluster.nodes[0], "count(last_over_time(m_total[1d] offset -1m))", &time, &[]);
+            assert_eq!(result[0]["value"][1], count);
+            (owners.iter().filter(|owner| *owner != "this node").count() == 3)
+                .then_some(())
+                .ok_or(format!("{owners:?}"))
+        });
+    }
+}
+
+#[test]
 #[ignore = "needs the previous release"]
 fn the_shards_of_an_older_node_are_aggregated_by_the_asked_node() {
     let dir = folder();

@@ -30,6 +30,9 @@ fn a_cluster_of_the_previous_release_is_upgraded_under_load() {
     };
     (0..3).for_each(|_| join(&mut cluster, Some(&old)));
     cluster.await_safe();
+    let create = |cluster: &Cluster| {
+        cluster.nodes[0].client.data("/api/v1/admin/namespaces", &[("second.retention", "7d")])
+    };
     let start = yesterday();
     let loads = [Load::new("a", 50, start, 1_000).every(Duration::from_millis(30))];
     under_load(&loads, &cluster.clients(), Random::announced("upgrade").number(), || {
@@ -42,8 +45,13 @@ fn a_cluster_of_the_previous_release_is_upgraded_under_load() {
         cluster.await_safe();
         progress(&loads, 20);
         check_all(&loads, &cluster.clients());
+        let refusal = create(&cluster).unwrap_err();
+        assert!(refusal.contains("a second namespace"), "{refusal}");
         roll(&mut cluster, &loads, |node| node.run(None));
+        tests::until::until("a second namespace", PATIENCE, || create(&cluster));
     });
+    let second = cluster.nodes[1].client.in_namespace("second");
+    assert_eq!(second.data("/api/v1/labels", &[]), Ok(serde_json::json!([])));
     cluster.await_healed(start, loads[0].end(), tests::process::BOUND);
     check_all(&loads, &cluster.clients());
 }

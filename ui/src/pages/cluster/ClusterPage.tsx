@@ -1,7 +1,7 @@
 import { useState } from "preact/hooks";
 import { Card, Figures } from "../../parts/Card";
 import { Notice, Prose } from "../../parts/Notice";
-import type { PageProps } from "../../shell/status";
+import type { ClusterPageProps } from "../../shell/status";
 import { AdminOnly } from "../../shell/user";
 import { Events } from "./Events";
 import { Healing } from "./Healing";
@@ -11,7 +11,7 @@ import { Nodes } from "./Nodes";
 import { type Change, PlanDialog } from "./PlanDialog";
 import { ShardGrid } from "./ShardGrid";
 
-export function ClusterPage({ cluster, node, verdict }: PageProps) {
+export function ClusterPage({ cluster, node, verdict }: ClusterPageProps) {
   const [change, setChange] = useState<Change>();
   const { shards, autopilot } = cluster;
   const nodes = cluster.nodes.toSorted(

@@ -8,7 +8,7 @@ import { Badge, Card, Figures } from "../../parts/Card";
 import { Dialog } from "../../parts/Dialog";
 import { Failure, Notice, Pending, Prose } from "../../parts/Notice";
 import { Table } from "../../parts/Table";
-import { type PageProps, POLL_MS } from "../../shell/status";
+import { type ClusterPageProps, POLL_MS } from "../../shell/status";
 import { AdminOnly } from "../../shell/user";
 import { Moves } from "./Moves";
 
@@ -23,7 +23,7 @@ const TONES = {
 
 const isActive = ({ state }: Job) => state === "running" || state === "paused";
 
-export function JobsPage({ cluster }: PageProps) {
+export function JobsPage({ cluster }: ClusterPageProps) {
   const jobs = useLoad(api.jobs, [], POLL_MS);
   if (!jobs.data) return <Pending of={jobs} />;
   // Take active jobs from the same response as the moves below, so that their numbers agree.

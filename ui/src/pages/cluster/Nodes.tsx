@@ -17,7 +17,7 @@ interface Memory {
 /** Returns a lookup of memory usage by node id. It queries the nodes' own metrics, because heartbeats omit memory. */
 function useMemory(own: NodeStatus) {
   const query = '{__name__=~"sarsen_node_memory_bytes|sarsen_node_memory_limit_bytes"}';
-  const answer = useLoad((signal) => api.query({ query }, signal), [], 5 * POLL_MS).data;
+  const answer = useLoad((signal) => api.queryOwn({ query }, signal), [], 5 * POLL_MS).data;
   const series = answer ? seriesOf(answer.data) : [];
   return (id: string): Memory => {
     const find = (name: string) =>

@@ -12,7 +12,7 @@ import { setDiagnostics } from "@codemirror/lint";
 import { EditorView, keymap, placeholder } from "@codemirror/view";
 import { PromQLExtension } from "@prometheus-io/codemirror-promql";
 import { useLayoutEffect, useRef } from "preact/hooks";
-import { BASE } from "../../api/client";
+import { DATA_BASE } from "../../api/client";
 import { diagnose } from "./diagnose";
 import { editorTheme } from "./editorTheme";
 
@@ -61,7 +61,7 @@ export function Editor(props: Props) {
     // The content security policy forbids <style> elements. CodeMirror does not need one inside a shadow root.
     const root = host.current!.attachShadow({ mode: "open" });
     const promql = new PromQLExtension().setComplete({
-      remote: { url: BASE, lookbackInterval: LOOKBACK_MS },
+      remote: { url: DATA_BASE, lookbackInterval: LOOKBACK_MS },
     });
     const view = new EditorView({
       root,

@@ -104,7 +104,7 @@ export function QueryPage({ params, node }: PageProps) {
             options={VIEWS}
             onChange={(view) => run(drafts, { view, limit: undefined })}
           />
-          <TimePicker settings={settings} now={Date.parse(node.clock.now) / 1000} />
+          <TimePicker settings={settings} now={(node ? Date.parse(node.clock.now) : Date.now()) / 1000} />
         </header>
         {expressions.some(Boolean) ? <Pending of={result} /> : <Examples />}
         {result.data?.outcomes.some(({ answer }) => answer) && (

@@ -1,0 +1,72 @@
+//! `sarsen ns usage`.
+
+use crate::args::{InNamespace, Remote};
+use crate::table::{self, bytes};
+use crate::{Output, http, print_json, read};
+
+fn seconds(seconds: f64) -> String {
+    format!("{seconds:.1}s")
+}
+
+/// Prints the costs of each namespace.
+pub fn namespaces(remote: &Remote) -> anyhow::Result<()> {
+    let data = http::get(&remote.url, "/api/v1/status/namespaces", &[])?;
+    if remote.output == Output::Json {
+        return print_json(&data);
+    }
+    let row = |one: api::NamespaceUsage| {
+        let limit = one.series_max.map_or_else(String::new, |max| format!(" of {max}"));
+        let counts = [one.samples, one.rejected_samples, one.refused_requests, one.queries];
+        let start = [one.name, format!("{}{limit}", one.active_series), bytes(one.bytes)];
+        start
+            .into_iter()
+            .chain(counts.map(|count| count.to_string()))
+            .chain([seconds(one.query_seconds)])
+            .collect()
+    };
+    let rows: Vec<Vec<String>> = read::<Vec<_>>(&data)?.into_iter().map(row).collect();
+    let header = ["NAMESPACE", "SERIES", "SIZE", "SAMPLES", "REJECTED", "THROTTLED", "QUERIES", "QUERY TIME"];
+    Ok(table::print(&header, &rows)?)
+}
+
+/// Prints the costs of the largest metrics and labels of a namespace, and its unread metrics.
+pub fn metrics(remote: &Remote, name: String, limit: usize) -> anyhow::Result<()> {
+    let path = InNamespace { namespace: Some(name) }.path("/api/v1/status/usage");
+    let data = http::get(&remote.url, &path, &[("limit", limit.to_string())])?;
+    if remote.output == Output::Json {
+        return print_json(&data);
+    }
+    let api::Usage { metrics, labels, unread } = read(&data)?;
+    let metric = |one: api::MetricUsage| {
+        vec![one.name, one.series.to_string(), bytes(one.bytes), seconds(one.query_seconds)]
+    };
+    table::print(
+        &["METRIC", "SERIES", "SIZE", "QUERY TIME"],
+        &Vec::from_iter(metrics.into_iter().map(metric)),
+    )?;
+    let label = |one: api::LabelUsage| {
+        vec![
+            one.name,
+            one.series.to_string(),
+            one.values.to_string(),
+            bytes(one.bytes),
+            seconds(one.query_seconds),
+        ]
+    };
+    println!();
+    let header = ["LABEL", "SERIES", "VALUES", "SIZE", "QUERY TIME"];
+    table::print(&header, &Vec::from_iter(labels.into_iter().map(label)))?;
+    let Some(unread) = unread else { return Ok(()) };
+    println!(
+        "\nnot read in the last {}: {} with {} series and {}",
+        table::seconds(unread.seconds),
+        table::counted(unread.count, "metric", "metrics"),
+        unread.series,
+        bytes(unread.bytes)
+    );
+    let row = |one: api::MetricUsage| vec![one.name, one.series.to_string(), bytes(one.bytes)];
+    if !unread.metrics.is_empty() {
+        table::print(&["METRIC", "SERIES", "SIZE"], &Vec::from_iter(unread.metrics.into_iter().map(row)))?;
+    }
+    Ok(())
+}

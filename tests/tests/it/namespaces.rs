@@ -1,0 +1,254 @@
+//! Tests of namespaces in a cluster, under overload, and in large numbers.
+
+use serde_json::{Value, json};
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+use tests::cgroup::Cgroup;
+use tests::client::{Client, Response};
+use tests::cluster::{Cluster, Settings};
+use tests::load::{Load, under_load};
+use tests::process::{BOUND, Sarsen, free_port};
+use tests::random::{Random, now_ms};
+use tests::until::until;
+use tests::wire::{Series, v1};
+
+const DAY: i64 = 86_400_000;
+
+fn apply(client: &Client, wanted: Value) {
+    let answer = client.send("POST", "/api/v1/admin/namespaces", &[], wanted.to_string().as_bytes()).unwrap();
+    assert_eq!(answer.status, 200, "{answer:?}");
+}
+
+fn series(numbers: Range<u64>, t: i64) -> Vec<Series> {
+    numbers.map(|number| Series::named("m", "number", &number.to_string()).sample(t, 1.0)).collect()
+}
+
+fn write(client: &Client, series: &[Series]) -> Response {
+    client.send("POST", "/api/v1/write", &[], &v1::request(series).snappy()).unwrap()
+}
+
+/// Writes as a sender does, which retries after 503. Returns the final response.
+fn offer(client: &Client, series: &[Series]) -> Response {
+    until("a final response", BOUND, || match write(client, series) {
+        Response { status: 503, body, .. } => Err(body),
+        response => Ok(response),
+    })
+}
+
+fn store(client: &Client, series: &[Series]) {
+    let response = offer(client, series);
+    assert_eq!(response.status, 204, "{}", response.body);
+}
+
+/// Returns the number of samples of `m` in the last 30 days.
+fn count(client: &Client) -> Result<f64, String> {
+    let found = client.instant("sum(count_over_time(m[30d]))", now_ms() as f64 / 1e3 + 60.0)?;
+    Ok(found.values().next().map_or(0.0, |points| points[0].1))
+}
+
+fn settings(more: &[(&'static str, &str)]) -> Settings {
+    let common = [("SARSEN_RETENTION_GRACE", "1s"), ("SARSEN_REPAIR_INTERVAL", "1s")];
+    Settings {
+        environment: common.iter().chain(more).map(|(name, value)| (*name, (*value).to_owned())).collect(),
+    }
+}
+
+#[test]
+fn namespaces_keep_their_series_and_retentions_through_a_move_and_a_repair() {
+    let (dir, settings) = (tempfile::tempdir().unwrap(), settings(&[]));
+    let mut cluster = Cluster::start_with(dir.path(), 3, &settings);
+    let (first, now) = (cluster.nodes[0].client.clone(), now_ms());
+    apply(&first, json!({"a": {}, "b": {}}));
+    for (name, day) in ["default", "a", "b"].into_iter().flat_map(|name| (0..10).map(move |day| (name, day)))
+    {
+        store(&first.in_namespace(name), &series(0..40, now - day * DAY));
+    }
+    let clients = |name| cluster.clients().iter().map(|client| client.in_namespace(name)).collect::<Vec<_>>();
+    let [a, b] = ["a", "b"].map(clients);
+    let loads = [30, 50]
+        .map(|series| [Load::new("same", series, now - 600_000, 100).every(Duration::from_millis(100))]);
+    let seed = Random::announced("namespaces").number();
+    let disturb = || {
+        // The stopped node misses the expiry, and must not bring the samples back.
+        cluster.nodes[2].kill();
+        apply(&first, json!({"a": {"retention": "60h"}, "b": {"retention_rules": "m{number=~'.'}:36h"}}));
+        until("the expiry", BOUND, || {
+            let left = first.data("/api/v1/admin/purge", &[("dry_run", "true")])?;
+            (left["samples"] == 0).then_some(()).ok_or(left.to_string())
+        });
+        cluster.nodes[2].start();
+        cluster.add(dir.path(), "", &settings).await_ready();
+        cluster.await_safe();
+    };
+    under_load(&loads[0], &a, seed, || under_load(&loads[1], &b, seed, disturb));
+    apply(&first, json!({"a": {"retention": "forever"}, "b": {"retention_rules": "off"}}));
+    cluster.await_healed(now - 10 * DAY, now, BOUND);
+    for client in cluster.clients() {
+        let counts = ["default", "a", "b"].map(|name| count(&client.in_namespace(name)).unwrap());
+        assert_eq!(counts, [400.0, 120.0, 320.0]);
+        loads[0][0].check(&client.in_namespace("a")).unwrap();
+        loads[1][0].check(&client.in_namespace("b")).unwrap();
+    }
+    let usage = first.get("/api/v1/status/namespaces").unwrap().json();
+    assert_eq!(
+        [0, 1, 2].map(|row| usage["data"][row]["active_series"].as_u64()),
+        [70, 90, 40].map(Some),
+        "{usage}"
+    );
+}
+
+#[test]
+fn limits_are_for_the_whole_cluster() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(dir.path(), 4);
+    let clients = cluster.clients();
+    apply(&clients[0], json!({"few": {"series_max": "2000"}, "slow": {"samples_per_second_max": "10"}}));
+    let few: Vec<_> = clients.iter().map(|client| client.in_namespace("few")).collect();
+    few.iter().for_each(|client| assert_eq!(count(client), Ok(0.0)));
+    store(&few[0], &series(0..1_700, now_ms()));
+    for (number, client) in (1..).zip(&few) {
+        let answer = offer(client, &series(number * 2_000..number * 2_000 + 1_000, now_ms()));
+        assert!(
+            answer.status == 400 && answer.body.contains("`few`") && answer.body.contains("series_max"),
+            "{answer:?}"
+        );
+    }
+    assert!(count(&few[1]).unwrap() <= 2_400.0);
+
+    // The other nodes refuse too, although they get empty requests.
+    for client in &clients[1..] {
+        until("the refusal", BOUND, || {
+            write(&clients[0].in_namespace("slow"), &series(0..105, now_ms()));
+            let answer = write(&client.in_namespace("slow"), &series(0..0, 0));
+            (answer.status == 503 && answer.body.contains("samples_per_second_max"))
+                .then_some(())
+                .ok_or(answer.body)
+        });
+    }
+    store(&clients[1], &series(0..5_000, now_ms()));
+}
+
+#[test]
+fn a_size_limit_removes_the_oldest_samples_from_all_copies() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start_with(dir.path(), 3, &settings(&[]));
+    let (client, now) = (cluster.nodes[0].client.clone(), now_ms());
+    apply(&client, json!({"a": {}}));
+    for (name, day) in (1..=10).rev().flat_map(|day| [("default", day), ("a", day)]) {
+        store(&client.in_namespace(name), &series(0..500, now - day * DAY));
+    }
+    cluster.await_equal_digests(now - 11 * DAY, now, BOUND);
+    client.drain();
+    let bytes = || {
+        Ok::<_, String>(client.get("/api/v1/status/node")?.json()["data"]["storage"]["blockBytes"].as_u64())
+    };
+    let limit = bytes().unwrap().unwrap() / 2;
+    cluster.nodes[0].terminate();
+    cluster.nodes[0].set("SARSEN_RETENTION_BYTES", &limit.to_string()).start();
+    until("the limit is kept", BOUND, || {
+        bytes()?.filter(|bytes| *bytes <= limit).ok_or(format!("{:?} of {limit}", bytes()))
+    });
+    cluster.await_equal_digests(now - 11 * DAY, now, BOUND);
+    let [default, a] =
+        ["default", "a"].map(|name| count(&cluster.nodes[1].client.in_namespace(name)).unwrap());
+    assert!(default == a && (1_000.0..=2_500.0).contains(&a), "{default} and {a}");
+}
+
+fn p99(mut times: Vec<Duration>) -> Duration {
+    times.sort();
+    times[times.len() * 99 / 100]
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_flood_of_series_and_queries_in_one_namespace_fails_no_request_of_another() {
+    const FLOOD_SERIES: u64 = 10_000_000;
+    let dir = tempfile::tempdir().unwrap();
+    let groups = [(); 3].map(|()| Cgroup::new(1 << 30));
+    let mut cluster = Cluster::start(dir.path(), 3);
+    for (node, group) in cluster.nodes.iter_mut().zip(&groups) {
+        node.kill();
+        node.wrap(group.prefix()).start();
+    }
+    cluster.await_safe();
+    let client = &cluster.nodes[0].client;
+    apply(client, json!({"noisy": {}, "steady": {}}));
+    let [noisy, steady] = ["noisy", "steady"].map(|name| client.in_namespace(name));
+    store(&steady, &series(0..20_000, now_ms()));
+
+    // Each round replaces some series, as a deployment does.
+    let rounds = AtomicU64::new(0);
+    let round = |times: &mut Vec<Duration>| {
+        let (first, t, began) = (20 * rounds.fetch_add(1, Relaxed), now_ms(), Instant::now());
+        for batch in series(first..first + 20_000, t).chunks(2_000) {
+            let (start, answer) = (Instant::now(), write(&steady, batch));
+            assert_eq!(answer.status, 204, "a steady write failed: {}", answer.body);
+            times.push(start.elapsed());
+        }
+        let found = steady.instant("count(count_over_time(m[1ms]))", t as f64 / 1e3).expect("a steady query");
+        assert_eq!(found.into_values().next().unwrap()[0].1, 20_000.0);
+        std::thread::park_timeout(Duration::from_secs(1).saturating_sub(began.elapsed()));
+    };
+    let (mut usual, mut flooded) = (Vec::new(), Vec::new());
+    (0..20).for_each(|_| round(&mut usual));
+    let (sent, has_failed) = (AtomicU64::new(0), AtomicBool::new(false));
+    let goes_on = || sent.load(Relaxed) < FLOOD_SERIES && !has_failed.load(Relaxed);
+    std::thread::scope(|scope| {
+        for _ in 0..4 {
+            scope.spawn(|| {
+                while goes_on() {
+                    let first = sent.fetch_add(5_000, Relaxed);
+                    let answer = write(&noisy, &series(first..first + 5_000, now_ms()));
+                    assert!([204, 400, 503].contains(&answer.status), "{answer:?}");
+                }
+            });
+            scope.spawn(|| {
+                while goes_on() {
+                    let _ = noisy.instant("quantile by (number) (0.5, rate(m[1h]))", now_ms() as f64 / 1e3);
+                }
+            });
+        }
+        let steadily = scope.spawn(|| {
+            while goes_on() {
+                round(&mut flooded);
+            }
+        });
+        has_failed.store(steadily.join().is_err(), Relaxed);
+    });
+    assert!(!has_failed.into_inner() && cluster.clients().iter().all(|client| client.is_ok("/-/ready")));
+    println!("p99 of writes: {:?} usually, {:?} in the flood", p99(usual), p99(flooded));
+}
+
+#[test]
+fn five_thousand_namespaces_take_little_more_memory_than_one() {
+    const NAMESPACES: u64 = 5_000;
+    const SERIES: u64 = 100;
+    let costs = [1, NAMESPACES].map(|namespaces| {
+        let (dir, port) = (tempfile::tempdir().unwrap(), free_port());
+        let mut node = Sarsen::start_silent(dir.path(), port);
+        apply(&node.client, json!({"default": {"durability": "interval"}}));
+        node.client.data("/api/v1/admin/tenancy", &[("mode", "auto")]).unwrap();
+        let client = |number: u64| node.client.in_namespace(&format!("team-{}", number % namespaces));
+        let round = || {
+            (0..NAMESPACES).for_each(|n| store(&client(n), &series(n * SERIES..(n + 1) * SERIES, now_ms())))
+        };
+        round();
+        let before = node.process.cpu();
+        (0..3).for_each(|_| round());
+        let (memory, cpu) = (node.process.memory(), node.process.cpu() - before);
+        println!(
+            "{namespaces} namespaces: {} MiB, {before:?} of CPU to create and {cpu:?} to append",
+            memory >> 20
+        );
+        node.process.terminate();
+        let node = Sarsen::start_silent(dir.path(), port);
+        let expected = 4 * SERIES * NAMESPACES / namespaces;
+        assert_eq!(
+            count(&node.client.in_namespace(&format!("team-{}", namespaces - 1))),
+            Ok(expected as f64)
+        );
+        memory
+    });
+    assert!(costs[1] <= costs[0] / 5 * 6, "{costs:?}");
+}

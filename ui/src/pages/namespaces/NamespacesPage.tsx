@@ -1,0 +1,132 @@
+import { useContext, useState } from "preact/hooks";
+import { api, NAMESPACE } from "../../api/client";
+import { useAction, useLoad } from "../../api/hooks";
+import { bytes, count } from "../../lib/format";
+import { setParams } from "../../lib/route";
+import { Card, Figures } from "../../parts/Card";
+import { matches, Search, Select } from "../../parts/controls";
+import { Failure, Pending } from "../../parts/Notice";
+import { type PageProps, POLL_MS } from "../../shell/status";
+import { IsAdmin } from "../../shell/user";
+import { Costs, MetricCosts } from "./Costs";
+import { Review, Settings } from "./Settings";
+
+const TENANCIES = {
+  off: "is ignored",
+  known: "names an existing namespace",
+  auto: "also creates it at the first write",
+};
+
+export function NamespacesPage({ params, node }: PageProps) {
+  const costs = useLoad(api.costs, [], 30 * POLL_MS);
+  const name = params.get("name") ?? (NAMESPACE || (node ? "default" : costs.data?.data[0]?.name));
+  return (
+    <>
+      <Costs costs={costs} />
+      {node && name && <Administration name={name} onChanged={costs.reload} />}
+      {name && <MetricCosts name={name} />}
+      {node && <Stored />}
+      {node && <Limits />}
+    </>
+  );
+}
+
+function Administration({ name, onChanged }: { name: string; onChanged: () => void }) {
+  const namespaces = useLoad(api.namespaces, [], 5 * POLL_MS);
+  const namespace = namespaces.data?.find((one) => one.name === name);
+  const reload = () => {
+    namespaces.reload();
+    onChanged();
+  };
+  return (
+    <>
+      <Pending of={namespaces} />
+      {namespace && <Settings key={name} namespace={namespace} onApplied={reload} />}
+      <Tenants onCreated={reload} />
+    </>
+  );
+}
+
+function Tenants({ onCreated }: { onCreated: () => void }) {
+  const isAdmin = useContext(IsAdmin);
+  const tenancy = useLoad(api.tenancy, [], 5 * POLL_MS);
+  const action = useAction(tenancy.reload);
+  const [name, setName] = useState("");
+  const [reviewing, setReviewing] = useState(false);
+  const review = (event: Event) => {
+    event.preventDefault();
+    setReviewing(true);
+  };
+  const finish = () => {
+    setReviewing(false);
+    setName("");
+    setParams({ name });
+    onCreated();
+  };
+  return (
+    <Card title="More namespaces">
+      <form onSubmit={review}>
+        <fieldset class="fields" disabled={!isAdmin}>
+          {tenancy.data && (
+            <Select<string>
+              label="The header X-Scope-OrgID"
+              options={TENANCIES}
+              value={tenancy.data.mode}
+              onChange={(mode) => action.run(() => api.setTenancy({ mode }))}
+            />
+          )}
+          {isAdmin && (
+            <>
+              <label>
+                New namespace
+                <input value={name} onInput={(event) => setName(event.currentTarget.value.trim())} />
+              </label>
+              <button disabled={!name}>Create…</button>
+            </>
+          )}
+        </fieldset>
+      </form>
+      <Failure error={action.error} />
+      {reviewing && <Review name={name} edits={{}} onClose={() => setReviewing(false)} onApplied={finish} />}
+    </Card>
+  );
+}
+
+function Stored() {
+  const storage = useLoad(api.storage, [], 30 * POLL_MS).data;
+  if (!storage) return null;
+  return (
+    <Card title="Stored on this node">
+      <Figures
+        of={{
+          "Series in memory": count(storage.series),
+          Samples: count(storage.headSamples + storage.blockSamples),
+          Blocks: count(storage.blocks),
+          "Size of blocks": bytes(storage.blockBytes),
+        }}
+      />
+    </Card>
+  );
+}
+
+function Limits() {
+  const flags = useLoad(api.flags, []);
+  const [search, setSearch] = useState("");
+  const limits = Object.entries(flags.data ?? {}).filter(
+    ([key]) => /^(limits\.|retention_)/.test(key) && matches(key, search),
+  );
+  return (
+    <Card title="Limits" aside={<small>From this node's configuration; they apply to all namespaces</small>}>
+      <Search label="Search limits" value={search} onInput={setSearch} />
+      <Pending of={flags} />
+      <dl class="limits">
+        {limits.map(([key, value]) => (
+          <div>
+            <dt class="series">{key}</dt>
+            <dd>{/^\d+$/.test(value) ? count(Number(value)) : value}</dd>
+          </div>
+        ))}
+      </dl>
+    </Card>
+  );
+}

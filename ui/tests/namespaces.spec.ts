@@ -1,0 +1,58 @@
+// Tests the choice of a namespace, its settings and costs, and what a bound user sees.
+
+import { writeFileSync } from "node:fs";
+import { button, expect, go, inspect, open, region, rows, test } from "./support/test";
+
+const token = "the-token-of-team-a-only";
+test.use({ httpCredentials: { username: "anything", password: token } });
+
+test("a namespace is created, limited, chosen and deleted", async ({ page, node }) => {
+  await open(page, node, "namespaces");
+  await page.getByLabel("New namespace").fill("team-a");
+  await button(page, "Create…").click();
+  await button(page, "Apply").click();
+  await page.getByLabel("The header X-Scope-OrgID").selectOption("known");
+  await region(page, "Namespace team-a").getByLabel("Active series").fill("1000");
+  await page.getByLabel("Relabelling rules").fill("- action: labeldrop\n  regex: pod");
+  await button(page, "Review changes").click();
+  await expect(rows(page, "Changes")).toHaveCount(2);
+  await button(page, "Apply").click();
+  await expect(rows(page, "Costs")).toContainText(["default", "0 of 1,000"]);
+  await node.write(['orders{pod="a"} 7'], { "X-Scope-OrgID": "team-a" });
+
+  await page.reload();
+  await expect(rows(page, "Unread metrics")).toContainText(["orders"]);
+  await inspect(page, "namespaces-costs");
+  await go(page, "Explore");
+  await page.getByLabel("Namespace", { exact: true }).selectOption("team-a");
+  await expect(page).toHaveURL(/\/ns\/team-a\/#\/explore/);
+  await expect(page.getByRole("link", { name: "orders" })).toBeVisible();
+
+  await go(page, "Namespaces");
+  await button(page, "Delete…").click();
+  await page.getByLabel("Type its name").fill("team-a");
+  await button(page, "Delete").click();
+  await expect(rows(page, "Costs")).toHaveCount(1);
+});
+
+test("a bound user sees the own namespace, and nothing of the cluster", async ({ page, newNode }) => {
+  const file = test.info().outputPath("web.yml");
+  const admin = { Authorization: "Bearer the-token-of-the-admin" };
+  writeFileSync(
+    file,
+    `bearer_tokens: {ops: {token: the-token-of-the-admin, roles: [admin]}, a: {token: ${token}, roles: [read, write], namespaces: [team-a]}}`,
+  );
+  const node = await (await newNode({ "web-config-file": file })).start();
+  const headers = { ...admin, "Content-Type": "application/json" };
+  await fetch(`${node.url}/api/v1/admin/namespaces`, { method: "POST", headers, body: '{"team-a":{}}' });
+  await node.write(["orders 7"], { Authorization: `Bearer ${token}` });
+  await node.write(["orders 8"], admin);
+
+  await open(page, node, "query", { expr: "orders", view: "table" });
+  await expect(page.getByRole("cell", { name: "7", exact: true })).toBeVisible();
+  await expect(page.getByRole("navigation").getByText("Cluster")).toHaveCount(0);
+  await go(page, "Namespaces");
+  await expect(rows(page, "Costs")).toHaveText([/^team-a/]);
+  await expect(rows(page, "Largest metrics")).toContainText(["orders"]);
+  await expect(page.getByRole("alert")).toHaveCount(0);
+});
