@@ -74,7 +74,10 @@ fn commands() -> Vec<Command> {
         reset: vec!["ha_group_labels".to_owned()],
         elect: [("{}".to_owned(), Election::first("a"))].into(),
     };
+    let created = DetailsPatch { namespace: name.clone(), ..patch.clone() };
     all.extend([Command::RaiseFeatures { version: DETAILS }, Command::PatchDetails { patch }]);
+    all.push(Command::AdvanceExpiry { step: cluster::expiry::Step { now_ms: 5, ..Default::default() } });
+    all.push(Command::CreateNamespace { patch: created });
     all.push(Command::DeleteNamespace { name });
     all
 }

@@ -2,11 +2,11 @@
 
 use crate::world::{Rows, World, labels};
 use disk::CrashVfs;
-use model::{Deletion, Matcher, RejectReason, Replica, TimeRange, value};
+use model::{Deletion, Labels, Matcher, RejectReason, Replica, TimeRange, namespace, value};
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
-use storage::{Engine, Explosion};
+use storage::{Engine, Explosion, NamespaceOptions};
 
 const MINUTE: i64 = 60_000;
 const DAY: i64 = 24 * 60 * MINUTE;
@@ -147,4 +147,33 @@ fn backfilled_and_repaired_series_take_no_place() {
     assert_eq!(offer(&engine, "backfill", 0..500, NOW - DAY), 500);
     engine.flush_all().unwrap();
     assert_eq!(engine.series_count(), u64::from(LIMIT));
+}
+
+/// Offers `count` series of as many metrics to a namespace, and returns how many were stored.
+fn offer_in(engine: &Engine, name: &str, count: u32) -> u64 {
+    let stored = |i| {
+        Labels::from_canonical(&[&namespace::prefix(name), labels(&format!("m{i}"), i).as_bytes()].concat())
+    };
+    let rows = (0..count).fold(Rows::default(), |rows, i| rows.floats(engine, &stored(i), &[(NOW, 1.0)]));
+    let written = rows.append(engine).written.floats;
+    engine.commit().unwrap();
+    written as u64
+}
+
+#[test]
+fn a_namespace_keeps_to_its_limit_and_leaves_room_for_smaller_ones() {
+    let world = world();
+    let limits = [("default", None), ("limited", Some(100)), ("large", None), ("small", None)];
+    let options =
+        limits.map(|(name, series_max)| (name.to_owned(), NamespaceOptions { series_max, fsync: true }));
+    for _ in 0..2 {
+        let engine = world.open();
+        engine.set_namespaces(options.clone().into());
+        assert_eq!(offer_in(&engine, "limited", 500), 100);
+        assert!((1_700..1_850).contains(&offer_in(&engine, "large", 5_000)));
+        assert_eq!([offer_in(&engine, "small", 30), offer_in(&engine, "default", 30)], [30, 30]);
+        let active = engine.active_series_by_namespace();
+        assert_eq!([active["limited"], active["small"], active["default"]], [100, 30, 30]);
+        assert_eq!(crate::world::read_all(&engine).len(), 30);
+    }
 }

@@ -893,3 +893,30 @@ fn the_golden_bytes_of_feature_version_3_read_as_they_did() {
     assert_eq!(State::decode(&bytes).as_ref(), Ok(&state));
     assert_eq!(state.encode(), bytes);
 }
+
+/// These bytes must stay readable.
+#[test]
+fn a_namespace_is_created_once_and_deleted_with_its_series() {
+    let decode =
+        |body: &[u8]| CommandRequest::decode(&[b"\x01\x07", &[0; 15][..], body].concat()).unwrap().command;
+    let create = decode(b"\x19\x13\x0a\x01A\x12\x0e\x0a\x09retention\x12\x01x");
+    let begin = decode(b"\x1a\x02\x18\x0a");
+    assert!(apply(&mut first(false), create.clone()).is_err());
+    let mut state = State { feature_version: 3, ..first(false) };
+    state.namespaces.get_mut("default").unwrap().retention_ms = 7;
+    for command in [begin, create.clone()] {
+        apply(&mut state, command).unwrap();
+    }
+    let (created, round) = (state.details.clone(), state.details.round.clone().unwrap());
+    assert_eq!(
+        (state.namespaces["A"].retention_ms, round.earliest_ms, round.changed),
+        (7, 5, vec!["A".to_owned()])
+    );
+    assert_eq!(State::decode(&state.encode()).as_ref(), Ok(&state));
+    state.namespaces.get_mut("default").unwrap().retention_ms = 8;
+    apply(&mut state, create).unwrap();
+    assert_eq!((state.namespaces["A"].retention_ms, &state.details), (7, &created));
+    let epoch = state.placement.epoch;
+    apply(&mut state, Command::DeleteNamespace { name: "A".to_owned() }).unwrap();
+    assert!(state.details.namespaces.is_empty() && state.placement.epoch > epoch);
+}

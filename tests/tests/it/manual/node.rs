@@ -31,6 +31,13 @@ fn series_are_counted_and_deleted() {
 }
 
 #[test]
+fn a_namespace_is_created_limited_and_deleted() {
+    let mut terminal = Terminal::new();
+    terminal.check("sarsen server", "");
+    terminal.run(Page::open("docs/use/namespaces.md").rest());
+}
+
+#[test]
 fn series_are_relabeled_and_pairs_are_deduplicated() {
     let mut terminal = Terminal::new();
     terminal.check("sarsen server", "");
