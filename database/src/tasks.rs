@@ -89,7 +89,6 @@ impl Database {
                     is = text(&now),
                     "the settings of the namespace `default` changed"
                 );
-
                 applied = now;
             }
         }

@@ -157,7 +157,7 @@ fn offer_in(engine: &Engine, name: &str, count: u32) -> u64 {
     let rows = (0..count).fold(Rows::default(), |rows, i| rows.floats(engine, &stored(i), &[(NOW, 1.0)]));
     let written = rows.append(engine).written.floats;
     engine.commit().unwrap();
-    written as u64
+    written
 }
 
 #[test]

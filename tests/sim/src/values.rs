@@ -134,7 +134,7 @@ impl Values {
     pub fn matchers(&self, which: u64) -> Vec<Matcher> {
         let matcher = match which % SELECTORS {
             0 => Matcher::equal("job", "sim"),
-            n => Matcher::equal("__name__", &format!("m{}", n - 1)),
+            n => Matcher::equal("__name__", format!("m{}", n - 1)),
         };
         match which / SELECTORS {
             0 if self.namespaces > 1 => vec![matcher, namespace::any()],

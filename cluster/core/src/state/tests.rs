@@ -916,7 +916,7 @@ fn a_namespace_is_created_once_and_deleted_with_its_series() {
     state.namespaces.get_mut("default").unwrap().retention_ms = 8;
     apply(&mut state, create).unwrap();
     assert_eq!((state.namespaces["A"].retention_ms, &state.details), (7, &created));
-    let epoch = state.placement.epoch;
+    let epoch = state.placement.epoch();
     apply(&mut state, Command::DeleteNamespace { name: "A".to_owned() }).unwrap();
-    assert!(state.details.namespaces.is_empty() && state.placement.epoch > epoch);
+    assert!(state.details.namespaces.is_empty() && state.placement.epoch() > epoch);
 }
