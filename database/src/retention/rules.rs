@@ -138,7 +138,7 @@ mod tests {
     #[test]
     fn rules_have_a_normal_form() {
         let text = "{env!='prod', a=~\"x,\\\"}:1d\"}: 168h\n job:up:rate:1d,";
-        let normal = r#"{env!="prod",a=~"x,\"}:1d"}:7d, {__name__="job:up:rate"}:1d"#;
+        let normal = r#"{env!="prod",a=~"x,\"}:1d"}:1w, {__name__="job:up:rate"}:1d"#;
         assert_eq!(normalize(text).as_deref(), Ok(normal));
         assert_eq!(normalize(normal).as_deref(), Ok(normal));
         assert_eq!(normalize("").as_deref(), Ok(OFF));

@@ -64,7 +64,7 @@ fn check_batch(
     assert!(batch.starts.is_empty() || batch.starts.len() == batch.timestamps.len());
     for series in &batch.series {
         let labels = batch.labels(series);
-        assert_eq!(series.id, key.id(labels));
+        assert_eq!(series.id, key.hash(labels));
         assert!(model::labels::Pairs::new(labels).map(|(name, _)| name).is_sorted());
         assert!(
             !batch.values[series.floats()].is_empty() || !batch.histograms[series.histograms()].is_empty()

@@ -264,7 +264,7 @@ fn plain(batch: &Batch) -> Option<Vec<Plain>> {
     let mut all = Vec::new();
     for one in &batch.series {
         let bytes = batch.labels(one);
-        assert_eq!(one.id, KEY.id(bytes));
+        assert_eq!(one.id, KEY.hash(bytes));
         assert!(!one.checked);
         let labels = v1::Labels::decode(bytes).ok()?.labels.into_iter().map(|l| (l.name, l.value)).collect();
         let samples =

@@ -13,7 +13,8 @@ export const BASE =
 /** The namespace in the page's URL. Without one, the node chooses by the credentials. */
 export const NAMESPACE = decodeURIComponent(location.pathname.match(IN_NAMESPACE)?.[1] ?? "");
 
-export const baseOf = (namespace: string) => (namespace ? `${BASE}/ns/${encodeURIComponent(namespace)}` : BASE);
+export const baseOf = (namespace: string) =>
+  namespace ? `${BASE}/ns/${encodeURIComponent(namespace)}` : BASE;
 
 /** The base URL for the series of the page's namespace. */
 export const DATA_BASE = baseOf(NAMESPACE);
@@ -84,7 +85,8 @@ export const api = {
   namespaces: () => status<Api.Namespace[]>("admin/namespaces"),
   tenancy: () => status<Api.Tenancy>("admin/tenancy"),
   costs: (signal: AbortSignal) => request<Api.NamespaceUsage[]>("status/namespaces", { signal }),
-  usage: (namespace: string, signal: AbortSignal) => request<Api.Usage>("status/usage?partial=true&limit=100", { signal }, baseOf(namespace)),
+  usage: (namespace: string, signal: AbortSignal) =>
+    request<Api.Usage>("status/usage?partial=true&limit=100", { signal }, baseOf(namespace)),
 
   query: read<QueryData>("query"),
   /** Queries the namespace that holds the nodes' own metrics. */
@@ -92,7 +94,8 @@ export const api = {
   queryRange: read<QueryData>("query_range"),
   metricNames: read<string[]>("label/__name__/values"),
   cardinality: read<Api.Cardinality>("status/cardinality"),
-  metadata: (signal: AbortSignal) => request<Record<string, Metadata[]>>("metadata?partial=true", { signal }, DATA_BASE),
+  metadata: (signal: AbortSignal) =>
+    request<Record<string, Metadata[]>>("metadata?partial=true", { signal }, DATA_BASE),
 
   plan: (operation: Operation, body: Partial<Api.OperationRequest>) =>
     change<Api.PlanAnswer>(`cluster/${operation}`, { ...body, dry_run: true }),
@@ -102,7 +105,8 @@ export const api = {
   throttle: (body: Api.Throttle) => change<Api.Throttle>("cluster/throttle", body),
   applyNamespace: (name: string, settings: Partial<Api.Namespace>, dryRun: boolean) =>
     change<Api.NamespaceChanges>(`namespaces?dry_run=${dryRun}`, { [name]: settings }),
-  deleteNamespace: (name: string) => request(`admin/namespaces/${encodeURIComponent(name)}?delete_series=true`, { method: "DELETE" }),
+  deleteNamespace: (name: string) =>
+    request(`admin/namespaces/${encodeURIComponent(name)}?delete_series=true`, { method: "DELETE" }),
   setTenancy: (body: Api.Tenancy) => change<Api.Tenancy>("tenancy", body),
   stopQuery: (id: number) => change<void>(`queries/${id}/stop`),
 };

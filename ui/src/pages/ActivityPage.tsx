@@ -18,7 +18,8 @@ const QUERY: Column<QueryRecord | QueryTotal> = {
         {query}
       </div>
       <small>
-        {path} · {client}{namespace && namespace !== "default" && ` · ${namespace}`}
+        {path} · {client}
+        {namespace && namespace !== "default" && ` · ${namespace}`}
       </small>
     </>
   ),

@@ -15,8 +15,8 @@ export function App() {
   const { page, params } = useRoute();
   const theme = useTheme();
   const { user, isAdmin, isKnown } = useUser();
-const isBound = !!user?.namespaces;
-const status = useStatus(isBound);
+  const isBound = !!user?.namespaces;
+  const status = useStatus(isBound);
   const [crash, clearCrash] = useErrorBoundary();
   const { node, cluster } = status.data ?? {};
   const verdict = verdictOf(status);
@@ -32,10 +32,12 @@ const status = useStatus(isBound);
   useEffect(clearCrash, [page]);
   useLayoutEffect(() => {
     if (isOpen && !current) location.replace(link(isBound || cluster?.has_data ? "query" : "start"));
-}, [isOpen, cluster, current]);
+  }, [isOpen, cluster, current]);
   // Put the verdict first, so that it is visible on a background tab.
   useLayoutEffect(() => {
-    document.title = [!isBound && verdict.title, current?.title, NAMESPACE, "Sarsen"].filter(Boolean).join(" · ");
+    document.title = [!isBound && verdict.title, current?.title, NAMESPACE, "Sarsen"]
+      .filter(Boolean)
+      .join(" · ");
   }, [verdict.title, isBound, current]);
 
   return (
@@ -54,9 +56,11 @@ const status = useStatus(isBound);
         </nav>
         <div class="row">
           {user && <NamespacePicker bound={user.namespaces} />}
-{!isBound && <a class={`badge dot ${verdict.tone}`} href={link("cluster")} aria-live="polite">
-            {verdict.title}
-</a>}
+          {!isBound && (
+            <a class={`badge dot ${verdict.tone}`} href={link("cluster")} aria-live="polite">
+              {verdict.title}
+            </a>
+          )}
           {user && <UserButton user={user} />}
           <button class="quiet" onClick={theme.toggle}>
             {theme.dark ? "Light" : "Dark"}
@@ -72,7 +76,9 @@ const status = useStatus(isBound);
         {isOpen && current && !crash && (
           <IsAdmin.Provider value={isAdmin}>
             {current.Page && <current.Page node={node} params={params} />}
-{current.ClusterPage && node && cluster && <current.ClusterPage node={node} cluster={cluster} verdict={verdict} params={params} />}
+            {current.ClusterPage && node && cluster && (
+              <current.ClusterPage node={node} cluster={cluster} verdict={verdict} params={params} />
+            )}
           </IsAdmin.Provider>
         )}
       </main>

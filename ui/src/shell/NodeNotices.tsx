@@ -37,10 +37,11 @@ export function NodeNotices({ status: { data, error } }: { status: Loaded<Status
 }
 
 function ExplosionNotice({ namespace, metric, label, series }: Explosion) {
-const values = link("cardinality", { match: selector({ __name__: metric }), label });
+  const values = link("cardinality", { match: selector({ __name__: metric }), label });
   return (
     <Notice tone="warn" title="New series of a metric are refused:">
-      <code>{metric}</code>{namespace && ` in ${namespace}`} has {count(series)} series on this node, and grows by its label{" "}
+      <code>{metric}</code>
+      {namespace && ` in ${namespace}`} has {count(series)} series on this node, and grows by its label{" "}
       <code>{label}</code>. Drop that label at the sender.{" "}
       <a href={`${baseOf(namespace ?? "")}/${values}`}>See its values</a>
     </Notice>

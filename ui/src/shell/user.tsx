@@ -46,9 +46,13 @@ export function UserButton({ user: { name, roles, namespaces } }: { user: User }
           action={!isAdmin && signIn}
         >
           <p>
-            You have the {isAdmin || roles.length === 1 ? "role" : "roles"} <code>{role}</code>{namespaces && ` in ${namespaces.join(", ")}`}.{" "}
-{isAdmin && namespaces ? "You can stop queries there." : isAdmin ? "You can change nodes, jobs and settings, and stop queries."
-              : "The controls that change nodes, jobs and settings or stop queries are hidden."}
+            You have the {isAdmin || roles.length === 1 ? "role" : "roles"} <code>{role}</code>
+            {namespaces && ` in ${namespaces.join(", ")}`}.{" "}
+            {isAdmin && namespaces
+              ? "You can stop queries there."
+              : isAdmin
+                ? "You can change nodes, jobs and settings, and stop queries."
+                : "The controls that change nodes, jobs and settings or stop queries are hidden."}
           </p>
           {name !== null && <small>To sign out, close the browser.</small>}
           <Failure error={action.error} />

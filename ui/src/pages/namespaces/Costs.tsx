@@ -36,7 +36,8 @@ export function Costs({ costs }: { costs: Loaded<Answer<NamespaceUsage[]>> }) {
             { ...named("Namespace"), cell: ({ name }) => <a href={link("namespaces", { name })}>{name}</a> },
             {
               ...figure("Active series", (row: NamespaceUsage) => row.active_series),
-              cell: (row) => count(row.active_series) + (row.series_max ? ` of ${count(row.series_max)}` : ""),
+              cell: (row) =>
+                count(row.active_series) + (row.series_max ? ` of ${count(row.series_max)}` : ""),
             },
             SIZE,
             figure("Samples", (row) => row.samples),
@@ -59,17 +60,37 @@ export function MetricCosts({ name }: { name: string }) {
     <>
       <Warnings of={usage.data} />
       <Card title={`Largest metrics of ${name}`}>
-        <Table<MetricUsage> label="Largest metrics" rows={metrics} pageSize={10} columns={[named("Metric"), SERIES, SIZE, QUERY_TIME]} />
+        <Table<MetricUsage>
+          label="Largest metrics"
+          rows={metrics}
+          pageSize={10}
+          columns={[named("Metric"), SERIES, SIZE, QUERY_TIME]}
+        />
       </Card>
       <Card title={`Largest labels of ${name}`}>
-        <Table<LabelUsage> label="Largest labels" rows={labels} pageSize={10} columns={[named("Label"), SERIES, figure("Values", (row) => row.values), SIZE, QUERY_TIME]} />
+        <Table<LabelUsage>
+          label="Largest labels"
+          rows={labels}
+          pageSize={10}
+          columns={[named("Label"), SERIES, figure("Values", (row) => row.values), SIZE, QUERY_TIME]}
+        />
       </Card>
       {unread && (
         <Card
           title={`Unread metrics of ${name}`}
-          aside={<small>{plural(unread.count, "metric")} of {bytes(unread.bytes)}, not read for {elapsed(unread.seconds)}</small>}
+          aside={
+            <small>
+              {plural(unread.count, "metric")} of {bytes(unread.bytes)}, not read for{" "}
+              {elapsed(unread.seconds)}
+            </small>
+          }
         >
-          <Table<MetricUsage> label="Unread metrics" rows={unread.metrics} pageSize={10} columns={[named("Metric"), SERIES, SIZE]} />
+          <Table<MetricUsage>
+            label="Unread metrics"
+            rows={unread.metrics}
+            pageSize={10}
+            columns={[named("Metric"), SERIES, SIZE]}
+          />
         </Card>
       )}
     </>

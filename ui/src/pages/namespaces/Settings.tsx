@@ -38,7 +38,7 @@ export function Settings({ namespace, onApplied }: { namespace: Namespace; onApp
       </label>
     );
   }
-const review = (event: Event) => {
+  const review = (event: Event) => {
     event.preventDefault();
     setReviewing(true);
   };
@@ -52,24 +52,39 @@ const review = (event: Event) => {
       <form onSubmit={review}>
         <fieldset class="fields" disabled={!isAdmin}>
           {text("retention", "Retention", "30d, or forever")}
-<Select<string> label="Acknowledge writes" options={DURABILITIES} {...field("durability")} />
+          <Select<string> label="Acknowledge writes" options={DURABILITIES} {...field("durability")} />
           <Select<string> label="Write consistency" options={CONSISTENCIES} {...field("write_consistency")} />
           <Select<string> label="Read consistency" options={CONSISTENCIES} {...field("read_consistency")} />
           {text("series_max", "Active series", "no limit")}
-{text("samples_per_second_max", "Samples a second", "no limit")}
-{text("query_concurrency_max", "Concurrent queries", "no limit")}
-{text("query_samples_max", "Samples in a query", "no limit")}
-{text("ha_replica_label", "Replica label")}
-{text("ha_group_labels", "Group labels", "cluster")}
-{text("dedup_interval", "Deduplication interval")}
-{text("retention_rules", "Series that expire sooner", '{env="dev"}:7d', "textarea")}
-{text("write_relabel_configs", "Relabelling rules", "- action: labeldrop\n  regex: pod", "textarea")}
-{isAdmin && (<div class="row"><button class="primary" disabled={Object.keys(edits).length === 0}>Review changes</button>
-{namespace.name !== "default" && <button type="button" class="danger" onClick={() => setDeleting(true)}>Delete…</button>}</div>)}
+          {text("samples_per_second_max", "Samples a second", "no limit")}
+          {text("query_concurrency_max", "Concurrent queries", "no limit")}
+          {text("query_samples_max", "Samples in a query", "no limit")}
+          {text("ha_replica_label", "Replica label")}
+          {text("ha_group_labels", "Group labels", "cluster")}
+          {text("dedup_interval", "Deduplication interval")}
+          {text("retention_rules", "Series that expire sooner", '{env="dev"}:7d', "textarea")}
+          {text(
+            "write_relabel_configs",
+            "Relabelling rules",
+            "- action: labeldrop\n  regex: pod",
+            "textarea",
+          )}
+          {isAdmin && (
+            <div class="row">
+              <button class="primary" disabled={Object.keys(edits).length === 0}>
+                Review changes
+              </button>
+              {namespace.name !== "default" && (
+                <button type="button" class="danger" onClick={() => setDeleting(true)}>
+                  Delete…
+                </button>
+              )}
+            </div>
+          )}
         </fieldset>
       </form>
       {deleting && <Delete name={namespace.name} onClose={() => setDeleting(false)} onDeleted={onApplied} />}
-{reviewing && (
+      {reviewing && (
         <Review name={namespace.name} edits={edits} onClose={() => setReviewing(false)} onApplied={finish} />
       )}
     </Card>
@@ -111,7 +126,7 @@ export function Review(props: {
         />
       )}
       {relabeling && <Relabeling {...relabeling} />}
-{hides && (
+      {hides && (
         <Notice tone="warn" title="Older samples are hidden immediately.">
           This node has {plural(hides.samples, "such sample")}. They are permanently removed after{" "}
           {hides.removed_after} of running time. Until then, a longer retention brings them back.
@@ -135,9 +150,15 @@ function Relabeling({ series, is_sample, rules, merged, unnamed }: RelabelPrevie
           { title: "Example", cell: (rule) => <span class="series">{rule.examples[0]}</span> },
         ]}
       />
-      <small>Of {is_sample ? "a random" : "the"} {count(series)} series of the last hour.</small>
-      {merged > 0 && <Notice tone="warn">{count(merged)} get the labels of another series, and their samples mix.</Notice>}
-      {unnamed > 0 && <Notice tone="warn">{count(unnamed)} lose their metric name, and are not stored.</Notice>}
+      <small>
+        Of {is_sample ? "a random" : "the"} {count(series)} series of the last hour.
+      </small>
+      {merged > 0 && (
+        <Notice tone="warn">{count(merged)} get the labels of another series, and their samples mix.</Notice>
+      )}
+      {unnamed > 0 && (
+        <Notice tone="warn">{count(unnamed)} lose their metric name, and are not stored.</Notice>
+      )}
     </>
   );
 }
@@ -149,7 +170,11 @@ function Delete({ name, onClose, onDeleted }: { name: string; onClose: () => voi
     onDeleted();
   });
   const confirm = (
-    <button class="danger" disabled={typed !== name || action.busy} onClick={() => action.run(() => api.deleteNamespace(name))}>
+    <button
+      class="danger"
+      disabled={typed !== name || action.busy}
+      onClick={() => action.run(() => api.deleteNamespace(name))}
+    >
       Delete
     </button>
   );

@@ -41,8 +41,14 @@ export const letter = (index: number) => (index + 10).toString(36).toUpperCase()
 /** Returns the node's time in Unix seconds. A slow browser clock would hide the newest samples. */
 export async function nodeTime() {
   // Credentials that are bound to namespaces cannot read the node's status.
-  const byQuery = async () => (await api.query({ query: "time()" }, AbortSignal.timeout(10_000))).data.result[0] as number;
-  return Math.ceil(await api.node().then(({ clock }) => Date.parse(clock.now) / 1000, (error) => error.status === 403 ? byQuery() : Promise.reject(error)));
+  const byQuery = async () =>
+    (await api.query({ query: "time()" }, AbortSignal.timeout(10_000))).data.result[0] as number;
+  return Math.ceil(
+    await api.node().then(
+      ({ clock }) => Date.parse(clock.now) / 1000,
+      (error) => (error.status === 403 ? byQuery() : Promise.reject(error)),
+    ),
+  );
 }
 
 /** Evaluates all expressions on the same time grid. A failing expression does not affect the others. */
