@@ -62,7 +62,7 @@ pub struct NamespaceSpec {
     #[schemars(extend("enum" = ["majority", "all", "one"]))]
     pub write_consistency: Option<String>,
 
-    /// Shorter retentions for some series, such as `{env="dev"}:7d`, separated by commas.
+    /// Selectors with shorter retentions, in the syntax of `sarsen ns apply`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 65536))]
     pub retention_rules: Option<String>,
