@@ -1,9 +1,7 @@
 //! A source that returns one sample per interval, for pairs of senders with equal labels.
-//!
-//! The first sample of each aligned interval is kept, so that later samples do not change past results. A stale marker
-//! takes effect only when no sender has had a sample for a whole interval.
 
-use model::value::is_stale;
+use model::dedup::{thin, widen};
+use model::downsample::{Resolution, Summary};
 use model::{
     Error, Exemplar, LabelQuery, Labels, Limited, Matcher, Metadata, Samples, Selection, SeriesId, SeriesSet,
     Source, TimeRange,
@@ -24,23 +22,17 @@ pub(crate) fn deduplicate(source: Arc<dyn Source>, interval_ms: Option<i64>) -> 
     }
 }
 
-impl<T> Deduplicated<T> {
-    /// Returns the range of the samples that determine the result in `range`.
-    fn widen(&self, range: TimeRange) -> TimeRange {
-        let (before, after) = (3 * self.interval_ms, jitter_ms(self.interval_ms));
-        TimeRange::new(range.min.0.saturating_sub(before), range.max.0.saturating_add(after))
-    }
-}
-
 impl Source for Deduplicated<Arc<dyn Source>> {
     fn select(&self, selection: &Selection) -> Result<Box<dyn SeriesSet>, Error> {
         Ok(self.select_all(std::slice::from_ref(selection))?.pop().expect("BUG: a selection without a set"))
     }
 
     fn select_all(&self, selections: &[Selection]) -> Result<Vec<Box<dyn SeriesSet>>, Error> {
-        let widen =
-            |selection: &Selection| Selection { range: self.widen(selection.range), ..selection.clone() };
-        let sets = self.inner.select_all(&selections.iter().map(widen).collect::<Vec<_>>())?;
+        let wider = |selection: &Selection| Selection {
+            range: widen(selection.range, self.interval_ms),
+            ..selection.clone()
+        };
+        let sets = self.inner.select_all(&selections.iter().map(wider).collect::<Vec<_>>())?;
         Ok(sets
             .into_iter()
             .map(|inner| Box::new(Deduplicated { inner, interval_ms: self.interval_ms }) as _)
@@ -82,10 +74,21 @@ impl SeriesSet for Deduplicated<Box<dyn SeriesSet>> {
     }
 
     fn read(&self, index: usize, range: TimeRange, into: &mut Samples) -> Result<(), Error> {
-        self.inner.read(index, self.widen(range), into)?;
+        self.inner.read(index, widen(range, self.interval_ms), into)?;
         thin(into, self.interval_ms);
         into.restrict(range);
         Ok(())
+    }
+
+    /// Summaries are made from deduplicated samples.
+    fn read_summaries(
+        &self,
+        index: usize,
+        resolution: Resolution,
+        range: TimeRange,
+        into: &mut Vec<Summary>,
+    ) -> Result<(), Error> {
+        self.inner.read_summaries(index, resolution, range, into)
     }
 
     fn warnings(&self) -> &[String] {
@@ -93,80 +96,10 @@ impl SeriesSet for Deduplicated<Box<dyn SeriesSet>> {
     }
 }
 
-/// Returns the time by which a scrape may be late.
-fn jitter_ms(interval_ms: i64) -> i64 {
-    interval_ms / 10
-}
-
-/// The position of a sample.
-#[derive(Clone, Copy)]
-enum Row {
-    Float(usize),
-    Histogram(usize),
-}
-
-/// Removes the duplicates in place.
-fn thin(samples: &mut Samples, interval_ms: i64) {
-    let (mut read, mut written) = ([0, 0], [0, 0]);
-    let mut keep = |samples: &mut Samples, row, time| match row {
-        Row::Float(from) => {
-            (samples.timestamps[written[0]], samples.values[written[0]]) = (time, samples.values[from]);
-            if !samples.starts.is_empty() {
-                samples.starts[written[0]] = samples.starts[from];
-            }
-            written[0] += 1;
-        }
-        Row::Histogram(from) => {
-            samples.histograms.swap(written[1], from);
-            samples.histograms[written[1]].0 = time;
-            written[1] += 1;
-        }
-    };
-    // The last kept sample, the time of the last sample, and the stale marker that follows it.
-    let (mut kept, mut last, mut marker) = (None::<(i64, f64)>, i64::MIN, None::<(Row, i64)>);
-    loop {
-        let (row, time, value) = match (samples.timestamps.get(read[0]), samples.histograms.get(read[1])) {
-            (Some(&time), next) if next.is_none_or(|next| time < next.0) => {
-                (Row::Float(read[0]), time, samples.values[read[0]])
-            }
-            (_, Some((time, _, histogram))) => {
-                (Row::Histogram(read[1]), *time, ingest::pairs::level(histogram))
-            }
-            (_, None) => break,
-        };
-        read[usize::from(matches!(row, Row::Histogram(_)))] += 1;
-        if is_stale(value) {
-            marker.get_or_insert((row, time.max(last.saturating_add(interval_ms))));
-            continue;
-        }
-        last = time;
-        if let Some((row, end)) =
-            marker.take().filter(|(_, end)| time > end.saturating_add(jitter_ms(interval_ms)))
-        {
-            keep(samples, row, end);
-        }
-        let is_duplicate = |(kept_time, kept_value): (i64, f64)| {
-            // Across a boundary, a lower value that follows closely may be an earlier reading by a clock that is ahead.
-            kept_time.div_euclid(interval_ms) == time.div_euclid(interval_ms)
-                || value < kept_value && time.abs_diff(kept_time) < interval_ms as u64 / 2
-        };
-        if !kept.is_some_and(is_duplicate) {
-            keep(samples, row, time);
-            kept = Some((time, value));
-        }
-    }
-    if let Some((row, end)) = marker {
-        keep(samples, row, end);
-    }
-    samples.timestamps.truncate(written[0]);
-    samples.values.truncate(written[0]);
-    samples.starts.truncate(written[0]);
-    samples.histograms.truncate(written[1]);
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use model::value::is_stale;
     use proptest::prelude::*;
 
     const STALE: i64 = -1;

@@ -2,7 +2,6 @@
 
 use crate::{Limits, Refusal, series};
 use foldhash::HashMap;
-use model::histogram::Histogram;
 use model::{Batch, BatchSeries, HistogramRow, Labels, SeriesKey, TimeRange, labels};
 
 /// Length above which the name of a group or replica is abbreviated.
@@ -142,11 +141,6 @@ pub fn labels_of(batch: &Batch, series: &BatchSeries, limits: &Limits) -> Option
     Some(Labels::from_canonical(series::check(raw, &mut canonical, limits).ok()?.unwrap_or(raw)))
 }
 
-/// Returns the number that stands for a histogram when samples are compared: its count, or the stale marker.
-pub fn level(histogram: &Histogram) -> f64 {
-    if histogram.is_stale() { model::value::stale() } else { histogram.count() }
-}
-
 /// Appends a series to `into`, with the label bytes `labels` and the samples for which `keeps(time, value)` holds.
 pub fn copy_series(
     from: &Batch,
@@ -162,7 +156,8 @@ pub fn copy_series(
         into.starts.extend(from.starts.get(row));
     }
     let histograms = from.histograms[series.histograms()].iter();
-    into.histograms.extend(histograms.filter(|row| keeps(row.timestamp, level(&row.histogram))).cloned());
+    into.histograms
+        .extend(histograms.filter(|row| keeps(row.timestamp, model::dedup::level(&row.histogram))).cloned());
     let (floats_len, histograms_len) =
         (into.timestamps.len() - floats_at, into.histograms.len() - histograms_at);
     if floats_len + histograms_len > 0 {

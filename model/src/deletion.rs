@@ -1,5 +1,6 @@
 //! Explicit deletion of series.
 
+use crate::downsample::{ROWS, Resolution, SAMPLES, TIMES};
 use crate::{Input, Labels, MatchOp, Matcher, TimeRange, varint};
 
 /// Deletes the existing samples in `range` of every series that matches at least one selector. Samples written after
@@ -22,6 +23,24 @@ impl Deletion {
     pub fn concerns(&self, labels: &Labels) -> bool {
         let satisfies = |matcher: &Matcher| matcher.matches(labels.get(&matcher.name).unwrap_or_default());
         self.selectors.iter().any(|selector| selector.iter().all(satisfies))
+    }
+
+    /// Returns the ranges of stored timestamps to delete: the samples, and the summaries that any of them is part of.
+    pub fn rows(&self) -> Vec<TimeRange> {
+        let summaries = Resolution::all().flat_map(|resolution| resolution.exact_rows(self.range));
+        self.samples().chain(summaries).collect()
+    }
+
+    /// Returns whether [`Deletion::rows`] may overlap `rows`.
+    pub fn overlaps(&self, rows: &TimeRange) -> bool {
+        let has_summaries = ROWS.overlaps(rows) && TIMES.overlaps(&self.range);
+        self.samples().any(|samples| samples.overlaps(rows))
+            || has_summaries && Resolution::all().any(|resolution| resolution.rows(self.range).overlaps(rows))
+    }
+
+    fn samples(&self) -> impl Iterator<Item = TimeRange> {
+        let sides = [SAMPLES, TimeRange::new(ROWS.max.0 + 1, i64::MAX)];
+        sides.map(|side| side.intersection(self.range)).into_iter().filter(|side| side.min <= side.max)
     }
 
     /// Encodes all fields except `number`. Each list and string is prefixed with its length.

@@ -8,8 +8,10 @@
 
 pub mod batch;
 pub mod clock;
+pub mod dedup;
 pub mod deletion;
 pub mod digest;
+pub mod downsample;
 pub mod error;
 pub mod exemplar;
 pub mod fragment;

@@ -3,7 +3,10 @@
 //! At each timestamp the greatest value wins (see [`crate::value`]: stale marker < float < histogram, then by value),
 //! and the later start timestamp breaks ties. This is a maximum under a total order, so merging is commutative,
 //! associative and idempotent.
+//!
+//! In the rows of summaries ([`ROWS`]), the start timestamp is a version, and is compared before the value.
 
+use crate::downsample::ROWS;
 use crate::value::cmp_floats;
 use crate::{Histogram, Samples};
 use std::borrow::Cow;
@@ -76,8 +79,7 @@ pub fn lacking(own: &Samples, theirs: &Samples, into: &mut Samples) {
     let histogram_at = |t: i64| own.histograms.binary_search_by_key(&t, |h| h.0);
     for (i, (&t, &value)) in theirs.timestamps.iter().zip(&theirs.values).enumerate() {
         let start = start_at(theirs, i);
-        let loses =
-            |j: usize| cmp_floats(own.values[j], value).then_with(|| start_at(own, j).cmp(&start)).is_lt();
+        let loses = |j: usize| cmp_rows(t, cmp_floats(own.values[j], value), start_at(own, j), start).is_lt();
         if histogram_at(t).is_err() && own.timestamps.binary_search(&t).map_or(true, loses) {
             push_float(into, t, value, start);
         }
@@ -99,7 +101,7 @@ pub fn normalize(samples: &mut Samples) {
     let mut floats: Vec<(i64, f64, i64)> = (samples.timestamps.iter().zip(&samples.values).enumerate())
         .map(|(i, (&t, &value))| (t, value, start_at(samples, i)))
         .collect();
-    floats.sort_by(|a, b| a.0.cmp(&b.0).then_with(|| cmp_floats(a.1, b.1)).then_with(|| a.2.cmp(&b.2)));
+    floats.sort_by(|a, b| a.0.cmp(&b.0).then_with(|| cmp_rows(a.0, cmp_floats(a.1, b.1), a.2, b.2)));
     let mut histograms = std::mem::take(&mut samples.histograms);
     histograms.sort_by(|a, b| a.0.cmp(&b.0).then_with(|| cmp_histograms(a, b)));
     samples.clear();
@@ -151,7 +153,8 @@ fn last(samples: &Samples) -> Option<i64> {
     samples.timestamps.last().copied().max(histogram)
 }
 
-fn append(into: &mut Samples, part: &Samples) {
+/// Appends the samples of `part`, which must be later than those of `into`.
+pub fn append(into: &mut Samples, part: &Samples) {
     if !part.starts.is_empty() && into.starts.is_empty() {
         into.starts.resize(into.timestamps.len(), 0);
     }
@@ -166,7 +169,12 @@ fn append(into: &mut Samples, part: &Samples) {
 }
 
 fn cmp_histograms(a: &(i64, i64, Arc<Histogram>), b: &(i64, i64, Arc<Histogram>)) -> Ordering {
-    if Arc::ptr_eq(&a.2, &b.2) { a.1.cmp(&b.1) } else { a.2.cmp_conflict(&b.2).then_with(|| a.1.cmp(&b.1)) }
+    cmp_rows(a.0, if Arc::ptr_eq(&a.2, &b.2) { Ordering::Equal } else { a.2.cmp_conflict(&b.2) }, a.1, b.1)
+}
+
+/// Compares two rows at timestamp `t`, given the order of their values and their start timestamps.
+fn cmp_rows(t: i64, values: Ordering, a: i64, b: i64) -> Ordering {
+    if ROWS.contains(t) { a.cmp(&b).then(values) } else { values.then(a.cmp(&b)) }
 }
 
 fn merge_two(a: &Samples, b: &Samples, into: &mut Samples) {
@@ -205,7 +213,8 @@ fn merge_two(a: &Samples, b: &Samples, into: &mut Samples) {
             Ordering::Less => true,
             Ordering::Greater => false,
             Ordering::Equal => {
-                cmp_floats(a.values[i], b.values[j]).then_with(|| start_at(a, i).cmp(&start_at(b, j))).is_ge()
+                let values = cmp_floats(a.values[i], b.values[j]);
+                cmp_rows(a.timestamps[i], values, start_at(a, i), start_at(b, j)).is_ge()
             }
         };
         let (from, at) = if from_a { (a, i) } else { (b, j) };

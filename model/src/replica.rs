@@ -52,6 +52,12 @@ pub trait Replica: Sink + Source {
     /// from one consistent snapshot.
     fn known_digests(&self, shard: Shard, ranges: &[TimeRange]) -> Vec<Option<Digest>>;
 
+    /// Returns a digest of the samples of the whole `days`, if this replica's summaries of them are up to date and were
+    /// made under the downsampling settings with the hash `settings`.
+    fn summarized(&self, _shard: Shard, _days: TimeRange, _settings: u64) -> Result<Option<Digest>, Error> {
+        Ok(None)
+    }
+
     /// Returns the part of `range` that reads do not hide as expired.
     fn visible(&self, range: TimeRange) -> TimeRange {
         range

@@ -1,5 +1,6 @@
 //! The read interface.
 
+use crate::downsample::{Resolution, Summary, Tiers};
 use crate::fragment::{Division, EachPart, Fragment, Part};
 use crate::{Account, Error, Exemplar, Histogram, Labels, Matcher, Metadata, SeriesId, ShardSet, TimeRange};
 use std::sync::Arc;
@@ -103,6 +104,23 @@ pub trait SeriesSet: Send + Sync {
     /// Replaces the content of `into` with the samples of series `index` in `range`: sorted by timestamp, one per
     /// timestamp, stale markers included.
     fn read(&self, index: usize, range: TimeRange, into: &mut Samples) -> Result<(), Error>;
+
+    /// Returns the summaries that series `index` has, if it is downsampled.
+    fn tiers(&self, _index: usize) -> Option<&Tiers> {
+        None
+    }
+
+    /// Appends, in time order, summaries of series `index` that overlap `range`. Where samples exist, each summary is
+    /// exactly that of the samples, and any may be missing.
+    fn read_summaries(
+        &self,
+        _index: usize,
+        _resolution: Resolution,
+        _range: TimeRange,
+        _into: &mut Vec<Summary>,
+    ) -> Result<(), Error> {
+        Ok(())
+    }
 
     /// Returns warnings for the client, such as replicas that did not respond.
     fn warnings(&self) -> &[String] {

@@ -19,6 +19,17 @@ pub fn stale() -> f64 {
     f64::from_bits(STALE_NAN_BITS)
 }
 
+/// Returns whether the start timestamp of a sample shows that its counter restarted after the previous sample.
+#[inline]
+pub fn is_restart(previous_time: i64, previous_start: i64, time: i64, start: i64) -> bool {
+    if start == 0 || start >= time || start < previous_time {
+        return false;
+    }
+    // A start equal to the previous sample's timestamp means either a delta sample (a restart) or a counter whose true
+    // start is unknown. In the second case, the previous sample's start is unset or equals its own timestamp.
+    start > previous_time || (previous_start != 0 && previous_start < previous_time)
+}
+
 /// The value of a sample.
 #[derive(Clone, Debug)]
 pub enum Value {

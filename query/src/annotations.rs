@@ -228,7 +228,7 @@ fn position(query: &str, span: Span) -> String {
     format!("{line}:{column}")
 }
 
-fn rfc3339(millis: i64) -> String {
+pub fn rfc3339(millis: i64) -> String {
     jiff::Timestamp::from_second(millis.div_euclid(1000))
         .map_or_else(|_| millis.to_string(), |t| t.to_string())
 }

@@ -5,10 +5,11 @@
 //! a shard lock.
 
 use crate::block;
-use crate::engine::{Counted, Digests};
+use crate::engine::{Counted, Digests, Summarized};
 use crate::head::Head;
 use disk::log::{Log, Position};
 use model::TimeRange;
+use model::downsample::ROWS;
 use parking_lot::Mutex;
 use std::ops::Deref;
 use std::sync::Arc;
@@ -44,6 +45,7 @@ pub(crate) struct State {
     pub blocks_since_ms: u64,
     /// Digest cache. Appends invalidate the entries that they affect.
     pub digests: Digests,
+    pub summarized: Summarized,
 }
 
 /// The sealed blocks of a shard. Only [`State::change_blocks`] replaces the list, under the same lock that removes
@@ -68,6 +70,12 @@ impl Deref for Blocks {
     fn deref(&self) -> &Self::Target {
         &self.0
     }
+}
+
+/// Returns the greatest timestamp in `blocks`, apart from those that have only summaries.
+pub(crate) fn last_sample(blocks: &[Arc<block::Reader>]) -> Option<i64> {
+    let spans = blocks.iter().map(|block| block.meta().span);
+    spans.filter(|span| !ROWS.contains(span.min.0)).map(|span| span.max.0).max()
 }
 
 /// An atomic change to a shard's block list.
@@ -99,9 +107,9 @@ impl State {
         true
     }
 
-    /// Returns the greatest timestamp in the head and the blocks.
+    /// Returns the greatest timestamp of a sample in the head and the blocks.
     pub fn newest(&self) -> Option<i64> {
-        self.blocks.iter().map(|block| block.meta().span.max.0).chain(self.head.newest).max()
+        last_sample(&self.blocks).max(self.head.newest.filter(|newest| !ROWS.contains(*newest)))
     }
 
     /// Returns whether all of `blocks` are still in the shard's block list.

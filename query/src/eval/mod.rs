@@ -31,6 +31,7 @@ mod samples;
 mod scan;
 mod select;
 mod subquery;
+mod summaries;
 #[cfg(test)]
 mod tests;
 mod top;
@@ -44,6 +45,7 @@ pub use info::info;
 pub use output::Output;
 pub use samples::{Samples, Track};
 pub use select::Pick;
+pub use summaries::Needs;
 
 use crate::annotations::Annotations;
 use crate::ast::{At, Duration, Expr, Kind, Span, UnaryOp};

@@ -6,11 +6,12 @@
 use super::column::Filler;
 use super::scan::{Collect, Collector};
 use super::select::{estimated_samples, has_metric_name};
+use super::summaries::{Outline, Reading};
 use super::{
     Arguments, Column, Detail, Evaluator, Samples, Series, Steps, column, fail, is_absent, output,
     strip_parens,
 };
-use crate::annotations::Notes;
+use crate::annotations::{Notes, rfc3339};
 use crate::ast::{Call, Expr, Extension, Kind, MatrixSelector, Span, Subquery};
 use crate::engine::Error;
 use crate::functions::range::{Factory, Prepared, Slide, Window};
@@ -136,18 +137,29 @@ impl<'a> Evaluator<'a> {
         let detail = self.totals_only.detail(rollup.span);
         let set = self.select(&selector.matchers, range)?;
         let work = set.len() as u64 * (4 + 2 * estimated_samples(range) + steps.count as u64);
-        let state = || (model::Samples::default(), Samples::default(), (rollup.factory)());
+        let is_plain = windows.extension == Extension::None;
+        let reading = Reading {
+            needs: rollup.function.needs,
+            may_skip: is_plain,
+            use_starts: is_plain && self.options.start_timestamps,
+            range,
+            ends: windows.ends,
+            width: windows.width,
+            span: rollup.span,
+        };
+        let state = || (Outline::default(), Samples::default(), (rollup.factory)());
         self.scan(
             &*set,
             work,
             rollup.drops_name(),
             state,
             sink,
-            |(read, samples, function), index, column| {
-                let _held = self.read(&*set, index, range, read)?;
+            |(outline, samples, function), index, column| {
+                let _held = self.read_outline(&*set, index, &reading, outline)?;
                 column.reset(steps.count);
-                if !read.is_empty() {
-                    samples.take(read, detail);
+                if !outline.read.is_empty() {
+                    samples.take(&mut outline.read, detail);
+                    outline.mark_gaps(samples);
                     let notes = self.slide(windows, samples, &mut **function, column)?;
                     self.note(rollup, &set.labels(index), &notes, column);
                 }
@@ -270,6 +282,22 @@ impl<'a> Evaluator<'a> {
                     held.push(self.read(&*set, index, range, &mut read)?);
                     held.push(self.budget.hold_with(0, size_of::<(Labels, Samples)>() + read.memory())?);
                     samples.take(&mut read, Detail::Whole);
+                    let first = samples
+                        .floats
+                        .times
+                        .first()
+                        .into_iter()
+                        .chain(samples.histograms.times.first())
+                        .min();
+                    if let Some(tiers) =
+                        set.tiers(index).filter(|tiers| first.is_some_and(|t| *t <= tiers.horizon))
+                    {
+                        let text = format!(
+                            "the samples up to {} have expired, except for the first and the last of each summary",
+                            rfc3339(tiers.horizon)
+                        );
+                        self.annotations.lock().info(expr.span, text);
+                    }
                     if !samples.is_empty() {
                         all.push((set.labels(index), samples));
                     }

@@ -2,6 +2,7 @@
 
 use super::Detail;
 use model::histogram::{FloatHistogram, ResetHint};
+use std::ops::Range;
 use std::sync::Arc;
 
 /// Samples of one value type, in parallel columns sorted by time.
@@ -12,11 +13,61 @@ pub struct Track<V> {
     /// Start timestamps in milliseconds, 0 for unset; empty when no sample has one.
     pub starts: Vec<i64>,
     pub values: Vec<V>,
+    /// The gap before each sample, with a running total of [`Gap::samples`]. Empty if no sample is from a summary.
+    pub gaps: Vec<Gap>,
+    /// The amount lost to counter resets in the gap before a timestamp, if there is any.
+    pub lost: Vec<(i64, V)>,
+}
+
+/// The samples that a summary leaves out before one of its own.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Gap {
+    pub samples: u64,
+    /// Number of counter resets since the previous sample, or `None` if comparing the two tells.
+    pub resets: Option<u32>,
+}
+
+impl<V> Track<V> {
+    /// Returns the number of samples in the index range `range`, including those that summaries leave out.
+    #[inline]
+    pub fn count(&self, range: &Range<usize>) -> usize {
+        let left_out =
+            |end: usize| end.checked_sub(1).and_then(|i| self.gaps.get(i)).map_or(0, |gap| gap.samples);
+        range.len() + (left_out(range.end) - left_out(range.start)) as usize
+    }
+
+    /// Returns [`Gap::resets`] for sample `i`.
+    #[inline]
+    pub fn resets_in_gap(&self, i: usize) -> Option<u32> {
+        self.gaps.get(i)?.resets
+    }
+
+    /// Returns the amount that was lost to counter resets in the gap before sample `i`.
+    pub fn lost_in_gap(&self, i: usize) -> Option<&V> {
+        let at = self.lost.binary_search_by_key(&self.times[i], |lost| lost.0).ok()?;
+        Some(&self.lost[at].1)
+    }
+
+    /// Returns the amount that was lost before sample `i`, which follows a counter reset.
+    pub fn lost_before(&self, i: usize) -> &V {
+        self.lost_in_gap(i).unwrap_or(&self.values[i - 1])
+    }
+
+    fn clear_gaps(&mut self) {
+        self.gaps.clear();
+        self.lost.clear();
+    }
 }
 
 impl<V> Default for Track<V> {
     fn default() -> Track<V> {
-        Track { times: Vec::new(), starts: Vec::new(), values: Vec::new() }
+        Track {
+            times: Vec::new(),
+            starts: Vec::new(),
+            values: Vec::new(),
+            gaps: Vec::new(),
+            lost: Vec::new(),
+        }
     }
 }
 
@@ -36,6 +87,7 @@ impl Samples {
         std::mem::swap(&mut self.floats.values, &mut read.values);
         std::mem::swap(&mut self.floats.starts, &mut read.starts);
         drop_stale(&mut self.floats);
+        self.floats.clear_gaps();
         self.clear_histograms();
         let mut before: Option<Arc<FloatHistogram>> = None;
         for (time, start, sample) in read.histograms.drain(..).filter(|(_, _, sample)| !sample.is_stale()) {
@@ -54,6 +106,7 @@ impl Samples {
         self.floats.times.clear();
         self.floats.starts.clear();
         self.floats.values.clear();
+        self.floats.clear_gaps();
         self.clear_histograms();
     }
 
@@ -61,6 +114,7 @@ impl Samples {
         self.histograms.times.clear();
         self.histograms.starts.clear();
         self.histograms.values.clear();
+        self.histograms.clear_gaps();
         self.resets.clear();
     }
 

@@ -3,6 +3,7 @@
 use super::column::Filler;
 use super::samples::histogram_at;
 use super::scan::{Collect, Collector};
+use super::summaries::{Needs, Outline, Reading};
 use super::{ABSENT, Column, Detail, Evaluator, Samples, Series, Steps, Track, is_absent, metric_name};
 use crate::annotations::{Note, Notes};
 use crate::ast::{Extension, Span, VectorSelector};
@@ -103,12 +104,17 @@ impl Evaluator<'_> {
         into: &mut model::Samples,
     ) -> Result<super::budget::Held, Error> {
         set.read(index, range, into)?;
-        let histograms: usize = into.histograms.iter().map(|(_, _, histogram)| histogram.memory()).sum();
-        let bytes = into.timestamps.len() * SAMPLE_BYTES + histograms;
-        self.budget.count_read(into.timestamps.len() + into.histograms.len(), bytes);
+        self.count_read(into, range)
+    }
+
+    /// Updates the statistics for samples that were read from `range`, and charges them to the budget.
+    pub fn count_read(&self, read: &model::Samples, range: TimeRange) -> Result<super::budget::Held, Error> {
+        let histograms: usize = read.histograms.iter().map(|(_, _, histogram)| histogram.memory()).sum();
+        let bytes = read.timestamps.len() * SAMPLE_BYTES + histograms;
+        self.budget.count_read(read.timestamps.len() + read.histograms.len(), bytes);
         if let Some(by_step) = &self.by_step {
-            let histograms = into.histograms.iter().map(|(timestamp, ..)| *timestamp);
-            by_step.count(into.timestamps.iter().copied().chain(histograms), range.max.0);
+            let histograms = read.histograms.iter().map(|(timestamp, ..)| *timestamp);
+            by_step.count(read.timestamps.iter().copied().chain(histograms), range.max.0);
         }
         // The timestamps, and the copies that functions make.
         let extra = if bytes > LARGE_SERIES_BYTES { bytes + histograms } else { 0 };
@@ -162,8 +168,11 @@ impl Evaluator<'_> {
         let detail = self.totals_only.detail(span);
         let set = self.select(&selector.matchers, range)?;
         let work = set.len() as u64 * (4 + estimated_samples(range) + steps.count as u64 / 4);
-        self.scan(&*set, work, pick != Pick::Value, model::Samples::default, sink, |read, index, column| {
-            let _held = self.read(&*set, index, range, read)?;
+        let (needs, ends) = (Needs::Ends, evaluation_times);
+        let reading = Reading { needs, may_skip: !smoothed, use_starts: false, range, ends, width: 0, span };
+        self.scan(&*set, work, pick != Pick::Value, Outline::default, sink, |outline, index, column| {
+            let _held = self.read_outline(&*set, index, &reading, outline)?;
+            let read = &mut outline.read;
             column.reset(steps.count);
             if smoothed {
                 let mut samples = Samples::default();

@@ -7,6 +7,7 @@ use crate::annotations::{Merging, Note, Notes};
 use crate::ast::Extension;
 use crate::engine::Point;
 use crate::eval::{Arguments, Samples, Track};
+use model::value::is_restart;
 use std::ops::Range;
 
 /// Prepares `rate`, `increase` or `delta`.
@@ -32,6 +33,7 @@ pub fn changes(args: &Arguments) -> Prepared {
     sliding(move || ChangeCounter {
         is_anchored,
         use_starts: false,
+        counts_resets: false,
         floats: |before, after| before != after && !(before.is_nan() && after.is_nan()),
         histograms: |samples, i| {
             let histograms = &samples.histograms.values;
@@ -47,6 +49,7 @@ pub fn resets(args: &Arguments) -> Prepared {
     sliding(move || ChangeCounter {
         is_anchored,
         use_starts,
+        counts_resets: true,
         floats: |before, after| after < before,
         histograms: |samples, i| samples.resets[i],
         counts: Vec::new(),
@@ -64,12 +67,22 @@ pub struct Resets {
 
 impl Resets {
     /// Scans `track` for resets. `fell(i)` returns whether sample `i` is lower than its predecessor.
-    fn find<V>(&mut self, track: &Track<V>, use_starts: bool, fell: impl Fn(usize) -> bool) {
+    fn find<V>(
+        &mut self,
+        track: &Track<V>,
+        is_counter: bool,
+        use_starts: bool,
+        fell: impl Fn(usize) -> bool,
+    ) {
         self.resets.clear();
         self.overlaps.clear();
         let use_starts = use_starts && !track.starts.is_empty();
         for i in 1..track.times.len() {
-            if fell(i) || use_starts && restarted(track, i) {
+            if track.resets_in_gap(i).is_some() {
+                self.resets.extend(track.lost_in_gap(i).filter(|_| is_counter).map(|_| i));
+                continue;
+            }
+            if is_counter && fell(i) || use_starts && restarted(track, i) {
                 self.resets.push(i);
             }
             if use_starts {
@@ -98,8 +111,8 @@ impl SeriesResets {
     /// Scans all samples. A decrease counts as a reset only if `is_counter` is set.
     pub fn find(&mut self, samples: &Samples, is_counter: bool, use_starts: bool) {
         let values = &samples.floats.values;
-        self.floats.find(&samples.floats, use_starts, |i| is_counter && values[i] < values[i - 1]);
-        self.histograms.find(&samples.histograms, use_starts, |i| is_counter && samples.resets[i]);
+        self.floats.find(&samples.floats, is_counter, use_starts, |i| values[i] < values[i - 1]);
+        self.histograms.find(&samples.histograms, is_counter, use_starts, |i| samples.resets[i]);
     }
 }
 
@@ -115,14 +128,7 @@ fn within(indices: &[usize], range: Range<usize>) -> &[usize] {
 
 /// Returns whether the start timestamp of sample `i` indicates a restart after sample `i - 1`.
 fn restarted<V>(track: &Track<V>, i: usize) -> bool {
-    let (times, starts) = (&track.times, &track.starts);
-    let (start, before) = (starts[i], times[i - 1]);
-    if start == 0 || start >= times[i] || start < before {
-        return false;
-    }
-    // A start equal to the previous sample's timestamp means either a delta sample (a restart) or a counter whose true
-    // start is unknown. In the second case, the previous sample's start is unset or equals its own timestamp.
-    start > before || (starts[i - 1] != 0 && starts[i - 1] < before)
+    is_restart(track.times[i - 1], track.starts[i - 1], track.times[i], track.starts[i])
 }
 
 /// `rate`, `increase` and `delta`: the difference between the first and last sample, extrapolated to the window edges.
@@ -163,7 +169,8 @@ impl Rate {
         let mut resets = restarts.within(first + 1..inside.end);
         // A reset right after the first histogram makes it irrelevant. Subtracting it and adding it again would leave
         // its schema, its zero threshold or a sum of NaN in the result.
-        let origin = if resets.first() == Some(&(first + 1)) { levels[first + 1].empty_like() } else { None };
+        let is_first_lost = resets.first() == Some(&(first + 1)) && track.resets_in_gap(first + 1).is_none();
+        let origin = if is_first_lost { levels[first + 1].empty_like() } else { None };
         if origin.is_some() {
             resets = &resets[1..];
         }
@@ -183,7 +190,7 @@ impl Rate {
             notes,
         )?;
         for &i in resets {
-            record_outcome(result.add(&levels[i - 1]), Merging::Addition, notes)?;
+            record_outcome(result.add(track.lost_before(i)), Merging::Addition, notes)?;
         }
         if started.is_some() {
             record_outcome(result.add(&levels[first]), Merging::Addition, notes)?;
@@ -191,9 +198,9 @@ impl Rate {
         if !within(&restarts.overlaps, first + 1..inside.end).is_empty() {
             notes.add(Note::StartsOverlap);
         }
-        let times = &track.times[inside];
+        let (count, times) = (track.count(&inside), &track.times[inside]);
         let (first, increase) = (levels[first].amount(), result.amount());
-        result.scale(self.extrapolation.factor(window, times, started, first, increase));
+        result.scale(self.extrapolation.factor(window, count, times, started, first, increase));
         Some(result.into_point())
     }
 }
@@ -227,13 +234,14 @@ impl Extrapolation {
     fn factor(
         &mut self,
         window: &Window,
+        count: usize,
         times: &[i64],
         started: Option<i64>,
         first: f64,
         increase: f64,
     ) -> f64 {
         let (from, to) = (times[0], times[times.len() - 1]);
-        let reach = (times.len(), from.saturating_sub(window.start), to - from, window.end - to);
+        let reach = (count, from.saturating_sub(window.start), to - from, window.end - to);
         if reach != self.last.times {
             self.last = self.reach(reach, window);
         }
@@ -312,7 +320,7 @@ impl Instant {
     ) -> Option<Point> {
         let levels = &track.values[last - 1..=last];
         let was_reset = fell(last) || self.use_starts && !track.starts.is_empty() && restarted(track, last);
-        let is_lost = self.counter && was_reset;
+        let is_lost = self.counter && was_reset && track.resets_in_gap(last).is_none();
         if !L::are_comparable(levels, self.counter, is_lost, notes) {
             return None;
         }
@@ -321,6 +329,9 @@ impl Instant {
             record_outcome(result.subtract(&levels[0]), Merging::Subtraction, notes)?;
         }
         if self.counter {
+            if let Some(lost) = track.lost_in_gap(last) {
+                record_outcome(result.add(lost), Merging::Addition, notes)?;
+            }
             let seconds = (track.times[last] - track.times[last - 1]) as f64 / 1000.0;
             result.divide(seconds);
         }
@@ -358,6 +369,8 @@ struct ChangeCounter {
     is_anchored: bool,
     /// Whether a restart indicated by start timestamps also counts.
     use_starts: bool,
+    /// True for `resets`, whose number a summary knows.
+    counts_resets: bool,
     /// Returns whether two adjacent floats count as a change or reset.
     floats: fn(f64, f64) -> bool,
     /// Returns whether the histogram at an index counts as a change or reset from its predecessor.
@@ -392,7 +405,10 @@ impl Slide for ChangeCounter {
                 }
                 false => (self.histograms)(samples, histogram) || self.restarted(histograms, histogram),
             };
-            count += u32::from(!self.counts.is_empty() && differs());
+            let known =
+                if is_float { floats.resets_in_gap(float) } else { histograms.resets_in_gap(histogram) };
+            let known = known.filter(|_| self.counts_resets);
+            count += known.unwrap_or_else(|| u32::from(!self.counts.is_empty() && differs()));
             self.counts.push(count);
             was_float = is_float;
             if is_float { float += 1 } else { histogram += 1 }

@@ -60,7 +60,13 @@ impl ExtendedRate {
         // Interpolates the value at time `t` between samples `i` and `i + 1`.
         let at = |i: usize, t: i64| {
             let part = (t - times[i]) as f64 / (times[i + 1] - times[i]) as f64;
-            between(&levels[i], &levels[i + 1], part, resets.contains(&(i + 1))).ok()
+            between(
+                &levels[i],
+                &levels[i + 1],
+                part,
+                resets.contains(&(i + 1)) && track.resets_in_gap(i + 1).is_none(),
+            )
+            .ok()
         };
         let interpolate_left = self.smoothed && times[first] < window.start;
         let left = if interpolate_left { at(first, window.start)? } else { levels[first].clone() };
@@ -70,7 +76,7 @@ impl ExtendedRate {
         // The interpolated left value already accounts for a reset between the first two samples.
         let passed = if interpolate_left { first + 1 } else { first };
         for &i in resets.iter().filter(|i| **i > passed) {
-            record_outcome(result.add(&levels[i - 1]), Merging::Addition, notes)?;
+            record_outcome(result.add(track.lost_before(i)), Merging::Addition, notes)?;
         }
         if self.per_second {
             result.divide(window.seconds());

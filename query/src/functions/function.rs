@@ -3,7 +3,7 @@
 use super::range::Prepared;
 use crate::ast::{Extension, ValueType};
 use crate::engine::Error;
-use crate::eval::{Arguments, Detail, DetailNeeded, Series};
+use crate::eval::{Arguments, Detail, DetailNeeded, Needs, Series};
 use model::histogram::FloatHistogram;
 use std::fmt;
 
@@ -29,6 +29,8 @@ pub struct Function {
     pub(crate) wants_counter: bool,
     /// The histogram detail that the function needs from its arguments.
     pub(crate) asks: DetailNeeded,
+    /// The properties of a window that the function depends on, which decide whether summaries give the same result.
+    pub(crate) needs: Needs,
     /// The range selector modifiers that the function supports.
     pub(crate) extensions: &'static [Extension],
 }
@@ -104,6 +106,7 @@ impl Function {
             is_per_series: matches!(run, Run::Value(_) | Run::Histogram(_) | Run::Range(_)),
             wants_counter: false,
             asks: DetailNeeded::For(Detail::Whole),
+            needs: Needs::Samples,
             extensions: &[],
         }
     }
@@ -199,6 +202,11 @@ impl Function {
     /// Declares that the function needs only as much histogram detail as is needed from its result.
     pub(super) const fn passes_histograms(self) -> Function {
         Function { asks: DetailNeeded::ForTheSame, ..self }
+    }
+
+    /// See [`Function::needs`].
+    pub(super) const fn needs(self, needs: Needs) -> Function {
+        Function { needs, ..self }
     }
 
     /// See [`Function::extensions`].

@@ -66,6 +66,11 @@ impl<'a> Window<'a> {
         &self.samples.histograms.values[self.histograms.clone()]
     }
 
+    /// Returns the number of samples in the window, including those that summaries leave out.
+    pub fn count(&self) -> usize {
+        self.samples.floats.count(&self.floats) + self.samples.histograms.count(&self.histograms)
+    }
+
     /// Returns whether a sample precedes the window within the lookback delta, for use by `anchored`.
     pub fn has_anchor(&self) -> bool {
         let last = |times: &[i64], start: usize| start.checked_sub(1).map(|i| times[i]);
@@ -155,7 +160,7 @@ pub fn present() -> Prepared {
 
 /// `count_over_time`
 pub fn count(window: &Window, _notes: &mut Notes) -> Option<Point> {
-    float((window.floats.len() + window.histograms.len()) as f64)
+    float(window.count() as f64)
 }
 
 /// `quantile_over_time`. The quantile is validated only for windows that contain floats.
@@ -259,6 +264,15 @@ pub fn sum(window: &Window, notes: &mut Notes) -> Option<Point> {
 pub fn avg(window: &Window, notes: &mut Notes) -> Option<Point> {
     if window.is_mixed(notes) {
         return None;
+    }
+    // A sample from a summary is the sum of several.
+    if window.count() > window.floats.len() + window.histograms.len() {
+        let mut mean = sum(window, notes)?;
+        match &mut mean {
+            Point::Float(sum) => *sum /= window.count() as f64,
+            Point::Histogram(sum) => Arc::make_mut(sum).divide(window.count() as f64),
+        }
+        return Some(mean);
     }
     if window.floats.is_empty() {
         return histograms(window, true, notes);

@@ -33,10 +33,16 @@ pub enum Mistake {
     DeleteHeadOnly,
     /// Compaction skips every time range from the oldest in-memory sample on, so one sender with a slow clock stops it.
     WaitForOldestRow,
+    /// Summaries count as up to date although the blocks of their day have changed.
+    KeepStaleSummaries,
+    /// Summaries count as up to date although the head has late samples of their day.
+    SummariesIgnoreHead,
+    /// Samples expire by the clock alone, whether or not they are summarized.
+    ExpireUnsummarized,
 }
 
 impl Mistake {
-    pub const ALL: [Mistake; 14] = [
+    pub const ALL: [Mistake; 17] = [
         Mistake::TrustSender,
         Mistake::ShowUnsynced,
         Mistake::DropByOwnClock,
@@ -51,6 +57,9 @@ impl Mistake {
         Mistake::DeleteBlocksOnly,
         Mistake::DeleteHeadOnly,
         Mistake::WaitForOldestRow,
+        Mistake::KeepStaleSummaries,
+        Mistake::SummariesIgnoreHead,
+        Mistake::ExpireUnsummarized,
     ];
 }
 

@@ -50,10 +50,12 @@ impl Reader {
             return Ok(known);
         }
         let mut found: BTreeMap<u32, Vec<TimeRange>> = BTreeMap::new();
-        for deletion in self.hidden.deletions.iter().filter(|one| one.range.overlaps(&self.meta.span)) {
-            for selector in &deletion.selectors {
+        for deletion in self.hidden.deletions.iter().filter(|one| one.overlaps(&self.meta.span)) {
+            let mut ranges = deletion.rows();
+            ranges.retain(|range| range.overlaps(&self.meta.span));
+            for selector in deletion.selectors.iter().filter(|_| !ranges.is_empty()) {
                 for series in resolve(self, selector)? {
-                    found.entry(series).or_default().push(deletion.range);
+                    found.entry(series).or_default().extend(&ranges);
                 }
             }
         }
@@ -71,7 +73,7 @@ impl Reader {
     /// Returns whether samples in `range` may be deleted, without reading the file.
     pub(super) fn may_hide(&self, range: TimeRange) -> bool {
         let is_known = self.hidden.series.get().is_some_and(BTreeMap::is_empty);
-        !is_known && self.hidden.deletions.iter().any(|deletion| deletion.range.overlaps(&range))
+        !is_known && self.hidden.deletions.iter().any(|deletion| deletion.overlaps(&range))
     }
 
     /// Removes the series whose samples are all deleted from `series`.

@@ -122,6 +122,13 @@ impl BlockStore {
             if is_new {
                 state.blocks_since_ms = self.clock.running_ms();
             }
+            if is_new || disposal != Disposal::Delete {
+                change
+                    .add
+                    .iter()
+                    .chain(&removed)
+                    .for_each(|block| state.summarized.changed(block.meta().span));
+            }
             state.change_blocks(self.clock.now().0, change).then(|| also(&mut state))
         }?;
         for block in removed {

@@ -133,7 +133,7 @@ impl Engine {
         let mut deletion_state = self.deleted.write();
         for file in quarantine::list(&self.dir)? {
             let mut pending = deletion_state.pending(file.id);
-            pending.retain(|deletion| deletion.range.overlaps(&file.range));
+            pending.retain(|deletion| deletion.overlaps(&file.range));
             let is_unaffected = pending.is_empty() || {
                 let opened = self.blocks.open(&file.path);
                 match opened.and_then(|block| block.with_deletions(pending.into()).hides_any()) {

@@ -21,6 +21,7 @@ use super::{Engine, Result};
 use crate::faults::{Mistake, planted};
 use crate::shard::{Change, ShardStore, State};
 use crate::{Error, block, merge};
+use model::downsample::Resolution;
 use model::{Labels, Pressure, Samples, Share, TimeRange};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -97,13 +98,21 @@ fn cursor_bytes(blocks: &[Arc<block::Reader>]) -> usize {
 }
 
 impl Engine {
-    /// Merges blocks until no merge is due, and rewrites blocks with deleted samples. This blocks for a long time, so
+    /// Writes summaries, merges blocks until no merge is due, and rewrites blocks with deleted samples. This blocks for a long time, so
     /// run it on a dedicated low-priority thread. `go_on` is called before each slice; returning `false` cancels the
     /// current merge and leaves its inputs unchanged.
     pub fn compact(&self, go_on: &mut dyn FnMut() -> bool) -> Result<Compacted> {
         let _one_at_a_time = self.tasks.compaction.lock();
-        let mut done = Compacted::default();
+        // A failure to summarize must not stop the merges, which may free the space that it needs.
+        let (mut done, mut outcome) = (Compacted::default(), Ok(()));
         for shard in &self.shards {
+            let is_quiet = self.is_quiet(&shard.state.lock());
+            if is_quiet {
+                outcome = outcome.and(match self.summarize_shard(shard, go_on, &mut done) {
+                    Ok(Merge::Cancelled) => break,
+                    summarized => summarized.map(drop),
+                });
+            }
             while let Some(blocks) = self.due(shard) {
                 let bytes = blocks.iter().map(|block| block.meta().bytes).sum();
                 if self.wal.health.check_writable().is_err()
@@ -126,7 +135,7 @@ impl Engine {
                 break;
             }
         }
-        Ok(done)
+        outcome.and(self.save_summarized()).map(|()| done)
     }
 
     /// Returns whether the shard may be compacted: it has received no new block recently, or it has too many blocks.
@@ -150,14 +159,24 @@ impl Engine {
             let meta = block.meta();
             Candidate { range: meta.range, bytes: meta.bytes }
         };
-        let candidates: Vec<Candidate> = blocks.iter().map(candidate).collect();
         let waits = |cell: TimeRange| match planted(Mistake::WaitForOldestRow) {
             true => cell.max.0 >= in_head.first().unwrap_or(now),
             false => cell.contains(now) || in_head.overlaps(cell),
         };
-        let chosen = levels::choose(&candidates, &cells, waits)?;
-        let mut chosen: Vec<_> =
-            chosen.into_iter().filter_map(|number| blocks.get(number).cloned()).collect();
+        // Samples and each resolution of summaries have their own retention, and so their own cells.
+        let resolution = |block: &Arc<block::Reader>| Resolution::of_row(block.meta().range.min.0);
+        blocks.sort_by_key(resolution);
+        let mut chosen = blocks.chunk_by(|a, b| resolution(a) == resolution(b)).find_map(|blocks| {
+            let of_summaries = resolution(&blocks[0])
+                .map(|resolution| resolution.cells(self.summaries.retention_ms(resolution).unwrap_or(0)));
+            let candidates: Vec<Candidate> = blocks.iter().map(candidate).collect();
+            let chosen = levels::choose(
+                &candidates,
+                of_summaries.as_ref().map_or(&cells[..], |cells| &cells[..]),
+                waits,
+            )?;
+            Some(chosen.into_iter().map(|number| blocks[number].clone()).collect::<Vec<_>>())
+        })?;
         // The largest come first. They wait for the next merge if the cursors of all would not fit.
         while chosen.len() > 2 && cursor_bytes(&chosen) > self.budget.work_bytes_max() {
             chosen.remove(0);

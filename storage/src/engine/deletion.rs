@@ -21,6 +21,7 @@ use crate::faults::{Mistake, planted};
 use crate::shard::{Change, ShardStore};
 use crate::{Result, block, wal};
 use model::Deletion;
+use model::downsample::{ROWS, TIMES};
 use std::sync::Arc;
 
 impl Engine {
@@ -86,15 +87,20 @@ impl Engine {
                 has_empty |= state.head.delete(deletion, now)?;
             }
             state.changed(now, deletion.range);
+            state.changed(now, ROWS);
+            state.summarized.job = None;
+            // The summaries at the ends of the range are made again from the samples that remain.
+            if !deletion.is_expiry() && deletion.range.overlaps(&TIMES) {
+                state.summarized.changed(deletion.range.intersection(TIMES));
+            }
         }
         let dropped = if has_empty { state.head.drop_idle() } else { 0 };
         self.count_head(&mut state, dropped);
         if planted(Mistake::DeleteHeadOnly) {
             return Ok(());
         }
-        let concerns = |block: &&Arc<block::Reader>| {
-            new.iter().any(|deletion| deletion.range.overlaps(&block.meta().span))
-        };
+        let concerns =
+            |block: &&Arc<block::Reader>| new.iter().any(|deletion| deletion.overlaps(&block.meta().span));
         let remove: Vec<_> = state.blocks.iter().filter(concerns).cloned().collect();
         let with_deletions = |block: &Arc<block::Reader>| {
             Arc::new(block.with_deletions(block.deletions().iter().chain(new).cloned().collect()))

@@ -20,6 +20,7 @@ use super::read::Cursors;
 use crate::block::Reader;
 use crate::head::MINUTE_MS;
 use crate::shard::{self, State};
+use model::downsample::ROWS;
 use model::{Digest, Error, Samples, SeriesId, TimeRange, Timestamp};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -211,8 +212,11 @@ struct KnownDigests<'a> {
 }
 
 impl KnownDigests<'_> {
-    fn new(state: &mut State, window_ms: i64) -> KnownDigests<'_> {
+    /// Creates a view for ranges that end at or before `last`.
+    fn new(state: &mut State, window_ms: i64, last: Timestamp) -> KnownDigests<'_> {
+        // Summaries would extend the bounds far beyond the newest sample.
         let spans = state.blocks.iter().map(|block| block.meta().span);
+        let spans = spans.filter(|span| last >= ROWS.min || !ROWS.contains(span.min.0));
         let nothing = TimeRange { min: Timestamp::MAX, max: Timestamp::MIN };
         let bounds = spans.chain(state.head.span()).fold(nothing, TimeRange::hull);
         KnownDigests { state, window_ms, bounds }
@@ -343,7 +347,7 @@ fn join(cells: Vec<TimeRange>, pieces: &mut Vec<TimeRange>) {
 impl Engine {
     /// See [`model::Replica::summary`].
     pub(super) fn summary_of(&self, shard: &shard::ShardStore, range: TimeRange) -> Vec<(TimeRange, Digest)> {
-        KnownDigests::new(&mut shard.state.lock(), self.options.block_window_ms).summary(range)
+        KnownDigests::new(&mut shard.state.lock(), self.options.block_window_ms, range.max).summary(range)
     }
 
     /// See [`model::Replica::known_digests`].
@@ -353,7 +357,8 @@ impl Engine {
         ranges: &[TimeRange],
     ) -> Vec<Option<Digest>> {
         let mut state = shard.state.lock();
-        let mut known = KnownDigests::new(&mut state, self.options.block_window_ms);
+        let last = ranges.iter().map(|range| range.max).max().unwrap_or(Timestamp::MIN);
+        let mut known = KnownDigests::new(&mut state, self.options.block_window_ms, last);
         ranges.iter().map(|range| known.digest(*range)).collect()
     }
 

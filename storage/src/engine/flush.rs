@@ -21,6 +21,7 @@ use crate::shard::{Change, State};
 use crate::wal::{self, RowsWriter};
 use crate::{Result, block};
 use disk::log::SegmentNumber;
+use model::downsample::ROWS;
 use model::{Labels, Samples, SeriesId, Shard, Share, TimeRange, Timestamp};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -134,6 +135,7 @@ impl View {
         if self.is_full || long_log || old_log || again {
             return Step::FlushAll;
         }
+        let has_summaries = ROWS.contains(newest);
         // Samples from the future must not cause the current time window to be flushed early.
         let newest = newest.min(self.now);
         let boundary = newest.div_euclid(self.window).saturating_mul(self.window);
@@ -141,7 +143,8 @@ impl View {
             && boundary > self.flushed
             && oldest < boundary
         {
-            return Step::Cut(boundary);
+            // Summaries from repair would be carried over for ever, because their rows are far in the future.
+            return if has_summaries { Step::FlushAll } else { Step::Cut(boundary) };
         }
         match self.pending {
             Some(pending) if newest.max(self.now) >= pending.saturating_add(self.window / 4) => Step::Flush,
@@ -348,7 +351,7 @@ impl Engine {
         let written = blocks.len() as u64;
         let bytes = blocks.iter().map(|block| block.meta().bytes).sum();
         self.counters.flushed_bytes.fetch_add(bytes, Relaxed);
-        let last = blocks.iter().map(|block| block.meta().span.max.0).max();
+        let last = crate::shard::last_sample(&blocks);
         // Expired samples were dropped, so cached digests must no longer include them.
         let differs = Some(TimeRange::new(i64::MIN, removable.saturating_sub(1)));
         let change = Change { add: blocks, differs, ..Change::default() };

@@ -24,6 +24,7 @@ impl Engine {
         let head =
             self.blocks.change(shard, Change { remove, ..Change::default() }, Disposal::Delete, |state| {
                 state.digests = super::Digests::default();
+                state.summarized = super::Summarized::default();
                 let head = std::mem::take(&mut state.head);
                 self.count_head(state, head.series.len());
                 head

@@ -50,6 +50,8 @@ mod selection;
 mod size;
 mod snapshot;
 mod space;
+mod summarize;
+mod summarized;
 mod writer;
 
 pub use admission::SeriesLimit;
@@ -62,6 +64,7 @@ pub use flush::Maintained;
 pub use options::{Cardinality, Durability, Options, Progress, Stats};
 pub use scrub::{ScrubProgress, pace};
 pub use snapshot::Snapshot;
+pub(crate) use summarized::Summarized;
 
 use crate::directory::Directory;
 use crate::identity::Identity;
@@ -86,6 +89,7 @@ pub struct Engine {
     wal: Wal,
     blocks: blocks::BlockStore,
     retention: retention::Retention,
+    summaries: summarize::Summaries,
     damage: damage::DamageLog,
     /// Appends, flushes and other operations that move rows hold the read lock; a deletion holds the write lock.
     deleted: RwLock<deletion::DeletionState>,

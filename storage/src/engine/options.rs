@@ -2,7 +2,9 @@
 
 use crate::identity::Identity;
 use disk::log;
+use model::downsample::Downsampling;
 use model::memory::Ledger;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,6 +22,8 @@ pub struct Options {
     pub retention_bytes: Option<u64>,
     /// Uptime for which samples must be expired, or a lower size limit must be set, before they are deleted.
     pub retention_grace_ms: u64,
+    /// See [`super::Engine::set_downsampling`].
+    pub downsampling: BTreeMap<String, Downsampling>,
     /// Maximum distance into the future of an accepted sample.
     pub future_max_ms: i64,
     /// Time range covered by a flushed block, aligned to the epoch.
@@ -75,6 +79,7 @@ impl Options {
             retention_ms: None,
             retention_bytes: None,
             retention_grace_ms: 86_400_000,
+            downsampling: BTreeMap::new(),
             future_max_ms: 10 * 60_000,
             block_window_ms: 2 * 3_600_000,
             compaction_quiet_ms: 10 * 60_000,

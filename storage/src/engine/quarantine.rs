@@ -87,7 +87,9 @@ impl Engine {
         let mut builder = self.blocks.builder(shard.number, meta.range, meta.level)?;
         damaged.clear_bad_pages();
         // Match deletions against each series' labels, because the index may be corrupt.
-        let (deletions, damaged) = (damaged.deletions().clone(), &damaged.with_deletions(Arc::default()));
+        let deletions: Vec<_> =
+            damaged.deletions().iter().map(|deletion| (deletion, deletion.rows())).collect();
+        let damaged = &damaged.with_deletions(Arc::default());
         let (mut cursor, mut reading) = (damaged.cursor(), block::SampleCursor::default());
         let (mut samples, mut last) = (Samples::default(), None::<Labels>);
         for series in 0..damaged.series_count() {
@@ -106,8 +108,8 @@ impl Engine {
                     && samples.histograms.is_sorted_by(|a, b| a.0 < b.0)
                     && (samples.timestamps.iter().chain(samples.histograms.iter().map(|h| &h.0)))
                         .all(|t| meta.range.intersection(slice).contains(*t));
-                for deletion in deletions.iter().filter(|deletion| deletion.concerns(&labels)) {
-                    samples.cut_out(0, 0, deletion.range);
+                for (_, ranges) in deletions.iter().filter(|(deletion, _)| deletion.concerns(&labels)) {
+                    ranges.iter().for_each(|range| samples.cut_out(0, 0, *range));
                 }
                 if is_sound {
                     builder.add(id, &labels, &samples)?;

@@ -2,15 +2,17 @@
 
 use super::Engine;
 use super::lru;
+use super::summarized::times_of;
 use crate::head::{Head, Snapshot};
 use crate::{block, merge, postings};
+use model::downsample::{DAY_MS, Resolution, SAMPLES, Summary};
 use model::fragment::Division;
 use model::{
     Account, Digest, Error, Exemplar, LabelQuery, Labels, Limited, Matcher, Metadata, Reservation, Samples,
-    Selection, SeriesId, SeriesSet, ShardSet, Source, Table, TimeRange, Timestamp,
+    Selection, SeriesId, SeriesSet, Shard, ShardSet, Source, Table, TimeRange, Timestamp,
 };
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use thread_local::ThreadLocal;
 
@@ -29,7 +31,7 @@ impl Selected {
     }
 
     /// Returns the memory in bytes, apart from the chunks that are shared with the head.
-    fn memory(&self) -> usize {
+    pub fn memory(&self) -> usize {
         let blocks = self.blocks.capacity() * size_of::<(Arc<block::Reader>, u32)>();
         size_of::<Selected>() + self.labels.memory() + blocks + self.head.as_ref().map_or(0, Snapshot::memory)
     }
@@ -45,7 +47,7 @@ impl Selected {
     pub fn measure(&self, range: TimeRange, places: &mut Cursors) -> crate::Result<block::Slices> {
         let mut slices = block::Slices::default();
         self.head.iter().for_each(|head| head.measure(range, &mut slices));
-        for (at, (block, ordinal)) in self.blocks.iter().enumerate() {
+        for (at, (block, ordinal)) in overlapping(&self.blocks, range) {
             places.get(at).measure(block, *ordinal, range, &mut slices)?;
         }
         Ok(slices)
@@ -101,6 +103,9 @@ impl Cursors {
 struct Set {
     series: Vec<Selected>,
     visible: TimeRange,
+    /// For each shard that has any, the times at which summaries can stand in for the samples.
+    summarized: BTreeMap<Shard, Vec<TimeRange>>,
+    shards: u32,
     warnings: Vec<String>,
     /// Block cursors of each reading thread.
     places: ThreadLocal<RefCell<Cursors>>,
@@ -118,6 +123,14 @@ thread_local! {
     static PARTS: RefCell<Vec<Samples>> = RefCell::default();
 }
 
+/// Returns the entries of a series' block list that overlap `range`, with their positions.
+fn overlapping(
+    blocks: &[(Arc<block::Reader>, u32)],
+    range: TimeRange,
+) -> impl Iterator<Item = (usize, &(Arc<block::Reader>, u32))> {
+    blocks.iter().enumerate().filter(move |(_, (block, _))| block.meta().span.overlaps(&range))
+}
+
 /// Replaces the contents of `into` with one series' samples in `range`, merged from the head and blocks.
 pub(super) fn combine(
     range: TimeRange,
@@ -127,11 +140,11 @@ pub(super) fn combine(
     into: &mut Samples,
 ) -> crate::Result<()> {
     into.clear();
-    let are_in_order =
-        || blocks.array_windows().all(|[(a, _), (b, _)]| a.meta().span.max < b.meta().span.min);
+    let spans = || overlapping(blocks, range).map(|(_, (block, _))| block.meta().span);
+    let are_in_order = || spans().is_sorted_by(|a, b| a.max < b.min);
     match (head, blocks) {
         (None, _) if are_in_order() => {
-            blocks.iter().enumerate().try_for_each(|(at, block)| places.read(at, block, range, into))
+            overlapping(blocks, range).try_for_each(|(at, block)| places.read(at, block, range, into))
         }
         (Some(head), []) if !head.has_side() => {
             head.runs(range, into, &mut Vec::new());
@@ -184,6 +197,22 @@ impl SeriesSet for Set {
         Ok(series.read(range, places, into)?)
     }
 
+    fn read_summaries(
+        &self,
+        index: usize,
+        resolution: Resolution,
+        range: TimeRange,
+        into: &mut Vec<Summary>,
+    ) -> Result<(), Error> {
+        let summarized = self.summarized.get(&self.series[index].id.shard(self.shards)).into_iter().flatten();
+        let mut rows = Samples::default();
+        for range in summarized.filter(|days| days.overlaps(&range)).map(|days| days.intersection(range)) {
+            self.read(index, resolution.rows(range), &mut rows)?;
+            resolution.decode(&rows, range, into);
+        }
+        Ok(())
+    }
+
     fn warnings(&self) -> &[String] {
         &self.warnings
     }
@@ -202,7 +231,7 @@ pub(super) struct Collector<'a> {
 
 impl Collector<'_> {
     /// Adds the series in `slots` that have head samples in the range.
-    pub fn head(&mut self, head: &Head, slots: impl IntoIterator<Item = u32>) -> Result<(), Error> {
+    pub fn head(&mut self, head: &Head, slots: impl IntoIterator<Item = u32>) -> crate::Result<()> {
         for slot in slots {
             let series = &head.series[slot as usize];
             if let Some(snapshot) = series.snapshot(self.range) {
@@ -225,7 +254,7 @@ impl Collector<'_> {
         &mut self,
         block: &Arc<block::Reader>,
         wanted: impl Fn(SeriesId) -> bool,
-    ) -> Result<(), Error> {
+    ) -> crate::Result<()> {
         let span = block.meta().span;
         let inside = self.range.min <= span.min && span.max <= self.range.max;
         let (mut cursor, mut reading, mut bytes) =
@@ -247,12 +276,12 @@ impl Collector<'_> {
 
     /// Returns the entry for `id`, creating it if necessary. Equal ids mean equal labels, because the head checks for
     /// id collisions on append.
-    fn entry(&mut self, id: SeriesId, labels: impl FnOnce() -> Labels) -> Result<&mut Selected, Error> {
+    fn entry(&mut self, id: SeriesId, labels: impl FnOnce() -> Labels) -> crate::Result<&mut Selected> {
         let at = match self.by_id.find(id, |at| self.series[at].id) {
             Some(at) => at as usize,
             None => {
                 if self.series.len() >= self.series_max {
-                    return Err(Error::Limit {
+                    return Err(crate::Error::Limit {
                         what: "series selected by one query",
                         key: "limits.query_series_max",
                         max: self.series_max as u64,
@@ -290,6 +319,7 @@ impl Engine {
         series_max: usize,
         shards: Option<&ShardSet>,
         account: &Account,
+        summarized: &mut BTreeMap<Shard, Vec<TimeRange>>,
     ) -> Result<(Vec<Selected>, Reservation), Error> {
         let (mut series, mut bytes, mut memory) = (Vec::new(), size_of::<Set>(), account.charge(0));
         self.caches.selections.with_entry(lru::key(None, [matchers]), |found| {
@@ -299,14 +329,40 @@ impl Engine {
                 let first = series.len();
                 let mut collector = self.collector(range, true, &mut series);
                 collector.series_max = series_max;
-                let (head, blocks) = self.view_shard(shard, range, |head| {
-                    collector.head(head, postings::resolve_next(&head.index, &mut matchers)?)
-                });
-                head?;
-                for block in blocks {
-                    for (number, id, labels) in found.in_block(self.key, &mut matchers, &block, range)? {
+                let (blocks, days) = {
+                    let state = shard.state.lock();
+                    collector.head(&state.head, postings::resolve_next(&state.head.index, &mut matchers)?)?;
+                    // Summaries do not speed up a shorter range.
+                    let is_long = range.max.0.saturating_sub(range.min.0) >= DAY_MS;
+                    (
+                        state.blocks.shared().clone(),
+                        if is_long { state.summarized_in(range) } else { Vec::new() },
+                    )
+                };
+                for block in blocks.iter().filter(|block| block.meta().span.overlaps(&range)) {
+                    for (number, id, labels) in found.in_block(self.key, &mut matchers, block, range)? {
                         collector.entry(id, || labels.clone())?.blocks.push((block.clone(), number));
                     }
+                }
+                let has_summaries = |block: &&Arc<block::Reader>| {
+                    let span = block.meta().span;
+                    !days.is_empty()
+                        && !span.overlaps(&range)
+                        && times_of(span).any(|times| times.overlaps(&range))
+                };
+                if !days.is_empty()
+                    && blocks.iter().filter(has_summaries).all(|block| block.damaged().is_none())
+                {
+                    for block in blocks.iter().filter(has_summaries) {
+                        for (number, id, _) in
+                            found.in_block(self.key, &mut matchers, block, TimeRange::ALL)?
+                        {
+                            if let Some(at) = collector.by_id.find(id, |at| collector.series[at].id) {
+                                collector.series[at as usize].blocks.push((block.clone(), number));
+                            }
+                        }
+                    }
+                    summarized.insert(shard.number, days);
                 }
                 found.limit(self.caches.selections.bytes_max);
                 // One shard has a small part of the series, so counting it afterwards is early enough.
@@ -351,8 +407,9 @@ impl Engine {
         range: TimeRange,
         visit: &mut dyn FnMut(&Labels, &Samples),
     ) -> Result<(), Error> {
-        let range = self.visible(range);
-        let (mut all, _) = self.collect_all(matchers, range, usize::MAX, None, &Account::default())?;
+        let range = self.visible(range).intersection(SAMPLES);
+        let (mut all, _) =
+            self.collect_all(matchers, range, usize::MAX, None, &Account::default(), &mut BTreeMap::new())?;
         all.sort_by(|a, b| a.labels.cmp(&b.labels));
         let (mut places, mut samples) = (Cursors::default(), Samples::default());
         for series in &all {
@@ -369,13 +426,14 @@ impl Source for Engine {
     fn select(&self, selection: &Selection) -> Result<Box<dyn SeriesSet>, Error> {
         let visible = self.visible(selection.range);
         let (shards, account) = (selection.shards.as_ref(), selection.account.clone());
+        let (Selection { matchers, series_max, .. }, mut summarized) = (selection, BTreeMap::new());
         let (series, _memory) =
-            self.collect_all(&selection.matchers, visible, selection.series_max, shards, &account)?;
+            self.collect_all(matchers, visible, *series_max, shards, &account, &mut summarized)?;
         let warnings = self.damage.warnings(visible, selection.shards.as_ref());
         // A caller may read a wider range than it selected, but must still not see expired samples.
         let visible = TimeRange { min: Timestamp(self.retention.cut_off()), max: Timestamp::MAX };
-        let (places, decoded) = Default::default();
-        Ok(Box::new(Set { series, visible, warnings, places, account, _memory, decoded }))
+        let ((places, decoded), shards) = (Default::default(), self.options.shards);
+        Ok(Box::new(Set { series, visible, summarized, shards, warnings, places, account, _memory, decoded }))
     }
 
     fn divide(&self, selection: &Selection) -> Option<Division> {

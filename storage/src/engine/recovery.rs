@@ -233,6 +233,7 @@ impl Engine {
                 blocks: Blocks::opened(blocks),
                 blocks_since_ms: clock.running_ms(),
                 digests: Digests::default(),
+                summarized: Default::default(),
             };
             ShardStore { number: model::Shard(number as u16), state: Mutex::new(state) }
         });
@@ -263,6 +264,7 @@ impl Engine {
             wal,
             blocks: store,
             retention,
+            summaries: super::summarize::Summaries::new(&options),
             damage: DamageLog::new(&dir, options.shards, ledger),
             deleted: RwLock::new(deleted),
             metadata: MetadataStore::new(replayed.metadata, options.metadata_max, &budget),
@@ -279,6 +281,7 @@ impl Engine {
             clock,
             _lock: lock,
         });
+        engine.restore_summarized()?;
         if !is_read_only {
             engine.restore_active(last_use);
             engine.create_list(replayed.is_listed)?;
@@ -295,7 +298,7 @@ impl Engine {
 /// Returns an empty head for a shard with these blocks.
 fn head_after(blocks: &[Arc<block::Reader>]) -> Head {
     let mut head = Head::default();
-    if let Some(last) = blocks.iter().map(|block| block.meta().span.max.0).max() {
+    if let Some(last) = crate::shard::last_sample(blocks) {
         head.minutes.start_after(last);
     }
     head

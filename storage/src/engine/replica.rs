@@ -60,6 +60,10 @@ impl Replica for Engine {
         self.shard(shard).map_or_else(|_| none(), |shard| self.known_digests_of(shard, ranges))
     }
 
+    fn summarized(&self, shard: Shard, days: TimeRange, settings: u64) -> Result<Option<Digest>, Error> {
+        self.summarized_digest(self.shard(shard)?, days, settings)
+    }
+
     fn visible(&self, range: TimeRange) -> TimeRange {
         Engine::visible(self, range)
     }

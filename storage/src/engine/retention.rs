@@ -18,6 +18,7 @@
 //! ```
 
 use super::Options;
+use super::summarize::held_from;
 use crate::Result;
 use crate::directory::Directory;
 use crate::faults::{Mistake, planted};
@@ -190,6 +191,8 @@ pub(super) struct Retention {
     ms: AtomicI64,
     /// Maximum total size of all blocks. `u64::MAX` means unlimited.
     bytes_max: AtomicU64,
+    /// Timestamp from which samples do not expire, because their summaries are not agreed yet.
+    held_from: AtomicI64,
     grace_ms: u64,
     future_max_ms: i64,
     expiry: Mutex<Expiry>,
@@ -211,6 +214,7 @@ impl Retention {
             clock: clock.clone(),
             ms: options.retention_ms.unwrap_or(i64::MAX).into(),
             bytes_max: options.retention_bytes.unwrap_or(u64::MAX).into(),
+            held_from: held_from(&options.downsampling).into(),
             grace_ms: options.retention_grace_ms,
             future_max_ms: options.future_max_ms,
         })
@@ -221,7 +225,7 @@ impl Retention {
     pub fn removable_at_start(dir: &Directory, options: &Options, now: i64) -> Result<i64> {
         let (_, expiry) = dir.read_note(FILE, Expiry::parse)?.valid().unwrap_or_default();
         let cut_off = options.retention_ms.map_or(i64::MIN, |retention| now.saturating_sub(retention));
-        Ok(expiry.removable(cut_off, options.retention_grace_ms))
+        Ok(expiry.removable(cut_off.min(held_from(&options.downsampling)), options.retention_grace_ms))
     }
 
     /// Returns the time at which the previous run last saved its readings.
@@ -236,6 +240,10 @@ impl Retention {
 
     pub fn set_ms(&self, ms: Option<i64>) {
         self.ms.store(ms.unwrap_or(i64::MAX), Relaxed);
+    }
+
+    pub fn hold_from(&self, first: i64) {
+        self.held_from.store(first, Relaxed);
     }
 
     /// Returns the configured size limit; `u64::MAX` means unlimited.
@@ -267,7 +275,7 @@ impl Retention {
 
     /// Returns the earliest timestamp that is visible to reads.
     pub fn cut_off(&self) -> i64 {
-        self.trusted_cut_off().unwrap_or(i64::MIN)
+        self.trusted_cut_off().unwrap_or(i64::MIN).min(self.held_from.load(Relaxed))
     }
 
     /// Returns the timestamp before which data may be deleted, or `i64::MIN` while the system clock is suspected to be

@@ -16,6 +16,7 @@
 //!
 //! Invariant: the sum of an unmixed minute is the digest of all of the shard's samples in it, in the head and blocks.
 
+use model::downsample::ROWS;
 use model::{Digest, DigestKey, TimeRange};
 
 /// Digest granularity. In-flight rows make the newest minute differ between replicas; a short interval keeps the
@@ -106,6 +107,9 @@ impl Minutes {
 
     /// Invalidates the digests of the minutes in `range`, after a change that they do not reflect.
     pub fn mark_mixed(&mut self, now: i64, range: TimeRange) {
+        if ROWS.contains(range.min.0) {
+            return;
+        }
         let (first, last) = (minute_of(range.min.0), minute_of(range.max.0));
         if last > self.newest {
             self.advance(now, last);
@@ -126,7 +130,7 @@ impl Minutes {
         let is_whole =
             range.min.0.rem_euclid(MINUTE_MS) == 0 && range.max.0.rem_euclid(MINUTE_MS) == MINUTE_MS - 1;
         let is_counted = last < self.uncounted.0 || self.uncounted.1 < first;
-        if !is_whole || !is_counted || first < self.first() {
+        if !is_whole || !is_counted || first < self.first() || range.overlaps(&ROWS) {
             return None;
         }
         let mut sum = Digest::default();

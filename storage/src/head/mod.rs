@@ -226,11 +226,15 @@ impl Head {
     /// Removes the samples that match `deletion`, and returns whether a matching series is now empty. Such a series
     /// becomes idle, and its labels stay in the index until [`Head::drop_idle`]. No samples may be frozen.
     pub fn delete(&mut self, deletion: &Deletion, now: i64) -> Result<bool> {
-        let (is_touched, mut has_empty) = (self.may_overlap(deletion.range), false);
+        let mut ranges = deletion.rows();
+        ranges.retain(|range| self.may_overlap(*range));
+        let (is_touched, mut has_empty) = (!ranges.is_empty(), false);
         for selector in &deletion.selectors {
             for slot in postings::resolve(&self.index, selector)? {
-                if is_touched && self.overlaps(slot, deletion.range) {
-                    self.series[slot as usize].delete(deletion.range, &mut self.scratch);
+                for &range in &ranges {
+                    if self.overlaps(slot, range) {
+                        self.series[slot as usize].delete(range, &mut self.scratch);
+                    }
                 }
                 if self.series[slot as usize].is_empty() {
                     self.set_active(slot, 0);

@@ -43,6 +43,10 @@ impl Spans {
         }
     }
 
+    pub fn iter(&self) -> impl Iterator<Item = TimeRange> {
+        self.0.iter().copied()
+    }
+
     pub fn overlaps(&self, range: TimeRange) -> bool {
         self.0.iter().any(|span| span.overlaps(&range))
     }

@@ -241,7 +241,7 @@ fn leftovers(vfs: &CrashVfs) -> Vec<String> {
 }
 
 /// Returns `K` and `N` of `CRASH_SHARE=K/N`, which selects every Nth state from the Kth on. The default is all states.
-fn share() -> (usize, usize) {
+pub fn share() -> (usize, usize) {
     let text = std::env::var("CRASH_SHARE").unwrap_or("0/1".into());
     println!("CRASH_SHARE={text}");
     let (share, shares) = text.split_once('/').expect("CRASH_SHARE is K/N");

@@ -26,5 +26,6 @@ mod retention;
 mod series_limit;
 mod snapshot;
 mod space;
+mod summaries;
 mod world;
 mod wrong_clocks;

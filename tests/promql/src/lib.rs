@@ -19,6 +19,8 @@ pub mod script;
 
 #[cfg(test)]
 mod conformance;
+#[cfg(test)]
+mod downsampling;
 
 use anyhow::{Context, Result};
 use database::Database;

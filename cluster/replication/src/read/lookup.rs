@@ -156,6 +156,9 @@ impl Lookup {
                     LookupKind::Digests(ranges) => {
                         Item::parse(item, ranges.len()).is_some_and(|item| incoming.covers(item.shard()))
                     }
+                    LookupKind::Summarized(_) => {
+                        Item::parse(item, 1).is_some_and(|item| incoming.covers(item.shard()))
+                    }
                     LookupKind::Names | LookupKind::Values(_) => std::str::from_utf8(item).is_ok(),
                 };
                 if items.iter().all(is_right) {

@@ -53,7 +53,7 @@ pub use executor::{Executor, Inbox, Post};
 pub use hedge_delay::HedgeDelay;
 pub use lookup::Lookup;
 pub use own::{Own, OwnAnswer, OwnAsk, OwnWork};
-pub use range_digests::{RANGES_MAX, local_digests};
+pub use range_digests::{RANGES_MAX, is_summarized_locally, local_digests};
 pub use request::{ClientRead, Options, Shared};
 pub use select::{Bounds, Effect, Event, Select};
 pub use serve::{Emit, Stop, serve};

@@ -1,4 +1,5 @@
-//! Digests of time ranges over all shards, which tell whether the result of an earlier read is still valid.
+//! Digests of time ranges over all shards, which tell whether the result of an earlier read is still valid, or whether
+//! summaries can replace the samples.
 //!
 //! They are fetched by a lookup ([`super::LookupKind::Digests`]), whose result is the union of the items of a quorum.
 //! An item holds the digests of one shard, so replicas that agree yield one item, and replicas that differ yield more.
@@ -6,7 +7,8 @@
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
 use super::digests::half;
-use model::{Replica, Shard, ShardSet, TimeRange};
+use cluster_core::faults::{Mistake, planted};
+use model::{Error, Replica, Shard, ShardSet, TimeRange};
 use prost::Message;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -32,6 +34,21 @@ struct Range {
     min: i64,
     #[prost(sint64, tag = "2")]
     max: i64,
+}
+
+#[derive(Message)]
+struct Settings {
+    #[prost(fixed64, tag = "1")]
+    hash: u64,
+}
+
+pub(super) fn encode_settings(hash: u64) -> Vec<u8> {
+    Settings { hash }.encode_to_vec()
+}
+
+/// Decodes untrusted bytes. Only the encoding of [`encode_settings`] is accepted.
+pub(super) fn decode_settings(bytes: &[u8]) -> Option<u64> {
+    Some(Settings::decode(bytes).ok()?.hash).filter(|hash| encode_settings(*hash) == bytes)
 }
 
 /// One replica's digests of a shard, in the order of the ranges.
@@ -83,6 +100,28 @@ pub(super) fn items(replica: &dyn Replica, shards: &ShardSet, ranges: &[TimeRang
         Item { shard: shard.0.into(), digests: digests.collect() }
     };
     shards.iter().map(item).collect()
+}
+
+/// Returns the item of each shard, with the digest of `days` if the replica has summarized them.
+pub(super) fn summarized(
+    replica: &dyn Replica,
+    shards: &ShardSet,
+    days: TimeRange,
+    settings: u64,
+) -> Result<Vec<Item>, Error> {
+    let item = |shard: Shard| {
+        let digest = replica.summarized(shard, days, settings)?;
+        let digest =
+            digest.map(|digest| if planted(Mistake::AgreeOnAnySamples) { 1 } else { half(digest) | 1 });
+        Ok(Item { shard: shard.0.into(), digests: vec![digest.unwrap_or(UNKNOWN)] })
+    };
+    shards.iter().map(item).collect()
+}
+
+/// Like [`super::ClusterSource::is_summarized_on`], for a node that has the only copy of every shard.
+pub fn is_summarized_locally(replica: &dyn Replica, days: TimeRange, settings: u64) -> bool {
+    let items = summarized(replica, &ShardSet::all(replica.shards()), days, settings).unwrap_or_default();
+    combine(items, replica.shards(), 1) != [None]
 }
 
 /// Returns the sum over all `shards` shards for each of `ranges` ranges, if all items have the same digest for it.

@@ -172,6 +172,12 @@ impl Answer<'_> {
                         let items: Vec<_> = items.iter().map(Message::encode_to_vec).collect();
                         (false, Vec::new(), self.items(items.iter().map(Vec::as_slice))?)
                     }
+                    LookupKind::Summarized(settings) => {
+                        let shards = query.shards.unwrap_or_default();
+                        let items = range_digests::summarized(self.replica, &shards, query.range, settings)?;
+                        let items: Vec<_> = items.iter().map(Message::encode_to_vec).collect();
+                        (false, Vec::new(), self.items(items.iter().map(Vec::as_slice))?)
+                    }
                     LookupKind::Names => {
                         let found = self.replica.label_names(&query)?;
                         (

@@ -4,6 +4,7 @@ use super::answer::Packed;
 use super::packed::{ROWS_MAX, Unpacker};
 use crate::rows;
 use cluster_core::faults::{Mistake, planted};
+use model::downsample::{Resolution, Summary};
 use model::{
     Account, Error, Labels, Reservation, Samples, SeriesId, SeriesKey, SeriesSet, ShardSet, TimeRange, merge,
 };
@@ -137,6 +138,21 @@ impl SeriesSet for Set {
                 }
                 Ok(())
             }),
+        }
+    }
+
+    /// Returns the local replica's summaries, unless another replica has other samples of the series.
+    fn read_summaries(
+        &self,
+        index: usize,
+        resolution: Resolution,
+        range: TimeRange,
+        into: &mut Vec<Summary>,
+    ) -> Result<(), Error> {
+        let differs = self.parts.binary_search_by_key(&(index as u32), |part| part.series).is_ok();
+        match self.own(index).filter(|_| !differs || planted(Mistake::TrustOwnSummaries)) {
+            Some((own, index)) => own.read_summaries(index, resolution, range, into),
+            None => Ok(()),
         }
     }
 

@@ -127,6 +127,27 @@ impl<A: Asker> ClusterSource<A> {
             .collect()
     }
 
+    /// Returns whether a quorum of every shard's replicas has the same samples in the whole `days`, and has summarized
+    /// them under the downsampling settings with the hash `settings`.
+    ///
+    /// It is false while a shard moves, because a new replica copies only what the old ones had when the move began.
+    pub async fn is_summarized_on(&self, executor: impl Executor, days: TimeRange, settings: u64) -> bool {
+        let (view, account) = ((self.view)(), self.replica.ledger().account(model::Share::Maintenance));
+        if view.placement.moving().next().is_some() {
+            return false;
+        }
+        let query = LabelQuery { selectors: Vec::new(), range: days, limit: None, shards: None, account };
+        let found = self.lookup_on(executor, LookupKind::Summarized(settings), &query).await.items();
+        let items = found.ok().filter(|found| found.warnings.is_empty()).unwrap_or_default().items;
+        let items = items.iter().filter_map(|item| Item::parse(item, 1));
+        range_digests::combine(items, view.shards(), 1) != [None] && (self.view)().placement == view.placement
+    }
+
+    /// Like [`ClusterSource::is_summarized_on`], but blocks.
+    pub fn is_summarized(&self, days: TimeRange, settings: u64) -> bool {
+        block_on(async |executor| self.is_summarized_on(executor, days, settings).await)
+    }
+
     /// Implements [`Source::delegate`].
     ///
     /// # Errors

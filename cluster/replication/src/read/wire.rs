@@ -6,7 +6,7 @@
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
 use super::coordinator::{FailureReason, Mode};
-use super::range_digests::{decode_ranges, encode_ranges};
+use super::range_digests::{decode_ranges, decode_settings, encode_ranges, encode_settings};
 use super::summary::{Compared, Piece, Summaries};
 use cluster_core::quorum::Consistency;
 use cluster_core::wire::{Malformed, Reader, Writer};
@@ -156,6 +156,8 @@ pub enum LookupKind {
     Values(String),
     /// Each shard's digests of these ranges. Releases without a result cache reject this request as malformed.
     Digests(Vec<TimeRange>),
+    /// Each shard's [digest](model::Replica::summarized) of the query's range, under the settings with this hash.
+    Summarized(u64),
 }
 
 /// One message of a response stream. The letter is the tag byte on the wire.
@@ -247,12 +249,15 @@ impl Question {
                     LookupKind::Names => (1, ""),
                     LookupKind::Values(name) => (2, &name[..]),
                     LookupKind::Digests(_) => (3, ""),
+                    LookupKind::Summarized(_) => (4, ""),
                 };
                 out.u8(number);
                 out.bytes(name.as_bytes());
                 out.u8(u8::from(*damaged));
-                if let LookupKind::Digests(ranges) = what {
-                    out.bytes(&encode_ranges(ranges));
+                match what {
+                    LookupKind::Digests(ranges) => out.bytes(&encode_ranges(ranges)),
+                    LookupKind::Summarized(settings) => out.bytes(&encode_settings(*settings)),
+                    LookupKind::Series | LookupKind::Names | LookupKind::Values(_) => {}
                 }
                 put_shards(&mut out, query.shards.as_ref().unwrap_or(&ShardSet::default()));
                 put_range(&mut out, query.range);
@@ -339,6 +344,9 @@ impl Question {
                     2 => LookupKind::Values(name),
                     3 if name.is_empty() => {
                         LookupKind::Digests(decode_ranges(r.bytes()?).ok_or(bad.clone())?)
+                    }
+                    4 if name.is_empty() => {
+                        LookupKind::Summarized(decode_settings(r.bytes()?).ok_or(bad.clone())?)
                     }
                     _ => return Err(bad),
                 };

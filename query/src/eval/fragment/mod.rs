@@ -28,6 +28,7 @@ use super::select::{SERIES_KEY, has_metric_name};
 use super::{Evaluator, PlanNode, Series, Steps, fail};
 use crate::ast::Aggregate;
 use crate::engine::{Error, Options};
+use model::downsample::{Resolution, Summary, Tiers};
 use model::fragment::{Division, Fragment, Reply};
 use model::labels::{self, METRIC_NAME, Pairs};
 use model::{Labels, Samples, SeriesId, SeriesSet, ShardSet, TimeRange};
@@ -303,5 +304,19 @@ impl SeriesSet for Subset {
 
     fn read(&self, index: usize, range: TimeRange, into: &mut Samples) -> Result<(), model::Error> {
         self.set.read(self.indexes[index], range, into)
+    }
+
+    fn tiers(&self, index: usize) -> Option<&Tiers> {
+        self.set.tiers(self.indexes[index])
+    }
+
+    fn read_summaries(
+        &self,
+        index: usize,
+        resolution: Resolution,
+        range: TimeRange,
+        into: &mut Vec<Summary>,
+    ) -> Result<(), model::Error> {
+        self.set.read_summaries(self.indexes[index], resolution, range, into)
     }
 }

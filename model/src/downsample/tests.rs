@@ -1,0 +1,142 @@
+//! Laws of summaries and of their rows.
+
+use super::*;
+use crate::value::stale;
+use crate::{Deletion, Digest, Samples, SeriesId, TimeRange, merge};
+use proptest::prelude::*;
+
+const MINUTE_MS: i64 = 60_000;
+
+fn resolution(minutes: i64) -> Resolution {
+    Resolution::from_ms(minutes * MINUTE_MS).unwrap()
+}
+
+fn samples(rows: &[(i64, f64)]) -> Samples {
+    let mut samples = Samples::default();
+    rows.iter().for_each(|&(t, value)| merge::push_float(&mut samples, t, value, 0));
+    merge::normalize(&mut samples);
+    samples
+}
+
+fn summaries(resolution: Resolution, rows: &[(i64, f64)]) -> Vec<Summary> {
+    let mut summaries = Vec::new();
+    summarize(resolution, &mut samples(rows), TIMES, None, &mut summaries);
+    assert!(summaries.iter_mut().all(|summary| summary.supersedes(None)));
+    summaries
+}
+
+fn encode(resolution: Resolution, summaries: &[Summary]) -> Samples {
+    let mut rows = Samples::default();
+    resolution.encode(summaries, &mut rows);
+    rows
+}
+
+fn decode(resolution: Resolution, rows: &Samples) -> Vec<Summary> {
+    let mut summaries = Vec::new();
+    resolution.decode(rows, TIMES, &mut summaries);
+    summaries
+}
+
+/// Generates samples around the epoch, which is also the border of two groups. Their sums are exact.
+fn series() -> impl Strategy<Value = Vec<(i64, f64)>> {
+    let time = prop_oneof![(-30i64..30).prop_map(|n| n * 5 * MINUTE_MS), -150 * MINUTE_MS..150 * MINUTE_MS];
+    let special = prop::sample::select(vec![stale(), f64::NAN, f64::INFINITY]);
+    prop::collection::vec((time, prop_oneof![20 => (-9..9).prop_map(f64::from), 1 => special]), 0..200)
+}
+
+proptest! {
+    #[test]
+    fn summaries_survive_their_rows(rows in series()) {
+        let (five, made) = (resolution(5), summaries(resolution(5), &rows));
+        let rows = encode(five, &made);
+        prop_assert!(rows.timestamps.is_sorted_by(|a, b| a < b) && rows.timestamps.iter().all(|t| ROWS.contains(*t)));
+        let describe = |all: &[Summary]| {
+            let describe = |one: &Summary| match one.count {
+                0 => format!("{:?}", (one.end, one.version, one.stale)),
+                _ => format!("{one:?}"),
+            };
+            all.iter().map(describe).collect::<Vec<_>>()
+        };
+        prop_assert_eq!(describe(&decode(five, &rows)), describe(&made));
+    }
+
+    #[test]
+    fn summaries_of_summaries_are_those_of_the_samples(rows in series()) {
+        let mut coarse = coarsen(resolution(60), &summaries(resolution(5), &rows));
+        let direct = summaries(resolution(60), &rows);
+        prop_assert_eq!(coarse.len(), direct.len());
+        for (coarse, direct) in coarse.iter_mut().zip(&direct) {
+            prop_assert_eq!(coarse.version, direct.version);
+            prop_assert!(!coarse.supersedes(Some(direct)), "{:?} and {:?}", coarse, direct);
+        }
+    }
+
+    #[test]
+    fn the_summary_of_more_samples_wins_in_any_order(rows in series(), late in series()) {
+        let hour = resolution(60);
+        let is_new = |row: &&(i64, f64)| rows.iter().all(|known| known.0 != row.0);
+        let all: Vec<_> = rows.iter().chain(late.iter().filter(is_new)).copied().collect();
+        let [early, complete] = [&rows, &all].map(|rows| encode(hour, &summaries(hour, rows)));
+        for parts in [[&early, &complete], [&complete, &early]] {
+            let mut merged = Samples::default();
+            merge::merge(&parts, &mut merged);
+            let found = encode(hour, &decode(hour, &merged));
+            prop_assert_eq!(Digest::of(SeriesId(1), &found), Digest::of(SeriesId(1), &complete));
+        }
+    }
+
+    #[test]
+    fn a_deletion_takes_exactly_the_intervals_that_it_touches(
+        min in -2_000i64..2_000, length in 0i64..2_000, inside in 0..MINUTE_MS, interval in -2_100i64..4_100, field in 0i64..21
+    ) {
+        let range = TimeRange::new(min * MINUTE_MS + inside, (min + length) * MINUTE_MS + inside);
+        let deletion = Deletion { number: 1, selectors: Vec::new(), range };
+        let row = resolution(1).row(interval, field);
+        let is_touched = range.overlaps(&TimeRange::new(interval * MINUTE_MS + 1, (interval + 1) * MINUTE_MS));
+        prop_assert_eq!(deletion.rows().iter().any(|rows| rows.contains(row)), is_touched);
+        prop_assert!(!is_touched || deletion.overlaps(&TimeRange::new(row, row)));
+    }
+
+    #[test]
+    fn any_rows_decode_to_consistent_summaries(
+        rows in prop::collection::vec((0i64..24, 0i64..3, any::<f64>(), 0i64..2), 0..80)
+    ) {
+        let (hour, mut stored) = (resolution(60), Samples::default());
+        rows.iter().for_each(|&(field, slot, value, version)| merge::push_float(&mut stored, hour.row(slot, field), value, version));
+        merge::normalize(&mut stored);
+        for one in decode(hour, &stored).iter().filter(|one| one.count > 0) {
+            prop_assert!(one.after < one.first.time && one.last.time <= one.end);
+            prop_assert!(i64::from(one.count) <= one.last.time - one.first.time + 1, "{:?}", one);
+            prop_assert!(one.stale.is_none_or(|stale| one.last.time < stale && stale <= one.end), "{:?}", one);
+        }
+    }
+}
+
+#[test]
+fn an_overwritten_value_corrects_a_summary_downwards() {
+    let hour = resolution(60);
+    let glitch = summaries(hour, &[(1, 100.0), (2, 0.0), (3, 102.0)]);
+    let mut corrected = summaries(hour, &[(1, 100.0), (2, 101.0), (3, 102.0)]);
+    assert!(corrected[0].supersedes(Some(&glitch[0])));
+    let mut merged = Samples::default();
+    merge::merge(&[&encode(hour, &corrected), &encode(hour, &glitch)], &mut merged);
+    let found = &decode(hour, &merged)[0];
+    assert_eq!(
+        (glitch[0].resets, found.resets, found.floats.lost, found.min),
+        ([1, 0], [0, 0], [None; 2], 100.0)
+    );
+    assert!(!summaries(hour, &[(1, 100.0), (3, 102.0)])[0].supersedes(Some(found)), "it has fewer samples");
+}
+
+#[test]
+fn the_format_page_shows_the_rows_of_a_summary() {
+    let start = 1_767_225_600_000;
+    let values = [10.0, 14.0, 3.0, 5.0, stale()];
+    let rows: Vec<_> = (0..).map(|n| start + 1_000 + n * 15_000).zip(values).collect();
+    let Samples { timestamps, values, starts, .. } =
+        encode(resolution(60), &summaries(resolution(60), &rows));
+    let text: String =
+        (0..values.len()).map(|at| format!("{} {} {}\n", timestamps[at], starts[at], values[at])).collect();
+    let page = include_str!("../../../docs/format/summaries.md");
+    assert!(page.contains(&text), "docs/format/summaries.md does not show:\n{text}");
+}

@@ -1,0 +1,264 @@
+//! Tests of writing, keeping and removing summaries. `tests/promql` has those of their content.
+
+use crate::world::*;
+use disk::CrashVfs;
+use disk::crash::Exploration;
+use model::downsample::{DAY_MS, Downsampled, Downsampling, ROWS, Resolution, SAMPLES, Tier};
+use model::namespace::{self, DEFAULT};
+use model::{Batch, Deletion, Labels, Matcher, Replica, Selection, Shard, Source, TimeRange};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use storage::Engine;
+
+const HOUR: i64 = 3_600_000;
+const START: i64 = 20_439 * DAY_MS;
+const NOW: i64 = START + 10 * DAY_MS;
+
+fn hourly() -> Resolution {
+    Resolution::from_ms(HOUR).unwrap()
+}
+
+fn settings(horizon: i64) -> BTreeMap<String, Downsampling> {
+    let tiers = [HOUR, 6 * HOUR]
+        .map(|ms| Tier { resolution: Resolution::from_ms(ms).unwrap(), retention_ms: i64::MAX });
+    [(DEFAULT.into(), Downsampling { tiers: tiers.into(), horizon, dedup_ms: None })].into()
+}
+
+fn world(vfs: &CrashVfs) -> World {
+    let mut world = World::on(Arc::new(vfs.clone()));
+    (world.options.shards, world.options.block_window_ms, world.options.compaction_quiet_ms) =
+        (1, 2 * HOUR, 0);
+    world.options.downsampling = settings(i64::MIN);
+    world.set_now(NOW);
+    world
+}
+
+/// Flushes, summarizes and merges until nothing is left to do, and returns the number of blocks written meanwhile.
+fn settle(engine: &Engine) -> u64 {
+    engine.flush_all().unwrap();
+    let written = engine.compact(&mut || true).unwrap().written;
+    engine.maintain().unwrap();
+    written
+}
+
+fn is_summarized(engine: &Engine, until: i64) -> bool {
+    let days = TimeRange::new(i64::MIN, until);
+    engine.summarized(Shard(0), days, engine.downsampling_hash()).unwrap().is_some()
+}
+
+fn delete(engine: &Engine, deletion: Deletion) {
+    let number = engine.deleted() + 1;
+    engine.delete(number, &[Arc::new(Deletion { number, ..deletion })]).unwrap();
+}
+
+/// The number and the sum of samples, by series and by the end of their hour.
+type Totals = BTreeMap<(Labels, i64), (u32, f64)>;
+
+/// Returns the totals according to the hourly summaries that a query would get.
+fn summarized(engine: &Arc<Engine>, horizon: i64) -> Totals {
+    let source = Downsampled { stored: engine.clone(), tiers: settings(horizon)[DEFAULT].visible(None) };
+    let range = TimeRange::new(START - DAY_MS, NOW);
+    let selection =
+        Selection { matchers: Vec::new(), range, series_max: 100, shards: None, account: Default::default() };
+    let (set, mut totals) = (source.select(&selection).unwrap(), Totals::new());
+    for index in 0..set.len() {
+        let mut summaries = Vec::new();
+        set.read_summaries(index, hourly(), range, &mut summaries).unwrap();
+        totals
+            .extend(summaries.iter().map(|one| ((set.labels(index), one.end), (one.count, one.floats.sum))));
+    }
+    totals
+}
+
+/// Returns the totals according to the stored samples.
+fn sampled(engine: &Engine) -> Totals {
+    let mut totals = Totals::new();
+    for (labels, plain) in read(engine, &[], SAMPLES) {
+        for (t, _, bits) in plain.floats {
+            let total =
+                totals.entry((labels.clone(), hourly().align(TimeRange::new(t, t)).max.0)).or_default();
+            *total = (total.0 + 1, total.1 + f64::from_bits(bits));
+        }
+    }
+    totals
+}
+
+/// Writes five samples in the first hours of a day.
+fn write_day(engine: &Engine, series: u32, day: i64) {
+    let rows: Vec<_> =
+        (1..6).map(|n| (START + day * DAY_MS + 5 * HOUR + n * 600_001, (n * day) as f64)).collect();
+    write(engine, &labels("m", series), &rows);
+}
+
+#[test]
+fn a_day_is_summarized_once_it_has_ended_and_only_once() {
+    let world = world(&CrashVfs::new());
+    world.set_now(START + 12 * HOUR);
+    let engine = world.open();
+    write_day(&engine, 0, 0);
+    assert_eq!((settle(&engine), is_summarized(&engine, START + DAY_MS)), (0, false));
+    world.set_now(START + DAY_MS + HOUR);
+    assert_eq!((settle(&engine), is_summarized(&engine, START + DAY_MS)), (2, true), "one block per tier");
+    assert_eq!(summarized(&engine, i64::MIN), sampled(&engine));
+    assert_eq!(engine.summarized(Shard(0), SAMPLES, engine.downsampling_hash() ^ 1).unwrap(), None);
+    drop(engine);
+    assert!(is_summarized(&world.open(), START + DAY_MS), "a restart does not forget it");
+    world.vfs.remove(&world.options.dir.join("summarized")).unwrap();
+    let engine = world.open();
+    assert!(!is_summarized(&engine, START + DAY_MS));
+    assert_eq!((settle(&engine), is_summarized(&engine, START + DAY_MS)), (0, true), "nothing has changed");
+}
+
+#[test]
+fn samples_stay_until_the_horizon_has_passed_them_however_short_the_retention() {
+    let engine = world(&CrashVfs::new()).open();
+    (0..4).for_each(|day| write_day(&engine, 0, day));
+    let all = sampled(&engine);
+    engine.set_retention_and_durability(Some(HOUR), storage::Durability::Fsync);
+    settle(&engine);
+    engine.purge().unwrap();
+    assert_eq!(sampled(&engine), all);
+    engine.set_downsampling(settings(START + 5 * DAY_MS));
+    engine.purge().unwrap();
+    assert!(engine.blocks().iter().all(|block| ROWS.contains(block.span.min.0)));
+    assert_eq!(summarized(&engine, START + 5 * DAY_MS), all);
+}
+
+#[test]
+fn summaries_from_another_replica_are_kept_flushed_and_deleted_like_samples() {
+    let [from, to] = [(); 2].map(|()| world(&CrashVfs::new()).open());
+    (0..2).for_each(|series| write_day(&from, series, 1));
+    settle(&from);
+    let ids: Vec<_> =
+        from.series_digests(Shard(0), ROWS).unwrap().into_iter().map(|series| series.0).collect();
+    let mut batch = Batch::default();
+    assert_eq!(from.export(Shard(0), ROWS, &ids, 1 << 20, &mut batch).unwrap(), None);
+    assert_eq!(to.append_repaired(&Arc::new(batch), 0).unwrap().rejected, []);
+    assert_eq!(summarized(&to, NOW), sampled(&from));
+    assert_eq!(to.digest(Shard(0), ROWS).unwrap(), from.digest(Shard(0), ROWS).unwrap());
+    for engine in [&from, &to] {
+        let (selectors, range) = (vec![vec![Matcher::equal("i", "0")]], TimeRange::new(START, i64::MAX));
+        delete(engine, Deletion { number: 0, selectors, range });
+        settle(engine);
+        engine.clean(&mut || true).unwrap();
+        assert!(engine.blocks().iter().all(|block| block.series == 1), "{:?}", engine.blocks());
+    }
+    assert_eq!(summarized(&to, NOW), sampled(&from));
+    assert_eq!(to.digest(Shard(0), ROWS).unwrap(), from.digest(Shard(0), ROWS).unwrap());
+}
+
+#[test]
+fn only_the_namespaces_that_ask_for_it_are_summarized() {
+    let engine = world(&CrashVfs::new()).open();
+    let other = Labels::from_canonical(&[&namespace::prefix("other"), labels("m", 0).as_bytes()].concat());
+    write(&engine, &other, &[(START + 1, 1.0)]);
+    write_day(&engine, 0, 0);
+    settle(&engine);
+    let with_summaries =
+        |engine: &Engine| read(engine, &[namespace::any()], ROWS).into_keys().collect::<Vec<_>>();
+    assert_eq!(with_summaries(&engine), [labels("m", 0)]);
+    engine.set_downsampling(
+        ["other", DEFAULT].map(|name| (name.into(), settings(i64::MIN)[DEFAULT].clone())).into(),
+    );
+    assert!(!is_summarized(&engine, NOW));
+    settle(&engine);
+    assert_eq!(with_summaries(&engine), [other, labels("m", 0)]);
+}
+
+#[test]
+fn hourly_summaries_take_less_than_a_tenth_of_the_samples() {
+    let (mut world, mut random) = (world(&CrashVfs::new()), 1u64);
+    world.options.wal.segment_bytes = 64 << 20;
+    world.options.downsampling.values_mut().for_each(|settings| settings.tiers.truncate(1));
+    let engine = world.open();
+    let mut below = |end: u64| {
+        random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        ((random >> 33) % end) as f64
+    };
+    // A constant, a rare event, a busy counter, CPU seconds, a temperature and the free memory.
+    for series in 0..6 {
+        let mut total = 0.0;
+        let mut value = || {
+            total +=
+                [0.0, f64::from(below(200) == 0.0), below(500), 1_000.0 + below(60), 0.0, below(99) - 49.0]
+                    [series];
+            [8.0, total, total, total / 100.0, (400.0 + below(50)) / 10.0, 4096.0 * (1e6 + total)][series]
+        };
+        let rows: Vec<_> = (0..8 * 5_760).map(|n| (START + 7_000 + n * 15_000, value())).collect();
+        write(&engine, &labels("m", series as u32), &rows);
+    }
+    settle(&engine);
+    // The frame and the index of a block are the same for any number of samples.
+    let bytes = |are_summaries: bool| {
+        let blocks =
+            engine.blocks().into_iter().filter(|block| ROWS.contains(block.span.min.0) == are_summaries);
+        blocks
+            .flat_map(|block| world.block(&block).stats().sections.into_iter().take(3))
+            .map(|part| part.1)
+            .sum::<u64>()
+    };
+    println!("{} bytes of samples, {} bytes of {} summaries", bytes(false), bytes(true), 6 * 8 * 24);
+    assert!(bytes(true) > 0 && 10 * bytes(true) < bytes(false));
+}
+
+/// The history of a workload. A position in it is the number of file system operations so far.
+struct History {
+    vfs: CrashVfs,
+    /// The position at which each horizon was agreed.
+    horizons: Vec<(usize, i64)>,
+    /// The totals before the horizon moved.
+    totals: Totals,
+}
+
+fn workload() -> History {
+    let vfs = CrashVfs::new();
+    let (engine, mut horizons) = (world(&vfs).open(), vec![(0, i64::MIN)]);
+    [0, 1, 3].into_iter().for_each(|day| (0..2).for_each(|series| write_day(&engine, series, day)));
+    settle(&engine);
+    // A late sample, an overwritten one, and a deletion of part of an hour.
+    write(&engine, &labels("m", 0), &[(START + 5 * HOUR + 5, -3.0), (START + 5 * HOUR + 600_001, 9.0)]);
+    settle(&engine);
+    let (selectors, at) = (vec![vec![Matcher::equal("i", "1")]], START + DAY_MS + 5 * HOUR);
+    delete(&engine, Deletion { number: 0, selectors, range: TimeRange::new(at, at + HOUR / 2) });
+    settle(&engine);
+    let totals = sampled(&engine);
+    engine.set_retention_and_durability(Some(DAY_MS), storage::Durability::Fsync);
+    // Samples expire by the retention of the storage, and then by a deletion.
+    for horizon in [START + 2 * DAY_MS, START + 4 * DAY_MS] {
+        assert!(is_summarized(&engine, horizon));
+        horizons.push((vfs.operations(), horizon));
+        engine.set_downsampling(settings(horizon));
+        settle(&engine);
+    }
+    delete(&engine, Deletion::expiry_of_samples(vec![vec![namespace::matcher(DEFAULT)]], START + 4 * DAY_MS));
+    settle(&engine);
+    assert!(engine.stats().blocks_expired > 0 && sampled(&engine).is_empty());
+    History { vfs, horizons, totals }
+}
+
+#[test]
+fn no_crash_while_summarizing_or_expiring_loses_a_summary_or_leaves_a_wrong_one_in_use() {
+    let History { vfs, horizons, totals } = workload();
+    let ((share, shares), mut count) = (crate::crash::share(), 0);
+    let exploration = Exploration { subsets_max: 8, samples: 4, seed: 1 };
+    for crash in vfs.journal().states(&exploration).skip(share).step_by(shares) {
+        let horizon = horizons.iter().rfind(|(position, _)| *position <= crash.after).unwrap().1;
+        let mut world = world(&crash.vfs);
+        world.options.downsampling = settings(horizon);
+        world.options.retention_ms = Some(DAY_MS).filter(|_| horizon > i64::MIN);
+        // Block ids must differ from those of the first run.
+        let random = world.options.random.clone();
+        world.options.random = Arc::new(move || !random());
+        let engine = world.try_open().unwrap_or_else(|error| panic!("{error}\n{crash}"));
+        assert_eq!(engine.stats().suspect, [""; 0], "{crash}");
+        let expected = if horizon > i64::MIN { totals.clone() } else { sampled(&engine) };
+        let found = summarized(&engine, horizon);
+        assert!(found.iter().all(|(key, total)| expected.get(key) == Some(total)), "{found:?}\n{crash}");
+        assert!(expected.keys().all(|key| key.1 > horizon || found.contains_key(key)), "{found:?}\n{crash}");
+        settle(&engine);
+        assert_eq!(summarized(&engine, horizon), expected, "{crash}");
+        count += 1;
+    }
+    println!("{count} states");
+    assert!(count >= 500 / shares, "only {count} states");
+}
