@@ -19,28 +19,60 @@ impl Deletion {
     /// Maximum number of matchers in one deletion.
     pub const MATCHERS_MAX: usize = 1024;
 
+    /// The start of the range of an [expiry](Deletion::expiry).
+    const EXPIRY_START: i64 = i64::MIN + 1;
+    /// The start of the range of an [expiry of samples](Deletion::expiry_of_samples).
+    const SAMPLES_START: i64 = i64::MIN + 2;
+
+    /// Creates the deletion of the samples before `end` that a retention has expired. Their series go on, and keep their
+    /// metadata.
+    pub fn expiry(selectors: Vec<Vec<Matcher>>, end: i64) -> Deletion {
+        let last = end.saturating_sub(1).max(Deletion::EXPIRY_START);
+        Deletion { number: 0, selectors, range: TimeRange::new(Deletion::EXPIRY_START, last) }
+    }
+
+    /// Like [`Deletion::expiry`], but keeps the summaries of the samples.
+    pub fn expiry_of_samples(selectors: Vec<Vec<Matcher>>, end: i64) -> Deletion {
+        let last = end.saturating_sub(1).max(Deletion::SAMPLES_START);
+        Deletion { number: 0, selectors, range: TimeRange::new(Deletion::SAMPLES_START, last) }
+    }
+
+    /// Returns whether a retention caused the deletion. A range within [`ROWS`] expires exactly these rows of summaries.
+    pub fn is_expiry(&self) -> bool {
+        [Deletion::EXPIRY_START, Deletion::SAMPLES_START].contains(&self.range.min.0)
+            || ROWS.contains(self.range.min.0)
+    }
+
     /// Returns whether the deletion applies to the series with these labels.
     pub fn concerns(&self, labels: &Labels) -> bool {
-        let satisfies = |matcher: &Matcher| matcher.matches(labels.get(&matcher.name).unwrap_or_default());
-        self.selectors.iter().any(|selector| selector.iter().all(satisfies))
+        self.selectors.iter().any(|selector| crate::namespace::selects(selector, labels))
     }
 
     /// Returns the ranges of stored timestamps to delete: the samples, and the summaries that any of them is part of.
     pub fn rows(&self) -> Vec<TimeRange> {
-        let summaries = Resolution::all().flat_map(|resolution| resolution.exact_rows(self.range));
-        self.samples().chain(summaries).collect()
+        let summaries = self.resolutions().flat_map(|resolution| resolution.exact_rows(self.range));
+        self.own_rows().chain(summaries).collect()
     }
 
     /// Returns whether [`Deletion::rows`] may overlap `rows`.
     pub fn overlaps(&self, rows: &TimeRange) -> bool {
-        let has_summaries = ROWS.overlaps(rows) && TIMES.overlaps(&self.range);
-        self.samples().any(|samples| samples.overlaps(rows))
-            || has_summaries && Resolution::all().any(|resolution| resolution.rows(self.range).overlaps(rows))
+        self.own_rows().any(|own| own.overlaps(rows))
+            || ROWS.overlaps(rows)
+                && self.resolutions().any(|resolution| resolution.rows(self.range).overlaps(rows))
     }
 
-    fn samples(&self) -> impl Iterator<Item = TimeRange> {
-        let sides = [SAMPLES, TimeRange::new(ROWS.max.0 + 1, i64::MAX)];
-        sides.map(|side| side.intersection(self.range)).into_iter().filter(|side| side.min <= side.max)
+    /// Returns the parts of the range that are deleted as they are. An open end does not reach into the summaries.
+    fn own_rows(&self) -> impl Iterator<Item = TimeRange> {
+        let parts = [SAMPLES, TimeRange::new(ROWS.max.0 + 1, i64::MAX), ROWS]
+            .map(|part| part.intersection(self.range));
+        let count = if ROWS.contains(self.range.min.0) { 3 } else { 2 };
+        parts.into_iter().take(count).filter(|part| part.min <= part.max)
+    }
+
+    /// Returns the resolutions whose summaries of the range are deleted.
+    fn resolutions(&self) -> impl Iterator<Item = Resolution> {
+        let has_summaries = self.range.min.0 != Deletion::SAMPLES_START && self.range.overlaps(&TIMES);
+        Resolution::all().filter(move |_| has_summaries)
     }
 
     /// Encodes all fields except `number`. Each list and string is prefixed with its length.

@@ -60,7 +60,9 @@ impl Node {
             timeout_ms: options.timeout.unwrap_or(own.read_timeout).as_millis() as u64,
             fetch_bytes_max: own.fetch_bytes_max,
             threads: own.read_threads,
-            oldest: cut_off.map_or(i64::MIN, |oldest| oldest.saturating_add(CLOCKS_DIFFER_MS)),
+            oldest: cut_off.filter(|oldest| *oldest > i64::MIN).map_or(i64::MIN, |oldest| {
+                oldest.saturating_add(CLOCKS_DIFFER_MS).min(view.details.held_from().unwrap_or(i64::MAX))
+            }),
         };
         Some(self.shared.source(options))
     }

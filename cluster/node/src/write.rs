@@ -48,6 +48,8 @@ impl Write {
     pub(super) fn begin(
         shared: &Arc<Shared>,
         consistency: Option<Consistency>,
+        retention_ms: Option<i64>,
+        horizon: Option<i64>,
         batch: &Arc<Batch>,
         only: Option<&[u32]>,
     ) -> Write {
@@ -55,7 +57,9 @@ impl Write {
         let now = Now::at(shared.performer.now_ms());
         let deadline_ms = now.ms.saturating_add(options.write_timeout.as_millis() as u64);
         let future_ms = i64::try_from(options.future_max.as_millis()).unwrap_or(i64::MAX);
-        let (oldest, newest) = options.clock.bounds(view.retention_ms(), future_ms);
+        let (oldest, newest) = options.clock.bounds(retention_ms, future_ms);
+        let oldest = horizon.map_or(oldest, |horizon| oldest.max(horizon.saturating_add(1)));
+        let newest = newest.min(model::downsample::SAMPLES.max.0);
         let write_options = WriteOptions {
             consistency,
             bounds: Bounds { oldest, newest },

@@ -73,6 +73,7 @@ fn commands() -> Vec<Command> {
         set: [("dedup_interval".to_owned(), "15s".to_owned())].into(),
         reset: vec!["ha_group_labels".to_owned()],
         elect: [("{}".to_owned(), Election::first("a"))].into(),
+        horizon: Some(1_767_225_600_000),
     };
     all.extend([Command::RaiseFeatures { version: DETAILS }, Command::PatchDetails { patch }]);
     all.push(Command::DeleteNamespace { name });

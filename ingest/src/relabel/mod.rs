@@ -74,6 +74,28 @@ impl Relabeler {
         limits: &Limits,
         now_ms: u64,
     ) -> Result<Counted, Refusal> {
+        self.run(batch, key, limits, now_ms, true)
+    }
+
+    /// Removes the series that [`Relabeler::apply`] would drop, and leaves the labels of the others unchanged.
+    pub fn filter(
+        &self,
+        batch: &mut Batch,
+        key: SeriesKey,
+        limits: &Limits,
+        now_ms: u64,
+    ) -> Result<Counted, Refusal> {
+        self.run(batch, key, limits, now_ms, false)
+    }
+
+    fn run(
+        &self,
+        batch: &mut Batch,
+        key: SeriesKey,
+        limits: &Limits,
+        now_ms: u64,
+        rewrites: bool,
+    ) -> Result<Counted, Refusal> {
         let has_room = self.ledger.pressure() == Pressure::None;
         let is_stale = |cache: &Cache| cache.bytes > 0 && (!has_room || now_ms > cache.since_ms + AGE_MAX_MS);
         if is_stale(&self.cache.read()) {
@@ -100,6 +122,7 @@ impl Relabeler {
             };
             match outcome {
                 Outcome::Kept => {}
+                Outcome::Rewritten(..) if !rewrites => {}
                 Outcome::Dropped => {
                     dropped.samples += u64::from(one.floats_len);
                     dropped.histograms += u64::from(one.histograms_len);
@@ -117,13 +140,14 @@ impl Relabeler {
         }
         batch.series.truncate(kept);
         for mut exemplar in std::mem::take(&mut batch.exemplars) {
-            let (raw, id) = (exemplar.series.as_bytes(), key.id(exemplar.series.as_bytes()));
+            let (raw, id) = (exemplar.series.as_bytes(), key.hash(exemplar.series.as_bytes()));
             match cache
                 .outcomes
                 .get(&id)
                 .unwrap_or_else(|| learned.entry(id).or_insert_with(|| evaluate(raw)))
             {
                 Outcome::Kept => {}
+                Outcome::Rewritten(..) if !rewrites => {}
                 Outcome::Rewritten(_, labels) if series::check(labels, &mut Vec::new(), limits).is_ok() => {
                     budget.take(labels.len())?;
                     exemplar.series = Labels::from_canonical(labels);
@@ -175,7 +199,7 @@ fn relabel(program: &mut Program, raw: &[u8], key: SeriesKey) -> Outcome {
         (true, false) => {
             let mut bytes = Vec::with_capacity(raw.len());
             map.iter().for_each(|(name, value)| labels::push(&mut bytes, name.as_bytes(), value.as_bytes()));
-            Outcome::Rewritten(key.id(&bytes), bytes.into())
+            Outcome::Rewritten(key.hash(&bytes), bytes.into())
         }
     }
 }

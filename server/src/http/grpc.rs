@@ -1,7 +1,8 @@
 //! OTLP over gRPC, on a port of its own with the TLS settings and credentials of the HTTP port.
 //!
-//! A call is received like the body of any other write, and not by `tonic`'s decoder, whose buffers the ledger would not
-//! count.
+//! A call is received like the body of any other write, and not by `tonic::server::Grpc`. That allocates the declared
+//! length and decompresses on the runtime's thread before a codec sees the message, so the ledger could not refuse
+//! either. It also answers an oversized message with `OUT_OF_RANGE`, which OTLP senders retry.
 
 use super::error::ApiError;
 use super::params::Params;
@@ -90,8 +91,8 @@ async fn export(State(app): State<Arc<App>>, request: Request<Body>) -> Response
 }
 
 async fn receive(app: &App, request: Request<Body>) -> Result<Vec<u8>, Failure> {
-    let (parts, body) = request.into_parts();
-    access::admit(app, &parts, Role::Write).await?;
+    let (mut parts, body) = request.into_parts();
+    access::Access::Namespaced(Role::Write).admit(app, &mut parts).await?;
     if !matches!(
         text(&parts.headers, header::CONTENT_TYPE),
         Some("application/grpc" | "application/grpc+proto")

@@ -3,8 +3,10 @@
 use super::Engine;
 use super::blocks::Disposal;
 use super::flush::{Maintained, Maintenance};
+use super::size::time_span;
 use crate::Result;
 use crate::shard::{Change, ShardStore};
+use model::downsample::ROWS;
 use model::{Samples, TimeRange, Timestamp};
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -49,13 +51,15 @@ impl Engine {
     /// Deletes the blocks that are entirely expired or over the size limit, and sweeps all obsolete files. Returns the
     /// size of the expired blocks in bytes.
     pub(super) fn expire(&self, maintenance: &Maintenance, done: &mut Maintained) -> Result<u64> {
-        let bytes_max = self.retention.effective_bytes_max();
-        let (removable, mut bytes) = (self.retention.removable().max(self.size_cut_off(bytes_max)), 0);
+        let is_replicated = self.retention.is_replicated.load(Relaxed);
+        let bytes_max = if is_replicated { u64::MAX } else { self.retention.effective_bytes_max() };
+        let by_size = self.size_cut_off(bytes_max);
+        let (removable, mut bytes) = (self.retention.removable().max(by_size), 0);
         let before = TimeRange::new(i64::MIN, removable.saturating_sub(1));
         self.exemplars.expire(removable);
         for shard in self.shards.iter().filter(|_| removable > i64::MIN) {
             let mut remove = shard.blocks();
-            remove.retain(|block| block.meta().span.max < Timestamp(removable));
+            remove.retain(|block| block.meta().span.max.0 < removable || time_span(block).max.0 < by_size);
             if remove.is_empty() {
                 continue;
             }
@@ -63,7 +67,11 @@ impl Engine {
                 (remove.len() as u64, remove.iter().map(|block| block.meta().bytes).sum::<u64>());
             let change = Change { remove, differs: Some(before), ..Change::default() };
             // If compaction replaced one of the expired blocks meanwhile, the next maintenance run tries again.
-            if self.blocks.change(shard, change, Disposal::Delete, |_| ()).is_some() {
+            if self
+                .blocks
+                .change(shard, change, Disposal::Delete, |state| state.digests.changed(ROWS))
+                .is_some()
+            {
                 bytes += size;
                 done.expired += count;
                 self.counters.blocks_expired.fetch_add(count, Relaxed);

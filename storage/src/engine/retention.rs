@@ -26,7 +26,7 @@ use crate::shard::{ShardStore, State};
 use model::{Clock, Timestamp};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
 
 const FILE: &str = "retention";
 /// Number of intervals that the grace period is divided into. The retention history has one entry per interval.
@@ -91,13 +91,13 @@ impl Expiry {
             bytes: options.retention_bytes.unwrap_or(u64::MAX),
         };
         // If no size limit was recorded and the data exceeds the configured limit, assume that there was no limit
-        // before, so that the grace period applies.
+        // before, so that the grace period applies. The limit of a new replica affects the data of other nodes too.
         let total =
             |bytes: fn(&State) -> u64| shards.iter().map(|shard| bytes(&shard.state.lock())).sum::<u64>();
         let in_blocks = total(|state| state.blocks.iter().map(|block| block.meta().bytes).sum());
         let in_heads = total(|state| state.head.rows_bytes() as u64);
         let is_new_limit = options.retention_bytes.is_some() && expiry.bytes_max() == 0;
-        if is_new_limit && in_blocks.max(in_heads) > limits.bytes {
+        if is_new_limit && (options.is_replicated || in_blocks.max(in_heads) > limits.bytes) {
             limits.bytes = u64::MAX;
         }
         expiry.record(
@@ -193,6 +193,8 @@ pub(super) struct Retention {
     bytes_max: AtomicU64,
     /// Timestamp from which samples do not expire, because their summaries are not agreed yet.
     held_from: AtomicI64,
+    /// See [`super::Engine::set_replicated`].
+    pub is_replicated: AtomicBool,
     grace_ms: u64,
     future_max_ms: i64,
     expiry: Mutex<Expiry>,
@@ -215,6 +217,7 @@ impl Retention {
             ms: options.retention_ms.unwrap_or(i64::MAX).into(),
             bytes_max: options.retention_bytes.unwrap_or(u64::MAX).into(),
             held_from: held_from(&options.downsampling).into(),
+            is_replicated: options.is_replicated.into(),
             grace_ms: options.retention_grace_ms,
             future_max_ms: options.future_max_ms,
         })

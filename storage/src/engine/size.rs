@@ -5,20 +5,48 @@
 //! that fits in the limit, estimated from the current blocks, like a time-based retention.
 
 use super::Engine;
-use model::TimeRange;
+use super::summarized::times_of;
+use crate::block::Reader;
+use model::downsample::ROWS;
+use model::{Deletion, TimeRange, namespace};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 impl Engine {
     /// Limits the total size of the blocks in bytes. `None` means unlimited. A lower limit than before applies after
     /// [`super::Options::retention_grace_ms`]; until then, raising it again keeps all data.
-    ///
-    /// Use this only without replication, because repair would restore the deleted data from another replica.
     pub fn set_size_limit(&self, max: Option<u64>) {
         self.retention.set_bytes_max(max);
     }
 
+    /// Sets whether other nodes have copies of the data. Repair would then restore what the size limit removes here, so
+    /// the caller must delete the [excess](Engine::size_excess) on all nodes instead.
+    pub fn set_replicated(&self, is_replicated: bool) {
+        self.retention.is_replicated.store(is_replicated, Relaxed);
+    }
+
+    /// Returns the timestamp before which samples must be deleted to meet the size limit, unless they already are.
+    pub fn size_excess(&self) -> Option<i64> {
+        let end = self.size_cut_off(self.retention.effective_bytes_max());
+        let everything = [[namespace::any()]];
+        let is_left = self.map_blocks(|block| {
+            let covers =
+                |one: &Arc<Deletion>| time_span(block).max <= one.range.max && one.selectors == everything;
+            time_span(block).max.0 < end && !block.deletions().iter().any(covers)
+        });
+        is_left.contains(&true).then_some(end)
+    }
+
     /// Returns the time span and the size in bytes of every block.
     fn block_sizes(&self) -> Vec<(TimeRange, u64)> {
-        self.map_blocks(|block| (block.meta().span, block.meta().bytes))
+        self.map_blocks(|block| (time_span(block), block.meta().bytes))
+    }
+
+    /// Like [`Engine::block_sizes`], without the blocks of summaries.
+    fn sample_sizes(&self) -> Vec<(TimeRange, u64)> {
+        let mut sizes = self.map_blocks(|block| (block.meta().span, block.meta().bytes));
+        sizes.retain(|(span, _)| !ROWS.contains(span.min.0));
+        sizes
     }
 
     /// Returns the timestamp before which blocks must be deleted to fit in `max` bytes, or `i64::MIN` if they fit.
@@ -34,9 +62,15 @@ impl Engine {
     pub(super) fn effective_retention_ms(&self) -> i64 {
         match self.retention.bytes_max() {
             u64::MAX => self.retention.ms(),
-            max => self.retention.ms().min(fitting_ms(self.block_sizes(), max)),
+            max => self.retention.ms().min(fitting_ms(self.sample_sizes(), max)),
         }
     }
+}
+
+/// Returns the time that a block has samples or summaries of.
+pub(super) fn time_span(block: &Reader) -> TimeRange {
+    let span = block.meta().span;
+    times_of(span).filter(|_| ROWS.contains(span.min.0)).reduce(TimeRange::hull).unwrap_or(span)
 }
 
 /// Estimates the time span that fits in `max` bytes. Gaps between the blocks do not count, because one sender with a

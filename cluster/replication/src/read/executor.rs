@@ -34,14 +34,14 @@ pub trait Executor {
 }
 
 /// The executor that blocks the query's thread. Its futures are never pending.
-pub(super) struct Blocking<'scope, 'env> {
+pub struct Blocking<'scope, 'env> {
     scope: &'scope Scope<'scope, 'env>,
     post: Post,
     events: Receiver<Event>,
 }
 
 /// Runs `read` on this thread, and waits for its local reads.
-pub(super) fn block_on<T>(read: impl AsyncFnOnce(Blocking<'_, '_>) -> T) -> T {
+pub fn block_on<T>(read: impl AsyncFnOnce(Blocking<'_, '_>) -> T) -> T {
     std::thread::scope(|scope| {
         let (post, events) = queue();
         let read = pin!(read(Blocking { scope, post, events }));

@@ -11,6 +11,7 @@ use cluster_core::machine::{self, Level, Machine, Now};
 use cluster_core::placement::{NodeId, Phase};
 use cluster_core::quorum::{Consistency, readers};
 use cluster_core::view::{Health, View};
+use model::downsample::ROWS;
 use model::{Damage, Shard, TimeRange};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
@@ -816,15 +817,14 @@ impl Repair {
             return Some((resting.pull, Next::Ask(resting.ask)));
         }
         let view = self.view.as_deref()?;
-        let retention_ms = match view.namespaces.get("default").map_or(0, |namespace| namespace.retention_ms)
-        {
-            0 => self.options.retention_ms,
-            own => own,
-        };
+        let retention_ms = view.retention_ms().map_or(self.options.retention_ms, i64::unsigned_abs);
         let settled = now.wall.0.saturating_sub(self.options.settle_ms);
-        let floor = windows::floor(now.wall.0, retention_ms);
+        let held_from = view.details.held_from();
+        let floor = windows::floor(now.wall.0, retention_ms).min(held_from.unwrap_or(i64::MAX));
         let kept = |range: TimeRange, until: i64| {
-            let range = range.intersection(TimeRange::new(floor, until));
+            // Summaries are stored after all samples, and expire by deletions.
+            let bounds = if ROWS.contains(range.min.0) { ROWS } else { TimeRange::new(floor, until) };
+            let range = range.intersection(bounds);
             (range.min <= range.max).then_some(range)
         };
         let (shard, peer, cause, ranges) = match wish {
@@ -865,8 +865,8 @@ impl Repair {
             }
             PullCandidate::Old(shard, peer) => {
                 let before = windows::recent_start(settled, self.options.recent_ms).saturating_sub(1);
-                let old = kept(TimeRange::ALL, before).map_or(Vec::new(), windows::split);
-                (shard, peer, Cause::Old, old)
+                let old = kept(TimeRange::ALL, before).into_iter().chain(held_from.map(|_| ROWS));
+                (shard, peer, Cause::Old, old.flat_map(windows::split).collect())
             }
         };
         let mut pull = Pull::new(shard, peer, cause, ranges, settled, now.ms);

@@ -60,6 +60,7 @@ impl Api {
                 self.read(Wanted { what: Some(what), which, range, consistency, partial: false }).await
             }
             ClientRequest::Query(query) => super::queries::ask(&self.host, &self.node, query).await,
+            ClientRequest::Refresh { range } => super::cache::refresh(&self.host, &self.node, range).await,
             ClientRequest::Delete { which, range: (min, max) } => answer(
                 self.node.delete(None, vec![self.matchers(which).await], TimeRange::new(min, max)).await,
             ),
@@ -183,7 +184,9 @@ impl Api {
             (None, LookupKind::Series) => texts(replica.series(&query)?),
             (None, LookupKind::Names) => replica.label_names(&query)?.items,
             (None, LookupKind::Values(name)) => replica.label_values(name, &query)?.items,
-            (None, LookupKind::Digests(_)) => unreachable!("BUG: no client looks up digests"),
+            (None, LookupKind::Digests(_) | LookupKind::Summarized(_)) => {
+                unreachable!("BUG: only nodes look up digests and summarized days")
+            }
         }))
     }
 }

@@ -1,0 +1,160 @@
+//! Replaces the expired samples of downsampled namespaces with their summaries, by moving their horizons.
+
+use super::rules::last_step;
+use super::tiers::{self, DOWNSAMPLE};
+use crate::{Database, Error};
+use cluster::view::View;
+use common::time::print_rfc3339;
+use model::downsample::{DAY_MS, ROWS, floor_day, held_from};
+use model::{Deletion, TimeRange};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Minimum and maximum interval between attempts to move the horizons.
+const INTERVAL_MIN: Duration = Duration::from_secs(1);
+const INTERVAL_MAX: Duration = Duration::from_secs(60);
+/// Size of a summary, in multiples of the size of a sample in a block.
+const SUMMARY_SAMPLES: f64 = 10.0;
+
+/// Returns the downsampled namespaces whose samples expire, each with its horizon and its retention.
+fn expiring(view: &View) -> impl Iterator<Item = (&str, i64, i64)> {
+    let namespaces = view.namespaces_in_use();
+    namespaces
+        .filter_map(|(name, one)| Some((name, view.details.of(name).current_horizon()?, one.retention()?)))
+}
+
+/// Returns the deletions of the samples of each namespace before a time.
+fn expiries<'a>(ends: impl Iterator<Item = (&'a str, i64)>) -> Vec<Deletion> {
+    let mut names = BTreeMap::<i64, Vec<&str>>::new();
+    ends.for_each(|(name, end)| names.entry(end).or_default().push(name));
+    let of_end = |(end, names): (i64, Vec<&str>)| {
+        tiers::selectors(names).into_iter().map(move |selectors| Deletion::expiry_of_samples(selectors, end))
+    };
+    names.into_iter().flat_map(of_end).collect()
+}
+
+impl Database {
+    /// Moves the horizons that are due, while this node leads.
+    pub(crate) async fn move_horizons(&self) {
+        let mut logged = None;
+        loop {
+            tokio::time::sleep((self.settings().retention_grace / 24).clamp(INTERVAL_MIN, INTERVAL_MAX))
+                .await;
+            let view = self.cluster.view();
+            let Some(round) = view.details.round.as_ref().filter(|_| view.leader == Some(view.me)) else {
+                continue;
+            };
+            let due = |name: &str, retention_ms| tiers::horizon_due(round, name, retention_ms);
+            let problem =
+                self.move_horizons_to(&view, due).await.unwrap_or_else(|error| Some(error.to_string()));
+            if let Some(problem) = problem.as_ref().filter(|_| problem != logged) {
+                tracing::warn!("expired samples are kept for now: {problem}");
+            }
+            logged = problem;
+        }
+    }
+
+    /// Moves the horizon of each namespace to the time that `due` returns for its name and retention, if the days up to
+    /// it are summarized. Describes a namespace that is more than a day behind.
+    async fn move_horizons_to(
+        &self,
+        view: &View,
+        due: impl Fn(&str, i64) -> Option<i64>,
+    ) -> Result<Option<String>, Error> {
+        let (mut agreed, mut ends, mut problem) = (BTreeMap::new(), Vec::new(), None);
+        for (name, horizon, retention_ms) in expiring(view).collect::<Vec<_>>() {
+            let Some(next) = due(name, retention_ms).filter(|next| *next > horizon) else { continue };
+            let is_summarized = match agreed.get(&(horizon, next)).copied() {
+                Some(known) => known,
+                None => self.is_summarized(TimeRange::new(horizon + 1, next)).await?,
+            };
+            agreed.insert((horizon, next), is_summarized);
+            if is_summarized {
+                self.cluster.move_horizon(name, next).await?;
+                tracing::info!(
+                    namespace = name,
+                    until = print_rfc3339(next),
+                    "summaries have replaced samples"
+                );
+                // Storage itself removes only what the longest retention has expired.
+                let [before, end] =
+                    [horizon, next].map(|horizon| last_step(held_from(horizon), retention_ms));
+                ends.extend(
+                    (before < end && view.retention_ms() != Some(retention_ms)).then_some((name, end)),
+                );
+            } else if next.saturating_sub(horizon) > DAY_MS {
+                problem = Some(format!(
+                    "no majority of copies has summarized the same samples of `{name}` up to {}; this takes a while after a change, and waits for moves, repair and damage",
+                    print_rfc3339(next)
+                ));
+            }
+        }
+        self.expire(expiries(ends.into_iter())).await?;
+        Ok(problem)
+    }
+
+    async fn is_summarized(&self, days: TimeRange) -> Result<bool, Error> {
+        // Summaries that were made under earlier settings do not count.
+        self.cluster.catch_up().await?;
+        self.apply_to_engine();
+        let (cluster, settings) = (self.cluster.clone(), self.engine.downsampling_hash());
+        tokio::task::spawn_blocking(move || cluster.is_summarized(days, settings))
+            .await
+            .map_err(|_| Error::Panicked)
+    }
+
+    pub(super) async fn expire_summaries(&self, expiries: Vec<Deletion>) -> Result<(), Error> {
+        for Deletion { selectors, range, .. } in expiries {
+            self.cluster.delete(None, selectors, range).await?;
+        }
+        Ok(())
+    }
+
+    /// Moves the horizons and deletes the expired summaries without the grace period, unless `dry_run` is set. Returns
+    /// the deletions of the samples behind the horizons.
+    pub(crate) async fn purge_downsampled(&self, dry_run: bool) -> Result<Vec<Deletion>, Error> {
+        let now_ms = self.engine.clock().now().0;
+        let due = |retention_ms: i64| floor_day(now_ms.saturating_sub(retention_ms));
+        if !dry_run
+            && self.cluster.view().details.namespaces.values().any(|details| details.horizon.is_some())
+        {
+            self.cluster.catch_up().await?;
+            let view = self.cluster.view();
+            self.move_horizons_to(&view, |_, retention_ms| Some(due(retention_ms))).await?;
+            self.expire_summaries(tiers::expired(&view.details, now_ms)).await?;
+            self.cluster.catch_up().await?;
+            self.apply_to_engine();
+        }
+        let view = self.cluster.view();
+        let ends = expiring(&view).map(|(name, horizon, retention_ms)| {
+            (name, if dry_run { horizon.max(due(retention_ms)) } else { horizon } + 1)
+        });
+        Ok(expiries(ends.filter(|(_, end)| *end > i64::MIN + 1)))
+    }
+
+    /// Estimates the size of the tiers that `changes` set, from this node's active series and the size of its samples.
+    pub(crate) fn estimate_summaries(&self, changes: &[api::SettingChange]) -> Vec<api::TierEstimate> {
+        let mut estimates = Vec::new();
+        for api::SettingChange { namespace, to, .. } in
+            changes.iter().filter(|one| one.setting == DOWNSAMPLE.name)
+        {
+            let series = self.engine.active_series_by_namespace().get(namespace).copied().unwrap_or(0);
+            let blocks = self.engine.blocks().into_iter().filter(|block| !ROWS.contains(block.span.min.0));
+            // The index dominates small blocks. Until there are enough samples, assume the usual byte each.
+            let blocks = blocks.filter(|block| block.samples >= 100 * block.series);
+            let (bytes, samples) =
+                blocks.fold((1, 1), |sum, block| (sum.0 + block.bytes, sum.1 + block.samples));
+            let summary_bytes = SUMMARY_SAMPLES * bytes as f64 / samples as f64;
+            for tier in tiers::parse(to).unwrap_or_default() {
+                let period_ms = if tier.retention_ms == i64::MAX { 365 * DAY_MS } else { tier.retention_ms };
+                estimates.push(api::TierEstimate {
+                    namespace: namespace.clone(),
+                    resolution: tier.resolution.to_string(),
+                    period: tiers::print_retention(period_ms),
+                    bytes: (summary_bytes * series as f64 * (period_ms / tier.resolution.ms()) as f64) as u64,
+                });
+            }
+        }
+        estimates
+    }
+}
