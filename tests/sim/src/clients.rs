@@ -63,6 +63,8 @@ pub enum ClientRequest {
         /// Inclusive time range in milliseconds. The checks identify the deletion by this range.
         range: (i64, i64),
     },
+    /// Changes or reads the downsampled namespace.
+    History(crate::history::Step),
     /// Starts a cluster operation.
     Operate(Order),
     /// Changes settings of a namespace that no client uses.

@@ -86,6 +86,11 @@ impl Ghosted {
         Ghosted { engine, ghost, host, pending: Mutex::default(), series }
     }
 
+    /// Returns `false` for the series of [`crate::history`], which has its own checks.
+    fn is_watched(&self, id: SeriesId) -> bool {
+        self.series.iter().any(|(known, _)| *known == id)
+    }
+
     fn watch(&self, batch: &Batch, only: Option<&[u32]>, appended: &Appended) {
         self.host.later(Process::sync_soon);
         let mut pending = self.pending.lock();
@@ -93,10 +98,10 @@ impl Ghosted {
         let wanted: Vec<u32> = only.map_or_else(|| all.collect(), <[u32]>::to_vec);
         for index in wanted {
             let refused = appended.rejected.iter().any(|rejection| rejection.series == index);
-            if refused || appended.unknown.contains(&index) {
+            let series = &batch.series[index as usize];
+            if refused || appended.unknown.contains(&index) || !self.is_watched(series.id) {
                 continue;
             }
-            let series = &batch.series[index as usize];
             pending.extend(series.floats().map(|row| {
                 (series.id, batch.timestamps[row], Value::Float(f64::from_bits(batch.values[row])))
             }));
@@ -110,7 +115,7 @@ impl Ghosted {
 
     /// Records rows that became durable without an append, such as those of a copied block.
     pub fn came(&self, rows: Vec<(SeriesId, i64, Value)>) {
-        self.ghost.keep(rows);
+        self.ghost.keep(rows.into_iter().filter(|(id, ..)| self.is_watched(*id)));
     }
 
     /// Runs [`Ghosted::check`] after a start, and records all recovered rows as durable: the engine acknowledges rows
@@ -267,6 +272,9 @@ impl Replica for Ghosted {
     }
     fn known_digests(&self, shard: Shard, ranges: &[TimeRange]) -> Vec<Option<Digest>> {
         self.engine.known_digests(shard, ranges)
+    }
+    fn summarized(&self, shard: Shard, days: TimeRange, settings: u64) -> Result<Option<Digest>, Error> {
+        self.engine.summarized(shard, days, settings)
     }
     fn visible(&self, range: TimeRange) -> TimeRange {
         Replica::visible(&*self.engine, range)

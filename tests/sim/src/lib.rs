@@ -27,6 +27,7 @@ pub mod drills;
 pub mod errand;
 pub mod faults;
 pub mod ghost;
+pub mod history;
 pub mod ledger;
 pub mod machine;
 pub mod network;
@@ -117,7 +118,12 @@ pub fn run(seed: u64, with_text: bool) -> Report {
 
 /// Runs the fault phase, which checks safety, and then the recovery phase, which checks liveness.
 fn act(world: &mut World) {
-    let faults_ms = world.env().swarm.faults_ms;
+    let Swarm { seed, faults_ms, has_history, .. } = world.env().swarm;
+    let mut history = has_history.then(|| history::History::new(seed));
+    if let Some(history) = &mut history {
+        history.change(world, faults_ms);
+    }
+    let faults_ms = faults_ms.max(world.env().schedule.now_ms());
     world.run_until(faults_ms);
     if world.env().violation.is_some() {
         return;
@@ -144,6 +150,9 @@ fn act(world: &mut World) {
     if let Err(what) = checks::content(world) {
         world.env().violated(Check::Content, what);
         return;
+    }
+    if let Some(history) = history {
+        history.finish(world);
     }
     let read =
         ClientRequest::Read { which: 0, range: (i64::MIN, i64::MAX), consistency: None, partial: false };

@@ -42,6 +42,8 @@ pub struct Swarm {
     pub retention_ms: Option<i64>,
     pub work: Work,
     pub drill: Option<Drill>,
+    /// Whether there is a [downsampled namespace](crate::history).
+    pub has_history: bool,
 }
 
 /// Baseline behaviour of the network, apart from injected faults.
@@ -341,6 +343,7 @@ impl Swarm {
             skew_ms: *rng.pick(&[0, 50, 5_000]),
             retention_ms,
             drill,
+            has_history: mix(seed ^ mix(12_715)).is_multiple_of(7) && drill != Some(Drill::OldClock),
             work: Work {
                 series: rng.between(8, 40) as u16,
                 writers: rng.between(1, 3) as usize,

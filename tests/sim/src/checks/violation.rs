@@ -33,6 +33,8 @@ pub enum Check {
     ControlPlane,
     /// Blocks are merged although a sender writes old rows.
     Merging,
+    /// The summaries of a downsampled namespace are those of its acknowledged samples.
+    Summaries,
     /// Hints stay within their size limit.
     Hints,
     /// Clients get answers after the faults end.

@@ -4,6 +4,7 @@ use super::{DATA, Program, SHORT_WINDOW_MS};
 use crate::checks::Check;
 use crate::drills::Drill;
 use crate::ghost::Ghosted;
+use crate::history;
 use crate::node::Process;
 use crate::random::mix;
 use crate::swarm::FaultKind;
@@ -90,6 +91,9 @@ impl Process {
             options.block_window_ms = SHORT_WINDOW_MS;
             options.compaction_quiet_ms = 3_000;
         }
+        if out.env.swarm.has_history {
+            options.downsampling = history::downsampling(self.view());
+        }
         options.retention_ms = out.env.swarm.retention_ms;
         // Disable the cache in runs with bit rot, so that every read sees the corruption.
         let may_rot = out.env.swarm.faults.iter().any(|(kind, _)| *kind == FaultKind::BitFlip);
@@ -153,6 +157,14 @@ impl Process {
         }
         if out.env.rots == Some(out.me) {
             engine.look(out);
+        }
+        if out.env.swarm.has_history {
+            engine.replica.set_downsampling(history::downsampling(self.view()));
+            // Only days without rows in memory are summarized, and a run is too short for them to be flushed by age.
+            if out.dice(out.now_ms()).percent(40) {
+                let flushed = engine.replica.flush_all();
+                out.note(format_args!("flush: {flushed:?}"));
+            }
         }
         match engine.replica.maintain() {
             Ok(done) => out.note(format_args!("maintain: {done:?}")),

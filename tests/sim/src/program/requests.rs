@@ -64,6 +64,11 @@ impl Api {
             ClientRequest::Delete { which, range: (min, max) } => answer(
                 self.node.delete(None, vec![self.matchers(which).await], TimeRange::new(min, max)).await,
             ),
+            ClientRequest::History(step) => {
+                let served =
+                    crate::history::serve(&self.host, &self.node, &*self.replica, step, since_ms).await;
+                served.map_or_else(|error| Answer::Failed(error.to_string()), |()| Answer::Administered)
+            }
             ClientRequest::Operate(order) => operate(&self.host, &self.node, order).await,
             ClientRequest::Patch { id, patch } => {
                 let command = Command::PatchNamespace { name: NAMESPACE.into(), patch };
