@@ -75,7 +75,10 @@ fn commands() -> Vec<Command> {
         elect: [("{}".to_owned(), Election::first("a"))].into(),
         horizon: Some(1_767_225_600_000),
     };
+    let created = DetailsPatch { namespace: name.clone(), ..patch.clone() };
     all.extend([Command::RaiseFeatures { version: DETAILS }, Command::PatchDetails { patch }]);
+    all.push(Command::AdvanceExpiry { step: cluster::expiry::Step { now_ms: 5, ..Default::default() } });
+    all.push(Command::CreateNamespace { patch: created });
     all.push(Command::DeleteNamespace { name });
     all
 }
