@@ -162,6 +162,9 @@ pub struct Hidden {
     pub amount: Amount,
     /// Node uptime after which the hidden samples are permanently removed.
     pub removed_after: String,
+    /// Whether summaries will replace the samples, which stay visible until then.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_downsampled: bool,
 }
 
 /// The response of `DELETE /api/v1/admin/namespaces/{name}`.

@@ -66,6 +66,7 @@ fn ls(remote: &Remote) -> anyhow::Result<()> {
     for ns in read::<Vec<api::Namespace>>(&data)? {
         let settings = [
             ("retention_rules", ns.retention_rules),
+            ("downsample", ns.downsample),
             ("series_max", ns.series_max),
             ("samples_per_second_max", ns.samples_per_second_max),
             ("query_concurrency_max", ns.query_concurrency_max),
@@ -78,6 +79,8 @@ fn ls(remote: &Remote) -> anyhow::Result<()> {
         let setting =
             |(setting, value): (_, Option<String>)| Some(format!("{}: {setting}={}", ns.name, value?));
         details.extend(settings.into_iter().filter_map(setting));
+        let replaced = |until| format!("{}: summaries have replaced the samples up to {until}", ns.name);
+        details.extend(ns.downsampled_until.map(replaced));
         let elected =
             |(group, replica)| format!("{}: {group} is stored from the replica {replica:?}", ns.name);
         details.extend(ns.elected.into_iter().map(elected));
@@ -142,7 +145,7 @@ fn apply(remote: &Remote, wanted: &Wanted, dry_run: bool, yes: bool) -> anyhow::
         http::send("POST", &remote.url, PATH, &params, Some(&body))
     };
     let plan = post(true)?;
-    let api::NamespaceChanges { changes, created, hides, relabeling, .. } = read(&plan)?;
+    let api::NamespaceChanges { changes, created, hides, summaries, relabeling, .. } = read(&plan)?;
     let shorter = changes.iter().find(|change| change.removes);
     let told = shorter.map(|change| hidden(change, &hides.unwrap_or_default()));
     if let Some(told) = told.as_ref().filter(|_| !dry_run && !yes) {
@@ -159,6 +162,12 @@ fn apply(remote: &Remote, wanted: &Wanted, dry_run: bool, yes: bool) -> anyhow::
     }
     if let Some(told) = told {
         println!("{told}");
+    }
+    for api::TierEstimate { namespace, resolution, period, bytes } in summaries {
+        println!(
+            "{namespace}: {period} of {resolution} summaries will take about {} on this node",
+            table::bytes(bytes)
+        );
     }
     match relabeling {
         Some(preview) => print_preview(&preview),
@@ -195,14 +204,25 @@ fn print_preview(api::RelabelPreview { series, is_sample, rules, merged, unnamed
 /// Describes which samples a shorter retention hides, when they are deleted, and how to undo the change.
 fn hidden(change: &api::SettingChange, hides: &api::Hidden) -> String {
     let api::SettingChange { namespace, setting, from, to, .. } = change;
+    let api::Hidden { removed_after, .. } = hides;
     let (which, from) = match setting.as_str() {
+        "downsample" => {
+            return format!(
+                "summaries that `downsample={to}` does not keep are hidden. They are removed for good after {removed_after} of running time; until then `sarsen ns apply {namespace} downsample={from}` brings them back"
+            );
+        }
+        "retention" if hides.is_downsampled => {
+            return format!(
+                "summaries will replace the samples older than {to}: {}. That begins after {removed_after} of running time; until then `sarsen ns apply {namespace} retention={from}` keeps the samples",
+                amount(&hides.amount)
+            );
+        }
         "retention" => (format!("older than {to}"), from.clone()),
         _ => ("that the rules expire".to_owned(), format!("'{}'", from.replace('\'', r"'\''"))),
     };
     format!(
-        "samples {which} are hidden: {}. They are removed for good after {} of running time; until then `sarsen ns apply {namespace} {setting}={from}` brings them back",
+        "samples {which} are hidden: {}. They are removed for good after {removed_after} of running time; until then `sarsen ns apply {namespace} {setting}={from}` brings them back",
         amount(&hides.amount),
-        hides.removed_after,
     )
 }
 

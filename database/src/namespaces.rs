@@ -102,12 +102,13 @@ impl Database {
         let has_details = feature.is_some() || !view.details.namespaces.is_empty();
         changes.extend(text_changes);
 
-        let (mut before, mut after) = (Vec::new(), Vec::new());
+        let (mut before, mut after, mut downsampled) = (Vec::new(), Vec::new(), Vec::new());
         for (name, patch) in patches.iter().filter(|(name, _)| !is_new(name)) {
             let (settings, mut values) = (view.namespaces[name], view.details.of(name).settings.clone());
             let old = retention::all_of(&settings, &values);
             details.get(name).into_iter().for_each(|patch| patch.apply_to(&mut values));
             let new = retention::all_of(&patch.apply(settings), &values);
+            downsampled.extend(values.contains_key(DOWNSAMPLE.name).then(|| name.clone()));
 
             for rule in new.iter().filter(|rule| retention::is_shorter(rule, &old)) {
                 let setting = if rule.selector.is_empty() { "retention" } else { RETENTION_RULES.name };
@@ -119,8 +120,12 @@ impl Database {
                 after.extend(new.into_iter().map(|rule| (name.as_str(), rule)));
             }
         }
-        let removes = changes.iter().any(|change| change.removes);
-        let hides = if removes { Some(self.hidden_by(before, after).await) } else { None };
+        let mut hides = None;
+        if changes.iter().any(|change| change.removes) {
+            let is_downsampled = (changes.iter().filter(|change| change.removes))
+                .all(|change| change.setting == "retention" && downsampled.contains(&change.namespace));
+            hides = Some(api::Hidden { is_downsampled, ..self.hidden_by(before, after).await });
+        }
         let summaries = self.estimate_summaries(&changes);
 
         // A command with an id is recorded even if it changes nothing now, so that its repetition changes nothing either.

@@ -85,6 +85,7 @@ impl Database {
         api::Hidden {
             amount: describe(hidden.unwrap_or_default()),
             removed_after: self.settings().retention_grace.print(),
+            is_downsampled: false,
         }
     }
 }

@@ -67,6 +67,11 @@ pub struct NamespaceSpec {
     #[schemars(length(max = 65536))]
     pub retention_rules: Option<String>,
 
+    /// Resolutions of summaries with their retentions, such as `5m:1y,1h:5y`, or `off`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 256))]
+    pub downsample: Option<String>,
+
     /// Maximum number of active series, or 0 for no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(max = 2147483647))]

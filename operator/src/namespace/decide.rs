@@ -189,6 +189,7 @@ fn settings(spec: &NamespaceSpec) -> Settings {
         ("read_consistency", &spec.read_consistency),
         ("write_consistency", &spec.write_consistency),
         ("retention_rules", &spec.retention_rules),
+        ("downsample", &spec.downsample),
         ("series_max", &limit(spec.series_max)),
         ("samples_per_second_max", &limit(spec.samples_per_second_max)),
         ("query_concurrency_max", &limit(spec.query_concurrency_max)),
@@ -268,6 +269,16 @@ mod tests {
     fn limits_and_rules_are_applied_under_the_names_of_the_database() {
         let wanted = namespace(json!({ "seriesMax": 1000, "retentionRules": "up:1d", "haGroupLabels": "" }));
         let settings = [("series_max", "1000"), ("retention_rules", "up:1d"), ("ha_group_labels", "")];
+        assert_eq!(
+            step(&wanted, says()),
+            Step::Apply(settings.map(|(key, value)| (key.into(), value.into())).into())
+        );
+    }
+
+    #[test]
+    fn tiers_are_applied_together_with_the_retention_that_they_need() {
+        let wanted = namespace(json!({ "retention": "30d", "downsample": "5m:1y,1h:5y" }));
+        let settings = [("retention", "30d"), ("downsample", "5m:1y,1h:5y")];
         assert_eq!(
             step(&wanted, says()),
             Step::Apply(settings.map(|(key, value)| (key.into(), value.into())).into())

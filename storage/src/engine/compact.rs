@@ -106,12 +106,13 @@ impl Engine {
         // A failure to summarize must not stop the merges, which may free the space that it needs.
         let (mut done, mut outcome) = (Compacted::default(), Ok(()));
         for shard in &self.shards {
-            let is_quiet = self.is_quiet(&shard.state.lock());
-            if is_quiet {
-                outcome = outcome.and(match self.summarize_shard(shard, go_on, &mut done) {
+            // Expired samples stay until they are summarized, so do not wait for longer than their grace period.
+            let quiet_ms = self.options.compaction_quiet_ms.min(self.options.retention_grace_ms);
+            if self.is_quiet_for(&shard.state.lock(), quiet_ms) {
+                match self.summarize_shard(shard, go_on, &mut done) {
                     Ok(Merge::Cancelled) => break,
-                    summarized => summarized.map(drop),
-                });
+                    summarized => outcome = outcome.and(summarized.map(drop)),
+                }
             }
             while let Some(blocks) = self.due(shard) {
                 let bytes = blocks.iter().map(|block| block.meta().bytes).sum();
@@ -140,8 +141,11 @@ impl Engine {
 
     /// Returns whether the shard may be compacted: it has received no new block recently, or it has too many blocks.
     fn is_quiet(&self, state: &State) -> bool {
-        self.clock.running_ms().saturating_sub(state.blocks_since_ms) >= self.options.compaction_quiet_ms
-            || state.blocks.len() > BLOCKS_MAX
+        self.is_quiet_for(state, self.options.compaction_quiet_ms)
+    }
+
+    fn is_quiet_for(&self, state: &State, ms: u64) -> bool {
+        self.clock.running_ms().saturating_sub(state.blocks_since_ms) >= ms || state.blocks.len() > BLOCKS_MAX
     }
 
     /// Returns the next blocks of a shard to merge.

@@ -8,6 +8,7 @@ mod cluster;
 mod crash;
 mod decoders;
 mod deletion;
+mod downsampling;
 mod engines;
 mod exchange;
 mod expressions;

@@ -93,6 +93,7 @@ impl Process {
         }
         if out.env.swarm.has_history {
             options.downsampling = history::downsampling(self.view());
+            options.compaction_quiet_ms = 1_000;
         }
         options.retention_ms = out.env.swarm.retention_ms;
         // Disable the cache in runs with bit rot, so that every read sees the corruption.

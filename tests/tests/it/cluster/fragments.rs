@@ -16,7 +16,11 @@ const QUERIES: [&str; 4] = [
 
 /// Writes the series, and returns the time of their last samples in seconds.
 fn fill(node: &Member) -> String {
-    let (start, mut text) = (yesterday(), String::new());
+    fill_from(node, yesterday())
+}
+
+fn fill_from(node: &Member, start: i64) -> String {
+    let mut text = String::new();
     for (i, step) in (0..SERIES).flat_map(|i| (0..3).map(move |step| (i, step))) {
         let (value, time) = ((i * step) as f64 / 7.0, start + 15_000 * step as i64);
         writeln!(text, "m_total{{g=\"{}\",i=\"{i}\"}} {value} {time}", i % 3).expect("a string grows");
@@ -68,6 +72,38 @@ fn a_wide_aggregation_gives_the_same_bytes_at_every_node_and_without_an_owner() 
     assert_eq!(await_owners(&cluster.nodes[0], &cluster.nodes[..3], &time), expected);
     cluster.nodes[3].kill();
     assert_eq!(await_owners(&cluster.nodes[1], &cluster.nodes[..3], &time), expected);
+}
+
+#[test]
+fn fragments_read_the_summaries_that_have_replaced_samples() {
+    const DAY: i64 = 86_400_000;
+    let (dir, end) = (folder(), yesterday() / DAY * DAY - 5 * DAY);
+    let settings = Settings { environment: vec![("SARSEN_RETENTION_GRACE", "1s".to_owned())] };
+    let mut cluster = Cluster::start_with(dir.path(), 4, &settings);
+    fill_from(&cluster.nodes[0], end - DAY / 2 + 1);
+    let time = (end / 1000).to_string();
+    let expected = await_owners(&cluster.nodes[0], &cluster.nodes, &time);
+    cluster.await_healed(end - DAY, end, PATIENCE);
+    for node in &mut cluster.nodes {
+        node.client.drain();
+        node.terminate();
+        node.start();
+    }
+    cluster.await_safe();
+    let (admin, path) = (&cluster.nodes[0].client, "/api/v1/admin/namespaces");
+    admin.data(path, &[("default.retention", "2d"), ("default.downsample", "1h:1y")]).unwrap();
+    for node in &cluster.nodes {
+        tests::until::until("the horizon", PATIENCE, || {
+            let listed = node.client.get(path)?;
+            listed.body.contains("downsampled_until").then_some(()).ok_or(listed.body)
+        });
+        node.client.data("/api/v1/admin/purge", &[]).unwrap();
+    }
+    // The last query sums samples, so its rounding may differ.
+    assert_eq!(await_owners(&cluster.nodes[0], &cluster.nodes, &time)[..3], expected[..3]);
+    let fields = [("query", "sum(stddev_over_time(m_total[1d]))"), ("time", &time)];
+    let approximate = admin.form("/api/v1/query", &fields).unwrap().json();
+    assert!(approximate["infos"].to_string().contains("summaries of 1h"), "{approximate}");
 }
 
 #[test]

@@ -21,6 +21,13 @@ fn a_node_is_started_queried_and_given_a_retention() {
 }
 
 #[test]
+fn a_namespace_is_downsampled() {
+    let mut terminal = Terminal::new();
+    terminal.check("sarsen server", "");
+    terminal.run(Page::open("docs/operate/downsampling.md").rest());
+}
+
+#[test]
 fn series_are_counted_and_deleted() {
     let (mut terminal, mut page) = (Terminal::new(), Page::open("docs/operate/deletion.md"));
     terminal.run(page.through("sarsen server"));
