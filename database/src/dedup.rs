@@ -42,8 +42,9 @@ impl Source for Deduplicated<Arc<dyn Source>> {
 
     /// Never delegates, because the owners would aggregate the samples of both senders.
     fn divide(&self, selection: &Selection) -> Option<Division> {
-        let division =
-            self.inner.divide(&Selection { range: self.widen(selection.range), ..selection.clone() })?;
+        let division = self
+            .inner
+            .divide(&Selection { range: widen(selection.range, self.interval_ms), ..selection.clone() })?;
         Some(Division { is_delegated: false, ..division })
     }
 

@@ -209,7 +209,8 @@ mod tests {
                 expired_rows(&details, now_ms).iter().any(|&(first, last)| rows.overlaps(&TimeRange::new(first, last)))
             };
             prop_assert!(!is_deleted(60) && is_deleted(1) && is_deleted(10) && is_deleted(1440));
-            prop_assert!(if is_deleted(5) { age_days > days } else { age_days <= days + days / 8 + 3 });
+            let is_in_time = if is_deleted(5) { age_days > days } else { age_days <= days + days / 8 + 3 };
+            prop_assert!(is_in_time);
         }
     }
 }

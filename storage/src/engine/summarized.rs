@@ -134,6 +134,9 @@ impl State {
     }
 }
 
+/// The id and the time span of each block.
+type Blocks = BTreeSet<(u128, i64, i64)>;
+
 /// The contents of the state file.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Saved {
@@ -141,11 +144,11 @@ pub(super) struct Saved {
     settings: u64,
     /// The number of the last deletion.
     deleted: i64,
-    /// For each shard that has any, its days, and the id and time span of each block.
-    shards: BTreeMap<u16, (RangeSet, BTreeSet<(u128, i64, i64)>)>,
+    /// For each shard that has any, its days and its blocks.
+    shards: BTreeMap<u16, (RangeSet, Blocks)>,
 }
 
-fn identify(blocks: &[Arc<Reader>]) -> BTreeSet<(u128, i64, i64)> {
+fn identify(blocks: &[Arc<Reader>]) -> Blocks {
     blocks.iter().map(|block| block.meta()).map(|meta| (meta.id, meta.span.min.0, meta.span.max.0)).collect()
 }
 

@@ -212,8 +212,7 @@ pub async fn serve(
             ensure!(appended.rejected.is_empty() && appended.unknown.is_empty(), "rows are rejected");
         }
         Step::Delete { id, series, range } => {
-            let selector =
-                namespace::confine(NAMESPACE, &[Matcher::equal("__name__", &format!("h{series}"))]);
+            let selector = namespace::confine(NAMESPACE, &[Matcher::equal("__name__", format!("h{series}"))]);
             node.delete(Some(&id.to_le_bytes()), vec![selector], range).await?;
         }
         Step::Agree(days) => {
