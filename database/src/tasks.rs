@@ -91,7 +91,6 @@ impl Database {
                     is = text(&now),
                     "the settings of the namespace `default` changed"
                 );
-
                 applied = now;
             }
         }
