@@ -4,7 +4,7 @@ import { useContext, useState } from "preact/hooks";
 import { api } from "../../api/client";
 import { useAction, useLoad } from "../../api/hooks";
 import type { Namespace, RelabelPreview } from "../../api/types";
-import { count, plural } from "../../lib/format";
+import { bytes, count, plural } from "../../lib/format";
 import { setParams } from "../../lib/route";
 import { Card } from "../../parts/Card";
 import { Select } from "../../parts/controls";
@@ -16,7 +16,7 @@ import { IsAdmin } from "../../shell/user";
 const CONSISTENCIES = { one: "one copy", majority: "a majority", all: "all copies" };
 const DURABILITIES = { fsync: "after fsync", interval: "immediately; a power failure can lose 200 ms" };
 
-type Setting = Exclude<keyof Namespace, "name" | "elected">;
+type Setting = Exclude<keyof Namespace, "name" | "elected" | "downsampled_until">;
 
 export function Settings({ namespace, onApplied }: { namespace: Namespace; onApplied: () => void }) {
   // Send only the edited settings, so that concurrent changes to other settings are kept.
@@ -62,6 +62,7 @@ export function Settings({ namespace, onApplied }: { namespace: Namespace; onApp
           {text("ha_replica_label", "Replica label")}
           {text("ha_group_labels", "Group labels", "cluster")}
           {text("dedup_interval", "Deduplication interval")}
+          {text("downsample", "Downsampling", "off, or 5m:1y,1h:5y")}
           {text("retention_rules", "Series that expire sooner", '{env="dev"}:7d', "textarea")}
           {text(
             "write_relabel_configs",
@@ -100,7 +101,7 @@ export function Review(props: {
   const { name, edits } = props;
   const preview = useLoad(() => api.applyNamespace(name, edits, true), [name, edits]);
   const action = useAction(props.onApplied);
-  const { changes, created, hides, relabeling } = preview.data ?? {};
+  const { changes, created, hides, summaries, relabeling } = preview.data ?? {};
   const apply = (
     <button
       class="primary"
@@ -126,7 +127,18 @@ export function Review(props: {
         />
       )}
       {relabeling && <Relabeling {...relabeling} />}
-      {hides && (
+      {summaries?.map((tier) => (
+        <small>
+          {tier.period} of {tier.resolution} summaries will take about {bytes(tier.bytes)} on this node.
+        </small>
+      ))}
+      {hides?.is_downsampled && (
+        <Notice tone="warn" title="Summaries will replace older samples.">
+          This node has {plural(hides.samples, "such sample")}. That begins after {hides.removed_after} of
+          running time. Until then, a longer retention keeps them.
+        </Notice>
+      )}
+      {hides && !hides.is_downsampled && (
         <Notice tone="warn" title="Older samples are hidden immediately.">
           This node has {plural(hides.samples, "such sample")}. They are permanently removed after{" "}
           {hides.removed_after} of running time. Until then, a longer retention brings them back.
