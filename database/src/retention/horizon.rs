@@ -14,7 +14,7 @@ use std::time::Duration;
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 const INTERVAL_MAX: Duration = Duration::from_secs(60);
 /// Size of a summary, in multiples of the size of a sample in a block.
-const SUMMARY_SAMPLES: f64 = 10.0;
+const SUMMARY_SAMPLES: f64 = 14.0;
 
 /// Returns the downsampled namespaces whose samples expire, each with its horizon and its retention.
 fn expiring(view: &View) -> impl Iterator<Item = (&str, i64, i64)> {

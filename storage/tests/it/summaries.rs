@@ -36,7 +36,8 @@ fn world(vfs: &CrashVfs) -> World {
 /// Flushes, summarizes and merges until nothing is left to do, and returns the number of blocks written meanwhile.
 fn settle(engine: &Engine) -> u64 {
     engine.flush_all().unwrap();
-    let written = engine.compact(&mut || true).unwrap().written;
+    // A new block of summaries also spans earlier days, which the second pass checks.
+    let written = (0..2).map(|_| engine.compact(&mut || true).unwrap().written).sum();
     engine.maintain().unwrap();
     written
 }
