@@ -56,6 +56,10 @@ spec:
                 - Retain
                 - Delete
                 type: string
+              downsample:
+                description: Resolutions of summaries with their retentions, such as `5m:1y,1h:5y`, or `off`.
+                maxLength: 256
+                type: string
               durability:
                 description: "`fsync` acknowledges a write once it is on disk. `interval` acknowledges it earlier, and syncs periodically."
                 enum:
