@@ -156,10 +156,6 @@ mistakes! {
     PatchStaleState,
     /// The id of a command is ignored, so a repeated command applies again.
     IgnoreCommandId,
-    /// A read uses the local summaries of a series although another replica has other samples of it.
-    TrustOwnSummaries,
-    /// Summaries replace samples although the replicas that made them have different samples.
-    AgreeOnAnySamples,
 }
 
 #[cfg(feature = "planted-bugs")]

@@ -196,8 +196,8 @@ impl World {
             .for_each(|engine| engine.set_retention_and_durability(millis, Durability::Fsync));
     }
 
-    /// Answers a query with and without the cache. `meanwhile` runs before each evaluation that the cache asks for.
-    fn answers(&self, text: &str, range: TimeRange, step_ms: i64, meanwhile: &dyn Fn()) -> [String; 2] {
+    /// Returns the source of the first node.
+    fn cluster(&self) -> ClusterSource {
         let (own, view) = (self.nodes.engines[0].clone(), Arc::new(self.nodes.view(1)));
         let options = read::Options {
             consistency: self.consistency,
@@ -208,13 +208,12 @@ impl World {
             // As on a real node, which allows for clock skew.
             oldest: own.visible(TimeRange::ALL).min.0 + MINUTE,
         };
-        let cluster = ClusterSource::new(
-            Arc::new(move || view.clone()),
-            own.clone(),
-            self.nodes.clone(),
-            Arc::default(),
-            options,
-        );
+        ClusterSource::new(Arc::new(move || view.clone()), own, self.nodes.clone(), Arc::default(), options)
+    }
+
+    /// Answers a query with and without the cache. `meanwhile` runs before each evaluation that the cache asks for.
+    fn answers(&self, text: &str, range: TimeRange, step_ms: i64, meanwhile: &dyn Fn()) -> [String; 2] {
+        let (own, cluster) = (self.nodes.engines[0].clone(), self.cluster());
         let is_alone = self.nodes.engines.len() == 1;
         let source: &dyn Source = if is_alone { &*own } else { &cluster };
         let (engine, params) = (query::Engine::new(query::Options::default()), Params::default());
@@ -436,4 +435,35 @@ fn the_cache_stays_within_its_share_and_gives_way() {
     world.warm("g");
     world.cache.relieve(1);
     assert_eq!(ledger.used(Share::Caches), 0, "deleted samples must not stay in memory");
+}
+
+#[test]
+fn summaries_of_a_copy_that_missed_a_sample_are_neither_read_nor_agreed_on() {
+    use model::downsample::{Downsampling, Resolution, Tier};
+    let (world, day) = (World::new(3, 26, 1, false), TimeRange::new(START + 1, START + 24 * HOUR));
+    let resolution = Resolution::from_ms(HOUR).unwrap();
+    for engine in &world.nodes.engines {
+        let tiers = vec![Tier { resolution, retention_ms: i64::MAX }];
+        let settings = Downsampling { tiers, horizon: i64::MIN, dedup_ms: None };
+        engine.set_downsampling([(model::namespace::DEFAULT.to_owned(), settings)].into());
+    }
+    let state = |missed_by: Option<usize>| {
+        world.write(("g", "1"), vec![(START + HOUR - 1, 1e6)], missed_by);
+        (0..2).for_each(|_| world.flush());
+        let (cluster, hash) = (world.cluster(), world.nodes.engines[0].downsampling_hash());
+        let matchers = vec![Matcher::equal("__name__", "g"), Matcher::equal("i", "1")];
+        let selection = model::Selection {
+            matchers,
+            range: day,
+            series_max: 1,
+            shards: None,
+            account: Account::default(),
+        };
+        let mut summaries = Vec::new();
+        cluster.select(&selection).unwrap().read_summaries(0, resolution, day, &mut summaries).unwrap();
+        let is_agreed = read::block_on(async |executor| cluster.is_summarized_on(executor, day, hash).await);
+        (summaries.first().map(|summary| summary.max), is_agreed)
+    };
+    assert_eq!(state(Some(0)), (None, false));
+    assert_eq!(state(None), (Some(1e6), true));
 }

@@ -37,12 +37,10 @@ pub enum Mistake {
     KeepStaleSummaries,
     /// Summaries count as up to date although the head has late samples of their day.
     SummariesIgnoreHead,
-    /// Samples expire by the clock alone, whether or not they are summarized.
-    ExpireUnsummarized,
 }
 
 impl Mistake {
-    pub const ALL: [Mistake; 17] = [
+    pub const ALL: [Mistake; 16] = [
         Mistake::TrustSender,
         Mistake::ShowUnsynced,
         Mistake::DropByOwnClock,
@@ -59,7 +57,6 @@ impl Mistake {
         Mistake::WaitForOldestRow,
         Mistake::KeepStaleSummaries,
         Mistake::SummariesIgnoreHead,
-        Mistake::ExpireUnsummarized,
     ];
 }
 

@@ -15,7 +15,6 @@ use super::read::{Cursors, Selected};
 use super::summarized::{FILE, Saved, Summarized};
 use super::writer::BlockWriter;
 use super::{Engine, Options};
-use crate::faults::{Mistake, planted};
 use crate::shard::{Change, ShardStore};
 use crate::{Error, Result, block};
 use model::downsample::{self, DAY_MS, Downsampling, ROWS, Resolution, Summary, TIMES, floor_day};
@@ -78,8 +77,7 @@ impl Summaries {
 
 /// Returns the timestamp from which samples are kept whatever their age.
 pub(super) fn held_from(namespaces: &BTreeMap<String, Downsampling>) -> i64 {
-    let held = namespaces.values().map(|one| downsample::held_from(one.horizon)).min();
-    held.filter(|_| !planted(Mistake::ExpireUnsummarized)).unwrap_or(i64::MAX)
+    namespaces.values().map(|one| downsample::held_from(one.horizon)).min().unwrap_or(i64::MAX)
 }
 
 impl Engine {

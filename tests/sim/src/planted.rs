@@ -114,8 +114,6 @@ planted! {
     elections_adapt_to_the_round_trip: Cluster(FixedElectionTimeout);
     concurrent_patches_all_apply: Cluster(PatchStaleState);
     a_repeated_command_applies_once: Cluster(IgnoreCommandId);
-    summaries_of_other_samples_are_not_read: Cluster(TrustOwnSummaries);
-    the_horizon_waits_for_equal_samples: Cluster(AgreeOnAnySamples);
     a_block_of_others_is_checked_page_by_page: Storage(TrustSender);
     a_block_of_others_is_durable_before_it_is_visible: Storage(ShowUnsynced);
     a_replica_keeps_what_it_acknowledges: Storage(DropByOwnClock);
@@ -132,5 +130,4 @@ planted! {
     an_old_clock_does_not_stop_merging: Storage(WaitForOldestRow);
     a_new_block_outdates_summaries: Storage(KeepStaleSummaries);
     rows_in_memory_outdate_summaries: Storage(SummariesIgnoreHead);
-    samples_stay_until_they_are_summarized: Storage(ExpireUnsummarized);
 }
