@@ -197,7 +197,7 @@ impl World {
     }
 
     /// Returns the source of the first node.
-    fn cluster(&self) -> ClusterSource {
+    fn cluster(&self) -> ClusterSource<Nodes> {
         let (own, view) = (self.nodes.engines[0].clone(), Arc::new(self.nodes.view(1)));
         let options = read::Options {
             consistency: self.consistency,
