@@ -33,6 +33,12 @@ pub struct Namespace {
     /// A JSON list of relabelling rules.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub write_relabel_configs: Option<String>,
+    /// The resolutions of summaries with their retentions, as in `5m:1y,1h:5y`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub downsample: Option<String>,
+    /// The time up to which summaries have replaced the samples. This is not a setting.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub downsampled_until: Option<String>,
     /// Shorter retentions for some series, as in `{env="dev"}:7d`, separated by commas.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention_rules: Option<String>,
@@ -112,9 +118,24 @@ pub struct NamespaceChanges {
     /// The samples on this node that a shorter retention hides.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hides: Option<Hidden>,
+    /// The space that the tiers of a changed `downsample` will take.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub summaries: Vec<TierEstimate>,
     /// In a dry run, the effect of the given `write_relabel_configs`. Absent if the series cannot be read.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub relabeling: Option<RelabelPreview>,
+}
+
+/// The estimated size on this node of the summaries of one resolution, for the series that are active now.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct TierEstimate {
+    pub namespace: String,
+    pub resolution: String,
+    /// The time that `bytes` is for: the tier's retention, or a year if it has none.
+    pub period: String,
+    pub bytes: u64,
 }
 
 /// A change to one setting of a namespace.
@@ -141,6 +162,9 @@ pub struct Hidden {
     pub amount: Amount,
     /// Node uptime after which the hidden samples are permanently removed.
     pub removed_after: String,
+    /// Whether summaries will replace the samples, which stay visible until then.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_downsampled: bool,
 }
 
 /// The response of `DELETE /api/v1/admin/namespaces/{name}`.

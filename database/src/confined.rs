@@ -1,6 +1,7 @@
 //! A source that has only one namespace, as its clients see it: without the namespace's label and expired samples.
 
 use crate::usage::ReadKey;
+use model::downsample::{Downsampled, Resolution, Summary, TIMES, Tiers};
 use model::fragment::{Division, EachPart, Fragment, Part};
 use model::namespace::{self, DEFAULT, LABEL};
 use model::{
@@ -9,7 +10,7 @@ use model::{
 };
 use parking_lot::Mutex;
 use prost::Message;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The samples of a namespace that its retention hides, and that storage may still have.
@@ -19,6 +20,8 @@ pub(crate) struct Expired {
     pub oldest: Option<i64>,
     /// The [expiries](Deletion::expiry) of series with a shorter retention. Their selectors are in the client's terms.
     pub rules: Arc<[Deletion]>,
+    /// The summaries that replace expired samples.
+    pub tiers: Tiers,
 }
 
 impl Expired {
@@ -61,20 +64,30 @@ struct Envelope {
     rules: Vec<Vec<u8>>,
     #[prost(bytes = "vec", tag = "4")]
     program: Vec<u8>,
+    #[prost(sint64, optional, tag = "5")]
+    horizon: Option<i64>,
+    /// [`Tiers::resolutions`], by their length in milliseconds.
+    #[prost(btree_map = "int64, sint64", tag = "6")]
+    resolutions: BTreeMap<i64, i64>,
 }
 
 impl Confined {
     pub fn new(namespace: String, expired: Expired, source: Arc<dyn Source>) -> Confined {
+        let source = Arc::new(Downsampled { stored: source, tiers: expired.tiers.clone() });
         Confined { namespace, expired, source, reads: Mutex::default() }
     }
 
     /// Undoes [`Confined::delegate`] on the owner of a part. Returns `None` if the fragment is malformed.
     pub fn of_fragment(fragment: &Fragment, source: Arc<dyn Source>) -> Option<(Confined, Fragment)> {
-        let Envelope { namespace, oldest, rules, program } = Envelope::decode(&fragment.program[..]).ok()?;
+        let Envelope { namespace, oldest, rules, program, horizon, resolutions } =
+            Envelope::decode(&fragment.program[..]).ok()?;
         namespace::check_name(&namespace).ok()?;
         let rules = rules.iter().map(|rule| Deletion::decode(0, rule)).collect::<Option<_>>()?;
+        let resolutions = resolutions.into_iter().map(|(ms, after)| Some((Resolution::from_ms(ms)?, after)));
+        let horizon = horizon.map_or(i64::MIN, |horizon| horizon.min(TIMES.max.0));
+        let tiers = Tiers { horizon, resolutions: resolutions.collect::<Option<_>>()? };
         Some((
-            Confined::new(namespace, Expired { oldest, rules }, source),
+            Confined::new(namespace, Expired { oldest, rules, tiers }, source),
             Fragment { program, ..fragment.clone() },
         ))
     }
@@ -128,6 +141,14 @@ impl Source for Confined {
             oldest: self.expired.oldest,
             rules: self.expired.rules.iter().map(Deletion::encode).collect(),
             program: fragment.program.clone(),
+            horizon: Some(self.expired.tiers.horizon).filter(|horizon| *horizon > i64::MIN),
+            resolutions: self
+                .expired
+                .tiers
+                .resolutions
+                .iter()
+                .map(|(one, after)| (one.ms(), *after))
+                .collect(),
         };
         self.source.delegate(&Fragment { program: envelope.encode_to_vec(), ..fragment.clone() }, parts, each)
     }
@@ -212,6 +233,25 @@ impl SeriesSet for ConfinedSet {
             return Ok(());
         }
         self.set.read(index, range, into)
+    }
+
+    fn tiers(&self, index: usize) -> Option<&Tiers> {
+        self.set.tiers(index)
+    }
+
+    fn read_summaries(
+        &self,
+        index: usize,
+        resolution: Resolution,
+        range: TimeRange,
+        into: &mut Vec<Summary>,
+    ) -> Result<(), Error> {
+        let mut kept = self.clip(index, range);
+        if kept.min > range.min {
+            // Skip the interval whose first samples have expired.
+            kept.min.0 = resolution.align(TimeRange::new(kept.min.0 - 1, kept.min.0 - 1)).max.0 + 1;
+        }
+        if kept.min > kept.max { Ok(()) } else { self.set.read_summaries(index, resolution, kept, into) }
     }
 
     fn warnings(&self) -> &[String] {

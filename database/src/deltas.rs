@@ -73,7 +73,8 @@ impl Database {
         deltas: &Deltas,
         target: Target,
     ) -> Result<Problems, Error> {
-        let (settings, sink) = (self.settings(), self.cluster.sink_of(&namespace.settings, MAJORITY));
+        let (settings, sink) =
+            (self.settings(), self.cluster.sink_of(&namespace.settings, namespace.horizon(), MAJORITY));
         let limits = ingest::Limits { account: scope.account.nested(), ..settings.ingest };
         let permit = self.resources.writes.enter(&namespace.name).await?;
         let (mut stored, batch) = block_if(true, || {

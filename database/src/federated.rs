@@ -1,6 +1,7 @@
 //! A source with the series of several namespaces, which the label `__tenant_id__` tells apart, as in Mimir.
 
 use crate::scope::union;
+use model::downsample::{Resolution, Summary, Tiers};
 use model::{
     Error, Exemplar, LabelQuery, Labels, Limited, Matcher, Metadata, Samples, Selection, SeriesId, SeriesSet,
     Source, TimeRange,
@@ -136,6 +137,20 @@ impl SeriesSet for Tagged {
 
     fn read(&self, index: usize, range: TimeRange, into: &mut Samples) -> Result<(), Error> {
         self.set.read(index, range, into)
+    }
+
+    fn tiers(&self, index: usize) -> Option<&Tiers> {
+        self.set.tiers(index)
+    }
+
+    fn read_summaries(
+        &self,
+        index: usize,
+        resolution: Resolution,
+        range: TimeRange,
+        into: &mut Vec<Summary>,
+    ) -> Result<(), Error> {
+        self.set.read_summaries(index, resolution, range, into)
     }
 
     fn warnings(&self) -> &[String] {

@@ -4,6 +4,7 @@
 //! samples.
 
 use crate::limits::{QUERIES, QUERY_SAMPLES, RATE, SERIES};
+use crate::retention::tiers::{self, DOWNSAMPLE};
 use crate::retention::{self, RETENTION_RULES};
 use crate::text_settings::{self, DEDUP_INTERVAL, GROUP_LABELS, RELABEL, REPLICA_LABEL, TextSetting, Values};
 use crate::{Database, Error, Reader, Scope};
@@ -13,6 +14,8 @@ use cluster::quorum::Consistency;
 use cluster::state::{Command, DETAILS};
 use cluster::view::{Namespace, NamespacePatch, View};
 use common::setting::{Durability, Retention, Setting};
+use common::time::print_rfc3339;
+use model::downsample::Downsampling;
 use model::{Share, TimeRange};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -51,6 +54,11 @@ impl Database {
                 ha_group_labels: text(GROUP_LABELS),
                 dedup_interval: text(DEDUP_INTERVAL),
                 write_relabel_configs: text(RELABEL),
+                downsample: text(DOWNSAMPLE),
+                downsampled_until: details
+                    .current_horizon()
+                    .filter(|time| *time > i64::MIN)
+                    .map(print_rfc3339),
                 retention_rules: text(RETENTION_RULES),
                 series_max: text(SERIES.setting),
                 samples_per_second_max: text(RATE.setting),
@@ -94,12 +102,13 @@ impl Database {
         let has_details = feature.is_some() || !view.details.namespaces.is_empty();
         changes.extend(text_changes);
 
-        let (mut before, mut after) = (Vec::new(), Vec::new());
+        let (mut before, mut after, mut downsampled) = (Vec::new(), Vec::new(), Vec::new());
         for (name, patch) in patches.iter().filter(|(name, _)| !is_new(name)) {
             let (settings, mut values) = (view.namespaces[name], view.details.of(name).settings.clone());
             let old = retention::all_of(&settings, &values);
             details.get(name).into_iter().for_each(|patch| patch.apply_to(&mut values));
             let new = retention::all_of(&patch.apply(settings), &values);
+            downsampled.extend(values.contains_key(DOWNSAMPLE.name).then(|| name.clone()));
 
             for rule in new.iter().filter(|rule| retention::is_shorter(rule, &old)) {
                 let setting = if rule.selector.is_empty() { "retention" } else { RETENTION_RULES.name };
@@ -111,7 +120,13 @@ impl Database {
                 after.extend(new.into_iter().map(|rule| (name.as_str(), rule)));
             }
         }
-        let hides = if after.is_empty() { None } else { Some(self.hidden_by(before, after).await) };
+        let mut hides = None;
+        if changes.iter().any(|change| change.removes) {
+            let is_downsampled = (changes.iter().filter(|change| change.removes))
+                .all(|change| change.setting == "retention" && downsampled.contains(&change.namespace));
+            hides = Some(api::Hidden { is_downsampled, ..self.hidden_by(before, after).await });
+        }
+        let summaries = self.estimate_summaries(&changes);
 
         // A command with an id is recorded even if it changes nothing now, so that its repetition changes nothing either.
         if !dry_run && (!changes.is_empty() || !created.is_empty() || command_id.is_some()) {
@@ -133,7 +148,7 @@ impl Database {
             }
             self.apply_to_engine();
         }
-        Ok(api::NamespaceChanges { applied: !dry_run, changes, created, hides, relabeling })
+        Ok(api::NamespaceChanges { applied: !dry_run, changes, created, hides, summaries, relabeling })
     }
 
     /// Deletes a namespace. Fails with [`Error::Conflict`] if it has series, unless they are to be deleted too.
@@ -171,6 +186,15 @@ impl Database {
 pub fn storage_settings(namespace: &Namespace) -> (Option<i64>, storage::Durability) {
     let interval = storage::Durability::Interval(Duration::from_millis(200));
     (namespace.retention(), if namespace.fsync { storage::Durability::Fsync } else { interval })
+}
+
+/// Returns the settings of the namespaces that are downsampled.
+pub fn downsampling(view: &View) -> BTreeMap<String, Downsampling> {
+    view.details
+        .namespaces
+        .iter()
+        .filter_map(|(name, details)| Some((name.clone(), tiers::of(details)?)))
+        .collect()
 }
 
 /// Returns whether other nodes have copies of this node's data.
@@ -269,7 +293,9 @@ fn plan_details(
             let (from, to) = (known.get(&values).to_owned(), known.set(&mut patch, text).map_err(invalid)?);
             if from != to {
                 let (namespace, setting) = (name.clone(), known.name.to_owned());
-                changes.push(SettingChange { namespace, setting, from, to, removes: false });
+                let removes =
+                    known.name == DOWNSAMPLE.name && origin == name && tiers::is_shorter(&from, &to);
+                changes.push(SettingChange { namespace, setting, from, to, removes });
             }
         }
         patch.apply_to(&mut values);
@@ -278,6 +304,7 @@ fn plan_details(
         settings.iter().try_for_each(|(setting, text)| set(&mut fixed, setting, text))?;
         let before = view.namespaces.get(name).copied().unwrap_or(view.namespace());
         check_rules(&patch.set, &fixed.apply(before)).map_err(invalid)?;
+        tiers::check(&values, &fixed.apply(before)).map_err(invalid)?;
         if !patch.set.is_empty() || !patch.reset.is_empty() {
             patches.insert(name.clone(), patch);
         }

@@ -199,6 +199,10 @@ impl Reader {
         let stored = storage.visible(TimeRange { min: Timestamp::MIN, max: storage.clock().now() });
         let readable =
             self.namespaces.iter().fold(stored, |range, (source, _)| source.expired.clip_for_all(range));
+        // The digests say nothing about summaries, so steps that depend on them are always evaluated.
+        let horizon = self.namespaces.iter().filter_map(|(_, namespace)| namespace.horizon()).max();
+        let first = horizon.map_or(i64::MIN, |horizon| horizon.saturating_add(1));
+        let readable = readable.intersection(TimeRange::new(first, i64::MAX));
         let timeout = scope.deadline.map_or(self.settings.query_timeout, Deadline::remaining) / 8;
         let timeout = Some(timeout.min(DIGESTS_TIMEOUT));
         let levels = self.namespaces.iter().map(|(_, namespace)| namespace.settings.read);

@@ -1,6 +1,7 @@
 //! The series that a request may access (its scope), and a wrapper that restricts reads to them.
 
 use crate::{Consistency, namespaces};
+use model::downsample::{Resolution, Summary, Tiers};
 use model::fragment::{Division, EachPart, Fragment, Part};
 use model::labels::METRIC_NAME;
 use model::namespace::FAMILY_SUFFIXES;
@@ -257,6 +258,22 @@ impl SeriesSet for Union {
     fn read(&self, index: usize, range: TimeRange, into: &mut Samples) -> Result<(), Error> {
         let (set, index) = self.positions[index];
         self.sets[set].read(index, range, into)
+    }
+
+    fn tiers(&self, index: usize) -> Option<&Tiers> {
+        let (set, index) = self.positions[index];
+        self.sets[set].tiers(index)
+    }
+
+    fn read_summaries(
+        &self,
+        index: usize,
+        resolution: Resolution,
+        range: TimeRange,
+        into: &mut Vec<Summary>,
+    ) -> Result<(), Error> {
+        let (set, index) = self.positions[index];
+        self.sets[set].read_summaries(index, resolution, range, into)
     }
 
     fn warnings(&self) -> &[String] {

@@ -33,6 +33,7 @@ impl Database {
                 () = db.follow_load() => {}
                 () = db.maintain_usage() => {}
                 () = db.delete_expired_samples() => {}
+                () = db.move_horizons() => {}
                 () = db.limit_series_creation() => {}
                 () = db.report_latency() => {}
                 () = db.record_history() => {}
@@ -59,6 +60,7 @@ impl Database {
             (name.to_owned(), NamespaceOptions { series_max, fsync: namespace.fsync })
         };
         self.engine.set_namespaces(view.namespaces_in_use().map(options).collect());
+        self.engine.set_downsampling(namespaces::downsampling(&view));
         let (retention_ms, durability) = namespaces::storage_settings(&view.shared_settings());
         self.engine.set_retention_and_durability(retention_ms, durability);
         self.tenants.write().retain(|name, tenant| {

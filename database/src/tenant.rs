@@ -74,6 +74,11 @@ impl Resolved {
     pub fn values(&self) -> &Values {
         &self.view.details.of(&self.name).settings
     }
+
+    /// Returns the time up to which summaries have replaced the samples, if the namespace is downsampled.
+    pub fn horizon(&self) -> Option<i64> {
+        self.view.details.of(&self.name).current_horizon()
+    }
 }
 
 /// Returns whether `default` is not the only namespace that can hold series.

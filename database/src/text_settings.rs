@@ -2,6 +2,7 @@
 
 use crate::limits::{QUERIES, QUERY_SAMPLES, RATE, SERIES};
 use crate::retention::RETENTION_RULES;
+use crate::retention::tiers::DOWNSAMPLE;
 use api::RelabelRule;
 use cluster::details::DetailsPatch;
 use common::setting::Setting;
@@ -13,8 +14,7 @@ use std::time::Duration;
 /// The value that turns a setting off.
 pub(crate) const OFF: &str = "off";
 
-/// Maximum deduplication interval. A longer one is probably a mistake in the unit.
-const DEDUP_INTERVAL_MAX: Duration = Duration::from_secs(3600);
+const DEDUP_INTERVAL_MAX: Duration = Duration::from_millis(model::dedup::INTERVAL_MS_MAX as u64);
 
 /// Values by setting name. Defaults are omitted.
 pub(crate) type Values = BTreeMap<String, String>;
@@ -36,7 +36,8 @@ pub(crate) const RELABEL: TextSetting =
     TextSetting { name: "write_relabel_configs", default: OFF, normalize: rules };
 
 /// The settings, in display order.
-pub(crate) const ALL: [TextSetting; 9] = [
+pub(crate) const ALL: [TextSetting; 10] = [
+    DOWNSAMPLE,
     RETENTION_RULES,
     SERIES.setting,
     RATE.setting,

@@ -49,7 +49,7 @@ impl Database {
         is_large: bool,
         mut decode: impl FnMut(&mut Batch, SeriesKey, &ingest::Limits) -> Result<Decoded, Refusal>,
     ) -> Result<Stored, Error> {
-        let sink = self.cluster.sink_of(&namespace.settings, scope.consistency);
+        let sink = self.cluster.sink_of(&namespace.settings, namespace.horizon(), scope.consistency);
         let (start, settings) = (Instant::now(), self.settings());
         let mut backoff = Backoff::new(settings.write_queue_timeout);
         let rules = self.write_rules(namespace)?;

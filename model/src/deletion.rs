@@ -1,5 +1,6 @@
 //! Explicit deletion of series.
 
+use crate::downsample::{ROWS, Resolution, SAMPLES, TIMES};
 use crate::{Input, Labels, MatchOp, Matcher, TimeRange, varint};
 
 /// Deletes the existing samples in `range` of every series that matches at least one selector. Samples written after
@@ -20,6 +21,8 @@ impl Deletion {
 
     /// The start of the range of an [expiry](Deletion::expiry).
     const EXPIRY_START: i64 = i64::MIN + 1;
+    /// The start of the range of an [expiry of samples](Deletion::expiry_of_samples).
+    const SAMPLES_START: i64 = i64::MIN + 2;
 
     /// Creates the deletion of the samples before `end` that a retention has expired. Their series go on, and keep their
     /// metadata.
@@ -28,13 +31,48 @@ impl Deletion {
         Deletion { number: 0, selectors, range: TimeRange::new(Deletion::EXPIRY_START, last) }
     }
 
+    /// Like [`Deletion::expiry`], but keeps the summaries of the samples.
+    pub fn expiry_of_samples(selectors: Vec<Vec<Matcher>>, end: i64) -> Deletion {
+        let last = end.saturating_sub(1).max(Deletion::SAMPLES_START);
+        Deletion { number: 0, selectors, range: TimeRange::new(Deletion::SAMPLES_START, last) }
+    }
+
+    /// Returns whether a retention caused the deletion. A range within [`ROWS`] expires exactly these rows of summaries.
     pub fn is_expiry(&self) -> bool {
-        self.range.min.0 == Deletion::EXPIRY_START
+        [Deletion::EXPIRY_START, Deletion::SAMPLES_START].contains(&self.range.min.0)
+            || ROWS.contains(self.range.min.0)
     }
 
     /// Returns whether the deletion applies to the series with these labels.
     pub fn concerns(&self, labels: &Labels) -> bool {
         self.selectors.iter().any(|selector| crate::namespace::selects(selector, labels))
+    }
+
+    /// Returns the ranges of stored timestamps to delete: the samples, and the summaries that any of them is part of.
+    pub fn rows(&self) -> Vec<TimeRange> {
+        let summaries = self.resolutions().flat_map(|resolution| resolution.exact_rows(self.range));
+        self.own_rows().chain(summaries).collect()
+    }
+
+    /// Returns whether [`Deletion::rows`] may overlap `rows`.
+    pub fn overlaps(&self, rows: &TimeRange) -> bool {
+        self.own_rows().any(|own| own.overlaps(rows))
+            || ROWS.overlaps(rows)
+                && self.resolutions().any(|resolution| resolution.rows(self.range).overlaps(rows))
+    }
+
+    /// Returns the parts of the range that are deleted as they are. An open end does not reach into the summaries.
+    fn own_rows(&self) -> impl Iterator<Item = TimeRange> {
+        let parts = [SAMPLES, TimeRange::new(ROWS.max.0 + 1, i64::MAX), ROWS]
+            .map(|part| part.intersection(self.range));
+        let count = if ROWS.contains(self.range.min.0) { 3 } else { 2 };
+        parts.into_iter().take(count).filter(|part| part.min <= part.max)
+    }
+
+    /// Returns the resolutions whose summaries of the range are deleted.
+    fn resolutions(&self) -> impl Iterator<Item = Resolution> {
+        let has_summaries = self.range.min.0 != Deletion::SAMPLES_START && self.range.overlaps(&TIMES);
+        Resolution::all().filter(move |_| has_summaries)
     }
 
     /// Encodes all fields except `number`. Each list and string is prefixed with its length.

@@ -2,17 +2,21 @@
 //!
 //! Settings are text, which the control plane does not interpret. A new setting therefore needs no new command or field,
 //! only a feature version that keeps older releases from ignoring it. A change of a setting whose name begins with
-//! `retention` restarts the namespace's [grace period](crate::expiry).
+//! `retention`, or of [`DOWNSAMPLE`], restarts the namespace's [grace period](crate::expiry).
 
 use crate::expiry::Round;
 use crate::layout;
 use crate::pairs::Election;
 use crate::wire::Plain;
+use model::downsample;
 use prost::Message;
 use std::collections::BTreeMap;
 
 /// The name under which [`Details::namespaces`] has the settings of the whole cluster.
 pub const CLUSTER: &str = "";
+
+/// The name of the setting that lists the tiers of a namespace.
+pub const DOWNSAMPLE: &str = "downsample";
 
 /// The details of all namespaces.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -36,6 +40,9 @@ pub struct NamespaceDetails {
     /// The elected replica of each group of senders.
     #[prost(btree_map = "string, message", tag = "2")]
     pub elections: BTreeMap<String, Election>,
+    /// The time up to which summaries have replaced the samples. `None` if the namespace was never downsampled.
+    #[prost(sint64, optional, tag = "8")]
+    pub horizon: Option<i64>,
 }
 
 /// Changes some details of one namespace, and keeps the others.
@@ -52,6 +59,9 @@ pub struct DetailsPatch {
     /// Candidates by group. Each names the term that it ends, or 0, and is ignored unless that is the current term.
     #[prost(btree_map = "string, message", tag = "4")]
     pub elect: BTreeMap<String, Election>,
+    /// A new [`NamespaceDetails::horizon`], which is ignored unless it is later.
+    #[prost(sint64, optional, tag = "8")]
+    pub horizon: Option<i64>,
 }
 
 impl DetailsPatch {
@@ -61,11 +71,27 @@ impl DetailsPatch {
     }
 }
 
+impl NamespaceDetails {
+    /// Returns the horizon if the namespace is downsampled now.
+    pub fn current_horizon(&self) -> Option<i64> {
+        self.horizon.filter(|_| self.settings.contains_key(DOWNSAMPLE))
+    }
+}
+
 impl Details {
+    /// Returns the timestamp from which samples are kept and compared whatever their age, if a namespace is downsampled.
+    pub fn held_from(&self) -> Option<i64> {
+        self.namespaces
+            .values()
+            .filter_map(NamespaceDetails::current_horizon)
+            .min()
+            .map(downsample::held_from)
+    }
+
     /// Returns the details of a namespace, which are empty if it has none.
     pub fn of(&self, namespace: &str) -> &NamespaceDetails {
         static NONE: NamespaceDetails =
-            NamespaceDetails { settings: BTreeMap::new(), elections: BTreeMap::new() };
+            NamespaceDetails { settings: BTreeMap::new(), elections: BTreeMap::new(), horizon: None };
         self.namespaces.get(namespace).unwrap_or(&NONE)
     }
 

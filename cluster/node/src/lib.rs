@@ -24,6 +24,7 @@ mod digests;
 mod features;
 mod founding;
 mod hints;
+mod horizon;
 mod options;
 mod pairs;
 pub mod performer;
@@ -136,13 +137,23 @@ impl Node {
 
     /// Returns a sink that writes to the cluster with the settings of `default`. `None` selects its write consistency.
     pub fn sink(&self, consistency: Option<Consistency>) -> Arc<dyn Sink> {
-        self.sink_of(&self.view().namespace(), consistency)
+        let view = self.view();
+        self.sink_of(
+            &view.namespace(),
+            view.details.of(model::namespace::DEFAULT).current_horizon(),
+            consistency,
+        )
     }
 
-    /// Like [`Node::sink`], with the settings of any namespace.
-    pub fn sink_of(&self, namespace: &Namespace, consistency: Option<Consistency>) -> Arc<dyn Sink> {
+    /// Like [`Node::sink`], with the settings of any namespace, and its horizon if it is downsampled.
+    pub fn sink_of(
+        &self,
+        namespace: &Namespace,
+        horizon: Option<i64>,
+        consistency: Option<Consistency>,
+    ) -> Arc<dyn Sink> {
         let (consistency, retention_ms) = (consistency.or(Some(namespace.write)), namespace.retention());
-        Arc::new(sink::ClusterSink { shared: self.shared.clone(), consistency, retention_ms })
+        Arc::new(sink::ClusterSink { shared: self.shared.clone(), consistency, retention_ms, horizon })
     }
 
     /// Runs the first half of [`Sink::append`]; [`Write::append`] is the second. The split lets the simulator
@@ -153,7 +164,7 @@ impl Node {
         batch: &Arc<Batch>,
         only: Option<&[u32]>,
     ) -> Write {
-        Write::begin(&self.shared, consistency, self.view().retention_ms(), batch, only)
+        Write::begin(&self.shared, consistency, self.view().retention_ms(), None, batch, only)
     }
 
     /// Proposes a change to the replicated state. This node need not be the leader.

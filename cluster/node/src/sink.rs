@@ -16,6 +16,8 @@ pub(super) struct ClusterSink {
     pub consistency: Option<Consistency>,
     /// Age beyond which samples are rejected.
     pub retention_ms: Option<i64>,
+    /// Time up to which samples are rejected, because they would never be summarized.
+    pub horizon: Option<i64>,
 }
 
 impl Sink for ClusterSink {
@@ -24,7 +26,8 @@ impl Sink for ClusterSink {
     }
 
     fn append(&self, batch: &Arc<Batch>, only: Option<&[u32]>) -> Result<Appended, Error> {
-        Write::begin(&self.shared, self.consistency, self.retention_ms, batch, only).append(None)
+        Write::begin(&self.shared, self.consistency, self.retention_ms, self.horizon, batch, only)
+            .append(None)
     }
 
     fn describe(&self, metadata: &[Metadata]) -> Result<(), Error> {

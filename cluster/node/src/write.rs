@@ -49,6 +49,7 @@ impl Write {
         shared: &Arc<Shared>,
         consistency: Option<Consistency>,
         retention_ms: Option<i64>,
+        horizon: Option<i64>,
         batch: &Arc<Batch>,
         only: Option<&[u32]>,
     ) -> Write {
@@ -57,6 +58,8 @@ impl Write {
         let deadline_ms = now.ms.saturating_add(options.write_timeout.as_millis() as u64);
         let future_ms = i64::try_from(options.future_max.as_millis()).unwrap_or(i64::MAX);
         let (oldest, newest) = options.clock.bounds(retention_ms, future_ms);
+        let oldest = horizon.map_or(oldest, |horizon| oldest.max(horizon.saturating_add(1)));
+        let newest = newest.min(model::downsample::SAMPLES.max.0);
         let write_options = WriteOptions {
             consistency,
             bounds: Bounds { oldest, newest },

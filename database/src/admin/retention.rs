@@ -20,7 +20,7 @@ impl Database {
             self.cluster.catch_up().await?;
         }
         let view = self.cluster.view();
-        let expiries = self.expiries_now(retention::shorter_than_storage(&view));
+        let mut expiries = self.expiries_now(retention::shorter_than_storage(&view));
         if dry_run && trust_clock && clock.doubt().is_some() {
             // Nothing is hidden while the clock is distrusted, so count what would expire once it is confirmed.
             let mut all = expiries;
@@ -38,6 +38,7 @@ impl Database {
                 "{doubt}, so it is uncertain which samples have expired; correct the clock, or confirm it with `--trust-clock`"
             )));
         }
+        expiries.extend(self.purge_downsampled(dry_run).await?);
         let counted = expiries.clone();
         let (whole, finer) = self
             .with_engine(move |engine| {
@@ -84,6 +85,7 @@ impl Database {
         api::Hidden {
             amount: describe(hidden.unwrap_or_default()),
             removed_after: self.settings().retention_grace.print(),
+            is_downsampled: false,
         }
     }
 }

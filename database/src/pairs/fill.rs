@@ -5,7 +5,8 @@ use crate::{Database, Error, Scope, text_settings};
 use cluster::node::ReadOptions;
 use cluster::pairs::{Election, Gaps};
 use ingest::Stored;
-use ingest::pairs::{copy_series, labels_of, level, range_of};
+use ingest::pairs::{copy_series, labels_of, range_of};
+use model::dedup::level;
 use model::labels::METRIC_NAME;
 use model::value::is_stale;
 use model::{Account, Batch, Labels, MatchOp, Matcher, Samples, Selection, Source, TimeRange};
@@ -33,7 +34,7 @@ impl Database {
             namespace,
             ReadOptions { timeout: Some(settings.write_timeout), ..Default::default() },
         );
-        let sink = self.cluster.sink_of(&namespace.settings, scope.consistency);
+        let sink = self.cluster.sink_of(&namespace.settings, namespace.horizon(), scope.consistency);
         let limits = ingest::Limits { account: scope.account.nested(), ..settings.ingest };
         let mut names =
             text_settings::pair_labels(namespace.values()).map(|labels| labels.group).unwrap_or_default();

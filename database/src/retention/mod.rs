@@ -3,7 +3,9 @@
 //! Reads hide the expired samples at once. Deletions remove them later, so that all replicas stay equal.
 //! [`cluster::expiry`] has the grace period.
 
+mod horizon;
 mod rules;
+pub(crate) mod tiers;
 
 pub(crate) use rules::{RETENTION_RULES, Rule, all_of, expiries, is_shorter, parse};
 
@@ -25,19 +27,27 @@ const STEPS: u64 = 24;
 /// Returns the rules that are shorter than the retention of the storage.
 pub(crate) fn shorter_than_storage(view: &View) -> impl Iterator<Item = (&str, Rule)> {
     let longest = view.retention_ms().unwrap_or(i64::MAX);
-    let rules = view.namespaces_in_use().flat_map(|(name, namespace)| {
-        all_of(namespace, &view.details.of(name).settings).into_iter().map(move |rule| (name, rule))
-    });
-    rules.filter(move |(_, rule)| rule.retention_ms < longest)
+    view.namespaces_in_use().flat_map(move |(name, namespace)| {
+        let details = view.details.of(name);
+        // The samples of a downsampled namespace expire with its horizon. Storage expires none of its summaries.
+        let applies = move |rule: &Rule| match details.current_horizon() {
+            Some(_) => !rule.selector.is_empty(),
+            None => rule.retention_ms < longest,
+        };
+        all_of(namespace, &details.settings).into_iter().filter(applies).map(move |rule| (name, rule))
+    })
 }
 
 impl Database {
     /// Returns the samples of a namespace that reads must hide. While the clock is in doubt, there are none.
     pub(crate) fn expired(&self, namespace: &Resolved) -> Expired {
         let (text, clock) = (namespace.values().get(RETENTION_RULES.name), self.engine.clock());
-        let own = namespace.settings.retention().filter(|_| has_several(&namespace.view));
+        let downsampling = tiers::of(namespace.view.details.of(&namespace.name));
+        let own =
+            namespace.settings.retention().filter(|_| has_several(&namespace.view) && downsampling.is_none());
+        let tiers = downsampling.map(|one| one.visible(clock.cut_off(Some(0)))).unwrap_or_default();
         let oldest = own.and_then(|retention_ms| clock.cut_off(Some(retention_ms)));
-        let Some(text) = text else { return Expired { oldest, ..Expired::default() } };
+        let Some(text) = text else { return Expired { oldest, tiers, ..Expired::default() } };
         let mut parsed = namespace.tenant.retention_rules.lock();
         if parsed.0 != *text {
             *parsed = (text.clone(), parse(text).unwrap_or_default().into());
@@ -45,7 +55,7 @@ impl Database {
         let expiry = |rule: &Rule| {
             Some(Deletion::expiry(vec![rule.selector.clone()], clock.cut_off(Some(rule.retention_ms))?))
         };
-        Expired { oldest, rules: parsed.1.iter().filter_map(expiry).collect() }
+        Expired { oldest, rules: parsed.1.iter().filter_map(expiry).collect(), tiers }
     }
 
     /// Deletes expired samples on all nodes.
@@ -82,7 +92,9 @@ impl Database {
     /// Takes the next step if this node leads. `counting` has the current step, and the running time when it was first seen.
     async fn advance_round(&self, counting: &mut Option<(u64, u64)>) -> Result<(), Error> {
         let (view, clock) = (self.cluster.view(), self.engine.clock());
-        let leads = view.leader == Some(view.me) && shorter_than_storage(&view).next().is_some();
+        let has_summaries = || view.details.namespaces.values().any(|details| details.horizon.is_some());
+        let leads =
+            view.leader == Some(view.me) && (shorter_than_storage(&view).next().is_some() || has_summaries());
         let Some(now_ms) = clock.cut_off(Some(0)).filter(|_| leads) else {
             *counting = None;
             return Ok(());
@@ -106,6 +118,7 @@ impl Database {
                 let due = |name: &str, retention_ms| rules::due(round, now_ms, name, retention_ms);
                 let due = expiries(shorter_than_storage(&view), due);
                 self.expire(due).await?;
+                self.expire_summaries(tiers::due(&view.details, round, now_ms)).await?;
             } else if clock.running_ms() < since_ms + step_ms {
                 return Ok(());
             }

@@ -86,12 +86,31 @@ pub(crate) fn is_shorter(rule: &Rule, before: &[Rule]) -> bool {
 
 /// Returns the time before which the end of `round` deletes the samples of a rule of `namespace`, if it does.
 pub(crate) fn due(round: &Round, now_ms: i64, namespace: &str, retention_ms: i64) -> Option<i64> {
+    due_by(round, now_ms, namespace, |time_ms| last_step(time_ms.saturating_sub(retention_ms), retention_ms))
+}
+
+/// Rounds the end of expired samples down to that of a deletion.
+pub(super) fn last_step(end: i64, retention_ms: i64) -> i64 {
     let step_ms = WINDOW_MS << (retention_ms / STEPS / WINDOW_MS).max(1).ilog2();
-    let end = |time_ms: i64| time_ms.saturating_sub(retention_ms).div_euclid(step_ms).saturating_mul(step_ms);
-    let lists = |names: &[String]| names.binary_search_by(|name| name.as_str().cmp(namespace)).is_ok();
-    let now = end(round.earliest_ms.min(now_ms));
-    let is_new = lists(&round.skipped) || round.previous_ms.is_none_or(|previous| end(previous) < now);
-    (is_new && !lists(&round.changed)).then_some(now)
+    end.div_euclid(step_ms).saturating_mul(step_ms)
+}
+
+/// Like [`due`], for any data. `expired` returns the data that has expired at a time.
+pub(super) fn due_by<T: PartialOrd>(
+    round: &Round,
+    now_ms: i64,
+    namespace: &str,
+    expired: impl Fn(i64) -> T,
+) -> Option<T> {
+    let now = expired(round.earliest_ms.min(now_ms));
+    let is_new =
+        lists(&round.skipped, namespace) || round.previous_ms.is_none_or(|previous| expired(previous) < now);
+    (is_new && !lists(&round.changed, namespace)).then_some(now)
+}
+
+/// Returns whether the sorted `names` have `namespace`.
+pub(super) fn lists(names: &[String], namespace: &str) -> bool {
+    names.binary_search_by(|name| name.as_str().cmp(namespace)).is_ok()
 }
 
 /// Returns few deletions for the rules of namespaces. `end` returns the time before which a retention has expired samples.

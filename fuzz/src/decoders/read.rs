@@ -190,7 +190,9 @@ pub fn seeds() -> Vec<Vec<u8>> {
         shards: None,
         account: Default::default(),
     };
-    let body = Body::Lookup { what: LookupKind::Digests(vec![RANGE, TimeRange::ALL]), query, damaged: false };
-    seeds.push(Question { epoch: 1, timeout_ms: 1000, body }.encode());
+    for what in [LookupKind::Digests(vec![RANGE, TimeRange::ALL]), LookupKind::Summarized(7)] {
+        let body = Body::Lookup { what, query: query.clone(), damaged: false };
+        seeds.push(Question { epoch: 1, timeout_ms: 1000, body }.encode());
+    }
     seeds
 }

@@ -252,6 +252,7 @@ fn open_engine(
     let mut options = storage_options(&app.config, &view.shared_settings(), &*vfs)?;
     options.is_replicated = namespaces::is_replicated(view);
     options.alone = !options.is_replicated;
+    options.downsampling = namespaces::downsampling(view);
     options.retention_bytes = Some(app.config.retention_bytes.0).filter(|bytes| *bytes > 0);
     options.identity = Some(identity);
     options.ledger = app.resources.ledger.clone();

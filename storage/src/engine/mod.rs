@@ -51,6 +51,8 @@ mod selection;
 mod size;
 mod snapshot;
 mod space;
+mod summarize;
+mod summarized;
 mod usage;
 mod writer;
 
@@ -65,6 +67,7 @@ pub use namespaces::{NamespaceOptions, NamespaceRefusal};
 pub use options::{Cardinality, Durability, Options, Progress, Stats};
 pub use scrub::{ScrubProgress, pace};
 pub use snapshot::Snapshot;
+pub(crate) use summarized::Summarized;
 pub use usage::Usage;
 
 use crate::directory::Directory;
@@ -90,6 +93,7 @@ pub struct Engine {
     wal: Wal,
     blocks: blocks::BlockStore,
     retention: retention::Retention,
+    summaries: summarize::Summaries,
     damage: damage::DamageLog,
     /// Appends, flushes and other operations that move rows hold the read lock; a deletion holds the write lock.
     deleted: RwLock<deletion::DeletionState>,

@@ -5,6 +5,9 @@
 //! that fits in the limit, estimated from the current blocks, like a time-based retention.
 
 use super::Engine;
+use super::summarized::times_of;
+use crate::block::Reader;
+use model::downsample::ROWS;
 use model::{Deletion, TimeRange, namespace};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -28,15 +31,22 @@ impl Engine {
         let everything = [[namespace::any()]];
         let is_left = self.map_blocks(|block| {
             let covers =
-                |one: &Arc<Deletion>| block.meta().span.max <= one.range.max && one.selectors == everything;
-            block.meta().span.max.0 < end && !block.deletions().iter().any(covers)
+                |one: &Arc<Deletion>| time_span(block).max <= one.range.max && one.selectors == everything;
+            time_span(block).max.0 < end && !block.deletions().iter().any(covers)
         });
         is_left.contains(&true).then_some(end)
     }
 
     /// Returns the time span and the size in bytes of every block.
     fn block_sizes(&self) -> Vec<(TimeRange, u64)> {
-        self.map_blocks(|block| (block.meta().span, block.meta().bytes))
+        self.map_blocks(|block| (time_span(block), block.meta().bytes))
+    }
+
+    /// Like [`Engine::block_sizes`], without the blocks of summaries.
+    fn sample_sizes(&self) -> Vec<(TimeRange, u64)> {
+        let mut sizes = self.map_blocks(|block| (block.meta().span, block.meta().bytes));
+        sizes.retain(|(span, _)| !ROWS.contains(span.min.0));
+        sizes
     }
 
     /// Returns the timestamp before which blocks must be deleted to fit in `max` bytes, or `i64::MIN` if they fit.
@@ -52,9 +62,15 @@ impl Engine {
     pub(super) fn effective_retention_ms(&self) -> i64 {
         match self.retention.bytes_max() {
             u64::MAX => self.retention.ms(),
-            max => self.retention.ms().min(fitting_ms(self.block_sizes(), max)),
+            max => self.retention.ms().min(fitting_ms(self.sample_sizes(), max)),
         }
     }
+}
+
+/// Returns the time that a block has samples or summaries of.
+pub(super) fn time_span(block: &Reader) -> TimeRange {
+    let span = block.meta().span;
+    times_of(span).filter(|_| ROWS.contains(span.min.0)).reduce(TimeRange::hull).unwrap_or(span)
 }
 
 /// Estimates the time span that fits in `max` bytes. Gaps between the blocks do not count, because one sender with a

@@ -128,4 +128,6 @@ planted! {
     deleting_reaches_memory: Storage(DeleteBlocksOnly);
     deleting_reaches_blocks: Storage(DeleteHeadOnly);
     an_old_clock_does_not_stop_merging: Storage(WaitForOldestRow);
+    a_new_block_outdates_summaries: Storage(KeepStaleSummaries);
+    rows_in_memory_outdate_summaries: Storage(SummariesIgnoreHead);
 }

@@ -1,8 +1,9 @@
 //! Applies changes to the [`Details`] of namespaces.
 
 use super::*;
-use crate::details::{CLUSTER, DetailsPatch};
+use crate::details::{CLUSTER, DOWNSAMPLE, DetailsPatch};
 use crate::pairs::{Election, GROUPS_MAX};
+use model::downsample::floor_day;
 use prost::Message;
 
 impl State {
@@ -42,12 +43,16 @@ impl State {
             let text = format!("the name of a group or replica has at most {TEXT_BYTES_MAX} bytes");
             return Err(Refusal::invalid(text));
         }
-        let is_retention = |(name, _): &(&String, &String)| name.starts_with("retention");
+        let is_retention =
+            |(name, _): &(&String, &String)| name.starts_with("retention") || *name == DOWNSAMPLE;
         if !settings.iter().filter(is_retention).eq(before.settings.iter().filter(is_retention)) {
             self.mark_retention_changed(namespace);
         }
         let Details { namespaces, terms_given, .. } = Arc::make_mut(&mut self.details);
         let details = namespaces.entry(namespace.clone()).or_default();
+        if settings.contains_key(DOWNSAMPLE) {
+            details.horizon = details.horizon.max(patch.horizon.map(floor_day)).or(Some(i64::MIN));
+        }
         details.settings = settings;
         for (group, candidate) in elect {
             if details.elections.get(group).map_or(0, |current| current.term) == candidate.term {

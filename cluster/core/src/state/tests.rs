@@ -881,6 +881,7 @@ fn the_golden_bytes_of_feature_version_3_read_as_they_did() {
         set: [("dedup_interval".to_owned(), "15s".to_owned())].into(),
         reset: vec!["ha_group_labels".to_owned()],
         elect: [("{}".to_owned(), election)].into(),
+        horizon: None,
     };
     let request = CommandRequest { token: 7, command: Command::PatchDetails { patch } };
     assert_eq!(CommandRequest::decode(COMMAND).as_ref(), Ok(&request));

@@ -49,11 +49,11 @@ mod wire;
 mod tests;
 
 pub use coordinator::{Answer, Coordinator, Event as Heard, FailureReason, Mode, Outcome, Plan, ReplicaRead};
-pub use executor::{Executor, Inbox, Post};
+pub use executor::{Executor, Inbox, Post, block_on};
 pub use hedge_delay::HedgeDelay;
 pub use lookup::Lookup;
 pub use own::{Own, OwnAnswer, OwnAsk, OwnWork};
-pub use range_digests::{RANGES_MAX, local_digests};
+pub use range_digests::{RANGES_MAX, is_summarized_locally, local_digests};
 pub use request::{ClientRead, Options, Shared};
 pub use select::{Bounds, Effect, Event, Select};
 pub use serve::{Emit, Stop, serve};

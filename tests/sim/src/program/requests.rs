@@ -64,6 +64,11 @@ impl Api {
             ClientRequest::Delete { which, range: (min, max) } => answer(
                 self.node.delete(None, vec![self.matchers(which).await], TimeRange::new(min, max)).await,
             ),
+            ClientRequest::History(step) => {
+                let served =
+                    crate::history::serve(&self.host, &self.node, &*self.replica, step, since_ms).await;
+                served.map_or_else(|error| Answer::Failed(error.to_string()), |()| Answer::Administered)
+            }
             ClientRequest::Operate(order) => operate(&self.host, &self.node, order).await,
             ClientRequest::Patch { id, patch } => {
                 let command = Command::PatchNamespace { name: NAMESPACE.into(), patch };
@@ -184,7 +189,9 @@ impl Api {
             (None, LookupKind::Series) => texts(replica.series(&query)?),
             (None, LookupKind::Names) => replica.label_names(&query)?.items,
             (None, LookupKind::Values(name)) => replica.label_values(name, &query)?.items,
-            (None, LookupKind::Digests(_)) => unreachable!("BUG: no client looks up digests"),
+            (None, LookupKind::Digests(_) | LookupKind::Summarized(_)) => {
+                unreachable!("BUG: only nodes look up digests and summarized days")
+            }
         }))
     }
 }

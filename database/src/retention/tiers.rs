@@ -1,0 +1,216 @@
+//! The `downsample` setting, and the deletions that expire its summaries. No I/O.
+
+use super::rules::{self, Rule, due_by, lists};
+use crate::text_settings::{OFF, TextSetting, Values, dedup_interval_ms};
+use cluster::details::{self, Details, NamespaceDetails};
+use cluster::expiry::Round;
+use cluster::view::Namespace;
+use common::setting::{Retention, Setting};
+use model::downsample::{Downsampling, ROWS, Resolution, TIMES, Tier, floor_day};
+use model::{Deletion, TimeRange};
+use std::collections::BTreeMap;
+
+pub(crate) const DOWNSAMPLE: TextSetting = TextSetting { name: details::DOWNSAMPLE, default: OFF, normalize };
+
+/// Parses tiers such as `5m:1y,1h:5y`. The error is a message for the user.
+pub(super) fn parse(text: &str) -> Result<Vec<Tier>, String> {
+    let tier = |text: &str| {
+        let parts = text.split_once(':').map(|(ms, kept)| (ms.trim(), Retention::parse(kept.trim())));
+        let Some((length, Some(retention))) = parts else {
+            return Err(format!(
+                "`{text}` is not a resolution with its retention, such as 5m:1y or 1h:forever"
+            ));
+        };
+        let Some(resolution) = common::time::parse_duration_ms(length).and_then(Resolution::from_ms) else {
+            let all: Vec<String> = Resolution::all().map(|resolution| resolution.to_string()).collect();
+            return Err(format!(
+                "`{length}` is not a resolution; give one of {}, and then its retention",
+                all.join(", ")
+            ));
+        };
+        Ok(Tier {
+            resolution,
+            retention_ms: if let Retention::Millis(ms) = retention { ms } else { i64::MAX },
+        })
+    };
+    let texts = text.split(',').map(str::trim).filter(|one| ![OFF, ""].contains(one));
+    let mut tiers = texts.map(tier).collect::<Result<Vec<_>, _>>()?;
+    tiers.sort_by_key(|tier| tier.resolution);
+    for [fine, coarse] in tiers.array_windows() {
+        let (a, b) = (fine.resolution, coarse.resolution);
+        if a == b || b.ms() % a.ms() != 0 {
+            return Err(format!(
+                "{b} cannot be made from {a}; each resolution must be a multiple of the previous one"
+            ));
+        }
+        if coarse.retention_ms < fine.retention_ms {
+            return Err(format!("{b} would expire before the finer {a}; keep it at least as long"));
+        }
+    }
+    Ok(tiers)
+}
+
+pub(super) fn print_retention(ms: i64) -> String {
+    if ms == i64::MAX { Retention::Forever } else { Retention::Millis(ms) }.print()
+}
+
+fn normalize(text: &str) -> Result<String, String> {
+    let print = |tier: &Tier| format!("{}:{}", tier.resolution, print_retention(tier.retention_ms));
+    let tiers: Vec<String> = parse(text)?.iter().map(print).collect();
+    Ok(if tiers.is_empty() { OFF.to_owned() } else { tiers.join(",") })
+}
+
+/// Returns the settings of a namespace, if it is downsampled.
+pub(crate) fn of(details: &NamespaceDetails) -> Option<Downsampling> {
+    let (horizon, dedup_ms) = (details.current_horizon()?, dedup_interval_ms(&details.settings));
+    Some(Downsampling { tiers: parse(DOWNSAMPLE.get(&details.settings)).ok()?, horizon, dedup_ms })
+}
+
+/// Fails if summaries would expire before the samples that they are to replace.
+pub(crate) fn check(values: &Values, namespace: &Namespace) -> Result<(), String> {
+    let samples_ms = namespace.retention().unwrap_or(i64::MAX);
+    match parse(DOWNSAMPLE.get(values))?.first().filter(|tier| tier.retention_ms < samples_ms) {
+        Some(Tier { resolution, retention_ms }) => Err(format!(
+            "`downsample` keeps {resolution} for {}, but `retention` keeps samples for longer ({}); set a shorter `retention`, or keep the summaries longer",
+            print_retention(*retention_ms),
+            print_retention(samples_ms),
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Returns whether the setting `to` expires summaries that `from` keeps.
+pub(crate) fn is_shorter(from: &str, to: &str) -> bool {
+    let [from, to] = [from, to].map(|text| parse(text).unwrap_or_default());
+    let keeps =
+        |old: &Tier, new: &Tier| new.resolution == old.resolution && new.retention_ms >= old.retention_ms;
+    !from.iter().all(|old| to.iter().any(|new| keeps(old, new)))
+}
+
+/// Returns the horizon that a namespace may have once its samples are summarized: the end of the last day that was
+/// expired throughout the previous round.
+pub(super) fn horizon_due(round: &Round, name: &str, retention_ms: i64) -> Option<i64> {
+    let is_unchanged = !lists(&round.changed, name) && !lists(&round.skipped, name);
+    let time_ms = round.previous_ms?.min(round.earliest_ms);
+    is_unchanged.then(|| floor_day(time_ms.saturating_sub(retention_ms)))
+}
+
+/// Returns the ranges of rows that a namespace with these tiers does not keep at the time `now_ms`, as first and last
+/// timestamp. They end where blocks do.
+fn expired_rows(details: &NamespaceDetails, now_ms: i64) -> Vec<(i64, i64)> {
+    let (mut ranges, mut from) = (Vec::new(), ROWS.min.0);
+    for tier in of(details).into_iter().flat_map(|downsampling| downsampling.tiers) {
+        let kept =
+            tier.resolution.rows(TimeRange::new(tier.expired_until(now_ms).saturating_add(1), TIMES.max.0));
+        let [_, cell] = tier.resolution.cells(tier.retention_ms);
+        ranges.push((from, kept.min.0 - kept.min.0 % cell - 1));
+        from = tier.resolution.rows(TIMES).max.0 + 1;
+    }
+    ranges.push((from, ROWS.max.0));
+    ranges.retain(|(first, last)| first <= last);
+    ranges
+}
+
+/// Returns the deletions of the summaries that were expired throughout `round`, unless the previous one made them.
+pub(super) fn due(details: &Details, round: &Round, now_ms: i64) -> Vec<Deletion> {
+    deletions(details, |name, details| due_by(round, now_ms, name, |time_ms| expired_rows(details, time_ms)))
+}
+
+/// Returns the deletions of the summaries that have expired at the time `now_ms`.
+pub(super) fn expired(details: &Details, now_ms: i64) -> Vec<Deletion> {
+    deletions(details, |_, details| Some(expired_rows(details, now_ms)))
+}
+
+fn deletions(
+    details: &Details,
+    rows: impl Fn(&str, &NamespaceDetails) -> Option<Vec<(i64, i64)>>,
+) -> Vec<Deletion> {
+    let mut names = BTreeMap::<(i64, i64), Vec<&str>>::new();
+    for (name, details) in details.namespaces.iter().filter(|(_, details)| details.horizon.is_some()) {
+        rows(name, details).into_iter().flatten().for_each(|rows| names.entry(rows).or_default().push(name));
+    }
+    let of_rows = |((first, last), names): ((i64, i64), Vec<&str>)| {
+        let groups = selectors(names).into_iter();
+        groups.map(move |selectors| Deletion { number: 0, selectors, range: TimeRange::new(first, last) })
+    };
+    names.into_iter().flat_map(of_rows).collect()
+}
+
+/// Returns the selectors of whole namespaces, in groups that each fit into a deletion.
+pub(super) fn selectors<'a>(names: impl IntoIterator<Item = &'a str>) -> Vec<Vec<Vec<model::Matcher>>> {
+    let whole = names.into_iter().map(|name| (name, Rule { selector: Vec::new(), retention_ms: 0 }));
+    rules::expiries(whole, |_, _| Some(0)).into_iter().map(|expiry| expiry.selectors).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cluster::expiry::Step;
+    use model::downsample::DAY_MS;
+    use proptest::prelude::*;
+
+    fn details(text: &str) -> NamespaceDetails {
+        let settings = [(DOWNSAMPLE.name.to_owned(), text.to_owned())].into_iter().filter(|_| text != OFF);
+        NamespaceDetails { settings: settings.collect(), horizon: Some(i64::MIN), ..Default::default() }
+    }
+
+    #[test]
+    fn tiers_have_a_normal_form_and_a_setting_without_effect_is_refused() {
+        assert_eq!(normalize("60m:forever, 300s:365d").as_deref(), Ok("5m:1y,1h:forever"));
+        assert_eq!(normalize("").as_deref(), Ok(OFF));
+        for (text, words) in [
+            ("5m", "such as 5m:1y"),
+            ("30d:1h", "give one of 1m, 5m,"),
+            ("5m:1y,5m:2y", "multiple"),
+            ("10m:1y,15m:2y", "multiple"),
+            ("5m:2y,1h:1y", "at least as long"),
+        ] {
+            assert!(normalize(text).unwrap_err().contains(words), "{text}");
+        }
+        let (values, month) =
+            (details("5m:1y").settings, Namespace { retention_ms: 1 << 31, ..Namespace::default() });
+        assert_eq!(check(&values, &month), Ok(()));
+        assert!(check(&values, &Namespace::default()).unwrap_err().contains("set a shorter `retention`"));
+    }
+
+    #[test]
+    fn removing_or_shortening_a_tier_is_shorter() {
+        assert!(["5m:1y", "5m:1y,1h:4y", "10m:1y,1h:5y", OFF].iter().all(|to| is_shorter("5m:1y,1h:5y", to)));
+        assert!(!is_shorter("1h:5y", "5m:1y,1h:forever") && !is_shorter(OFF, "1h:1y"));
+    }
+
+    #[test]
+    fn a_change_stops_the_horizon_and_the_deletions_for_a_whole_round() {
+        let (mut round, now_ms) = (None::<Round>, 20_000 * DAY_MS + 5);
+        let all = Details { namespaces: [("a".to_owned(), details("1h:1y"))].into(), ..Details::default() };
+        let mut next = |changes: bool| {
+            let after = round.as_ref().map_or(0, |round| round.steps);
+            Round::advance(&mut round, &Step { after, elapsed_ms: 0, now_ms, ends: true });
+            let round = round.as_mut().unwrap();
+            if changes {
+                round.mark("a");
+            }
+            (horizon_due(round, "a", DAY_MS), due(&all, round, now_ms).len())
+        };
+        let horizon = Some(19_999 * DAY_MS);
+        let expected = [(None, 2), (horizon, 0), (None, 0), (None, 2), (horizon, 0)];
+        assert_eq!([false, false, true, false, false].map(&mut next), expected);
+    }
+
+    proptest! {
+        #[test]
+        fn summaries_are_deleted_only_after_they_have_expired_and_not_much_later(
+            days in 1i64..4_000, age_days in 0i64..6_000, now_ms in 0i64..1 << 42
+        ) {
+            let details = details(&format!("5m:{days}d,1h:forever"));
+            let is_deleted = |minutes: i64| {
+                let time = now_ms - age_days * DAY_MS;
+                let rows = Resolution::from_ms(minutes * 60_000).unwrap().rows(TimeRange::new(time, time));
+                expired_rows(&details, now_ms).iter().any(|&(first, last)| rows.overlaps(&TimeRange::new(first, last)))
+            };
+            prop_assert!(!is_deleted(60) && is_deleted(1) && is_deleted(10) && is_deleted(1440));
+            let is_in_time = if is_deleted(5) { age_days > days } else { age_days <= days + days / 8 + 3 };
+            prop_assert!(is_in_time);
+        }
+    }
+}
