@@ -15,6 +15,7 @@ mod namespaces;
 mod node;
 mod placement;
 mod queries;
+mod rules;
 #[cfg(test)]
 mod schema;
 mod user;
@@ -30,4 +31,5 @@ pub use namespaces::*;
 pub use node::*;
 pub use placement::*;
 pub use queries::*;
+pub use rules::*;
 pub use user::*;

@@ -1,7 +1,6 @@
 //! HTTP client for a node's API.
 
 use crate::profile::Profile;
-use crate::tls;
 use anyhow::{Context, bail};
 use common::terminal::escaped;
 use common::trust;
@@ -35,7 +34,8 @@ pub fn send(
     exchange(method, url, path, params, body, TIMEOUT)
 }
 
-fn exchange(
+/// Like [`send`], with any timeout.
+pub fn exchange(
     method: &str,
     url: &str,
     path: &str,
@@ -48,12 +48,7 @@ fn exchange(
         bail!("--url {url:?} is not a URL; write it with its scheme, such as http://127.0.0.1:7420");
     }
     let profile = Profile::current();
-    let config = ureq::Agent::config_builder()
-        .timeout_global(Some(within))
-        .http_status_as_error(false)
-        .allow_non_standard_methods(true)
-        .build();
-    let agent = if base.starts_with("https://") { tls::agent(config, profile.tls()?) } else { config.into() };
+    let agent = profile.agent(base, within)?;
     let mut query = form_urlencoded::Serializer::new(String::new());
     query.extend_pairs(params);
     let query = query.finish();

@@ -14,6 +14,7 @@ mod ns;
 mod operation;
 pub mod profile;
 pub mod query;
+pub mod rules;
 mod snapshot;
 mod status;
 pub mod table;

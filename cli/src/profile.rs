@@ -11,8 +11,9 @@ use rustls::sign::SingleCertAndKey;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::env;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 const URL: &str = "http://127.0.0.1:7420";
 
@@ -64,6 +65,25 @@ pub fn url() -> &'static str {
 }
 
 impl Profile {
+    /// Reads a file that has the keys of one profile, except `url`.
+    pub fn read(path: &Path) -> Result<Profile> {
+        let profile: Profile = yaml::parse(&path.display().to_string(), &yaml::read(path)?)?;
+        if profile.url.is_some() {
+            bail!("{} has the key `url`; it takes only credentials and certificates", path.display());
+        }
+        Ok(Profile { dir: path.parent().unwrap_or(path).to_owned(), ..profile })
+    }
+
+    /// Returns a client for `url` that treats no status as an error.
+    pub fn agent(&self, url: &str, timeout: Duration) -> Result<ureq::Agent> {
+        let config = ureq::Agent::config_builder()
+            .timeout_global(Some(timeout))
+            .http_status_as_error(false)
+            .allow_non_standard_methods(true)
+            .build();
+        Ok(if url.starts_with("https://") { crate::tls::agent(config, self.tls()?) } else { config.into() })
+    }
+
     /// Returns the selected profile, or one built from the environment.
     pub(crate) fn current() -> &'static Profile {
         let read = |key| variable(&format!("SARSEN_{}", str::to_uppercase(key)));
@@ -86,7 +106,7 @@ impl Profile {
     }
 
     /// Returns the value of the `Authorization` header, if there are credentials.
-    pub(crate) fn authorization(&self) -> Result<Option<String>> {
+    pub fn authorization(&self) -> Result<Option<String>> {
         let token = self.secret("bearer_token_file", &self.bearer_token, &self.bearer_token_file)?;
         let password = self.secret("password_file", &self.password, &self.password_file)?;
         Ok(match (token, &self.username, password) {
@@ -102,7 +122,7 @@ impl Profile {
     }
 
     /// Builds the TLS configuration: the trusted CAs (by default the system's) and the optional client certificate.
-    pub(crate) fn tls(&self) -> Result<ClientConfig> {
+    fn tls(&self) -> Result<ClientConfig> {
         let pem = |key, file: &str| Files::default().pem(key, &self.dir.join(file));
         let trusted = match &self.ca_file {
             Some(file) => pem("ca_file", file)?.certificates()?,

@@ -53,7 +53,10 @@ impl Database {
         let Scope { consistency, partial, .. } = scope;
         let source =
             self.cluster.source(ReadOptions { consistency, partial, timeout: Some(deadline.remaining()) });
-        let source = crate::dedup::deduplicate(source, self.dedup_interval_ms(&scope.namespace));
+        let source = crate::dedup::deduplicate(
+            source,
+            self.dedup_interval_ms(&scope.namespace).filter(|_| !scope.is_internal),
+        );
         let source = Restricted { scope, source };
         let reader = Reader { settings, queued: start.elapsed(), source, database: self.clone() };
         // The permit moves to the thread, so that abandoned work counts until it actually stops.

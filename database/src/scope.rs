@@ -37,6 +37,8 @@ pub struct Scope {
     pub filters: Vec<Vec<Matcher>>,
     /// The request's memory, and the signal that stops its work.
     pub account: Account,
+    /// Whether the samples are the node's own. They are not relabelled or deduplicated, and do not confirm its clock.
+    pub is_internal: bool,
 }
 
 /// The end of the time that a request may take.
@@ -61,7 +63,16 @@ impl Default for Scope {
     fn default() -> Scope {
         let (namespace, labels, filters) = (namespaces::DEFAULT.into(), Vec::new(), Vec::new());
         let account = Account::default();
-        Scope { namespace, consistency: None, deadline: None, partial: false, labels, filters, account }
+        Scope {
+            namespace,
+            consistency: None,
+            deadline: None,
+            partial: false,
+            labels,
+            filters,
+            account,
+            is_internal: false,
+        }
     }
 }
 

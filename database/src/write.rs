@@ -32,7 +32,7 @@ impl Database {
         scope.check_namespace()?;
         let (start, settings, sink) = (Instant::now(), self.settings(), self.cluster.sink(scope.consistency));
         let mut backoff = Backoff::new(settings.write_queue_timeout);
-        let rules = self.write_rules(&scope.namespace)?;
+        let rules = self.write_rules(&scope.namespace)?.filter(|_| !scope.is_internal);
         if rules.as_ref().is_some_and(|rules| rules.pairs.is_some()) {
             self.await_lease().await;
         }
@@ -49,7 +49,9 @@ impl Database {
                 rows.clear_rows();
                 let decoded = decode(rows, sink.key(), &limits)?;
                 ingest::add_labels(rows, &scope.labels, sink.key(), &limits)?;
-                self.engine.clock().compare(rows, assigned_time)?;
+                if !scope.is_internal {
+                    self.engine.clock().compare(rows, assigned_time)?;
+                }
                 let (mut relabeled, mut senders) = (Counted::default(), Senders::default());
                 if let Some(relabeler) = rules.as_ref().and_then(|rules| rules.relabeler.as_ref()) {
                     relabeled =

@@ -5,6 +5,7 @@ use crate::metrics::{Metrics, NodeState};
 use crate::pool::Pool;
 use crate::process::cpus;
 use crate::reload::LiveConfig;
+use crate::ruler::Ruler;
 use crate::security::Security;
 use crate::{clock, memory, systemd};
 use database::conditions::{Condition, Conditions};
@@ -96,6 +97,8 @@ pub struct App {
     phase: RwLock<Phase>,
     node: OnceLock<cluster::node::Handle>,
     database: OnceLock<Arc<Database>>,
+    /// Set just before the database is open.
+    pub ruler: OnceLock<Arc<Ruler>>,
 }
 
 impl App {
@@ -139,6 +142,7 @@ impl App {
             }),
             node: OnceLock::new(),
             database: OnceLock::new(),
+            ruler: OnceLock::new(),
             config,
         }
     }

@@ -23,6 +23,9 @@ pub enum Command {
     Server(Box<ServerArgs>),
     #[command(flatten)]
     Client(cli::args::Command),
+    /// Manage recording and alerting rules.
+    #[command(subcommand)]
+    Rules(RulesCommand),
     /// Inspect stored data.
     #[command(subcommand)]
     Tsdb(TsdbCommand),
@@ -34,6 +37,18 @@ pub enum Command {
     Generate(GenerateCommand),
     /// Print the version of this program.
     Version,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum RulesCommand {
+    #[command(flatten)]
+    Client(cli::rules::Command),
+    /// Validate rule files. It needs no running node.
+    Check {
+        /// Rule files of Prometheus, or PrometheusRule objects
+        #[arg(required = true, value_name = "FILE")]
+        files: Vec<PathBuf>,
+    },
 }
 
 #[derive(Debug, Subcommand)]

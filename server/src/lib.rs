@@ -17,6 +17,7 @@ pub mod node;
 pub mod pool;
 pub mod process;
 pub mod reload;
+pub mod ruler;
 pub mod security;
 pub mod stderr;
 mod systemd;

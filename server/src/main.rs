@@ -5,11 +5,11 @@ mod resolver;
 
 use clap::{CommandFactory, Parser};
 use common::credentials::Files;
-use server::args::{CheckCommand, Cli, Command, ServerArgs};
+use server::args::{CheckCommand, Cli, Command, RulesCommand, ServerArgs};
 use server::config::{self, Config, Sources};
 use server::security::Loaded;
 use server::security::web::Web;
-use server::{environment, exit, generate, log, node, stderr, tsdb};
+use server::{environment, exit, generate, log, node, ruler, stderr, tsdb};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -39,6 +39,8 @@ fn main() -> ExitCode {
     let outcome = match command {
         Command::Server(args) => return serve(&args),
         Command::Client(command) => return cli::run(command).unwrap_or_else(|error| fail(&error, 1)),
+        Command::Rules(RulesCommand::Client(command)) => cli::rules::run(command),
+        Command::Rules(RulesCommand::Check { files }) => ruler::configured::check_files(&files),
         Command::Tsdb(command) => tsdb::run(command),
         Command::Check(CheckCommand::Config { file }) => check_config(&file),
         Command::Check(CheckCommand::WebConfig { file }) => check_web_config(&file),
@@ -101,7 +103,7 @@ fn serve(args: &ServerArgs) -> ExitCode {
         print!("{}", config.to_yaml());
         return ExitCode::SUCCESS;
     }
-    let credentials = match Loaded::read(&config) {
+    let credentials = match ruler::configured::check(&config).and_then(|()| Loaded::read(&config)) {
         Ok(credentials) => credentials,
         Err(error) => return fail(&error, exit::USAGE),
     };

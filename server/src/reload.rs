@@ -62,6 +62,7 @@ impl LiveConfig {
     pub fn reload(&self) -> Result<Reloaded, Error> {
         let Some(sources) = self.sources.get() else { return Ok(Reloaded::default()) };
         let (before, wanted) = (&**self, Config::load(sources)?);
+        crate::ruler::configured::check(&wanted).map_err(Error::Named)?;
         let next = reloadable(before, &wanted);
         let differ = |a: &Config, b: &Config| -> Vec<String> {
             a.values().zip(b.values()).filter(|(a, b)| a != b).map(|((key, _), _)| key).collect()
@@ -92,6 +93,14 @@ fn reloadable(before: &Config, wanted: &Config) -> Config {
         http_delete_series: wanted.http_delete_series,
         retention_bytes: wanted.retention_bytes,
         query_start_timestamps: wanted.query_start_timestamps,
+        rule_files: wanted.rule_files.clone(),
+        rule_query_offset: wanted.rule_query_offset,
+        rule_catch_up_max: wanted.rule_catch_up_max,
+        rule_editing_in_grafana: wanted.rule_editing_in_grafana,
+        alertmanager_urls: wanted.alertmanager_urls.clone(),
+        alertmanager_config_file: wanted.alertmanager_config_file.clone(),
+        external_url: wanted.external_url.clone(),
+        external_labels: wanted.external_labels.clone(),
         limits: Limits {
             body_rate_min: limits.body_rate_min,
             write_decoded_bytes_max: limits.write_decoded_bytes_max,

@@ -5,6 +5,7 @@
 
 use crate::layout;
 use crate::pairs::Election;
+use crate::rules::RuleFile;
 use crate::wire::Plain;
 use prost::Message;
 use std::collections::BTreeMap;
@@ -28,6 +29,9 @@ pub struct NamespaceDetails {
     /// The elected replica of each group of senders.
     #[prost(btree_map = "string, message", tag = "2")]
     pub elections: BTreeMap<String, Election>,
+    /// The rule files by name.
+    #[prost(btree_map = "string, message", tag = "10")]
+    pub rules: BTreeMap<String, RuleFile>,
 }
 
 /// Changes some details of one namespace, and keeps the others.
@@ -56,8 +60,11 @@ impl DetailsPatch {
 impl Details {
     /// Returns the details of a namespace, which are empty if it has none.
     pub fn of(&self, namespace: &str) -> &NamespaceDetails {
-        static NONE: NamespaceDetails =
-            NamespaceDetails { settings: BTreeMap::new(), elections: BTreeMap::new() };
+        static NONE: NamespaceDetails = NamespaceDetails {
+            settings: BTreeMap::new(),
+            elections: BTreeMap::new(),
+            rules: BTreeMap::new(),
+        };
         self.namespaces.get(namespace).unwrap_or(&NONE)
     }
 

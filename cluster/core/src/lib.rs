@@ -10,6 +10,7 @@ pub mod peer;
 pub mod placement;
 pub mod probe;
 pub mod quorum;
+pub mod rules;
 pub mod safety;
 pub mod state;
 pub mod stop;

@@ -25,12 +25,22 @@ pub enum Kind {
     Repair = 5,
     /// Block file transfers. The response is streamed.
     Bootstrap = 6,
+    /// Questions about the state of rules.
+    Rules = 7,
 }
 
 impl Kind {
     /// All variants, in discriminant order.
-    pub const ALL: [Kind; 7] =
-        [Kind::Raft, Kind::Control, Kind::Write, Kind::Describe, Kind::Read, Kind::Repair, Kind::Bootstrap];
+    pub const ALL: [Kind; 8] = [
+        Kind::Raft,
+        Kind::Control,
+        Kind::Write,
+        Kind::Describe,
+        Kind::Read,
+        Kind::Repair,
+        Kind::Bootstrap,
+        Kind::Rules,
+    ];
 
     /// Returns the name used in metrics.
     pub fn as_str(self) -> &'static str {
@@ -42,6 +52,7 @@ impl Kind {
             Kind::Read => "read",
             Kind::Repair => "repair",
             Kind::Bootstrap => "bootstrap",
+            Kind::Rules => "rules",
         }
     }
 

@@ -30,6 +30,7 @@ pub mod performer;
 mod probes;
 mod race;
 mod repair;
+mod rules;
 mod serve;
 mod shared;
 mod sink;

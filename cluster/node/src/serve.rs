@@ -99,6 +99,9 @@ impl Serving {
                     respond(Ok(probes::answer(&self.shared)));
                 }
             }
+            (Kind::Rules, Some(_), Some(respond)) => {
+                super::rules::answer(&self.shared, body.to_vec(), respond)
+            }
             (_, _, Some(respond)) => respond(Err(wrong_call_type())),
             (_, _, None) => {}
         }

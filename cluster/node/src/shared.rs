@@ -61,6 +61,7 @@ pub(super) struct Shared {
     /// Sequence numbers of the last batch that was queued for the Raft log, and of the last one that was written.
     pub log_progress: watch::Sender<(u64, u64)>,
     data: OnceLock<Data>,
+    pub rules: OnceLock<super::rules::Responder>,
     control_refused: AtomicU64,
     /// Memory held by writes that have been answered but still wait for slow replicas.
     pub lingering_bytes: AtomicUsize,
@@ -153,6 +154,7 @@ impl Shared {
             pending_syncs: Mutex::default(),
             log_progress: watch::channel((0, 0)).0,
             data: OnceLock::new(),
+            rules: OnceLock::new(),
             control_refused: AtomicU64::new(0),
             lingering_bytes: AtomicUsize::new(0),
             fill_failure: Mutex::default(),

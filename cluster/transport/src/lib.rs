@@ -65,7 +65,7 @@ impl Lane {
         match kind {
             Kind::Raft | Kind::Control => Lane::Control,
             Kind::Write | Kind::Describe => Lane::Write,
-            Kind::Read | Kind::Repair => Lane::Bulk,
+            Kind::Read | Kind::Repair | Kind::Rules => Lane::Bulk,
             Kind::Bootstrap => Lane::Files,
         }
     }

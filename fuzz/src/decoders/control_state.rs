@@ -75,6 +75,10 @@ fn commands() -> Vec<Command> {
         elect: [("{}".to_owned(), Election::first("a"))].into(),
     };
     all.extend([Command::RaiseFeatures { version: DETAILS }, Command::PatchDetails { patch }]);
+    let (namespace, set) = ("default".to_owned(), [("group".to_owned(), vec![1, 2].into())].into());
+    all.push(Command::PatchRules {
+        patch: cluster::rules::RulesPatch { namespace, set, ..Default::default() },
+    });
     all.push(Command::DeleteNamespace { name });
     all
 }

@@ -7,8 +7,10 @@
 
 mod flags;
 mod otlp;
+mod rules;
 mod values;
 
+pub use self::rules::{Alertmanagers, BaseUrl, ExternalLabels, RuleFiles};
 pub use common::setting::{Auto, Bytes, Durability, Retention, Setting};
 pub use flags::{Flags, others};
 pub use otlp::{Attributes, OtlpDelta, TranslationStrategy};
@@ -41,6 +43,9 @@ pub enum Error {
     },
     #[error(transparent)]
     File(#[from] yaml::Error),
+    /// A file that a setting names is invalid.
+    #[error("{0:#}")]
+    Named(anyhow::Error),
 }
 
 /// Describes an unknown key. It is quoted only if it cannot contain a value.
@@ -202,6 +207,23 @@ settings! {
         /// Whether `rate`, `irate`, `increase` and `resets` use the start timestamps of remote write 2.0, as Prometheus does with
         /// `use-start-timestamps`. They are stored either way.
         query_start_timestamps: bool = "no",
+        /// [Rule files](../use/rules.md#load-rules) that are loaded into the cluster at each start and reload, separated by commas.
+        /// Each is a path or a pattern such as `rules/*.yml`, after an optional `NAMESPACE=`.
+        rule_files: RuleFiles = "none",
+        /// How far rules look into the past, so that senders have delivered, unless their group sets `query_offset`.
+        rule_query_offset: Duration = "0s",
+        /// Maximum age of a missed turn of recording rules that is still evaluated.
+        rule_catch_up_max: Duration = "1h",
+        /// Whether the node presents itself as Mimir, so that Grafana offers to edit rules.
+        rule_editing_in_grafana: bool = "no",
+        /// The Alertmanagers, separated by commas. Every alert goes to each of them.
+        alertmanager_urls: Alertmanagers = "none",
+        /// [Credentials and certificates](../use/rules.md#alertmanagers) for the Alertmanagers. Changes to the file need no restart.
+        alertmanager_config_file: FilePath = "none",
+        /// The address at which users reach the web page, for links in alerts. `none`: this node's own address.
+        external_url: Option<BaseUrl> = "none",
+        /// Labels that are added to the alerts for the Alertmanagers, such as `cluster=eu,env=prod`.
+        external_labels: ExternalLabels = "none",
         /// When a write is acknowledged: `fsync` (once it survives a power cut) or `interval` (at once; a power cut can lose 200 ms).
         /// `auto`: follow the namespace `default`, initially `fsync`. Applies only to a single node.
         durability: Auto<Durability> = "auto",

@@ -46,7 +46,7 @@ pub async fn features(State(app): State<Arc<App>>) -> Response {
         "promql": promql,
         "promql_functions": functions,
         "promql_operators": enabled(OPERATORS),
-        "rules": {"evaluation": false},
+        "rules": {"evaluation": true, "keep_firing_for": true, "query_offset": true},
         "scrape": {"scraping": false},
         "tsdb": {"exemplar_storage": true, "exemplars": true, "native_histograms": true, "out_of_order": true},
     });

@@ -33,6 +33,8 @@ fn writes(path: &str) -> bool {
         "/api/v1/influxdb/",
         "/api/v1/admin/",
         "/metrics/",
+        "/config/",
+        "/prometheus/config/",
         "/-/reload",
         "/drain",
     ]

@@ -34,6 +34,7 @@ mod push;
 mod queries;
 mod query;
 mod read;
+mod ruler;
 mod rules;
 mod scope;
 mod scraping;
@@ -130,7 +131,7 @@ pub fn routes() -> Vec<(&'static str, Access, MethodRouter<Arc<App>>)> {
         ("/api/v1/search/label_names", lines(search::label_names)),
         ("/api/v1/search/label_values", lines(search::label_values)),
         ("/api/v1/rules", read_only(rules::rules)),
-        ("/api/v1/alerts", get(rules::alerts)),
+        ("/api/v1/alerts", read_only(rules::alerts)),
         ("/api/v1/alertmanagers", get(rules::alertmanagers)),
         ("/api/v1/targets", get(scraping::targets)),
         ("/api/v1/targets/metadata", read_only(scraping::metadata)),
@@ -154,6 +155,7 @@ pub fn routes() -> Vec<(&'static str, Access, MethodRouter<Arc<App>>)> {
         ("/api/v1/admin/jobs", get(admin::jobs)),
         ("/api/v1/admin/jobs/{id}", get(admin::job)),
         ("/", get(status::index)),
+        ("/graph", get(rules::graph)),
         ("/ui/{file}", get(page::file)),
         ("/metrics", get(status::metrics)),
         ("/federate", get(federate::federate)),
@@ -162,6 +164,15 @@ pub fn routes() -> Vec<(&'static str, Access, MethodRouter<Arc<App>>)> {
         ("/api/v1/admin/namespaces", get(admin::namespaces).post(admin::apply_namespaces)),
         ("/api/v1/admin/cluster/autopilot", get(admin::autopilot).post(admin::pause_autopilot)),
         ("/api/v1/admin/cluster/lease", get(admin::autopilot).post(admin::hold_lease)),
+        // Mimir's ruler API. mimirtool puts `/prometheus` before it.
+        ("/config/v1/rules", get(ruler::list)),
+        ("/config/v1/rules/{file}", get(ruler::get).post(ruler::put).delete(ruler::delete)),
+        ("/config/v1/rules/{file}/{group}", get(ruler::get).delete(ruler::delete)),
+        ("/prometheus/config/v1/rules", get(ruler::list)),
+        ("/prometheus/config/v1/rules/{file}", get(ruler::get).post(ruler::put).delete(ruler::delete)),
+        ("/prometheus/config/v1/rules/{file}/{group}", get(ruler::get).delete(ruler::delete)),
+        ("/api/v1/admin/rules", post(ruler::load)),
+        ("/api/v1/admin/rules/backfill", post(ruler::backfill)),
     ];
     let administration = vec![
         ("/api/v1/admin/namespaces/{name}", delete(admin::delete_namespace)),
@@ -197,6 +208,11 @@ impl App {
     /// Returns the database, or a 503 error with the startup progress.
     pub(crate) fn database(&self) -> Result<&Arc<Database>, ApiError> {
         self.opened().ok_or_else(|| ApiError::busy(self.phase().reason(), 1).by(Rejected("starting")))
+    }
+
+    /// Like [`App::database`], for the ruler.
+    fn ruler(&self) -> Result<&Arc<crate::ruler::Ruler>, ApiError> {
+        self.database().map(|_| self.ruler.get().expect("BUG: the database is open without a ruler"))
     }
 }
 

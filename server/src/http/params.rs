@@ -94,6 +94,18 @@ impl Params {
         Ok(groups)
     }
 
+    /// Removes the parameters named `group.NAME`, and returns them by name. A name may contain dots.
+    pub fn take_group(&mut self, group: &str) -> Result<BTreeMap<String, String>, ApiError> {
+        let (prefix, mut values) = (format!("{group}."), BTreeMap::new());
+        for (path, value) in self.0.extract_if(.., |(path, _)| path.starts_with(&prefix)) {
+            let is_empty_object = path == prefix && value.is_empty();
+            if !is_empty_object && values.insert(path[prefix.len()..].to_owned(), value).is_some() {
+                return Err(ApiError::parameter(&path, "it is given twice; give it once"));
+            }
+        }
+        Ok(values)
+    }
+
     fn time(&self, name: &str) -> Result<Option<Timestamp>, ApiError> {
         let Some(text) = self.get(name) else { return Ok(None) };
         time::parse_time(text).map(Some).ok_or_else(|| cannot_parse(name, text, "timestamp"))

@@ -20,10 +20,12 @@ use std::sync::Arc;
 /// The Prometheus version whose API and PromQL Sarsen implements. Clients use it to decide which features to use.
 pub const PROMETHEUS: &str = "3.14.0";
 
-/// `/api/v1/status/buildinfo`. Must not include `features`, or Grafana would detect the server as Mimir.
-pub async fn buildinfo() -> Response {
+/// `/api/v1/status/buildinfo`. With `features`, Grafana detects the server as Mimir.
+pub async fn buildinfo(State(app): State<Arc<App>>) -> Response {
+    let features =
+        if app.config.rule_editing_in_grafana { r#","features":{"ruler_config_api":"true"}"# } else { "" };
     raw_data(&format!(
-        r#"{{"version":"{PROMETHEUS}","revision":"sarsen-{VERSION}","branch":"","buildUser":"","buildDate":"","goVersion":""}}"#
+        r#"{{"version":"{PROMETHEUS}","revision":"sarsen-{VERSION}","branch":"","buildUser":"","buildDate":"","goVersion":""{features}}}"#
     ))
 }
 

@@ -23,6 +23,7 @@ pub struct Metrics {
     requests_rejected: Family<Labels<2>, Counter>,
     pub self_scrape_failures: Counter,
     pub influx_strings_skipped: Counter,
+    pub rules: crate::ruler::Metrics,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -45,6 +46,7 @@ impl Metrics {
             requests_rejected: Family::default(),
             self_scrape_failures: Counter::default(),
             influx_strings_skipped: Counter::default(),
+            rules: Default::default(),
             registry: Registry::default(),
         };
         registry.register("http_requests", "Requests by route and status", metrics.requests.clone());
@@ -70,6 +72,7 @@ impl Metrics {
             "Failed attempts to store the node's own metrics",
             metrics.self_scrape_failures.clone(),
         );
+        metrics.rules.register(&mut registry);
         Metrics { registry, ..metrics }
     }
 

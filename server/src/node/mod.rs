@@ -25,6 +25,7 @@ pub use open::{Open, open, storage_options};
 
 use crate::app::App;
 use crate::config::{Config, Sources};
+use crate::ruler::{Parts, Ruler};
 use crate::{clock, environment, memory, reload, security, systemd};
 use anyhow::Context;
 use database::{Database, Workers};
@@ -62,6 +63,17 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
     let workers = Workers::start(&database);
     settings::reconcile(&app.config, &cluster).await;
     let tasks = database.spawn_tasks(until(stopped.clone()));
+    let ruler = Ruler::new(Parts {
+        database: database.clone(),
+        cluster: cluster.clone(),
+        config: app.config.clone(),
+        clock: app.clock.clone(),
+        ledger: app.resources.ledger.clone(),
+        metrics: app.metrics.rules.clone(),
+        own_url: format!("{}://{http_address}", app.security.web().scheme()),
+        stopped: stopped.clone(),
+    });
+    let rules = tokio::spawn(app.ruler.get_or_init(|| ruler).clone().run());
     app.open(database);
     tracing::info!(
         seconds = app.started.elapsed().as_millis() as f64 / 1e3,
@@ -98,7 +110,7 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
             "requests did not finish within `shutdown_timeout` and were aborted"
         );
     }
-    for task in [tasks, self_scrape] {
+    for task in [tasks, rules, self_scrape] {
         let _ = task.await;
     }
     cluster.stop().await;

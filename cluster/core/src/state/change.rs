@@ -75,6 +75,7 @@ impl State {
             Command::ChangeJob { id, revision, step, at_ms } => self.change_job(*id, *revision, step, *at_ms),
             Command::Put { table, id, revision, bytes } => self.table_mut(*table).put(*id, *revision, bytes),
             Command::DeleteSeries { deletion } => self.delete_series(deletion),
+            Command::PatchRules { patch } => self.patch_rules(patch),
             Command::Delete { table, id, revision } => {
                 let records = self.table_mut(*table);
                 records.seen(*id, *revision)?;

@@ -149,6 +149,7 @@ layout! {
         22 => DeleteSeries { deletion },
         23 => PatchNamespace { name, patch },
         24 => PatchDetails { patch },
+        35 => PatchRules { patch },
     }
 }
 

@@ -152,6 +152,10 @@ pub enum Command {
         /// An encoded [`model::Deletion`], without its number.
         deletion: Vec<u8>,
     },
+    /// Changes the groups of one rule file. Older binaries stop at this command.
+    PatchRules {
+        patch: crate::rules::RulesPatch,
+    },
     /// Removes a record.
     Delete {
         table: Table,

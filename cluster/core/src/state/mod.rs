@@ -23,6 +23,7 @@ mod command;
 mod details;
 mod jobs;
 mod preview;
+mod rules;
 
 pub use command::{Command, CommandRequest, Fault, Outcome, Refusal, Table};
 

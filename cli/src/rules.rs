@@ -1,0 +1,215 @@
+//! `sarsen rules …`: recording and alerting rules. clap prints the doc comments of the arguments as help text.
+
+use crate::args::Remote;
+use crate::{Output, http, print_json, read, table};
+use anyhow::{Context, ensure};
+use clap::{Args, Subcommand};
+use common::terminal::escaped;
+use common::time::{now_ms, parse_human_time, print_duration_ms, print_rfc3339};
+use common::yaml;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// Timeout for a backfill, which answers when it is done.
+const BACKFILL_TIMEOUT: Duration = Duration::from_secs(86_400);
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Load rule files. Each replaces the loaded file with the same name, without folder and extension.
+    Load(Files),
+    /// Show the changes that `load` would make.
+    Diff(Files),
+    /// List the rules with their state.
+    List(Remote),
+    /// Delete a loaded file, or one of its groups. Recorded samples are kept.
+    Delete {
+        /// The file's name, as `list` shows it
+        file: String,
+        /// The group to delete [default: all]
+        group: Option<String>,
+        #[command(flatten)]
+        remote: Remote,
+    },
+    /// Evaluate a rule file over past data: store its recorded series, and show when its alerts would have fired.
+    Backfill {
+        /// A rule file. It need not be loaded
+        file: PathBuf,
+        /// Start time: `now-7d`, RFC 3339, or Unix seconds
+        #[arg(long, value_name = "TIME")]
+        start: String,
+        /// End time, in the same formats
+        #[arg(long, value_name = "TIME", default_value = "now")]
+        end: String,
+        /// The name under which the file is loaded, if `load` did not choose it
+        #[arg(long)]
+        name: Option<String>,
+        /// Store nothing
+        #[arg(long)]
+        dry_run: bool,
+        #[command(flatten)]
+        remote: Remote,
+    },
+}
+
+#[derive(Debug, Args)]
+pub struct Files {
+    /// Rule files of Prometheus, or PrometheusRule objects
+    #[arg(required = true, value_name = "FILE")]
+    files: Vec<PathBuf>,
+    /// Delete all other files, except those of the configuration and the operator
+    #[arg(long)]
+    prune: bool,
+    #[command(flatten)]
+    remote: Remote,
+}
+
+pub fn run(command: Command) -> anyhow::Result<()> {
+    match command {
+        Command::Load(files) => load(&files, false),
+        Command::Diff(files) => load(&files, true),
+        Command::List(remote) => list(&remote),
+        Command::Delete { file, group, remote } => {
+            // An empty group would leave the path of the whole file.
+            ensure!(
+                !file.is_empty() && group.as_deref() != Some(""),
+                "the name of the file or group is empty"
+            );
+            let segment = |name: &String| {
+                form_urlencoded::byte_serialize(name.as_bytes()).collect::<String>().replace('+', "%20")
+            };
+            let path: Vec<_> = [&file].into_iter().chain(&group).map(segment).collect();
+            http::send("DELETE", &remote.url, &format!("/config/v1/rules/{}", path.join("/")), &[], None)?;
+            println!("deleted {file}{}", group.map(|group| format!(": {group}")).unwrap_or_default());
+            Ok(())
+        }
+        Command::Backfill { file, start, end, name, dry_run, remote } => {
+            let time = |text: &str| {
+                let ms = parse_human_time(text, now_ms()).map(print_rfc3339);
+                ms.with_context(|| {
+                    format!("{text:?} is not a time such as now-7d, RFC 3339, or Unix seconds")
+                })
+            };
+            let (name, text) = (name.unwrap_or_else(|| name_of(&file)), yaml::read(&file)?);
+            let body = json!({ "file": name, "text": text, "start": time(&start)?, "end": time(&end)?, "dry_run": dry_run });
+            let data = http::exchange(
+                "POST",
+                &remote.url,
+                "/api/v1/admin/rules/backfill",
+                &[],
+                Some(&body),
+                BACKFILL_TIMEOUT,
+            )?;
+            if remote.output == Output::Json {
+                print_json(&data)
+            } else {
+                print_backfill(read(&data)?, dry_run)
+            }
+        }
+    }
+}
+
+/// Returns the name under which a file is loaded. mimirtool chooses the same, unless the file has a `namespace`.
+fn name_of(path: &Path) -> String {
+    path.file_stem().unwrap_or_default().to_string_lossy().into_owned()
+}
+
+fn load(Files { files: paths, prune, remote }: &Files, dry_run: bool) -> anyhow::Result<()> {
+    let mut files = BTreeMap::new();
+    for path in paths {
+        let name = name_of(path);
+        ensure!(
+            files.insert(name.clone(), yaml::read(path)?).is_none(),
+            "two files have the name {name:?}; rename one"
+        );
+    }
+    let body = json!({ "files": files, "prune": prune, "dry_run": dry_run });
+    let data = http::send("POST", &remote.url, "/api/v1/admin/rules", &[], Some(&body))?;
+    if remote.output == Output::Json {
+        return print_json(&data);
+    }
+    // `read` would escape the line breaks of the groups.
+    let api::RuleChanges { changes, .. } =
+        serde_json::from_value(data).context("cannot parse the response")?;
+    for api::GroupChange { file, group, from, to } in &changes {
+        let verbs = if dry_run { ["add", "change", "delete"] } else { ["added", "changed", "deleted"] };
+        println!(
+            "{} {}: {}",
+            verbs[usize::from(from.is_some()) + usize::from(to.is_none())],
+            escaped(file),
+            escaped(group)
+        );
+        if dry_run {
+            let [from, to] = [from, to].map(|text| text.as_deref().unwrap_or_default());
+            for change in similar::TextDiff::from_lines(from, to).unified_diff().iter_hunks() {
+                change
+                    .iter_changes()
+                    .for_each(|line| println!("{} {}", line.tag(), escaped(line.value().trim_end())));
+            }
+        }
+    }
+    if changes.is_empty() {
+        println!("nothing changes");
+    }
+    Ok(())
+}
+
+fn list(remote: &Remote) -> anyhow::Result<()> {
+    let exclude_alerts = (remote.output != Output::Json).to_string();
+    let data = http::get(&remote.url, "/api/v1/rules", &[("exclude_alerts", exclude_alerts)])?;
+    if remote.output == Output::Json {
+        return print_json(&data);
+    }
+    let text = |value: &Value| value.as_str().unwrap_or("-").to_owned();
+    let (mut rows, mut errors) = (Vec::new(), Vec::new());
+    for group in data["groups"].as_array().into_iter().flatten() {
+        for rule in group["rules"].as_array().into_iter().flatten() {
+            let took = print_duration_ms((rule["evaluationTime"].as_f64().unwrap_or(0.0) * 1e3) as i64);
+            let state = rule.get("state").unwrap_or(&rule["type"]);
+            let names = [&group["file"], &group["name"], &rule["name"], state, &rule["health"]].map(text);
+            errors.extend(
+                rule["lastError"].as_str().map(|error| format!("{}: {error}", names[..3].join(": "))),
+            );
+            rows.push([&names[..], &[rule["series"].to_string(), took, text(&group["node"])]].concat());
+        }
+    }
+    if rows.is_empty() {
+        println!("there are no rules; add some with `sarsen rules load FILE`");
+        return Ok(());
+    }
+    table::print(&["FILE", "GROUP", "RULE", "STATE", "HEALTH", "SERIES", "TIME", "NODE"], &rows)?;
+    errors.iter().for_each(|line| println!("{}", escaped(line)));
+    Ok(())
+}
+
+fn print_backfill(rules: Vec<api::BackfilledRule>, dry_run: bool) -> anyhow::Result<()> {
+    let mut rows = Vec::new();
+    for api::BackfilledRule { name, is_alert, samples, firings, periods, .. } in rules {
+        match (is_alert, firings) {
+            (false, _) => {
+                println!("{name}: {samples} samples {}", if dry_run { "would be stored" } else { "stored" })
+            }
+            (true, 1) => println!("{name}: would have fired once"),
+            (true, _) if firings > periods.len() as u64 => {
+                println!(
+                    "{name}: would have fired {firings} times, of which the first {} are listed",
+                    periods.len()
+                );
+            }
+            (true, _) => println!("{name}: would have fired {firings} times"),
+        }
+        let row = |period: api::FiringPeriod| {
+            vec![
+                print_rfc3339(period.start_ms),
+                period.end_ms.map_or("-".to_owned(), print_rfc3339),
+                period.labels,
+            ]
+        };
+        rows.extend(periods.into_iter().map(row));
+    }
+    if !rows.is_empty() {
+        table::print(&["FIRED", "RESOLVED", "ALERT"], &rows)?;
+    }
+    Ok(())
+}

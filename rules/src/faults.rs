@@ -1,0 +1,46 @@
+//! Bugs that tests can inject, to prove that the simulation detects them. Other builds compile them out.
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mistake {
+    /// A new owner starts without the stored alerts.
+    SkipRestore,
+    /// A node keeps its alerts although another node has evaluated later turns.
+    KeepOldState,
+    /// A failed query counts as an empty result.
+    FailureIsEmpty,
+    /// Missed turns are not recorded.
+    SkipCatchUp,
+    /// The checkpoint is written although the state was not.
+    CheckpointWithoutState,
+    /// A rule is evaluated before the results that it reads are written.
+    SkipFlush,
+    /// A rule is evaluated although a rule whose results it reads has failed.
+    IgnoreFailedInput,
+    /// A new owner does not look up the series of the previous turn.
+    ForgetSeries,
+    /// A slow turn notifies without checking whether another node has taken over.
+    SkipFence,
+    /// A node without a majority sends its alerts unconditionally.
+    RenewBlindly,
+    /// A node without a majority sends nothing.
+    SkipRenewal,
+    /// The standby never evaluates.
+    SkipTakeover,
+    /// Evaluation resumes right after an outage, before the senders have caught up.
+    SkipRecovery,
+}
+
+#[cfg(test)]
+thread_local! {
+    pub static PLANTED: std::cell::Cell<Option<Mistake>> = const { std::cell::Cell::new(None) };
+}
+
+#[cfg(test)]
+pub fn planted(mistake: Mistake) -> bool {
+    PLANTED.get() == Some(mistake)
+}
+
+#[cfg(not(test))]
+pub const fn planted(_: Mistake) -> bool {
+    false
+}

@@ -1,0 +1,213 @@
+//! A validated group, and its schedule.
+
+use crate::spec::{GroupSpec, Invalid, RuleSpec};
+use crate::template::Template;
+use crate::{Failure, Options};
+use common::time::parse_duration_ms;
+use model::labels::METRIC_NAME;
+use model::{Labels, MatchOp, Matcher, SeriesKey};
+use prost::Message;
+use std::collections::{BTreeMap, BTreeSet};
+
+const DEFAULT_INTERVAL_MS: i64 = 60_000;
+const INTERVAL_MIN_MS: i64 = 100;
+
+/// Rules that are evaluated in order, at the same times. Each such time is a *turn*.
+pub struct Group {
+    pub file: String,
+    pub name: String,
+    pub interval_ms: i64,
+    /// Maximum number of series or alerts of each rule, or 0 for no limit.
+    pub limit: u64,
+    pub rules: Vec<Rule>,
+    query_offset_ms: Option<i64>,
+    /// Hash of the namespace, file and name. It determines the turns and the owner.
+    pub(crate) hash: u64,
+    memory: u64,
+}
+
+pub struct Rule {
+    /// Identifies the rule in its group. It depends on the name and the labels, but not on the expression.
+    pub key: u64,
+    pub name: String,
+    /// The expression, formatted as Prometheus does.
+    pub expr: String,
+    /// The labels of the rule and its group.
+    pub labels: BTreeMap<String, String>,
+    /// `None` for a recording rule.
+    pub alerting: Option<Alerting>,
+    /// A matcher for the metric name of each selector, if it has one.
+    inputs: Vec<Option<Matcher>>,
+}
+
+pub struct Alerting {
+    /// The value of `for`.
+    pub hold_ms: i64,
+    pub keep_firing_ms: i64,
+    pub annotations: BTreeMap<String, String>,
+    pub(crate) label_templates: Vec<(String, Template)>,
+    pub(crate) annotation_templates: Vec<(String, Template)>,
+}
+
+/// Returns a hash that is the same on all nodes and in all releases.
+pub(crate) fn hash<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> u64 {
+    let mut bytes = Vec::new();
+    for part in parts {
+        model::varint::put(&mut bytes, part.len() as u64);
+        bytes.extend_from_slice(part);
+    }
+    SeriesKey::of_cluster(0).id(&bytes).0 as u64
+}
+
+fn duration(key: &str, text: &str) -> Result<Option<i64>, String> {
+    let invalid = || format!("`{key}` is {text:?}, which is not a duration such as 30s or 1h30m");
+    (!text.is_empty()).then(|| parse_duration_ms(text).ok_or_else(invalid)).transpose()
+}
+
+impl Group {
+    pub fn new(namespace: &str, file: &str, spec: &GroupSpec) -> Result<Group, Invalid> {
+        let invalid = |why: String| Invalid(format!("{file}: group {:?}: {why}", spec.name));
+        let interval_ms = duration("interval", &spec.interval).map_err(invalid)?.filter(|ms| *ms > 0);
+        if interval_ms.is_some_and(|ms| ms < INTERVAL_MIN_MS) {
+            return Err(invalid(format!("`interval` must be at least {INTERVAL_MIN_MS}ms")));
+        }
+        let (mut rules, mut keys) = (Vec::new(), BTreeSet::new());
+        for (number, rule) in (1..).zip(&spec.rules) {
+            let name = if rule.alert.is_empty() { &rule.record } else { &rule.alert };
+            let mut rule = Rule::new(rule, &spec.labels)
+                .map_err(|why| invalid(format!("rule {number} {name:?}: {why}")))?;
+            // Rules with the same name and labels are told apart by their order.
+            while !keys.insert(rule.key) {
+                rule.key = rule.key.wrapping_add(1);
+            }
+            rules.push(rule);
+        }
+        Ok(Group {
+            file: file.to_owned(),
+            name: spec.name.clone(),
+            interval_ms: interval_ms.unwrap_or(DEFAULT_INTERVAL_MS),
+            limit: spec.limit.unwrap_or(0),
+            query_offset_ms: duration("query_offset", &spec.query_offset).map_err(invalid)?,
+            hash: hash([namespace, file, &spec.name].map(str::as_bytes)),
+            memory: (6 * spec.encoded_len() + 1024 * (1 + rules.len())) as u64,
+            rules,
+        })
+    }
+
+    /// Returns an estimate of the memory in bytes.
+    pub fn memory(&self) -> u64 {
+        self.memory
+    }
+
+    pub(crate) fn query_offset_ms(&self, options: &Options) -> i64 {
+        self.query_offset_ms.unwrap_or(options.query_offset_ms)
+    }
+
+    /// Returns the last turn at or before `time_ms`.
+    pub(crate) fn last_turn(&self, time_ms: i64) -> i64 {
+        let phase_ms = (self.hash % self.interval_ms as u64) as i64;
+        time_ms - (time_ms - phase_ms).rem_euclid(self.interval_ms)
+    }
+
+    /// Returns the first turn after `time_ms`.
+    pub(crate) fn next_turn(&self, time_ms: i64) -> i64 {
+        self.last_turn(time_ms) + self.interval_ms
+    }
+
+    /// Fails if a rule has more than `limit` of `what`.
+    pub(crate) fn check_limit(&self, count: usize, what: &str) -> Result<(), Failure> {
+        match self.limit {
+            limit if limit > 0 && count as u64 > limit => {
+                Err(Failure::Permanent(format!("exceeded limit of {limit} with {count} {what}")))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Rule {
+    fn new(spec: &RuleSpec, group_labels: &BTreeMap<String, String>) -> Result<Rule, String> {
+        let RuleSpec { record, alert, annotations, .. } = spec;
+        if record.is_empty() == alert.is_empty() {
+            return Err("exactly one of `record` and `alert` must be set".to_owned());
+        }
+        if record.contains(['{', '}']) {
+            return Err("`record` is a metric name without braces; put labels under `labels`".to_owned());
+        }
+        let expr =
+            query::parser::parse(&spec.expr).map_err(|error| format!("`expr` is not PromQL: {error}"))?;
+        let mut labels = group_labels.clone();
+        labels.extend(spec.labels.clone());
+        if labels.contains_key(METRIC_NAME) || labels.contains_key("") || annotations.contains_key("") {
+            return Err(format!("the name of a label must not be empty or `{METRIC_NAME}`"));
+        }
+        let hold_ms = duration("for", &spec.hold)?.unwrap_or(0);
+        let keep_firing_ms = duration("keep_firing_for", &spec.keep_firing_for)?.unwrap_or(0);
+        let templates = |what: &str, texts: &BTreeMap<String, String>| {
+            let parse = |(name, text): (&String, &String)| match Template::parse(text) {
+                Ok(template) => Ok((name.clone(), template)),
+                Err(why) => Err(format!("{what} {name:?}: {why}")),
+            };
+            texts.iter().map(parse).collect::<Result<Vec<_>, _>>()
+        };
+        let alerting = match record.is_empty() {
+            true => Some(Alerting {
+                hold_ms,
+                keep_firing_ms,
+                annotations: annotations.clone(),
+                label_templates: templates("label", &labels)?,
+                annotation_templates: templates("annotation", annotations)?,
+            }),
+            false if hold_ms > 0 || keep_firing_ms > 0 || !annotations.is_empty() => {
+                return Err("a recording rule takes no `for`, `keep_firing_for` or `annotations`".to_owned());
+            }
+            false => None,
+        };
+        let identity =
+            [record, alert].into_iter().chain(labels.iter().flat_map(|(name, value)| [name, value]));
+        let name_matcher = |selector: Vec<Matcher>| selector.into_iter().find(|one| one.name == METRIC_NAME);
+        Ok(Rule {
+            key: hash(identity.map(String::as_bytes)),
+            name: format!("{record}{alert}"),
+            expr: expr.to_string(),
+            inputs: expr.selectors().into_iter().map(name_matcher).collect(),
+            labels,
+            alerting,
+        })
+    }
+
+    /// Returns the names of the metrics that the rule writes.
+    pub(crate) fn outputs(&self) -> Vec<&str> {
+        match self.alerting {
+            Some(_) => vec![crate::alert::ALERTS, crate::alert::ALERTS_FOR_STATE],
+            None => vec![&self.name],
+        }
+    }
+
+    /// Returns one of the metrics in `names` that the expression may read.
+    pub(crate) fn reads<'a>(&self, names: &BTreeSet<&'a str>) -> Option<&'a str> {
+        self.inputs.iter().find_map(|input| match input {
+            Some(name) if name.op == MatchOp::Equal => names.get(name.value.as_str()).copied(),
+            Some(name) => names.iter().copied().find(|other| name.matches(other)),
+            None => names.first().copied(),
+        })
+    }
+
+    /// Returns whether a template may run a query.
+    pub(crate) fn has_template_queries(&self) -> bool {
+        let templates =
+            self.alerting.iter().flat_map(|one| one.label_templates.iter().chain(&one.annotation_templates));
+        templates.into_iter().any(|(_, template)| template.has_query())
+    }
+
+    /// Returns the labels under which a recording rule stores the result series `labels`.
+    pub(crate) fn recorded_labels(&self, labels: &Labels) -> Labels {
+        let named = labels.with(METRIC_NAME, &self.name);
+        self.labels.iter().fold(named, |labels, (name, value)| labels.with(name, value))
+    }
+}
+
+/// Returns the error for two results of a rule that have the same labels.
+pub(crate) fn duplicate(what: &str) -> Failure {
+    Failure::Permanent(format!("vector contains metrics with the same labelset after applying {what} labels"))
+}

@@ -1,0 +1,119 @@
+//! The environment in which rules are evaluated.
+
+use crate::Notification;
+use model::{Account, Labels, TimeRange};
+use query::{Answer, Point, Value};
+
+/// Access to the clock, to the series of one namespace, and to the Alertmanagers.
+pub trait Host {
+    fn options(&self) -> &Options;
+
+    /// Returns the wall-clock time.
+    fn now_ms(&self) -> i64;
+
+    /// Opens an account for the memory of one piece of work.
+    fn account(&self) -> Account;
+
+    /// Evaluates PromQL on a majority of every shard. The answer is never partial.
+    fn query(&self, expr: &str, read: Read) -> impl Future<Output = Result<Answer, Failure>>;
+
+    /// Stores samples durably on a majority. After a permanent failure, the valid samples are stored.
+    fn write(&self, samples: &[Sample]) -> impl Future<Output = Result<(), Failure>>;
+
+    /// Queues notifications for the Alertmanagers.
+    fn notify(&self, notifications: Vec<Notification>);
+}
+
+/// The node's settings for rules.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// Query offset of groups that set none.
+    pub query_offset_ms: i64,
+    /// Maximum age of a missed turn that is still recorded.
+    pub catch_up_ms: i64,
+    /// Base URL of links, without a trailing slash.
+    pub external_url: String,
+    /// Labels for notifications that lack them.
+    pub external_labels: Labels,
+}
+
+/// The times at which a query is evaluated.
+#[derive(Clone, Copy, Debug)]
+pub enum Read {
+    Instant(i64),
+    /// Like `Instant`, on the samples as they are stored, without deduplication.
+    Stored(i64),
+    Steps {
+        range: TimeRange,
+        step_ms: i64,
+    },
+}
+
+#[derive(Clone, Debug)]
+pub struct Sample {
+    pub labels: Labels,
+    pub at_ms: i64,
+    pub point: Point,
+}
+
+impl Sample {
+    pub(crate) fn float(labels: Labels, at_ms: i64, value: f64) -> Sample {
+        Sample { labels, at_ms, point: Point::Float(value) }
+    }
+
+    pub(crate) fn stale(labels: &Labels, at_ms: i64) -> Sample {
+        Sample::float(labels.clone(), at_ms, model::value::stale())
+    }
+
+    pub(crate) fn memory(&self) -> u64 {
+        let buckets = match &self.point {
+            Point::Float(_) => 0,
+            Point::Histogram(histogram) => 8 + histogram.positive.len() + histogram.negative.len(),
+        };
+        (size_of::<Sample>() + self.labels.memory() + 16 * buckets) as u64
+    }
+}
+
+/// The reason why a query, a write or a rule failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Failure {
+    /// A later attempt for the same time can succeed.
+    #[error("{0}")]
+    Temporary(String),
+    #[error("{0}")]
+    Permanent(String),
+}
+
+impl Failure {
+    pub(crate) fn is_temporary(&self) -> bool {
+        matches!(self, Failure::Temporary(_))
+    }
+}
+
+impl From<model::Error> for Failure {
+    fn from(error: model::Error) -> Failure {
+        match error {
+            model::Error::Limit { .. } | model::Error::SeriesRejected(_) => {
+                Failure::Permanent(error.to_string())
+            }
+            _ => Failure::Temporary(error.to_string()),
+        }
+    }
+}
+
+/// Converts the result of an instant query to a vector. A scalar becomes one series without labels.
+pub(crate) fn vector(value: Value) -> Result<Vec<(Labels, Point)>, Failure> {
+    match value {
+        Value::Vector(vector) => Ok(vector.into_iter().map(|(labels, _, point)| (labels, point)).collect()),
+        Value::Scalar(_, value) => Ok(vec![(Labels::default(), Point::Float(value))]),
+        _ => Err(Failure::Permanent("rule result is not a vector or scalar".to_owned())),
+    }
+}
+
+/// Returns the value that alerts and templates see. As in Prometheus's API, that of a histogram is 0.
+pub(crate) fn float(point: &Point) -> f64 {
+    match point {
+        Point::Float(value) => *value,
+        Point::Histogram(_) => 0.0,
+    }
+}

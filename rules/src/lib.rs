@@ -1,0 +1,42 @@
+//! Recording and alerting rules with the semantics of Prometheus. `docs/decisions/0014-rules.md` has the reasons.
+//!
+//! ```text
+//! YAML ─► GroupSpec ─► Group ─► Runner ─┬─ reads the group's checkpoint, and restores the alerts if another node wrote it
+//!         (stored)   (compiled)         ├─ records the missed turns, then evaluates the current turn
+//!                                       ├─ writes the results, the alerts' state, and last the checkpoint
+//!                                       └─ notifies
+//! ```
+//!
+//! The crate does no I/O and needs no runtime: time, data and Alertmanagers are reached through a [`Host`].
+//!
+//! Invariants:
+//!
+//! * An alert resolves only after a complete answer to its query.
+//! * A checkpoint is written after everything that it vouches for is durable.
+//! * Several nodes may evaluate one turn. Its time is the same on all of them, so their samples merge.
+
+mod alert;
+mod backfill;
+mod ending;
+mod faults;
+mod group;
+mod host;
+mod notification;
+pub mod report;
+mod role;
+mod runner;
+pub mod spec;
+mod stored;
+mod template;
+#[cfg(test)]
+mod tests;
+mod turn;
+
+pub use backfill::backfill;
+pub use ending::Ending;
+pub use group::{Alerting, Group, Rule};
+pub use host::{Failure, Host, Options, Read, Sample};
+pub use notification::Notification;
+pub use role::Role;
+pub use runner::{Counts, Runner};
+pub use spec::{GroupSpec, Invalid};

@@ -1,0 +1,160 @@
+//! Rule groups as the user wrote them: their YAML, and the bytes that the control plane stores.
+
+use crate::Group;
+use common::yaml::{self, or_default};
+use prost::Message;
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Deserializer, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Maximum size of one group, before compression.
+const GROUP_BYTES_MAX: usize = 2 << 20;
+/// Maximum length of the name of a file or group. Names are label values of the stored state.
+const NAME_BYTES_MAX: usize = 250;
+
+/// A rule file or group that cannot be loaded. The message names the place and the reason.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct Invalid(pub String);
+
+/// One group. Text is kept as it was written, because clients compare it with their files. Empty text means unset.
+#[derive(Clone, PartialEq, Eq, Message, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct GroupSpec {
+    #[prost(string, tag = "1")]
+    pub name: String,
+    #[prost(string, tag = "2")]
+    #[serde(skip_serializing_if = "String::is_empty", deserialize_with = "or_default")]
+    pub interval: String,
+    #[prost(string, tag = "3")]
+    #[serde(
+        skip_serializing_if = "String::is_empty",
+        deserialize_with = "or_default",
+        alias = "evaluation_delay"
+    )]
+    pub query_offset: String,
+    #[prost(uint64, optional, tag = "4")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub limit: Option<u64>,
+    #[prost(btree_map = "string, string", tag = "5")]
+    #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "texts")]
+    pub labels: BTreeMap<String, String>,
+    #[prost(message, repeated, tag = "6")]
+    #[serde(deserialize_with = "or_default")]
+    pub rules: Vec<RuleSpec>,
+    /// A key of vmalert, without effect. Grafana refuses answers that contain it.
+    #[prost(uint64, optional, tag = "7")]
+    #[serde(skip_serializing)]
+    concurrency: Option<u64>,
+    /// A key of Thanos, without effect: rules never use partial answers.
+    #[prost(string, optional, tag = "8")]
+    #[serde(skip_serializing)]
+    partial_response_strategy: Option<String>,
+}
+
+#[derive(Clone, PartialEq, Eq, Message, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct RuleSpec {
+    #[prost(string, tag = "1")]
+    #[serde(skip_serializing_if = "String::is_empty", deserialize_with = "or_default")]
+    pub record: String,
+    #[prost(string, tag = "2")]
+    #[serde(skip_serializing_if = "String::is_empty", deserialize_with = "or_default")]
+    pub alert: String,
+    #[prost(string, tag = "3")]
+    pub expr: String,
+    #[prost(string, tag = "4")]
+    #[serde(rename = "for", skip_serializing_if = "String::is_empty", deserialize_with = "or_default")]
+    pub hold: String,
+    #[prost(string, tag = "5")]
+    #[serde(skip_serializing_if = "String::is_empty", deserialize_with = "or_default")]
+    pub keep_firing_for: String,
+    #[prost(btree_map = "string, string", tag = "6")]
+    #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "texts")]
+    pub labels: BTreeMap<String, String>,
+    #[prost(btree_map = "string, string", tag = "7")]
+    #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "texts")]
+    pub annotations: BTreeMap<String, String>,
+}
+
+/// Deserializes a map in which a missing value is empty text, as Prometheus does.
+fn texts<'de, D: Deserializer<'de>>(from: D) -> Result<BTreeMap<String, String>, D::Error> {
+    let map: BTreeMap<String, Option<String>> = or_default(from)?;
+    Ok(map.into_iter().map(|(name, value)| (name, value.unwrap_or_default())).collect())
+}
+
+/// A rule file of Prometheus or mimirtool, or a `PrometheusRule` object.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Document {
+    #[serde(deserialize_with = "or_default")]
+    groups: Vec<GroupSpec>,
+    spec: Option<Box<Document>>,
+    #[serde(rename = "namespace")]
+    _namespace: IgnoredAny,
+    #[serde(rename = "apiVersion")]
+    _api_version: IgnoredAny,
+    #[serde(rename = "kind")]
+    _kind: IgnoredAny,
+    #[serde(rename = "metadata")]
+    _metadata: IgnoredAny,
+}
+
+/// Parses and validates the rule file `name`.
+pub fn parse_file(name: &str, text: &str) -> Result<Vec<GroupSpec>, Invalid> {
+    let document: Option<Document> = yaml::parse(name, text).map_err(|error| Invalid(error.to_string()))?;
+    let Document { mut groups, spec, .. } = document.unwrap_or_default();
+    groups.extend(spec.into_iter().flat_map(|spec| spec.groups));
+    let mut names = BTreeSet::new();
+    for group in &groups {
+        group.validate(name)?;
+        if !names.insert(&group.name) {
+            return Err(Invalid(format!("{name}: the group name {:?} is repeated; rename one", group.name)));
+        }
+    }
+    Ok(groups)
+}
+
+/// Parses and validates one group of the file `name`.
+pub fn parse_group(name: &str, text: &str) -> Result<GroupSpec, Invalid> {
+    let group: GroupSpec = yaml::parse(name, text).map_err(|error| Invalid(error.to_string()))?;
+    group.validate(name).map(|()| group)
+}
+
+/// Formats groups, or collections of them, as YAML.
+pub fn to_yaml(groups: &impl Serialize) -> String {
+    serde_saphyr::to_string(groups).expect("BUG: rules are YAML")
+}
+
+impl GroupSpec {
+    fn validate(&self, file: &str) -> Result<(), Invalid> {
+        for (what, name) in [("file", file), ("group", &self.name)] {
+            if name.is_empty() || name.len() > NAME_BYTES_MAX {
+                return Err(Invalid(format!(
+                    "{file}: the name of a {what} must have 1 to {NAME_BYTES_MAX} bytes"
+                )));
+            }
+        }
+        if self.encoded_len() > GROUP_BYTES_MAX {
+            let name = &self.name;
+            return Err(Invalid(format!(
+                "{file}: group {name:?} has more than {GROUP_BYTES_MAX} bytes; split it"
+            )));
+        }
+        Group::new("", file, self).map(drop)
+    }
+
+    /// Returns the bytes that the control plane stores: the protobuf message, compressed with snappy.
+    pub fn to_bytes(&self) -> Vec<u8> {
+        snap::raw::Encoder::new().compress_vec(&self.encode_to_vec()).expect("BUG: a group is too large")
+    }
+
+    /// Decodes the output of [`GroupSpec::to_bytes`].
+    pub fn from_bytes(bytes: &[u8]) -> Result<GroupSpec, Invalid> {
+        let decode = || {
+            snap::raw::decompress_len(bytes).ok().filter(|len| *len <= GROUP_BYTES_MAX)?;
+            GroupSpec::decode(&snap::raw::Decoder::new().decompress_vec(bytes).ok()?[..]).ok()
+        };
+        decode().ok_or_else(|| Invalid("a stored rule group is malformed; load it again".to_owned()))
+    }
+}

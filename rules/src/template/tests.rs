@@ -1,0 +1,108 @@
+use super::*;
+use crate::tests::store::{Memory, labels, ready};
+
+fn expand(text: &str, value: f64) -> String {
+    let host = Memory::new();
+    host.put("up{id='b'}", 0, 2e6);
+    host.put("up{id='a'}", 0, 1.0);
+    let template = Template::parse(text).unwrap();
+    ready(Expander::new(&host, 1500).expand(&template, &labels("m{job='j',a='b c'}"), value)).unwrap()
+}
+
+#[test]
+fn values_and_functions_print_as_in_prometheus() {
+    for (text, value, expected) in [
+        ("{{ $value }} {{ .Value }} {{ print $value 1 \"a\" }}", 1e6, "1e+06 1e+06 1e+06 1a"),
+        ("{{ printf \"%v%% %.1f %5v\" $value $value 1 }}", 1234567.5, "1.2345675e+06% 1234567.5     1"),
+        ("{{ $value }} {{ humanize $value }} {{ humanizeDuration $value }}", f64::INFINITY, "+Inf +Inf +Inf"),
+        ("{{ $labels }}", 0.0, "map[__name__:m a:b c job:j]"),
+        (
+            "[{{ $labels.no }}{{ index $labels \"no\" }}{{ toUpper $labels.no }}] {{ eq $labels.no \"\" }}",
+            0.0,
+            "[] true",
+        ),
+        (
+            "{{ humanize $value }} {{ humanize1024 $value }} {{ humanizePercentage $value }}",
+            1234567.5,
+            "1.235M 1.177Mi 1.235e+08%",
+        ),
+        (
+            "{{ humanizeDuration $value }} {{ humanizeDuration \"0.25\" }} {{ humanizeDuration -5.5 }}",
+            1234567.5,
+            "14d 6h 56m 7s 250ms -5.5s",
+        ),
+        (
+            "{{ humanize 0 }} {{ humanize 0.0012 }} {{ humanize 999.99 }} {{ humanize1024 0.5 }}",
+            0.0,
+            "0 1.2m 1000 0.5",
+        ),
+        (
+            "{{ humanizeTimestamp $value }}, {{ toTime 60 }}",
+            1435065584.128,
+            "2015-06-23 13:19:44.128 +0000 UTC, 1970-01-01 00:01:00 +0000 UTC",
+        ),
+        (
+            "{{ toDuration 3725.5 }} {{ toDuration 0.25 }} {{ toDuration 0 }} {{ parseDuration \"1h2s\" }}",
+            0.0,
+            "1h2m5.5s 250ms 0s 3602",
+        ),
+        (
+            "{{ stripPort \"[::1]:80\" }} {{ stripPort \"::1\" }} {{ stripDomain \"a.b.c:80\" }} {{ stripDomain \"10.0.0.1:80\" }}",
+            0.0,
+            "::1 ::1 a:80 10.0.0.1:80",
+        ),
+        (
+            "{{ title \"aB c-d\" }} {{ reReplaceAll \"(a)b\" \"${1}x\" \"abab\" }} {{ match \"^b\" \"ab\" }}",
+            0.0,
+            "AB C-D axax false",
+        ),
+        (
+            "{{ externalURL }} {{ pathPrefix }} {{ now }} {{ graphLink \"a b\" }}",
+            0.0,
+            "http://sarsen.example/base /base 1.5 /graph?g0.expr=a+b&g0.tab=0",
+        ),
+        (
+            "{{ range query \"up\" | sortByLabel \"id\" }}{{ .Labels.id }}={{ . | value }},{{ end }}",
+            0.0,
+            "a=1,b=2e+06,",
+        ),
+        (
+            "{{ with query \"sum(up)\" }}{{ printf \"%v + 1\" (first . | value) | query | first | value }}{{ end }}",
+            0.0,
+            "2.000002e+06",
+        ),
+        ("{{ define \"t\" }}{{ .arg1 }}{{ end }}{{ template \"t\" (args 1 2) }}", 0.0, "2"),
+    ] {
+        assert_eq!(expand(text, value), expected, "{text}");
+    }
+}
+
+#[test]
+fn an_error_or_too_much_work_becomes_the_text() {
+    for (text, words) in [
+        ("{{ gt $value 1 }}", "incompatible"),
+        ("{{ query \"none\" | first }}", "no elements"),
+        ("{{ query \"(\" }}", "parse error"),
+        ("{{ humanize \"x\" }}", "cannot convert"),
+        ("{{ $x := \"ab\" }}{{ range 60 }}{{ $x = print $x $x }}{{ end }}", "more than 65536 bytes"),
+        ("{{ range 40000 }}text{{ end }}", "more than 65536 bytes"),
+        ("{{ range 1000 }}{{ range 1000 }}{{ end }}{{ end }}", "budget"),
+        ("{{ define \"t\" }}{{ template \"t\" }}{{ end }}{{ template \"t\" }}", "recursion"),
+        ("{{ range 40000 }}{{ if $labels.a | toUpper | toLower }}{{ end }}{{ end }}", "too much work"),
+        ("{{ range 200 }}{{ $x := query (print .) }}{{ end }}", "more than 100 queries"),
+    ] {
+        let output = expand(text, 0.0);
+        assert!(
+            output.starts_with("<error expanding template: ") && output.contains(words),
+            "{text}: {output}"
+        );
+    }
+}
+
+#[test]
+fn a_query_that_fails_temporarily_fails_the_expansion() {
+    let (host, failure) = (Memory::new(), Failure::Temporary("no majority".into()));
+    host.broken.replace(Some(("up", failure.clone())));
+    let template = Template::parse("{{ query \"up\" }}").unwrap();
+    assert_eq!(ready(Expander::new(&host, 0).expand(&template, &Labels::default(), 0.0)), Err(failure));
+}

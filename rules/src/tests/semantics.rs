@@ -1,0 +1,277 @@
+//! The behaviour of rules on one node. Each test runs twice: with one runner, and with a new one for every turn.
+
+use super::store::{Memory, group, labels, ready};
+use crate::report::RuleReport;
+use crate::{Counts, Failure, Group, Notification, Role, Runner, backfill};
+use model::TimeRange;
+use model::value::stale;
+use std::sync::Arc;
+
+const MINUTE: i64 = 60_000;
+
+struct Bench {
+    host: Memory,
+    group: Arc<Group>,
+    runner: Runner,
+    moves: bool,
+    first_ms: i64,
+}
+
+fn check(yaml: &str, test: impl Fn(&mut Bench)) {
+    for moves in [false, true] {
+        println!("moves: {moves}");
+        let group = group(&format!("name: g\n{yaml}"));
+        let (first_ms, runner) = (group.next_turn(1_700_000_000_000), Runner::new(group.clone(), 0, 0));
+        test(&mut Bench { host: Memory::new(), group, runner, moves, first_ms });
+    }
+}
+
+impl Bench {
+    fn time(&self, turn: i64) -> i64 {
+        self.first_ms + turn * MINUTE
+    }
+
+    /// Stores a sample for each turn. `_` is a stale marker.
+    fn load(&self, series: &str, values: &str) {
+        for (turn, value) in (0..).zip(values.split(' ')) {
+            self.host.put(series, self.time(turn), value.parse().unwrap_or(stale()));
+        }
+    }
+
+    fn run(&mut self, turn: i64) -> Counts {
+        self.host.now_ms.set(self.time(turn) + 5);
+        if self.moves {
+            self.runner = Runner::new(self.group.clone(), 0, 0);
+        }
+        ready(self.runner.run(&self.host, Role::Owner))
+    }
+
+    fn run_all(&mut self, turns: std::ops::Range<i64>) {
+        for turn in turns {
+            self.run(turn);
+        }
+    }
+
+    /// Returns the value that a query sees at each turn, in the format of `load`.
+    fn seen(&self, series: &str, turns: i64) -> String {
+        let value = |turn| self.host.store.borrow().last(&labels(series), self.time(turn));
+        (0..turns)
+            .map(|turn| value(turn).map_or("_".to_owned(), |(_, value)| value.to_string()))
+            .collect::<Vec<_>>()
+            .join(" ")
+    }
+
+    fn report(&self, rule: usize) -> RuleReport {
+        self.runner.report().unwrap().rules[&self.group.rules[rule].key].clone()
+    }
+
+    fn sent(&self) -> Vec<Notification> {
+        self.host.sent.take()
+    }
+
+    fn update(&mut self, yaml: &str) -> crate::Ending {
+        self.group = group(&format!("name: g\n{yaml}"));
+        self.runner.update(self.group.clone())
+    }
+}
+
+#[test]
+fn a_rule_sees_earlier_rules_and_ends_the_series_that_disappear() {
+    let yaml = "labels: {a: group, b: group}\nrules:\n- {record: x, expr: m * 2, labels: {b: own}}\n\
+        - {record: y, expr: x + 1, labels: {i: ''}}\n- {record: z, expr: 7}";
+    check(yaml, |bench| {
+        bench.load("m{i='1'}", "1 2 _ _ 5");
+        bench.run_all(0..5);
+        assert_eq!(bench.seen("x{i='1',a='group',b='own'}", 5), "2 4 _ _ 10");
+        assert_eq!(bench.seen("y{a='group',b='group'}", 5), "3 5 _ _ 11");
+        assert_eq!(bench.seen("z{a='group',b='group'}", 5), "7 7 7 7 7");
+        let before = bench.host.writes.get();
+        bench.run(5);
+        assert_eq!(bench.host.writes.get() - before, 3, "x, then y with z, then the checkpoint");
+    });
+}
+
+#[test]
+fn rules_that_share_a_name_do_not_end_each_others_series() {
+    let yaml = "rules:\n- {record: x, expr: 'm{i=\"1\"}'}\n- {record: n, expr: count(x)}\n- {record: x, expr: 'm{i=\"2\"}'}";
+    check(yaml, |bench| {
+        bench.load("m{i='1'}", "1 1 1");
+        bench.load("m{i='2'}", "1 1 1");
+        bench.run_all(0..3);
+        assert_eq!(bench.seen("n", 3), "1 2 2");
+    });
+}
+
+#[test]
+fn an_alert_is_pending_then_fires_keeps_firing_and_resolves() {
+    let yaml = "rules:\n- alert: High\n  expr: m > 0\n  for: 2m\n  keep_firing_for: 2m\n  labels: {i: 'n{{ $labels.i }}'}\n  \
+        annotations: {text: '{{ $labels.__name__ }} is {{ $value }}'}";
+    check(yaml, |bench| {
+        bench.load("m{i='1'}", "1 0 1 1 1 0 7 0 0 0 0");
+        bench.run_all(0..4);
+        assert_eq!(bench.sent(), []);
+        bench.run_all(4..9);
+        let sent = bench.sent();
+        assert_eq!(sent.len(), 5);
+        assert!(
+            sent.iter().all(
+                |one| one.starts_ms == bench.time(4) && one.labels == labels("{alertname='High',i='n1'}")
+            )
+        );
+        assert_eq!((&*sent[4].annotations["text"], sent[4].ends_ms), ("m is 7", bench.time(12) + 5));
+        assert_eq!(sent[4].generator_url, "http://sarsen.example/base/graph?g0.expr=m+%3E+0&g0.tab=1");
+        assert_eq!(bench.report(0).alerts[0].absent_ms, Some(bench.time(7)));
+        bench.run_all(9..30);
+        let sent = bench.sent();
+        assert_eq!(sent.len(), 16, "it is repeated for 15 minutes");
+        assert!(sent.iter().all(|one| one.ends_ms == bench.time(9) && one.annotations["text"] == "m is 7"));
+        assert_eq!(
+            bench.seen("ALERTS{alertname='High',i='n1',alertstate='pending'}", 10),
+            "1 _ 1 1 _ _ _ _ _ _"
+        );
+        assert_eq!(
+            bench.seen("ALERTS{alertname='High',i='n1',alertstate='firing'}", 10),
+            "_ _ _ _ 1 1 1 1 1 _"
+        );
+        let [a, b] = [0, 2].map(|turn| bench.time(turn) / 1000);
+        assert_eq!(bench.seen("ALERTS_FOR_STATE{alertname='High',i='n1'}", 4), format!("{a} _ {b} {b}"));
+    });
+}
+
+#[test]
+fn a_failed_query_keeps_an_alert_firing() {
+    for failure in [Failure::Temporary("no majority".into()), Failure::Permanent("too many samples".into())] {
+        check("rules: [{alert: High, expr: measured > 0, annotations: {a: '{{ $value }}'}}]", |bench| {
+            bench.load("measured", "3 0");
+            bench.run(0);
+            bench.host.broken.replace(Some(("measured", failure.clone())));
+            bench.run_all(1..20);
+            let sent = bench.sent();
+            assert_eq!(
+                (sent.len(), sent[19].ends_ms, &*sent[19].annotations["a"]),
+                (20, bench.time(23) + 5, "3")
+            );
+            assert_eq!((bench.report(0).error, bench.report(0).firing), (Some(failure.to_string()), 1));
+        });
+    }
+}
+
+#[test]
+fn the_query_offset_moves_queries_and_samples_but_not_the_times_of_alerts() {
+    check("query_offset: 1m\nrules: [{record: x, expr: m}, {alert: High, expr: x > 1}]", |bench| {
+        bench.load("m", "1 2 _ 4");
+        bench.run_all(1..4);
+        assert_eq!(bench.seen("x", 4), "1 2 _ _");
+        assert_eq!(bench.seen("ALERTS{alertname='High',alertstate='firing'}", 3), "_ 1 _");
+        let times: Vec<_> = bench.sent().iter().map(|one| (one.starts_ms, one.ends_ms)).collect();
+        assert_eq!(times[1], (bench.time(2), bench.time(3)));
+    });
+}
+
+#[test]
+fn a_rule_that_fails_names_the_reason_and_the_others_go_on() {
+    let yaml = "limit: 2\nrules:\n- {record: a, expr: m}\n- {alert: B, expr: m}\n- {record: c, expr: 'm < 3', labels: {i: x}}\n\
+        - {alert: D, expr: 'm < 3', labels: {i: x}}\n- {record: e, expr: 'm[1m]'}\n- {record: rejected, expr: 1}\n\
+        - {record: fine, expr: sum(m)}";
+    check(yaml, |bench| {
+        (1..4).for_each(|i| bench.load(&format!("m{{i='{i}'}}"), &i.to_string()));
+        bench.run(0);
+        bench.host.broken.replace(Some(("rejected", Failure::Permanent("series limit".into()))));
+        assert_eq!(bench.run(1), Counts { evaluations: 7, failures: 6, ..Counts::default() });
+        let errors = [
+            "limit of 2 with 3 series",
+            "limit of 2 with 3 alerts",
+            "rule labels",
+            "alert labels",
+            "not a vector",
+            "series limit",
+        ];
+        for (rule, words) in errors.into_iter().enumerate() {
+            assert!(bench.report(rule).error.unwrap().contains(words), "{words}");
+        }
+        assert_eq!(
+            (bench.report(6).error, bench.seen("fine", 2), bench.sent()),
+            (None, "6 6".to_owned(), vec![])
+        );
+    });
+}
+
+#[test]
+fn missed_turns_are_recorded_at_their_own_time_within_the_bound() {
+    check("rules: [{record: x, expr: measured}, {record: y, expr: x * 2}]", |bench| {
+        bench.host.options.catch_up_ms = 5 * MINUTE;
+        bench.load("measured", "9 8 _ 6 _ 4 3 2 1 1 1 1 1 7 6 5 4 3");
+        bench.run(0);
+        bench.host.broken.replace(Some(("measured", Failure::Temporary("no majority".into()))));
+        bench.run_all(1..4);
+        assert_eq!(bench.runner.report().unwrap().turns_missed, 3);
+        bench.host.broken.take();
+        assert_eq!(bench.run(5).turns_recovered, 4);
+        assert_eq!(bench.seen("y", 6), "18 16 _ 12 _ 8");
+        let Counts { turns_skipped, turns_recovered, turns_lost, .. } = bench.run(17);
+        assert_eq!((turns_skipped, turns_recovered, turns_lost), (11, 4, 7));
+        assert!(bench.seen("x", 18).ends_with("4 4 7 6 5 4 3"));
+    });
+}
+
+#[test]
+fn a_changed_rule_keeps_its_alerts_and_a_removed_one_ends_its_series() {
+    check("rules: [{record: x, expr: m}, {record: y, expr: m}, {alert: High, expr: m, for: 2m}]", |bench| {
+        bench.load("m", "1 1 1 1 1");
+        bench.run_all(0..2);
+        let ending = bench.update("rules: [{alert: High, expr: m > 0, for: 2m}]");
+        bench.run(2);
+        assert_eq!(bench.sent()[0].starts_ms, bench.time(2));
+        // Another group continues `y`.
+        bench.host.put("y", bench.time(1) + 1000, 2.0);
+        ready(ending.run(&bench.host)).unwrap();
+        assert_eq!((bench.seen("x", 3), bench.seen("y", 3)), ("1 1 _".to_owned(), "1 1 2".to_owned()));
+        assert_eq!(bench.update("rules: [{alert: High, expr: m, for: 1h}]").delay_ms(), None);
+        bench.run(3);
+        assert_eq!((bench.report(0).pending, bench.report(0).alerts[0].active_ms), (1, bench.time(0)));
+    });
+}
+
+#[test]
+fn a_backfill_records_what_the_turns_would_have_and_lists_the_firings() {
+    check("rules: [{record: x, expr: m * 2}, {alert: High, expr: x > 2, for: 1m}]", |bench| {
+        let values = "1 2 2 2 _ 2 1 ".repeat(200) + "2 2";
+        bench.load("m{i='1'}", &values);
+        let run = |dry_run| {
+            ready(backfill(
+                &bench.host,
+                &bench.group,
+                TimeRange::new(bench.time(0), bench.time(1401)),
+                dry_run,
+            ))
+        };
+        assert_eq!((run(true).unwrap()[0].samples, bench.host.writes.get()), (1202, 0));
+        let alert = &run(false).unwrap()[1];
+        assert_eq!(bench.seen("x{i='1'}", 1402), values.replace('2', "4").replace('1', "2"));
+        let periods: Vec<_> =
+            alert.periods.iter().map(|one| (&*one.labels, one.start_ms, one.end_ms)).collect();
+        let labels = r#"{alertname="High", i="1"}"#;
+        assert_eq!((alert.firings, periods[0]), (201, (labels, bench.time(2), Some(bench.time(4)))));
+        assert_eq!((periods[200], bench.sent()), ((labels, bench.time(1401), None), vec![]));
+    });
+}
+
+#[test]
+fn groups_are_spread_evenly_and_only_those_of_a_lost_node_move() {
+    let nodes = [11, 222, 3333, 44444];
+    let holder = |group: &Group, nodes: &[u128], role| {
+        let others = |me| nodes.iter().copied().filter(|node| *node != me).collect::<Vec<_>>();
+        let holders: Vec<_> =
+            nodes.iter().filter(|me| Role::of(group, **me, &others(**me)) == Some(role)).collect();
+        assert_eq!(holders.len(), 1);
+        *holders[0]
+    };
+    let mut lost = 0;
+    for number in 0..1000 {
+        let group = group(&format!("name: g{number}"));
+        let (owner, standby) = (holder(&group, &nodes, Role::Owner), holder(&group, &nodes, Role::Standby));
+        assert_eq!(holder(&group, &nodes[1..], Role::Owner), if owner == nodes[0] { standby } else { owner });
+        lost += usize::from(owner == nodes[0]);
+    }
+    assert!((200..300).contains(&lost), "{lost}");
+}

@@ -1,0 +1,167 @@
+//! The routes that change rules: Mimir's ruler API, in which a "namespace" is a rule file, and Sarsen's own.
+
+use super::body::{self, Bounds};
+use super::error::{ApiError, Kind};
+use super::json::{answer, raw_data};
+use super::params::{NoParams, Params, Typed};
+use crate::app::App;
+use crate::ruler::files::Load;
+use axum::body::Body;
+use axum::extract::{FromRequestParts, Path, State};
+use axum::http::request::Parts;
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use database::block_if;
+use model::{Share, TimeRange};
+use rules::spec::{parse_file, parse_group, to_yaml};
+use rules::{Failure, Group, Invalid};
+use serde::Deserialize;
+use std::sync::Arc;
+
+type Shared = State<Arc<App>>;
+type Reply = Result<Response, ApiError>;
+
+/// Memory for parsing rules, as a multiple of their text.
+const PARSING_FACTOR: u64 = 16;
+
+/// The namespace whose rules a request is about.
+pub struct Tenant(String);
+
+impl FromRequestParts<Arc<App>> for Tenant {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(_: &mut Parts, _: &Arc<App>) -> Result<Tenant, ApiError> {
+        Ok(Tenant(database::namespaces::DEFAULT.to_owned()))
+    }
+}
+
+/// The names in the path.
+#[derive(Deserialize)]
+pub struct Names {
+    file: String,
+    group: Option<String>,
+}
+
+impl Names {
+    /// Returns the error for a missing file or group. Grafana recognizes a ruler by these words.
+    fn not_found(&self) -> ApiError {
+        let text = if self.group.is_some() { "group does not exist" } else { "no rule groups found" };
+        ApiError::new(Kind::NotFound, text)
+    }
+}
+
+impl From<Invalid> for ApiError {
+    fn from(invalid: Invalid) -> ApiError {
+        ApiError::bad_data(invalid.0)
+    }
+}
+
+fn yaml(text: String) -> Response {
+    ([(header::CONTENT_TYPE, "application/yaml")], text).into_response()
+}
+
+fn accepted() -> Response {
+    (StatusCode::ACCEPTED, raw_data("null")).into_response()
+}
+
+/// `GET /config/v1/rules`
+pub async fn list(app: Shared, Tenant(namespace): Tenant, _: NoParams) -> Reply {
+    let ruler = app.ruler()?;
+    Ok(yaml(block_if(true, || to_yaml(&ruler.files(&namespace, None)))))
+}
+
+/// `GET /config/v1/rules/{file}` and `GET /config/v1/rules/{file}/{group}`
+pub async fn get(app: Shared, Tenant(namespace): Tenant, Path(names): Path<Names>, _: NoParams) -> Reply {
+    let files = app.ruler()?.files(&namespace, Some(&names.file));
+    let text = match &names.group {
+        None => (!files.is_empty()).then(|| to_yaml(&files)),
+        Some(name) => files.values().flatten().find(|group| group.name == *name).map(to_yaml),
+    };
+    text.map(yaml).ok_or_else(|| names.not_found())
+}
+
+/// `POST /config/v1/rules/{file}`: creates or replaces the group in the body.
+pub async fn put(
+    app: Shared,
+    Tenant(namespace): Tenant,
+    Path(file): Path<String>,
+    request: Parts,
+    body: Body,
+) -> Reply {
+    Params::of_url(&request)?.only(&[])?;
+    let (limits, account, mut bytes) =
+        (&app.config.limits, app.resources.ledger.account(Share::Queries), Vec::new());
+    let bounds = Bounds {
+        bytes_max: limits.query_form_bytes_max.0,
+        key: "limits.query_form_bytes_max",
+        rate_min: limits.body_rate_min.0,
+        account: &account,
+        waits_in: None,
+    };
+    let _body = body::receive(&request.headers, body, &mut bytes, bounds).await?;
+    account.keep(PARSING_FACTOR * bytes.len() as u64)?;
+    let text = str::from_utf8(&bytes).map_err(|_| ApiError::bad_data("the rule group is not UTF-8"))?;
+    let group = block_if(true, || parse_group(&file, text))?;
+    app.ruler()?.put_group(&namespace, &file, group).await?;
+    Ok(accepted())
+}
+
+/// `DELETE /config/v1/rules/{file}` and `DELETE /config/v1/rules/{file}/{group}`
+pub async fn delete(app: Shared, Tenant(namespace): Tenant, Path(names): Path<Names>, _: NoParams) -> Reply {
+    let is_deleted = app.ruler()?.delete(&namespace, &names.file, names.group.as_deref()).await?;
+    is_deleted.then(accepted).ok_or_else(|| names.not_found())
+}
+
+/// `POST /api/v1/admin/rules`: replaces whole files, given as `{"files":{"NAME":"TEXT"}}`.
+pub async fn load(app: Shared, Tenant(namespace): Tenant, mut params: Params) -> Reply {
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct Options {
+        owner: String,
+        prune: bool,
+        skip_invalid: bool,
+        dry_run: bool,
+    }
+    let _memory = app.resources.ledger.reserve(Share::Queries, PARSING_FACTOR * params.memory() as u64)?;
+    let files = params.take_group("files")?;
+    let Options { owner, prune, skip_invalid, dry_run } = params.parse()?;
+    Ok(answer(&app.ruler()?.load(&namespace, &Load { files, owner, prune, skip_invalid, dry_run }).await?))
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub struct Backfill {
+    /// The name under which the file is or will be loaded. It determines the times of the turns.
+    file: String,
+    text: String,
+    start: String,
+    end: Option<String>,
+    dry_run: bool,
+}
+
+/// `POST /api/v1/admin/rules/backfill`
+pub async fn backfill(app: Shared, Tenant(namespace): Tenant, Typed(request): Typed<Backfill>) -> Reply {
+    let time = |name, text: &str| {
+        common::time::parse_time(text)
+            .ok_or_else(|| ApiError::parameter(name, format_args!("{text:?} is not a time")))
+    };
+    let now_ms = app.clock.now().0;
+    let end_ms = request.end.as_deref().map_or(Ok(now_ms), |text| time("end", text))?;
+    let (start_ms, end_ms) = (time("start", &request.start)?.max(0), end_ms.min(now_ms));
+    if end_ms < start_ms {
+        return Err(ApiError::parameter("start", "it must be before `end`, and in the past"));
+    }
+    let _memory = app.resources.ledger.reserve(Share::Queries, PARSING_FACTOR * request.text.len() as u64)?;
+    let mut all = Vec::new();
+    for spec in block_if(true, || parse_file(&request.file, &request.text))? {
+        let (group, range) =
+            (Group::new(&namespace, &request.file, &spec)?, TimeRange::new(start_ms, end_ms));
+        all.extend(app.ruler()?.backfill(&namespace, group, range, request.dry_run).await.map_err(
+            |failure| match failure {
+                Failure::Temporary(why) => ApiError::busy(why, 5),
+                Failure::Permanent(why) => ApiError::new(Kind::Execution, why),
+            },
+        )?);
+    }
+    Ok(answer(&all))
+}
