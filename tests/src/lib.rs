@@ -2,6 +2,7 @@
 //!
 //! The encoder and the client share no code with the database, so a bug cannot cancel itself out.
 
+pub mod alertmanager;
 pub mod certificates;
 pub mod cgroup;
 pub mod client;

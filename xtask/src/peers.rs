@@ -1,4 +1,4 @@
-//! Provides the external programs that tests and tools need: Debian's Prometheus, node exporter, vmagent and faketime;
+//! Provides the external programs that tests and tools need: Debian's Prometheus, Alertmanager, node exporter, vmagent and faketime;
 //! collectd, the clients of InfluxDB and the OpenTelemetry SDKs as senders; HAProxy, jq and Compose for the manual; Chromium for the web page; Kubernetes and Helm for the operator; and LLVM
 //! tools for tuning the simulator.
 //!
@@ -21,8 +21,9 @@ struct Peer {
     program: &'static str,
 }
 
-const PEERS: [Peer; 4] = [
+const PEERS: [Peer; 5] = [
     Peer { packages: "prometheus", program: "prometheus" },
+    Peer { packages: "prometheus-alertmanager", program: "prometheus-alertmanager" },
     Peer { packages: "prometheus-node-exporter", program: "prometheus-node-exporter" },
     Peer { packages: "victoria-metrics", program: "vmagent" },
     Peer { packages: "faketime libfaketime", program: "faketime" },

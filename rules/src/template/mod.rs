@@ -14,6 +14,7 @@ pub use functions::table_link;
 use crate::host::{float, vector};
 use crate::{Failure, Host, Read};
 use functions::{Output, fail, string};
+use gotmpl::parse::{Node, Parser};
 use gotmpl::{FuncMap, Value};
 use model::Labels;
 use parking_lot::Mutex;
@@ -46,9 +47,14 @@ impl Template {
         if !text.contains("{{") {
             return Ok(Template::Text(text.to_owned()));
         }
-        let source = format!("{VARIABLES}{text}");
-        let parsed = gotmpl::parse::Parser::new(&source, "{{", "}}").and_then(gotmpl::parse::Parser::parse);
-        let (main, definitions) = parsed.map_err(|error| error.to_string())?;
+        // The parser accepts a missing `end`. An added last action is at the top level only if nothing is left open.
+        let source = format!("{VARIABLES}{text}{{{{0}}}}");
+        let parsed = Parser::new(&source, "{{", "}}").and_then(Parser::parse);
+        let (mut main, definitions) = parsed.map_err(|error| error.to_string())?;
+        if !matches!(main.nodes.pop(), Some(Node::Action(last)) if last.pos.offset >= VARIABLES.len() + text.len())
+        {
+            return Err("each `if`, `range`, `with`, `define` and `block` needs exactly one `end`".to_owned());
+        }
         let trees = definitions.into_iter().map(|definition| (definition.name.to_string(), definition.body));
         let (mut program, mut has_query) = (functions::base().max_range_iters(ITERATIONS_MAX), false);
         for (name, mut tree) in trees.chain([(MAIN.to_owned(), main)]) {

@@ -32,7 +32,9 @@ fn an_invalid_file_is_refused_with_the_place_and_the_reason() {
             "{alert: a, expr: x, labels: {b: '{{ 1 | humanise }}'}}",
             "label \"b\": function \"humanise\" not defined",
         ),
-        ("{alert: a, expr: x, labels: {b: '{{ if 1 }}'}}", "label \"b\""),
+        ("{alert: a, expr: x, labels: {b: '{{ if 1 }}'}}", "exactly one `end`"),
+        ("{alert: a, expr: x, labels: {b: '{{ 1 }}{{ end }}'}}", "end"),
+        ("{alert: a, expr: x, labels: {b: '{{ 1 '}}", "label \"b\""),
     ] {
         let why = parse_file("f.yml", &format!("groups: [{{name: g, rules: [{rule}]}}]")).unwrap_err().0;
         assert!(why.starts_with("f.yml") && why.contains(words), "{why}");
@@ -95,7 +97,7 @@ fn the_public_files_load_except_for_metricsql_and_come_back_unchanged() {
 #[test]
 #[ignore = "needs ../shared and prometheus"]
 fn the_public_templates_expand_as_in_promtool() {
-    let (mut host, mut rules, mut cases, mut without_data) = (Memory::new(), Vec::new(), Vec::new(), 0);
+    let (mut host, mut rules, mut cases, mut failing) = (Memory::new(), Vec::new(), Vec::new(), 0);
     host.options.external_labels = labels("{cluster='east'}");
     let names = "cluster container device instance job name namespace node pod".split(' ');
     let names: Vec<_> = names.map(|name| (name, format!("{name}.example:80"))).collect();
@@ -122,9 +124,10 @@ fn the_public_templates_expand_as_in_promtool() {
                 json!({"exp_labels": labels.iter().collect::<BTreeMap<_, _>>(), "exp_annotations": alert.annotations})
             };
             let expected: Value = inputs[..3].iter().map(expand).collect();
-            // The wording of this error is Go's own.
-            if expected.to_string().contains("first() called on vector with no elements") {
-                without_data += 1;
+            // Go words its errors differently.
+            if expected.to_string().contains("<error expanding template") {
+                println!("{}", expected[0]["exp_annotations"]);
+                failing += 1;
                 continue;
             }
             let annotations = &rule.alerting.as_ref().unwrap().annotations;
@@ -148,6 +151,6 @@ fn the_public_templates_expand_as_in_promtool() {
     let output =
         Command::new("promtool").args(["test", "rules", "test.yml"]).current_dir(&dir).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));
-    println!("{} alerts are equal, and {without_data} query series that do not exist", rules.len());
-    assert!(rules.len() > 1600 && without_data < 10);
+    println!("{} alerts are equal, and {failing} end in an error", rules.len());
+    assert!(rules.len() > 1600 && failing < 10);
 }

@@ -1,7 +1,8 @@
 //! Three nodes run one group in simulated time, while they are killed, frozen, cut off and restarted.
 //!
 //! The runners, the query engine and the conflict rule are real. The replicated store, the failure detector, the
-//! senders and the Alertmanager are models. A seed determines a run; `SEED=…` repeats it.
+//! senders and the Alertmanager are models. A seed determines a run; `SEED=…` repeats it, and prints
+//! the stored series after a failure. `SEEDS=…` sets the number of runs.
 
 #[expect(dead_code, reason = "the file is shared with the cluster's simulator")]
 #[path = "../../../tests/sim/src/random.rs"]
@@ -321,6 +322,13 @@ impl Simulation {
         Ok(())
     }
 
+    fn run(&mut self) -> Result<(), String> {
+        self.pass(30_000)?;
+        (0..6).try_for_each(|_| self.fault())?;
+        self.pass(120_000)?;
+        self.world.borrow().check_history()
+    }
+
     /// Injects one fault, usually in the middle of a turn, and ends it.
     fn fault(&mut self) -> Result<(), String> {
         let owner = (0..3).find(|node| self.world.borrow().role(*node) == Some(Role::Owner)).unwrap();
@@ -373,10 +381,14 @@ fn run(seed: u64) -> Result<(), String> {
         World { now_ms: START_MS, random, group, store, nodes, flips, senders: (START_MS, 0), alertmanager };
     let mut simulation = Simulation { world: Rc::new(world.into()), processes: Default::default() };
     simulation.set(&[0, 1, 2], Condition::Well);
-    simulation.pass(30_000)?;
-    (0..6).try_for_each(|_| simulation.fault())?;
-    simulation.pass(120_000)?;
-    simulation.world.borrow().check_history()
+    let result = simulation.run();
+    if result.is_err() && std::env::var_os("SEED").is_some() {
+        for (labels, samples) in &simulation.world.borrow().store.0 {
+            let samples = samples.iter().map(|(at_ms, value)| format!(" {}:{value}", at_ms - START_MS));
+            println!("{labels}{}", samples.collect::<String>());
+        }
+    }
+    result
 }
 
 #[test]

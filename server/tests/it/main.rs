@@ -24,6 +24,7 @@ mod protection;
 mod read;
 mod reference;
 mod result_cache;
+mod rules;
 mod scope;
 mod search;
 mod start_timestamps;

@@ -39,15 +39,23 @@ fn example(path: &str) -> (String, bool) {
         "purge" => ("", true),
         "tsdb/delete_series" => ("?match[]=kept", true),
         "cluster/{operation}" => ("?factor=2", true),
+        "rules" => ("?files.f=groups:%20[%7Bname:%20g%7D]", true),
+        "rules/backfill" => {
+            ("?file=f&text=groups:%20[%7Bname:%20g,rules:%20[%7Brecord:%20r,expr:%201%7D]%7D]&start=1", true)
+        }
         "cluster/autopilot" => ("?paused=true", false),
         "cluster/lease" => ("?holder=x&ttl_s=600", false),
         "cluster/throttle" => ("?bytes_per_second=1000", false),
         // Routes not listed above are tested too, and are assumed not to support `dry_run`.
         _ => ("", false),
     };
+    let query = query.replace("start=1", &format!("start={}", server::time::now().0 / 1000 - 120));
     let values =
         [("{operation}", "replication-factor"), ("{name}", "default"), ("{id}", "1"), ("{step}", "cancel")];
-    let path = values.iter().fold(path.to_owned(), |path, (name, value)| path.replace(name, value));
+    let path = values
+        .iter()
+        .fold(path.to_owned(), |path, (name, value)| path.replace(name, value))
+        .replace(['{', '}'], "");
     (format!("{path}{query}"), has_dry_run)
 }
 
@@ -59,6 +67,7 @@ fn state(node: &Node) -> Value {
         node.get("/api/v1/export?match[]={__name__!=%22%22}").text(),
         node.post("/api/v1/admin/purge", &[], br#"{"dry_run":true}"#).json()["data"]["samples"],
         data("admin/namespaces"),
+        node.get("/config/v1/rules").text(),
         data("admin/jobs").as_array().unwrap().len(),
         [&cluster["autopilot"], &cluster["replication_factor"], &cluster["moves"]["limit_bytes_per_second"]],
         own["state"],
@@ -92,7 +101,10 @@ fn admin_routes_refuse_unknown_parameters_and_change_nothing_in_a_dry_run() {
             |method: &&str| request(&node.url, method, &with(&target, "x=1"), &[], b"").status != 405;
         let methods: Vec<&str> = METHODS.into_iter().filter(is_served).collect();
         assert!(!methods.is_empty(), "{path}");
-        for method in methods {
+        // The body of this request is a rule group.
+        for method in
+            methods.into_iter().filter(|method| !(*method == "POST" && path.ends_with("rules/{file}")))
+        {
             let has_dry_run = has_dry_run && method != "GET";
             let refused = |answer: Answer, cause: &str| {
                 let text = answer.text();
@@ -147,7 +159,7 @@ fn admin_routes_refuse_unknown_parameters_and_change_nothing_in_a_dry_run() {
         previewed.extend(has_dry_run.then_some(target));
     }
     // Without `dry_run`, the same requests do change the state.
-    assert_eq!(previewed.len(), 4);
+    assert_eq!(previewed.len(), 6);
     for target in previewed {
         let before = state(&node);
         let answer = node.post(&target, &[], b"");

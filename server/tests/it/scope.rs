@@ -28,7 +28,7 @@ fn remote_read(is_streamed: bool) -> Vec<u8> {
 const WITHOUT_SERIES: &str = "format_query parse_query rules alerts alertmanagers targets targets/metadata scrape_pools \
     status/events \
     features status/buildinfo status/runtimeinfo status/config status/flags status/walreplay status/node status/cluster \
-    status/placement status/queries status/user admin/jobs admin/jobs/{id} / /ui/{file} /metrics";
+    status/placement status/queries status/user admin/jobs admin/jobs/{id} / /graph /ui/{file} /metrics";
 
 #[test]
 fn every_read_route_obeys_or_refuses_extra_labels_and_filters() {

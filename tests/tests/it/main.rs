@@ -19,6 +19,7 @@ mod protocols;
 mod released;
 mod remote_write;
 mod repair;
+mod rules;
 mod security;
 mod series_limit;
 mod start;

@@ -48,6 +48,7 @@ fn parse(reason: &str) -> Result<Vec<Need>> {
             "helm" => &[Need::Helm],
             "chromium" => &[Need::Browser],
             "prometheus"
+            | "prometheus-alertmanager"
             | "prometheus-node-exporter"
             | "victoria-metrics"
             | "vmagent"

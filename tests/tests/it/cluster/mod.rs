@@ -18,6 +18,7 @@ mod moves;
 mod operations;
 mod partition;
 mod restart;
+mod rules;
 mod truth;
 mod upgrade;
 

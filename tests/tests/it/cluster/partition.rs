@@ -31,11 +31,11 @@ pub fn network(count: usize) {
     }
 }
 
-fn cut(node: usize) {
+pub fn cut(node: usize) {
     run(&format!("ip link set c{node} down"));
 }
 
-fn heal(node: usize) {
+pub fn heal(node: usize) {
     run(&format!("ip link set c{node} up"));
 }
 

@@ -1,0 +1,235 @@
+//! Managing rules on one node: the ruler API, the command line, configured files, and the state that users see.
+
+use crate::cli::{failure, stdout};
+use crate::node::{Answer, Node, request, until};
+use serde_json::{Value, json};
+
+const GROUP: &str = "name: a/b c\ninterval: 200ms\nrules:\n- record: doubled\n  expr: |\n    m  *  2\n\
+    - alert: High\n  expr: doubled > 2\n  labels: {severity: page}\n  annotations: {text: 'is {{ $value }}'}\n";
+
+fn send(node: &Node, method: &str, path: &str, body: &str) -> Answer {
+    request(&node.url, method, path, &[], body.as_bytes())
+}
+
+fn data(node: &Node, path: &str) -> Value {
+    node.get(path).json()["data"].clone()
+}
+
+fn file(rule: &str) -> String {
+    format!("groups:\n- name: g\n  interval: 200ms\n  rules:\n  - {rule}\n")
+}
+
+fn await_value(node: &Node, query: &str, value: &str) {
+    let path = format!("/api/v1/query?query={query}");
+    until(query, || (data(node, &path)["result"][0]["value"][1] == value).then_some(()));
+}
+
+#[test]
+fn the_ruler_api_answers_as_mimirtool_and_grafana_expect() {
+    let node = Node::start();
+    for root in ["/config/v1/rules", "/prometheus/config/v1/rules"] {
+        let (file, group) = (format!("{root}/my%2Ffile"), format!("{root}/my%2Ffile/a%2Fb%20c"));
+        assert_eq!(node.get(root).text().trim(), "{}");
+        for (path, words) in [(&file, "no rule groups found"), (&group, "group does not exist")] {
+            for answer in [node.get(path), send(&node, "DELETE", path, "")] {
+                assert!(answer.status == 404 && answer.text().contains(words), "{path}: {}", answer.text());
+            }
+        }
+        let invalid = send(&node, "POST", &file, &GROUP.replace("> 2", ">"));
+        assert!(invalid.status == 400 && invalid.text().contains("rule 2"), "{}", invalid.text());
+        assert_eq!(send(&node, "POST", &format!("{file}?dry_run=true"), GROUP).status, 400);
+        assert_eq!(node.post(&file, &[("Origin", "https://other.example")], GROUP.as_bytes()).status, 403);
+        for text in [GROUP, "name: other"] {
+            let answer = send(&node, "POST", &file, text);
+            assert_eq!((answer.status, &answer.json()["status"]), (202, &json!("success")));
+        }
+        let yaml = |path: &str| {
+            let answer = node.get(path);
+            assert_eq!(answer.header("content-type"), Some("application/yaml"));
+            serde_saphyr::from_str::<Value>(&answer.text()).unwrap()
+        };
+        let sent: Value = serde_saphyr::from_str(GROUP).unwrap();
+        assert_eq!((yaml(&group), &yaml(root)["my/file"][0]), (sent.clone(), &sent));
+        assert_eq!(send(&node, "DELETE", &group, "").status, 202);
+        assert_eq!(yaml(&file), json!({"my/file": [{"name": "other", "rules": []}]}));
+        assert_eq!(send(&node, "DELETE", &file, "").status, 202);
+    }
+    assert_eq!(data(&node, "/api/v1/status/buildinfo")["features"], Value::Null);
+    let editable = Node::with(&[("SARSEN_RULE_EDITING_IN_GRAFANA", "yes")]);
+    assert_eq!(data(&editable, "/api/v1/status/buildinfo")["features"], json!({"ruler_config_api": "true"}));
+}
+
+#[test]
+fn rules_and_alerts_are_listed_filtered_and_restricted() {
+    let node = Node::start();
+    assert_eq!(
+        node.post("/api/v1/import/prometheus", &[], b"m{site=\"north\"} 2\nm{site=\"south\"} 3\n").status,
+        204
+    );
+    // The results of rules are not relabelled.
+    let keep =
+        br#"{"default":{"write_relabel_configs":"[{action: keep, source_labels: [__name__], regex: m}]"}}"#;
+    assert_eq!(node.post("/api/v1/admin/namespaces", &[], keep).status, 200);
+    assert_eq!(send(&node, "POST", "/config/v1/rules/f", GROUP).status, 202);
+    let broken = "name: z\ninterval: 200ms\nrules: [{record: same, expr: m, labels: {site: x}}]";
+    assert_eq!(send(&node, "POST", "/config/v1/rules/f", broken).status, 202);
+    let groups = until("all rules have run", || {
+        let groups = data(&node, "/api/v1/rules")["groups"].clone();
+        (groups[0]["rules"][1]["state"] == "firing" && groups[1]["rules"][0]["health"] == "err")
+            .then_some(groups)
+    });
+    let (recording, alerting) = (&groups[0]["rules"][0], &groups[0]["rules"][1]);
+    let fields =
+        |value: &Value, names: &str| names.split(' ').map(|name| value[name].clone()).collect::<Value>();
+    assert_eq!(fields(&groups[0], "file name interval limit"), json!(["f", "a/b c", 0.2, 0]));
+    assert_eq!(
+        fields(recording, "type query health series samplesRead"),
+        json!(["recording", "m * 2", "ok", 2, 2])
+    );
+    let labels = json!({"alertname": "High", "severity": "page", "site": "north"});
+    assert_eq!(
+        fields(&alerting["alerts"][0], "labels annotations value"),
+        json!([labels, {"text": "is 4"}, "4e+00"])
+    );
+    assert!(groups[1]["rules"][0]["lastError"].as_str().unwrap().contains("same labelset"));
+    assert_eq!(data(&node, "/api/v1/alerts")["alerts"], alerting["alerts"]);
+
+    let names = |query: &str| {
+        let groups = data(&node, &format!("/api/v1/rules?{query}"))["groups"].clone();
+        let rules = groups.as_array().unwrap().iter().flat_map(|group| group["rules"].as_array().unwrap());
+        let name = |rule: &Value| {
+            format!("{}{}", rule["name"].as_str().unwrap(), rule["alerts"].as_array().map_or(0, Vec::len))
+        };
+        rules.map(name).collect::<Vec<_>>().join(" ")
+    };
+    let token = data(&node, "/api/v1/rules?group_limit=1")["groupNextToken"].as_str().unwrap().to_owned();
+    for (query, expected) in [
+        ("type=record", "doubled0 same0"),
+        ("type=alert&exclude_alerts=true", "High0"),
+        ("rule_name[]=High&rule_name[]=same", "High2 same0"),
+        ("rule_group[]=z&file[]=f", "same0"),
+        ("file[]=other", ""),
+        ("match[]={severity=%22page%22}", "High2"),
+        ("group_limit=1", "doubled0 High2"),
+        (&format!("group_limit=1&group_next_token={token}"), "same0"),
+        ("extra_label=site=north", "High1"),
+        ("extra_filters[]={site=%22west%22}", ""),
+    ] {
+        assert_eq!(names(query), expected, "{query}");
+    }
+    assert_eq!(
+        data(&node, "/api/v1/alerts?extra_label=site=north")["alerts"],
+        json!([alerting["alerts"][0]])
+    );
+
+    // The series of a deleted group end.
+    assert_eq!(send(&node, "DELETE", "/config/v1/rules/f", "").status, 202);
+    await_value(&node, "absent(doubled)*absent(ALERTS)", "1");
+}
+
+#[test]
+fn native_histograms_are_recorded() {
+    let node = Node::with(&[("SARSEN_OTLP_CONVERT_HISTOGRAMS_TO_NHCB", "yes")]);
+    let time = (server::time::now().0 * 1_000_000).to_string();
+    let point = json!({"timeUnixNano": time, "count": "3", "sum": 4, "bucketCounts": ["1", "2"], "explicitBounds": [1]});
+    let metric = json!({"name": "h", "histogram": {"aggregationTemporality": 2, "dataPoints": [point]}});
+    let body = json!({"resourceMetrics": [{"scopeMetrics": [{"metrics": [metric]}]}]}).to_string();
+    assert_eq!(
+        node.post("/v1/metrics", &[("Content-Type", "application/json")], body.as_bytes()).status,
+        200
+    );
+    assert_eq!(
+        send(
+            &node,
+            "POST",
+            "/config/v1/rules/f",
+            "name: g\ninterval: 200ms\nrules: [{record: r, expr: h * 2}]"
+        )
+        .status,
+        202
+    );
+    await_value(&node, "histogram_count(r)", "6");
+}
+
+#[test]
+fn the_command_line_loads_all_files_or_none() {
+    let (node, dir) = (Node::start(), tempfile::tempdir().unwrap());
+    let save = |name: &str, text: &str| {
+        std::fs::write(dir.path().join(name), text).unwrap();
+        dir.path().join(name).display().to_string()
+    };
+    let rules = |args: &[&str]| stdout(&[&["rules"], args, &["--url", &node.url]].concat());
+    let (a, b) =
+        (save("a.yml", &file("{record: a, expr: 1}")), save("b c.yml", &file("{record: b, expr: 2}")));
+    let bad = save("bad.yml", &file("{record: c, expr: 'lag(x[1m])'}"));
+    assert!(stdout(&["rules", "check", &a]).ends_with("a.yml is valid: 1 rule\n"));
+    assert!(failure(&["rules", "check", &a, &bad], 1).contains("\"lag\""));
+    assert!(
+        failure(&["rules", "load", &a, &bad, "--url", &node.url], 1)
+            .contains("bad: group \"g\": rule 1 \"c\"")
+    );
+    assert!(failure(&["rules", "load", &a, &a, "--url", &node.url], 1).contains("two files have the name"));
+    assert!(rules(&["list"]).contains("there are no rules"));
+    assert_eq!(rules(&["load", &a, &b]), "added a: g\nadded b c: g\n");
+    assert_eq!(rules(&["load", &a]), "nothing changes\n");
+    save("a.yml", &file("{record: a, expr: vector(3)}"));
+    let diff = rules(&["diff", &a, "--prune"]);
+    assert!(diff.contains("delete b c: g\n") && diff.contains("change a: g\n"), "{diff}");
+    assert!(diff.lines().any(|line| line.starts_with('+') && line.ends_with("expr: vector(3)")), "{diff}");
+    await_value(&node, "a", "1");
+    assert_eq!(rules(&["load", &a]), "changed a: g\n");
+    await_value(&node, "a", "3");
+    assert_eq!(rules(&["delete", "b c"]), "deleted b c\n");
+    assert_eq!(rules(&["list"]).lines().count(), 2);
+}
+
+#[test]
+fn configured_files_are_loaded_at_the_start_and_at_each_valid_reload() {
+    let (dir, data_dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let save = |name: &str, rule: &str| std::fs::write(dir.path().join(name), file(rule)).unwrap();
+    let pattern = dir.path().join("*.yml").display().to_string();
+    save("a.yml", "{record: a, expr: 1}");
+    let node = Node::on(data_dir.path(), &[("SARSEN_RULE_FILES", &pattern)]);
+    await_value(&node, "a", "1");
+    let path = format!("/config/v1/rules/{}", pattern.replace('*', "a").replace('/', "%2F"));
+    let edit = send(&node, "POST", &path, "name: g");
+    assert!(edit.status == 409 && edit.text().contains("managed by the configuration"), "{}", edit.text());
+    assert_eq!(send(&node, "POST", "/config/v1/rules/own", "name: g").status, 202);
+
+    save("b.yml", "{record: b, expr: (}");
+    let refused = node.post("/-/reload", &[], b"");
+    assert!(refused.status == 500 && refused.text().contains("b.yml"), "{}", refused.text());
+    let arguments = ["server", "--rule-files", &pattern, "--data-dir", data_dir.path().to_str().unwrap()];
+    assert!(failure(&arguments, 2).contains("b.yml"));
+    save("b.yml", "{record: b, expr: 2}");
+    std::fs::write(dir.path().join("a.yml"), "").unwrap();
+    assert_eq!(node.post("/-/reload", &[], b"").status, 200);
+    await_value(&node, "b", "2");
+    assert_eq!(node.get(&path).status, 404);
+
+    assert!(node.stop().0.success());
+    let node = Node::on(data_dir.path(), &[]);
+    until("only the user's file is left", || {
+        (!node.get("/config/v1/rules").text().contains(".yml")).then_some(())
+    });
+    assert_eq!(node.get("/config/v1/rules/own/g").status, 200);
+}
+
+#[test]
+fn an_owner_replaces_its_own_files_and_keeps_those_that_became_invalid() {
+    let node = Node::start();
+    let load = |files: Value| {
+        let body = json!({"files": files, "owner": "operator", "prune": true, "skip_invalid": true});
+        send(&node, "POST", "/api/v1/admin/rules", &body.to_string()).json()["data"].clone()
+    };
+    assert_eq!(send(&node, "POST", "/config/v1/rules/own", "name: g").status, 202);
+    let valid = file("{record: a, expr: 1}");
+    assert_eq!(load(json!({"a.b": valid, "c": valid}))["changes"].as_array().unwrap().len(), 2);
+    let answer = load(json!({"a.b": "groups: 1", "own": valid}));
+    assert_eq!(
+        (&answer["changes"][0]["file"], answer["skipped"].as_array().unwrap().len()),
+        (&json!("c"), 2)
+    );
+    assert_eq!(load(json!({}))["changes"][0]["file"], "a.b");
+    assert_eq!(node.get("/config/v1/rules/own/g").status, 200);
+}
