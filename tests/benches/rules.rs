@@ -38,9 +38,17 @@ fn fill(client: &Client, groups: usize) {
     let first_ms = now_ms() - 300_000;
     for group in 0..groups {
         let series = (0..100).map(|number| {
-            let (instance, job, path) = (format!("i{}", number / 5), format!("j{group}"), format!("p{}", number % 5));
-            let series = Series::new(&[("__name__", "requests_total"), ("instance", &instance), ("job", &job), ("path", &path)]);
-            (0..56).fold(series, |series, step| series.sample(first_ms + step * 15_000, (step * (1 + number)) as f64))
+            let (instance, job, path) =
+                (format!("i{}", number / 5), format!("j{group}"), format!("p{}", number % 5));
+            let series = Series::new(&[
+                ("__name__", "requests_total"),
+                ("instance", &instance),
+                ("job", &job),
+                ("path", &path),
+            ]);
+            (0..56).fold(series, |series, step| {
+                series.sample(first_ms + step * 15_000, (step * (1 + number)) as f64)
+            })
         });
         let body = v1::request(&series.collect::<Vec<_>>()).snappy();
         until("a write", Duration::from_secs(60), || match client.post_bytes("/api/v1/write", &body)? {
@@ -52,17 +60,21 @@ fn fill(client: &Client, groups: usize) {
 
 /// Returns the sum of a metric over all its labels and servers.
 fn metric(clients: &[Client], name: &str) -> f64 {
-    let texts: Vec<String> = clients.iter().map(|client| client.get("/metrics").expect("an answer").body).collect();
+    let texts: Vec<String> =
+        clients.iter().map(|client| client.get("/metrics").expect("an answer").body).collect();
     let lines = texts.iter().flat_map(|text| text.lines()).filter(|line| line.starts_with(name));
     lines.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum()
 }
 
 /// Lets every group have its first turn, and then measures the next minutes.
 fn measure(system: &str, processes: &[&Process], clients: &[Client], prefix: &str, skipped: &str) {
-    let minutes = |count: u32| {
-        let end_ms = now_ms() + 60_000 * i64::from(count);
-        until("the time to pass", Duration::MAX, || if now_ms() < end_ms { Err(String::new()) } else { Ok(()) });
-    };
+    let minutes =
+        |count: u32| {
+            let end_ms = now_ms() + 60_000 * i64::from(count);
+            until("the time to pass", Duration::MAX, || {
+                if now_ms() < end_ms { Err(String::new()) } else { Ok(()) }
+            });
+        };
     let cpu = || processes.iter().map(|process| process.cpu()).sum::<Duration>();
     let count = |name: &str| metric(clients, &format!("{prefix}_rule_{name}_total"));
     minutes(1);
@@ -70,7 +82,9 @@ fn measure(system: &str, processes: &[&Process], clients: &[Client], prefix: &st
     minutes(MINUTES);
     let (seconds, evaluations) = ((cpu() - before.1).as_secs_f64(), count("evaluations") - before.0);
     let (skipped, failures) = (count(skipped), count("evaluation_failures"));
-    println!("{system}: {evaluations} evaluations in {seconds:.2} CPU-s, {skipped} turns skipped, {failures} failures");
+    println!(
+        "{system}: {evaluations} evaluations in {seconds:.2} CPU-s, {skipped} turns skipped, {failures} failures"
+    );
     assert!(skipped == 0.0 && failures == 0.0);
 }
 
@@ -89,5 +103,11 @@ fn main() {
     let config = format!("rule_files: [{}]", save(dir.path().join("rules.yml"), &rules(groups)));
     let peer = prometheus_with(dir.path(), free_port(), &config, &[]);
     fill(&peer.client, groups);
-    measure("Prometheus", &[&peer.process], std::slice::from_ref(&peer.client), "prometheus", "group_iterations_missed");
+    measure(
+        "Prometheus",
+        &[&peer.process],
+        std::slice::from_ref(&peer.client),
+        "prometheus",
+        "group_iterations_missed",
+    );
 }

@@ -110,6 +110,7 @@ impl SeriesSet for Selected {
     }
 
     fn read(&self, index: usize, range: TimeRange, into: &mut Samples) -> Result<(), Error> {
+        into.clear();
         for (at_ms, value) in self.0[index].1.iter().filter(|(at_ms, _)| range.contains(*at_ms)) {
             into.timestamps.push(*at_ms);
             into.values.push(*value);

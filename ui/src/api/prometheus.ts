@@ -84,3 +84,37 @@ export function printValue(value: string | Histogram) {
   const buckets = (value.buckets ?? []).map((bucket) => `, ${interval(bucket)}:${bucket[3]}`);
   return `{count:${value.count}, sum:${value.sum}${buckets.join("")}}`;
 }
+
+/** A group in the answer of `/api/v1/rules`. Durations are seconds, and times are RFC 3339. */
+export interface RuleGroup {
+  file: string;
+  name: string;
+  interval: number;
+  /** The address of the node that evaluates the group, or empty if none has yet. */
+  node: string;
+  turnsMissed: number;
+  rules: Rule[];
+}
+
+export interface Rule {
+  type: "alerting" | "recording";
+  name: string;
+  query: string;
+  health: "ok" | "err" | "unknown";
+  lastError?: string;
+  lastEvaluation: string;
+  evaluationTime: number;
+  samplesRead: number;
+  series: number;
+  /** Only alerting rules have a state and alerts. */
+  state?: string;
+  alerts?: Alert[];
+}
+
+export interface Alert {
+  labels: Labels;
+  annotations: Record<string, string>;
+  state: string;
+  activeAt: string;
+  value: string;
+}

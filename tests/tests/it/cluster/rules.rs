@@ -24,10 +24,14 @@ fn await_turn(cluster: &Cluster, without: Option<usize>) -> (usize, Value) {
     until("a new turn", BOUND, || {
         let recorded = client.instant(&format!("turn > {after} + 1"), now().as_secs_f64())?;
         let group = client.get("/api/v1/rules")?.json()["data"]["groups"][0].take();
-        let owner = cluster.nodes.iter().position(|node| group["node"].as_str().is_some_and(|own| !own.is_empty() && node.client.url().ends_with(own)));
+        let owner = cluster.nodes.iter().position(|node| {
+            group["node"].as_str().is_some_and(|own| !own.is_empty() && node.client.url().ends_with(own))
+        });
         let rules = group["rules"].as_array().ok_or("no rules")?;
-        let describe = |alert: &Value| json!([alert["labels"], alert["state"], alert["activeAt"], alert["annotations"]]);
-        let is_well = !recorded.is_empty() && owner != without && rules.iter().all(|rule| rule["health"] == "ok");
+        let describe =
+            |alert: &Value| json!([alert["labels"], alert["state"], alert["activeAt"], alert["annotations"]]);
+        let is_well =
+            !recorded.is_empty() && owner != without && rules.iter().all(|rule| rule["health"] == "ok");
         let alerts = rules[1..3].iter().map(|rule| describe(&rule["alerts"][0])).collect();
         owner.filter(|_| is_well).map(|owner| (owner, alerts)).ok_or(group.to_string())
     })
@@ -44,7 +48,8 @@ fn alerts_and_recorded_series_survive_an_owner_that_is_killed_frozen_or_cut_off_
     let alertmanager = Alertmanager::start(&dir.path().join("alertmanager"), "0.0.0.0");
     let start = |number| {
         let mut node = member(dir.path(), number, &token);
-        node.set("SARSEN_ALERTMANAGER_URLS", &format!("http://10.78.{number}.1:{}", alertmanager.port)).start();
+        node.set("SARSEN_ALERTMANAGER_URLS", &format!("http://10.78.{number}.1:{}", alertmanager.port))
+            .start();
         node
     };
     let mut cluster = Cluster { nodes: (0..3).map(start).collect(), token };
@@ -53,11 +58,17 @@ fn alerts_and_recorded_series_survive_an_owner_that_is_killed_frozen_or_cut_off_
     let answer = cluster.nodes[1].client.send("POST", "/config/v1/rules/f", &[], GROUP.as_bytes());
     assert_eq!(answer.expect("an answer").status, 202);
     let notified = || {
-        let mut all: Vec<_> = alertmanager.notified().iter().map(|alert| format!("{} {}", alert["labels"]["alertname"], alert["status"]).replace('"', "")).collect();
+        let mut all: Vec<_> = alertmanager
+            .notified()
+            .iter()
+            .map(|alert| format!("{} {}", alert["labels"]["alertname"], alert["status"]).replace('"', ""))
+            .collect();
         all.sort_by_key(|line| line.starts_with("Passing"));
         all.join(", ")
     };
-    let await_notified = |expected: &str| until(expected, BOUND, || if notified() == expected { Ok(()) } else { Err(notified()) });
+    let await_notified = |expected: &str| {
+        until(expected, BOUND, || if notified() == expected { Ok(()) } else { Err(notified()) })
+    };
     await_notified("Firing firing, Passing firing");
     let (_, alerts) = await_turn(&cluster, None);
     assert_eq!((&alerts[0][1], &alerts[1][1]), (&json!("firing"), &json!("pending")));
@@ -80,10 +91,17 @@ fn alerts_and_recorded_series_survive_an_owner_that_is_killed_frozen_or_cut_off_
                 await_notified("Firing firing, Passing firing, Passing resolved");
                 let sent = || {
                     let metrics = cluster.nodes[owner].client.get("/metrics").expect("an answer").body;
-                    metrics.lines().find(|line| line.starts_with("sarsen_notifications_sent_total")).map(str::to_owned)
+                    metrics
+                        .lines()
+                        .find(|line| line.starts_with("sarsen_notifications_sent_total"))
+                        .map(str::to_owned)
                 };
                 let before = sent();
-                until("a renewal", BOUND, || if sent() == before { Err(format!("{before:?}")) } else { Ok(()) });
+                until(
+                    "a renewal",
+                    BOUND,
+                    || if sent() == before { Err(format!("{before:?}")) } else { Ok(()) },
+                );
                 heal(owner);
             }
         }
@@ -96,8 +114,15 @@ fn alerts_and_recorded_series_survive_an_owner_that_is_killed_frozen_or_cut_off_
     assert_eq!(await_turn(&cluster, None).1, alerts, "after the restart");
 
     until("every turn to be recorded at its own time", BOUND, || {
-        let points = cluster.nodes[2].client.instant("turn[1h]", now().as_secs_f64())?.into_values().next().ok_or("no series")?;
-        let is_wrong = |pair: &&[(f64, f64)]| (pair[1].0 - pair[0].0 - 1.0).abs() > 1e-4 || (pair[1].0 - pair[1].1).abs() > 1e-4;
+        let points = cluster.nodes[2]
+            .client
+            .instant("turn[1h]", now().as_secs_f64())?
+            .into_values()
+            .next()
+            .ok_or("no series")?;
+        let is_wrong = |pair: &&[(f64, f64)]| {
+            (pair[1].0 - pair[0].0 - 1.0).abs() > 1e-4 || (pair[1].0 - pair[1].1).abs() > 1e-4
+        };
         points.windows(2).find(is_wrong).map_or(Ok(()), |pair| Err(format!("{pair:?}")))
     });
     assert_eq!(notified(), "Firing firing, Passing firing, Passing resolved");

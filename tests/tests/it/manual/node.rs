@@ -52,7 +52,13 @@ fn series_are_relabeled_and_pairs_are_deduplicated() {
 fn rules_are_loaded_and_backfilled() {
     let mut terminal = Terminal::new();
     terminal.check("sarsen server", "");
-    let row = |minutes: i64| format!("up{{job=\"api\",instance=\"a\"}} {} {}\n", u8::from(minutes < 10), now_ms() - minutes * 60_000);
+    let row = |minutes: i64| {
+        format!(
+            "up{{job=\"api\",instance=\"a\"}} {} {}\n",
+            u8::from(minutes < 10),
+            now_ms() - minutes * 60_000
+        )
+    };
     import(&terminal.client(HTTP), &(0..30).rev().map(row).collect::<String>());
     terminal.write("api.yml", &yaml_block("docs/use/rules.md"));
     terminal.run(Page::open("docs/use/rules.md").rest());
