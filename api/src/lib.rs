@@ -18,6 +18,7 @@ mod queries;
 mod rules;
 #[cfg(test)]
 mod schema;
+mod usage;
 mod user;
 mod words;
 
@@ -32,4 +33,5 @@ pub use node::*;
 pub use placement::*;
 pub use queries::*;
 pub use rules::*;
+pub use usage::*;
 pub use user::*;

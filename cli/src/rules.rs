@@ -1,6 +1,6 @@
 //! `sarsen rules …`: recording and alerting rules. clap prints the doc comments of the arguments as help text.
 
-use crate::args::Remote;
+use crate::args::{InNamespace, Remote};
 use crate::{Output, http, print_json, read, table};
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
@@ -22,7 +22,7 @@ pub enum Command {
     /// Show the changes that `load` would make.
     Diff(Files),
     /// List the rules with their state.
-    List(Remote),
+    List(Target),
     /// Delete a loaded file, or one of its groups. Recorded samples are kept.
     Delete {
         /// The file's name, as `list` shows it
@@ -30,7 +30,7 @@ pub enum Command {
         /// The group to delete [default: all]
         group: Option<String>,
         #[command(flatten)]
-        remote: Remote,
+        target: Target,
     },
     /// Evaluate a rule file over past data: store its recorded series, and show when its alerts would have fired.
     Backfill {
@@ -49,7 +49,7 @@ pub enum Command {
         #[arg(long)]
         dry_run: bool,
         #[command(flatten)]
-        remote: Remote,
+        target: Target,
     },
 }
 
@@ -62,6 +62,15 @@ pub struct Files {
     #[arg(long)]
     prune: bool,
     #[command(flatten)]
+    target: Target,
+}
+
+/// The node and the namespace.
+#[derive(Debug, Args)]
+pub struct Target {
+    #[command(flatten)]
+    namespace: InNamespace,
+    #[command(flatten)]
     remote: Remote,
 }
 
@@ -69,22 +78,25 @@ pub fn run(command: Command) -> anyhow::Result<()> {
     match command {
         Command::Load(files) => load(&files, false),
         Command::Diff(files) => load(&files, true),
-        Command::List(remote) => list(&remote),
-        Command::Delete { file, group, remote } => {
+        Command::List(target) => list(&target),
+        Command::Delete { file, group, target: Target { namespace, remote } } => {
             // An empty group would leave the path of the whole file.
             ensure!(
                 !file.is_empty() && group.as_deref() != Some(""),
                 "the name of the file or group is empty"
             );
-            let segment = |name: &String| {
-                form_urlencoded::byte_serialize(name.as_bytes()).collect::<String>().replace('+', "%20")
-            };
-            let path: Vec<_> = [&file].into_iter().chain(&group).map(segment).collect();
-            http::send("DELETE", &remote.url, &format!("/config/v1/rules/{}", path.join("/")), &[], None)?;
+            let path: Vec<_> = [&file].into_iter().chain(&group).map(|name| http::encode(name)).collect();
+            http::send(
+                "DELETE",
+                &remote.url,
+                &namespace.path(&format!("/config/v1/rules/{}", path.join("/"))),
+                &[],
+                None,
+            )?;
             println!("deleted {file}{}", group.map(|group| format!(": {group}")).unwrap_or_default());
             Ok(())
         }
-        Command::Backfill { file, start, end, name, dry_run, remote } => {
+        Command::Backfill { file, start, end, name, dry_run, target: Target { namespace, remote } } => {
             let time = |text: &str| {
                 let ms = parse_human_time(text, now_ms()).map(print_rfc3339);
                 ms.with_context(|| {
@@ -96,7 +108,7 @@ pub fn run(command: Command) -> anyhow::Result<()> {
             let data = http::exchange(
                 "POST",
                 &remote.url,
-                "/api/v1/admin/rules/backfill",
+                &namespace.path("/api/v1/admin/rules/backfill"),
                 &[],
                 Some(&body),
                 BACKFILL_TIMEOUT,
@@ -115,7 +127,10 @@ fn name_of(path: &Path) -> String {
     path.file_stem().unwrap_or_default().to_string_lossy().into_owned()
 }
 
-fn load(Files { files: paths, prune, remote }: &Files, dry_run: bool) -> anyhow::Result<()> {
+fn load(
+    Files { files: paths, prune, target: Target { namespace, remote } }: &Files,
+    dry_run: bool,
+) -> anyhow::Result<()> {
     let mut files = BTreeMap::new();
     for path in paths {
         let name = name_of(path);
@@ -125,7 +140,7 @@ fn load(Files { files: paths, prune, remote }: &Files, dry_run: bool) -> anyhow:
         );
     }
     let body = json!({ "files": files, "prune": prune, "dry_run": dry_run });
-    let data = http::send("POST", &remote.url, "/api/v1/admin/rules", &[], Some(&body))?;
+    let data = http::send("POST", &remote.url, &namespace.path("/api/v1/admin/rules"), &[], Some(&body))?;
     if remote.output == Output::Json {
         return print_json(&data);
     }
@@ -155,9 +170,10 @@ fn load(Files { files: paths, prune, remote }: &Files, dry_run: bool) -> anyhow:
     Ok(())
 }
 
-fn list(remote: &Remote) -> anyhow::Result<()> {
+fn list(Target { namespace, remote }: &Target) -> anyhow::Result<()> {
     let exclude_alerts = (remote.output != Output::Json).to_string();
-    let data = http::get(&remote.url, "/api/v1/rules", &[("exclude_alerts", exclude_alerts)])?;
+    let data =
+        http::get(&remote.url, &namespace.path("/api/v1/rules"), &[("exclude_alerts", exclude_alerts)])?;
     if remote.output == Output::Json {
         return print_json(&data);
     }

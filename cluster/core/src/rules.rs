@@ -7,7 +7,7 @@ use prost::bytes::Bytes;
 use std::collections::BTreeMap;
 
 /// Maximum size of the rule files of all namespaces. A snapshot must fit in one message.
-pub const RULES_BYTES_MAX: usize = 4 << 20;
+pub const RULES_BYTES_MAX: usize = 3 << 20;
 
 /// A file with at least one group.
 #[derive(Clone, PartialEq, Eq, Message)]

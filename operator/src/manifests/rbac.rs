@@ -36,6 +36,7 @@ pub fn namespaced(options: &Options) -> Vec<Value> {
         rule("", &["secrets"], &["get", "create", "patch"]),
         rule("policy", &["poddisruptionbudgets"], &OWN),
         rule("monitoring.coreos.com", &["servicemonitors"], &UNWATCHED),
+        rule("monitoring.coreos.com", &["prometheusrules"], &["list"]),
         rule("networking.k8s.io", &["networkpolicies"], &UNWATCHED),
         rule("cert-manager.io", &["certificates"], &UNWATCHED),
         rule("events.k8s.io", &["events"], &["create", "patch"]),
@@ -130,7 +131,7 @@ mod tests {
     #[test]
     fn nothing_is_allowed_by_a_star() {
         let objects: Vec<Value> = namespaced("db").into_iter().chain(cluster_scoped("db")).collect();
-        assert_eq!(rules(&objects).count(), 17);
+        assert_eq!(rules(&objects).count(), 18);
         for rule in rules(&objects) {
             for field in ["apiGroups", "resources", "verbs"] {
                 assert!(!has(rule, field, "*"), "{rule}");

@@ -27,21 +27,26 @@ pub async fn load(
 ) -> Result<Option<Verdict>, database::Error> {
     let Some(selector) = &object.spec.rule_selector else { return Ok(None) };
     let kind = ApiResource::from_gvk(&GroupVersionKind::gvk("monitoring.coreos.com", "v1", "PrometheusRule"));
-    let objects = Api::<DynamicObject>::namespaced_with(client.clone(), &object.namespace().unwrap_or_default(), &kind);
+    let objects =
+        Api::<DynamicObject>::namespaced_with(client.clone(), &object.namespace().unwrap_or_default(), &kind);
     let selected = match objects.list(&ListParams::default().labels(selector)).await {
         Ok(list) => list.items,
         Err(error) => {
-            let fix = "check ruleSelector, that the CRD is installed, and that the operator's Role is up to date";
+            let fix =
+                "check ruleSelector, that the CRD is installed, and that the operator's Role is up to date";
             return Ok(Some(not_loaded(format!("cannot list PrometheusRules: {error}; {fix}"))));
         }
     };
     let (path, nodes) = (format!("/ns/{}/api/v1/admin/rules", object.spec.name), nodes.with_timeout(TIMEOUT));
-    let answer = nodes.any(ips.iter().map(String::as_str), Method::POST, &path, Some(&request(&selected))).await?;
+    let answer =
+        nodes.any(ips.iter().map(String::as_str), Method::POST, &path, Some(&request(&selected))).await?;
     let ::api::RuleChanges { changes, skipped, .. } = serde_json::from_value(answer).unwrap_or_default();
     if !changes.is_empty() {
         tracing::info!(namespace = object.name_any(), groups = changes.len(), "applied PrometheusRules");
     }
-    let describe = |first: &::api::SkippedFile| format!("{} of the PrometheusRules keep their last valid rules; {}", skipped.len(), first.error);
+    let describe = |first: &::api::SkippedFile| {
+        format!("{} of the PrometheusRules keep their last valid rules; {}", skipped.len(), first.error)
+    };
     Ok(skipped.first().map(describe).map(not_loaded))
 }
 

@@ -3,6 +3,7 @@
 use super::body::{self, Bounds};
 use super::error::{ApiError, Kind};
 use super::json::{answer, raw_data};
+use super::namespace::Addressed;
 use super::params::{NoParams, Params, Typed};
 use crate::app::App;
 use crate::ruler::files::Load;
@@ -30,8 +31,12 @@ pub struct Tenant(String);
 impl FromRequestParts<Arc<App>> for Tenant {
     type Rejection = ApiError;
 
-    async fn from_request_parts(_: &mut Parts, _: &Arc<App>) -> Result<Tenant, ApiError> {
-        Ok(Tenant(database::namespaces::DEFAULT.to_owned()))
+    async fn from_request_parts(request: &mut Parts, _: &Arc<App>) -> Result<Tenant, ApiError> {
+        let name = Addressed::of(request).namespace()?;
+        if name.contains('|') {
+            return Err(ApiError::bad_data("rules belong to one namespace; name only one"));
+        }
+        Ok(Tenant(name.into_owned()))
     }
 }
 
@@ -90,7 +95,7 @@ pub async fn put(
 ) -> Reply {
     Params::of_url(&request)?.only(&[])?;
     let (limits, account, mut bytes) =
-        (&app.config.limits, app.resources.ledger.account(Share::Queries), Vec::new());
+        (&app.config.limits, app.database()?.account(&namespace, Share::Queries), Vec::new());
     let bounds = Bounds {
         bytes_max: limits.query_form_bytes_max.0,
         key: "limits.query_form_bytes_max",
@@ -122,7 +127,10 @@ pub async fn load(app: Shared, Tenant(namespace): Tenant, mut params: Params) ->
         skip_invalid: bool,
         dry_run: bool,
     }
-    let _memory = app.resources.ledger.reserve(Share::Queries, PARSING_FACTOR * params.memory() as u64)?;
+    let _memory = app
+        .database()?
+        .account(&namespace, Share::Queries)
+        .reserve(PARSING_FACTOR * params.memory() as u64)?;
     let files = params.take_group("files")?;
     let Options { owner, prune, skip_invalid, dry_run } = params.parse()?;
     Ok(answer(&app.ruler()?.load(&namespace, &Load { files, owner, prune, skip_invalid, dry_run }).await?))
@@ -151,7 +159,10 @@ pub async fn backfill(app: Shared, Tenant(namespace): Tenant, Typed(request): Ty
     if end_ms < start_ms {
         return Err(ApiError::parameter("start", "it must be before `end`, and in the past"));
     }
-    let _memory = app.resources.ledger.reserve(Share::Queries, PARSING_FACTOR * request.text.len() as u64)?;
+    let _memory = app
+        .database()?
+        .account(&namespace, Share::Queries)
+        .reserve(PARSING_FACTOR * request.text.len() as u64)?;
     let mut all = Vec::new();
     for spec in block_if(true, || parse_file(&request.file, &request.text))? {
         let (group, range) =

@@ -15,7 +15,7 @@ use model::{Matcher, SeriesKey};
 use rules::report::{AlertReport, GroupReport, RuleReport};
 use rules::{Group, Rule};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 type LabelMap = BTreeMap<String, String>;
@@ -32,7 +32,12 @@ fn is_visible(scope: &Scope, labels: &LabelMap) -> bool {
 }
 
 fn status(context: &Context, exclude_alerts: bool) -> Result<Status, ApiError> {
-    let status = context.app.ruler()?.status(&context.reader.scope().namespace, exclude_alerts);
+    let (ruler, mut status) = (context.app.ruler()?, Status::default());
+    for namespace in context.reader.scope().namespace.split('|').collect::<BTreeSet<_>>() {
+        let Status { groups, warnings } = ruler.status(namespace, exclude_alerts);
+        status.groups.extend(groups);
+        status.warnings.extend(warnings);
+    }
     let reports = status.groups.iter().filter_map(|group| group.evaluated.as_ref());
     context
         .account()

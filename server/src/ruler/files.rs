@@ -1,10 +1,10 @@
 //! Reads and changes the rule files in the control plane.
 
-use super::Ruler;
+use super::{Parts, Ruler};
 use api::{GroupChange, RuleChanges, SkippedFile};
 use cluster::rules::{RuleFile, RulesPatch};
 use cluster::state::{Command, DETAILS};
-use database::{Error, block_if};
+use database::{Error, Tenancy, block_if};
 use rules::GroupSpec;
 use rules::spec::{parse_file, to_yaml};
 use std::collections::BTreeMap;
@@ -105,9 +105,10 @@ impl Ruler {
     }
 
     async fn apply(&self, patches: Vec<RulesPatch>) -> Result<(), Error> {
-        let cluster = &self.parts.cluster;
-        if patches.is_empty() {
-            return Ok(());
+        let Parts { cluster, database, .. } = &self.parts;
+        let Some(RulesPatch { namespace, .. }) = patches.first() else { return Ok(()) };
+        if database.tenancy() == Tenancy::Auto {
+            database.ensure_namespace(namespace).await?;
         }
         cluster.require_feature(DETAILS, "loading rules").await?;
         for patch in patches {

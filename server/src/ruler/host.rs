@@ -39,10 +39,15 @@ impl Ruler {
         work: impl AsyncFnOnce(&NodeHost) -> T + Send + 'static,
     ) -> Option<T> {
         let config = &**self.parts.config;
+        let base = config.external_url.as_ref().map_or(&self.parts.own_url, |url| &url.0);
         let options = Options {
             query_offset_ms: millis(config.rule_query_offset),
             catch_up_ms: millis(config.rule_catch_up_max),
-            external_url: config.external_url.as_ref().map_or(&self.parts.own_url, |url| &url.0).clone(),
+            external_url: if namespace == namespaces::DEFAULT {
+                base.clone()
+            } else {
+                format!("{base}/ns/{namespace}")
+            },
             external_labels: config.external_labels.0.clone(),
         };
         let client = format!("group {:?} of {}", group.name, group.file);
@@ -83,7 +88,7 @@ impl NodeHost {
         Scope {
             namespace: self.namespace.clone().into(),
             consistency: Some(Consistency::Majority),
-            account: self.ruler.parts.ledger.account(share),
+            account: self.ruler.parts.database.account(&self.namespace, share),
             is_internal,
             ..Scope::default()
         }
@@ -100,7 +105,7 @@ impl Host for NodeHost {
     }
 
     fn account(&self) -> Account {
-        self.ruler.parts.ledger.account(Share::Queries)
+        self.ruler.parts.database.account(&self.namespace, Share::Queries)
     }
 
     async fn query(&self, expr: &str, read: Read) -> Result<Answer, Failure> {
@@ -108,6 +113,7 @@ impl Host for NodeHost {
         let deadline = is_state.then(|| Deadline::after(STATE_TIMEOUT));
         let scope = Scope { deadline, ..self.scope(Share::Queries, is_state) };
         let record = api::QueryRecord {
+            namespace: self.namespace.clone(),
             path: "rules".to_owned(),
             query: if is_state { "the state of rule groups".to_owned() } else { shorten(expr) },
             client: self.client.clone(),

@@ -37,6 +37,7 @@ fn example(path: &str) -> (String, bool) {
     let (query, has_dry_run) = match path.trim_start_matches("/api/v1/admin/") {
         "namespaces" => ("?default.durability=interval", true),
         "purge" => ("", true),
+        "tenancy" => ("?mode=auto", false),
         "tsdb/delete_series" => ("?match[]=kept", true),
         "cluster/{operation}" => ("?factor=2", true),
         "rules" => ("?files.f=groups:%20[%7Bname:%20g%7D]", true),
@@ -67,6 +68,7 @@ fn state(node: &Node) -> Value {
         node.get("/api/v1/export?match[]={__name__!=%22%22}").text(),
         node.post("/api/v1/admin/purge", &[], br#"{"dry_run":true}"#).json()["data"]["samples"],
         data("admin/namespaces"),
+        data("admin/tenancy"),
         node.get("/config/v1/rules").text(),
         data("admin/jobs").as_array().unwrap().len(),
         [&cluster["autopilot"], &cluster["replication_factor"], &cluster["moves"]["limit_bytes_per_second"]],
@@ -93,7 +95,9 @@ fn admin_routes_refuse_unknown_parameters_and_change_nothing_in_a_dry_run() {
     let before = state(&node);
     let mut previewed = Vec::new();
     for (path, access, _) in server::http::routes() {
-        if ![Access::Setting, Access::Only(Role::Admin)].contains(&access) && !path.contains("/admin/") {
+        if ![Access::Setting, Access::NamespacedSetting, Access::Only(Role::Admin)].contains(&access)
+            && !path.contains("/admin/")
+        {
             continue;
         }
         let (target, has_dry_run) = example(path);
@@ -191,7 +195,8 @@ pub fn write_example(path: &str, name: &str) -> (String, Vec<u8>) {
 }
 
 pub fn routes_of(role: Role) -> impl Iterator<Item = &'static str> {
-    server::http::routes().into_iter().filter(move |route| route.1 == Access::Only(role)).map(|route| route.0)
+    let accesses = [Access::Namespaced(role), Access::Only(role)];
+    server::http::routes().into_iter().filter(move |route| accesses.contains(&route.1)).map(|route| route.0)
 }
 
 #[test]

@@ -128,6 +128,44 @@ fn rules_and_alerts_are_listed_filtered_and_restricted() {
 }
 
 #[test]
+fn rules_stay_in_their_namespace_and_under_its_limits() {
+    let node = Node::start();
+    let settings = br#"{"a":{"retention":"2d"},"b":{"query_samples_max":"1"}}"#;
+    assert_eq!(node.post("/api/v1/admin/namespaces", &[], settings).status, 200);
+    for (name, text) in [("default", "m 5\n"), ("a", "m 7\n"), ("b", "m{i=\"1\"} 1\nm{i=\"2\"} 1\n")] {
+        assert_eq!(
+            node.post(&format!("/ns/{name}/api/v1/import/prometheus"), &[], text.as_bytes()).status,
+            204
+        );
+    }
+    for (name, status) in [("a", 202), ("b", 202), ("missing", 404), ("a%7Cb", 400)] {
+        assert_eq!(
+            send(&node, "POST", &format!("/ns/{name}/config/v1/rules/f"), GROUP).status,
+            status,
+            "{name}"
+        );
+    }
+    let alerts = |name: &str| data(&node, &format!("/ns/{name}/api/v1/alerts"))["alerts"].clone();
+    until("the alert", || (alerts("a")[0]["annotations"]["text"] == "is 14").then_some(()));
+    let listed = |name: &str| stdout(&["rules", "list", "-n", name, "--url", &node.url]);
+    until("the limit to be named", || listed("b").contains("query_samples_max").then_some(()));
+    assert_eq!(
+        (alerts("default"), alerts("b"), &alerts("a%7Cb")[0]["state"]),
+        (json!([]), json!([]), &json!("firing"))
+    );
+    assert_eq!(data(&node, "/api/v1/label/__name__/values"), json!(["m"]));
+    assert!(
+        listed("default").contains("there are no rules")
+            && node.get("/config/v1/rules").text().trim() == "{}"
+    );
+
+    assert_eq!(send(&node, "DELETE", "/api/v1/admin/namespaces/a?delete_series=true", "").status, 200);
+    assert_eq!(node.post("/api/v1/admin/tenancy?mode=auto", &[], b"").status, 200);
+    let answer = node.post("/prometheus/config/v1/rules/new", &[("X-Scope-OrgID", "a")], b"name: g");
+    assert_eq!((answer.status, node.get("/ns/a/config/v1/rules/f").status), (202, 404));
+}
+
+#[test]
 fn native_histograms_are_recorded() {
     let node = Node::with(&[("SARSEN_OTLP_CONVERT_HISTOGRAMS_TO_NHCB", "yes")]);
     let time = (server::time::now().0 * 1_000_000).to_string();

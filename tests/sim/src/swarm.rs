@@ -173,12 +173,16 @@ pub struct Work {
     pub administration: u64,
     /// Percentage of writer requests that delete samples.
     pub deletions: u64,
+    /// Number of namespaces. With several, their retentions also expire samples.
+    pub namespaces: u16,
     /// Percentage of values that are histograms.
     pub histograms: u64,
     /// Percentage of reader requests that look up series or labels.
     pub lookups: u64,
     /// Percentage of reader requests that are aggregations.
     pub queries: u64,
+    /// Percentage of reader requests that reuse an earlier read if its digest is unchanged.
+    pub refreshes: u64,
     /// Percentage of sample reads that accept a partial response.
     pub partial: u64,
 }
@@ -350,9 +354,11 @@ impl Swarm {
                 conflicting: *rng.pick(&[0, 5, 30]),
                 administration: *rng.pick(&[0, 0, 2]),
                 deletions: if mix(seed ^ mix(12)).is_multiple_of(4) { 3 } else { 0 },
+                namespaces: if mix(seed ^ mix(4_242)).is_multiple_of(6) { 3 } else { 1 },
                 histograms: *rng.pick(&[0, 0, 10, 50]),
                 lookups: *rng.pick(&[0, 20, 50]),
                 queries: if mix(seed ^ mix(40)).is_multiple_of(4) { 40 } else { 0 },
+                refreshes: if mix(seed ^ mix(8_804)).is_multiple_of(8) { 50 } else { 0 },
                 partial: *rng.pick(&[0, 10, 40]),
             },
         }

@@ -1,19 +1,20 @@
 //! Applies changes to the rule files of namespaces.
 
 use super::*;
+use crate::details::CLUSTER;
 use crate::rules::{RULES_BYTES_MAX, RuleFile, RulesPatch};
+use model::namespace::DEFAULT;
 use prost::Message;
 
 impl State {
     pub(super) fn patch_rules(&mut self, patch: &RulesPatch) -> Result<Outcome, Refusal> {
         let RulesPatch { namespace, file: name, owner, set, remove } = patch;
-        if self.feature_version < DETAILS {
-            return Err(Refusal::invalid(format!("rules need feature version {DETAILS}")));
-        }
-        if namespace != "default" && !self.details.namespaces.contains_key(namespace)
-            || !self.namespaces.contains_key(namespace)
+        self.require_details()?;
+        if namespace != DEFAULT && (namespace == CLUSTER || !self.details.namespaces.contains_key(namespace))
         {
-            return Err(Refusal::new(Fault::NotFound, format!("there is no namespace {namespace:?}")));
+            let text =
+                format!("there is no namespace `{namespace}`; `sarsen ns apply {namespace}` creates it");
+            return Err(Refusal::new(Fault::NotFound, text));
         }
         let before = self.details.of(namespace).rules.get(name);
         let mut file =
@@ -43,5 +44,43 @@ impl Details {
     pub(super) fn rules_bytes(&self) -> usize {
         let files = self.namespaces.values().flat_map(|details| &details.rules);
         files.map(|(name, file)| name.len() + file.encoded_len()).sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn patches_change_single_groups_within_the_size_limit() {
+        let profile = Profile {
+            address: "a:1".into(),
+            http_address: String::new(),
+            zone: Domain::default(),
+            capacity: 1,
+            standby: false,
+            starts: 1,
+            boot: 1,
+        };
+        let cluster = Cluster { id: 1, shards: 1, origin: None };
+        let mut state = State::create(cluster, 1, NodeId(1), (1, 1), profile, false).unwrap();
+        let patch = |file: &str, group: &str, bytes: usize| RulesPatch {
+            namespace: DEFAULT.into(),
+            file: file.into(),
+            set: [(group.to_owned(), vec![0; bytes].into())].into(),
+            ..RulesPatch::default()
+        };
+        assert_eq!(state.patch_rules(&patch("f", "a", 1)).unwrap_err().fault, Fault::Invalid);
+        state.change(&Command::RaiseFeatures { version: DETAILS }).unwrap();
+        let elsewhere = RulesPatch { namespace: "other".into(), ..patch("f", "a", 1) };
+        assert_eq!(state.patch_rules(&elsewhere).unwrap_err().fault, Fault::NotFound);
+        for group in ["a", "b", "a"] {
+            state.patch_rules(&patch("f", group, RULES_BYTES_MAX / 3)).unwrap();
+        }
+        assert_eq!(state.patch_rules(&patch("g", "a", RULES_BYTES_MAX / 3)).unwrap_err().fault, Fault::Limit);
+        assert!(State::decode(&state.encode()).unwrap() == state);
+        let remove = vec!["a".to_owned(), "b".to_owned()];
+        state.patch_rules(&RulesPatch { set: BTreeMap::new(), remove, ..patch("f", "", 0) }).unwrap();
+        assert!(state.details.of(DEFAULT).rules.is_empty());
     }
 }
