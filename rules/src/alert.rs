@@ -103,6 +103,16 @@ impl Alerts {
         }
     }
 
+    /// Takes over the alerts that are further on in `other`, which is another node's result of the same turn.
+    pub fn adopt(&mut self, other: Alerts) {
+        let stage = |alert: &Alert| (alert.active_ms, alert.fired_ms.is_some(), alert.resolved_ms.is_some());
+        for (labels, alert) in other.0 {
+            if self.0.get(&labels).is_none_or(|own| stage(own) < stage(&alert)) {
+                self.0.insert(labels, alert);
+            }
+        }
+    }
+
     /// Returns the pending and firing alerts.
     pub fn active(&self) -> impl Iterator<Item = (&Labels, &Alert)> {
         self.0.iter().filter(|(_, alert)| alert.resolved_ms.is_none())

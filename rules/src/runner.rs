@@ -5,7 +5,7 @@ use crate::notification::{LIFETIME_MS, RESEND_MS};
 use crate::report::{GroupReport, RuleReport};
 use crate::stored::{self, Checkpoint};
 use crate::turn::{self, Kind, Outcome, RuleState, Written};
-use crate::{Ending, Failure, Group, Host, Notification, Role, template};
+use crate::{Ending, Failure, Group, Host, Notification, Role, Rule, template};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -247,6 +247,7 @@ impl Runner {
 
         let mut stored = Ok(());
         if current_ms > last_ms {
+            state.adopt_alerts(host, &group, last_ms).await;
             let kind = Kind::Current { gap_ms: state.missed.first().copied() };
             state.turn(host, &group, current_ms, kind, counts).await;
             let rules = group.rules.iter().zip(&state.rules);
@@ -327,6 +328,19 @@ impl Runner {
 }
 
 impl State {
+    /// Adopts the changes that another node stored for the turn `turn_ms`, if an alerting rule failed on this node.
+    async fn adopt_alerts(&mut self, host: &impl Host, group: &Group, turn_ms: i64) {
+        let has_failed = |(rule, state): (&Rule, &RuleState)| {
+            let failure =
+                state.last.as_ref().filter(|last| !last.is_computed).and_then(|last| last.failure.as_ref());
+            rule.alerting.is_some() && failure.is_some_and(Failure::is_temporary)
+        };
+        if group.rules.iter().zip(&self.rules).any(has_failed) {
+            let stored = stored::read_alerts(host, group, turn_ms).await.unwrap_or_default();
+            self.rules.iter_mut().zip(stored).for_each(|(rule, alerts)| rule.alerts.adopt(alerts));
+        }
+    }
+
     /// Evaluates one turn. It counts as missed if a recording rule fails temporarily.
     async fn turn(&mut self, host: &impl Host, group: &Group, turn_ms: i64, kind: Kind, counts: &mut Counts) {
         let began_ms = host.now_ms();

@@ -157,6 +157,20 @@ fn a_failed_query_keeps_an_alert_firing() {
 }
 
 #[test]
+fn a_node_whose_query_failed_learns_what_another_found_in_the_same_turn() {
+    check("rules: [{alert: High, expr: measured > 0, for: 1h}]", |bench| {
+        bench.load("measured", "1 1");
+        bench.host.now_ms.set(bench.time(0));
+        ready(Runner::new(bench.group.clone(), 0, 0).run(&bench.host, Role::Owner));
+        // This node began the turn before the other wrote its checkpoint.
+        bench.host.store.borrow_mut().0.retain(|labels, _| !labels.to_string().contains("group_recorded"));
+        bench.host.broken.replace(Some(("measured >", Failure::Temporary("timeout".into()))));
+        bench.run_all(0..2);
+        assert_eq!(bench.report(0).alerts[0].active_ms, bench.time(0));
+    });
+}
+
+#[test]
 fn the_query_offset_moves_queries_and_samples_but_not_the_times_of_alerts() {
     check("query_offset: 1m\nrules: [{record: x, expr: m}, {alert: High, expr: x > 1}]", |bench| {
         bench.load("m", "1 2 _ 4");

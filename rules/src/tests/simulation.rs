@@ -394,7 +394,7 @@ fn run(seed: u64) -> Result<(), String> {
 #[test]
 fn no_fault_resolves_an_alert_restarts_its_for_or_leaves_a_hole() {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
-    for seed in number("SEED").map_or(0..number("SEEDS").unwrap_or(30), |seed| seed..seed + 1) {
+    for seed in number("SEED").map_or(0..number("SEEDS").unwrap_or(60), |seed| seed..seed + 1) {
         assert_eq!(run(seed), Ok(()), "SEED={seed}");
     }
 }

@@ -49,7 +49,13 @@ const ALERT_COLUMNS: Column<AlertRow>[] = [
   {
     title: "Alert",
     order: ({ rule }) => rule.name,
-    cell: ({ rule, alert: { labels: { alertname: _, ...labels }, annotations } }) => (
+    cell: ({
+      rule,
+      alert: {
+        labels: { alertname: _, ...labels },
+        annotations,
+      },
+    }) => (
       <>
         {graph(rule)} <SeriesName labels={labels} />
         {Object.entries(annotations).map(([name, text]) => (
@@ -60,7 +66,11 @@ const ALERT_COLUMNS: Column<AlertRow>[] = [
       </>
     ),
   },
-  { title: "Value", numeric: true, cell: ({ alert }) => alert.value.endsWith("Inf") ? alert.value : String(Number(alert.value)) },
+  {
+    title: "Value",
+    numeric: true,
+    cell: ({ alert }) => (alert.value.endsWith("Inf") ? alert.value : String(Number(alert.value))),
+  },
   {
     title: "Active since",
     numeric: true,
@@ -100,13 +110,29 @@ const RULE_COLUMNS: Column<RuleRow>[] = [
       </>
     ),
   },
-  { title: "Series", numeric: true, order: ({ rule }) => rule.series, cell: ({ rule }) => count(rule.series) },
-  { title: "Samples read", numeric: true, order: ({ rule }) => rule.samplesRead, cell: ({ rule }) => count(rule.samplesRead) },
-  { title: "Time", numeric: true, order: ({ rule }) => rule.evaluationTime, cell: ({ rule }) => elapsed(rule.evaluationTime) },
+  {
+    title: "Series",
+    numeric: true,
+    order: ({ rule }) => rule.series,
+    cell: ({ rule }) => count(rule.series),
+  },
+  {
+    title: "Samples read",
+    numeric: true,
+    order: ({ rule }) => rule.samplesRead,
+    cell: ({ rule }) => count(rule.samplesRead),
+  },
+  {
+    title: "Time",
+    numeric: true,
+    order: ({ rule }) => rule.evaluationTime,
+    cell: ({ rule }) => elapsed(rule.evaluationTime),
+  },
   {
     title: "Evaluated",
     numeric: true,
-    cell: ({ rule }) => (rule.lastEvaluation.startsWith("0001") ? "–" : localTime(Date.parse(rule.lastEvaluation))),
+    cell: ({ rule }) =>
+      rule.lastEvaluation.startsWith("0001") ? "–" : localTime(Date.parse(rule.lastEvaluation)),
   },
 ];
 
@@ -118,8 +144,12 @@ export function RulesPage() {
   const [search, setSearch] = useState("");
   const answer = useLoad(api.rules, [], POLL_MS);
   if (!answer.data) return <Pending of={answer} />;
-  const rules = answer.data.data.groups.flatMap((group) => group.rules.map((rule) => ({ group, rule, state: stateOf(rule) })));
-  const alerts = rules.flatMap(({ rule }) => (rule.alerts ?? []).map((alert) => ({ rule, alert, state: alert.state })));
+  const rules = answer.data.data.groups.flatMap((group) =>
+    group.rules.map((rule) => ({ group, rule, state: stateOf(rule) })),
+  );
+  const alerts = rules.flatMap(({ rule }) =>
+    (rule.alerts ?? []).map((alert) => ({ rule, alert, state: alert.state })),
+  );
   function shown<Row extends { state: string }>(rows: Row[], words: (row: Row) => string[]) {
     const found = rows.filter((row) => matches([row.state, ...words(row)].join(" "), search));
     return found.sort((a, b) => urgency(a.state) - urgency(b.state));
@@ -128,7 +158,10 @@ export function RulesPage() {
     <>
       <Failure error={answer.error} />
       <Warnings of={answer.data} />
-      <Card title="Alerts" aside={<Search label="Search alerts and rules" value={search} onInput={setSearch} />}>
+      <Card
+        title="Alerts"
+        aside={<Search label="Search alerts and rules" value={search} onInput={setSearch} />}
+      >
         <Table
           label="Alerts"
           rows={shown(alerts, ({ alert }) => Object.values(alert.labels))}
@@ -141,7 +174,9 @@ export function RulesPage() {
         <Table
           label="Rules"
           rows={shown(rules, ({ group, rule }) => [group.file, group.name, rule.name, rule.query])}
-          empty={rules.length ? "No rule matches." : "There are no rules. Add some with: sarsen rules load FILE"}
+          empty={
+            rules.length ? "No rule matches." : "There are no rules. Add some with: sarsen rules load FILE"
+          }
           columns={RULE_COLUMNS}
         />
       </Card>
