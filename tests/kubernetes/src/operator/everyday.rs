@@ -240,7 +240,16 @@ fn selected_prometheus_rules_are_loaded_and_an_invalid_one_is_reported() {
         json!({"name": "rules"}),
         json!({"cluster": NAME, "ruleSelector": "team=a"}),
     );
-    case.await_field("SarsenNamespace", "rules", "/status/conditions/0/reason", &json!("RulesNotLoaded"));
+    let kind = ApiResource::from_gvk(&GroupVersionKind::gvk("sarsen.dev", "v1alpha1", "SarsenNamespace"));
+    let api: Api<DynamicObject> = Api::namespaced_with(case.kubernetes.client(), NAMESPACE, &kind);
+    until("the invalid rule to be reported", HEALED, || {
+        let status = case.kubernetes.must(api.get("rules")).data["status"].to_string();
+        if status.contains("RulesNotLoaded") && status.contains("kubernetes/bad") {
+            Ok(())
+        } else {
+            Err(status)
+        }
+    });
     until("the valid rule to be evaluated", HEALED, || {
         let groups = case.clients()[0].get("/api/v1/rules")?.json()["data"]["groups"].take();
         let is_loaded = groups[0]["file"] == "kubernetes/good" && groups[0]["rules"][0]["health"] == "ok";
