@@ -111,7 +111,7 @@ fn rules_and_alerts_are_listed_filtered_and_restricted() {
         ("file[]=other", ""),
         ("match[]={severity=%22page%22}", "High2"),
         ("group_limit=1", "doubled0 High2"),
-        (&format!("group_limit=1&group_next_token={token}"), "same0"),
+        (&*format!("group_limit=1&group_next_token={token}"), "same0"),
         ("extra_label=site=north", "High1"),
         ("extra_filters[]={site=%22west%22}", ""),
     ] {
