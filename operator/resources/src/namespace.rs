@@ -107,7 +107,7 @@ pub struct NamespaceSpec {
     #[schemars(length(max = 65536))]
     pub write_relabel_configs: Option<String>,
 
-    /// Label selector, such as `team=a`, for the PrometheusRules to load. An empty one selects all.
+    /// Label selector for the PrometheusRules to load. An empty one selects all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 1024))]
     pub rule_selector: Option<String>,

@@ -105,6 +105,10 @@ spec:
                 description: Selectors with shorter retentions, in the syntax of `sarsen ns apply`.
                 maxLength: 65536
                 type: string
+              ruleSelector:
+                description: Label selector for the PrometheusRules to load. An empty one selects all.
+                maxLength: 1024
+                type: string
               samplesPerSecondMax:
                 description: Maximum rate of written samples, or 0 for no limit.
                 maximum: 2147483647.0
