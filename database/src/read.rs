@@ -61,7 +61,10 @@ impl Database {
         let with_source = |namespace: Resolved| (self.source_of(&namespace, options), namespace);
         let namespaces: Vec<_> = namespaces.into_iter().map(with_source).collect();
         let deduplicated = |(source, namespace): &(Arc<Confined>, Resolved)| {
-            crate::dedup::deduplicate(source.clone(), dedup_interval_ms(namespace.values()))
+            crate::dedup::deduplicate(
+                source.clone(),
+                dedup_interval_ms(namespace.values()).filter(|_| !scope.is_internal),
+            )
         };
         let source = match &namespaces[..] {
             [only] => deduplicated(only),

@@ -52,7 +52,7 @@ impl Database {
         let sink = self.cluster.sink_of(&namespace.settings, namespace.horizon(), scope.consistency);
         let (start, settings) = (Instant::now(), self.settings());
         let mut backoff = Backoff::new(settings.write_queue_timeout);
-        let rules = self.write_rules(namespace)?;
+        let rules = self.write_rules(namespace)?.filter(|_| !scope.is_internal);
         if rules.as_ref().is_some_and(|rules| rules.pairs.is_some()) {
             self.await_lease().await;
         }
@@ -69,7 +69,9 @@ impl Database {
                 rows.clear_rows();
                 let decoded = decode(rows, sink.key(), &limits)?;
                 ingest::add_labels(rows, &scope.labels, sink.key(), &limits)?;
-                self.engine.clock().compare(rows, assigned_time)?;
+                if !scope.is_internal {
+                    self.engine.clock().compare(rows, assigned_time)?;
+                }
                 let (mut relabeled, mut senders) = (Counted::default(), Senders::default());
                 if let Some(relabeler) = rules.as_ref().and_then(|rules| rules.relabeler.as_ref()) {
                     relabeled =

@@ -7,6 +7,7 @@
 use crate::expiry::Round;
 use crate::layout;
 use crate::pairs::Election;
+use crate::rules::RuleFile;
 use crate::wire::Plain;
 use model::downsample;
 use prost::Message;
@@ -43,6 +44,9 @@ pub struct NamespaceDetails {
     /// The time up to which summaries have replaced the samples. `None` if the namespace was never downsampled.
     #[prost(sint64, optional, tag = "8")]
     pub horizon: Option<i64>,
+    /// The rule files by name.
+    #[prost(btree_map = "string, message", tag = "10")]
+    pub rules: BTreeMap<String, RuleFile>,
 }
 
 /// Changes some details of one namespace, and keeps the others.
@@ -90,8 +94,12 @@ impl Details {
 
     /// Returns the details of a namespace, which are empty if it has none.
     pub fn of(&self, namespace: &str) -> &NamespaceDetails {
-        static NONE: NamespaceDetails =
-            NamespaceDetails { settings: BTreeMap::new(), elections: BTreeMap::new(), horizon: None };
+        static NONE: NamespaceDetails = NamespaceDetails {
+            settings: BTreeMap::new(),
+            elections: BTreeMap::new(),
+            horizon: None,
+            rules: BTreeMap::new(),
+        };
         self.namespaces.get(namespace).unwrap_or(&NONE)
     }
 

@@ -112,6 +112,11 @@ pub struct NamespaceSpec {
     #[schemars(length(max = 65536))]
     pub write_relabel_configs: Option<String>,
 
+    /// Label selector for the PrometheusRules to load. An empty one selects all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 1024))]
+    pub rule_selector: Option<String>,
+
     /// Whether to Retain or Delete the database namespace when this object is deleted.
     #[serde(default)]
     pub deletion_policy: DeletePolicy,

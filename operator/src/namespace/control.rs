@@ -79,6 +79,14 @@ async fn reconcile(
             Err(verdict) => verdict,
         },
     };
+    let verdict = match verdict.applied {
+        Some(true) if !is_deleting => {
+            let loaded =
+                super::rules::load(&context.shared.client, context.nodes(object), &ips, object).await;
+            loaded.map_or_else(self::verdict, |problem| problem.unwrap_or(verdict))
+        }
+        _ => verdict,
+    };
     let last = object.status.clone().unwrap_or_default();
     context.report(&object.metadata, &last, &verdict).await?;
     Ok(Action::requeue(if verdict.applied.is_none() { WAIT } else { IDLE }))

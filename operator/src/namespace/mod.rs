@@ -9,5 +9,6 @@
 
 mod control;
 mod decide;
+mod rules;
 
 pub use control::run;

@@ -29,6 +29,8 @@ pub enum Access {
     Only(Role),
     /// `GET` requires the `read` role; other methods require `admin`.
     Setting,
+    /// The roles of `Setting`, for a route that is `Namespaced`.
+    NamespacedSetting,
 }
 
 impl Access {
@@ -36,8 +38,8 @@ impl Access {
         match self {
             Access::Probe => None,
             Access::Namespaced(role) | Access::Only(role) => Some(role),
-            Access::Setting if method == Method::GET => Some(Role::Read),
-            Access::Setting => Some(Role::Admin),
+            Access::Setting | Access::NamespacedSetting if method == Method::GET => Some(Role::Read),
+            Access::Setting | Access::NamespacedSetting => Some(Role::Admin),
         }
     }
 
@@ -63,8 +65,14 @@ impl Access {
             .admit(caller, authorization, role)
             .await
             .map_err(|denial| refusal(denial, role))?;
-        let addressed =
-            Addressed::admit(app, request, bound, role, matches!(self, Access::Namespaced(_))).await?;
+        let addressed = Addressed::admit(
+            app,
+            request,
+            bound,
+            role,
+            matches!(self, Access::Namespaced(_) | Access::NamespacedSetting),
+        )
+        .await?;
         request.extensions.insert(addressed);
         Ok(())
     }

@@ -35,6 +35,7 @@ mod push;
 mod queries;
 mod query;
 mod read;
+mod ruler;
 mod rules;
 mod scope;
 mod scraping;
@@ -132,7 +133,7 @@ pub fn routes() -> Vec<(&'static str, Access, MethodRouter<Arc<App>>)> {
         ("/api/v1/search/label_names", lines(search::label_names)),
         ("/api/v1/search/label_values", lines(search::label_values)),
         ("/api/v1/rules", read_only(rules::rules)),
-        ("/api/v1/alerts", get(rules::alerts)),
+        ("/api/v1/alerts", read_only(rules::alerts)),
         ("/api/v1/alertmanagers", get(rules::alertmanagers)),
         ("/api/v1/targets", get(scraping::targets)),
         ("/api/v1/targets/metadata", read_only(scraping::metadata)),
@@ -146,6 +147,7 @@ pub fn routes() -> Vec<(&'static str, Access, MethodRouter<Arc<App>>)> {
         ("/api/v1/status/queries", get(queries::list)),
         ("/api/v1/status/user", get(access::user)),
         ("/", get(status::index)),
+        ("/graph", get(rules::graph)),
         ("/ui/{file}", get(page::file)),
         ("/federate", get(federate::federate)),
     ];
@@ -174,6 +176,17 @@ pub fn routes() -> Vec<(&'static str, Access, MethodRouter<Arc<App>>)> {
         ("/api/v1/admin/cluster/autopilot", get(admin::autopilot).post(admin::pause_autopilot)),
         ("/api/v1/admin/cluster/lease", get(admin::autopilot).post(admin::hold_lease)),
     ];
+    let managing_rules = vec![
+        // Mimir's ruler API. mimirtool puts `/prometheus` before it.
+        ("/config/v1/rules", get(ruler::list)),
+        ("/config/v1/rules/{file}", get(ruler::get).post(ruler::put).delete(ruler::delete)),
+        ("/config/v1/rules/{file}/{group}", get(ruler::get).delete(ruler::delete)),
+        ("/prometheus/config/v1/rules", get(ruler::list)),
+        ("/prometheus/config/v1/rules/{file}", get(ruler::get).post(ruler::put).delete(ruler::delete)),
+        ("/prometheus/config/v1/rules/{file}/{group}", get(ruler::get).delete(ruler::delete)),
+        ("/api/v1/admin/rules", post(ruler::load)),
+        ("/api/v1/admin/rules/backfill", post(ruler::backfill)),
+    ];
     let administration = vec![
         ("/api/v1/admin/namespaces/{name}", delete(admin::delete_namespace)),
         ("/api/v1/admin/purge", post(admin::purge)),
@@ -196,6 +209,7 @@ pub fn routes() -> Vec<(&'static str, Access, MethodRouter<Arc<App>>)> {
         (Access::Namespaced(Role::Admin), removing),
         (Access::Only(Role::Read), monitoring),
         (Access::Setting, settings),
+        (Access::NamespacedSetting, managing_rules),
         (Access::Only(Role::Admin), administration),
     ];
     let each = |(access, group): (Access, Vec<_>)| {
@@ -208,6 +222,11 @@ impl App {
     /// Returns the database, or a 503 error with the startup progress.
     pub(crate) fn database(&self) -> Result<&Arc<Database>, ApiError> {
         self.opened().ok_or_else(|| ApiError::busy(self.phase().reason(), 1).by(Rejected("starting")))
+    }
+
+    /// Like [`App::database`], for the ruler.
+    fn ruler(&self) -> Result<&Arc<crate::ruler::Ruler>, ApiError> {
+        self.database().map(|_| self.ruler.get().expect("BUG: the database is open without a ruler"))
     }
 }
 

@@ -159,7 +159,7 @@ fn routes_of_the_whole_cluster_refuse_a_request_within_a_namespace() {
                 Access::Only(_) | Access::Setting => {
                     Vec::from(each_way(&node, "team-a", method, &target, b""))
                 }
-                Access::Namespaced(_) => {
+                Access::Namespaced(_) | Access::NamespacedSetting => {
                     let (token, other) = (("Authorization", "Bearer team-a"), format!("/ns/team-b{target}"));
                     vec![
                         request(&node.url, method, &other, &[token], b""),

@@ -1,6 +1,6 @@
 // A typed client for the HTTP API.
 
-import type { Metadata, QueryData } from "./prometheus";
+import type { Metadata, QueryData, RuleGroup } from "./prometheus";
 import type * as Api from "./types";
 
 /** The end of a URL that addresses a namespace. */
@@ -92,6 +92,7 @@ export const api = {
   /** Queries the namespace that holds the nodes' own metrics. */
   queryOwn: read<QueryData>("query", BASE),
   queryRange: read<QueryData>("query_range"),
+  rules: (signal: AbortSignal) => request<{ groups: RuleGroup[] }>("rules", { signal }, DATA_BASE),
   metricNames: read<string[]>("label/__name__/values"),
   cardinality: read<Api.Cardinality>("status/cardinality"),
   metadata: (signal: AbortSignal) =>

@@ -151,6 +151,7 @@ layout! {
         24 => PatchDetails { patch },
         25 => CreateNamespace { patch },
         26 => AdvanceExpiry { step },
+        35 => PatchRules { patch },
     }
 }
 

@@ -27,7 +27,10 @@ impl State {
         let DetailsPatch { namespace, set, elect, .. } = patch;
         let before = self.details.of(namespace);
         let grows = !set.is_empty() || elect.keys().any(|group| !before.elections.contains_key(group));
-        if grows && self.details.encoded_len() + patch.encoded_len() > DETAILS_BYTES_MAX {
+        if grows
+            && self.details.encoded_len() - self.details.rules_bytes() + patch.encoded_len()
+                > DETAILS_BYTES_MAX
+        {
             let text = format!(
                 "the settings and groups of replicas of all namespaces have at most {DETAILS_BYTES_MAX} bytes"
             );

@@ -24,6 +24,7 @@ mod details;
 mod jobs;
 mod namespaces;
 mod preview;
+mod rules;
 
 pub use command::{Command, CommandRequest, Fault, Outcome, Refusal, Table};
 
@@ -54,7 +55,7 @@ const REPLICATION_FACTOR_MAX: u8 = 9;
 const NAMESPACES_MAX: usize = 256;
 /// Maximum number of namespaces that [`Command::CreateNamespace`] creates.
 const CREATED_NAMESPACES_MAX: usize = 10_000;
-/// Maximum encoded size of the [`Details`]. A snapshot must fit in one message.
+/// Maximum encoded size of the [`Details`], without rules. A snapshot must fit in one message.
 const DETAILS_BYTES_MAX: usize = 5 << 20;
 /// Maximum length of an address or name, in bytes.
 const TEXT_BYTES_MAX: usize = 255;

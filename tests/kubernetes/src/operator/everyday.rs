@@ -190,3 +190,69 @@ fn the_retention_of_a_namespace_is_what_its_object_says() {
         .must(async move { api.patch("db-default", &PatchParams::default(), &Patch::Merge(&patch)).await });
     await_retention("30d");
 }
+
+#[test]
+#[ignore = "needs root and kube-apiserver"]
+fn selected_prometheus_rules_are_loaded_and_an_invalid_one_is_reported() {
+    if !inside() {
+        return;
+    }
+    let case = Case::start();
+    case.await_ready();
+    let create = |group: &str, version: &str, kind: &str, metadata: Value, spec: Value| {
+        let resource = ApiResource::from_gvk(&GroupVersionKind::gvk(group, version, kind));
+        let api: Api<DynamicObject> = match kind {
+            "CustomResourceDefinition" => Api::all_with(case.kubernetes.client(), &resource),
+            _ => Api::namespaced_with(case.kubernetes.client(), NAMESPACE, &resource),
+        };
+        let object =
+            json!({"apiVersion": resource.api_version, "kind": kind, "metadata": metadata, "spec": spec});
+        let object: DynamicObject = serde_json::from_value(object).expect("an object");
+        // A new kind is served a moment after it is defined.
+        until("the object to be created", HEALED, || {
+            let (api, object) = (api.clone(), object.clone());
+            let created =
+                case.kubernetes.wait(async move { api.create(&PostParams::default(), &object).await });
+            created.map_err(|error| error.to_string())
+        });
+    };
+    let schema = json!({"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}});
+    let definition = json!({
+        "group": "monitoring.coreos.com", "scope": "Namespaced", "names": {"kind": "PrometheusRule", "plural": "prometheusrules"},
+        "versions": [{"name": "v1", "served": true, "storage": true, "schema": schema}],
+    });
+    let name = json!({"name": "prometheusrules.monitoring.coreos.com"});
+    create("apiextensions.k8s.io", "v1", "CustomResourceDefinition", name, definition);
+    for (name, team, expr) in [("good", "a", json!(1)), ("bad", "a", json!("(")), ("other", "b", json!(2))] {
+        let spec = json!({"groups": [{"name": "g", "rules": [{"record": name, "expr": expr}]}]});
+        create(
+            "monitoring.coreos.com",
+            "v1",
+            "PrometheusRule",
+            json!({"name": name, "labels": {"team": team}}),
+            spec,
+        );
+    }
+    create(
+        "sarsen.dev",
+        "v1alpha1",
+        "SarsenNamespace",
+        json!({"name": "rules"}),
+        json!({"cluster": NAME, "ruleSelector": "team=a"}),
+    );
+    let kind = ApiResource::from_gvk(&GroupVersionKind::gvk("sarsen.dev", "v1alpha1", "SarsenNamespace"));
+    let api: Api<DynamicObject> = Api::namespaced_with(case.kubernetes.client(), NAMESPACE, &kind);
+    until("the invalid rule to be reported", HEALED, || {
+        let status = case.kubernetes.must(api.get("rules")).data["status"].to_string();
+        if status.contains("RulesNotLoaded") && status.contains("kubernetes/bad") {
+            Ok(())
+        } else {
+            Err(status)
+        }
+    });
+    until("the valid rule to be evaluated", HEALED, || {
+        let groups = case.clients()[0].get("/api/v1/rules")?.json()["data"]["groups"].take();
+        let is_loaded = groups[0]["file"] == "kubernetes/good" && groups[0]["rules"][0]["health"] == "ok";
+        if is_loaded && groups[1].is_null() { Ok(()) } else { Err(groups.to_string()) }
+    });
+}
