@@ -230,8 +230,15 @@ impl World {
             && (all == 0 || 2 * left > all)
             && (0..self.db.shards.len()).all(|shard| {
                 self.intact(shard, nodes.first().map(|node| node.as_str()))
-                    >= self.majority().min(self.full())
+                    >= self.majority().min(self.full()) + self.displaced(shard)
             })
+    }
+
+    /// Counts the intact replicas that the shard's move will give up for nodes that still run on a deleted volume.
+    fn displaced(&self, shard: usize) -> usize {
+        let copies = &self.db.shards[shard];
+        let doomed = copies.iter().filter(|copy| self.is_up(&copy.node) && !self.is_intact(&copy.node));
+        doomed.count().min(copies.len().saturating_sub(self.full()))
     }
 
     /// Returns whether the instance's volume can be deleted without permanently losing client data.
