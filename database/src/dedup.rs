@@ -157,7 +157,13 @@ mod tests {
 
     impl Source for Wide {
         fn divide(&self, _: &Selection) -> Option<Division> {
-            Some(Division { shards: 64, parts: Vec::new(), series_per_shard: 50_000, is_delegated: true })
+            Some(Division {
+                shards: 64,
+                parts: Vec::new(),
+                series_per_shard: 50_000,
+                series_min: 0,
+                is_delegated: true,
+            })
         }
 
         fn select(&self, _: &Selection) -> Result<Box<dyn SeriesSet>, Error> {

@@ -16,6 +16,8 @@ pub struct Division {
     pub parts: Vec<Part>,
     /// Estimated number of selected series in one shard. It may differ between nodes.
     pub series_per_shard: usize,
+    /// Number of series below which aggregating by part costs more than it can save. It must not differ between nodes.
+    pub series_min: usize,
     /// Whether the selection is large enough for [`Source::delegate`] to pay off.
     pub is_delegated: bool,
 }
@@ -58,7 +60,7 @@ impl Division {
         const SHARDS_MIN: u32 = 16;
         let series_per_shard = if shards < SHARDS_MIN { 0 } else { count(source, Shard(0), selection) };
         let parts = vec![Part { shards: ShardSet::all(shards), owner: 0 }];
-        Division { shards, parts, series_per_shard, is_delegated: false }
+        Division { shards, parts, series_per_shard, series_min: 0, is_delegated: false }
     }
 }
 

@@ -24,7 +24,7 @@ impl Source for Delegating<'_> {
     }
 
     fn divide(&self, selection: &Selection) -> Option<Division> {
-        REPLICA.divide(selection).map(|division| Division { is_delegated: true, ..division })
+        REPLICA.divide(selection).map(|division| Division { is_delegated: true, series_min: 0, ..division })
     }
 
     fn delegate(&self, fragment: &Fragment, _: &[Part], each: EachPart<'_>) -> Result<(), Error> {

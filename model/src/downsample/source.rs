@@ -168,7 +168,12 @@ impl Source for Downsampled {
     fn divide(&self, selection: &Selection) -> Option<Division> {
         let divide = |range| self.stored.divide(&Selection { range, ..selection.clone() });
         let divisions = self.tiers.stored(selection.range).flatten().filter_map(divide);
-        divisions.max_by_key(|division| (division.is_delegated, division.series_per_shard))
+        divisions.reduce(|a, b| Division {
+            series_per_shard: a.series_per_shard.max(b.series_per_shard),
+            series_min: a.series_min.min(b.series_min),
+            is_delegated: a.is_delegated || b.is_delegated,
+            ..a
+        })
     }
 
     fn delegate(&self, fragment: &Fragment, parts: &[Part], each: EachPart<'_>) -> Result<(), Error> {

@@ -77,8 +77,15 @@ pub(super) fn divide(
     }
     let counted = held.first().map(|shard| model::fragment::count(replica, *shard, selection));
     let samples = selection.range.max.0.saturating_sub(selection.range.min.0).max(0) as u64 / INTERVAL_MS;
-    let work = |series: usize| (series as u64 * u64::from(shards)).saturating_mul(SERIES_WORK + samples);
-    let is_wide = |work_min: u64| counted.is_none_or(|series| work(series) >= work_min * parts.len() as u64);
+    // The number of series per shard from which each part has `work` to do.
+    let wide = |work: u64| {
+        (work * parts.len() as u64).div_ceil(u64::from(shards).saturating_mul(SERIES_WORK + samples)) as usize
+    };
+    let is_wide = |work_min: u64| counted.is_none_or(|series| series >= wide(work_min));
+    // The margin of two standard deviations makes it rare that a delegated selection turns out to be too small.
+    let is_held_by_all = view.placement.shards().iter().all(|it| readable(it).len() >= parts.len());
+    let least = wide(if is_held_by_all { WORK_MIN_IF_HELD } else { WORK_MIN });
+    let series_min = least.saturating_sub(2 * least.isqrt() + 1) * shards as usize;
     let is_delegated = match held.len() == shards as usize {
         // A read of one replica stays on this node if it can.
         true => consistency != Consistency::One && is_wide(WORK_MIN_IF_HELD),
@@ -88,6 +95,7 @@ pub(super) fn divide(
     Division {
         shards,
         series_per_shard: counted.unwrap_or(0),
+        series_min,
         is_delegated: is_delegated && is_available,
         parts,
     }

@@ -3,7 +3,7 @@
 //! ```text
 //! shards    0 3 6 …        1 4 7 …        2 5 8 …
 //! pieces    all at once    1 │ 4 │ 7 │ …  all at once     shard by shard if there are too many series
-//! parts     this node      its owner      its owner       or this node, if the owner fails or the query is small
+//! parts     this node      its owner      its owner       or this node, if the owner fails or is not worth asking
 //!               └──────────────┼──────────────┘
 //!                    merged in this order
 //! ```
@@ -90,7 +90,11 @@ impl Evaluator<'_> {
         let mut subsets = None;
         if !division.is_delegated && !plan.is_too_wide(division.series_per_shard, division.shards as usize) {
             match unless_too_wide(self.select_up_to(plan.matchers, plan.range, plan.piece_series_max))? {
-                Some(set) if set.is_empty() || division.parts.len() == 1 => return Ok(None),
+                Some(set)
+                    if set.is_empty() || division.parts.len() == 1 || plan.is_small(set.len(), &division) =>
+                {
+                    return Ok(None);
+                }
                 Some(set) => subsets = Some(Subset::of_parts(&set, &division)),
                 None if division.parts.len() == 1 => division.series_per_shard = usize::MAX,
                 None => {}
@@ -181,6 +185,9 @@ impl<'a> Merger<'a> {
             (0..division.parts.len()).try_for_each(|index| self.take(index, None))?;
         }
         assert_eq!(self.merged, division.parts.len(), "BUG: the source skipped a part");
+        if division.is_delegated && plan.is_small(self.seen.series as usize, division) {
+            return fail("another node would not have divided so few series");
+        }
         if self.total.names_a_series() && !has_metric_name(plan.matchers) {
             return fail("an annotation depends on the order of all series");
         }

@@ -5,6 +5,7 @@ use crate::eval::matching::LabelChoice;
 use crate::eval::select::has_metric_name;
 use crate::eval::{Evaluator, Steps, strip_parens};
 use crate::functions::Run;
+use model::fragment::Division;
 use model::{Matcher, TimeRange};
 
 /// Maximum number of series that are selected at once if they can be split by shard. They take about 50 MB.
@@ -95,6 +96,11 @@ impl Evaluator<'_> {
 }
 
 impl Plan<'_> {
+    /// Returns whether a selection of `series` series is aggregated whole.
+    pub fn is_small(&self, series: usize, division: &Division) -> bool {
+        series < division.series_min && series <= self.piece_series_max
+    }
+
     /// Returns whether it is safe to assume that `shards` shards exceed [`Plan::piece_series_max`], given the series of
     /// one shard. The margin of six standard deviations keeps the outcome independent of the shard that was counted.
     pub fn is_too_wide(&self, series_per_shard: usize, shards: usize) -> bool {

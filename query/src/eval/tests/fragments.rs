@@ -18,6 +18,8 @@ enum Way {
     Local,
     /// In three parts, which finish in reverse order. The part with this index gets no reply.
     Delegated(usize),
+    /// In three delegated parts, which turn out to have too few series.
+    Overestimated,
     /// In one part, shard by shard.
     ByShard,
     /// In three parts, whose replies are changed by this function.
@@ -96,8 +98,9 @@ impl Source for Sharded<'_> {
         };
         let part =
             |first| Part { shards: (first..SHARDS as u16).step_by(count).map(Shard).collect(), owner: 0 };
-        let is_delegated = matches!(self.way, Way::Delegated(_) | Way::Spoiled(_));
+        let is_delegated = matches!(self.way, Way::Delegated(_) | Way::Spoiled(_) | Way::Overestimated);
         Some(Division {
+            series_min: if matches!(self.way, Way::Overestimated) { usize::MAX } else { 0 },
             shards: SHARDS,
             parts: (0..count as u16).map(part).collect(),
             series_per_shard,
@@ -185,6 +188,7 @@ fn check(memory: &Memory, query: &str, is_range: bool) -> usize {
             numbers.len() == whole.1.len() && numbers.iter().zip(&whole.1).all(|(a, b)| near(*a, *b));
         assert!(is_near, "{query}: {numbers:?} instead of {:?}", whole.1);
     }
+    assert_eq!(format!("{:?}", seen(&ask(Way::Overestimated).0)), format!("{whole:?}"), "{query}");
     let replies = [0, 1, 3].map(|silent| {
         let (answer, replies) = ask(Way::Delegated(silent));
         assert_eq!(format!("{:?}", seen(&answer)), format!("{local:?}"), "{query}");

@@ -43,7 +43,7 @@ impl Replay {
         let shards = division.as_ref().map_or(1, |division| division.shards);
         let reads =
             parts.chain([None]).map(|only| (only.clone(), rows.within(only.as_ref(), shards))).collect();
-        let division = division.map(|division| Division { is_delegated: false, ..division });
+        let division = division.map(|division| Division { is_delegated: false, series_min: 0, ..division });
         Replay { division, reads, ..Replay::default() }
     }
 
@@ -170,7 +170,8 @@ pub async fn ask(host: &Host, node: &Node, query: Query) -> Answer {
     let Some(Missing::Select(selection)) = probe.missing.into_inner() else {
         unreachable!("BUG: {query:?} selects nothing")
     };
-    let division = source.divide(&selection).map(|division| Division { is_delegated: true, ..division });
+    let division =
+        source.divide(&selection).map(|division| Division { is_delegated: true, series_min: 0, ..division });
     let mut replay = Replay { division: division.clone(), ..Replay::default() };
     let answer = replay.run(host, &source, |replay| query.evaluate(replay)).await;
     let rows = replay.rows();

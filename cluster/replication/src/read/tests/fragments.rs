@@ -52,6 +52,18 @@ fn every_node_divides_the_shards_evenly_among_their_replicas_in_the_same_way() {
 }
 
 #[test]
+fn the_size_from_which_a_selection_is_divided_follows_the_placement_and_the_range() {
+    let series_min = |nodes, hours, consistency| {
+        let world = world(nodes);
+        divide(&world.view, &world.nodes[&ME], &selection(hours), consistency).series_min
+    };
+    let usual = series_min(3, 1, Consistency::Majority);
+    assert_eq!(series_min(3, 1, Consistency::One), usual);
+    assert!((1..usual).contains(&series_min(9, 1, Consistency::Majority)));
+    assert_eq!(series_min(3, 10_000, Consistency::Majority), 0);
+}
+
+#[test]
 fn only_wide_selections_with_a_quorum_are_delegated() {
     let is_delegated = |world: &World, hours, consistency| {
         divide(&world.view, &world.nodes[&ME], &selection(hours), consistency).is_delegated
