@@ -14,6 +14,7 @@
 
 use super::action::{Action, Note, Reason, Request};
 use super::draft::Draft;
+use super::evidence::Kind;
 use super::gates;
 use super::instances::{Instance, Role};
 use super::observed::{Contents, Copy, CopyState, Database, Leaving, Membership};
@@ -33,9 +34,15 @@ pub fn is_founded(draft: &Draft) -> bool {
     };
     let is_open = |instance: &Instance| instance.pod.is_some_and(|pod| pod.gate == Some(true));
     let instances = || draft.instances.all.values();
+    // A node may keep running on a deleted volume, but its replicas end with its pod.
+    let lost_volume = |instance: &&Instance| {
+        draft.evidence.get(instance.name).is_some_and(|evidence| evidence.kind == Kind::VolumeLost)
+    };
+    let doomed = instances().filter(lost_volume).filter_map(Instance::node_id).collect();
     let is_complete = |database: &Database| {
         database.has_leader
             && has_all_copies(database)
+            && gates::quorum(database, &doomed).is_ok()
             && has_all_groups(draft)
             && !instances().any(|instance| is_abandoned(instance) && instance.is_placed())
     };

@@ -67,6 +67,23 @@ fn clients_may_write_only_after_full_replication_is_recorded_on_claims() {
 }
 
 #[test]
+fn clients_wait_while_a_majority_of_the_replicas_runs_on_deleted_volumes() {
+    let mut story = created();
+    story.until("all are voters, and replicas are missing", |world, _| {
+        world.db.voters.len() == 3 && world.db.shards.iter().any(|copies| complete(copies) == 1)
+    });
+    for name in ["db-b-1", "db-c-1"] {
+        let volume = story.claim(name).volume.clone().unwrap();
+        story.world.disks.get_mut(&volume).unwrap().object = false;
+    }
+    story.until("a gate opens", |world, _| world.let_in);
+    for copies in &story.world.db.shards {
+        assert!(copies.iter().filter(|copy| story.world.is_intact(&copy.node)).count() >= 2, "{copies:?}");
+    }
+    story.until_well();
+}
+
+#[test]
 fn a_database_lost_before_clients_may_write_is_recreated() {
     let table: [(&str, Change); 6] = [
         ("the creator, alone", |story| {
