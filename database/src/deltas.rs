@@ -14,7 +14,7 @@ const MAJORITY: Option<Consistency> = Some(Consistency::Majority);
 impl Database {
     /// Adds the delta `points` to the totals of their series, and stores the totals with [`Database::write`].
     pub async fn write_deltas(self: &Arc<Self>, scope: &Scope, mut points: Batch) -> Result<Stored, Error> {
-        let namespace = self.resolve(&scope.namespace).await?;
+        let namespace = self.resolve_for_write(scope).await?;
         let (key, mut problems) = (self.cluster.sink(None).key(), Problems::default());
         let limits = ingest::Limits { account: scope.account.clone(), ..self.settings().ingest };
         let dropped = block_if(true, || self.drop_by_rules(&namespace, scope, &mut points, key, &limits))?;

@@ -5,7 +5,7 @@ use crate::retention::Rule;
 use crate::text_settings::Values;
 use crate::usage::Counters;
 use crate::write_rules::WriteRules;
-use crate::{Database, Error};
+use crate::{Database, Error, Scope};
 use cluster::details::{CLUSTER, DetailsPatch};
 use cluster::state::{Command, DETAILS};
 use cluster::view::{Namespace, View};
@@ -148,7 +148,18 @@ impl Database {
         Some(Resolved { name: name.to_owned(), settings, view, tenant })
     }
 
-    /// Returns the namespace of a write or a deletion.
+    /// Returns the namespace of a write. Under [`Tenancy::Auto`], a client's first write creates it.
+    pub(crate) async fn resolve_for_write(&self, scope: &Scope) -> Result<Resolved, Error> {
+        if let Some(found) = self.find(&scope.namespace) {
+            return Ok(found);
+        }
+        if self.tenancy() == Tenancy::Auto && !scope.is_internal {
+            self.ensure_namespace(&scope.namespace).await?;
+        }
+        self.resolve(&scope.namespace).await
+    }
+
+    /// Returns a namespace that must exist.
     pub(crate) async fn resolve(&self, name: &str) -> Result<Resolved, Error> {
         if let Some(found) = self.find(name) {
             return Ok(found);

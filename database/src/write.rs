@@ -31,7 +31,7 @@ impl Database {
         is_large: bool,
         decode: impl FnMut(&mut Batch, SeriesKey, &ingest::Limits) -> Result<Decoded, Refusal>,
     ) -> Result<Stored, Error> {
-        let namespace = self.resolve(&scope.namespace).await?;
+        let namespace = self.resolve_for_write(scope).await?;
         if let Some(rate) = RATE.of(namespace.values()) {
             let wait_s = namespace.tenant.rate.lock().wait_s(rate, self.engine.clock().running_ms());
             wait_s.map_or(Ok(()), |wait_s| Err(RATE.overloaded(&namespace, wait_s)))?;

@@ -71,8 +71,7 @@ impl Access {
             bound,
             role,
             matches!(self, Access::Namespaced(_) | Access::NamespacedSetting),
-        )
-        .await?;
+        )?;
         request.extensions.insert(addressed);
         Ok(())
     }

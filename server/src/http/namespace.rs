@@ -50,7 +50,7 @@ impl Addressed {
 
     /// Checks the names in a request against each other and against the credentials. `is_namespaced` says that the route
     /// shows and changes nothing outside the request's namespaces.
-    pub async fn admit(
+    pub fn admit(
         app: &App,
         request: &Parts,
         bound: Bound,
@@ -90,9 +90,6 @@ impl Addressed {
                     role.word()
                 )));
             }
-        }
-        if let (Tenancy::Auto, Role::Write, Some(name)) = (tenancy, role, named) {
-            app.database()?.ensure_namespace(name).await?;
         }
         Ok(Addressed { named: named.map(str::to_owned), is_by_header: !values.is_empty(), bound })
     }

@@ -264,6 +264,17 @@ fn the_tenancy_decides_what_the_header_means() {
 }
 
 #[test]
+fn the_first_write_creates_the_namespace_of_its_path_or_credentials() {
+    let (node, _file) = with_tokens();
+    run(&node, "ns delete team-a --yes").unwrap();
+    let by_token = || node.post("/api/v1/import/prometheus", &[("Authorization", "Bearer team-a")], b"m 1\n");
+    assert_eq!([by_token().status, import(&node, "new", "m 2\n").status], [404, 404]);
+    run(&node, "ns tenancy auto").unwrap();
+    assert_eq!([by_token().status, import(&node, "new", "m 2\n").status], [204, 204]);
+    assert_eq!(["team-a", "new"].map(|name| values(&node, name, "m")), [["1"], ["2"]]);
+}
+
+#[test]
 fn a_read_of_several_namespaces_labels_each_series() {
     let node = filled();
     let both = "team-a%7Cteam-b";
