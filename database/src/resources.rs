@@ -3,6 +3,7 @@
 use crate::metrics::Metrics;
 use crate::query_log::QueryLog;
 use crate::{Error, Gate};
+use cluster::view::View;
 use model::{Busy, Ledger, Reservation, Share};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -24,8 +25,17 @@ pub struct Settings {
     pub series_created_rate_max: u64,
     pub series_created_burst_max: u64,
     pub retention_bytes: u64,
+    pub retention_bytes_in_cluster: bool,
     pub retention_grace: Duration,
     pub scrub_period: Duration,
+}
+
+impl Settings {
+    /// Returns the limit of this node's blocks in bytes, if one applies.
+    pub fn size_limit(&self, view: &View) -> Option<u64> {
+        let applies = view.nodes.len() == 1 || self.retention_bytes_in_cluster;
+        (applies && self.retention_bytes > 0).then_some(self.retention_bytes)
+    }
 }
 
 pub struct Resources {

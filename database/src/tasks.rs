@@ -70,8 +70,9 @@ impl Database {
     }
 
     pub(crate) fn apply_size_limit(&self) {
-        self.engine.set_replicated(namespaces::is_replicated(&self.cluster.view()));
-        self.engine.set_size_limit(Some(self.settings().retention_bytes).filter(|bytes| *bytes > 0));
+        let view = self.cluster.view();
+        self.engine.set_replicated(namespaces::is_replicated(&view));
+        self.engine.set_size_limit(self.settings().size_limit(&view));
     }
 
     /// Keeps the engine in sync with the namespaces, and logs the changes of `default`.

@@ -274,6 +274,7 @@ fn settings(config: &Config, ledger: &Ledger) -> Settings {
         series_created_rate_max: limits.series_created_rate_max,
         series_created_burst_max: limits.series_created_burst_max,
         retention_bytes: config.retention_bytes.0,
+        retention_bytes_in_cluster: config.retention_bytes_in_cluster,
         retention_grace: config.retention_grace,
         scrub_period: config.scrub_period,
     }

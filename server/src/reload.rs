@@ -92,6 +92,7 @@ fn reloadable(before: &Config, wanted: &Config) -> Config {
         http_cors_origins: wanted.http_cors_origins.clone(),
         http_delete_series: wanted.http_delete_series,
         retention_bytes: wanted.retention_bytes,
+        retention_bytes_in_cluster: wanted.retention_bytes_in_cluster,
         query_start_timestamps: wanted.query_start_timestamps,
         rule_files: wanted.rule_files.clone(),
         rule_query_offset: wanted.rule_query_offset,

@@ -71,7 +71,8 @@ impl Database {
 
     /// Returns the deletion of the oldest samples of all namespaces, if this replica is over its size limit.
     pub(crate) fn size_expiry(&self) -> Option<Deletion> {
-        let applies = self.settings().retention_bytes > 0 && namespaces::is_replicated(&self.cluster.view());
+        let view = self.cluster.view();
+        let applies = self.settings().size_limit(&view).is_some() && namespaces::is_replicated(&view);
         Some(Deletion::expiry(vec![vec![namespace::any()]], applies.then(|| self.engine.size_excess())??))
     }
 

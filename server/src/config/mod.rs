@@ -198,9 +198,11 @@ settings! {
         /// How long samples are kept: `forever`, or a duration such as `30d`. `auto`: follow the namespace `default`, initially
         /// `forever`. Applies only to a single node; in a cluster, use `sarsen ns apply`.
         retention: Auto<Retention> = "auto",
-        /// Disk space for blocks, such as `200GiB`. Above it the oldest are deleted, regardless of the retention. `0`: no limit. In a
-        /// cluster, the fullest node decides for all. A lower limit applies after `retention_grace`.
+        /// Disk space for blocks, such as `200GiB`. Above it the oldest are deleted, regardless of the retention. `0`: no limit. A
+        /// lower limit applies after `retention_grace`.
         retention_bytes: Bytes = "0",
+        /// Whether `retention_bytes` also applies in a cluster of several nodes. The fullest node then deletes samples from all nodes.
+        retention_bytes_in_cluster: bool = "no",
         /// Running time between hiding expired samples and deleting them. Until then a longer retention or a corrected clock brings them
         /// back; `sarsen ns purge` does not wait.
         retention_grace: Duration = "1d",

@@ -253,7 +253,7 @@ fn open_engine(
     options.is_replicated = namespaces::is_replicated(view);
     options.alone = !options.is_replicated;
     options.downsampling = namespaces::downsampling(view);
-    options.retention_bytes = Some(app.config.retention_bytes.0).filter(|bytes| *bytes > 0);
+    options.retention_bytes = (app.resources.settings)().size_limit(view);
     options.identity = Some(identity);
     options.ledger = app.resources.ledger.clone();
     let logged = Mutex::new(Instant::now());

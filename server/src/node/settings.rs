@@ -27,6 +27,11 @@ fn configured(config: &Config, now: &Namespace) -> Option<Namespace> {
 /// Copies the configured values to the namespace on a single node. In a larger cluster, warns if they differ.
 pub async fn reconcile(config: &Config, cluster: &Node) {
     let view = cluster.view();
+    if config.retention_bytes.0 > 0 && view.nodes.len() > 1 && !config.retention_bytes_in_cluster {
+        tracing::warn!(
+            "`retention_bytes` has no effect in a cluster of several nodes; set `retention_bytes_in_cluster`, or a retention with `sarsen ns apply`"
+        );
+    }
     let now = view.namespace();
     let Some(wanted) = configured(config, &now) else { return };
     let difference = |setting: &str| {

@@ -146,6 +146,12 @@ fn a_size_limit_removes_the_oldest_samples_from_all_copies() {
     let limit = bytes().unwrap().unwrap() / 2;
     cluster.nodes[0].terminate();
     cluster.nodes[0].set("SARSEN_RETENTION_BYTES", &limit.to_string()).start();
+    // Without the second key, even a purge removes nothing.
+    let purged = client.data("/api/v1/admin/purge", &[]).unwrap();
+    assert!(purged["samples"] == 0 && bytes().unwrap().unwrap() > limit, "{purged}");
+    assert_eq!(until("a count", BOUND, || count(&client)), 5_000.0);
+    cluster.nodes[0].terminate();
+    cluster.nodes[0].set("SARSEN_RETENTION_BYTES_IN_CLUSTER", "yes").start();
     until("the limit is kept", BOUND, || {
         bytes()?.filter(|bytes| *bytes <= limit).ok_or(format!("{:?} of {limit}", bytes()))
     });
