@@ -85,7 +85,10 @@ impl Database {
         let (patches, mut changes) = plan(&view.namespaces, wanted).map_err(Error::Invalid)?;
         let (mut details, text_changes) = plan_details(&view, wanted).map_err(Error::Invalid)?;
         let is_new = |name: &&String| view.namespace_named(name).is_none();
-        let created: Vec<String> = wanted.keys().filter(is_new).cloned().collect();
+        // A namespace of an older release needs no new feature version until it gets series or details.
+        let needs_creation =
+            |name: &&String| !view.namespaces.contains_key(*name) || details.contains_key(*name);
+        let created: Vec<String> = wanted.keys().filter(is_new).filter(needs_creation).cloned().collect();
         let has_rules = |(name, patch): (&String, &DetailsPatch)| {
             Some((name.clone(), patch.set.get(RELABEL.name)?.clone())).filter(|_| dry_run && !is_new(&name))
         };
