@@ -288,6 +288,20 @@ impl Reader {
         }
     }
 
+    /// Returns the length of [`Reader::list`] without decoding it.
+    fn list_len(&self, value: u64) -> Result<usize> {
+        match PostingsRef::decode(value) {
+            Some(PostingsRef::List(at)) => self.parse(
+                &mut LoadedPages::default(),
+                Section::Postings,
+                at,
+                "the length of a posting list",
+                lists::count,
+            ),
+            _ => Ok(1),
+        }
+    }
+
     /// Calls `each` with every FST key and its posting list, for verification.
     pub(super) fn each_label(&self, mut each: impl FnMut(&[u8], Vec<u32>) -> Result<()>) -> Result<()> {
         let map = self.fst()?;
@@ -441,19 +455,14 @@ impl Index for Reader {
     }
 
     fn count(&self, name: &str, value: &str) -> Result<usize> {
-        match self.fst()?.get(key(name, value)).filter(|_| !value.is_empty()) {
-            None => Ok(0),
-            Some(list) => match PostingsRef::decode(list) {
-                Some(PostingsRef::List(at)) => self.parse(
-                    &mut LoadedPages::default(),
-                    Section::Postings,
-                    at,
-                    "the length of a posting list",
-                    lists::count,
-                ),
-                _ => Ok(1),
-            },
-        }
+        self.fst()?
+            .get(key(name, value))
+            .filter(|_| !value.is_empty())
+            .map_or(Ok(0), |list| self.list_len(list))
+    }
+
+    fn count_having(&self, name: &str) -> Result<usize> {
+        self.fst()?.get(name).map_or(Ok(0), |list| self.list_len(list))
     }
 
     fn retain(&self, series: &mut Vec<u32>, matchers: &[&Matcher]) -> Result<bool> {

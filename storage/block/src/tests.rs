@@ -493,6 +493,22 @@ fn many_series_of_a_metric_use_every_kind_of_list() {
     assert_eq!(reader.select(&some).unwrap().len(), 6);
 }
 
+#[test]
+fn a_selector_without_a_namespace_selects_only_default_among_many_other_series() {
+    let series = |(namespace, i): (&str, u32)| {
+        let own = labels(&[("__name__", "m"), ("i", &i.to_string())]);
+        Labels::from_canonical(&[&model::namespace::prefix(namespace), own.as_bytes()].concat())
+    };
+    let all: BTreeSet<Labels> =
+        (0..3000).map(|i| ("a", i)).chain([("default", 0), ("default", 1)]).map(series).collect();
+    let samples = Samples { timestamps: vec![WINDOW.min.0], values: vec![1.0], ..Samples::default() };
+    let content: Content = all.into_iter().map(|labels| (labels, samples.clone())).collect();
+    let reader = open(&build(&content)).unwrap();
+    let select = |name: &str, value: &str| reader.select(&[Matcher::equal(name, value)]).unwrap();
+    assert_eq!((select("i", "1"), select("i", "2")), (vec![3001], vec![]));
+    assert_eq!((select("__name__", "m"), select("", "a").len()), (vec![3000, 3001], 3000));
+}
+
 /// Returns the example block of `docs/format/block.md`.
 fn example() -> Content {
     let timestamps: Vec<i64> = (0..4).map(|i| WINDOW.min.0 + 1000 + i * 15_000).collect();

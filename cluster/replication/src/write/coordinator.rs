@@ -397,12 +397,12 @@ impl Coordinator {
                 let Some(numbers) = self.dictionary.shard(shard, 0) else { continue };
                 for index in series {
                     let one = &self.batch.series[index as usize];
-                    let labels = &*self.batch.whole_labels(one);
-                    let name = match (by_labels.contains(&index), numbers.get(one.id)) {
-                        (false, Some(number)) => Name::Define(number, one.id),
-                        (false, None) => Name::Id(one.id),
-                        (true, Some(number)) => Name::DefineLabels(number, labels),
-                        (true, None) => Name::Labels(labels),
+                    let labels = by_labels.contains(&index).then(|| self.batch.whole_labels(one));
+                    let name = match (labels.as_deref(), numbers.get(one.id)) {
+                        (None, Some(number)) => Name::Define(number, one.id),
+                        (None, None) => Name::Id(one.id),
+                        (Some(labels), Some(number)) => Name::DefineLabels(number, labels),
+                        (Some(labels), None) => Name::Labels(labels),
                     };
                     encoder.push_batch(name, &self.batch, one);
                     sent.push(index);

@@ -27,14 +27,26 @@ pub trait Index {
     fn count(&self, name: &str, value: &str) -> Result<usize> {
         Ok(self.postings(name, value)?.len())
     }
+    /// Returns the number of series that have the label `name`.
+    fn count_having(&self, name: &str) -> Result<usize> {
+        Ok(self.having(name)?.len())
+    }
+
     /// Returns whether any series is outside the namespace `default`.
     fn has_namespaces(&self) -> Result<bool> {
-        Ok(!self.having(namespace::LABEL)?.is_empty())
+        Ok(self.count_having(namespace::LABEL)? > 0)
     }
 
     /// Removes the series that are outside the namespace `default`.
     fn retain_default(&self, series: &mut Vec<u32>) -> Result<()> {
-        subtract(series, &self.having(namespace::LABEL)?);
+        // A small query must not pay for the size of other namespaces.
+        let others = self.count_having(namespace::LABEL)?;
+        let are_few = series.len() * LABEL_READ_COST <= others;
+        let is_done =
+            others == 0 || are_few && self.retain(series, &[&namespace::matcher(namespace::DEFAULT)])?;
+        if !is_done {
+            subtract(series, &self.having(namespace::LABEL)?);
+        }
         Ok(())
     }
 
