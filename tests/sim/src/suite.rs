@@ -4,6 +4,7 @@ use super::operator::Operated;
 use super::{Report, run};
 use crate::checks::{Check, Violation};
 use crate::random::now;
+use crate::swarm::Swarm;
 use std::fmt;
 use std::ops::Range;
 use std::sync::Mutex;
@@ -33,6 +34,8 @@ pub struct Tally {
     pub delegated: u64,
     /// Number of earlier reads with rows that were reused because of their digest.
     pub reused: u64,
+    /// Number of runs with several namespaces and retentions in which a node left, or blocks were copied.
+    pub moved_namespaces: u64,
     pub simulated_ms: u64,
     /// Elapsed wall clock time.
     pub real_ms: u64,
@@ -55,6 +58,8 @@ impl Tally {
         self.imported.1 += report.imported;
         self.delegated += report.delegated;
         self.reused += report.reused;
+        let has_moved = report.removed + report.imported > 0;
+        self.moved_namespaces += u64::from(has_moved && Swarm::of(report.seed).work.namespaces > 1);
         self.simulated_ms += report.simulated_ms;
         if report.violation.is_some() {
             self.failures.push(report);

@@ -32,7 +32,7 @@ fn nothing_acknowledged_is_lost_whatever_fails_and_everything_heals() {
     // Guard against a vacuous pass: the seeds must do real work and hit real faults.
     let work = tally.acknowledged > 100 * seeds && tally.answered.0 > 50 * seeds && tally.delegated > seeds;
     let trouble = tally.faults > seeds && tally.removed > seeds / 4 && tally.epochs > 4 * seeds;
-    let copied = tally.imported.0 > seeds / 8;
+    let copied = tally.imported.0 > seeds / 8 && tally.moved_namespaces > seeds / 100;
     let Operated { granted, heals, lost_under_way, replaced_again, stale, repeated } = tally.operated;
     let hard = heals.min(lost_under_way).min(replaced_again) > seeds / 200;
     let operated = granted > seeds / 4 && hard && stale.min(repeated) > seeds / 20;
