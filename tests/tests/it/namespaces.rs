@@ -147,7 +147,7 @@ fn a_size_limit_removes_the_oldest_samples_from_all_copies() {
     cluster.nodes[0].terminate();
     cluster.nodes[0].set("SARSEN_RETENTION_BYTES", &limit.to_string()).start();
     // Without the second key, even a purge removes nothing.
-    let purged = client.data("/api/v1/admin/purge", &[]).unwrap();
+    let purged = until("a purge", BOUND, || client.data("/api/v1/admin/purge", &[]));
     assert!(purged["samples"] == 0 && bytes().unwrap().unwrap() > limit, "{purged}");
     assert_eq!(until("a count", BOUND, || count(&client)), 5_000.0);
     cluster.nodes[0].terminate();
@@ -161,9 +161,11 @@ fn a_size_limit_removes_the_oldest_samples_from_all_copies() {
     assert!(default == a && (1_000.0..=2_500.0).contains(&a), "{default} and {a}");
 }
 
-fn p99(mut times: Vec<Duration>) -> Duration {
+/// Describes the latencies of one kind of request.
+fn percentiles(mut times: Vec<Duration>) -> String {
     times.sort();
-    times[times.len() * 99 / 100]
+    let [p50, p99] = [50, 99].map(|percent| times[times.len() * percent / 100]);
+    format!("p50 {p50:.1?} and p99 {p99:.1?} of {}", times.len())
 }
 
 #[test]
@@ -185,19 +187,26 @@ fn a_flood_of_series_and_queries_in_one_namespace_fails_no_request_of_another() 
 
     // Each round replaces some series, as a deployment does.
     let rounds = AtomicU64::new(0);
-    let round = |times: &mut Vec<Duration>| {
+    let round = |[writes, queries]: &mut [Vec<Duration>; 2]| {
         let (first, t, began) = (20 * rounds.fetch_add(1, Relaxed), now_ms(), Instant::now());
         for batch in series(first..first + 20_000, t).chunks(2_000) {
-            let (start, answer) = (Instant::now(), write(&steady, batch));
+            let (body, start) = (v1::request(batch).snappy(), Instant::now());
+            let answer = steady.send("POST", "/api/v1/write", &[], &body).unwrap();
             assert_eq!(answer.status, 204, "a steady write failed: {}", answer.body);
-            times.push(start.elapsed());
+            writes.push(start.elapsed());
         }
         let found = steady.instant("count(count_over_time(m[1ms]))", t as f64 / 1e3).expect("a steady query");
         assert_eq!(found.into_values().next().unwrap()[0].1, 20_000.0);
+        for hundred in first / 100 + 1..first / 100 + 11 {
+            let (query, start) = (format!("count(m{{number=~'{hundred}..'}})"), Instant::now());
+            let found = steady.instant(&query, t as f64 / 1e3).expect("a steady query");
+            queries.push(start.elapsed());
+            assert_eq!(found.into_values().next().unwrap()[0].1, 100.0);
+        }
         std::thread::park_timeout(Duration::from_secs(1).saturating_sub(began.elapsed()));
     };
-    let (mut usual, mut flooded) = (Vec::new(), Vec::new());
-    (0..20).for_each(|_| round(&mut usual));
+    let (mut usual, mut flooded) = ([Vec::new(), Vec::new()], [Vec::new(), Vec::new()]);
+    (0..30).for_each(|_| round(&mut usual));
     let (sent, has_failed) = (AtomicU64::new(0), AtomicBool::new(false));
     let goes_on = || sent.load(Relaxed) < FLOOD_SERIES && !has_failed.load(Relaxed);
     std::thread::scope(|scope| {
@@ -223,13 +232,16 @@ fn a_flood_of_series_and_queries_in_one_namespace_fails_no_request_of_another() 
         has_failed.store(steadily.join().is_err(), Relaxed);
     });
     assert!(!has_failed.into_inner() && cluster.clients().iter().all(|client| client.is_ok("/-/ready")));
-    println!("p99 of writes: {:?} usually, {:?} in the flood", p99(usual), p99(flooded));
+    for (when, [writes, queries]) in [("usually", usual), ("in the flood", flooded)] {
+        println!("{when}: {} writes, {} queries", percentiles(writes), percentiles(queries));
+    }
 }
 
 #[test]
 fn five_thousand_namespaces_take_little_more_memory_than_one() {
     const NAMESPACES: u64 = 5_000;
     const SERIES: u64 = 100;
+    const ROUNDS: u64 = 6;
     let costs = [1, NAMESPACES].map(|namespaces| {
         let (dir, port) = (tempfile::tempdir().unwrap(), free_port());
         let mut node = Sarsen::start_silent(dir.path(), port);
@@ -241,15 +253,20 @@ fn five_thousand_namespaces_take_little_more_memory_than_one() {
         };
         round();
         let before = node.process.cpu();
-        (0..3).for_each(|_| round());
-        let (memory, cpu) = (node.process.memory(), node.process.cpu() - before);
+        (1..ROUNDS).for_each(|_| round());
+        let (memory, appending) = (node.process.memory(), node.process.cpu() - before);
+        for n in 0..NAMESPACES {
+            let found = client(n).instant(&format!("m{{number='{}'}}", n * SERIES), now_ms() as f64 / 1e3);
+            assert_eq!(found.unwrap().len(), 1);
+        }
+        let querying = node.process.cpu() - before - appending;
         println!(
-            "{namespaces} namespaces: {} MiB, {before:?} of CPU to create and {cpu:?} to append",
+            "{namespaces} namespaces: {} MiB; CPU: {before:?} to create, {appending:?} to append, {querying:?} to query",
             memory >> 20
         );
         node.process.terminate();
         let node = Sarsen::start_silent(dir.path(), port);
-        let expected = 4 * SERIES * NAMESPACES / namespaces;
+        let expected = ROUNDS * SERIES * NAMESPACES / namespaces;
         assert_eq!(
             count(&node.client.in_namespace(&format!("team-{}", namespaces - 1))),
             Ok(expected as f64)
