@@ -100,7 +100,7 @@ impl Gate {
         self.enter_within(namespace, u64::MAX).await.map_err(|_| self.full())
     }
 
-    /// Takes one of at most `running_max` places of `namespace`. After the timeout, returns whether it had as many.
+    /// Takes one of at most `running_max` places of `namespace`. On timeout, the error says whether that limit was the cause.
     pub(crate) async fn enter_within(&self, namespace: &str, running_max: u64) -> Result<Permit, bool> {
         let (permit, admitted) = self.join(namespace, running_max);
         let Some(admitted) = admitted else { return Ok(permit) };

@@ -97,7 +97,7 @@ impl RateLimiter {
         self.level += samples as f64;
     }
 
-    /// Returns the number of seconds until a request is admitted, unless it is now.
+    /// Returns the number of seconds until a request is admitted, or `None` if it is admitted now.
     pub fn wait_s(&mut self, rate: u64, now_ms: u64) -> Option<u32> {
         self.leak(rate, now_ms);
         let excess_s = self.level / rate as f64 - BURST_S;

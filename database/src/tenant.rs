@@ -81,7 +81,7 @@ impl Resolved {
     }
 }
 
-/// Returns whether `default` is not the only namespace that can hold series.
+/// Returns whether a namespace other than `default` can hold series.
 pub(crate) fn has_several(view: &View) -> bool {
     view.details.namespaces.keys().any(|name| name != CLUSTER && name != DEFAULT)
 }

@@ -113,7 +113,7 @@ pub(super) fn lists(names: &[String], namespace: &str) -> bool {
     names.binary_search_by(|name| name.as_str().cmp(namespace)).is_ok()
 }
 
-/// Returns few deletions for the rules of namespaces. `end` returns the time before which a retention has expired samples.
+/// Combines the rules of namespaces into deletions. `end` returns the time before which a retention has expired samples.
 pub(crate) fn expiries<'a>(
     rules: impl IntoIterator<Item = (&'a str, Rule)>,
     end: impl Fn(&str, i64) -> Option<i64>,

@@ -140,7 +140,7 @@ impl Database {
         Some(answer)
     }
 
-    /// Asks every node, and each shard's data of one node only. Returns the answers, and warnings about missing ones.
+    /// Asks every node, and assigns each shard to one of them. Returns the answers, and warnings about missing ones.
     async fn ask_all(
         self: &Arc<Self>,
         topic: Topic,
@@ -210,7 +210,7 @@ impl Database {
                     namespace.tenant.rate.lock().add(rate, self.engine.clock().running_ms(), samples);
                 }
             }
-            // The samples of a node that was silent are not made up for, because they would arrive all at once.
+            // Samples that a silent node accepted are not counted later, because they would count all at once.
             totals = answers.into_iter().map(|(node, answer)| (node, answer.namespaces)).collect();
         }
     }

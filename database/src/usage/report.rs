@@ -50,7 +50,7 @@ impl Reader {
         let (now_ms, is_complete) = (self.database.engine.clock().now().0, warnings.is_empty());
         let census = count_hour(self, &[], now_ms, &mut warnings)?;
 
-        // Each metric has whether it was read.
+        // The flag is set if a query has read the metric.
         let mut metrics = BTreeMap::<&str, (api::MetricUsage, bool)>::new();
         census
             .values(METRIC_NAME)
