@@ -98,9 +98,9 @@ fn cursor_bytes(blocks: &[Arc<block::Reader>]) -> usize {
 }
 
 impl Engine {
-    /// Writes summaries, merges blocks until no merge is due, and rewrites blocks with deleted samples. This blocks for a long time, so
-    /// run it on a dedicated low-priority thread. `go_on` is called before each slice; returning `false` cancels the
-    /// current merge and leaves its inputs unchanged.
+    /// Writes summaries, merges blocks until no merge is due, and rewrites blocks with deleted samples. This blocks for
+    /// a long time, so run it on a dedicated low-priority thread. `go_on` is called before each slice; returning `false`
+    /// cancels the current merge and leaves its inputs unchanged.
     pub fn compact(&self, go_on: &mut dyn FnMut() -> bool) -> Result<Compacted> {
         let _one_at_a_time = self.tasks.compaction.lock();
         // A failure to summarize must not stop the merges, which may free the space that it needs.

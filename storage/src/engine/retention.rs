@@ -102,7 +102,7 @@ impl Expiry {
         }
         expiry.record(
             expiry.counted_ms,
-            clock.cut_off(options.retention_ms),
+            clock.cut_off(options.retention_ms).map(|cut_off| cut_off.min(held_from(&options.downsampling))),
             limits,
             options.retention_grace_ms,
         );
@@ -271,14 +271,15 @@ impl Retention {
         Some(self.ms()).filter(|ms| *ms < i64::MAX)
     }
 
-    /// Returns the oldest timestamp within the retention, or `None` while the system clock is suspected to be wrong.
+    /// Returns the oldest timestamp that is within the retention or held for its summaries, or `None` while the system
+    /// clock is suspected to be wrong.
     pub fn trusted_cut_off(&self) -> Option<i64> {
-        self.clock.cut_off(self.finite_ms())
+        Some(self.clock.cut_off(self.finite_ms())?.min(self.held_from.load(Relaxed)))
     }
 
     /// Returns the earliest timestamp that is visible to reads.
     pub fn cut_off(&self) -> i64 {
-        self.trusted_cut_off().unwrap_or(i64::MIN).min(self.held_from.load(Relaxed))
+        self.trusted_cut_off().unwrap_or(i64::MIN)
     }
 
     /// Returns the timestamp before which data may be deleted, or `i64::MIN` while the system clock is suspected to be

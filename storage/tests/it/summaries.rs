@@ -126,6 +126,29 @@ fn samples_stay_until_the_horizon_has_passed_them_however_short_the_retention() 
 }
 
 #[test]
+fn held_samples_get_a_whole_grace_period_when_downsampling_is_turned_off() {
+    let mut world = world(&CrashVfs::new());
+    world.options.retention_grace_ms = DAY_MS as u64;
+    let engine = world.open();
+    write_day(&engine, 0, 0);
+    engine.flush_all().unwrap();
+    engine.set_retention_and_durability(Some(DAY_MS), storage::Durability::Fsync);
+    let mut now = NOW;
+    let mut has_blocks_after = |hours: i64| {
+        for _ in 0..2 * hours {
+            now += HOUR / 2;
+            world.set_now(now);
+            engine.maintain().unwrap();
+        }
+        !engine.blocks().is_empty()
+    };
+    assert!(has_blocks_after(48));
+    engine.set_downsampling(BTreeMap::new());
+    assert!(has_blocks_after(22));
+    assert!(!has_blocks_after(6));
+}
+
+#[test]
 fn summaries_from_another_replica_are_kept_flushed_and_deleted_like_samples() {
     let [from, to] = [(); 2].map(|()| world(&CrashVfs::new()).open());
     (0..2).for_each(|series| write_day(&from, series, 1));
