@@ -75,9 +75,9 @@ impl Resolved {
         &self.view.details.of(&self.name).settings
     }
 
-    /// Returns the time up to which summaries have replaced the samples, if the namespace is downsampled.
+    /// Returns the time up to which summaries have replaced the samples, while the namespace has any, even hidden ones.
     pub fn horizon(&self) -> Option<i64> {
-        self.view.details.of(&self.name).current_horizon()
+        self.view.details.of(&self.name).horizon
     }
 }
 

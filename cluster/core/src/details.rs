@@ -41,7 +41,8 @@ pub struct NamespaceDetails {
     /// The elected replica of each group of senders.
     #[prost(btree_map = "string, message", tag = "2")]
     pub elections: BTreeMap<String, Election>,
-    /// The time up to which summaries have replaced the samples. `None` if the namespace was never downsampled.
+    /// The time up to which summaries have replaced the samples. After downsampling is turned off, it remains until the
+    /// summaries are deleted.
     #[prost(sint64, optional, tag = "8")]
     pub horizon: Option<i64>,
     /// The rule files by name.

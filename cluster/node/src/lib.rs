@@ -139,11 +139,7 @@ impl Node {
     /// Returns a sink that writes to the cluster with the settings of `default`. `None` selects its write consistency.
     pub fn sink(&self, consistency: Option<Consistency>) -> Arc<dyn Sink> {
         let view = self.view();
-        self.sink_of(
-            &view.namespace(),
-            view.details.of(model::namespace::DEFAULT).current_horizon(),
-            consistency,
-        )
+        self.sink_of(&view.namespace(), view.details.of(model::namespace::DEFAULT).horizon, consistency)
     }
 
     /// Like [`Node::sink`], with the settings of any namespace, and its horizon if it is downsampled.

@@ -93,4 +93,13 @@ fn summaries_outlive_their_samples_through_a_repair_a_move_and_a_deletion() {
     for client in cluster.clients() {
         assert_eq!(answers(&client, end, "").unwrap()["count_over_time"], 288.0);
     }
+
+    // Once the summaries are gone for good, history can be written again, and a new tier does not hide it.
+    client.data(NAMESPACES, &[("default.downsample", "off")]).unwrap();
+    until("a write behind the former horizon", BOUND, || {
+        let status = write(&client, &[named(0).sample(end - MINUTE, 1.0)]);
+        (status == 204).then_some(()).ok_or(status.to_string())
+    });
+    client.data(NAMESPACES, &[("default.downsample", "30m:forever")]).unwrap();
+    assert_eq!(client.instant_with("m{number='0'}", end as f64 / 1e3, "").unwrap().len(), 1);
 }

@@ -1,7 +1,7 @@
 //! Applies the commands that create, change and delete namespaces.
 
 use super::*;
-use crate::details::DetailsPatch;
+use crate::details::{DOWNSAMPLE, DetailsPatch};
 use crate::expiry::{Round, Step};
 use model::namespace::{self, DEFAULT};
 use model::{Deletion, TimeRange};
@@ -64,7 +64,16 @@ impl State {
 
     pub(super) fn advance_expiry(&mut self, step: &Step) -> Result<Outcome, Refusal> {
         self.require_details()?;
-        Round::advance(&mut Arc::make_mut(&mut self.details).round, step);
+        let Details { round, namespaces, .. } = Arc::make_mut(&mut self.details);
+        if let Some(ended) = round.as_ref().filter(|round| step.ends && step.after == round.steps) {
+            // The round has deleted the summaries of the namespaces that were not downsampled throughout it.
+            for (name, details) in namespaces.iter_mut() {
+                if !details.settings.contains_key(DOWNSAMPLE) && !ended.changed.contains(name) {
+                    details.horizon = None;
+                }
+            }
+        }
+        Round::advance(round, step);
         Ok(Outcome::Done)
     }
 

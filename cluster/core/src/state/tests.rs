@@ -895,6 +895,33 @@ fn the_golden_bytes_of_feature_version_3_read_as_they_did() {
     assert_eq!(state.encode(), bytes);
 }
 
+#[test]
+fn the_horizon_is_forgotten_once_downsampling_has_been_off_for_a_whole_round() {
+    use crate::details::{DOWNSAMPLE, DetailsPatch};
+    let change = |state: &mut State, is_on: bool, horizon: Option<i64>| {
+        let mut patch = DetailsPatch { namespace: "default".to_owned(), horizon, ..DetailsPatch::default() };
+        if is_on {
+            patch.set.insert(DOWNSAMPLE.to_owned(), "1h:1y".to_owned());
+        } else {
+            patch.reset.push(DOWNSAMPLE.to_owned());
+        }
+        apply(state, Command::PatchDetails { patch }).unwrap();
+    };
+    let end_round = |state: &mut State| {
+        let after = state.details.round.as_ref().map_or(0, |round| round.steps);
+        let step = crate::expiry::Step { after, elapsed_ms: 0, now_ms: 5, ends: true };
+        apply(state, Command::AdvanceExpiry { step }).unwrap();
+        state.details.of("default").horizon
+    };
+    let state = &mut State { feature_version: 3, ..first(false) };
+    change(state, true, Some(0));
+    assert_eq!([end_round(state), end_round(state)], [Some(0); 2]);
+    change(state, false, None);
+    assert_eq!([end_round(state), end_round(state)], [Some(0), None]);
+    change(state, true, None);
+    assert_eq!(end_round(state), Some(i64::MIN), "older samples are summarized again");
+}
+
 /// These bytes must stay readable.
 #[test]
 fn a_namespace_is_created_once_and_deleted_with_its_series() {
