@@ -305,6 +305,7 @@ fn plan_details(
         let before = view.namespaces.get(name).copied().unwrap_or(view.namespace());
         check_rules(&patch.set, &fixed.apply(before)).map_err(invalid)?;
         tiers::check(&values, &fixed.apply(before)).map_err(invalid)?;
+        tiers::check_change(view.details.of(name), &values).map_err(invalid)?;
         if !patch.set.is_empty() || !patch.reset.is_empty() {
             patches.insert(name.clone(), patch);
         }

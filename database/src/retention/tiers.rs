@@ -79,12 +79,31 @@ pub(crate) fn check(values: &Values, namespace: &Namespace) -> Result<(), String
     }
 }
 
+/// Fails if `values` add a tier, and also expire the summaries that it would be made from.
+pub(crate) fn check_change(before: &NamespaceDetails, values: &Values) -> Result<(), String> {
+    let Some(before) = of(before).filter(|before| before.horizon > i64::MIN) else { return Ok(()) };
+    let after = parse(DOWNSAMPLE.get(values))?;
+    for new in after.iter().map(|tier| tier.resolution) {
+        let source = before.tiers.iter().rfind(|old| new.ms() % old.resolution.ms() == 0);
+        if let Some(old) = source.filter(|old| old.resolution != new && !keeps(&after, old)) {
+            let old = old.resolution;
+            return Err(format!(
+                "the history of {new} must be made from {old}, which this change would expire; add {new} first, and shorten or remove {old} a day later"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether `tiers` keep all summaries that `old` keeps.
+fn keeps(tiers: &[Tier], old: &Tier) -> bool {
+    tiers.iter().any(|new| new.resolution == old.resolution && new.retention_ms >= old.retention_ms)
+}
+
 /// Returns whether the setting `to` expires summaries that `from` keeps.
 pub(crate) fn is_shorter(from: &str, to: &str) -> bool {
     let [from, to] = [from, to].map(|text| parse(text).unwrap_or_default());
-    let keeps =
-        |old: &Tier, new: &Tier| new.resolution == old.resolution && new.retention_ms >= old.retention_ms;
-    !from.iter().all(|old| to.iter().any(|new| keeps(old, new)))
+    !from.iter().all(|old| keeps(&to, old))
 }
 
 /// Returns the horizon that a namespace may have once its samples are summarized: the end of the last day that was
@@ -177,6 +196,21 @@ mod tests {
     fn removing_or_shortening_a_tier_is_shorter() {
         assert!(["5m:1y", "5m:1y,1h:4y", "10m:1y,1h:5y", OFF].iter().all(|to| is_shorter("5m:1y,1h:5y", to)));
         assert!(!is_shorter("1h:5y", "5m:1y,1h:forever") && !is_shorter(OFF, "1h:1y"));
+    }
+
+    #[test]
+    fn a_tier_cannot_be_added_together_with_the_expiry_of_its_source() {
+        let change = |horizon: i64, to: &str| {
+            let before = NamespaceDetails { horizon: Some(horizon), ..details("5m:1y,1h:5y") };
+            check_change(&before, &details(to).settings)
+        };
+        for to in ["10m:1y,1h:5y", "5m:1y,1d:5y", "5m:1y,1h:2y,1d:5y"] {
+            assert!(change(0, to).unwrap_err().contains("which this change would expire"), "{to}");
+            assert_eq!(change(i64::MIN, to), Ok(()), "all samples still exist");
+        }
+        for to in [OFF, "1h:2y", "1m:1y", "5m:90d,1h:5y,1d:forever"] {
+            assert_eq!(change(0, to), Ok(()), "{to}");
+        }
     }
 
     #[test]
