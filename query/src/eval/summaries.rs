@@ -168,6 +168,10 @@ impl Evaluator<'_> {
         if let Some(range) = sampled {
             let mut next = range.min.0;
             let mut summaries = std::mem::take(&mut outline.summaries);
+            // If all edges are boundaries of intervals, every interval is whole.
+            if cheapest.is_some_and(|resolution| reading.misalignment(resolution) == [0, 0]) {
+                edge = i64::MAX;
+            }
             for (resolution, slice) in
                 cheapest.into_iter().flat_map(|r| tiers.slices(range).map(move |s| (r, s)))
             {
