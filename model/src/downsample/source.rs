@@ -10,6 +10,8 @@ use std::sync::Arc;
 
 /// Maximum number of groups of the finest resolution that are decoded at once.
 const SLICE_GROUPS: i64 = 64;
+/// The start of the year 2000. Earlier data is rare and is read as one slice, so that a range without a start has few.
+const SLICED_FROM: i64 = 10_957 * DAY_MS;
 
 /// The data that queries see of a series.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,9 +62,11 @@ impl Tiers {
     pub fn slices(&self, range: TimeRange) -> impl Iterator<Item = TimeRange> + use<> {
         let finest = self.resolutions.first().map_or(DAY_MS, |(resolution, _)| resolution.group_ms());
         let length = super::floor_day(SLICE_GROUPS * finest);
-        let slice =
-            move |number| TimeRange::new(number * length + 1, (number + 1) * length).intersection(range);
-        let number = |t: i64| (t.clamp(TIMES.min.0, TIMES.max.0) - 1).div_euclid(length);
+        let number = |t: i64| (t.clamp(SLICED_FROM, TIMES.max.0) - 1) / length;
+        let slice = move |number: i64| {
+            let min = if number * length < SLICED_FROM { TIMES.min.0 } else { number * length + 1 };
+            TimeRange::new(min, (number + 1) * length).intersection(range)
+        };
         (number(range.min.0)..=number(range.max.0)).map(slice).filter_map(unless_empty)
     }
 

@@ -129,6 +129,16 @@ fn an_overwritten_value_corrects_a_summary_downwards() {
 }
 
 #[test]
+fn a_range_without_a_start_is_covered_by_few_slices() {
+    let tiers = Tiers { horizon: 20_000 * DAY_MS, resolutions: vec![(resolution(5), i64::MIN)] };
+    let slices: Vec<TimeRange> = tiers.slices(TimeRange::new(i64::MIN, tiers.horizon)).collect();
+    assert!(slices.len() < 100 && slices.is_sorted_by(|a, b| a.max.0 + 1 == b.min.0), "{slices:?}");
+    assert_eq!(slices[0].hull(slices[slices.len() - 1]), TimeRange::new(TIMES.min.0, tiers.horizon));
+    let early = TimeRange::new(-5, DAY_MS);
+    assert_eq!(tiers.slices(early).collect::<Vec<_>>(), [early]);
+}
+
+#[test]
 fn the_format_page_shows_the_rows_of_a_summary() {
     let start = 1_767_225_600_000;
     let values = [10.0, 14.0, 3.0, 5.0, stale()];
