@@ -29,6 +29,9 @@ pub enum Command {
         file: String,
         /// The group to delete [default: all]
         group: Option<String>,
+        /// Delete it even if the configuration or the operator manages it
+        #[arg(long)]
+        force: bool,
         #[command(flatten)]
         target: Target,
     },
@@ -79,7 +82,7 @@ pub fn run(command: Command) -> anyhow::Result<()> {
         Command::Load(files) => load(&files, false),
         Command::Diff(files) => load(&files, true),
         Command::List(target) => list(&target),
-        Command::Delete { file, group, target: Target { namespace, remote } } => {
+        Command::Delete { file, group, force, target: Target { namespace, remote } } => {
             // An empty group would leave the path of the whole file.
             ensure!(
                 !file.is_empty() && group.as_deref() != Some(""),
@@ -90,7 +93,7 @@ pub fn run(command: Command) -> anyhow::Result<()> {
                 "DELETE",
                 &remote.url,
                 &namespace.path(&format!("/config/v1/rules/{}", path.join("/"))),
-                &[],
+                &[("force", force.to_string())],
                 None,
             )?;
             println!("deleted {file}{}", group.map(|group| format!(": {group}")).unwrap_or_default());

@@ -241,6 +241,7 @@ impl Reader {
     ) -> Result<Answer, Error> {
         let mut options = self.settings.query.clone();
         let own = lowest(&QUERY_SAMPLES, self.namespaces.iter().map(|(_, namespace)| namespace));
+        let own = own.filter(|_| !self.scope().is_exempt);
         let own =
             own.filter(|(max, _)| *max < options.samples_max).inspect(|(max, _)| options.samples_max = *max);
         let (engine, params) =

@@ -37,6 +37,8 @@ pub struct Scope {
     pub account: Account,
     /// Whether the samples are the node's own. They are not relabelled or deduplicated, and do not confirm its clock.
     pub is_internal: bool,
+    /// Whether the namespace's `samples_per_second_max` and `query_samples_max` never refuse the request.
+    pub is_exempt: bool,
 }
 
 /// The end of the time that a request may take.
@@ -70,6 +72,7 @@ impl Default for Scope {
             filters,
             account,
             is_internal: false,
+            is_exempt: false,
         }
     }
 }

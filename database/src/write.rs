@@ -32,7 +32,7 @@ impl Database {
         decode: impl FnMut(&mut Batch, SeriesKey, &ingest::Limits) -> Result<Decoded, Refusal>,
     ) -> Result<Stored, Error> {
         let namespace = self.resolve(&scope.namespace).await?;
-        if let Some(rate) = RATE.of(namespace.values()) {
+        if let Some(rate) = RATE.of(namespace.values()).filter(|_| !scope.is_exempt) {
             let wait_s = namespace.tenant.rate.lock().wait_s(rate, self.engine.clock().running_ms());
             wait_s.map_or(Ok(()), |wait_s| Err(RATE.overloaded(&namespace, wait_s)))?;
         }

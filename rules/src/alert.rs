@@ -5,7 +5,7 @@
 //! ```
 
 use crate::group::{Alerting, Rule};
-use crate::template::Expander;
+use crate::template::{Expander, error_text};
 use crate::{Failure, Host};
 use model::Labels;
 use model::labels::METRIC_NAME;
@@ -54,24 +54,28 @@ impl Alert {
     }
 
     /// Expands the labels that `rule` gives to this alert.
-    pub async fn labels(&self, rule: &Rule, expander: &Expander<'_, impl Host>) -> Result<Labels, Failure> {
+    pub async fn labels(
+        &self,
+        rule: &Rule,
+        expander: &mut Expander<'_, impl Host>,
+    ) -> Result<Labels, Failure> {
         let mut labels = self.source.with(METRIC_NAME, "");
-        for (name, template) in rule.alerting.iter().flat_map(|one| &one.label_templates) {
+        for (name, template) in &rule.labels {
             labels = labels.with(name, &expander.expand(template, &self.source, self.value).await?);
         }
         Ok(labels.with("alertname", &rule.name))
     }
 
-    /// Expands the annotations.
-    pub async fn annotate(&mut self, rule: &Rule, expander: &Expander<'_, impl Host>) -> Result<(), Failure> {
-        for (name, template) in rule.alerting.iter().flat_map(|one| &one.annotation_templates) {
-            let text = expander.expand(template, &self.source, self.value).await?;
+    /// Expands the annotations. A failure becomes the text, so that it cannot hold back the alert.
+    pub async fn annotate(&mut self, rule: &Rule, expander: &mut Expander<'_, impl Host>) {
+        let Some(Alerting { annotations, .. }) = &rule.alerting else { return };
+        for (name, template) in annotations {
+            let text = expander.expand(template, &self.source, self.value).await.unwrap_or_else(error_text);
             // In Prometheus annotations are labels, so an empty one does not exist.
             if !text.is_empty() {
                 self.annotations.insert(name.clone(), text);
             }
         }
-        Ok(())
     }
 }
 

@@ -130,10 +130,10 @@ impl<H: Host> Run<'_, H> {
 
     async fn alert(&mut self, alerting: &Alerting, first_ms: i64, steps: Steps) -> Result<(), Failure> {
         for (turn_ms, results) in (first_ms..).step_by(self.group.interval_ms as usize).zip(steps) {
-            let (expander, mut found) = (Expander::new(self.host, turn_ms), Alerts::default());
+            let (mut expander, mut found) = (Expander::new(self.host, turn_ms), Alerts::default());
             for (source, point) in results {
                 let alert = Alert { source, value: float(&point), ..Alert::default() };
-                if found.0.insert(alert.labels(self.rule, &expander).await?, alert).is_some() {
+                if found.0.insert(alert.labels(self.rule, &mut expander).await?, alert).is_some() {
                     return Err(duplicate("alert"));
                 }
             }

@@ -28,6 +28,8 @@ pub enum Mistake {
     SkipTakeover,
     /// Evaluation resumes right after an outage, before the senders have caught up.
     SkipRecovery,
+    /// After an outage, a group does not wait for the groups whose series it reads.
+    SkipInputWait,
 }
 
 #[cfg(test)]

@@ -1,12 +1,10 @@
 //! A validated group, and its schedule.
 
 use crate::spec::{GroupSpec, Invalid, RuleSpec};
-use crate::template::Template;
-use crate::{Failure, Options};
+use crate::{Failure, Options, template};
 use common::time::parse_duration_ms;
 use model::labels::METRIC_NAME;
 use model::{Labels, MatchOp, Matcher, SeriesKey};
-use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 
 const DEFAULT_INTERVAL_MS: i64 = 60_000;
@@ -45,8 +43,8 @@ pub struct Alerting {
     pub hold_ms: i64,
     pub keep_firing_ms: i64,
     pub annotations: BTreeMap<String, String>,
-    pub(crate) label_templates: Vec<(String, Template)>,
-    pub(crate) annotation_templates: Vec<(String, Template)>,
+    /// Whether a label or an annotation calls `query`.
+    has_query: bool,
 }
 
 /// Returns a hash that is the same on all nodes and in all releases.
@@ -71,15 +69,14 @@ impl Group {
         if interval_ms.is_some_and(|ms| ms < INTERVAL_MIN_MS) {
             return Err(invalid(format!("`interval` must be at least {INTERVAL_MIN_MS}ms")));
         }
-        let (mut rules, mut keys) = (Vec::new(), BTreeSet::new());
+        let (mut rules, mut repeats) = (Vec::new(), BTreeMap::new());
         for (number, rule) in (1..).zip(&spec.rules) {
             let name = if rule.alert.is_empty() { &rule.record } else { &rule.alert };
             let mut rule = Rule::new(rule, &spec.labels)
                 .map_err(|why| invalid(format!("rule {number} {name:?}: {why}")))?;
             // Rules with the same name and labels are told apart by their order.
-            while !keys.insert(rule.key) {
-                rule.key = rule.key.wrapping_add(1);
-            }
+            let earlier = *repeats.entry(rule.key).and_modify(|count| *count += 1).or_insert(0);
+            rule.key = rule.key.wrapping_add(earlier);
             rules.push(rule);
         }
         Ok(Group {
@@ -89,7 +86,7 @@ impl Group {
             limit: spec.limit.unwrap_or(0),
             query_offset_ms: duration("query_offset", &spec.query_offset).map_err(invalid)?,
             hash: hash([namespace, file, &spec.name].map(str::as_bytes)),
-            memory: (6 * spec.encoded_len() + 1024 * (1 + rules.len())) as u64,
+            memory: spec.memory(),
             rules,
         })
     }
@@ -112,6 +109,13 @@ impl Group {
     /// Returns the first turn after `time_ms`.
     pub(crate) fn next_turn(&self, time_ms: i64) -> i64 {
         self.last_turn(time_ms) + self.interval_ms
+    }
+
+    /// Returns whether a rule may read the series that `other` records.
+    pub(crate) fn reads(&self, other: &Group) -> bool {
+        let recordings = other.rules.iter().filter(|rule| rule.alerting.is_none());
+        let names = recordings.map(|rule| rule.name.as_str()).collect();
+        self.rules.iter().any(|rule| rule.reads(&names).is_some())
     }
 
     /// Fails if a rule has more than `limit` of `what`.
@@ -143,20 +147,18 @@ impl Rule {
         }
         let hold_ms = duration("for", &spec.hold)?.unwrap_or(0);
         let keep_firing_ms = duration("keep_firing_for", &spec.keep_firing_for)?.unwrap_or(0);
-        let templates = |what: &str, texts: &BTreeMap<String, String>| {
-            let parse = |(name, text): (&String, &String)| match Template::parse(text) {
-                Ok(template) => Ok((name.clone(), template)),
+        let check = |what: &str, texts: &BTreeMap<String, String>| {
+            texts.iter().try_fold(false, |has_query, (name, text)| match template::check(text) {
+                Ok(own) => Ok(has_query || own),
                 Err(why) => Err(format!("{what} {name:?}: {why}")),
-            };
-            texts.iter().map(parse).collect::<Result<Vec<_>, _>>()
+            })
         };
         let alerting = match record.is_empty() {
             true => Some(Alerting {
                 hold_ms,
                 keep_firing_ms,
                 annotations: annotations.clone(),
-                label_templates: templates("label", &labels)?,
-                annotation_templates: templates("annotation", annotations)?,
+                has_query: check("label", &labels)? | check("annotation", annotations)?,
             }),
             false if hold_ms > 0 || keep_firing_ms > 0 || !annotations.is_empty() => {
                 return Err("a recording rule takes no `for`, `keep_firing_for` or `annotations`".to_owned());
@@ -195,9 +197,7 @@ impl Rule {
 
     /// Returns whether a template may run a query.
     pub(crate) fn has_template_queries(&self) -> bool {
-        let templates =
-            self.alerting.iter().flat_map(|one| one.label_templates.iter().chain(&one.annotation_templates));
-        templates.into_iter().any(|(_, template)| template.has_query())
+        self.alerting.as_ref().is_some_and(|alerting| alerting.has_query)
     }
 
     /// Returns the labels under which a recording rule stores the result series `labels`.

@@ -1,8 +1,9 @@
 //! The environment in which rules are evaluated.
 
-use crate::Notification;
+use crate::{Group, Notification};
 use model::{Account, Labels, TimeRange};
 use query::{Answer, Point, Value};
+use std::sync::Arc;
 
 /// Access to the clock, to the series of one namespace, and to the Alertmanagers.
 pub trait Host {
@@ -10,6 +11,9 @@ pub trait Host {
 
     /// Returns the wall-clock time.
     fn now_ms(&self) -> i64;
+
+    /// Returns all groups of the namespace.
+    fn groups(&self) -> Vec<Arc<Group>>;
 
     /// Opens an account for the memory of one piece of work.
     fn account(&self) -> Account;
@@ -19,6 +23,11 @@ pub trait Host {
 
     /// Stores samples durably on a majority. After a permanent failure, the valid samples are stored.
     fn write(&self, samples: &[Sample]) -> impl Future<Output = Result<(), Failure>>;
+
+    /// Like [`Host::write`], for the state of a group. The namespace's rate limit does not refuse it.
+    fn write_state(&self, samples: &[Sample]) -> impl Future<Output = Result<(), Failure>> {
+        self.write(samples)
+    }
 
     /// Queues notifications for the Alertmanagers.
     fn notify(&self, notifications: Vec<Notification>);
@@ -41,7 +50,7 @@ pub struct Options {
 #[derive(Clone, Copy, Debug)]
 pub enum Read {
     Instant(i64),
-    /// Like `Instant`, on the samples as they are stored, without deduplication.
+    /// Like `Instant`, on the samples as they are stored: without deduplication and the namespace's limit of samples.
     Stored(i64),
     Steps {
         range: TimeRange,

@@ -20,6 +20,10 @@ const OUTAGE_TOLERANCE_MS: i64 = 3_600_000;
 /// An outage of this length leaves the senders with a backlog, so evaluation pauses for as long again.
 const OUTAGE_MIN_MS: i64 = 30_000;
 const RECOVERY_MAX_MS: i64 = 120_000;
+/// Maximum time for which a group waits after an outage for the groups whose series it reads.
+const INPUT_WAIT_MAX_MS: i64 = 60_000;
+/// Maximum age of the first turn of a new group. An older one would alert on conditions that are over.
+const FIRST_TURN_AGE_MAX_MS: i64 = 60_000;
 /// Maximum time for which missed turns delay the current one.
 const CATCH_UP_SLICE_MS: i64 = 10_000;
 /// Duration of a run from which the checkpoint is read again before notifying.
@@ -51,6 +55,9 @@ pub struct Runner {
     unavailable_ms: i64,
     /// The time before which no run is due.
     paused_until_ms: i64,
+    /// The time at which this node found the group late, while it still is.
+    late_since_ms: Option<i64>,
+    /// The time of the last renewal.
     renewed_ms: i64,
     /// The reason why the last run could not evaluate or store its turn.
     problem: Option<String>,
@@ -78,6 +85,7 @@ impl Runner {
             state: None,
             unavailable_ms: started_ms,
             paused_until_ms: 0,
+            late_since_ms: None,
             renewed_ms: 0,
             problem: None,
             counts: Counts::default(),
@@ -156,10 +164,14 @@ impl Runner {
             self.progress.map_or(0, |progress| self.unavailable_ms - group.next_turn(progress.turn_ms));
         let resume_ms = self.unavailable_ms + outage_ms.min(RECOVERY_MAX_MS);
         if outage_ms >= OUTAGE_MIN_MS && began_ms < resume_ms && !planted(Mistake::SkipRecovery) {
+            self.late_since_ms = None;
             self.paused_until_ms = resume_ms.min(began_ms + RESEND_MS / 2);
             let until = common::time::print_rfc3339(resume_ms);
             self.problem =
                 Some(format!("paused until {until}, so that senders can catch up after an outage"));
+        } else if let Some(input) = self.awaited_input(host, began_ms).await? {
+            self.paused_until_ms = began_ms + RETRY_MS;
+            self.problem = Some(format!("waiting for the group {:?} to record its missed turns", input.name));
         } else {
             self.evaluate(host, began_ms).await;
         }
@@ -171,11 +183,38 @@ impl Runner {
         Ok(())
     }
 
+    /// After an outage, returns a group that has not yet recorded the series that this group reads. Without them, alerts
+    /// would resolve and recorded series would get holes. Groups that read each other's series do not wait.
+    async fn awaited_input(&mut self, host: &impl Host, now_ms: i64) -> Result<Option<Arc<Group>>, Failure> {
+        let group = &self.group;
+        let is_late =
+            self.progress.is_some_and(|last| now_ms - group.next_turn(last.turn_ms) >= OUTAGE_MIN_MS);
+        self.late_since_ms = is_late.then(|| self.late_since_ms.unwrap_or(now_ms));
+        let may_wait =
+            |since_ms: &i64| now_ms - since_ms < INPUT_WAIT_MAX_MS && !planted(Mistake::SkipInputWait);
+        let Some(since_ms) = self.late_since_ms.filter(may_wait) else { return Ok(None) };
+        for other in host.groups() {
+            if group.reads(&other) && !other.reads(group) {
+                let needed_ms = other.last_turn(group.last_turn(since_ms));
+                let stored = Checkpoint::read(host, &other, needed_ms, now_ms + CLOCK_SKEW_MS).await?;
+                if stored.is_none_or(|stored| stored.recorded_ms < needed_ms) {
+                    return Ok(Some(other));
+                }
+            }
+        }
+        Ok(None)
+    }
+
     /// Reads the checkpoint, and drops the state if another node has evaluated a later turn.
     async fn synchronize(&mut self, host: &impl Host, now_ms: i64) -> Result<(), Failure> {
         let oldest_ms = now_ms - self.group.interval_ms - SEARCH_MS;
         let from_ms = self.progress.map_or(oldest_ms, |progress| progress.turn_ms.max(oldest_ms));
-        let stored = Checkpoint::read(host, &self.group, from_ms, now_ms + CLOCK_SKEW_MS).await?;
+        // A day has many checkpoints, so look at the last turns first.
+        let recent_ms = from_ms.max(now_ms - 2 * self.group.interval_ms - OUTAGE_MIN_MS);
+        let mut stored = Checkpoint::read(host, &self.group, recent_ms, now_ms + CLOCK_SKEW_MS).await?;
+        if stored.is_none() && from_ms < recent_ms {
+            stored = Checkpoint::read(host, &self.group, from_ms, recent_ms).await?;
+        }
         let turn = |checkpoint: Option<Checkpoint>| checkpoint.map(|checkpoint| checkpoint.turn_ms);
         if turn(stored) > turn(self.progress) && !planted(Mistake::KeepOldState) {
             self.state = None;
@@ -246,7 +285,7 @@ impl Runner {
         }
 
         let mut stored = Ok(());
-        if current_ms > last_ms {
+        if current_ms > last_ms && (before.is_some() || began_ms - current_ms <= FIRST_TURN_AGE_MAX_MS) {
             state.adopt_alerts(host, &group, last_ms).await;
             let kind = Kind::Current { gap_ms: state.missed.first().copied() };
             state.turn(host, &group, current_ms, kind, counts).await;
@@ -255,7 +294,7 @@ impl Runner {
                 .flat_map(|(rule, state)| stored::alert_samples(&group, rule, &state.alerts, current_ms))
                 .collect();
             if !samples.is_empty() {
-                stored = host.write(&samples).await;
+                stored = host.write_state(&samples).await;
             }
             state.is_stored = !stored.as_ref().is_err_and(Failure::is_temporary);
         }
@@ -263,7 +302,7 @@ impl Runner {
         let progress =
             Checkpoint { turn_ms, recorded_ms: state.missed.first().map_or(turn_ms, |first| first - 1) };
         if Some(progress) > before && (state.is_stored || planted(Mistake::CheckpointWithoutState)) {
-            stored = stored.and(host.write(&[progress.sample(&group)]).await);
+            stored = stored.and(host.write_state(&[progress.sample(&group)]).await);
         }
         self.problem = stored.err().map(|failure| format!("the group's state cannot be stored: {failure}"));
         self.progress = Some(progress);

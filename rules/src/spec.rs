@@ -9,6 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum size of one group, before compression.
 const GROUP_BYTES_MAX: usize = 2 << 20;
+/// Maximum [memory](GroupSpec::memory) of one group.
+const GROUP_MEMORY_MAX: u64 = 32 << 20;
 /// Maximum length of the name of a file or group. Names are label values of the stored state.
 const NAME_BYTES_MAX: usize = 250;
 
@@ -135,13 +137,25 @@ impl GroupSpec {
                 )));
             }
         }
-        if self.encoded_len() > GROUP_BYTES_MAX {
-            let name = &self.name;
-            return Err(Invalid(format!(
-                "{file}: group {name:?} has more than {GROUP_BYTES_MAX} bytes; split it"
-            )));
+        if self.encoded_len() > GROUP_BYTES_MAX || self.memory() > GROUP_MEMORY_MAX {
+            return Err(Invalid(format!("{file}: group {:?} is too large; split it", self.name)));
         }
         Group::new("", file, self).map(drop)
+    }
+
+    /// Returns an estimate of the memory of the compiled group, in bytes. Each rule has a copy of the group's labels.
+    pub fn memory(&self) -> u64 {
+        use crate::alert::memory;
+        let labels = memory(&self.labels);
+        let rule = |rule: &RuleSpec| {
+            1024 + 4 * rule.expr.len()
+                + rule.record.len()
+                + rule.alert.len()
+                + labels
+                + memory(&rule.labels)
+                + memory(&rule.annotations)
+        };
+        1024 + self.rules.iter().map(|one| rule(one) as u64).sum::<u64>()
     }
 
     /// Returns the bytes that the control plane stores: the protobuf message, compressed with snappy.

@@ -16,6 +16,7 @@ const CHECKPOINT: &str = "sarsen_rule_group_recorded_timestamp_seconds";
 const ALERT_STATE: &str = "sarsen_rule_alert_state";
 /// Prefix of the result's labels in the state of an alert. It keeps the state out of users' selectors.
 const SOURCE: &str = "source_";
+const FIELD: &str = "rule_field";
 
 /// The progress of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,7 +44,7 @@ pub async fn read<'a>(
 }
 
 fn labels_of<'a>(name: &'a str, group: &'a Group) -> [(&'a str, &'a str); 3] {
-    [(METRIC_NAME, name), ("file", &group.file), ("group", &group.name)]
+    [(METRIC_NAME, name), ("rule_file", &group.file), ("rule_group", &group.name)]
 }
 
 fn seconds(ms: i64) -> f64 {
@@ -63,7 +64,9 @@ impl Checkpoint {
         until_ms: i64,
     ) -> Result<Option<Checkpoint>, Failure> {
         let series = read(host, labels_of(CHECKPOINT, group), from_ms - 1, until_ms).await?;
-        let samples = series.iter().flat_map(|(_, points)| points.floats());
+        // A copy that another system wrote has further labels.
+        let own = series.iter().filter(|(labels, _)| labels.iter().count() == 3);
+        let samples = own.flat_map(|(_, points)| points.floats());
         Ok(samples
             .map(|(turn_ms, value)| Checkpoint {
                 turn_ms,
@@ -85,7 +88,8 @@ pub fn alert_samples(group: &Group, rule: &Rule, alerts: &Alerts, turn_ms: i64) 
         let id = format!("{:016x}", hash([labels.as_bytes()]));
         let source: Vec<_> =
             alert.source.iter().map(|(name, value)| (format!("{SOURCE}{name}"), value)).collect();
-        let pairs = labels_of(ALERT_STATE, group).into_iter().chain([("rule", &*rule), ("alert", &*id)]);
+        let pairs =
+            labels_of(ALERT_STATE, group).into_iter().chain([("rule_key", &*rule), ("rule_alert", &*id)]);
         let pairs = pairs.chain(source.iter().map(|(name, value)| (name.as_str(), *value)));
         let labels = Labels::from_pairs(pairs).expect("BUG: the names are distinct");
         for (field, value) in [
@@ -95,7 +99,7 @@ pub fn alert_samples(group: &Group, rule: &Rule, alerts: &Alerts, turn_ms: i64) 
             ("absent_since", alert.absent_ms.map(seconds)),
             ("resolved_at", alert.resolved_ms.map(seconds)),
         ] {
-            samples.extend(value.map(|value| Sample::float(labels.with("field", field), turn_ms, value)));
+            samples.extend(value.map(|value| Sample::float(labels.with(FIELD, field), turn_ms, value)));
         }
     }
     samples
@@ -111,13 +115,16 @@ pub async fn read_alerts(host: &impl Host, group: &Group, turn_ms: i64) -> Resul
         group.rules.iter().enumerate().map(|(index, rule)| (format!("{:016x}", rule.key), index)).collect();
     let mut fields_by_alert = BTreeMap::<Labels, BTreeMap<String, f64>>::new();
     for (labels, points) in read(host, labels_of(ALERT_STATE, group), turn_ms - 1, turn_ms).await? {
-        let field =
-            labels.get("field").map(str::to_owned).zip(points.floats().next().map(|(_, value)| value));
-        fields_by_alert.entry(labels.with("field", "")).or_default().extend(field);
+        // A copy that another system wrote has further labels.
+        if labels.iter().filter(|(name, _)| !name.starts_with(SOURCE)).count() != 6 {
+            continue;
+        }
+        let field = labels.get(FIELD).map(str::to_owned).zip(points.floats().next().map(|(_, value)| value));
+        fields_by_alert.entry(labels.with(FIELD, "")).or_default().extend(field);
     }
-    let (expander, mut memory) = (Expander::new(host, turn_ms), host.account().charge(0));
+    let (mut expander, mut memory) = (Expander::new(host, turn_ms), host.account().charge(0));
     for (labels, fields) in fields_by_alert {
-        let Some(&index) = labels.get("rule").and_then(|key| indexes.get(key)) else { continue };
+        let Some(&index) = labels.get("rule_key").and_then(|key| indexes.get(key)) else { continue };
         let source = Labels::from_pairs(
             labels.iter().filter_map(|(name, value)| Some((name.strip_prefix(SOURCE)?, value))),
         );
@@ -132,8 +139,8 @@ pub async fn read_alerts(host: &impl Host, group: &Group, turn_ms: i64) -> Resul
             (fired_ms.and(time("absent_since")), fired_ms.and(time("resolved_at")));
         let mut alert =
             Alert { source, value, active_ms, fired_ms, absent_ms, resolved_ms, ..Alert::default() };
-        let labels = alert.labels(&group.rules[index], &expander).await?;
-        alert.annotate(&group.rules[index], &expander).await?;
+        let labels = alert.labels(&group.rules[index], &mut expander).await?;
+        alert.annotate(&group.rules[index], &mut expander).await;
         memory.grow(alert.memory(&labels))?;
         all[index].0.insert(labels, alert);
     }

@@ -185,12 +185,12 @@ impl<'a, H: Host> Turn<'a, H> {
     ) -> Result<Vec<(Labels, Point)>, Failure> {
         let mut found = Alerts::default();
         if !results.is_empty() {
-            let (expander, mut memory) =
+            let (mut expander, mut memory) =
                 (Expander::new(self.host, self.turn_ms), self.host.account().charge(0));
             for (source, point) in results {
                 let mut alert = Alert { source, value: float(&point), ..Alert::default() };
-                let labels = alert.labels(rule, &expander).await?;
-                alert.annotate(rule, &expander).await?;
+                let labels = alert.labels(rule, &mut expander).await?;
+                alert.annotate(rule, &mut expander).await;
                 memory.grow(alert.memory(&labels))?;
                 if found.0.insert(labels, alert).is_some() {
                     return Err(duplicate("alert"));

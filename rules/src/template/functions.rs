@@ -1,7 +1,7 @@
 //! The template functions of Prometheus, and Go's formatting of values.
 
 use super::TEXT_BYTES_MAX;
-use gotmpl::{FuncMap, Result, TemplateError, Value, ValueFunc, url_encode};
+use gotmpl::{FuncMap, Result, TemplateError, Value, ValueFunc, html_escape, js_escape, url_encode};
 use model::Labels;
 use query::number::{general, plain, scientific};
 use std::fmt::{self, Write};
@@ -22,6 +22,11 @@ pub const ALL: &[(&str, Function)] = &[
     ("println", |args| Ok(string(format!("{}\n", print(args, |_, _| true)?)))),
     ("printf", printf),
     ("args", |args| {
+        // Deep nesting would overflow the stack.
+        let has_args = |value: &Value| value.field("arg0").is_some();
+        if args.iter().any(|value| matches!(value, Value::Map(fields) if fields.values().any(has_args))) {
+            return Err(fail("`args` is nested too deeply"));
+        }
         Ok(map(args.iter().enumerate().map(|(index, value)| (format!("arg{index}"), value.clone()))))
     }),
     ("first", |args| match args {
@@ -44,16 +49,9 @@ pub const ALL: &[(&str, Function)] = &[
         samples.sort_by_key(|sample| label(name, sample).ok());
         Ok(Value::List(samples.into_iter().cloned().collect()))
     }),
-    ("match", |args| {
-        strings(args).and_then(|[pattern, text]| Ok(Value::Bool(regex(pattern)?.is_match(text))))
-    }),
-    ("reReplaceAll", |args| {
-        let [pattern, replacement, text] = strings(args)?;
-        if (text.len() + 1) * replacement.len() > 256 * TEXT_BYTES_MAX {
-            return Err(too_long());
-        }
-        Ok(string(regex(pattern)?.replace_all(text, replacement)))
-    }),
+    ("html", |args| escape(args, html_escape)),
+    ("js", |args| escape(args, js_escape)),
+    ("urlquery", |args| escape(args, url_encode)),
     ("safeHtml", |args| of_text(args, str::to_owned)),
     ("title", |args| of_text(args, title)),
     ("toUpper", |args| of_text(args, str::to_uppercase)),
@@ -90,6 +88,20 @@ pub const ALL: &[(&str, Function)] = &[
     }),
     ("toTime", |args| time(number(args)?)),
     ("toDuration", |args| Ok(string(go_duration((number(args)? * 1e9) as i64)))),
+];
+
+/// The functions that compile a regular expression, which costs more than other steps.
+pub const WITH_REGEX: [(&str, Function); 2] = [
+    ("match", |args| {
+        strings(args).and_then(|[pattern, text]| Ok(Value::Bool(regex(pattern)?.is_match(text))))
+    }),
+    ("reReplaceAll", |args| {
+        let [pattern, replacement, text] = strings(args)?;
+        if (text.len() + 1) * replacement.len() > 256 * TEXT_BYTES_MAX {
+            return Err(too_long());
+        }
+        Ok(string(regex(pattern)?.replace_all(text, replacement)))
+    }),
 ];
 
 /// Returns a template without trees that has [`ALL`] functions. Its copies share them.
@@ -176,6 +188,11 @@ fn strings<const N: usize>(args: &[Value]) -> Result<[&str; N]> {
 
 fn of_text(args: &[Value], function: impl Fn(&str) -> String) -> Result<Value> {
     strings(args).map(|[text]| string(function(text)))
+}
+
+/// Prints a value within the size limit, and escapes the text.
+fn escape(args: &[Value], function: fn(&str) -> String) -> Result<Value> {
+    of_text(&[print(args, |_, _| false)?], function)
 }
 
 /// Returns the only argument as a number. Numeric strings count too.

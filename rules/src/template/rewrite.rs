@@ -9,7 +9,7 @@ pub const TEXT: &str = "<text>";
 
 /// The functions that `gotmpl` or the expander provide.
 const OTHER_FUNCTIONS: &str =
-    "and or not len index slice call html js urlquery eq ne lt le gt ge query now externalURL pathPrefix";
+    "and or not len index slice call eq ne lt le gt ge match reReplaceAll query now externalURL pathPrefix";
 
 /// Adapts one tree. Returns whether it calls `query`. Fails if it uses an unknown function or variable, as Go does.
 pub fn adapt(tree: &mut ListNode) -> Result<bool, String> {

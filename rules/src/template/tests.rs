@@ -5,8 +5,8 @@ fn expand(text: &str, value: f64) -> String {
     let host = Memory::new();
     host.put("up{id='b'}", 0, 2e6);
     host.put("up{id='a'}", 0, 1.0);
-    let template = Template::parse(text).unwrap();
-    ready(Expander::new(&host, 1500).expand(&template, &labels("m{job='j',a='b c'}"), value)).unwrap()
+    check(text).unwrap();
+    ready(Expander::new(&host, 1500).expand(text, &labels("m{job='j',a='b c'}"), value)).unwrap()
 }
 
 #[test]
@@ -72,6 +72,7 @@ fn values_and_functions_print_as_in_prometheus() {
             "2.000002e+06",
         ),
         ("{{ define \"t\" }}{{ .arg1 }}{{ end }}{{ template \"t\" (args 1 2) }}", 0.0, "2"),
+        ("{{ html \"<\" }} {{ js \"'\" }} {{ urlquery $value }}", 1e6, "&lt; \\' 1e%2B06"),
     ] {
         assert_eq!(expand(text, value), expected, "{text}");
     }
@@ -90,6 +91,12 @@ fn an_error_or_too_much_work_becomes_the_text() {
         ("{{ define \"t\" }}{{ template \"t\" }}{{ end }}{{ template \"t\" }}", "recursion"),
         ("{{ range 40000 }}{{ if $labels.a | toUpper | toLower }}{{ end }}{{ end }}", "too much work"),
         ("{{ range 200 }}{{ $x := query (print .) }}{{ end }}", "more than 100 queries"),
+        ("{{ range 2000 }}{{ if match \"a\" \"b\" }}{{ end }}{{ end }}", "too much work"),
+        ("{{ $x := 1 }}{{ range 60 }}{{ $x = args $x $x }}{{ end }}{{ html $x }}", "nested too deeply"),
+        (
+            &*format!("{{{{ $x := args{0} }}}}{{{{ js (args{1}) }}}}", " .".repeat(999), " $x".repeat(999)),
+            "65536 bytes",
+        ),
     ] {
         let output = expand(text, 0.0);
         assert!(
@@ -100,9 +107,24 @@ fn an_error_or_too_much_work_becomes_the_text() {
 }
 
 #[test]
-fn a_query_that_fails_temporarily_fails_the_expansion() {
+fn a_query_that_fails_temporarily_fails_the_expansion_and_is_not_repeated() {
     let (host, failure) = (Memory::new(), Failure::Temporary("no majority".into()));
     host.broken.replace(Some(("up", failure.clone())));
-    let template = Template::parse("{{ query \"up\" }}").unwrap();
-    assert_eq!(ready(Expander::new(&host, 0).expand(&template, &Labels::default(), 0.0)), Err(failure));
+    let mut expander = Expander::new(&host, 0);
+    for _ in 0..2 {
+        assert_eq!(
+            ready(expander.expand("{{ query \"up\" }}", &Labels::default(), 0.0)),
+            Err(failure.clone())
+        );
+        host.broken.take();
+    }
+}
+
+#[test]
+fn expansions_end_at_the_time_limit() {
+    let host = Memory::new();
+    let mut expander = Expander::new(&host, 0);
+    host.now_ms.set(TIME_MAX_MS + 1);
+    let failure = ready(expander.expand("{{ 1 }}", &Labels::default(), 0.0)).unwrap_err();
+    assert_eq!(failure, Failure::Temporary("the templates took over 120 s".into()));
 }

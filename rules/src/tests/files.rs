@@ -45,6 +45,14 @@ fn an_invalid_file_is_refused_with_the_place_and_the_reason() {
         ("groups: [{name: a, interval: 1ms}]", "at least 100ms"),
         ("groups: [{name: a, source_tenants: [b]}]", "unknown key"),
         ("name: a\nrules: []", "unknown key"),
+        (
+            &*format!(
+                "groups: [{{name: a, labels: {{b: {}}}, rules: [{}]}}]",
+                "c".repeat(50_000),
+                "{record: d, expr: 1},".repeat(1000)
+            ),
+            "too large",
+        ),
     ] {
         let why = parse_file("f.yml", file).unwrap_err().0;
         assert!(why.contains(words), "{why}");
@@ -111,7 +119,7 @@ fn the_public_templates_expand_as_in_promtool() {
     inputs
         .iter()
         .for_each(|(labels, value)| host.store.borrow_mut().put(&Sample::float(labels.clone(), 0, *value)));
-    let (expander, files) = (Expander::new(&host, 0), public_files());
+    let (mut expander, files) = (Expander::new(&host, 0), public_files());
     for spec in files.values().flatten().flatten() {
         for mut rule in
             Group::new("", "f", spec).unwrap().rules.into_iter().filter(|rule| rule.alerting.is_some())
@@ -119,8 +127,8 @@ fn the_public_templates_expand_as_in_promtool() {
             rule.name = format!("Alert{}", rules.len());
             let expand = |(source, value): &(Labels, f64)| {
                 let mut alert = Alert { source: source.clone(), value: *value, ..Alert::default() };
-                let labels = ready(alert.labels(&rule, &expander)).unwrap();
-                ready(alert.annotate(&rule, &expander)).unwrap();
+                let labels = ready(alert.labels(&rule, &mut expander)).unwrap();
+                ready(alert.annotate(&rule, &mut expander));
                 json!({"exp_labels": labels.iter().collect::<BTreeMap<_, _>>(), "exp_annotations": alert.annotations})
             };
             let expected: Value = inputs[..3].iter().map(expand).collect();

@@ -229,6 +229,73 @@ fn missed_turns_are_recorded_at_their_own_time_within_the_bound() {
 }
 
 #[test]
+fn after_an_outage_a_group_waits_a_while_for_the_groups_whose_series_it_reads() {
+    check("rules: [{record: y, expr: x}, {alert: High, expr: x, for: 1h}]", |bench| {
+        let input = group("name: input\nrules: [{record: x, expr: 1}]");
+        bench.host.groups = vec![bench.group.clone(), input.clone()];
+        let record = |bench: &Bench, turn| {
+            bench.host.now_ms.set(bench.time(turn));
+            ready(Runner::new(input.clone(), 0, 0).run(&bench.host, Role::Owner));
+        };
+        record(bench, 0);
+        bench.run(0);
+        assert_eq!(bench.run(9).evaluations, 0);
+        assert!(bench.runner.report().unwrap().problem.unwrap().contains("waiting for the group \"input\""));
+        record(bench, 9);
+        bench.run(9);
+        assert_eq!(bench.seen("y", 10), "1 1 1 1 1 1 1 1 1 1");
+        assert_eq!(bench.report(1).alerts[0].active_ms, bench.time(0));
+        bench.moves = false;
+        assert_eq!([20, 21].map(|turn| bench.run(turn).evaluations > 0), [false, true]);
+    });
+}
+
+#[test]
+fn a_new_group_does_not_alert_on_a_turn_that_is_long_past() {
+    check("interval: 1h\nrules: [{alert: Down, expr: m == 0}]", |bench| {
+        bench.load("m", "0 1");
+        bench.run(50);
+        assert_eq!((bench.sent(), bench.runner.due_ms(Role::Owner)), (vec![], bench.time(60)));
+        assert_eq!(bench.run(60).evaluations, 1);
+    });
+}
+
+#[test]
+fn an_annotation_whose_query_fails_does_not_hold_back_the_alert() {
+    check("rules: [{alert: High, expr: 1, annotations: {a: '{{ query \"slow\" }}'}}]", |bench| {
+        bench.host.broken.replace(Some(("slow", Failure::Temporary("timeout".into()))));
+        bench.run_all(0..2);
+        let sent = bench.sent();
+        assert_eq!(
+            (sent[1].starts_ms, &*sent[1].annotations["a"]),
+            (bench.time(0), "<error expanding template: timeout>")
+        );
+    });
+}
+
+#[test]
+fn state_that_was_copied_from_another_system_is_ignored() {
+    check("rules: [{alert: High, expr: m, for: 1h}]", |bench| {
+        bench.load("m", "1 1 _ 1 1");
+        bench.run_all(0..2);
+        let state = std::mem::take(&mut bench.host.store.borrow_mut().0);
+        for (labels, samples) in state {
+            let is_state = labels.metric_name().unwrap().starts_with("sarsen_");
+            bench
+                .host
+                .store
+                .borrow_mut()
+                .0
+                .insert(labels.with("site", if is_state { "b" } else { "" }), samples);
+        }
+        bench.runner = Runner::new(bench.group.clone(), 0, 0);
+        assert_eq!(bench.run(1).evaluations, 1);
+        bench.run(1);
+        assert_eq!(bench.report(0).alerts[0].active_ms, bench.time(1));
+    });
+}
+
+#[test]
 fn a_changed_rule_keeps_its_alerts_and_a_removed_one_ends_its_series() {
     check("rules: [{record: x, expr: m}, {record: y, expr: m}, {alert: High, expr: m, for: 2m}]", |bench| {
         bench.load("m", "1 1 1 1 1");

@@ -222,6 +222,10 @@ impl Host for Process {
         self.world.borrow().now_ms
     }
 
+    fn groups(&self) -> Vec<Arc<Group>> {
+        Vec::new()
+    }
+
     fn account(&self) -> Account {
         Account::default()
     }

@@ -121,6 +121,7 @@ impl SeriesSet for Selected {
 
 pub struct Memory {
     pub options: Options,
+    pub groups: Vec<Arc<Group>>,
     pub now_ms: Cell<i64>,
     pub store: RefCell<Store>,
     pub sent: RefCell<Vec<Notification>>,
@@ -131,8 +132,8 @@ pub struct Memory {
 
 impl Memory {
     pub fn new() -> Memory {
-        let (now_ms, store, sent, writes, broken) = Default::default();
-        Memory { options: options(), now_ms, store, sent, writes, broken }
+        let (groups, now_ms, store, sent, writes, broken) = Default::default();
+        Memory { options: options(), groups, now_ms, store, sent, writes, broken }
     }
 
     pub fn put(&self, series: &str, at_ms: i64, value: f64) {
@@ -155,6 +156,10 @@ impl Host for Memory {
 
     fn now_ms(&self) -> i64 {
         self.now_ms.get()
+    }
+
+    fn groups(&self) -> Vec<Arc<Group>> {
+        self.groups.clone()
     }
 
     fn account(&self) -> Account {

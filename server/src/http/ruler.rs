@@ -111,9 +111,20 @@ pub async fn put(
     Ok(accepted())
 }
 
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub struct Delete {
+    force: bool,
+}
+
 /// `DELETE /config/v1/rules/{file}` and `DELETE /config/v1/rules/{file}/{group}`
-pub async fn delete(app: Shared, Tenant(namespace): Tenant, Path(names): Path<Names>, _: NoParams) -> Reply {
-    let is_deleted = app.ruler()?.delete(&namespace, &names.file, names.group.as_deref()).await?;
+pub async fn delete(
+    app: Shared,
+    Tenant(namespace): Tenant,
+    Path(names): Path<Names>,
+    Typed(Delete { force }): Typed<Delete>,
+) -> Reply {
+    let is_deleted = app.ruler()?.delete(&namespace, &names.file, names.group.as_deref(), force).await?;
     is_deleted.then(accepted).ok_or_else(|| names.not_found())
 }
 

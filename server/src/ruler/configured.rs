@@ -9,6 +9,7 @@ use common::yaml;
 use database::block_if;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -64,7 +65,7 @@ pub fn check_files(paths: &[PathBuf]) -> anyhow::Result<()> {
 }
 
 impl Ruler {
-    pub(super) async fn follow_configuration(&self) {
+    pub(super) async fn follow_configuration(self: &Arc<Self>) {
         let mut loaded = None;
         loop {
             let wanted = Some(self.parts.config.last_load().1);
@@ -81,7 +82,7 @@ impl Ruler {
         }
     }
 
-    async fn load_configured(&self) -> anyhow::Result<()> {
+    async fn load_configured(self: &Arc<Self>) -> anyhow::Result<()> {
         let (config, view) = (&**self.parts.config, self.parts.cluster.view());
         // In a cluster, a node without the setting leaves the files of the other nodes alone.
         if config.rule_files.0.is_empty() && view.nodes.len() > 1 {

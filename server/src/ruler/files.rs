@@ -8,6 +8,7 @@ use database::{Error, Tenancy, block_if};
 use rules::GroupSpec;
 use rules::spec::{parse_file, to_yaml};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// A request to replace whole files of a namespace.
 #[derive(Default)]
@@ -35,7 +36,9 @@ fn check_owner(name: &str, stored: Option<&RuleFile>, owner: &str) -> Result<(),
         Some("") => {
             Err(Error::Conflict(format!("{name} was loaded by a user; remove it with `sarsen rules delete`")))
         }
-        Some(other) => Err(Error::Conflict(format!("{name} is managed by the {other}; change it there"))),
+        Some(other) => Err(Error::Conflict(format!(
+            "{name} is managed by the {other}; change it there, or remove it with `sarsen rules delete --force`"
+        ))),
     }
 }
 
@@ -104,9 +107,34 @@ impl Ruler {
         Ok(self.parts.cluster.view().details.of(namespace).rules.clone())
     }
 
-    async fn apply(&self, patches: Vec<RulesPatch>) -> Result<(), Error> {
+    /// Fails if the rules of all namespaces would take over a quarter of the memory. Every node compiles all groups, and
+    /// their compressed size, which the control plane limits, says little about that. Blocks.
+    fn check_memory(self: &Arc<Self>, patches: &[RulesPatch]) -> Result<(), Error> {
+        self.refresh();
+        let catalog = self.catalog.lock();
+        let (mut added, mut freed) = (0, 0);
+        for RulesPatch { namespace, file, set, remove, .. } in patches {
+            let slot =
+                |group: &String| catalog.namespaces.get(namespace)?.slots.get(&(file.clone(), group.clone()));
+            freed += set.keys().chain(remove).filter_map(slot).map(|slot| slot.memory.bytes()).sum::<u64>();
+            let groups = set.values().filter_map(|bytes| GroupSpec::from_bytes(bytes).ok());
+            added += groups.map(|group| group.memory()).sum::<u64>();
+        }
+        let slots = catalog.namespaces.values().flat_map(|namespace| namespace.slots.values());
+        let got = slots.map(|slot| slot.memory.bytes()).sum::<u64>() + added - freed;
+        let (what, key, max) =
+            ("bytes of memory for rules", model::memory::KEY, self.parts.ledger.budget() / 4);
+        if added > freed && got > max {
+            Err(model::Error::Limit { what, key, max, got }.into())
+        } else {
+            Ok(())
+        }
+    }
+
+    async fn apply(self: &Arc<Self>, patches: Vec<RulesPatch>) -> Result<(), Error> {
         let Parts { cluster, database, .. } = &self.parts;
         let Some(RulesPatch { namespace, .. }) = patches.first() else { return Ok(()) };
+        block_if(true, || self.check_memory(&patches))?;
         if database.tenancy() == Tenancy::Auto {
             database.ensure_namespace(namespace).await?;
         }
@@ -119,7 +147,7 @@ impl Ruler {
     }
 
     /// Validates all files, and then replaces them one by one.
-    pub async fn load(&self, namespace: &str, load: &Load) -> Result<RuleChanges, Error> {
+    pub async fn load(self: &Arc<Self>, namespace: &str, load: &Load) -> Result<RuleChanges, Error> {
         let stored = match load.dry_run {
             true => self.parts.cluster.view().details.of(namespace).rules.clone(),
             false => self.current(namespace).await?,
@@ -132,7 +160,12 @@ impl Ruler {
     }
 
     /// Adds or replaces one group for a user.
-    pub async fn put_group(&self, namespace: &str, file: &str, group: GroupSpec) -> Result<(), Error> {
+    pub async fn put_group(
+        self: &Arc<Self>,
+        namespace: &str,
+        file: &str,
+        group: GroupSpec,
+    ) -> Result<(), Error> {
         check_owner(file, self.current(namespace).await?.get(file), "")?;
         let set = [(group.name.clone(), group.to_bytes().into())].into();
         self.apply(vec![RulesPatch {
@@ -144,9 +177,18 @@ impl Ruler {
         .await
     }
 
-    /// Deletes one group, or the whole file, regardless of its owner. Returns whether there was anything to delete.
-    pub async fn delete(&self, namespace: &str, file: &str, group: Option<&str>) -> Result<bool, Error> {
-        let groups = self.current(namespace).await?.remove(file).unwrap_or_default().groups;
+    /// Deletes one group, or the whole file. A file that a program manages needs `force`. Returns whether there was
+    /// anything to delete.
+    pub async fn delete(
+        self: &Arc<Self>,
+        namespace: &str,
+        file: &str,
+        group: Option<&str>,
+        force: bool,
+    ) -> Result<bool, Error> {
+        let stored = self.current(namespace).await?.remove(file);
+        check_owner(file, stored.as_ref().filter(|_| !force), "")?;
+        let groups = stored.unwrap_or_default().groups;
         let remove: Vec<_> =
             groups.into_keys().filter(|name| group.is_none_or(|group| group == name)).collect();
         if remove.is_empty() {

@@ -84,14 +84,40 @@ impl Ruler {
 
 impl NodeHost {
     /// Rules always use a majority. With less, a node that is cut off would resolve alerts for lack of data.
-    fn scope(&self, share: Share, is_internal: bool) -> Scope {
+    fn scope(&self, share: Share, is_state: bool) -> Scope {
         Scope {
             namespace: self.namespace.clone().into(),
             consistency: Some(Consistency::Majority),
             account: self.ruler.parts.database.account(&self.namespace, share),
-            is_internal,
+            is_internal: is_state,
+            is_exempt: is_state,
             ..Scope::default()
         }
+    }
+
+    async fn store(&self, samples: &[Sample], is_state: bool) -> Result<(), Failure> {
+        let mut rejected = None;
+        for samples in samples.chunks(WRITE_SAMPLES_MAX) {
+            let scope = Scope { is_internal: true, ..self.scope(Share::Writes, is_state) };
+            let mut batch = Arc::default();
+            let decode = |batch: &mut Batch, key: SeriesKey, limits: &ingest::Limits| {
+                let decoded = fill(batch, key, samples);
+                limits
+                    .account
+                    .keep(batch.memory() as u64)
+                    .map(|()| decoded)
+                    .map_err(ingest::Refusal::of_account)
+            };
+            let stored = self
+                .ruler
+                .parts
+                .database
+                .write(&scope, &mut batch, None, false, decode)
+                .await
+                .map_err(failure)?;
+            rejected = rejected.or(stored.problems.messages().first().map(|problem| problem.message.clone()));
+        }
+        rejected.map_or(Ok(()), |why| Err(Failure::Permanent(why)))
     }
 }
 
@@ -102,6 +128,10 @@ impl Host for NodeHost {
 
     fn now_ms(&self) -> i64 {
         self.ruler.parts.clock.now().0
+    }
+
+    fn groups(&self) -> Vec<Arc<Group>> {
+        self.ruler.groups(&self.namespace)
     }
 
     fn account(&self) -> Account {
@@ -131,27 +161,11 @@ impl Host for NodeHost {
     }
 
     async fn write(&self, samples: &[Sample]) -> Result<(), Failure> {
-        let mut rejected = None;
-        for samples in samples.chunks(WRITE_SAMPLES_MAX) {
-            let (scope, mut batch) = (self.scope(Share::Writes, true), Arc::default());
-            let decode = |batch: &mut Batch, key: SeriesKey, limits: &ingest::Limits| {
-                let decoded = fill(batch, key, samples);
-                limits
-                    .account
-                    .keep(batch.memory() as u64)
-                    .map(|()| decoded)
-                    .map_err(ingest::Refusal::of_account)
-            };
-            let stored = self
-                .ruler
-                .parts
-                .database
-                .write(&scope, &mut batch, None, false, decode)
-                .await
-                .map_err(failure)?;
-            rejected = rejected.or(stored.problems.messages().first().map(|problem| problem.message.clone()));
-        }
-        rejected.map_or(Ok(()), |why| Err(Failure::Permanent(why)))
+        self.store(samples, false).await
+    }
+
+    async fn write_state(&self, samples: &[Sample]) -> Result<(), Failure> {
+        self.store(samples, true).await
     }
 
     fn notify(&self, mut notifications: Vec<Notification>) {

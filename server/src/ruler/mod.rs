@@ -141,6 +141,14 @@ impl Ruler {
         let _ = self.parts.stopped.clone().wait_for(|stopped| *stopped).await;
     }
 
+    /// Returns the groups of a namespace, ordered by file and name.
+    fn groups(&self, namespace: &str) -> Vec<Arc<Group>> {
+        let catalog = self.catalog.lock();
+        let slots =
+            catalog.namespaces.get(namespace).into_iter().flat_map(|namespace| namespace.slots.values());
+        slots.map(|slot| slot.assignment.borrow().0.clone()).collect()
+    }
+
     /// Brings the groups and this node's roles up to date. Blocks.
     fn refresh(self: &Arc<Self>) {
         let catalog = &mut *self.catalog.lock();

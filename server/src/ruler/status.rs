@@ -50,13 +50,11 @@ impl Ruler {
     /// Returns the state of a namespace's groups in the whole cluster. Blocks.
     pub fn status(self: &Arc<Self>, namespace: &str, exclude_alerts: bool) -> Status {
         self.refresh();
-        let groups: Vec<Arc<Group>> = match self.catalog.lock().namespaces.get(namespace) {
-            Some(namespace) => {
-                namespace.slots.values().map(|slot| slot.assignment.borrow().0.clone()).collect()
-            }
-            // Without rules, the peers may be of a release that does not know the question.
-            None => return Status::default(),
-        };
+        let groups = self.groups(namespace);
+        // Without rules, the peers may be of a release that does not know the question.
+        if groups.is_empty() {
+            return Status::default();
+        }
         let (view, request) =
             (self.parts.cluster.view(), Request { namespace: namespace.to_owned(), exclude_alerts });
         let question = Bytes::from(request.encode_to_vec());

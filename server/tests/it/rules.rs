@@ -166,6 +166,38 @@ fn rules_stay_in_their_namespace_and_under_its_limits() {
 }
 
 #[test]
+fn an_alert_survives_a_restart_although_its_namespace_is_at_its_limits() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::on(dir.path(), &[]);
+    let settings = br#"{"default":{"samples_per_second_max":"1","query_samples_max":"2"}}"#;
+    assert_eq!(node.post("/api/v1/admin/namespaces", &[], settings).status, 200);
+    let flood: String = (0..1000).map(|number| format!("m{{i=\"{number}\"}} 1\n")).collect();
+    assert_eq!(node.post("/api/v1/import/prometheus", &[], flood.as_bytes()).status, 204);
+    let group = "name: g\ninterval: 200ms\nrules: [{alert: High, expr: 1, for: 1s}]";
+    assert_eq!(send(&node, "POST", "/config/v1/rules/f", group).status, 202);
+    let firing = |node: &Node| {
+        until("the alert fires", || {
+            Some(data(node, "/api/v1/alerts")["alerts"][0].take()).filter(|alert| alert["state"] == "firing")
+        })
+    };
+    let before = firing(&node);
+    assert!(node.stop().0.success());
+    assert_eq!(firing(&Node::on(dir.path(), &[])), before);
+}
+
+#[test]
+fn rules_that_would_fill_the_memory_are_refused() {
+    let node = Node::with(&[("SARSEN_LIMITS_MEMORY_BYTES_MAX", "256MiB")]);
+    // Each rule has a copy of the label, so the group is small when stored and takes 30 MB when compiled.
+    let (label, rules) = ("x".repeat(50_000), "{record: r, expr: missing},".repeat(600));
+    let group = format!("{{name: g, interval: 1d, labels: {{a: {label}}}, rules: [{rules}]}}");
+    let load = |file: usize| send(&node, "POST", &format!("/config/v1/rules/f{file}"), &group);
+    let refused = (0..4).map(load).find(|answer| answer.status != 202).expect("a refusal");
+    assert!(refused.text().contains("memory for rules"), "{}", refused.text());
+    assert_eq!(load(0).status, 202, "a change that needs no more memory");
+}
+
+#[test]
 fn native_histograms_are_recorded() {
     let node = Node::with(&[("SARSEN_OTLP_CONVERT_HISTOGRAMS_TO_NHCB", "yes")]);
     let time = (server::time::now().0 * 1_000_000).to_string();
@@ -232,6 +264,7 @@ fn configured_files_are_loaded_at_the_start_and_at_each_valid_reload() {
     let path = format!("/config/v1/rules/{}", pattern.replace('*', "a").replace('/', "%2F"));
     let edit = send(&node, "POST", &path, "name: g");
     assert!(edit.status == 409 && edit.text().contains("managed by the configuration"), "{}", edit.text());
+    assert_eq!(send(&node, "DELETE", &path, "").status, 409);
     assert_eq!(send(&node, "POST", "/config/v1/rules/own", "name: g").status, 202);
 
     save("b.yml", "{record: b, expr: (}");
@@ -268,6 +301,8 @@ fn an_owner_replaces_its_own_files_and_keeps_those_that_became_invalid() {
         (&answer["changes"][0]["file"], answer["skipped"].as_array().unwrap().len()),
         (&json!("c"), 2)
     );
-    assert_eq!(load(json!({}))["changes"][0]["file"], "a.b");
+    assert_eq!(load(json!({"d": valid}))["changes"][0]["file"], "a.b");
+    assert!(failure(&["rules", "delete", "d", "--url", &node.url], 1).contains("--force"));
+    assert_eq!(stdout(&["rules", "delete", "d", "--force", "--url", &node.url]), "deleted d\n");
     assert_eq!(node.get("/config/v1/rules/own/g").status, 200);
 }

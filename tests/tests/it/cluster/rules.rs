@@ -37,6 +37,17 @@ fn await_turn(cluster: &Cluster, without: Option<usize>) -> (usize, Value) {
     })
 }
 
+fn await_no_hole(node: &Member) {
+    until("every turn to be recorded at its own time", BOUND, || {
+        let points =
+            node.client.instant("turn[1h]", now().as_secs_f64())?.into_values().next().ok_or("no series")?;
+        let is_wrong = |pair: &&[(f64, f64)]| {
+            (pair[1].0 - pair[0].0 - 1.0).abs() > 1e-4 || (pair[1].0 - pair[1].1).abs() > 1e-4
+        };
+        points.windows(2).find(is_wrong).map_or(Ok(()), |pair| Err(format!("{pair:?}")))
+    });
+}
+
 #[test]
 #[ignore = "needs root and prometheus-alertmanager"]
 fn alerts_and_recorded_series_survive_an_owner_that_is_killed_frozen_or_cut_off_and_a_full_restart() {
@@ -113,17 +124,39 @@ fn alerts_and_recorded_series_survive_an_owner_that_is_killed_frozen_or_cut_off_
     cluster.nodes.iter_mut().for_each(Member::await_ready);
     assert_eq!(await_turn(&cluster, None).1, alerts, "after the restart");
 
-    until("every turn to be recorded at its own time", BOUND, || {
-        let points = cluster.nodes[2]
-            .client
-            .instant("turn[1h]", now().as_secs_f64())?
-            .into_values()
-            .next()
-            .ok_or("no series")?;
-        let is_wrong = |pair: &&[(f64, f64)]| {
-            (pair[1].0 - pair[0].0 - 1.0).abs() > 1e-4 || (pair[1].0 - pair[1].1).abs() > 1e-4
-        };
-        points.windows(2).find(is_wrong).map_or(Ok(()), |pair| Err(format!("{pair:?}")))
-    });
+    await_no_hole(&cluster.nodes[2]);
     assert_eq!(notified(), "Firing firing, Passing firing, Passing resolved");
+}
+
+#[test]
+fn rules_go_on_move_and_restart_without_the_control_plane() {
+    let dir = folder();
+    let mut cluster = Cluster::start(dir.path(), 3);
+    // Standby nodes vote, but hold no data.
+    let standby = Settings { environment: vec![("SARSEN_STANDBY", "yes".into())] };
+    for zone in ["d", "e"] {
+        cluster.add(dir.path(), zone, &standby).await_ready();
+    }
+    cluster.await_voters(5);
+    import(&cluster.nodes[0], "m{site=\"north\"} 1\n");
+    let answer = cluster.nodes[0].client.send("POST", "/config/v1/rules/f", &[], GROUP.as_bytes());
+    assert_eq!(answer.expect("an answer").status, 202);
+    cluster.nodes.drain(3..).for_each(|mut node| node.kill());
+    let (owner, alerts) = until("the alert to fire", BOUND, || {
+        let (owner, alerts) = await_turn(&cluster, None);
+        if alerts[0][1] == "firing" { Ok((owner, alerts)) } else { Err(alerts.to_string()) }
+    });
+
+    // Two of five voters are left, and two of three copies.
+    cluster.nodes[owner].kill();
+    let (heir, found) = await_turn(&cluster, Some(owner));
+    assert_eq!(found, alerts);
+    until("the leader to be gone", BOUND, || {
+        let status = cluster.nodes[heir].status()?;
+        if status["leader"].is_null() { Ok(()) } else { Err(status.to_string()) }
+    });
+    cluster.nodes[heir].kill();
+    cluster.nodes[heir].spawn();
+    assert_eq!(await_turn(&cluster, Some(owner)).1, alerts, "after the restart");
+    await_no_hole(&cluster.nodes[heir]);
 }
