@@ -8,7 +8,7 @@
 //! Only summaries that are new or have changed are written, so summarizing a day again is harmless. Behind the
 //! horizon, the samples may be incomplete and are not used, but each tier still feeds the next.
 //!
-//! Lock order: compaction ▸ deletions ▸ settings ▸ shard.
+//! Lock order: compaction ▸ deletions ▸ settings ▸ seen ▸ shard.
 
 use super::compact::{Compacted, Merge};
 use super::read::{Cursors, Selected};
@@ -31,6 +31,8 @@ const JOB_INTERVALS: i64 = 2_400;
 /// The settings of the namespaces that are downsampled, and the state file as it was last written.
 pub(super) struct Summaries {
     settings: RwLock<Arc<Settings>>,
+    /// The namespaces that have series in the summarized days. The settings of others cannot affect those days.
+    seen: Mutex<BTreeSet<String>>,
     saved: Mutex<Saved>,
 }
 
@@ -38,20 +40,29 @@ struct Settings {
     namespaces: BTreeMap<String, Downsampling>,
     /// The resolutions of all namespaces.
     resolutions: BTreeSet<Resolution>,
-    /// A hash of everything that determines the content of summaries.
+    /// [`Settings::hash_of`] all namespaces.
     hash: u64,
 }
 
 impl Settings {
     fn new(namespaces: BTreeMap<String, Downsampling>) -> Arc<Settings> {
-        let describe = |(name, one): (&String, &Downsampling)| {
-            let resolutions: String = one.tiers.iter().map(|tier| format!(" {}", tier.resolution)).collect();
-            format!("{name} {}{resolutions}\n", one.dedup_ms.unwrap_or(0))
-        };
-        let text: String = namespaces.iter().map(describe).collect();
         let resolutions =
             namespaces.values().flat_map(|one| &one.tiers).map(|tier| tier.resolution).collect();
-        Arc::new(Settings { hash: SeriesKey([0; 4]).hash(text.as_bytes()).0 as u64, resolutions, namespaces })
+        let settings = Settings { hash: 0, resolutions, namespaces };
+        Arc::new(Settings { hash: settings.hash_of(settings.namespaces.keys()), ..settings })
+    }
+
+    /// Returns a hash of everything that determines how the series of these namespaces are summarized.
+    fn hash_of<'a>(&self, names: impl IntoIterator<Item = &'a String>) -> u64 {
+        let describe = |name: &String| {
+            let one = self.namespaces.get(name)?;
+            let resolutions: String = one.tiers.iter().map(|tier| format!(" {}", tier.resolution)).collect();
+            Some(format!("{name} {}{resolutions}\n", one.dedup_ms.unwrap_or(0)))
+        };
+        // A job reads only the blocks of known resolutions, so it may have missed a namespace that has a new one.
+        let resolutions = self.resolutions.iter().map(|resolution| format!("{resolution}\n"));
+        let text: String = resolutions.chain(names.into_iter().filter_map(describe)).collect();
+        SeriesKey([0; 4]).hash(text.as_bytes()).0 as u64
     }
 }
 
@@ -59,12 +70,21 @@ impl Summaries {
     pub fn new(options: &Options) -> Summaries {
         Summaries {
             settings: RwLock::new(Settings::new(options.downsampling.clone())),
+            seen: Mutex::default(),
             saved: Mutex::default(),
         }
     }
 
     fn settings(&self) -> Arc<Settings> {
         self.settings.read().clone()
+    }
+
+    /// Records the namespaces of a job. Returns false if their settings are no longer the job's `settings`.
+    fn see(&self, names: BTreeSet<String>, settings: &Settings) -> bool {
+        let now = self.settings.read();
+        let is_current = now.hash_of(&names) == settings.hash_of(&names);
+        self.seen.lock().extend(names);
+        is_current
     }
 
     /// Returns the longest retention of the summaries at `resolution`.
@@ -85,7 +105,9 @@ impl Engine {
     pub fn set_downsampling(&self, namespaces: BTreeMap<String, Downsampling>) {
         self.retention.hold_from(held_from(&namespaces));
         let (new, mut settings) = (Settings::new(namespaces), self.summaries.settings.write());
-        if new.hash != settings.hash {
+        let mut seen = self.summaries.seen.lock();
+        if new.hash_of(&*seen) != settings.hash_of(&*seen) {
+            seen.clear();
             self.shards.iter().for_each(|shard| shard.state.lock().summarized = Summarized::default());
         }
         *settings = new;
@@ -112,14 +134,22 @@ impl Engine {
         }
         // The digests of whole windows are known without a scan.
         let window_ms = self.options.block_window_ms;
-        let windows = TimeRange::new(days.min.0.saturating_sub(1), days.max.0.saturating_add(window_ms - 1));
-        let digest = self.digest_of(shard, windows)?;
+        // Each replica removes the samples behind all horizons at its own pace.
+        let first = days.min.0.saturating_sub(1).max(held_from(&self.summaries.settings().namespaces));
+        let last = days.max.0.saturating_add(window_ms - 1);
+        let digest = if first <= last {
+            self.digest_of(shard, TimeRange::new(first, last))?
+        } else {
+            Digest::default()
+        };
         Ok(is_summarized().then_some(digest))
     }
 
     pub(super) fn restore_summarized(&self) -> Result<()> {
         if let Some(saved) = self.dir.read_note(FILE, Saved::parse)?.valid() {
-            saved.restore(self.downsampling_hash(), self.deleted.read().applied(), &self.shards);
+            let settings = self.summaries.settings().hash_of(&saved.namespaces);
+            saved.restore(settings, self.deleted.read().applied(), &self.shards);
+            self.summaries.seen.lock().clone_from(&saved.namespaces);
             *self.summaries.saved.lock() = saved;
         }
         Ok(())
@@ -129,7 +159,8 @@ impl Engine {
     pub(super) fn save_summarized(&self) -> Result<()> {
         let now = {
             let (deleted, settings) = (self.deleted.read(), self.summaries.settings.read());
-            Saved::of(settings.hash, deleted.applied(), &self.shards)
+            let seen = self.summaries.seen.lock();
+            Saved::of(settings.hash_of(&*seen), &seen, deleted.applied(), &self.shards)
         };
         let mut saved = self.summaries.saved.lock();
         if now != *saved && self.wal.health.check_writable().is_ok() {
@@ -188,6 +219,11 @@ impl Engine {
         let mut collector = self.collector(TimeRange::ALL, true, &mut all);
         blocks.iter().try_for_each(|block| collector.block(block, |_| true))?;
         memory.set(all.iter().map(Selected::memory).sum::<usize>() as u64);
+        let names: BTreeSet<&str> =
+            all.iter().map(|series| namespace::of(series.labels.as_bytes())).collect();
+        if !self.summaries.see(names.into_iter().map(str::to_owned).collect(), &settings) {
+            return Ok(Merge::Finished);
+        }
         let mut all: Vec<(&Selected, &Downsampling)> = (all.iter())
             .filter_map(|series| {
                 Some((series, settings.namespaces.get(namespace::of(series.labels.as_bytes()))?))

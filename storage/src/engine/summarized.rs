@@ -140,8 +140,10 @@ type Blocks = BTreeSet<(u128, i64, i64)>;
 /// The contents of the state file.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Saved {
-    /// A hash of the settings.
+    /// A hash of the settings of `namespaces`.
     settings: u64,
+    /// The namespaces that have series in the days.
+    pub namespaces: BTreeSet<String>,
     /// The number of the last deletion.
     deleted: i64,
     /// For each shard that has any, its days and its blocks.
@@ -153,14 +155,18 @@ fn identify(blocks: &[Arc<Reader>]) -> Blocks {
 }
 
 impl Saved {
-    pub fn of(settings: u64, deleted: i64, shards: &[ShardStore]) -> Saved {
+    pub fn of(settings: u64, namespaces: &BTreeSet<String>, deleted: i64, shards: &[ShardStore]) -> Saved {
         let of_shard = |shard: &ShardStore| {
             let state = shard.state.lock();
             let days = Some(&state.summarized.days).filter(|days| !days.0.is_empty())?;
             Some((shard.number.0, (days.clone(), identify(&state.blocks))))
         };
         let shards: BTreeMap<_, _> = shards.iter().filter_map(of_shard).collect();
-        if shards.is_empty() { Saved::default() } else { Saved { settings, deleted, shards } }
+        if shards.is_empty() {
+            Saved::default()
+        } else {
+            Saved { settings, namespaces: namespaces.clone(), deleted, shards }
+        }
     }
 
     /// Lists the saved days again, except those whose blocks have changed since.
@@ -177,6 +183,7 @@ impl Saved {
 
     pub fn render(&self) -> String {
         let mut text = format!("settings = {:016x}\ndeleted = {}\n", self.settings, self.deleted);
+        self.namespaces.iter().for_each(|name| _ = writeln!(text, "namespace = {name}"));
         for (shard, (days, blocks)) in &self.shards {
             days.0.iter().for_each(|(min, max)| _ = writeln!(text, "days = {shard} {min} {max}"));
             blocks
@@ -192,6 +199,10 @@ impl Saved {
         let deleted = lines.next()?.strip_prefix("deleted = ")?.parse().ok()?;
         let mut saved = Saved { settings, deleted, ..Saved::default() };
         for line in lines {
+            if let Some(name) = line.strip_prefix("namespace = ") {
+                saved.namespaces.insert(name.to_owned());
+                continue;
+            }
             let (key, mut words) = line.split_once(" = ").map(|(key, value)| (key, value.split(' ')))?;
             let (days, blocks) = saved.shards.entry(words.next()?.parse().ok()?).or_default();
             let (min, max) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);

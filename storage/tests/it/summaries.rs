@@ -190,6 +190,48 @@ fn only_the_namespaces_that_ask_for_it_are_summarized() {
 }
 
 #[test]
+fn a_new_namespace_with_known_resolutions_leaves_the_days_summarized() {
+    let mut world = world(&CrashVfs::new());
+    let engine = world.open();
+    write_day(&engine, 0, 0);
+    settle(&engine);
+    let mut all = settings(i64::MIN);
+    all.insert("new".into(), all[DEFAULT].clone());
+    engine.set_downsampling(all.clone());
+    assert!(is_summarized(&engine, NOW));
+    drop(engine);
+    all.insert("newer".into(), all[DEFAULT].clone());
+    world.options.downsampling = all.clone();
+    let engine = world.open();
+    assert!(is_summarized(&engine, NOW), "it was created while the node was down");
+    all.get_mut(DEFAULT).unwrap().tiers.pop();
+    engine.set_downsampling(all);
+    assert!(!is_summarized(&engine, NOW), "a restart does not forget which namespaces have series");
+}
+
+#[test]
+fn a_new_tier_counts_as_summarized_once_it_has_the_history_of_the_finer_one() {
+    let [kept, purged] = [(); 2].map(|()| world(&CrashVfs::new()).open());
+    let (horizon, daily) = (START + 5 * DAY_MS, Tier { resolution: Resolution::DAY, retention_ms: i64::MAX });
+    let mut more = settings(horizon);
+    more.get_mut(DEFAULT).unwrap().tiers.push(daily);
+    let digests = [(&kept, None), (&purged, Some(HOUR))].map(|(engine, retention_ms)| {
+        write_day(engine, 0, 1);
+        settle(engine);
+        engine.set_downsampling(settings(horizon));
+        engine.set_retention_and_durability(retention_ms, storage::Durability::Fsync);
+        engine.purge().unwrap();
+        engine.set_downsampling(more.clone());
+        assert!(!is_summarized(engine, horizon));
+        settle(engine);
+        assert_eq!(read(engine, &[], Resolution::DAY.rows(TimeRange::new(START, horizon))).len(), 1);
+        engine.summarized(Shard(0), TimeRange::new(i64::MIN, horizon), engine.downsampling_hash()).unwrap()
+    });
+    assert!(sampled(&purged).is_empty() && !sampled(&kept).is_empty());
+    assert!(digests[0].is_some() && digests[0] == digests[1], "replaced samples do not count: {digests:?}");
+}
+
+#[test]
 fn hourly_summaries_take_less_than_a_tenth_of_the_samples() {
     let (mut world, mut random) = (world(&CrashVfs::new()), 1u64);
     world.options.wal.segment_bytes = 64 << 20;
