@@ -3,7 +3,7 @@
 //! The time range is halved until each part is empty or at most a day long, and each remaining part is read one shard
 //! at a time. Memory therefore does not grow with the range, and long empty ranges are cheap.
 
-use crate::{Error, Reader, Scan};
+use crate::{Error, Reader, Scan, Summaries};
 use model::{Labels, Matcher, Samples, Shard, ShardSet, TimeRange};
 
 /// Maximum time range that is read from a shard at once.
@@ -35,8 +35,10 @@ impl Export {
             let Some((range, shard)) = self.parts.pop() else { return Ok(None) };
             let (min, max) = (range.min.0, range.max.0);
             if let Some(shard) = shard {
-                self.scan =
-                    Some(Scan::new(&self.selectors, range, usize::MAX, Some(ShardSet::from_iter([shard]))));
+                let mut scan =
+                    Scan::new(&self.selectors, range, usize::MAX, Some(ShardSet::from_iter([shard])));
+                scan.summaries = Some(Summaries::default());
+                self.scan = Some(scan);
             } else if max.saturating_sub(min) < WINDOW_MS {
                 let shards = ShardSet::all(reader.database.cluster.view().shards());
                 self.parts.extend(shards.iter().map(|shard| (range, Some(shard))));
@@ -46,6 +48,11 @@ impl Export {
                     .extend([(TimeRange::new(middle + 1, max), None), (TimeRange::new(min, middle), None)]);
             }
         }
+    }
+
+    /// Returns the summaries that overlap the part that was read last, if there are any.
+    pub fn summaries(&self) -> Option<&Summaries> {
+        self.scan.as_ref()?.summaries.as_ref().filter(|summaries| !summaries.rows.is_empty())
     }
 
     /// Returns whether `range` may contain matching samples.

@@ -51,7 +51,7 @@ pub use fragment::fragment_runner;
 pub use gate::Gate;
 pub use read::Reader;
 pub use resources::{Resources, Settings};
-pub use scan::Scan;
+pub use scan::{Scan, Summaries};
 pub use scope::{Deadline, Scope};
 pub use storage::{Cardinality, Stats};
 pub use tenant::Tenancy;

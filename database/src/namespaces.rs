@@ -104,6 +104,19 @@ impl Database {
         // Without the feature version there are no details, and a patch that changes nothing would be rejected.
         let has_details = feature.is_some() || !view.details.namespaces.is_empty();
         changes.extend(text_changes);
+        let removes_source = |change: &&SettingChange| {
+            change.removes
+                && change.setting == DOWNSAMPLE.name
+                && tiers::removes_source(&change.from, &change.to)
+        };
+        let source_of = changes.iter().find(removes_source).map(|change| change.namespace.clone());
+        if let Some(name) = source_of.filter(|_| !dry_run)
+            && !self.are_tiers_complete().await?
+        {
+            return Err(Error::Conflict(format!(
+                "namespace `{name}`: the coarser tier may still need the one that this change removes; try again later, or shorten it instead"
+            )));
+        }
 
         let (mut before, mut after, mut downsampled) = (Vec::new(), Vec::new(), Vec::new());
         for (name, patch) in patches.iter().filter(|(name, _)| !is_new(name)) {

@@ -165,6 +165,15 @@ impl Reader {
         Some((stats, engine.cardinality_of(name, limit)))
     }
 
+    /// Returns a warning for the client if summaries have replaced samples at or after `start`.
+    pub fn approximation(&self, start: Timestamp) -> Option<String> {
+        let horizon = self.namespaces.iter().map(|(source, _)| source.expired.tiers.horizon).max()?;
+        (horizon > i64::MIN && start.0 <= horizon).then(|| {
+            let horizon = common::time::print_rfc3339(horizon);
+            format!("approximate up to {horizon}: the samples are only the first and last of each downsampled interval")
+        })
+    }
+
     /// Returns the first namespace's source, without the scope's restrictions and deduplication.
     pub(crate) fn raw(&self) -> &Confined {
         &self.namespaces[0].0

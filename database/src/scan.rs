@@ -9,6 +9,33 @@ use model::{
 };
 use std::collections::HashSet;
 
+/// The summaries that have replaced the samples of a series.
+#[derive(Default)]
+pub struct Summaries {
+    /// The time up to which the samples of the series are only those that the summaries keep.
+    pub horizon: i64,
+    /// The stored rows of all resolutions.
+    pub rows: Samples,
+}
+
+impl Summaries {
+    fn read(&mut self, set: &dyn SeriesSet, index: usize, range: TimeRange) -> Result<(), Error> {
+        self.rows.clear();
+        let Some(tiers) = set.tiers(index).filter(|tiers| range.min.0 <= tiers.horizon) else {
+            return Ok(());
+        };
+        self.horizon = tiers.horizon;
+        let replaced = TimeRange::new(range.min.0, range.max.0.min(tiers.horizon));
+        for &(resolution, _) in &tiers.resolutions {
+            let (mut summaries, mut rows) = (Vec::new(), Samples::default());
+            set.read_summaries(index, resolution, replaced, &mut summaries)?;
+            resolution.encode(&summaries, &mut rows);
+            model::merge::append(&mut self.rows, &rows);
+        }
+        Ok(())
+    }
+}
+
 /// A cursor over the series that match any of several selectors. Successive calls may use different readers.
 ///
 /// After it finds corrupt data, it continues with the remaining series from other replicas.
@@ -19,6 +46,8 @@ pub struct Scan {
     pub labels_only: bool,
     /// Whether to continue with [`Scan::warnings`], instead of failing, if no replica has the corrupt data.
     pub accepts_loss: bool,
+    /// If set, receives the summaries of each series that is returned.
+    pub summaries: Option<Summaries>,
     selectors: Vec<Vec<Matcher>>,
     series_max: usize,
     shards: Option<ShardSet>,
@@ -43,6 +72,7 @@ impl Scan {
             is_sorted: false,
             labels_only: false,
             accepts_loss: false,
+            summaries: None,
             selectors: selectors.to_vec(),
             series_max,
             shards,
@@ -82,6 +112,9 @@ impl Scan {
                 account.check()?;
                 if !self.labels_only {
                     set.read(*index, self.range, samples)?;
+                }
+                if let Some(summaries) = &mut self.summaries {
+                    summaries.read(&**set, *index, self.range)?;
                 }
                 let is_returned = self.labels_only || !samples.is_empty();
                 let labels = is_returned.then(|| labels.take().unwrap_or_else(|| set.labels(*index)));

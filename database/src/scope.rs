@@ -39,6 +39,8 @@ pub struct Scope {
     pub is_internal: bool,
     /// Whether the namespace's `samples_per_second_max` and `query_samples_max` never refuse the request.
     pub is_exempt: bool,
+    /// Whether a write has the rows of summaries from an export, instead of samples.
+    pub has_summaries: bool,
 }
 
 /// The end of the time that a request may take.
@@ -73,6 +75,7 @@ impl Default for Scope {
             account,
             is_internal: false,
             is_exempt: false,
+            has_summaries: false,
         }
     }
 }

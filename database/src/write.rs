@@ -6,6 +6,7 @@
 use crate::limits::RATE;
 use crate::pairs::Senders;
 use crate::resources::Backoff;
+use crate::retention::tiers;
 use crate::tenant::Resolved;
 use crate::{Database, Deadline, Error, Scope};
 use ingest::store::Decoded;
@@ -49,7 +50,10 @@ impl Database {
         is_large: bool,
         mut decode: impl FnMut(&mut Batch, SeriesKey, &ingest::Limits) -> Result<Decoded, Refusal>,
     ) -> Result<Stored, Error> {
-        let sink = self.cluster.sink_of(&namespace.settings, namespace.horizon(), scope.consistency);
+        let sink = match scope.has_summaries {
+            true => self.cluster.summary_sink(scope.consistency.unwrap_or(namespace.settings.write)),
+            false => self.cluster.sink_of(&namespace.settings, namespace.horizon(), scope.consistency),
+        };
         let (start, settings) = (Instant::now(), self.settings());
         let mut backoff = Backoff::new(settings.write_queue_timeout);
         let rules = self.write_rules(namespace)?.filter(|_| !scope.is_internal);
@@ -69,7 +73,11 @@ impl Database {
                 rows.clear_rows();
                 let decoded = decode(rows, sink.key(), &limits)?;
                 ingest::add_labels(rows, &scope.labels, sink.key(), &limits)?;
-                if !scope.is_internal {
+                if scope.has_summaries {
+                    let details = namespace.view.details.of(&namespace.name);
+                    tiers::check_imported(details, rows, self.engine.clock().now().0)
+                        .map_err(Error::Invalid)?;
+                } else if !scope.is_internal {
                     self.engine.clock().compare(rows, assigned_time)?;
                 }
                 let (mut relabeled, mut senders) = (Counted::default(), Senders::default());
@@ -77,7 +85,9 @@ impl Database {
                     relabeled =
                         relabeler.apply(rows, sink.key(), &limits, self.engine.clock().running_ms())?;
                 }
-                if let Some(labels) = rules.as_ref().and_then(|rules| rules.pairs.as_ref()) {
+                if let Some(labels) = rules.as_ref().and_then(|rules| rules.pairs.as_ref())
+                    && !scope.has_summaries
+                {
                     senders = self.split_senders(namespace, labels, rows, sink.key(), &limits)?;
                 }
                 if !senders.candidates.is_empty() {

@@ -38,6 +38,7 @@ pub mod store;
 
 pub use extra::add_labels;
 pub use import::Import;
+pub use json_lines::encode_summaries;
 pub use limits::Limits;
 pub use problems::{Problem, Problems, Reason};
 pub use reply::{Refusal, Reply};

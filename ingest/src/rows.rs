@@ -4,7 +4,7 @@
 use crate::limits::{self, Budget};
 use crate::{Limits, Refusal, exemplars, metadata};
 use model::labels::{self, METRIC_NAME};
-use model::{Batch, BatchSeries, Exemplar, Labels, MetricType, SeriesKey};
+use model::{Batch, BatchSeries, Exemplar, HistogramRow, Labels, MetricType, Samples, SeriesKey};
 use std::borrow::Cow;
 
 /// A label name and value, borrowed from the body where possible.
@@ -101,6 +101,21 @@ impl<'a> Rows<'a> {
             self.batch.values.push(value.to_bits());
         }
         Ok(Ok(()))
+    }
+
+    /// Like [`Rows::add_series`], for the rows of summaries. The batch must have no samples, which lack versions.
+    pub fn add_summaries(&mut self, rows: &Samples) -> Result<Result<(), Fault>, Refusal> {
+        self.budget.take(rows.memory())?;
+        let added = self.add_series(rows.timestamps.iter().copied().zip(rows.values.iter().copied()))?;
+        if let (Ok(()), Some(series)) = (&added, self.batch.series.last_mut()) {
+            series.histograms_len = rows.histograms.len() as u32;
+            self.batch.starts.extend_from_slice(&rows.starts);
+            for (timestamp, start, histogram) in &rows.histograms {
+                let histogram = (**histogram).clone();
+                self.batch.histograms.push(HistogramRow { timestamp: *timestamp, start: *start, histogram });
+            }
+        }
+        Ok(added)
     }
 
     /// Adds an exemplar to the most recently added series. An invalid exemplar is dropped.

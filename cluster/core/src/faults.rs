@@ -156,6 +156,10 @@ mistakes! {
     PatchStaleState,
     /// The id of a command is ignored, so a repeated command applies again.
     IgnoreCommandId,
+    /// A horizon moves once one replica has summarized the samples.
+    AgreeAlone,
+    /// A horizon moves without waiting for a round after a change of the retention.
+    SkipHorizonGrace,
 }
 
 #[cfg(feature = "planted-bugs")]

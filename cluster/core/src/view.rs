@@ -246,6 +246,13 @@ impl View {
         all.filter(|(name, _)| self.holds_series(name))
     }
 
+    /// Returns the downsampled namespaces whose samples expire, each with its horizon and its retention.
+    pub fn expiring_horizons(&self) -> Vec<(&str, i64, i64)> {
+        let all = self.namespaces_in_use();
+        all.filter_map(|(name, one)| Some((name, self.details.of(name).current_horizon()?, one.retention()?)))
+            .collect()
+    }
+
     fn holds_series(&self, name: &str) -> bool {
         name == DEFAULT || self.details.namespaces.contains_key(name)
     }

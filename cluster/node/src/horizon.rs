@@ -2,16 +2,31 @@
 
 use super::{Error, Node, ReadOptions};
 use cluster_core::details::DetailsPatch;
+use cluster_core::faults::{Mistake, planted};
 use cluster_core::quorum::Consistency;
 use cluster_core::state::Command;
+use cluster_core::view::View;
 use cluster_replication::read::{self, Executor};
 use model::TimeRange;
+use std::collections::BTreeMap;
+
+/// A move of a horizon that was due.
+#[derive(Clone, Debug)]
+pub struct HorizonMove {
+    pub namespace: String,
+    pub retention_ms: i64,
+    pub from: i64,
+    pub to: i64,
+    /// Whether it was committed. Otherwise the days in between are not summarized yet.
+    pub is_done: bool,
+}
 
 impl Node {
     /// Returns whether the horizon may pass `days`: a majority of every shard's replicas has the same samples in them,
     /// and has summarized these under the downsampling settings with the hash `settings`.
     pub async fn is_summarized_on(&self, executor: impl Executor, days: TimeRange, settings: u64) -> bool {
-        let options = ReadOptions { consistency: Some(Consistency::Majority), ..ReadOptions::default() };
+        let consistency = if planted(Mistake::AgreeAlone) { Consistency::One } else { Consistency::Majority };
+        let options = ReadOptions { consistency: Some(consistency), ..ReadOptions::default() };
         match self.cluster_source(options) {
             Some(source) => source.is_summarized_on(executor, days, settings).await,
             None => read::is_summarized_locally(&*self.data().replica, days, settings),
@@ -23,13 +38,32 @@ impl Node {
         read::block_on(async |executor| self.is_summarized_on(executor, days, settings).await)
     }
 
-    /// Moves the horizon of a namespace forward over days that are [summarized](Node::is_summarized).
+    /// Moves the horizon of each namespace in `view` to the time that `due` returns for its name and retention, if the
+    /// days up to it are [summarized](Node::is_summarized).
     ///
     /// # Errors
-    /// Fails if the change is not known to be committed.
-    pub async fn move_horizon(&self, namespace: &str, horizon: i64) -> Result<(), Error> {
-        let patch =
-            DetailsPatch { namespace: namespace.to_owned(), horizon: Some(horizon), ..Default::default() };
-        self.propose(Command::PatchDetails { patch }).await.map(drop)
+    /// Fails if `is_summarized` does, or if a move is not known to be committed.
+    pub async fn move_horizons<E: From<Error>, F: Future<Output = Result<bool, E>>>(
+        &self,
+        view: &View,
+        due: impl Fn(&str, i64) -> Option<i64>,
+        is_summarized: impl Fn(TimeRange) -> F,
+    ) -> Result<Vec<HorizonMove>, E> {
+        let (mut agreed, mut moves) = (BTreeMap::new(), Vec::new());
+        for (name, from, retention_ms) in view.expiring_horizons() {
+            let Some(to) = due(name, retention_ms).filter(|to| *to > from) else { continue };
+            let is_done = match agreed.get(&(from, to)).copied() {
+                Some(known) => known,
+                None => is_summarized(TimeRange::new(from + 1, to)).await?,
+            };
+            agreed.insert((from, to), is_done);
+            if is_done {
+                let patch =
+                    DetailsPatch { namespace: name.to_owned(), horizon: Some(to), ..Default::default() };
+                self.propose(Command::PatchDetails { patch }).await?;
+            }
+            moves.push(HorizonMove { namespace: name.to_owned(), retention_ms, from, to, is_done });
+        }
+        Ok(moves)
     }
 }

@@ -43,6 +43,7 @@ mod usage;
 mod write;
 
 pub use hints::HintStatus;
+pub use horizon::HorizonMove;
 pub use options::{Directory, Options, ReadOptions, RunFragment};
 pub use serve::{Declined, Port, Respond, Serving};
 pub use shared::Facts;
@@ -150,7 +151,25 @@ impl Node {
         consistency: Option<Consistency>,
     ) -> Arc<dyn Sink> {
         let (consistency, retention_ms) = (consistency.or(Some(namespace.write)), namespace.retention());
-        Arc::new(sink::ClusterSink { shared: self.shared.clone(), consistency, retention_ms, horizon })
+        Arc::new(sink::ClusterSink {
+            shared: self.shared.clone(),
+            consistency,
+            retention_ms,
+            horizon,
+            has_summaries: false,
+        })
+    }
+
+    /// Returns a sink for the rows of summaries. It checks no timestamps.
+    pub fn summary_sink(&self, consistency: Consistency) -> Arc<dyn Sink> {
+        let (shared, consistency) = (self.shared.clone(), Some(consistency));
+        Arc::new(sink::ClusterSink {
+            shared,
+            consistency,
+            retention_ms: None,
+            horizon: None,
+            has_summaries: true,
+        })
     }
 
     /// Runs the first half of [`Sink::append`]; [`Write::append`] is the second. The split lets the simulator

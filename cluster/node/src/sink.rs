@@ -5,7 +5,7 @@ use super::write::Write;
 use bytes::Bytes;
 use cluster_core::peer::{self, Kind};
 use cluster_core::quorum::Consistency;
-use cluster_replication::write::{by_node, encode_exemplars, encode_metadata, in_frames};
+use cluster_replication::write::{Bounds, by_node, encode_exemplars, encode_metadata, in_frames};
 use model::{Appended, Batch, Error, Exemplar, Metadata, SeriesKey, Sink};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,6 +18,8 @@ pub(super) struct ClusterSink {
     pub retention_ms: Option<i64>,
     /// Time up to which samples are rejected, because they would never be summarized.
     pub horizon: Option<i64>,
+    /// Whether the rows are summaries, whose timestamps the caller has checked.
+    pub has_summaries: bool,
 }
 
 impl Sink for ClusterSink {
@@ -26,6 +28,10 @@ impl Sink for ClusterSink {
     }
 
     fn append(&self, batch: &Arc<Batch>, only: Option<&[u32]>) -> Result<Appended, Error> {
+        if self.has_summaries {
+            return Write::begin_within(&self.shared, self.consistency, Bounds::RESTORED, batch, only)
+                .append(None);
+        }
         Write::begin(&self.shared, self.consistency, self.retention_ms, self.horizon, batch, only)
             .append(None)
     }

@@ -3,6 +3,7 @@
 use super::rules::last_step;
 use super::tiers::{self, DOWNSAMPLE};
 use crate::{Database, Error};
+use cluster::node::HorizonMove;
 use cluster::view::View;
 use common::time::print_rfc3339;
 use model::downsample::{DAY_MS, ROWS, floor_day, held_from};
@@ -15,13 +16,6 @@ const INTERVAL_MIN: Duration = Duration::from_secs(1);
 const INTERVAL_MAX: Duration = Duration::from_secs(60);
 /// Size of a summary, in multiples of the size of a sample in a block.
 const SUMMARY_SAMPLES: f64 = 14.0;
-
-/// Returns the downsampled namespaces whose samples expire, each with its horizon and its retention.
-fn expiring(view: &View) -> impl Iterator<Item = (&str, i64, i64)> {
-    let namespaces = view.namespaces_in_use();
-    namespaces
-        .filter_map(|(name, one)| Some((name, view.details.of(name).current_horizon()?, one.retention()?)))
-}
 
 /// Returns the deletions of the samples of each namespace before a time.
 fn expiries<'a>(ends: impl Iterator<Item = (&'a str, i64)>) -> Vec<Deletion> {
@@ -44,7 +38,7 @@ impl Database {
             let Some(round) = view.details.round.as_ref().filter(|_| view.leader == Some(view.me)) else {
                 continue;
             };
-            let due = |name: &str, retention_ms| tiers::horizon_due(round, name, retention_ms);
+            let due = |name: &str, retention_ms| round.horizon_due(name, retention_ms);
             let problem =
                 self.move_horizons_to(&view, due).await.unwrap_or_else(|error| Some(error.to_string()));
             if let Some(problem) = problem.as_ref().filter(|_| problem != logged) {
@@ -61,31 +55,20 @@ impl Database {
         view: &View,
         due: impl Fn(&str, i64) -> Option<i64>,
     ) -> Result<Option<String>, Error> {
-        let (mut agreed, mut ends, mut problem) = (BTreeMap::new(), Vec::new(), None);
-        for (name, horizon, retention_ms) in expiring(view).collect::<Vec<_>>() {
-            let Some(next) = due(name, retention_ms).filter(|next| *next > horizon) else { continue };
-            let is_summarized = match agreed.get(&(horizon, next)).copied() {
-                Some(known) => known,
-                None => self.is_summarized(TimeRange::new(horizon + 1, next)).await?,
-            };
-            agreed.insert((horizon, next), is_summarized);
-            if is_summarized {
-                self.cluster.move_horizon(name, next).await?;
-                tracing::info!(
-                    namespace = name,
-                    until = print_rfc3339(next),
-                    "summaries have replaced samples"
-                );
-                // Storage itself removes only what the longest retention has expired.
-                let [before, end] =
-                    [horizon, next].map(|horizon| last_step(held_from(horizon), retention_ms));
-                ends.extend(
-                    (before < end && view.retention_ms() != Some(retention_ms)).then_some((name, end)),
-                );
-            } else if next.saturating_sub(horizon) > DAY_MS {
+        let moves = self.cluster.move_horizons(view, due, |days| self.is_summarized(days)).await?;
+        let (mut ends, mut problem) = (Vec::new(), None);
+        for &HorizonMove { ref namespace, retention_ms, from, to, is_done } in &moves {
+            let (name, until) = (namespace.as_str(), print_rfc3339(to));
+            if is_done {
+                tracing::info!(namespace = name, until, "summaries have replaced samples");
+                // Storage itself removes only what the longest retention has expired, and the oldest horizon has passed.
+                let is_left = view.retention_ms() != Some(retention_ms)
+                    || view.details.held_from() < Some(held_from(from));
+                let [before, end] = [from, to].map(|horizon| last_step(held_from(horizon), retention_ms));
+                ends.extend((before < end && is_left).then_some((name, end)));
+            } else if to.saturating_sub(from) > DAY_MS {
                 problem = Some(format!(
-                    "no majority of copies has summarized the same samples of `{name}` up to {}; this takes a while after a change, and waits for moves, repair and damage",
-                    print_rfc3339(next)
+                    "no majority of copies has summarized the same samples of `{name}` up to {until}; this takes a while after a change, and waits for moves, repair and damage"
                 ));
             }
         }
@@ -103,11 +86,32 @@ impl Database {
             .map_err(|_| Error::Panicked)
     }
 
-    pub(super) async fn expire_summaries(&self, expiries: Vec<Deletion>) -> Result<(), Error> {
+    /// Returns whether a majority has made each tier from the finer one, where the samples are gone.
+    pub(crate) async fn are_tiers_complete(&self) -> Result<bool, Error> {
+        let all = crate::namespaces::downsampling(&self.cluster.view());
+        let horizon = all.values().filter(|one| one.tiers.len() > 1).map(|one| one.horizon).max();
+        match horizon.filter(|horizon| *horizon > i64::MIN) {
+            Some(horizon) => self.is_summarized(TimeRange::new(i64::MIN + 1, horizon)).await,
+            None => Ok(true),
+        }
+    }
+
+    /// Deletes expired summaries, unless a coarser tier may still need them. Returns whether none are left.
+    pub(super) async fn expire_summaries(
+        &self,
+        expiries: Vec<Deletion>,
+        are_tiers_complete: bool,
+    ) -> Result<bool, Error> {
+        if !expiries.is_empty() && !are_tiers_complete {
+            tracing::warn!(
+                "expired summaries are kept for now: no majority of copies has made the coarser tiers from them"
+            );
+            return Ok(false);
+        }
         for Deletion { selectors, range, .. } in expiries {
             self.cluster.delete(None, selectors, range).await?;
         }
-        Ok(())
+        Ok(true)
     }
 
     /// Moves the horizons and deletes the expired summaries without the grace period, unless `dry_run` is set. Returns
@@ -121,12 +125,13 @@ impl Database {
             self.cluster.catch_up().await?;
             let view = self.cluster.view();
             self.move_horizons_to(&view, |_, retention_ms| Some(due(retention_ms))).await?;
-            self.expire_summaries(tiers::expired(&view.details, now_ms)).await?;
+            let are_tiers_complete = self.are_tiers_complete().await?;
+            self.expire_summaries(tiers::expired(&view.details, now_ms), are_tiers_complete).await?;
             self.cluster.catch_up().await?;
             self.apply_to_engine();
         }
         let view = self.cluster.view();
-        let ends = expiring(&view).map(|(name, horizon, retention_ms)| {
+        let ends = view.expiring_horizons().into_iter().map(|(name, horizon, retention_ms)| {
             (name, if dry_run { horizon.max(due(retention_ms)) } else { horizon } + 1)
         });
         Ok(expiries(ends.filter(|(_, end)| *end > i64::MIN + 1)))

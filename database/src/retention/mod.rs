@@ -12,17 +12,13 @@ pub(crate) use rules::{RETENTION_RULES, Rule, all_of, expiries, is_shorter, pars
 use crate::confined::Expired;
 use crate::tenant::{Resolved, has_several};
 use crate::{Database, Error, namespaces};
-use cluster::expiry::Step;
+use cluster::expiry::Pacer;
 use cluster::state::Command;
 use cluster::view::View;
 use model::{Deletion, namespace};
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Maximum running time between the steps of a round. A restart loses that much.
-const STEP_MS_MAX: u64 = 15 * 60_000;
-/// Number of steps per grace period while a change of a retention waits for it.
-const STEPS: u64 = 24;
 
 /// Returns the rules that are shorter than the retention of the storage.
 pub(crate) fn shorter_than_storage(view: &View) -> impl Iterator<Item = (&str, Rule)> {
@@ -77,12 +73,12 @@ impl Database {
     }
 
     pub(crate) async fn delete_expired_samples(&self) {
-        let (mut counting, mut failure) = (None, None);
+        let (mut pacer, mut failure) = (Pacer::default(), None);
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             let by_size = self.expire(self.size_expiry().into_iter().collect()).await;
             let error =
-                by_size.and(self.advance_round(&mut counting).await).err().map(|error| error.to_string());
+                by_size.and(self.advance_round(&mut pacer).await).err().map(|error| error.to_string());
             if let Some(error) = error.as_ref().filter(|_| error != failure) {
                 tracing::warn!(%error, "cannot delete expired samples yet");
             }
@@ -90,39 +86,28 @@ impl Database {
         }
     }
 
-    /// Takes the next step if this node leads. `counting` has the current step, and the running time when it was first seen.
-    async fn advance_round(&self, counting: &mut Option<(u64, u64)>) -> Result<(), Error> {
+    /// Takes the next step if this node leads.
+    async fn advance_round(&self, pacer: &mut Pacer) -> Result<(), Error> {
         let (view, clock) = (self.cluster.view(), self.engine.clock());
         let has_summaries = || view.details.namespaces.values().any(|details| details.horizon.is_some());
         let leads =
             view.leader == Some(view.me) && (shorter_than_storage(&view).next().is_some() || has_summaries());
-        let Some(now_ms) = clock.cut_off(Some(0)).filter(|_| leads) else {
-            *counting = None;
-            return Ok(());
-        };
-        let after = view.details.round.as_ref().map_or(0, |round| round.steps);
-        counting.take_if(|(step, _)| *step != after);
-        let since_ms = counting.get_or_insert((after, clock.running_ms())).1;
-        let mut step = Step { after, elapsed_ms: 0, now_ms, ends: false };
-        if let Some(round) = &view.details.round {
-            let grace_ms = common::time::millis(self.settings().retention_grace).unsigned_abs().max(1);
-            let is_awaited = round.previous_ms.is_none() || round.changed.len() + round.skipped.len() > 0;
-            let step_ms = if is_awaited { (grace_ms / STEPS).clamp(1000, STEP_MS_MAX) } else { STEP_MS_MAX };
-            (step.elapsed_ms, step.ends) = (step_ms, round.ran_ms >= grace_ms);
-            if step.ends {
-                // A longer retention may just have been committed.
-                self.cluster.catch_up().await?;
-                let view = self.cluster.view();
-                let Some(round) = view.details.round.as_ref().filter(|round| round.steps == after) else {
-                    return Ok(());
-                };
-                let due = |name: &str, retention_ms| rules::due(round, now_ms, name, retention_ms);
-                let due = expiries(shorter_than_storage(&view), due);
-                self.expire(due).await?;
-                self.expire_summaries(tiers::due(&view.details, round, now_ms)).await?;
-            } else if clock.running_ms() < since_ms + step_ms {
+        let grace_ms = common::time::millis(self.settings().retention_grace).unsigned_abs();
+        let (round, now_ms) = (view.details.round.as_ref(), clock.cut_off(Some(0)).filter(|_| leads));
+        let Some(mut step) = pacer.next(round, now_ms, clock.running_ms(), grace_ms) else { return Ok(()) };
+        if step.ends {
+            let are_tiers_complete = self.are_tiers_complete().await?;
+            // A longer retention may just have been committed.
+            self.cluster.catch_up().await?;
+            let view = self.cluster.view();
+            let Some(round) = view.details.round.as_ref().filter(|round| round.steps == step.after) else {
                 return Ok(());
-            }
+            };
+            let due = |name: &str, retention_ms| rules::due(round, step.now_ms, name, retention_ms);
+            let due = expiries(shorter_than_storage(&view), due);
+            self.expire(due).await?;
+            let due = tiers::due(&view.details, round, step.now_ms);
+            step.postpones = !self.expire_summaries(due, are_tiers_complete).await?;
         }
         self.cluster.propose(Command::AdvanceExpiry { step }).await?;
         Ok(())

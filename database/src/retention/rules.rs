@@ -109,7 +109,7 @@ pub(super) fn due_by<T: PartialOrd>(
 }
 
 /// Returns whether the sorted `names` have `namespace`.
-pub(super) fn lists(names: &[String], namespace: &str) -> bool {
+fn lists(names: &[String], namespace: &str) -> bool {
     names.binary_search_by(|name| name.as_str().cmp(namespace)).is_ok()
 }
 
@@ -213,7 +213,7 @@ mod tests {
                     deleted = deleted.max(end);
                 }
                 let after = round.as_ref().map_or(0, |round| round.steps);
-                let step = Step { after, elapsed_ms: DAY_MS as u64 / 24, now_ms, ends: ended.is_some() };
+                let step = Step { after, elapsed_ms: DAY_MS as u64 / 24, now_ms, ends: ended.is_some(), postpones: false };
                 // A repeated step counts once.
                 (0..2).for_each(|_| Round::advance(&mut round, &step));
             }

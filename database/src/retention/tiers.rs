@@ -1,13 +1,13 @@
 //! The `downsample` setting, and the deletions that expire its summaries. No I/O.
 
-use super::rules::{self, Rule, due_by, lists};
+use super::rules::{self, Rule, due_by};
 use crate::text_settings::{OFF, TextSetting, Values, dedup_interval_ms};
 use cluster::details::{self, Details, NamespaceDetails};
 use cluster::expiry::Round;
 use cluster::view::Namespace;
 use common::setting::{Retention, Setting};
-use model::downsample::{Downsampling, ROWS, Resolution, TIMES, Tier, floor_day};
-use model::{Deletion, TimeRange};
+use model::downsample::{Downsampling, ROWS, Resolution, TIMES, Tier};
+use model::{Batch, Deletion, TimeRange};
 use std::collections::BTreeMap;
 
 pub(crate) const DOWNSAMPLE: TextSetting = TextSetting { name: details::DOWNSAMPLE, default: OFF, normalize };
@@ -88,7 +88,7 @@ pub(crate) fn check_change(before: &NamespaceDetails, values: &Values) -> Result
         if let Some(old) = source.filter(|old| old.resolution != new && !keeps(&after, old)) {
             let old = old.resolution;
             return Err(format!(
-                "the history of {new} must be made from {old}, which this change would expire; add {new} first, and shorten or remove {old} a day later"
+                "the history of {new} must be made from {old}, which this change would expire; add {new} first, and then shorten or remove {old}"
             ));
         }
     }
@@ -106,12 +106,28 @@ pub(crate) fn is_shorter(from: &str, to: &str) -> bool {
     !from.iter().all(|old| keeps(&to, old))
 }
 
-/// Returns the horizon that a namespace may have once its samples are summarized: the end of the last day that was
-/// expired throughout the previous round.
-pub(super) fn horizon_due(round: &Round, name: &str, retention_ms: i64) -> Option<i64> {
-    let is_unchanged = !lists(&round.changed, name) && !lists(&round.skipped, name);
-    let time_ms = round.previous_ms?.min(round.earliest_ms);
-    is_unchanged.then(|| floor_day(time_ms.saturating_sub(retention_ms)))
+/// Returns whether the setting `to` removes a resolution of `from`, and keeps a coarser one that is made from it.
+pub(crate) fn removes_source(from: &str, to: &str) -> bool {
+    let [from, to] = [from, to].map(|text| parse(text).unwrap_or_default());
+    let is_removed = |old: &Tier| to.iter().all(|new| new.resolution != old.resolution);
+    from.iter().any(|old| is_removed(old) && to.iter().any(|new| new.resolution > old.resolution))
+}
+
+/// Fails unless all rows of `batch` belong to summaries of the namespace's resolutions, and of times up to `now_ms`.
+pub(crate) fn check_imported(details: &NamespaceDetails, batch: &Batch, now_ms: i64) -> Result<(), String> {
+    let tiers = of(details).map(|downsampling| downsampling.tiers).unwrap_or_default();
+    let past = TimeRange::new(TIMES.min.0, now_ms);
+    let accepted: Vec<TimeRange> = tiers.iter().flat_map(|tier| tier.resolution.exact_rows(past)).collect();
+    let mut rows = batch.timestamps.iter().copied().chain(batch.histograms.iter().map(|row| row.timestamp));
+    let Some(row) = rows.find(|row| !accepted.iter().any(|range| range.contains(*row))) else {
+        return Ok(());
+    };
+    Err(match Resolution::of_row(row).filter(|found| tiers.iter().all(|tier| tier.resolution != *found)) {
+        Some(resolution) => format!(
+            "the import has summaries of {resolution}, which the namespace does not keep; set `downsample` as in the exported namespace, or remove the field `summaries` to import only the first and last sample of each interval"
+        ),
+        None => "the import has summaries of the future; check the clock of this node".to_owned(),
+    })
 }
 
 /// Returns the ranges of rows that a namespace with these tiers does not keep at the time `now_ms`, as first and last
@@ -132,7 +148,8 @@ fn expired_rows(details: &NamespaceDetails, now_ms: i64) -> Vec<(i64, i64)> {
 
 /// Returns the deletions of the summaries that were expired throughout `round`, unless the previous one made them.
 pub(super) fn due(details: &Details, round: &Round, now_ms: i64) -> Vec<Deletion> {
-    deletions(details, |name, details| due_by(round, now_ms, name, |time_ms| expired_rows(details, time_ms)))
+    let round = Round { previous_ms: round.previous_ms.filter(|_| !round.is_postponed), ..round.clone() };
+    deletions(details, |name, details| due_by(&round, now_ms, name, |time_ms| expired_rows(details, time_ms)))
 }
 
 /// Returns the deletions of the summaries that have expired at the time `now_ms`.
@@ -219,16 +236,47 @@ mod tests {
         let all = Details { namespaces: [("a".to_owned(), details("1h:1y"))].into(), ..Details::default() };
         let mut next = |changes: bool| {
             let after = round.as_ref().map_or(0, |round| round.steps);
-            Round::advance(&mut round, &Step { after, elapsed_ms: 0, now_ms, ends: true });
+            Round::advance(&mut round, &Step { after, now_ms, ends: true, ..Step::default() });
             let round = round.as_mut().unwrap();
             if changes {
                 round.mark("a");
             }
-            (horizon_due(round, "a", DAY_MS), due(&all, round, now_ms).len())
+            (round.horizon_due("a", DAY_MS), due(&all, round, now_ms).len())
         };
         let horizon = Some(19_999 * DAY_MS);
         let expected = [(None, 2), (horizon, 0), (None, 0), (None, 2), (horizon, 0)];
         assert_eq!([false, false, true, false, false].map(&mut next), expected);
+    }
+
+    #[test]
+    fn postponed_deletions_are_due_in_the_next_round() {
+        let all = Details { namespaces: [("a".to_owned(), details("1h:1y"))].into(), ..Details::default() };
+        let now_ms = 20_000 * DAY_MS;
+        let counts = [false, true].map(|postpones| {
+            let mut round = Some(Round { earliest_ms: now_ms, ..Round::default() });
+            Round::advance(&mut round, &Step { now_ms, ends: true, postpones, ..Step::default() });
+            due(&all, &round.unwrap(), now_ms).len()
+        });
+        assert_eq!(counts, [0, 2]);
+    }
+
+    #[test]
+    fn only_a_finer_tier_is_a_source() {
+        assert!(removes_source("5m:1y,1h:5y", "1h:5y"));
+        assert!(["5m:1y", "5m:1d,1h:5y", OFF].iter().all(|to| !removes_source("5m:1y,1h:5y", to)));
+    }
+
+    #[test]
+    fn imported_summaries_must_be_of_a_tier_and_of_the_past() {
+        let check = |text: &str, time: i64| {
+            let row = Resolution::DAY.exact_rows(TimeRange::new(time, time))[0].min.0;
+            check_imported(&details(text), &Batch { timestamps: vec![row], ..Batch::default() }, 9 * DAY_MS)
+        };
+        assert_eq!(check("1h:1y,1d:1y", 8 * DAY_MS), Ok(()));
+        assert!(check("1d:1y", 10 * DAY_MS).unwrap_err().contains("future"));
+        assert!(
+            [OFF, "1h:1y"].iter().all(|text| check(text, DAY_MS).unwrap_err().contains("summaries of 1d"))
+        );
     }
 
     proptest! {

@@ -38,6 +38,7 @@ pub struct Import {
     /// The parser state at the end of the current chunk of the body, once that chunk has been decoded.
     after: Position,
     is_last: bool,
+    pass: json_lines::Pass,
 }
 
 enum Syntax {
@@ -93,6 +94,7 @@ impl Import {
             before: Position::default(),
             after: Position::default(),
             is_last: false,
+            pass: json_lines::Pass::default(),
         }
     }
 
@@ -114,8 +116,13 @@ impl Import {
         }
     }
 
-    /// Moves to the next chunk of the body. Returns false if more bytes are needed, or after the last chunk.
+    /// Moves to the next chunk of the body. Returns false if more bytes are needed, or after the last chunk. A chunk
+    /// with [summaries](Import::has_summaries) comes twice.
     pub fn advance(&mut self) -> Result<bool, Refusal> {
+        self.pass.is_of_summaries = std::mem::take(&mut self.pass.has_skipped);
+        if self.pass.is_of_summaries {
+            return Ok(true);
+        }
         if self.is_last {
             return Ok(false);
         }
@@ -149,6 +156,11 @@ impl Import {
         self.is_last
     }
 
+    /// Returns whether the current chunk decodes to the rows of summaries, instead of samples.
+    pub fn has_summaries(&self) -> bool {
+        self.pass.is_of_summaries
+    }
+
     /// Returns the number of lines decoded.
     pub fn lines(&self) -> u64 {
         self.after.progress.lines
@@ -166,7 +178,8 @@ impl Import {
         let mut decoded = match &self.syntax {
             Syntax::Protobuf { body, .. } => protobuf::decode(body, options, batch, key, limits)?,
             Syntax::JsonLines => {
-                json_lines::decode(piece, &mut at.progress.lines, &options.extra_labels, batch, key, limits)?
+                let (lines, pass) = (&mut at.progress.lines, &mut self.pass);
+                json_lines::decode(piece, lines, pass, &options.extra_labels, batch, key, limits)?
             }
             Syntax::Text { format, charset } => {
                 let text = encoding::named(piece, charset.as_deref().filter(|_| !self.pieces.is_utf16()))?;

@@ -7,9 +7,14 @@
 //! Timestamps are in milliseconds. `null` is a stale marker, the only NaN that VictoriaMetrics stores. Sarsen writes
 //! other NaNs as `"NaN"`. VictoriaMetrics before 1.80 wrote bare `NaN` and `+Inf`, which are accepted although they
 //! are not valid JSON. A bare `NaN` is a stale marker, too.
+//!
+//! A line with the field `summaries` stands for these, and its samples are only for other importers.
 #![deny(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)]
 
 mod number;
+mod summaries;
+
+pub use summaries::encode_summaries;
 
 use crate::problems::{Problems, Reason};
 use crate::rows::{self, Rows};
@@ -29,6 +34,16 @@ struct Series<'a> {
     metric: Metric<'a>,
     values: Vec<Number>,
     timestamps: Vec<Millis>,
+    summaries: Option<String>,
+}
+
+/// One reading of some lines. Samples and summaries are stored in different ways, so a batch has only one kind.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Pass {
+    /// Whether the lines with summaries are decoded, instead of the others.
+    pub is_of_summaries: bool,
+    /// Whether lines with summaries were skipped.
+    pub has_skipped: bool,
 }
 
 /// Labels in input order. A list rather than a map, so that duplicates can be detected.
@@ -66,6 +81,8 @@ enum Fault {
     Json(serde_json::Error),
     #[error("{values} values but {timestamps} timestamps")]
     Lengths { values: usize, timestamps: usize },
+    #[error("`summaries` is damaged; export the series again")]
+    Summaries,
     #[error(transparent)]
     Series(#[from] rows::Fault),
 }
@@ -76,6 +93,7 @@ const EXAMPLE: &str = r#"{"metric":{"__name__":"up"},"values":[1],"timestamps":[
 pub(crate) fn decode(
     text: &[u8],
     number: &mut u64,
+    pass: &mut Pass,
     extra_labels: &[(String, String)],
     batch: &mut Batch,
     key: SeriesKey,
@@ -91,8 +109,13 @@ pub(crate) fn decode(
             if line.is_empty() {
                 continue;
             }
-            if let Err((fault, samples)) = read(line, &mut rows)? {
-                problems.add(Reason::Line, samples, || format!("line {number}: {fault}"));
+            match read(line, pass, &mut rows)? {
+                Ok(()) => {}
+                // The first pass has reported these.
+                Err((Fault::NotUtf8 | Fault::Json(_), _)) if pass.is_of_summaries => {}
+                Err((fault, samples)) => {
+                    problems.add(Reason::Line, samples, || format!("line {number}: {fault}"))
+                }
             }
         }
     }
@@ -100,7 +123,7 @@ pub(crate) fn decode(
 }
 
 /// Adds the series of one line. The inner error affects only this line, and includes the number of samples lost.
-fn read(line: &[u8], rows: &mut Rows<'_>) -> Result<Result<(), (Fault, u64)>, Refusal> {
+fn read(line: &[u8], pass: &mut Pass, rows: &mut Rows<'_>) -> Result<Result<(), (Fault, u64)>, Refusal> {
     let Ok(text) = std::str::from_utf8(line) else { return Ok(Err((Fault::NotUtf8, 1))) };
     let spelled;
     let series = match serde_json::from_str::<Series<'_>>(text) {
@@ -114,17 +137,25 @@ fn read(line: &[u8], rows: &mut Rows<'_>) -> Result<Result<(), (Fault, u64)>, Re
             }
         }
     };
+    if series.summaries.is_some() != pass.is_of_summaries {
+        pass.has_skipped |= series.summaries.is_some();
+        return Ok(Ok(()));
+    }
     let (values, timestamps) = (series.values.len(), series.timestamps.len());
     if values != timestamps {
         let samples = values.max(timestamps) as u64;
         return Ok(Err((Fault::Lengths { values, timestamps }, samples)));
     }
-    if values == 0 {
+    if values == 0 && series.summaries.is_none() {
         return Ok(Ok(()));
     }
     let bytes = |Text(text): &Text<'_>| Cow::Owned(text.as_bytes().to_vec());
     rows.pairs.clear();
     rows.pairs.extend(series.metric.0.iter().map(|(name, value)| (bytes(name), bytes(value))));
+    if let Some(text) = &series.summaries {
+        let Some(decoded) = summaries::decode(text) else { return Ok(Err((Fault::Summaries, 1))) };
+        return Ok(rows.add_summaries(&decoded)?.map_err(|fault| (fault.into(), 1)));
+    }
     let samples = series.timestamps.iter().zip(&series.values).map(|(at, value)| (at.0, value.0));
     Ok(rows.add_series(samples)?.map_err(|fault| (fault.into(), values as u64)))
 }

@@ -3,6 +3,8 @@
 use crate::files::{forms, run};
 use crate::sink::Memory;
 use ingest::{Import, Limits, Reply};
+use model::Samples;
+use model::downsample::{Resolution, TIMES, summarize};
 
 const FILE: &str = r#"{"metric":{"__name__":"room_celsius","room":"Küche"},"values":[21.5,22],"timestamps":[1700000000000,1700000015000]}
 {"metric":{"room":"hall","__name__":"room_celsius"},"values":[-1e-3],"timestamps":[1700000000000]}
@@ -154,5 +156,31 @@ fn a_body_without_lines_is_400() {
     for body in ["", "\n", " \r\n\n", "\u{feff}"] {
         let (_, reply) = import(body);
         assert!(reply.status == 400 && reply.body.contains("no samples in"), "{body:?}: {reply:?}");
+    }
+}
+
+#[test]
+fn a_line_with_summaries_stores_them_in_place_of_its_samples() {
+    let mut samples =
+        Samples { timestamps: vec![1, 2, 3], values: vec![4.0, 1.0, 2.0], ..Samples::default() };
+    let (mut summaries, mut rows) = (Vec::new(), Samples::default());
+    summarize(Resolution::DAY, &mut samples, TIMES, None, &mut summaries);
+    Resolution::DAY.encode(&summaries, &mut rows);
+    let line = |text: &str| {
+        format!(r#"{{"metric":{{"__name__":"a"}},"values":[4,2],"timestamps":[1,3],"summaries":"{text}"}}"#)
+    };
+    let (mut expected, text) = (import(FILE).0.dump(), ingest::encode_summaries(&rows));
+    let columns = rows.timestamps.iter().zip(&rows.values);
+    let stored: String = columns.map(|(row, value)| format!(" {row}={value}@{}", 3 << 24)).collect();
+    expected.insert(0, format!("a{stored}"));
+    for piece in [1, 100, usize::MAX] {
+        let (sink, reply) = import_with(format!("{}\n{FILE}no series", line(&text)).as_bytes(), piece, &[]);
+        assert_eq!(sink.dump(), expected);
+        assert_eq!((reply.status, reply.body.matches("line 5:").count()), (400, 1), "{}", reply.body);
+    }
+    rows.timestamps[0] = 1;
+    for text in ["?", &text[..text.len() - 4], &ingest::encode_summaries(&rows)] {
+        let (sink, reply) = import(line(text));
+        assert!(sink.dump().is_empty() && reply.body.contains("`summaries` is damaged"), "{}", reply.body);
     }
 }

@@ -21,7 +21,11 @@ pub async fn export(read: Read) -> Result<Response, ApiError> {
     read.respond(|context, params| {
         let lines = Content::Pieces(Box::new(Lines::new(params, context.account())?));
         let gzip_bytes_min = gzip::accepted(&context.request.headers).then_some(0);
-        Ok(Answer { gzip_bytes_min, ..Answer::new("application/stream+json; charset=utf-8", lines) })
+        let warning = context.reader.approximation(params.lookup_range()?.min);
+        let warning = warning
+            .map(|text| format!("{text}; the field `summaries` has the rest, for an import into Sarsen"));
+        let answer = Answer::new("application/stream+json; charset=utf-8", lines).with_warning(warning);
+        Ok(Answer { gzip_bytes_min, ..answer })
     })
     .await
 }
@@ -48,11 +52,18 @@ impl Pieces for Lines {
                 }
                 return Ok((json.0, true));
             };
-            self.histograms_skipped += self.samples.histograms.len() as u64;
+            let summaries = self.export.summaries();
+            let is_skipped = |time: i64| summaries.is_none_or(|summaries| time > summaries.horizon);
+            self.histograms_skipped +=
+                self.samples.histograms.iter().filter(|row| is_skipped(row.0)).count() as u64;
             let rows = self.samples.timestamps.len();
             let line_bytes = escaped_bytes_max(labels.as_bytes().len()) + 64;
+            let summary_bytes = summaries.map_or(0, |summaries| line_bytes + 4 * summaries.rows.memory());
             memory.cover(
-                json.0.len() + ROW_BYTES_MAX * rows + line_bytes * rows.div_ceil(self.rows_per_line),
+                json.0.len()
+                    + summary_bytes
+                    + ROW_BYTES_MAX * rows
+                    + line_bytes * rows.div_ceil(self.rows_per_line),
             )?;
             self.write(&labels, &mut json);
         }
@@ -82,16 +93,26 @@ impl Lines {
     }
 
     fn write(&self, labels: &Labels, json: &mut Json) {
-        let (timestamps, values) = (&self.samples.timestamps, &self.samples.values);
-        for (timestamps, values) in
-            timestamps.chunks(self.rows_per_line).zip(values.chunks(self.rows_per_line))
-        {
+        let mut line = |timestamps: &[i64], values: &[f64], summaries: Option<&Samples>| {
             json.raw("{\"metric\":").labels(labels);
             json.raw(",\"values\":").list(values, |json, &value| put_value(json, value));
             json.raw(",\"timestamps\":").list(timestamps, |json, &at| {
                 json.int(at);
             });
+            if let Some(rows) = summaries {
+                json.raw(",\"summaries\":\"").raw(&ingest::encode_summaries(rows)).raw("\"");
+            }
             json.raw("}\n");
+        };
+        let (timestamps, values, mut from) = (&self.samples.timestamps, &self.samples.values, 0);
+        if let Some(summaries) = self.export.summaries() {
+            from = timestamps.partition_point(|time| *time <= summaries.horizon);
+            line(&timestamps[..from], &values[..from], Some(&summaries.rows));
+        }
+        for (timestamps, values) in
+            timestamps[from..].chunks(self.rows_per_line).zip(values[from..].chunks(self.rows_per_line))
+        {
+            line(timestamps, values, None);
         }
     }
 }

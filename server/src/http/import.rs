@@ -193,6 +193,7 @@ impl<'a> Upload<'a> {
     async fn store(&mut self) -> Result<Stored, Failure> {
         let is_short_text = self.is_text && self.lines == 0 && self.import.is_last();
         let until = Instant::now() + if is_short_text { Duration::ZERO } else { RETRY_TIMEOUT };
+        self.writer.scope.has_summaries = self.import.has_summaries();
         loop {
             let is_large = self.memory.bytes() > LARGE_BYTES;
             let decode = |rows: &mut Batch, key, limits: &ingest::Limits| {

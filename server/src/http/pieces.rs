@@ -51,6 +51,14 @@ impl Answer {
         Answer { headers, content, gzip_bytes_min: None }
     }
 
+    /// Adds a `Warning` header, for formats that have no place for warnings.
+    pub fn with_warning(mut self, warning: Option<String>) -> Answer {
+        if let Some(Ok(value)) = warning.map(|text| HeaderValue::try_from(format!("299 - \"{text}\""))) {
+            self.headers.insert(header::WARNING, value);
+        }
+        self
+    }
+
     /// Produces the first piece. Returns it with the remainder, if there is one.
     pub fn begin(self, reader: &Reader) -> Result<(Piece, Option<Rest>), Error> {
         let Answer { mut headers, mut content, gzip_bytes_min } = self;

@@ -52,16 +52,18 @@ async fn begin(app: Arc<App>, request: Request<Body>) -> Result<Response, ApiErr
         let request = remote_read::Request::decode(&bytes, bytes_max, REQUEST_BYTES_MAX, context.account());
         drop((bytes, memory));
         let request = request.map_err(Error::from)?;
+        let start = request.queries.iter().map(|query| query.range.min).min();
+        let warning = start.and_then(|start| context.reader.approximation(start));
         match request.response_type().map_err(Error::from)? {
             ResponseType::Samples => {
                 let body = Content::Text(context.whole(samples(context, &request.queries)?)?);
                 let mut answer = Answer::new("application/x-protobuf", body);
                 answer.headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("snappy"));
-                Ok(answer)
+                Ok(answer.with_warning(warning))
             }
             ResponseType::StreamedXorChunks => {
                 let stream = Stream { queries: request.queries, ..Stream::default() };
-                Ok(Answer::new(STREAM, Content::Pieces(Box::new(stream))))
+                Ok(Answer::new(STREAM, Content::Pieces(Box::new(stream))).with_warning(warning))
             }
         }
     })

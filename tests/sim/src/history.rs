@@ -1,6 +1,7 @@
 //! A downsampled namespace, and a client that changes its history one step at a time while faults occur.
 //!
 //! Each step is repeated until it succeeds, so the client knows exactly which samples and summaries a read must return.
+//! The client only shortens the retention. The nodes decide when the horizon moves, with the code of the product.
 
 use crate::REPAIR_MS;
 use crate::checks::{Check, unequal};
@@ -11,14 +12,16 @@ use crate::random::{Random, mix};
 use crate::world::World;
 use anyhow::{Context, ensure};
 use cluster_core::details::{DOWNSAMPLE, DetailsPatch};
+use cluster_core::expiry::Pacer;
 use cluster_core::quorum::Consistency;
 use cluster_core::state::{Command, DETAILS};
 use cluster_core::view::{Namespace, View};
+use cluster_node::performer::Performer;
 use cluster_node::{Node, ReadOptions};
 use model::downsample::{DAY_MS, Downsampling, Resolution, Summary, Tier};
 use model::namespace;
 use model::{
-    Batch, BatchSeries, Deletion, Labels, Matcher, Replica, Samples, Selection, SeriesSet, TimeRange,
+    Batch, BatchSeries, Clock, Deletion, Labels, Matcher, Replica, Samples, Selection, SeriesSet, TimeRange,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,6 +36,12 @@ const END_MS: i64 = START_MS + DAYS * DAY_MS;
 const SLOT_MS: i64 = 600_000;
 const SLOTS: u64 = 24;
 const RESOLUTIONS_MS: [i64; 2] = [1_800_000, 7_200_000];
+const GRACE_MS: u64 = 2_000;
+/// Interval between a node's attempts to advance the round and to move the horizon.
+const POLL_MS: u64 = 250;
+/// Time after which the client sets the retention again once the faults have ended. An earlier request may have arrived
+/// late, or a wrong clock may have spoiled the round.
+const REPEAT_MS: u64 = 30_000;
 
 /// Values by series and timestamp.
 type Rows = BTreeMap<(u8, i64), u32>;
@@ -46,15 +55,10 @@ pub enum Step {
         series: u8,
         range: TimeRange,
     },
-    /// Asks whether the horizon may pass these days.
-    Agree(TimeRange),
-    /// Moves the horizon, and removes the samples behind it.
-    Advance(i64),
+    /// Sets a retention that expires the days up to this time.
+    Expire(i64),
     /// Compares the samples after the horizon, and all summaries, with these rows.
-    Read {
-        horizon: i64,
-        rows: Arc<Rows>,
-    },
+    Read(Arc<Rows>),
 }
 
 fn resolutions() -> [Resolution; 2] {
@@ -64,8 +68,53 @@ fn resolutions() -> [Resolution; 2] {
 /// Returns an engine's settings under a view.
 pub fn downsampling(view: Option<&Arc<View>>) -> BTreeMap<String, Downsampling> {
     let tiers = resolutions().map(|resolution| Tier { resolution, retention_ms: i64::MAX }).to_vec();
-    let horizon = view.and_then(|view| view.details.of(NAMESPACE).current_horizon()).unwrap_or(i64::MIN);
-    [(NAMESPACE.to_owned(), Downsampling { tiers, horizon, dedup_ms: None })].into()
+    [(
+        NAMESPACE.to_owned(),
+        Downsampling { tiers, horizon: view.map_or(i64::MIN, |view| horizon(view)), dedup_ms: None },
+    )]
+    .into()
+}
+
+fn horizon(view: &View) -> i64 {
+    view.details.of(NAMESPACE).current_horizon().unwrap_or(i64::MIN)
+}
+
+fn agreed_horizon(world: &World) -> i64 {
+    world.env.newest.as_ref().map_or(i64::MIN, |(_, view)| horizon(view))
+}
+
+/// Runs the rounds and moves the horizon while the node leads, as `database::retention` does.
+pub async fn move_horizons(host: Host, node: Arc<Node>, clock: Clock) {
+    let mut pacer = Pacer::default();
+    loop {
+        host.wake_at(host.now_ms() + POLL_MS).await;
+        let view = node.view();
+        let leads = view.leader == Some(view.me) && view.details.held_from().is_some();
+        let (round, now_ms) = (view.details.round.as_ref(), clock.cut_off(Some(0)).filter(|_| leads));
+        if let Some(step) = pacer.next(round, now_ms, clock.running_ms(), GRACE_MS) {
+            // A real grace period outlasts a wrong clock, but this one is shorter than a fault.
+            if !step.ends || !host.with(|_, out| out.clock.is_far_off()).await {
+                let _ = node.propose(Command::AdvanceExpiry { step }).await;
+            }
+        }
+        let Some(round) = round.filter(|_| leads) else { continue };
+        let due = |name: &str, retention_ms| round.horizon_due(name, retention_ms);
+        let moves = node.move_horizons(&view, due, |days| is_summarized(&host, &node, days)).await;
+        for moved in moves.into_iter().flatten().filter(|moved| moved.is_done) {
+            // As a purge does, remove the samples at once.
+            let Deletion { selectors, range, .. } =
+                Deletion::expiry_of_samples(vec![vec![namespace::matcher(NAMESPACE)]], moved.to + 1);
+            let _ = node.delete(None, selectors, range).await;
+        }
+    }
+}
+
+async fn is_summarized(host: &Host, node: &Node, days: TimeRange) -> anyhow::Result<bool> {
+    node.catch_up().await?;
+    let settings = host.with(|process, _| process.replica().map(|engine| engine.downsampling_hash())).await;
+    Ok(node
+        .is_summarized_on(ReadExecutor::new(host), days, settings.context("the engine is not open")?)
+        .await)
 }
 
 fn labels(series: u8) -> Labels {
@@ -78,7 +127,8 @@ pub struct History {
     rng: Random,
     /// The step that has not succeeded yet.
     pending: Option<Step>,
-    horizon: i64,
+    /// The end of the last day that the client has expired, and the time when it first asked for that.
+    expired: (i64, u64),
     /// All rows that were written and not deleted, including those behind the horizon.
     rows: Rows,
     /// The rows of failed attempts. These may still arrive, so a deletion could not remove them for certain.
@@ -88,13 +138,13 @@ pub struct History {
 impl History {
     pub fn new(seed: u64) -> History {
         let (rng, pending) = (Random::new(mix(seed ^ mix(43))), Some(Step::Configure));
-        History { rng, pending, horizon: i64::MIN, rows: Rows::new(), in_flight: BTreeSet::new() }
+        History { rng, pending, expired: (START_MS, 0), rows: Rows::new(), in_flight: BTreeSet::new() }
     }
 
     /// Takes random steps until `end_ms`. The horizon stays before the last day.
     pub fn change(&mut self, world: &mut World, end_ms: u64) {
         while world.env.violation.is_none() && world.env.schedule.now_ms() < end_ms {
-            let step = self.pending.take().unwrap_or_else(|| self.draw());
+            let step = self.pending.take().unwrap_or_else(|| self.draw(world));
             self.attempt(world, step);
         }
     }
@@ -102,14 +152,21 @@ impl History {
     /// Checks that a recovered cluster replaces all samples with the right summaries.
     pub fn finish(mut self, world: &mut World) {
         let end_ms = world.env.schedule.now_ms() + REPAIR_MS;
-        while self.horizon < END_MS && world.env.violation.is_none() {
-            let step = self.pending.take().unwrap_or(Step::Agree(TimeRange::new(self.horizon + 1, END_MS)));
-            if world.env.schedule.now_ms() > end_ms {
-                return world
-                    .env
-                    .violated(Check::Liveness, format!("all faults have ended, but {step:?} fails"));
+        while agreed_horizon(world) < END_MS && world.env.violation.is_none() {
+            let now_ms = world.env.schedule.now_ms();
+            if now_ms > end_ms {
+                let what =
+                    format!("all faults have ended, but the horizon stays; pending: {:?}", self.pending);
+                return world.env.violated(Check::Liveness, what);
             }
+            if self.pending.is_none() && self.expired.0 < END_MS {
+                self.expired = (END_MS, now_ms);
+            }
+            let step = self.pending.take().unwrap_or(Step::Expire(END_MS));
             self.attempt(world, step);
+            if self.pending.is_none() && self.expired.0 == END_MS {
+                world.run_until_it(now_ms + REPEAT_MS, |world| agreed_horizon(world) >= END_MS);
+            }
         }
         world.run_until_it(world.env.schedule.now_ms() + REPAIR_MS, |world| unequal(world).is_none());
         let reads = world.serving().map(|machine| (machine, ClientRequest::History(self.read()))).collect();
@@ -121,12 +178,12 @@ impl History {
     }
 
     fn read(&self) -> Step {
-        Step::Read { horizon: self.horizon, rows: Arc::new(self.rows.clone()) }
+        Step::Read(Arc::new(self.rows.clone()))
     }
 
-    fn draw(&mut self) -> Step {
-        let History { rng, horizon, rows, in_flight, .. } = self;
-        let (first, last) = (START_MS.max(*horizon), END_MS - DAY_MS);
+    fn draw(&mut self, world: &World) -> Step {
+        let History { rng, expired, rows, in_flight, .. } = self;
+        let (first, last) = (expired.0, END_MS - DAY_MS);
         let time = |rng: &mut Random, day: i64| day + SLOT_MS * (1 + rng.below(SLOTS) as i64);
         let day = |rng: &mut Random, first: i64| {
             first + DAY_MS * rng.below(((END_MS - first) / DAY_MS) as u64) as i64
@@ -147,13 +204,14 @@ impl History {
                 let (series, day) = (rng.below(SERIES.into()) as u8, day(rng, START_MS));
                 let min = time(rng, day);
                 let range = TimeRange::new(min, min + SLOT_MS * rng.below(8) as i64);
-                let range = if min <= *horizon { resolutions()[1].align(range) } else { range };
+                let range = if min <= first { resolutions()[1].align(range) } else { range };
                 if in_flight.range((series, range.min.0)..=(series, range.max.0)).next().is_none() {
                     return Step::Delete { id: rng.number(), series, range };
                 }
             }
-            32..45 if first < last && rows.keys().any(|(_, t)| (first..first + DAY_MS).contains(t)) => {
-                return Step::Agree(TimeRange::new(*horizon + 1, first + DAY_MS));
+            32 if first < last && agreed_horizon(world) >= first => {
+                *expired = (first + DAY_MS, world.env.schedule.now_ms());
+                return Step::Expire(expired.0);
             }
             _ => {}
         }
@@ -163,6 +221,15 @@ impl History {
     fn attempt(&mut self, world: &mut World, step: Step) {
         let machine = *self.rng.pick(&world.open_to_clients());
         let answers = world.audit(vec![(machine, ClientRequest::History(step.clone()))]);
+        let (horizon, (end, since_ms)) = (agreed_horizon(world), self.expired);
+        if horizon > end
+            || horizon == end && end > START_MS && world.env.schedule.now_ms() < since_ms + GRACE_MS
+        {
+            let what = format!(
+                "the horizon is {horizon}, and the days up to {end} have been expired since {since_ms} ms"
+            );
+            world.env.violated(Check::Horizon, what);
+        }
         match (step, matches!(answers[0], Answer::Administered)) {
             (Step::Write(new), true) => {
                 for (at, value) in new {
@@ -172,9 +239,7 @@ impl History {
             (Step::Delete { series, range, .. }, true) => {
                 self.rows.retain(|(other, t), _| *other != series || !range.contains(*t));
             }
-            (Step::Agree(days), true) => self.pending = Some(Step::Advance(days.max.0)),
-            (Step::Advance(horizon), true) => self.horizon = horizon,
-            (Step::Configure, true) | (Step::Agree(_) | Step::Read { .. }, _) => {}
+            (Step::Configure | Step::Expire(_), true) | (Step::Read(_), _) => {}
             (step, false) => {
                 if let Step::Write(new) = &step {
                     self.in_flight.extend(new.keys());
@@ -198,9 +263,7 @@ pub async fn serve(
     match step {
         Step::Configure => {
             node.require_feature(DETAILS, "downsampling").await?;
-            let retention_ms = host.with(|_, out| out.env.swarm.retention_ms.unwrap_or(0) as u64).await;
-            let namespace = Namespace { retention_ms, ..Namespace::default() };
-            node.propose(Command::ApplyNamespace { name: NAMESPACE.into(), namespace }).await?;
+            node.propose(expire(START_MS, since_ms)).await?;
             let set = [(DOWNSAMPLE.to_owned(), "30m:forever,2h:forever".to_owned())].into();
             let patch = DetailsPatch { namespace: NAMESPACE.to_owned(), set, ..DetailsPatch::default() };
             node.propose(Command::PatchDetails { patch }).await?;
@@ -215,19 +278,10 @@ pub async fn serve(
             let selector = namespace::confine(NAMESPACE, &[Matcher::equal("__name__", format!("h{series}"))]);
             node.delete(Some(&id.to_le_bytes()), vec![selector], range).await?;
         }
-        Step::Agree(days) => {
-            let settings =
-                host.with(|process, _| process.replica().map(|engine| engine.downsampling_hash())).await;
-            let settings = settings.context("the engine is not open")?;
-            ensure!(node.is_summarized_on(ReadExecutor::new(host), days, settings).await, "not summarized");
-        }
-        Step::Advance(horizon) => {
-            node.move_horizon(NAMESPACE, horizon).await?;
-            let Deletion { selectors, range, .. } = Deletion::expiry_of_samples(vec![whole], horizon + 1);
-            node.delete(None, selectors, range).await?;
-        }
-        Step::Read { horizon, rows } => {
-            let sampled = TimeRange::new(START_MS.max(horizon) + 1, END_MS + DAY_MS);
+        Step::Expire(end) => drop(node.propose(expire(end, since_ms)).await?),
+        Step::Read(rows) => {
+            let before = horizon(&node.view());
+            let sampled = TimeRange::new(START_MS.max(before) + 1, END_MS + DAY_MS);
             let [fine, coarse] =
                 resolutions().map(|resolution| resolution.rows(TimeRange::new(START_MS, END_MS)));
             let selections = [sampled, fine, coarse].map(|range| Selection {
@@ -247,6 +301,8 @@ pub async fn serve(
                 None => sets = replica.select_all(&selections)?,
             }
             if let Some(wrong) = compare(&sets, sampled, &rows)? {
+                node.catch_up().await?;
+                ensure!(horizon(&node.view()) == before, "the samples were removed during the read");
                 host.later(move |_, out| {
                     // The client may have given up on this read, and taken further steps.
                     if out.now_ms() < since_ms + PATIENCE_MS {
@@ -257,6 +313,15 @@ pub async fn serve(
         }
     }
     Ok(())
+}
+
+/// Returns the command that expires the days up to `end`. The cut-off is at noon, beyond the reach of small clock errors.
+fn expire(end: i64, now_ms: u64) -> Command {
+    let retention_ms = (EPOCH_MS - end - DAY_MS / 2) as u64 + now_ms;
+    Command::ApplyNamespace {
+        name: NAMESPACE.into(),
+        namespace: Namespace { retention_ms, ..Namespace::default() },
+    }
 }
 
 fn batch(replica: &dyn Replica, rows: &Rows) -> Batch {

@@ -114,6 +114,8 @@ planted! {
     elections_adapt_to_the_round_trip: Cluster(FixedElectionTimeout);
     concurrent_patches_all_apply: Cluster(PatchStaleState);
     a_repeated_command_applies_once: Cluster(IgnoreCommandId);
+    a_horizon_needs_the_summaries_of_a_majority: Cluster(AgreeAlone);
+    a_horizon_waits_for_the_grace_period: Cluster(SkipHorizonGrace);
     a_block_of_others_is_checked_page_by_page: Storage(TrustSender);
     a_block_of_others_is_durable_before_it_is_visible: Storage(ShowUnsynced);
     a_replica_keeps_what_it_acknowledges: Storage(DropByOwnClock);

@@ -65,7 +65,9 @@ impl State {
     pub(super) fn advance_expiry(&mut self, step: &Step) -> Result<Outcome, Refusal> {
         self.require_details()?;
         let Details { round, namespaces, .. } = Arc::make_mut(&mut self.details);
-        if let Some(ended) = round.as_ref().filter(|round| step.ends && step.after == round.steps) {
+        if let Some(ended) =
+            round.as_ref().filter(|round| step.ends && !step.postpones && step.after == round.steps)
+        {
             // The round has deleted the summaries of the namespaces that were not downsampled throughout it.
             for (name, details) in namespaces.iter_mut() {
                 if !details.settings.contains_key(DOWNSAMPLE) && !ended.changed.contains(name) {

@@ -909,7 +909,7 @@ fn the_horizon_is_forgotten_once_downsampling_has_been_off_for_a_whole_round() {
     };
     let end_round = |state: &mut State| {
         let after = state.details.round.as_ref().map_or(0, |round| round.steps);
-        let step = crate::expiry::Step { after, elapsed_ms: 0, now_ms: 5, ends: true };
+        let step = crate::expiry::Step { after, now_ms: 5, ends: true, ..Default::default() };
         apply(state, Command::AdvanceExpiry { step }).unwrap();
         state.details.of("default").horizon
     };

@@ -35,6 +35,8 @@ pub enum Check {
     Merging,
     /// The summaries of a downsampled namespace are those of its acknowledged samples.
     Summaries,
+    /// A horizon passes only days that have been expired for a whole grace period.
+    Horizon,
     /// Hints stay within their size limit.
     Hints,
     /// Clients get answers after the faults end.

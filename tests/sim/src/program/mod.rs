@@ -148,6 +148,10 @@ impl Process {
     fn begin_serving(&mut self, out: &mut Out<'_>, node: Arc<Node>) {
         let (wanted, known) = (out.env.swarm.retention_ms, node.view().retention_ms());
         out.env.served.insert(node.me());
+        if out.env.swarm.has_history {
+            let (host, clock) = (self.host.clone(), self.program.clock.clone());
+            self.host.spawn(Box::pin(crate::history::move_horizons(host, node.clone(), clock)));
+        }
         self.program.node = Some(node);
         if let (Some(retention_ms), None) = (wanted, known) {
             let namespace = Namespace { retention_ms: retention_ms as u64, ..Namespace::default() };
