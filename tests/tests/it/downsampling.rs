@@ -103,3 +103,89 @@ fn summaries_outlive_their_samples_through_a_repair_a_move_and_a_deletion() {
     client.data(NAMESPACES, &[("default.downsample", "30m:forever")]).unwrap();
     assert_eq!(client.instant_with("m{number='0'}", end as f64 / 1e3, "").unwrap().len(), 1);
 }
+
+/// Starts a node whose namespaces `default` and `copy` have the same tiers. Only `default` has samples, in the two days
+/// before the returned time. Returns the clients of both.
+fn with_history(dir: &std::path::Path) -> (Cluster, [Client; 2], i64) {
+    let settings = Settings { environment: vec![("SARSEN_RETENTION_GRACE", "1s".to_owned())] };
+    let (cluster, end) = (Cluster::start_with(dir, 1, &settings), now_ms() / DAY * DAY - 40 * DAY);
+    let client = cluster.nodes[0].client.clone();
+    let tiers = "30m:forever,2h:forever";
+    client.data(NAMESPACES, &[("default.downsample", tiers), ("copy.downsample", tiers)]).unwrap();
+    assert_eq!(write(&client, &[history(end)]), 204);
+    let copy = client.in_namespace("copy");
+    (cluster, [client, copy], end)
+}
+
+fn history(end: i64) -> Series {
+    let sample = |series: Series, n: i64| series.sample(end - 2 * DAY + 5 * MINUTE * n, (n * n % 47) as f64);
+    (1..=576).fold(Series::named("m", "number", "0"), sample)
+}
+
+/// Replaces the samples of [`history`] in a namespace with their summaries.
+fn expire(cluster: &mut Cluster, name: &str) {
+    // Rows in memory are not summarized, and stopping flushes them.
+    let node = &mut cluster.nodes[0];
+    node.client.drain();
+    node.terminate();
+    node.start();
+    let (client, setting) = (&node.client, format!("{name}.retention"));
+    until("the shorter retention", BOUND, || client.data(NAMESPACES, &[(setting.as_str(), "2d")]));
+    until("the horizon", BOUND, || {
+        client.data("/api/v1/admin/purge", &[])?;
+        let read = client.in_namespace(name).form("/api/v1/export", &[("match[]", "none")])?;
+        read.header("warning").map(drop).ok_or_else(|| "no samples are replaced".to_owned())
+    });
+}
+
+#[test]
+fn an_export_and_an_import_keep_the_answers_behind_the_horizon() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut cluster, [client, copy], end) = with_history(dir.path());
+    let expected = answers(&client, end, "").unwrap();
+    expire(&mut cluster, "default");
+    let export = client.form("/api/v1/export", &[("match[]", "m")]).unwrap();
+    assert!(export.header("warning").unwrap().contains("approximate up to"));
+    let import =
+        |client: &Client| client.send("POST", "/api/v1/import", &[], export.body.as_bytes()).unwrap();
+
+    client.data(NAMESPACES, &[("plain.downsample", "off")]).unwrap();
+    let refused = import(&client.in_namespace("plain"));
+    assert!(refused.status == 400 && refused.body.contains("set `downsample`"), "{refused:?}");
+
+    assert_eq!(import(&copy).status, 204);
+    expire(&mut cluster, "copy");
+    assert_eq!(answers(&copy, end, ""), Ok(expected));
+    let short = |client: &Client| client.instant("max_over_time(m[30m])", (end - 30 * MINUTE) as f64 / 1e3);
+    assert_eq!(short(&copy), short(&client));
+}
+
+#[test]
+fn a_purge_keeps_a_shortened_tier_until_a_new_one_has_its_history() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut cluster, [client, _], end) = with_history(dir.path());
+    let expected = answers(&client, end, "").unwrap();
+    expire(&mut cluster, "default");
+    for tiers in ["30m:forever", "30m:forever,1d:forever", "30m:2d,1d:forever", "1d:forever"] {
+        until("the change", BOUND, || client.data(NAMESPACES, &[("default.downsample", tiers)]));
+        client.data("/api/v1/admin/purge", &[]).unwrap();
+    }
+    assert_eq!(answers(&client, end, ""), Ok(expected));
+}
+
+#[test]
+fn sums_over_namespaces_of_different_resolutions_are_those_of_the_samples() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut cluster, [client, copy], end) = with_history(dir.path());
+    client.data(NAMESPACES, &[("copy.downsample", "6h:forever"), ("plain.downsample", "off")]).unwrap();
+    for client in [&copy, &client.in_namespace("plain")] {
+        assert_eq!(write(client, &[history(end)]), 204);
+    }
+    let all = client.in_namespace("copy%7Cdefault%7Cplain");
+    let of_all =
+        || (answers(&all, end, "").unwrap(), all.instant("count(m)", (end - DAY - 77 * MINUTE) as f64 / 1e3));
+    let expected = of_all();
+    assert_eq!(expected.0["count_over_time"], 3.0 * 576.0);
+    ["default", "copy"].into_iter().for_each(|name| expire(&mut cluster, name));
+    assert_eq!(of_all(), expected);
+}
