@@ -100,7 +100,7 @@ pub async fn move_horizons(host: Host, node: Arc<Node>, clock: Clock) {
         let Some(round) = round.filter(|_| leads) else { continue };
         let due = |name: &str, retention_ms| round.horizon_due(name, retention_ms);
         let moves = node.move_horizons(&view, due, |days| is_summarized(&host, &node, days)).await;
-        for moved in moves.into_iter().flatten().filter(|moved| moved.is_done) {
+        if let Some(moved) = moves.unwrap_or_default().pop().filter(|moved| moved.is_done) {
             // As a purge does, remove the samples at once.
             let Deletion { selectors, range, .. } =
                 Deletion::expiry_of_samples(vec![vec![namespace::matcher(NAMESPACE)]], moved.to + 1);
