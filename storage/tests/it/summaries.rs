@@ -184,7 +184,7 @@ fn only_the_namespaces_that_ask_for_it_are_summarized() {
     engine.set_downsampling(
         ["other", DEFAULT].map(|name| (name.into(), settings(i64::MIN)[DEFAULT].clone())).into(),
     );
-    assert!(!is_summarized(&engine, NOW));
+    assert!(!is_summarized(&engine, START + DAY_MS));
     settle(&engine);
     assert_eq!(with_summaries(&engine), [other, labels("m", 0)]);
 }
@@ -198,15 +198,18 @@ fn a_new_namespace_with_known_resolutions_leaves_the_days_summarized() {
     let mut all = settings(i64::MIN);
     all.insert("new".into(), all[DEFAULT].clone());
     engine.set_downsampling(all.clone());
-    assert!(is_summarized(&engine, NOW));
+    assert!(is_summarized(&engine, START + DAY_MS));
     drop(engine);
     all.insert("newer".into(), all[DEFAULT].clone());
     world.options.downsampling = all.clone();
     let engine = world.open();
-    assert!(is_summarized(&engine, NOW), "it was created while the node was down");
+    assert!(is_summarized(&engine, START + DAY_MS), "it was created while the node was down");
     all.get_mut(DEFAULT).unwrap().tiers.pop();
     engine.set_downsampling(all);
-    assert!(!is_summarized(&engine, NOW), "a restart does not forget which namespaces have series");
+    assert!(
+        !is_summarized(&engine, START + DAY_MS),
+        "a restart does not forget which namespaces have series"
+    );
 }
 
 #[test]
