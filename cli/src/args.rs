@@ -29,6 +29,8 @@ pub enum Command {
     /// Create and list namespaces, change their settings, and show their costs.
     #[command(subcommand)]
     Ns(NsCommand),
+    /// Copy history from a server with remote read, or from VictoriaMetrics, and compare the counts. See docs/start/migrate.md.
+    Import(Box<crate::import::Options>),
     /// Take a snapshot of a running node's data. Blocks are hard-linked, so it takes seconds. See docs/operate/backup.md.
     Snapshot {
         /// A new directory on the node's machine [default: under snapshots/ in its data directory]

@@ -8,6 +8,7 @@ mod csv;
 mod deletion;
 mod events;
 mod http;
+pub mod import;
 mod jobs;
 pub mod names;
 mod ns;
@@ -36,6 +37,7 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Events(remote) => events::run(&remote),
         Command::Cluster(command) => cluster::run(command),
         Command::Jobs(command) => jobs::run(command),
+        Command::Import(options) => import::run(&options),
         Command::Ns(command) => ns::run(command),
         Command::Snapshot { to, remote } => snapshot::run(&remote, to.as_deref()),
         Command::Delete { selectors, between, namespace, dry_run, yes, remote } => {

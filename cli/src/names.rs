@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 /// Returns whether `name` is in the character set of Prometheus 2. Only metric names may contain `colons`.
-fn is_legacy_name(name: &str, colons: bool) -> bool {
+pub(crate) fn is_legacy_name(name: &str, colons: bool) -> bool {
     name.starts_with(|c: char| !c.is_ascii_digit())
         && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_' || colons && c == ':')
 }
@@ -42,7 +42,7 @@ pub fn series_name(labels: &Value) -> String {
 }
 
 /// Quotes `text` with Go's escapes.
-fn quoted(text: &str) -> String {
+pub(crate) fn quoted(text: &str) -> String {
     let mut out = String::from('"');
     for c in text.chars() {
         match c {

@@ -14,6 +14,8 @@ use std::env;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use ureq::config::ConfigBuilder;
+use ureq::typestate::AgentScope;
 
 const URL: &str = "http://127.0.0.1:7420";
 
@@ -76,11 +78,12 @@ impl Profile {
 
     /// Returns a client for `url` that treats no status as an error.
     pub fn agent(&self, url: &str, timeout: Duration) -> Result<ureq::Agent> {
-        let config = ureq::Agent::config_builder()
-            .timeout_global(Some(timeout))
-            .http_status_as_error(false)
-            .allow_non_standard_methods(true)
-            .build();
+        self.agent_with(url, ureq::Agent::config_builder().timeout_global(Some(timeout)))
+    }
+
+    /// Like [`Profile::agent`], with any further configuration.
+    pub(crate) fn agent_with(&self, url: &str, config: ConfigBuilder<AgentScope>) -> Result<ureq::Agent> {
+        let config = config.http_status_as_error(false).allow_non_standard_methods(true).build();
         Ok(if url.starts_with("https://") { crate::tls::agent(config, self.tls()?) } else { config.into() })
     }
 

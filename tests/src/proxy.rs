@@ -1,4 +1,5 @@
-//! Reverse proxies: a load balancer, and one that adds a path prefix, doubles slashes and stalls some request bodies.
+//! Reverse proxies: a load balancer, one that edits requests and cuts responses, and one that adds a path prefix, doubles
+//! slashes and stalls some request bodies.
 
 use crate::client::Client;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -92,6 +93,29 @@ pub fn balance(nodes: &[Client], timeout: Duration) -> io::Result<(u16, &'static
         }
     });
     Ok((port, delay_ms))
+}
+
+/// Forwards requests to `server` until the process exits, and returns its own URL. `edit` gets the request line and may
+/// change the body. It returns the number of response bytes to pass on, or 0 to drop the request.
+pub fn tamper(server: &Client, edit: impl Fn(&str, &mut Vec<u8>) -> u64 + Send + 'static) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
+    let url = format!("http://{}", listener.local_addr().expect("it is bound"));
+    let address = server.base().replace("http://", "");
+    let forward = move |mut client: &TcpStream| {
+        let mut request = BufReader::new(client);
+        let Some((mut head, length)) = read_head(&mut request)? else { return Ok(0) };
+        let mut body = vec![0; length];
+        request.read_exact(&mut body)?;
+        let limit @ 1.. = edit(&head[0], &mut body) else { return Ok(0) };
+        head.retain(|line| !line.to_lowercase().starts_with("content-length:"));
+        head.push(format!("Content-Length: {}\r\nConnection: close\r\n\r\n", body.len()));
+        let mut server = TcpStream::connect(&address)?;
+        server.write_all(&[head.concat().as_bytes(), &body].concat())?;
+        io::copy(&mut server.take(limit), &mut client)
+    };
+    // Errors are ignored, because the client sees them too.
+    thread::spawn(move || listener.incoming().flatten().for_each(|client| drop(forward(&client))));
+    url
 }
 
 /// Reads an HTTP head. Returns its lines without the final empty line, and the content length.

@@ -12,6 +12,7 @@ mod downsampling;
 mod engines;
 mod exchange;
 mod expressions;
+mod import;
 mod manual;
 mod memory;
 mod namespaces;

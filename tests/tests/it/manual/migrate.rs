@@ -24,7 +24,7 @@ fn start_empty(terminal: &mut Terminal, dir: &str) -> Client {
 
 #[test]
 #[ignore = "needs prometheus, victoria-metrics, vmctl and jq"]
-fn history_is_copied_from_a_snapshot_an_export_and_the_query_api() {
+fn history_is_copied_by_an_import_from_a_snapshot_and_through_the_query_api() {
     let (mut terminal, mut page) = (Terminal::new(), Page::open("docs/start/migrate.md"));
     let flags = ["--web.enable-admin-api"];
     let prometheus = prometheus_with(&terminal.path("old"), free_port(), &scrape_config(&[]), &flags);
@@ -46,8 +46,13 @@ fn history_is_copied_from_a_snapshot_an_export_and_the_query_api() {
     let values = &expected[0]["values"];
     assert_eq!(values.as_array().expect("samples").len(), 7200);
 
-    let new = start_empty(&mut terminal, "from-snapshot");
+    let new = start_empty(&mut terminal, "from-remote-read");
     terminal.fill("http://prometheus:9090", prometheus.client.url());
+    terminal.run(page.through("--dry-run"));
+    terminal.run(page.through("sarsen import"));
+    assert!(samples(&new, "level") == expected);
+
+    let new = start_empty(&mut terminal, "from-snapshot");
     // The progress bar of vmctl needs a terminal device.
     terminal.fill("vmctl", r#"on_tty() { script -qec "$*" /dev/null; }; on_tty vmctl"#);
     terminal.fill("DIR", "$(echo old/prometheus/snapshots/*)");
@@ -56,13 +61,14 @@ fn history_is_copied_from_a_snapshot_an_export_and_the_query_api() {
 
     let new = start_empty(&mut terminal, "from-export");
     terminal.fill("http://victoria:8428", victoria.client.url());
-    terminal.run(page.through("/export"));
+    crate::import::await_export(&victoria.client, 7200);
+    terminal.run(page.through("victoria:8428"));
     assert!(samples(&new, "level") == expected);
 
     let new = start_empty(&mut terminal, "from-queries");
-    terminal.fill("http://m3coordinator:7201", prometheus.client.url());
+    terminal.fill("http://thanos:10902", prometheus.client.url());
     terminal.run(page.rest());
     assert!(samples(&new, "level") == expected);
     assert_eq!(samples(&new, "odd"), samples(&prometheus.client, "odd"));
-    terminal.check("! bash copy.sh http://m3coordinator:7201 '{' '1 hour ago' now", "…parse error…");
+    terminal.check("! bash copy.sh http://thanos:10902 '{' '1 hour ago' now", "…parse error…");
 }

@@ -1,5 +1,6 @@
 //! Compares Sarsen with Prometheus on random expressions over random data.
 
+use crate::import;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use tests::client::Client;
@@ -181,13 +182,55 @@ fn random_expressions_have_the_same_answers() {
     let prometheus = peers::prometheus_of_histograms(dir.path());
     let clients = [&sarsen.client, &prometheus.client];
 
+    let times = write_data(&mut random, clients, true);
+    let nonempty = compare_random(&mut random, clients, times, count);
+    assert!(nonempty * 100 >= count * NONEMPTY_PERCENT_MIN, "only {nonempty} of {count} answers had series");
+}
+
+#[test]
+#[ignore = "needs prometheus"]
+fn history_imported_from_prometheus_has_the_same_answers() {
+    let mut random = Random::announced("import from Prometheus");
+    let dir = tempfile::tempdir().expect("a temporary folder can be made");
+    let sarsen = Sarsen::start_silent(dir.path(), free_port());
+    let prometheus = peers::prometheus_of_histograms(dir.path());
+    let times = write_data(&mut random, [&prometheus.client], true);
+    import::succeeds(dir.path(), prometheus.client.url(), sarsen.client.url(), &[]);
+    let nonempty = compare_random(&mut random, [&sarsen.client, &prometheus.client], times, QUERIES);
+    assert!(nonempty * 100 >= QUERIES * NONEMPTY_PERCENT_MIN, "only {nonempty} answers had series");
+}
+
+#[test]
+#[ignore = "needs prometheus and victoria-metrics"]
+fn history_imported_from_victoria_metrics_has_the_answers_of_prometheus() {
+    let mut random = Random::announced("import from VictoriaMetrics");
+    let dir = tempfile::tempdir().expect("a temporary folder can be made");
+    let sarsen = Sarsen::start_silent(dir.path(), free_port());
+    let (prometheus, victoria) =
+        (peers::prometheus_of_histograms(dir.path()), peers::victoria_metrics(dir.path()));
+    let times = write_data(&mut random, [&prometheus.client, &victoria.client], false);
+    import::await_export(&victoria.client, import::count(&import::history(&prometheus.client)));
+    import::succeeds(dir.path(), victoria.client.url(), sarsen.client.url(), &[]);
+    let nonempty = compare_random(&mut random, [&sarsen.client, &prometheus.client], times, QUERIES);
+    // The expressions about native histograms have no series here.
+    assert!(nonempty >= QUERIES * 2 / 5, "only {nonempty} answers had series");
+}
+
+/// Writes two hours of the same random data to all `clients`, and returns the start and end for range queries.
+fn write_data<const N: usize>(
+    random: &mut Random,
+    clients: [&Client; N],
+    has_histograms: bool,
+) -> (i64, i64) {
     // Keep samples off whole minutes, at which subqueries are evaluated.
     let end = now_ms() / INTERVAL_MS * INTERVAL_MS - 11_300;
     let start = end - (SAMPLES - 1) * INTERVAL_MS;
     let mut data = Data { random: Random::new(random.number()), counters: BTreeMap::new() };
     let headers = [("Content-Type", "application/x-protobuf"), ("Content-Encoding", "snappy")];
     for step in 0..SAMPLES {
-        let body = v1::request(&data.at(step, start + step * INTERVAL_MS)).snappy();
+        let mut series = data.at(step, start + step * INTERVAL_MS);
+        series.retain(|series| has_histograms || series.histograms.is_empty());
+        let body = v1::request(&series).snappy();
         for client in clients {
             let answer = client.send("POST", "/api/v1/write", &headers, &body).expect("an answer");
             assert_eq!(answer.status, 204, "{}", answer.body);
@@ -195,10 +238,14 @@ fn random_expressions_have_the_same_answers() {
     }
 
     // Choose query times so that no sample is exactly on a window boundary.
-    let times = (start + 45 * 60_000 + 7_000, end - 8_000);
+    (start + 45 * 60_000 + 7_000, end - 8_000)
+}
+
+/// Asserts that `count` random expressions have the same answers, and returns the number of answers with series.
+fn compare_random(random: &mut Random, clients: [&Client; 2], times: (i64, i64), count: u64) -> u64 {
     let mut nonempty = 0;
     for _ in 0..count {
-        let mut query = Query::random(&mut random, 3);
+        let mut query = Query::random(random, 3);
         let mut found = match compare(clients, &query, times) {
             Ok(series) => {
                 nonempty += u64::from(series > 0);
@@ -213,5 +260,5 @@ fn random_expressions_have_the_same_answers() {
         panic!("{found}");
     }
     println!("{nonempty} of {count} answers had series");
-    assert!(nonempty * 100 >= count * NONEMPTY_PERCENT_MIN, "only {nonempty} of {count} answers had series");
+    nonempty
 }

@@ -1,0 +1,80 @@
+//! The file from which an interrupted import resumes.
+//!
+//! It only saves time: without a readable file, the import starts over.
+
+use super::copier::Counts;
+use super::{Options, progress};
+use serde::{Deserialize, Serialize};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::path::PathBuf;
+use std::sync::Once;
+use std::{env, fmt, fs};
+
+/// The progress of an import. Times are Unix milliseconds.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct State {
+    /// Start of the first window that may have samples.
+    pub start: i64,
+    /// Start of the next window. Everything before it is copied.
+    pub next: i64,
+    /// Start and end of the last window that had samples, none of them missing.
+    pub last_copied: Option<(i64, i64)>,
+    pub counts: Counts,
+}
+
+/// The path of the file, or `None` in a dry run.
+pub struct Checkpoint(Option<PathBuf>);
+
+impl Checkpoint {
+    /// Names the file after the options that determine which samples are copied and counted.
+    pub fn of(options: &Options) -> Checkpoint {
+        let Options { from, from_config, from_header, selector, between, labels, .. } = options;
+        let from_config = from_config.as_ref().and_then(|path| std::path::absolute(path).ok());
+        let mut hasher = DefaultHasher::new();
+        (from, from_config, from_header, selector, &between.start, &between.end, labels).hash(&mut hasher);
+        (&options.remote.url, &options.namespace.namespace, options.no_compare).hash(&mut hasher);
+        let dir = env::var_os("XDG_STATE_HOME").filter(|dir| !dir.is_empty()).map(PathBuf::from);
+        let dir = dir.unwrap_or_else(|| env::home_dir().unwrap_or_default().join(".local/state"));
+        Checkpoint(
+            (!options.dry_run).then(|| dir.join(format!("sarsen/import-{:016x}.json", hasher.finish()))),
+        )
+    }
+
+    pub fn load(&self) -> Option<State> {
+        serde_json::from_slice(&fs::read(self.0.as_ref()?).ok()?).ok()
+    }
+
+    /// Replaces the file, or warns once that it cannot.
+    #[expect(clippy::disallowed_methods, reason = "the file is not part of a database")]
+    pub fn save(&self, state: &State) {
+        static WARNING: Once = Once::new();
+        let Some(path) = &self.0 else { return };
+        let write = || {
+            let temporary = path.with_extension("tmp");
+            fs::create_dir_all(path.parent().unwrap_or(path))?;
+            fs::write(&temporary, serde_json::to_vec(state)?)?;
+            fs::rename(&temporary, path)
+        };
+        if let Err(error) = write() {
+            WARNING.call_once(|| {
+                progress::warn(format_args!(
+                    "cannot write {self}: {error}; set XDG_STATE_HOME, or resume with --start after an interruption"
+                ));
+            });
+        }
+    }
+
+    #[expect(clippy::disallowed_methods, reason = "the file is not part of a database")]
+    pub fn remove(&self) {
+        if let Some(path) = &self.0 {
+            // The file is missing if no window was copied, or if `save` has warned.
+            let _ = fs::remove_file(path);
+        }
+    }
+}
+
+impl fmt::Display for Checkpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.as_ref().map_or(Ok(()), |path| path.display().fmt(f))
+    }
+}

@@ -1,0 +1,78 @@
+//! Shows the progress of an import on standard error.
+
+use crate::table;
+use common::terminal::escaped;
+use common::time::print_rfc3339;
+use std::fmt::Arguments;
+use std::io::{IsTerminal, Write, stderr};
+use std::ops::Range;
+use std::time::{Duration, Instant};
+
+/// Minimum time between updates on a terminal, and between lines elsewhere.
+const INTERVAL_TERMINAL: Duration = Duration::from_millis(200);
+const INTERVAL_LOG: Duration = Duration::from_secs(10);
+
+/// Returns the cursor to the start of the line, and clears the line.
+const CLEAR: &str = "\r\x1b[K";
+
+/// Prints to standard error. `eprint!` would end the import with exit code 0 if the reader of a pipe has gone.
+fn print(text: Arguments) {
+    let _ = write!(stderr(), "{}{text}", if stderr().is_terminal() { CLEAR } else { "" });
+}
+
+pub fn note(text: Arguments) {
+    print(format_args!("{}\n", escaped(&text.to_string())));
+}
+
+pub fn warn(text: Arguments) {
+    note(format_args!("warning: {text}"));
+}
+
+pub struct Progress {
+    /// The time that the import covers.
+    range: Range<i64>,
+    /// The time up to which samples are copied, and their number.
+    next: i64,
+    samples: u64,
+    /// The values of `next` and `samples` when this process began to copy.
+    initial: (i64, u64),
+    began: Instant,
+    shown: Instant,
+    is_terminal: bool,
+}
+
+impl Progress {
+    pub fn new(range: Range<i64>, next: i64, samples: u64) -> Progress {
+        let (began, is_terminal) = (Instant::now(), stderr().is_terminal());
+        Progress { range, next, samples, initial: (next, samples), began, shown: began, is_terminal }
+    }
+
+    /// Adds samples of the current window. Retries count them again, until the window is done.
+    pub fn add(&mut self, samples: u64) {
+        self.advance(self.next, self.samples + samples);
+    }
+
+    pub fn advance(&mut self, next: i64, samples: u64) {
+        (self.next, self.samples) = (next, samples);
+        if self.shown.elapsed() < if self.is_terminal { INTERVAL_TERMINAL } else { INTERVAL_LOG } {
+            return;
+        }
+        self.shown = Instant::now();
+        let percent = 100.0 * (next - self.range.start) as f64 / (self.range.end - self.range.start) as f64;
+        let seconds = self.began.elapsed().as_secs_f64();
+        let rate = (samples - self.initial.1) as f64 / seconds;
+        let mut line =
+            format!("{} %, at {}, {samples} samples, {rate:.0}/s", percent.floor(), print_rfc3339(next));
+        if next > self.initial.0 {
+            let left = seconds * (self.range.end - next) as f64 / (next - self.initial.0) as f64;
+            line += &format!(", {} left", table::seconds(left as u64));
+        }
+        if self.is_terminal { print(format_args!("{line}")) } else { note(format_args!("{line}")) }
+    }
+}
+
+impl Drop for Progress {
+    fn drop(&mut self) {
+        print(format_args!(""));
+    }
+}

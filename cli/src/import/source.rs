@@ -1,0 +1,151 @@
+//! Reads raw samples from a server, by remote read or export.
+
+use super::prompb::{Matcher, Query, ReadRequest, TimeSeries};
+use super::server::{Failure, Kind, PROTOBUF, Server};
+use super::{export, remote_read};
+use crate::profile::Profile;
+use crate::query::seconds;
+use anyhow::{Context, Result, bail};
+use prost::Message;
+use std::cell::Cell;
+use std::fmt::Display;
+use std::io::BufReader;
+use std::ops::Range;
+use ureq::http::{HeaderName, HeaderValue};
+
+/// The routes of Prometheus and Sarsen, Mimir, M3, and VictoriaMetrics. Export is last, because it omits native histograms.
+const ROUTES: [&str; 4] =
+    ["/api/v1/read", "/prometheus/api/v1/read", "/api/v1/prom/remote/read", "/api/v1/export"];
+
+/// The start of a route, after any path prefix.
+const API: &str = "/api/v1/";
+
+/// Maximum size of a frame, a line, or a response that is not streamed.
+pub const MESSAGE_BYTES_MAX: u64 = 64 << 20;
+
+/// A callback for some samples of one series. It may get the same series several times.
+pub type Consumer<'a> = dyn FnMut(TimeSeries) -> Result<(), Failure> + 'a;
+
+pub fn damaged(cause: impl Display) -> Failure {
+    Kind::Temporary.because(format_args!("the response is incomplete or damaged: {cause}"))
+}
+
+pub fn too_large() -> Failure {
+    Kind::Refused.because(format_args!("a message in the response exceeds {} MiB", MESSAGE_BYTES_MAX >> 20))
+}
+
+pub struct Source<'a> {
+    pub server: Server<'a>,
+    route: String,
+    /// Whether to ask for a stream of chunks. A server without that feature sends plain samples anyway.
+    accepts_chunks: Cell<bool>,
+}
+
+impl<'a> Source<'a> {
+    pub fn new(server: Server<'a>, route: String) -> Source<'a> {
+        Source { server, route, accepts_chunks: Cell::new(true) }
+    }
+
+    /// Connects to the route in `url`, or to the first of the usual routes below it that answers.
+    pub fn discover(
+        url: &str,
+        profile: &'a Profile,
+        headers: Vec<(HeaderName, HeaderValue)>,
+    ) -> Result<Source<'a>> {
+        let mut server = Server::new(url, profile, headers, "the file of --from-config").context("--from")?;
+        let routes = match server.base.find(API) {
+            Some(at) => vec![server.base.split_off(at)],
+            None => ROUTES.map(str::to_owned).into(),
+        };
+        let (mut source, mut answers) = (Source::new(server, String::new()), Vec::new());
+        for route in routes {
+            source.route = route;
+            match source.check() {
+                Ok(()) => return Ok(source),
+                Err(Failure { kind: Kind::NotFound | Kind::Refused, error }) => {
+                    answers.push(error.to_string())
+                }
+                Err(failure) => return Err(failure.error),
+            }
+        }
+        bail!("--from has neither remote read nor export; give the URL of that route. {}", answers.join(". "))
+    }
+
+    pub fn url(&self) -> String {
+        format!("{}{}", self.server.base, self.route)
+    }
+
+    /// Checks the route and the credentials with a read that selects nothing.
+    pub fn check(&self) -> Result<(), Failure> {
+        let now = common::time::now_ms();
+        self.read(&[Matcher::new("__name__", "=", "sarsen:import:check")], now - 1..now, &mut |_| Ok(()))
+    }
+
+    /// Returns false only if the server says that it has no such sample.
+    pub fn may_have(&self, matchers: &[Matcher], range: Range<i64>) -> bool {
+        self.read(matchers, range, &mut |_| Err(Kind::Fatal.because("found a sample"))).is_err()
+    }
+
+    /// Passes all matching samples in `range` to `consume`.
+    pub fn read(
+        &self,
+        matchers: &[Matcher],
+        range: Range<i64>,
+        consume: &mut Consumer,
+    ) -> Result<(), Failure> {
+        // Servers differ in whether they include the ends of a range, and may send whole chunks. So ask for one more
+        // millisecond on each side, and drop the excess. VictoriaMetrics takes a negative time as relative to now.
+        let (start_ms, end_ms) = (range.start - i64::from(range.start != 0), range.end);
+        let consume = &mut |mut series: TimeSeries| {
+            series.samples.retain(|sample| range.contains(&sample.timestamp));
+            series.histograms.retain(|histogram| range.contains(&histogram.timestamp));
+            if series.samples.is_empty() && series.histograms.is_empty() { Ok(()) } else { consume(series) }
+        };
+        let is_export = self.route.ends_with("/export");
+        let response = if is_export {
+            let form = form_urlencoded::Serializer::new(String::new())
+                .extend_pairs(lookup(matchers, start_ms..end_ms))
+                .finish();
+            let headers = [("Content-Type", "application/x-www-form-urlencoded")];
+            self.server.send(&self.route, &[], &headers, form.as_bytes())?
+        } else {
+            let request = ReadRequest {
+                queries: vec![Query { start_ms, end_ms, matchers: matchers.to_vec() }],
+                accepted_response_types: if self.accepts_chunks.get() { vec![1, 0] } else { vec![0] },
+            };
+            let headers = [PROTOBUF[0], PROTOBUF[1], ("X-Prometheus-Remote-Read-Version", "0.1.0")];
+            self.server.send(&self.route, &[], &headers, &compress(&request.encode_to_vec()))?
+        };
+        if response.headers().contains_key("M3-Results-Limited") {
+            return Err(Kind::Refused.because("M3 has cut the response off at one of its limits"));
+        }
+        let media = response.body().mime_type().unwrap_or_default().to_owned();
+        let body = BufReader::with_capacity(64 << 10, response.into_body().into_reader());
+        match (is_export, media.as_str()) {
+            (true, "application/stream+json" | "application/json") => export::lines(body, consume),
+            (false, "application/x-streamed-protobuf") => {
+                remote_read::stream(body, &self.accepts_chunks, consume)
+            }
+            (false, "application/x-protobuf") => remote_read::samples(body, consume),
+            _ => Err(Kind::NotFound
+                .because(format_args!("{} answered with the content type {media:?}", self.url()))),
+        }
+    }
+
+    /// Returns the names of the matching metrics, as far as the server tells them.
+    pub fn metric_names(&self, matchers: &[Matcher], range: Range<i64>) -> Option<Vec<String>> {
+        let path = format!("{}{API}label/__name__/values", self.route.split(API).next()?);
+        let response = self.server.send(&path, &lookup(matchers, range), &[], &[]).ok()?;
+        let body = response.into_body().into_with_config().limit(MESSAGE_BYTES_MAX).read_to_vec().ok()?;
+        let mut body: serde_json::Value = serde_json::from_slice(&body).ok()?;
+        serde_json::from_value(body.get_mut("data")?.take()).ok()
+    }
+}
+
+fn lookup(matchers: &[Matcher], range: Range<i64>) -> [(&'static str, String); 3] {
+    [("match[]", Matcher::selector(matchers)), ("start", seconds(range.start)), ("end", seconds(range.end))]
+}
+
+pub fn compress(message: &[u8]) -> Vec<u8> {
+    snap::raw::Encoder::new().compress_vec(message).expect("BUG: a message of more than 4 GiB")
+}

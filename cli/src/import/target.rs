@@ -1,0 +1,175 @@
+//! The namespace that receives an import.
+
+use super::prompb::{Matcher, TimeSeries, WriteRequest, series_name};
+use super::server::{Backoff, Failure, Kind, PROTOBUF, Server};
+use super::source::{Source, compress};
+use super::{Options, progress};
+use crate::profile::Profile;
+use crate::{http, read};
+use anyhow::{Context, Result, bail};
+use common::time::{parse_duration_ms, parse_time, print_rfc3339};
+use prost::Message;
+
+/// Uncompressed size at which a write request is sent.
+const REQUEST_BYTES: usize = 1 << 20;
+
+/// Maximum numbers of floats and of histograms that are added to a request at once.
+const FLOATS_MAX: usize = 2000;
+const HISTOGRAMS_MAX: usize = 120;
+
+/// Distance between a suggested `--start` and the end of the retention, which moves on.
+const MARGIN_MS: i64 = 3_600_000;
+
+pub struct Target<'a> {
+    pub reader: Source<'a>,
+    options: &'a Options,
+    /// The namespace's settings, or the defaults if the credentials may not read them.
+    settings: api::Namespace,
+    /// The oldest timestamp that the namespace accepts.
+    oldest: Option<i64>,
+}
+
+impl<'a> Target<'a> {
+    pub fn open(options: &'a Options, now: i64) -> Result<Target<'a>> {
+        let Options { remote, namespace, .. } = options;
+        let credentials = "--profile, or in variables such as SARSEN_BEARER_TOKEN";
+        let server =
+            Server::new(&remote.url, Profile::current(), Vec::new(), credentials).context("--url")?;
+        let reader = Source::new(server, namespace.path("/api/v1/read"));
+        match reader.check() {
+            // Without a comparison, the role `write` is enough.
+            Err(Failure { kind: Kind::Fatal, .. }) if options.no_compare => {}
+            outcome => {
+                outcome.map_err(|failure| failure.error).context("cannot read from the target (--url)")?
+            }
+        }
+        let settings = match http::get(&remote.url, "/api/v1/admin/namespaces", &[]) {
+            Ok(data) => {
+                let all: Vec<api::Namespace> = read(&data)?;
+                // A namespace that the first write creates has the settings of `default`.
+                let find = |name: &str| all.iter().find(|one| one.name == name).cloned();
+                namespace.namespace.as_deref().and_then(find).or_else(|| find("default")).unwrap_or_default()
+            }
+            Err(error) => {
+                if options.dry_run {
+                    progress::warn(format_args!("cannot check the target's retention: {error:#}"));
+                }
+                api::Namespace::default()
+            }
+        };
+        let oldest = match settings.downsample {
+            Some(_) => settings.downsampled_until.as_deref().and_then(parse_time),
+            None => parse_duration_ms(&settings.retention).map(|retention| now - retention),
+        };
+        let target = Target { reader, options, settings, oldest };
+        if let Some(settings) = target.lossy_settings() {
+            progress::warn(format_args!("{settings} of the namespace also applies to the imported samples"));
+        }
+        Ok(target)
+    }
+
+    /// Names the namespace's settings that can change or hide samples after their write has succeeded.
+    pub fn lossy_settings(&self) -> Option<String> {
+        let api::Namespace { write_relabel_configs, dedup_interval, retention_rules, .. } = &self.settings;
+        let all = [
+            ("`write_relabel_configs`", write_relabel_configs),
+            ("`dedup_interval`", dedup_interval),
+            ("`retention_rules`", retention_rules),
+        ];
+        let set: Vec<&str> = all.iter().filter(|(_, value)| value.is_some()).map(|(name, _)| *name).collect();
+        (!set.is_empty()).then(|| set.join(" or "))
+    }
+
+    /// Has the node parse `--match`.
+    pub fn parse_selector(&self, text: Option<&str>) -> Result<Vec<Matcher>> {
+        let Some(text) = text else { return Ok(vec![Matcher::new("__name__", "!=", "")]) };
+        let Options { remote, namespace, .. } = self.options;
+        let tree =
+            http::get(&remote.url, &namespace.path("/api/v1/parse_query"), &[("query", text.to_owned())]);
+        let tree = tree.context("--match")?;
+        let is_plain = tree["type"] == "vectorSelector"
+            && tree["offset"] == 0
+            && ["timestamp", "startOrEnd", "offsetExpr"].iter().all(|key| tree[key].is_null());
+        let matchers = tree["matchers"].as_array().filter(|_| is_plain);
+        matchers
+            .and_then(|matchers| matchers.iter().map(Matcher::from_json).collect())
+            .context("--match must be a plain selector, such as '{job=\"node\"}'")
+    }
+
+    /// Fails if the namespace's settings would drop samples of `series`.
+    pub fn admit(&self, series: &TimeSeries) -> Result<()> {
+        let api::Namespace { name, retention, downsample, ha_replica_label, .. } = &self.settings;
+        if let Some(oldest) = self.oldest
+            && let Some(time) = series.timestamps().find(|time| *time < oldest)
+        {
+            let (cause, fix) = match downsample {
+                Some(_) => (
+                    format!("has summaries instead of samples until {}", print_rfc3339(oldest)),
+                    "use another --namespace".to_owned(),
+                ),
+                None => (
+                    format!("has a retention of {retention}"),
+                    format!("extend it with `sarsen ns apply {name} retention=…`"),
+                ),
+            };
+            bail!(
+                "the source has a sample from {}, but the namespace `{name}` {cause}; {fix}, or leave out the older samples with --start {}",
+                print_rfc3339(time),
+                print_rfc3339(oldest + MARGIN_MS)
+            );
+        }
+        if let Some(label) = ha_replica_label
+            && series.labels.iter().any(|own| own.name == label.as_bytes())
+        {
+            bail!(
+                "{} has the `ha_replica_label` of the namespace `{name}`, which drops the samples of a replica that is not elected; \
+                 copy one replica without that label: --match '{{{label}=\"…\"}}' --label {label}=",
+                series_name(&series.labels)
+            );
+        }
+        Ok(())
+    }
+
+    /// Appends `series` to the encoded `request`, and sends that whenever it is full.
+    pub fn write(&self, series: &TimeSeries, request: &mut Vec<u8>) -> Result<()> {
+        let empty = || TimeSeries { labels: series.labels.clone(), ..TimeSeries::default() };
+        let floats =
+            series.samples.chunks(FLOATS_MAX).map(|some| TimeSeries { samples: some.to_vec(), ..empty() });
+        let histograms = series
+            .histograms
+            .chunks(HISTOGRAMS_MAX)
+            .map(|some| TimeSeries { histograms: some.to_vec(), ..empty() });
+        for piece in floats.chain(histograms) {
+            WriteRequest { timeseries: vec![piece] }.encode(request)?;
+            if request.len() >= REQUEST_BYTES {
+                self.flush(request)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends and clears the encoded `request`.
+    pub fn flush(&self, request: &mut Vec<u8>) -> Result<()> {
+        if request.is_empty() {
+            return Ok(());
+        }
+        let (path, body) = (self.options.namespace.path("/api/v1/write"), compress(request));
+        request.clear();
+        let mut backoff = Backoff::new(self.options.retry_for);
+        while let Err(Failure { kind, error }) = self.reader.server.send(&path, &[], &PROTOBUF, &body) {
+            match kind {
+                Kind::Temporary => backoff.wait(error)?,
+                Kind::Refused if self.options.skip_rejected => {
+                    progress::warn(format_args!("{error}"));
+                    break;
+                }
+                Kind::Refused => bail!(
+                    "the target rejects samples: {error}. Change its settings, leave the samples out with --start or --match, \
+                     or continue without them with --skip-rejected"
+                ),
+                Kind::NotFound | Kind::Fatal => return Err(error),
+            }
+        }
+        Ok(())
+    }
+}
