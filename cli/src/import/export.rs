@@ -36,8 +36,11 @@ fn series(line: &[u8]) -> Option<TimeSeries> {
     let labels = objects.next()?.ok()?.into_iter();
     let labels = labels.map(|(name, value)| Label { name: name.0.into(), value: value.0.into() }).collect();
     let columns = std::str::from_utf8(line.get(objects.byte_offset()..)?).ok()?.trim_end();
+    // Remote write cannot carry the summaries that Sarsen appends.
+    let columns =
+        columns.split_once(r#","summaries":""#).map_or(columns.strip_suffix('}'), |parts| Some(parts.0))?;
     let (values, timestamps) =
-        columns.strip_prefix(r#","values":["#)?.strip_suffix("]}")?.split_once(r#"],"timestamps":["#)?;
+        columns.strip_prefix(r#","values":["#)?.strip_suffix(']')?.split_once(r#"],"timestamps":["#)?;
     let (mut values, timestamps) = (values.split_terminator(','), timestamps.split_terminator(','));
     let sample = |time: &str| Some(Sample { timestamp: time.parse().ok()?, value: value(values.next()?)? });
     let samples = timestamps.map(sample).collect::<Option<_>>()?;
@@ -92,6 +95,12 @@ mod tests {
             [(1, zero), (2, STALE_NAN), (3, STALE_NAN), (4, NORMAL_NAN), (5, high), (-6, low)]
         );
         assert!((0..line.len() - 1).all(|length| series(&line[..length]).is_none()));
+    }
+
+    #[test]
+    fn the_samples_of_a_line_with_summaries_are_kept() {
+        let line = br#"{"metric":{},"values":[1],"timestamps":[2],"summaries":"AA=="}"#;
+        assert_eq!(series(line).unwrap().samples.len(), 1);
     }
 
     #[test]
