@@ -75,6 +75,12 @@ pub fn downsampling(view: Option<&Arc<View>>) -> BTreeMap<String, Downsampling> 
     .into()
 }
 
+/// Returns whether a node puts off summarizing. Followers do during a grace period, so that the leader must wait for them.
+pub fn lags(view: &View) -> bool {
+    let round = view.details.round.as_ref().filter(|_| view.leader.is_some_and(|leader| leader != view.me));
+    round.is_some_and(|round| round.changed.iter().chain(&round.skipped).any(|name| name == NAMESPACE))
+}
+
 fn horizon(view: &View) -> i64 {
     view.details.of(NAMESPACE).current_horizon().unwrap_or(i64::MIN)
 }

@@ -171,7 +171,8 @@ impl Process {
             Ok(done) => out.note(format_args!("maintain: {done:?}")),
             Err(e) => out.note(format_args!("maintain: {e}")),
         }
-        match engine.replica.compact(&mut || true) {
+        let lags = out.env.swarm.has_history && self.view().is_some_and(|view| history::lags(view));
+        match engine.replica.compact(&mut || !lags) {
             Ok(done) => out.note(format_args!("compact: {done:?}")),
             Err(e) => out.note(format_args!("compact: {e}")),
         }
