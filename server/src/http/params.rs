@@ -80,7 +80,9 @@ impl Params {
     /// Removes the parameters named `GROUP.NAME`, which JSON spells `{"GROUP":{"NAME":…}}`, and returns them by group.
     pub fn take_groups(&mut self) -> Result<BTreeMap<String, BTreeMap<String, String>>, ApiError> {
         let mut groups = BTreeMap::<String, BTreeMap<String, String>>::new();
-        for (path, value) in self.0.extract_if(.., |(path, _)| path.contains('.')) {
+        // A malformed `dry_run` must not create a group of that name.
+        let is_grouped = |path: &str| path.contains('.') && !path.starts_with("dry_run.");
+        for (path, value) in self.0.extract_if(.., |(path, _)| is_grouped(path)) {
             let (group, name) = path.rsplit_once('.').unwrap_or_default();
             let group = groups.entry(group.to_owned()).or_default();
             let is_empty_object = name.is_empty() && value.is_empty();
