@@ -120,11 +120,14 @@ impl Reading {
     }
 
     /// Returns the resolutions in the order in which they are tried behind the horizon: finest first, except that a
-    /// coarser one goes first if no boundary of the finest lies between its own and an edge.
+    /// coarser one goes first if it fits into the window, and no boundary of the finest lies between its own and an
+    /// edge.
     fn preferred(&self, tiers: &Tiers) -> Vec<Resolution> {
         let mut all: Vec<Resolution> = tiers.resolutions.iter().map(|tier| tier.0).collect();
-        let fits =
-            |resolution: &Resolution| self.misalignment(*resolution).iter().all(|ms| *ms < all[0].ms());
+        let fits = |resolution: &Resolution| {
+            let tolerance_ms = if self.width >= resolution.ms() { all[0].ms() } else { 1 };
+            self.misalignment(*resolution).iter().all(|ms| *ms < tolerance_ms)
+        };
         let fitting = all.iter().rposition(fits).filter(|_| self.needs != Needs::Samples);
         all[..=fitting.unwrap_or(0)].reverse();
         all
