@@ -10,6 +10,8 @@ use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::{fs, thread};
 
+const PROGRAM: &str = "prometheus-alertmanager";
+
 pub struct Alertmanager {
     _process: Process,
     pub client: Client,
@@ -47,7 +49,12 @@ impl Alertmanager {
             .and_then(|()| fs::write(dir.join("config.yml"), config))
             .expect("a file can be written");
         let port = free_port();
-        let mut command = Command::new("prometheus-alertmanager");
+        let mut command = Command::new(PROGRAM);
+        // An unpacked program reads its templates relative to the root of its package.
+        let path = std::env::var_os("PATH").unwrap_or_default();
+        if let Some(bin) = std::env::split_paths(&path).find(|bin| bin.join(PROGRAM).is_file()) {
+            command.current_dir(bin.join("../.."));
+        }
         command.arg(format!("--config.file={}", dir.join("config.yml").display()));
         command
             .arg(format!("--storage.path={}", dir.display()))

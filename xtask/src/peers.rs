@@ -41,12 +41,26 @@ pub fn ensure(path: &OsStr) -> Result<OsString> {
         let packages: Vec<&str> = missing.iter().flat_map(|peer| peer.packages.split(' ')).collect();
         fetch(&["download"], &packages, &home)
             .with_context(|| format!("fetching {}", packages.join(", ")))?;
+        relocate_alertmanager(&bin.join("prometheus-alertmanager"))?;
     }
     let path = std::env::join_paths(std::env::split_paths(path).chain([bin])).context("joining the PATH")?;
     for peer in &PEERS {
         works(peer.program, &path)?;
     }
     Ok(path)
+}
+
+/// Makes an unpacked Alertmanager read its default templates relative to its working directory. Debian's build has no
+/// flag for their absolute path.
+fn relocate_alertmanager(program: &Path) -> Result<()> {
+    const INSTALLED: &[u8] = b"/usr/share/prometheus/alertmanager";
+    let Ok(mut bytes) = fs::read(program) else { return Ok(()) };
+    for at in 0..bytes.len() {
+        if bytes[at] == b'/' && bytes[at..].starts_with(INSTALLED) {
+            bytes[at..at + 5].copy_from_slice(b"usr//");
+        }
+    }
+    fs::write(program, bytes).with_context(|| format!("writing {}", program.display()))
 }
 
 /// Returns `path` with collectd and InfluxDB's command line added, fetching them if necessary.
