@@ -357,7 +357,7 @@ impl Swarm {
                 conflicting: *rng.pick(&[0, 5, 30]),
                 administration: *rng.pick(&[0, 0, 2]),
                 deletions: if mix(seed ^ mix(12)).is_multiple_of(4) { 3 } else { 0 },
-                namespaces: if mix(seed ^ mix(4_242)).is_multiple_of(6) { 3 } else { 1 },
+                namespaces: if mix(seed ^ mix(430)).is_multiple_of(6) { 3 } else { 1 },
                 histograms: *rng.pick(&[0, 0, 10, 50]),
                 lookups: *rng.pick(&[0, 20, 50]),
                 queries: if mix(seed ^ mix(853_788)).is_multiple_of(4) { 40 } else { 0 },

@@ -142,6 +142,11 @@ impl Values {
         }
     }
 
+    /// Returns whether the [`Values::matchers`] for `which` match only series of one namespace.
+    pub fn is_in_one_namespace(&self, which: u64) -> bool {
+        self.namespaces == 1 || which >= SELECTORS
+    }
+
     /// Returns whether the [`Values::matchers`] for `which` match a series.
     pub fn matches(&self, which: u64, series: u16) -> bool {
         let (metric, namespace) = (series / self.namespaces % METRICS, series % self.namespaces);

@@ -96,7 +96,11 @@ fn check_found(
         let (texts, alone): (Vec<String>, bool) = match &wanted.what {
             Some(LookupKind::Names) => (labels.iter().map(|(name, _)| name.to_owned()).collect(), false),
             Some(LookupKind::Values(name)) => {
-                (labels.get(name).map(str::to_owned).into_iter().collect(), true)
+                // Namespaces have the same label sets.
+                (
+                    labels.get(name).map(str::to_owned).into_iter().collect(),
+                    values.is_in_one_namespace(wanted.which),
+                )
             }
             _ => (vec![labels.to_string()], true),
         };
