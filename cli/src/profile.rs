@@ -69,7 +69,7 @@ impl Profile {
     pub fn read(path: &Path) -> Result<Profile> {
         let profile: Profile = yaml::parse(&path.display().to_string(), &yaml::read(path)?)?;
         if profile.url.is_some() {
-            bail!("{} has the key `url`; it takes only credentials and certificates", path.display());
+            bail!("{} has a `url`; it takes only credentials and certificates", path.display());
         }
         Ok(Profile { dir: path.parent().unwrap_or(path).to_owned(), ..profile })
     }

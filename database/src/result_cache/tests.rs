@@ -441,6 +441,8 @@ fn the_cache_stays_within_its_share_and_gives_way() {
 fn summaries_of_a_copy_that_missed_a_sample_are_neither_read_nor_agreed_on() {
     use model::downsample::{Downsampling, Resolution, Tier};
     let (world, day) = (World::new(3, 26, 1, false), TimeRange::new(START + 1, START + 24 * HOUR));
+    // Only selections of more than a day use summaries.
+    let range = TimeRange::new(START, day.max.0);
     let resolution = Resolution::from_ms(HOUR).unwrap();
     for engine in &world.nodes.engines {
         let tiers = vec![Tier { resolution, retention_ms: i64::MAX }];
@@ -452,13 +454,8 @@ fn summaries_of_a_copy_that_missed_a_sample_are_neither_read_nor_agreed_on() {
         (0..2).for_each(|_| world.flush());
         let (cluster, hash) = (world.cluster(), world.nodes.engines[0].downsampling_hash());
         let matchers = vec![Matcher::equal("__name__", "g"), Matcher::equal("i", "1")];
-        let selection = model::Selection {
-            matchers,
-            range: day,
-            series_max: 1,
-            shards: None,
-            account: Account::default(),
-        };
+        let selection =
+            model::Selection { matchers, range, series_max: 1, shards: None, account: Account::default() };
         let mut summaries = Vec::new();
         cluster.select(&selection).unwrap().read_summaries(0, resolution, day, &mut summaries).unwrap();
         let is_agreed = read::block_on(async |executor| cluster.is_summarized_on(executor, day, hash).await);

@@ -100,7 +100,7 @@ fn keeps(tiers: &[Tier], old: &Tier) -> bool {
     tiers.iter().any(|new| new.resolution == old.resolution && new.retention_ms >= old.retention_ms)
 }
 
-/// Returns whether the setting `to` expires summaries that `from` keeps.
+/// Returns whether the tiers `to` expire summaries that `from` keeps.
 pub(crate) fn is_shorter(from: &str, to: &str) -> bool {
     let [from, to] = [from, to].map(|text| parse(text).unwrap_or_default());
     !from.iter().all(|old| keeps(&to, old))

@@ -160,7 +160,7 @@ impl Symbols {
 fn labels(out: &mut Vec<u8>, labels: &[(String, String)]) {
     for (name, value) in labels {
         message(out, 1, |out| {
-            bytes(out, 1, name.as_bytes());
+            bytes_always(out, 1, name.as_bytes());
             bytes(out, 2, value.as_bytes());
         });
     }

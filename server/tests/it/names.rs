@@ -55,7 +55,8 @@ const OTHERS: [(&str, &[&str]); 12] = [
 ];
 
 /// Environment variables that do not correspond to a configuration key.
-const VARIABLES: [&str; 11] = [
+const VARIABLES: [&str; 12] = [
+    "SARSEN_NAMESPACE",
     "SARSEN_PROFILE",
     "SARSEN_BEARER_TOKEN",
     "SARSEN_USERNAME",

@@ -343,6 +343,8 @@ fn a_shorter_retention_hides_only_its_own_samples_until_they_are_purged() {
     let shortened = [["20", "20"], ["7", "7"], ["20", "3"]];
     shorten();
     assert_eq!(days(&node), shortened);
+    // Only a clock that a sender has confirmed rejects old samples.
+    store(&node, "default", &format!("present 1 {}\n", now()));
     let late = import(&node, "team-a", &format!("m 1 {}\n", now() - 8 * DAY_MS));
     assert!(late.status == 400 && late.text().contains("retention"), "{}", late.text());
     restore();
@@ -457,7 +459,7 @@ fn costs_are_reported_and_reads_are_remembered_across_a_restart() {
     assert_eq!(names(&usage["unread"]["metrics"]), json!(["ignored", "shared"]));
     assert_eq!(json!([usage["metrics"][0]["name"], usage["metrics"][0]["series"]]), json!(["ignored", 300]));
     assert!(usage["metrics"][0]["bytes"].as_u64() > usage["metrics"][1]["bytes"].as_u64(), "{usage}");
-    assert_eq!(json!([usage["labels"][1]["name"], usage["labels"][1]["values"]]), json!(["number", 300]));
+    assert_eq!(json!([usage["labels"][0]["name"], usage["labels"][0]["values"]]), json!(["number", 300]));
 }
 
 #[test]

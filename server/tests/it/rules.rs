@@ -177,7 +177,7 @@ fn an_alert_survives_a_restart_although_its_namespace_is_at_its_limits() {
     assert_eq!(send(&node, "POST", "/config/v1/rules/f", group).status, 202);
     let firing = |node: &Node| {
         until("the alert fires", || {
-            Some(data(node, "/api/v1/alerts")["alerts"][0].take()).filter(|alert| alert["state"] == "firing")
+            data(node, "/api/v1/alerts")["alerts"].get(0).cloned().filter(|alert| alert["state"] == "firing")
         })
     };
     let before = firing(&node);

@@ -73,7 +73,7 @@ fn summaries_outlive_their_samples_through_a_repair_a_move_and_a_deletion() {
     assert_eq!(write(&client, &[named(0).sample(end - MINUTE, 1.0)]), 400);
     assert_eq!(answers(&client, end, ""), Ok(expected.clone()));
     let time = (end / 1000 - 100).to_string();
-    let short = client.form("/api/v1/query", &[("query", "rate(m[5m])"), ("time", &time)]).unwrap().json();
+    let short = client.form("/api/v1/query", &[("query", "rate(m[25m])"), ("time", &time)]).unwrap().json();
     assert_eq!(short["data"]["result"].as_array().map(Vec::len), Some(8), "{short}");
     assert!(short["infos"].to_string().contains("summaries of 30m"), "{short}");
 

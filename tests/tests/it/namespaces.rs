@@ -80,6 +80,15 @@ fn namespaces_keep_their_series_and_retentions_through_a_move_and_a_repair() {
         cluster.nodes[2].start();
         cluster.add(dir.path(), "", &settings).await_ready();
         cluster.await_safe();
+        // A series that has moved counts as active from its next sample.
+        until("the usage", BOUND, || {
+            ["default", "a", "b"]
+                .iter()
+                .for_each(|name| store(&first.in_namespace(name), &series(0..40, now)));
+            let usage = first.get("/api/v1/status/namespaces")?.json();
+            let active = [0, 1, 2].map(|row| usage["data"][row]["active_series"].as_u64());
+            (active == [70, 90, 40].map(Some)).then_some(()).ok_or(usage.to_string())
+        });
     };
     under_load(&loads[0], &a, seed, || under_load(&loads[1], &b, seed, disturb));
     apply(&first, json!({"a": {"retention": "forever"}, "b": {"retention_rules": "off"}}));
@@ -90,12 +99,6 @@ fn namespaces_keep_their_series_and_retentions_through_a_move_and_a_repair() {
         loads[0][0].check(&client.in_namespace("a")).unwrap();
         loads[1][0].check(&client.in_namespace("b")).unwrap();
     }
-    let usage = first.get("/api/v1/status/namespaces").unwrap().json();
-    assert_eq!(
-        [0, 1, 2].map(|row| usage["data"][row]["active_series"].as_u64()),
-        [70, 90, 40].map(Some),
-        "{usage}"
-    );
 }
 
 #[test]
@@ -145,7 +148,7 @@ fn a_size_limit_removes_the_oldest_samples_from_all_copies() {
     };
     let limit = bytes().unwrap().unwrap() / 2;
     cluster.nodes[0].terminate();
-    cluster.nodes[0].set("SARSEN_RETENTION_BYTES", &limit.to_string()).start();
+    cluster.nodes[0].set("SARSEN_RETENTION_BYTES", &format!("{limit}B")).start();
     // Without the second key, even a purge removes nothing.
     let purged = until("a purge", BOUND, || client.data("/api/v1/admin/purge", &[]));
     assert!(purged["samples"] == 0 && bytes().unwrap().unwrap() > limit, "{purged}");

@@ -64,8 +64,13 @@ const ALWAYS: &[&str] = &[
 const FULL_ONLY: &[&str] = &["tests::cluster::upgrade::"];
 
 /// Name prefixes of the tests that only the full tier runs, and only with the release build. A debug build needs
-/// minutes of CPU time to index their long labels.
-const RELEASE_ONLY: &[&str] = &["tests::memory::all_loads", "tests::memory::long_labels"];
+/// minutes of CPU time for their long labels or many series.
+const RELEASE_ONLY: &[&str] = &[
+    "tests::memory::all_loads",
+    "tests::memory::long_labels",
+    "tests::namespaces::a_flood",
+    "tests::namespaces::five_thousand",
+];
 
 pub fn is_release_only(test: &Test) -> bool {
     is_in(RELEASE_ONLY, test)
