@@ -20,7 +20,7 @@ const OUTAGE_TOLERANCE_MS: i64 = 3_600_000;
 /// An outage of this length leaves the senders with a backlog, so evaluation pauses for as long again.
 const OUTAGE_MIN_MS: i64 = 30_000;
 const RECOVERY_MAX_MS: i64 = 120_000;
-/// Maximum time for which a group waits after an outage for the groups whose series it reads.
+/// Maximum time for which the current turn waits after an outage for the groups whose series it reads.
 const INPUT_WAIT_MAX_MS: i64 = 60_000;
 /// Maximum age of the first turn of a new group. An older one would alert on conditions that are over.
 const FIRST_TURN_AGE_MAX_MS: i64 = 60_000;
@@ -55,8 +55,8 @@ pub struct Runner {
     unavailable_ms: i64,
     /// The time before which no run is due.
     paused_until_ms: i64,
-    /// The time at which this node found the group late, while it still is.
-    late_since_ms: Option<i64>,
+    /// The time since which the group is behind and waits for the groups whose series it reads.
+    waiting_since_ms: Option<i64>,
     /// The time of the last renewal.
     renewed_ms: i64,
     /// The reason why the last run could not evaluate or store its turn.
@@ -68,7 +68,7 @@ struct State {
     rules: Vec<RuleState>,
     /// The turns whose recording rules must still be evaluated.
     missed: BTreeSet<i64>,
-    /// The time before which `missed` is left alone, after a failure.
+    /// The time before which `missed` is left alone, after a failure or while inputs are missing.
     catch_up_from_ms: i64,
     /// Whether the alerts of the last turn are stored, so that its checkpoint may be written.
     is_stored: bool,
@@ -85,7 +85,7 @@ impl Runner {
             state: None,
             unavailable_ms: started_ms,
             paused_until_ms: 0,
-            late_since_ms: None,
+            waiting_since_ms: None,
             renewed_ms: 0,
             problem: None,
             counts: Counts::default(),
@@ -164,12 +164,12 @@ impl Runner {
             self.progress.map_or(0, |progress| self.unavailable_ms - group.next_turn(progress.turn_ms));
         let resume_ms = self.unavailable_ms + outage_ms.min(RECOVERY_MAX_MS);
         if outage_ms >= OUTAGE_MIN_MS && began_ms < resume_ms && !planted(Mistake::SkipRecovery) {
-            self.late_since_ms = None;
+            self.waiting_since_ms = None;
             self.paused_until_ms = resume_ms.min(began_ms + RESEND_MS / 2);
             let until = common::time::print_rfc3339(resume_ms);
             self.problem =
                 Some(format!("paused until {until}, so that senders can catch up after an outage"));
-        } else if let Some(input) = self.awaited_input(host, began_ms).await? {
+        } else if let Some(input) = self.await_inputs(host, began_ms).await? {
             self.paused_until_ms = began_ms + RETRY_MS;
             self.problem = Some(format!("waiting for the group {:?} to record its missed turns", input.name));
         } else {
@@ -183,25 +183,29 @@ impl Runner {
         Ok(())
     }
 
-    /// After an outage, returns a group that has not yet recorded the series that this group reads. Without them, alerts
-    /// would resolve and recorded series would get holes. Groups that read each other's series do not wait.
-    async fn awaited_input(&mut self, host: &impl Host, now_ms: i64) -> Result<Option<Arc<Group>>, Failure> {
-        let group = &self.group;
+    /// Holds a group back that is behind, until the groups whose series it reads have caught up. Otherwise alerts would
+    /// resolve and recorded series would get holes. Returns the awaited group if the current turn must wait too.
+    async fn await_inputs(&mut self, host: &impl Host, now_ms: i64) -> Result<Option<Arc<Group>>, Failure> {
+        let (group, Some(state)) = (&self.group, &mut self.state) else { return Ok(None) };
         let is_late =
             self.progress.is_some_and(|last| now_ms - group.next_turn(last.turn_ms) >= OUTAGE_MIN_MS);
-        self.late_since_ms = is_late.then(|| self.late_since_ms.unwrap_or(now_ms));
-        let may_wait =
-            |since_ms: &i64| now_ms - since_ms < INPUT_WAIT_MAX_MS && !planted(Mistake::SkipInputWait);
-        let Some(since_ms) = self.late_since_ms.filter(may_wait) else { return Ok(None) };
-        for other in host.groups() {
-            if group.reads(&other) && !other.reads(group) {
-                let needed_ms = other.last_turn(group.last_turn(since_ms));
-                let stored = Checkpoint::read(host, &other, needed_ms, now_ms + CLOCK_SKEW_MS).await?;
-                if stored.is_none_or(|stored| stored.recorded_ms < needed_ms) {
-                    return Ok(Some(other));
-                }
+        let is_behind = (is_late || !state.missed.is_empty()) && !planted(Mistake::SkipInputWait);
+        self.waiting_since_ms = is_behind.then(|| self.waiting_since_ms.unwrap_or(now_ms));
+        // An input that never catches up must leave time for the missed turns.
+        let wait_max_ms = INPUT_WAIT_MAX_MS.max(host.options().catch_up_ms / 4);
+        let Some(since_ms) = self.waiting_since_ms.filter(|since_ms| now_ms - since_ms < wait_max_ms) else {
+            return Ok(None);
+        };
+        // Groups that read each other's series do not wait.
+        for input in host.groups().into_iter().filter(|other| group.reads(other) && !other.reads(group)) {
+            let needed_ms = input.last_turn(group.last_turn(since_ms));
+            let stored = Checkpoint::read(host, &input, needed_ms, now_ms + CLOCK_SKEW_MS).await?;
+            if stored.is_none_or(|stored| stored.recorded_ms < needed_ms) {
+                state.catch_up_from_ms = state.catch_up_from_ms.max(now_ms + RETRY_MS);
+                return Ok((is_late && now_ms - since_ms < INPUT_WAIT_MAX_MS).then_some(input));
             }
         }
+        self.waiting_since_ms = None;
         Ok(None)
     }
 

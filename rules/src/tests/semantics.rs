@@ -241,12 +241,14 @@ fn after_an_outage_a_group_waits_a_while_for_the_groups_whose_series_it_reads() 
         bench.run(0);
         assert_eq!(bench.run(9).evaluations, 0);
         assert!(bench.runner.report().unwrap().problem.unwrap().contains("waiting for the group \"input\""));
-        record(bench, 9);
-        bench.run(9);
-        assert_eq!(bench.seen("y", 10), "1 1 1 1 1 1 1 1 1 1");
+        record(bench, 10);
+        bench.run(10);
+        assert_eq!(bench.seen("y", 11), "1 1 1 1 1 1 1 1 1 1 1");
         assert_eq!(bench.report(1).alerts[0].active_ms, bench.time(0));
+        // If the input does not catch up, the current turn waits for a minute, and the missed ones for longer.
         bench.moves = false;
-        assert_eq!([20, 21].map(|turn| bench.run(turn).evaluations > 0), [false, true]);
+        assert_eq!([20, 21, 22].map(|turn| bench.run(turn).evaluations), [0, 2, 2]);
+        assert_eq!(bench.run(35).turns_recovered, 22);
     });
 }
 
