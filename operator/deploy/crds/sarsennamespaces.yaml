@@ -45,6 +45,10 @@ spec:
                 x-kubernetes-validations:
                 - message: "cluster cannot be changed: create another SarsenNamespace"
                   rule: self == oldSelf
+              dedupInterval:
+                description: The interval in which reads return one sample, or `off`.
+                maxLength: 32
+                type: string
               deletionPolicy:
                 default: Retain
                 description: Whether to Retain or Delete the database namespace when this object is deleted.
@@ -52,11 +56,23 @@ spec:
                 - Retain
                 - Delete
                 type: string
+              downsample:
+                description: Resolutions of summaries with their retentions, such as `5m:1y,1h:5y`, or `off`.
+                maxLength: 256
+                type: string
               durability:
                 description: "`fsync` acknowledges a write once it is on disk. `interval` acknowledges it earlier, and syncs periodically."
                 enum:
                 - fsync
                 - interval
+                type: string
+              haGroupLabels:
+                description: The labels that name a group of replicas, separated by commas.
+                maxLength: 1024
+                type: string
+              haReplicaLabel:
+                description: The label that names a replica of a sender, or `off`.
+                maxLength: 256
                 type: string
               name:
                 default: default
@@ -67,6 +83,16 @@ spec:
                 x-kubernetes-validations:
                 - message: "name cannot be changed: create another SarsenNamespace"
                   rule: self == oldSelf
+              queryConcurrencyMax:
+                description: Maximum number of concurrent queries, or 0 for no limit.
+                maximum: 2147483647.0
+                minimum: 0.0
+                type: integer
+              querySamplesMax:
+                description: Maximum number of samples that one query holds, or 0 for no limit.
+                maximum: 2147483647.0
+                minimum: 0.0
+                type: integer
               readConsistency:
                 description: "Number of copies that a query reads: `majority`, `all` or `one`."
                 enum:
@@ -79,12 +105,34 @@ spec:
                 maxLength: 32
                 pattern: ^(forever|([0-9]{1,9}(ms|s|m|h|d|w|y))+)$
                 type: string
+              retentionRules:
+                description: Selectors with shorter retentions, in the syntax of `sarsen ns apply`.
+                maxLength: 65536
+                type: string
+              ruleSelector:
+                description: Label selector for the PrometheusRules to load. An empty one selects all.
+                maxLength: 1024
+                type: string
+              samplesPerSecondMax:
+                description: Maximum rate of written samples, or 0 for no limit.
+                maximum: 2147483647.0
+                minimum: 0.0
+                type: integer
+              seriesMax:
+                description: Maximum number of active series, or 0 for no limit.
+                maximum: 2147483647.0
+                minimum: 0.0
+                type: integer
               writeConsistency:
                 description: "Number of copies that must acknowledge a write: `majority`, `all` or `one`."
                 enum:
                 - majority
                 - all
                 - one
+                type: string
+              writeRelabelConfigs:
+                description: Relabelling rules for written series, as the text of a YAML list.
+                maxLength: 65536
                 type: string
             required:
             - cluster
