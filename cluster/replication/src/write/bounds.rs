@@ -33,7 +33,7 @@ impl Bounds {
         }
     }
 
-    fn contain(&self, batch: &Batch) -> bool {
+    pub(super) fn contain(&self, batch: &Batch) -> bool {
         let (mut min, mut max) = (i64::MAX, i64::MIN);
         for &timestamp in &batch.timestamps {
             (min, max) = (min.min(timestamp), max.max(timestamp));

@@ -77,7 +77,10 @@ enum Destination {
 impl Destination {
     fn new(conditions: &Conditions, batch: &Arc<Batch>, only: Option<&[u32]>) -> Destination {
         let (view, now_ms) = (conditions.view.clone(), conditions.now_ms);
-        match view.is_alone() && conditions.options.bounds != super::Bounds::RESTORED {
+        let bounds = conditions.options.bounds;
+        // Storage checks only the longest retention, which is all that a single namespace without details has.
+        let is_plain = view.namespaces.len() <= 1 && view.details.namespaces.is_empty();
+        match view.is_alone() && bounds != super::Bounds::RESTORED && (is_plain || bounds.contain(batch)) {
             true => Destination::Local { view, durable: None },
             false => Destination::Replicas(
                 Coordinator::begin(&conditions.options, view, now_ms, batch, only).into(),
