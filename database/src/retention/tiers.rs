@@ -106,7 +106,7 @@ pub(crate) fn is_shorter(from: &str, to: &str) -> bool {
     !from.iter().all(|old| keeps(&to, old))
 }
 
-/// Returns whether the setting `to` removes a resolution of `from`, and keeps a coarser one that is made from it.
+/// Returns whether the tiers `to` lack a resolution of `from`, and keep a coarser one that is made from it.
 pub(crate) fn removes_source(from: &str, to: &str) -> bool {
     let [from, to] = [from, to].map(|text| parse(text).unwrap_or_default());
     let is_removed = |old: &Tier| to.iter().all(|new| new.resolution != old.resolution);
@@ -124,7 +124,7 @@ pub(crate) fn check_imported(details: &NamespaceDetails, batch: &Batch, now_ms: 
     };
     Err(match Resolution::of_row(row).filter(|found| tiers.iter().all(|tier| tier.resolution != *found)) {
         Some(resolution) => format!(
-            "the import has summaries of {resolution}, which the namespace does not keep; set `downsample` as in the exported namespace, or remove the field `summaries` to import only the first and last sample of each interval"
+            "the import has summaries of {resolution}, which the namespace does not keep; give it the `downsample` of the exported namespace, or remove the field `summaries` to import only the first and last sample of each interval"
         ),
         None => "the import has summaries of the future; check the clock of this node".to_owned(),
     })

@@ -130,6 +130,7 @@ fn expire(cluster: &mut Cluster, name: &str) {
     node.terminate();
     node.start();
     let (client, setting) = (&node.client, format!("{name}.retention"));
+    assert_eq!(write(client, &[Series::named("confirms", "the", "clock").sample(now_ms(), 1.0)]), 204);
     until("the shorter retention", BOUND, || client.data(NAMESPACES, &[(setting.as_str(), "2d")]));
     until("the horizon", BOUND, || {
         client.data("/api/v1/admin/purge", &[])?;
@@ -144,6 +145,7 @@ fn an_export_and_an_import_keep_the_answers_behind_the_horizon() {
     let (mut cluster, [client, copy], end) = with_history(dir.path());
     let expected = answers(&client, end, "").unwrap();
     expire(&mut cluster, "default");
+    assert_eq!(write(&client, &[history(end)]), 400);
     let export = client.form("/api/v1/export", &[("match[]", "m")]).unwrap();
     assert!(export.header("warning").unwrap().contains("approximate up to"));
     let import =
@@ -151,7 +153,7 @@ fn an_export_and_an_import_keep_the_answers_behind_the_horizon() {
 
     client.data(NAMESPACES, &[("plain.downsample", "off")]).unwrap();
     let refused = import(&client.in_namespace("plain"));
-    assert!(refused.status == 400 && refused.body.contains("set `downsample`"), "{refused:?}");
+    assert!(refused.status == 400 && refused.body.contains("the `downsample` of"), "{refused:?}");
 
     assert_eq!(import(&copy).status, 204);
     expire(&mut cluster, "copy");

@@ -135,7 +135,7 @@ fn limits_are_for_the_whole_cluster() {
 #[test]
 fn a_size_limit_removes_the_oldest_samples_from_all_copies() {
     let dir = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::start_with(dir.path(), 3, &settings(&[]));
+    let mut cluster = Cluster::start_with(dir.path(), 3, &settings(&[("SARSEN_HTTP_DELETE_SERIES", "yes")]));
     let (client, now) = (cluster.nodes[0].client.clone(), now_ms());
     apply(&client, json!({"a": {}}));
     for (name, day) in (1..=10).rev().flat_map(|day| [("default", day), ("a", day)]) {
@@ -156,6 +156,8 @@ fn a_size_limit_removes_the_oldest_samples_from_all_copies() {
     cluster.nodes[0].terminate();
     cluster.nodes[0].set("SARSEN_RETENTION_BYTES_IN_CLUSTER", "yes").start();
     until("the limit is kept", BOUND, || {
+        // The node would wait ten minutes for more blocks before it rewrites any.
+        client.form("/api/v1/admin/tsdb/clean_tombstones", &[])?;
         bytes()?.filter(|bytes| *bytes <= limit).ok_or(format!("{:?} of {limit}", bytes()))
     });
     cluster.await_equal_digests(now - 11 * DAY, now, BOUND);
