@@ -215,7 +215,7 @@ impl History {
                     return Step::Delete { id: rng.number(), series, range };
                 }
             }
-            32 if first < last && agreed_horizon(world) >= first => {
+            32..40 if first < last && agreed_horizon(world) >= first => {
                 *expired = (first + DAY_MS, world.env.schedule.now_ms());
                 return Step::Expire(expired.0);
             }
