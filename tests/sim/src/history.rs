@@ -158,6 +158,8 @@ impl History {
     /// Checks that a recovered cluster replaces all samples with the right summaries.
     pub fn finish(mut self, world: &mut World) {
         let end_ms = world.env.schedule.now_ms() + REPAIR_MS;
+        let time = END_MS - DAY_MS + SLOT_MS * (SLOTS as i64 + 1);
+        let mut late = Some(Step::Write((0..SERIES).map(|series| ((series, time), 1)).collect()));
         while agreed_horizon(world) < END_MS && world.env.violation.is_none() {
             let now_ms = world.env.schedule.now_ms();
             if now_ms > end_ms {
@@ -165,6 +167,7 @@ impl History {
                     format!("all faults have ended, but the horizon stays; pending: {:?}", self.pending);
                 return world.env.violated(Check::Liveness, what);
             }
+            self.pending = self.pending.take().or_else(|| late.take());
             if self.pending.is_none() && self.expired.0 < END_MS {
                 self.expired = (END_MS, now_ms);
             }
@@ -174,6 +177,8 @@ impl History {
                 world.run_until_it(now_ms + REPEAT_MS, |world| agreed_horizon(world) >= END_MS);
             }
         }
+        // A majority must have the summaries at once, before repair can spread those of a single copy.
+        world.audit(world.serving().map(|machine| (machine, ClientRequest::History(self.read()))).collect());
         world.run_until_it(world.env.schedule.now_ms() + REPAIR_MS, |world| unequal(world).is_none());
         let reads = world.serving().map(|machine| (machine, ClientRequest::History(self.read()))).collect();
         if let Some(why) = unequal(world).or_else(|| world.demand(reads).err()) {
