@@ -106,11 +106,11 @@ impl<'a> Copier<'a> {
             let split = || part.split(self.source.metric_names(&self.selector, range).unwrap_or_default());
             let parts = match kind {
                 Kind::Refused => split().ok_or_else(|| {
-                    error
+                    part.locate(error)
                         .context("even a small read is refused; raise that server's limit, or narrow --match")
                 })?,
                 Kind::Temporary => {
-                    backoff.wait(error)?;
+                    backoff.wait(part.locate(error))?;
                     let smaller =
                         backoff.failures.is_multiple_of(FAILURES_BEFORE_SPLIT).then(split).flatten();
                     smaller.unwrap_or_else(|| vec![part])

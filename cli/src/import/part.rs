@@ -48,6 +48,18 @@ impl Part {
         (span_ms >= SPAN_MS_MIN).then(|| vec![Part { span_ms, ..self.clone() }])
     }
 
+    /// Adds the part's names to an error, so that the user can find a metric that a server fails to read.
+    pub fn locate(&self, error: anyhow::Error) -> anyhow::Error {
+        match (&self.from, &self.until) {
+            (None, None) => error,
+            (Some(from), None) => error.context(format!("in the metric names from `{from}` on")),
+            (None, Some(until)) => error.context(format!("in the metric names before `{until}`")),
+            (Some(from), Some(until)) => {
+                error.context(format!("in the metric names between `{from}` and `{until}`"))
+            }
+        }
+    }
+
     /// Returns the part for the next window. Its span grows back, because the cause of a split may have passed.
     pub fn regrown(self) -> Part {
         Part { span_ms: WINDOW_MS.min(self.span_ms * 2), ..self }

@@ -37,36 +37,46 @@ pub struct Progress {
     /// The values of `next` and `samples` when this process began to copy.
     initial: (i64, u64),
     began: Instant,
+    /// The estimated remaining time, as of the last complete window.
+    seconds_left: Option<u64>,
     shown: Instant,
     is_terminal: bool,
 }
 
 impl Progress {
     pub fn new(range: Range<i64>, next: i64, samples: u64) -> Progress {
-        let (began, is_terminal) = (Instant::now(), stderr().is_terminal());
-        Progress { range, next, samples, initial: (next, samples), began, shown: began, is_terminal }
+        let (initial, began, is_terminal) = ((next, samples), Instant::now(), stderr().is_terminal());
+        Progress { range, next, samples, initial, began, seconds_left: None, shown: began, is_terminal }
     }
 
     /// Adds samples of the current window. Retries count them again, until the window is done.
     pub fn add(&mut self, samples: u64) {
-        self.advance(self.next, self.samples + samples);
+        self.samples += samples;
+        self.show();
     }
 
+    /// Records that everything before `next` is copied, with `samples` in total.
     pub fn advance(&mut self, next: i64, samples: u64) {
+        let ratio = (self.range.end - next) as f64 / (next - self.initial.0) as f64;
         (self.next, self.samples) = (next, samples);
+        self.seconds_left = Some((self.began.elapsed().as_secs_f64() * ratio) as u64);
+        self.show();
+    }
+
+    fn show(&mut self) {
         if self.shown.elapsed() < if self.is_terminal { INTERVAL_TERMINAL } else { INTERVAL_LOG } {
             return;
         }
         self.shown = Instant::now();
-        let percent = 100.0 * (next - self.range.start) as f64 / (self.range.end - self.range.start) as f64;
-        let seconds = self.began.elapsed().as_secs_f64();
-        let rate = (samples - self.initial.1) as f64 / seconds;
-        let mut line =
-            format!("{} %, at {}, {samples} samples, {rate:.0}/s", percent.floor(), print_rfc3339(next));
-        if next > self.initial.0 {
-            let left = seconds * (self.range.end - next) as f64 / (next - self.initial.0) as f64;
-            line += &format!(", {} left", table::seconds(left as u64));
-        }
+        let percent = 100 * (self.next - self.range.start) / (self.range.end - self.range.start);
+        let rate = (self.samples - self.initial.1) as f64 / self.began.elapsed().as_secs_f64();
+        let left =
+            self.seconds_left.map(|left| format!(", {} left", table::seconds(left))).unwrap_or_default();
+        let line = format!(
+            "{percent} %, at {}, {} samples, {rate:.0}/s{left}",
+            print_rfc3339(self.next),
+            self.samples
+        );
         if self.is_terminal { print(format_args!("{line}")) } else { note(format_args!("{line}")) }
     }
 }

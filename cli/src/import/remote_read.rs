@@ -54,7 +54,7 @@ pub fn stream(
                         return Err(Kind::Temporary.because(cause));
                     }
                 }
-                // Prometheus 2 cuts the first chunk to the requested range, but keeps the reset in its header.
+                // The first chunk may be cut to the requested range, so a reset in its header can belong to an earlier sample.
                 if let (0, Some(first)) = (index, series.histograms.first_mut())
                     && first.reset_hint == Histogram::RESET
                 {

@@ -121,15 +121,19 @@ impl<'a> Source<'a> {
         }
         let media = response.body().mime_type().unwrap_or_default().to_owned();
         let body = BufReader::with_capacity(64 << 10, response.into_body().into_reader());
-        match (is_export, media.as_str()) {
+        let outcome = match (is_export, media.as_str()) {
             (true, "application/stream+json" | "application/json") => export::lines(body, consume),
             (false, "application/x-streamed-protobuf") => {
                 remote_read::stream(body, &self.accepts_chunks, consume)
             }
             (false, "application/x-protobuf") => remote_read::samples(body, consume),
-            _ => Err(Kind::NotFound
-                .because(format_args!("{} answered with the content type {media:?}", self.url()))),
-        }
+            _ => Err(Kind::NotFound.because(format_args!("unexpected content type {media:?}"))),
+        };
+        // Only `consume` fails fatally here, and its errors are not about this server.
+        outcome.map_err(|failure| match failure.kind {
+            Kind::Fatal => failure,
+            kind => kind.because(format_args!("{}: {}", self.url(), failure.error)),
+        })
     }
 
     /// Returns the names of the matching metrics, as far as the server tells them.

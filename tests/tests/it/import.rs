@@ -3,9 +3,9 @@
 use serde_json::{Value, json};
 use std::path::Path;
 use std::process::Command;
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, LazyLock};
 use tempfile::TempDir;
 use tests::certificates::{Authority, save};
 use tests::client::Client;
@@ -67,7 +67,8 @@ fn write(client: &Client, series: &[Series]) {
 
 /// Returns the start of a two-hour window that ended at least ten hours ago.
 fn recent_window() -> i64 {
-    (now_ms() / (2 * HOUR_MS) - 6) * 2 * HOUR_MS
+    static START: LazyLock<i64> = LazyLock::new(|| (now_ms() / (2 * HOUR_MS) - 6) * 2 * HOUR_MS);
+    *START
 }
 
 /// Returns two series of each of four metrics, with `count` samples that are 30 s apart.
@@ -206,6 +207,40 @@ fn every_kind_of_sample_moves_between_nodes_bit_for_bit_in_both_response_types()
 }
 
 #[test]
+#[ignore = "needs prometheus"]
+fn histograms_in_a_block_of_prometheus_are_imported_in_two_parts() {
+    let dir = temporary();
+    let flags = ["--enable-feature=native-histograms", "--web.enable-admin-api"];
+    let (old, new) = (dir.path().join("old"), dir.path().join("new"));
+    let writer = peers::prometheus_with(&old, free_port(), "", &flags);
+    let time = |step: i64| recent_window() + step * 15_000;
+    let series = (0..60).fold(Series::named("wait", "job", "a"), |series, step| {
+        let n = if step < 20 { 100 + step } else { step };
+        let buckets = Buckets { count: 2 * n as u64, positive_deltas: vec![n, 0], ..Buckets::default() };
+        let marker = Message::new().int(1, 0).double(3, STALE).int(15, time(step));
+        series.histogram(if step < 58 { histogram(time(step), &buckets) } else { marker })
+    });
+    write(&writer.client, &[series]);
+    let snapshot = writer.client.data("/api/v1/admin/tsdb/snapshot", &[]).expect("a snapshot");
+    let snapshot = old.join("prometheus/snapshots").join(snapshot["name"].as_str().expect("a name"));
+    std::fs::create_dir(&new).expect("a folder can be made");
+    std::os::unix::fs::symlink(snapshot, new.join("prometheus")).expect("a link can be made");
+    let (prometheus, target) =
+        (peers::prometheus_with(&new, free_port(), "", &flags), start(&dir, "target", &[]));
+
+    // The second part begins inside the chunk that the counter reset has started.
+    let middle = (time(25) / 1000 + 1).to_string();
+    for (flag, expected) in [("--end", "in target  26 of them"), ("--start", "in target  34 of them")] {
+        let text = succeeds(dir.path(), prometheus.client.url(), target.client.url(), &[flag, &middle]);
+        assert_contains(&text, &[expected]);
+    }
+    assert!(history(&target.client) == history(&writer.client));
+    let answer = |query, step| target.client.instant(query, time(step) as f64 / 1e3).expect("an answer");
+    assert_eq!(Vec::from_iter(answer("resets(wait[1d])", 59).into_values())[0][0].1, 1.0);
+    assert_eq!([57, 58].map(|step| answer("histogram_count(wait)", step).len()), [1, 0]);
+}
+
+#[test]
 fn a_killed_import_resumes_unless_the_target_has_lost_the_samples() {
     let dir = temporary();
     let (source, target) =
@@ -293,7 +328,10 @@ fn reads_are_divided_until_they_fit_the_limits_of_both_servers() {
     }
     let target = start(&dir, "too-small", &["--limits-query-series-max", "1"]);
     let text = fails(dir.path(), victoria.client.url(), target.client.url(), &[]);
-    assert_contains(&text, &["even a small read is refused", "limits.query_series_max"]);
+    assert_contains(
+        &text,
+        &["even a small read is refused", "in the metric names", "limits.query_series_max"],
+    );
 }
 
 #[test]
