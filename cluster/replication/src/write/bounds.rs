@@ -22,6 +22,8 @@ pub(super) struct Clipped {
 impl Bounds {
     /// Accepts every valid timestamp.
     pub const ALL: Bounds = Bounds { oldest: i64::MIN, newest: i64::MAX - 1 };
+    /// Marks rows from a backup, which may be summaries. Even a single node stores them like rows from another node.
+    pub const RESTORED: Bounds = Bounds { oldest: i64::MIN, newest: i64::MAX };
 
     fn judge(&self, timestamp: i64) -> Option<RejectReason> {
         match timestamp {
@@ -31,7 +33,7 @@ impl Bounds {
         }
     }
 
-    fn contain(&self, batch: &Batch) -> bool {
+    pub(super) fn contain(&self, batch: &Batch) -> bool {
         let (mut min, mut max) = (i64::MAX, i64::MIN);
         for &timestamp in &batch.timestamps {
             (min, max) = (min.min(timestamp), max.max(timestamp));
