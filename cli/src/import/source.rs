@@ -1,8 +1,8 @@
 //! Reads raw samples from a server, by remote read or export.
 
 use super::prompb::{Matcher, Query, ReadRequest, TimeSeries};
-use super::server::{Failure, Kind, PROTOBUF, Server};
-use super::{export, remote_read};
+use super::server::{Failure, Kind, PROTOBUF, Server, excerpt};
+use super::{export, progress, remote_read};
 use crate::profile::Profile;
 use crate::query::seconds;
 use anyhow::{Context, Result, bail};
@@ -39,11 +39,12 @@ pub struct Source<'a> {
     route: String,
     /// Whether to ask for a stream of chunks. A server without that feature sends plain samples anyway.
     accepts_chunks: Cell<bool>,
+    has_warned: Cell<bool>,
 }
 
 impl<'a> Source<'a> {
     pub fn new(server: Server<'a>, route: String) -> Source<'a> {
-        Source { server, route, accepts_chunks: Cell::new(true) }
+        Source { server, route, accepts_chunks: Cell::new(true), has_warned: Cell::new(false) }
     }
 
     /// Connects to the route in `url`, or to the first of the usual routes below it that answers.
@@ -118,6 +119,12 @@ impl<'a> Source<'a> {
         };
         if response.headers().contains_key("M3-Results-Limited") {
             return Err(Kind::Refused.because("M3 has cut the response off at one of its limits"));
+        }
+        // Sarsen says so if summaries have replaced samples.
+        if let Some(warning) = response.headers().get("Warning")
+            && !self.has_warned.replace(true)
+        {
+            progress::warn(format_args!("{}: {}", self.url(), excerpt(warning.as_bytes())));
         }
         let media = response.body().mime_type().unwrap_or_default().to_owned();
         let body = BufReader::with_capacity(64 << 10, response.into_body().into_reader());
