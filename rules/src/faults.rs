@@ -1,4 +1,4 @@
-//! Bugs that tests can inject, to prove that the simulation detects them. Other builds compile them out.
+//! Bugs that can be injected, to prove that the simulator detects them. They need the feature `planted-bugs`.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mistake {
@@ -32,17 +32,42 @@ pub enum Mistake {
     SkipInputWait,
 }
 
-#[cfg(test)]
-thread_local! {
-    pub static PLANTED: std::cell::Cell<Option<Mistake>> = const { std::cell::Cell::new(None) };
+impl Mistake {
+    pub const ALL: [Mistake; 14] = [
+        Mistake::SkipRestore,
+        Mistake::KeepOldState,
+        Mistake::FailureIsEmpty,
+        Mistake::SkipCatchUp,
+        Mistake::CheckpointWithoutState,
+        Mistake::SkipFlush,
+        Mistake::IgnoreFailedInput,
+        Mistake::ForgetSeries,
+        Mistake::SkipFence,
+        Mistake::RenewBlindly,
+        Mistake::SkipRenewal,
+        Mistake::SkipTakeover,
+        Mistake::SkipRecovery,
+        Mistake::SkipInputWait,
+    ];
 }
 
-#[cfg(test)]
-pub fn planted(mistake: Mistake) -> bool {
+#[cfg(feature = "planted-bugs")]
+thread_local! {
+    static PLANTED: std::cell::Cell<Option<Mistake>> = const { std::cell::Cell::new(None) };
+}
+
+/// Enables one bug on this thread, or none.
+#[cfg(feature = "planted-bugs")]
+pub fn plant(mistake: Option<Mistake>) {
+    PLANTED.set(mistake);
+}
+
+#[cfg(feature = "planted-bugs")]
+pub(crate) fn planted(mistake: Mistake) -> bool {
     PLANTED.get() == Some(mistake)
 }
 
-#[cfg(not(test))]
-pub const fn planted(_: Mistake) -> bool {
+#[cfg(not(feature = "planted-bugs"))]
+pub(crate) const fn planted(_: Mistake) -> bool {
     false
 }

@@ -107,7 +107,7 @@ impl Group {
     }
 
     /// Returns the first turn after `time_ms`.
-    pub(crate) fn next_turn(&self, time_ms: i64) -> i64 {
+    pub fn next_turn(&self, time_ms: i64) -> i64 {
         self.last_turn(time_ms) + self.interval_ms
     }
 

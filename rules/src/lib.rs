@@ -18,7 +18,7 @@
 mod alert;
 mod backfill;
 mod ending;
-mod faults;
+pub mod faults;
 mod group;
 mod host;
 mod notification;

@@ -282,7 +282,8 @@ impl Runner {
 
         let slice_end_ms = began_ms + (group.interval_ms / 2).min(CATCH_UP_SLICE_MS);
         while let Some(&turn_ms) = state.missed.first().filter(|_| began_ms >= state.catch_up_from_ms) {
-            state.turn(host, &group, turn_ms, Kind::Missed { is_overtaken: turn_ms < last_ms }, counts).await;
+            let is_overtaken = turn_ms < last_ms && !state.missed.contains(&group.next_turn(turn_ms));
+            state.turn(host, &group, turn_ms, Kind::Missed { is_overtaken }, counts).await;
             if state.missed.contains(&turn_ms) || host.now_ms() >= slice_end_ms {
                 break;
             }

@@ -17,7 +17,7 @@ use std::ops::Range;
 /// Number of collected samples from which they are flushed.
 const FLUSH_SAMPLES: usize = 10_000;
 
-/// The series that a rule wrote at one time.
+/// The series of the newest turn that a rule wrote, and those of older or failed turns that it wrote since.
 #[derive(Default)]
 pub struct Written {
     pub at_ms: i64,
@@ -28,7 +28,7 @@ pub struct Written {
 #[derive(Default)]
 pub struct RuleState {
     pub alerts: Alerts,
-    /// The newest series that the rule wrote, if known. Those that a later turn lacks get a stale marker.
+    /// The series of the rule that may not have ended, if known. Those that a later turn lacks get a stale marker.
     pub written: Option<Written>,
     /// The last current turn that this node evaluated, if any.
     pub last: Option<Outcome>,
@@ -55,7 +55,7 @@ pub enum Kind {
     },
     /// An older turn. Only recording rules are evaluated.
     Missed {
-        /// Whether a later turn was evaluated before this one.
+        /// Whether the next turn was recorded before this one.
         is_overtaken: bool,
     },
 }
@@ -244,10 +244,13 @@ impl<'a, H: Host> Turn<'a, H> {
                 }
                 result => result.clone(),
             };
-            let written = &mut self.states[index].written;
-            let is_newest = written.as_ref().is_none_or(|written| written.at_ms <= self.at_ms);
-            if is_newest && !result.as_ref().is_err_and(Failure::is_temporary) {
-                *written = Some(Written { at_ms: self.at_ms, series });
+            let (is_stored, at_ms) = (!result.as_ref().is_err_and(Failure::is_temporary), self.at_ms);
+            match &mut self.states[index].written {
+                // A write that failed may have been stored nevertheless.
+                Some(written) if !is_stored || written.at_ms > at_ms => written.series.extend(series),
+                // Another node may have recorded later turns. The next current turn looks their series up.
+                None if !is_stored || matches!(self.kind, Kind::Missed { .. }) => {}
+                written => *written = Some(Written { at_ms, series }),
             }
             if let Err(failure) = result {
                 self.fail(index, failure);

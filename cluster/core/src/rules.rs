@@ -1,6 +1,7 @@
-//! The rule files of a namespace, as the control plane stores them. It does not interpret the groups.
+//! The rule files as the control plane stores them, and the nodes that can evaluate them. Groups are opaque here.
 
 use crate::layout;
+use crate::view::{Obstacle, View};
 use crate::wire::Plain;
 use prost::Message;
 use prost::bytes::Bytes;
@@ -34,6 +35,17 @@ pub struct RulesPatch {
     pub set: BTreeMap<String, Bytes>,
     #[prost(string, repeated, tag = "5")]
     pub remove: Vec<String>,
+}
+
+/// Returns the other nodes that seem able to evaluate rules.
+pub fn peers(view: &View) -> Vec<u128> {
+    let is_able =
+        |obstacle| !matches!(obstacle, Some(Obstacle::Starting | Obstacle::Unreachable | Obstacle::Stopping));
+    let able = view
+        .nodes
+        .iter()
+        .filter(|(id, peer)| **id != view.me && view.answers(**id) && is_able(peer.obstacle));
+    able.map(|(id, _)| id.0).collect()
 }
 
 layout! {

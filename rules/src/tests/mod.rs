@@ -2,5 +2,4 @@
 
 mod files;
 mod semantics;
-mod simulation;
 pub mod store;

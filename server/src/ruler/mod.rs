@@ -21,7 +21,7 @@ use crate::reload::LiveConfig;
 use bytes::Bytes;
 use cluster::details::Details;
 use cluster::node::Node;
-use cluster::view::{Obstacle, View};
+use cluster::rules::peers;
 use database::Database;
 use model::{Clock, Ledger, Reservation, Share};
 use notifier::Notifier;
@@ -86,17 +86,6 @@ struct Slot {
 /// Returns the maximum number of groups that are evaluated at once. Much of a turn is spent waiting for disks and peers.
 fn turns_max() -> u32 {
     (4 * crate::process::cpus()).clamp(8, 1024) as u32
-}
-
-/// Returns the other nodes that seem able to evaluate rules.
-fn peers(view: &View) -> Vec<u128> {
-    let is_able =
-        |obstacle| !matches!(obstacle, Some(Obstacle::Starting | Obstacle::Unreachable | Obstacle::Stopping));
-    let able = view
-        .nodes
-        .iter()
-        .filter(|(id, peer)| **id != view.me && view.answers(**id) && is_able(peer.obstacle));
-    able.map(|(id, _)| id.0).collect()
 }
 
 impl Ruler {

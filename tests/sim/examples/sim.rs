@@ -62,7 +62,9 @@ fn planted(only: Option<&str>, seeds_max: u64) -> ExitCode {
         if only.is_some_and(|only| only != name) {
             continue;
         }
-        match sim::suite::first_catch(mistake, 0..seeds_max, |_| true) {
+        match sim::suite::first_catch(mistake, mistake.first_seed()..mistake.first_seed() + seeds_max, |_| {
+            true
+        }) {
             Some(report) => println!("{name}: {}", describe(&report)),
             None => {
                 println!("{name}: NOT CAUGHT in {seeds_max} seeds");

@@ -14,6 +14,7 @@
 //!
 //! A run first injects faults and checks safety. It then ends all faults and checks liveness: within a time limit,
 //! clients must get responses, and replicas and views must converge. Some runs end with one of the [`drills`].
+//! The highest seeds run the scenario for [`rules`](mod@crate::rules) instead.
 //! `docs/design/simulation.md` lists the checks and
 //! explains how to replay a run.
 //!
@@ -36,6 +37,7 @@ pub mod operator;
 pub mod program;
 pub mod random;
 pub mod regressions;
+pub mod rules;
 pub mod safe;
 pub mod schedule;
 pub mod suite;
@@ -93,9 +95,14 @@ pub struct Report {
 
 /// Runs one seed. Keeps the trace text if `with_text` is set.
 pub fn run(seed: u64, with_text: bool) -> Report {
-    let mut world = World::new(Swarm::of(seed), with_text);
+    let has_rules = seed >= rules::FIRST_SEED;
+    let mut world = World::new(if has_rules { rules::swarm(seed) } else { Swarm::of(seed) }, with_text);
     world.begin();
-    act(&mut world);
+    if has_rules {
+        rules::act(&mut world)
+    } else {
+        act(&mut world)
+    }
     let (faults, removed, answered) = (world.fault_count(), world.removed(), world.answered());
     let env = world.into_env();
     Report {

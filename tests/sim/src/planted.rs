@@ -1,9 +1,10 @@
 //! Injects each planted bug, and tests that the check listed for it in `docs/design/simulation.md` catches it.
 
 use crate::checks::Check;
-use crate::suite::Mistake::{self, Cluster, Storage};
+use crate::suite::Mistake::{self, Cluster, Rules, Storage};
 use crate::suite::{describe, first_catch};
 use cluster_core::faults::Mistake::*;
+use rules::faults::Mistake::*;
 use storage::faults::Mistake::*;
 
 const SEEDS_MAX: u64 = 200;
@@ -21,7 +22,8 @@ fn documented(mistake: Mistake) -> (&'static str, u64) {
 fn is_caught(mistake: Mistake) {
     let (check, first) = documented(mistake);
     let mut others = Vec::new();
-    let caught = first_catch(mistake, (first..SEEDS_MAX).chain(0..first), |violation| {
+    let seeds = (first..SEEDS_MAX).chain(0..first).map(|seed| mistake.first_seed() + seed);
+    let caught = first_catch(mistake, seeds, |violation| {
         others.push(violation.check);
         violation.check != Check::Panic && format!("{:?}", violation.check) == check
     });
@@ -130,4 +132,18 @@ planted! {
     an_old_clock_does_not_stop_merging: Storage(WaitForOldestRow);
     a_new_block_outdates_summaries: Storage(KeepStaleSummaries);
     rows_in_memory_outdate_summaries: Storage(SummariesIgnoreHead);
+    a_new_owner_restores_the_alerts: Rules(SkipRestore);
+    a_former_owner_drops_its_alerts: Rules(KeepOldState);
+    a_failed_query_resolves_no_alert: Rules(FailureIsEmpty);
+    missed_turns_are_recorded: Rules(SkipCatchUp);
+    a_checkpoint_follows_its_state: Rules(CheckpointWithoutState);
+    a_rule_sees_earlier_rules: Rules(SkipFlush);
+    a_rule_fails_with_its_input: Rules(IgnoreFailedInput);
+    a_new_owner_ends_old_series: Rules(ForgetSeries);
+    a_slow_turn_checks_for_a_new_owner: Rules(SkipFence);
+    a_node_without_a_majority_reopens_no_alert: Rules(RenewBlindly);
+    a_node_without_a_majority_renews_its_alerts: Rules(SkipRenewal);
+    the_standby_takes_over: Rules(SkipTakeover);
+    rules_wait_for_the_senders_after_an_outage: Rules(SkipRecovery);
+    a_group_waits_for_its_inputs_after_an_outage: Rules(SkipInputWait);
 }

@@ -63,4 +63,6 @@ pub const ALL: &[Regression] = &[
     ("a write to one copy promises no majority", 87356),
     // The old-clock scenario flushed while a node was joining, so repaired rows in memory delayed compaction.
     ("the old-clock drill waits for moves", 3_989_944_309),
+    ("a series of a rule's failed write was stored, and never ended", 10_000_000_016),
+    ("a missed turn ended series in the next turn, which was missed too", 10_000_000_028),
 ];

@@ -126,6 +126,7 @@ pub fn run_all(seeds: Range<u64>, threads: usize, stop_early: bool, prepare: imp
 pub enum Mistake {
     Cluster(cluster_core::faults::Mistake),
     Storage(storage::faults::Mistake),
+    Rules(rules::faults::Mistake),
 }
 
 #[cfg(feature = "planted-bugs")]
@@ -134,6 +135,7 @@ impl std::fmt::Debug for Mistake {
         match self {
             Mistake::Cluster(mistake) => mistake.fmt(f),
             Mistake::Storage(mistake) => mistake.fmt(f),
+            Mistake::Rules(mistake) => mistake.fmt(f),
         }
     }
 }
@@ -142,19 +144,27 @@ impl std::fmt::Debug for Mistake {
 impl Mistake {
     pub fn all() -> impl Iterator<Item = Mistake> {
         let cluster = cluster_core::faults::Mistake::ALL.iter().copied().map(Mistake::Cluster);
-        cluster.chain(storage::faults::Mistake::ALL.into_iter().map(Mistake::Storage))
+        let storage = storage::faults::Mistake::ALL.map(Mistake::Storage);
+        cluster.chain(storage).chain(rules::faults::Mistake::ALL.map(Mistake::Rules))
+    }
+
+    /// Returns the first seed of the scenario that can detect the bug.
+    pub fn first_seed(self) -> u64 {
+        if let Mistake::Rules(_) = self { crate::rules::FIRST_SEED } else { 0 }
     }
 
     /// Enables a planted bug for the current thread, or disables all with `None`.
     pub fn plant(mistake: Option<Mistake>) {
-        let (mut cluster, mut storage) = (None, None);
+        let (mut cluster, mut storage, mut rules) = (None, None, None);
         match mistake {
             Some(Mistake::Cluster(mistake)) => cluster = Some(mistake),
             Some(Mistake::Storage(mistake)) => storage = Some(mistake),
+            Some(Mistake::Rules(mistake)) => rules = Some(mistake),
             None => {}
         }
         cluster_core::faults::plant(cluster);
         storage::faults::plant(storage);
+        rules::faults::plant(rules);
     }
 }
 

@@ -397,7 +397,7 @@ struct Machines {
 /// Thirty days, so that all samples look expired to a clock that is a year ahead.
 const RETENTION_MS: i64 = 30 * 86_400_000;
 /// A grace period longer than any run.
-const NEVER_MS: u64 = 900_000;
+pub(crate) const NEVER_MS: u64 = 900_000;
 /// Number of failure domains in a wide cluster.
 const ZONES: usize = 3;
 

@@ -2,7 +2,7 @@
 
 use crate::operator::Operated;
 use crate::suite::{describe, guarded, run_all};
-use crate::{regressions, run};
+use crate::{regressions, rules, run};
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
@@ -40,8 +40,16 @@ fn nothing_acknowledged_is_lost_whatever_fails_and_everything_heals() {
 }
 
 #[test]
+fn no_fault_resolves_an_alert_restarts_its_for_or_leaves_a_hole() {
+    let first = rules::FIRST_SEED + setting("SIM_FIRST", 0);
+    let tally = run_all(first..first + setting("SIM_RULES_SEEDS", 8), 2, false, || ());
+    let failures: Vec<String> = tally.failures.iter().map(describe).collect();
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+#[test]
 fn the_same_seed_is_the_same_run() {
-    for seed in 0..20 {
+    for seed in (0..20).chain([rules::FIRST_SEED]) {
         let (once, again) = (run(seed, true).trace, run(seed, true).trace);
         assert!(once.is_some() && once == again, "seed {seed} is not the same twice");
     }

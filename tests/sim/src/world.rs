@@ -8,6 +8,7 @@ use super::machine::{Disk, WallClock};
 use super::network::{Machine, Network};
 use super::node::{Packet, Process, Timer};
 use super::operator::{OPERATOR, Operated, Operator, Order};
+use super::rules::Scene;
 use super::safe::Signs;
 use super::schedule::Schedule;
 use super::swarm::{Streams, Swarm};
@@ -18,8 +19,10 @@ use crate::random::{Random, mix};
 use cluster_core::placement::{NodeId, Placement};
 use cluster_core::view::View;
 use parking_lot::Mutex;
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Arguments;
+use std::rc::Rc;
 use std::sync::Arc;
 
 pub enum Event {
@@ -100,6 +103,8 @@ pub struct Env {
     /// The leader of each term.
     pub leaders: BTreeMap<u64, NodeId>,
     pub swarm: Swarm,
+    /// The state of the scenario for rules, if this run is one.
+    pub scene: Option<Rc<RefCell<Scene>>>,
     /// The first failed check.
     pub violation: Option<Violation>,
 }
@@ -313,6 +318,7 @@ impl World {
             informed: BTreeMap::new(),
             signs: Signs::default(),
             leaders: BTreeMap::new(),
+            scene: None,
             violation: None,
             swarm,
         };
@@ -492,7 +498,7 @@ impl World {
         }
     }
 
-    fn act(&mut self, action: Action) {
+    pub(crate) fn act(&mut self, action: Action) {
         self.env.note(format_args!("-- {action:?}"));
         match action {
             Action::Kill(machine) => self.stop(machine),

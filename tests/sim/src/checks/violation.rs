@@ -37,6 +37,16 @@ pub enum Check {
     Summaries,
     /// Hints stay within their size limit.
     Hints,
+    /// No alert resolves while its condition holds.
+    Resolutions,
+    /// The `for` of an alert does not start again.
+    Pending,
+    /// Every turn of a recording rule is stored, with the right values.
+    Recordings,
+    /// Alerts reach the Alertmanager, and resolved ones stay so.
+    Notifications,
+    /// Another node evaluates the rules of one that has failed.
+    Takeover,
     /// Clients get answers after the faults end.
     Liveness,
     /// Views, placement and digests converge after the faults end.

@@ -1,17 +1,18 @@
 //! A deterministic executor for the tasks of one process.
 
-use cluster_node::performer::Pending;
 use parking_lot::Mutex;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Wake, Waker};
 
 /// Numbers of the woken tasks. The executor polls the lowest first, because tokio's `watch` wakes its receivers in
 /// random order.
 type Ready = Arc<Mutex<Vec<u64>>>;
+type Task = Pin<Box<dyn Future<Output = ()>>>;
 
 #[derive(Default)]
 pub struct Executor {
-    tasks: Vec<(u64, Pending<()>, Waker)>,
+    tasks: Vec<(u64, Task, Waker)>,
     ready: Ready,
     spawned: u64,
 }
@@ -25,7 +26,7 @@ impl Wake for TaskWaker {
 }
 
 impl Executor {
-    pub fn spawn(&mut self, mut task: Pending<()>) {
+    pub fn spawn(&mut self, mut task: Task) {
         self.spawned += 1;
         let waker = Waker::from(Arc::new(TaskWaker(self.spawned, self.ready.clone())));
         if task.as_mut().poll(&mut Context::from_waker(&waker)).is_pending() {

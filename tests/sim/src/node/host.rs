@@ -31,6 +31,10 @@ pub(super) struct Shared {
 }
 
 impl Host {
+    pub fn machine(&self) -> Machine {
+        self.0.machine
+    }
+
     /// Queues `act` to run after the current task yields.
     pub fn later(&self, act: impl FnOnce(&mut Process, &mut Out<'_>) + Send + 'static) {
         self.0.acts.lock().push_back(Box::new(act));

@@ -95,6 +95,11 @@ impl Process {
         out.disk.settle(out.disk.position());
     }
 
+    /// Starts a task. Unlike those of the node, it need not be `Send`.
+    pub(super) fn spawn(&mut self, task: impl Future<Output = ()> + 'static) {
+        self.executor.spawn(Box::pin(task));
+    }
+
     /// Handles a timer that has fired.
     pub fn ring(&mut self, out: &mut Out<'_>, timer: Timer) {
         match timer {

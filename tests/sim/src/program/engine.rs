@@ -85,7 +85,12 @@ impl Process {
         options.replay_threads = Some(1);
         // Small segments force frequent rotation and flushes. With 2 KiB, even an early joiner has blocks to copy.
         let small = mix(out.env.swarm.seed ^ mix(8)).is_multiple_of(2);
-        let segment_bytes = if small { 2 << 10 } else { 8 << 10 };
+        let segment_bytes = match out.env.scene {
+            // Runs with rules are long, and many blocks would make them slow.
+            Some(_) => 64 << 10,
+            None if small => 2 << 10,
+            None => 8 << 10,
+        };
         if mix(out.env.swarm.seed ^ mix(9)).is_multiple_of(4) || out.env.swarm.drill == Some(Drill::OldClock)
         {
             options.block_window_ms = SHORT_WINDOW_MS;

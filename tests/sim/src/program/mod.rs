@@ -149,6 +149,9 @@ impl Process {
         let (wanted, known) = (out.env.swarm.retention_ms, node.view().retention_ms());
         out.env.served.insert(node.me());
         self.program.node = Some(node);
+        if let Some(scene) = &out.env.scene {
+            self.start_rules(scene.clone());
+        }
         if let (Some(retention_ms), None) = (wanted, known) {
             let namespace = Namespace { retention_ms: retention_ms as u64, ..Namespace::default() };
             self.command(Command::ApplyNamespace { name: "default".into(), namespace });
@@ -209,6 +212,10 @@ impl Process {
     /// Returns the last view that the node has accepted.
     pub fn view(&self) -> Option<&Arc<View>> {
         self.program.view.as_ref()
+    }
+
+    pub fn clock(&self) -> &Clock {
+        &self.program.clock
     }
 
     /// Returns the node once it is serving.

@@ -9,6 +9,7 @@ use crate::checks::reads::{self, Found, Wanted};
 use crate::clients::Answer;
 use crate::node::{Host, ReadExecutor};
 use bytes::Bytes;
+use cluster_core::quorum::Consistency;
 use cluster_node::performer::Performer;
 use cluster_node::{Node, ReadOptions, Serving};
 use cluster_replication::read::{Asker, ClusterSource, FailureReason, fragment};
@@ -131,6 +132,14 @@ impl Source for Replay {
     fn metadata(&self, _: Option<&str>) -> Result<Vec<Metadata>, Error> {
         unreachable!("BUG: a query looks up metadata")
     }
+}
+
+/// Evaluates a query with one selector on a majority, without fragments.
+pub async fn evaluate<T>(host: &Host, node: &Node, run: impl Fn(&dyn Source) -> T) -> Result<T, Error> {
+    node.before_read(super::READ_TIMEOUT).await?;
+    let options = ReadOptions { consistency: Some(Consistency::Majority), ..ReadOptions::default() };
+    let Some(source) = node.cluster_source(options) else { return Ok(run(&*node.source(options))) };
+    Replay::default().run(host, &source, |replay| run(replay)).await
 }
 
 /// Runs a peer's fragment and returns the response. The result ends with a ticket for the rows that were read.
