@@ -85,7 +85,10 @@ impl Database {
         let (patches, mut changes) = plan(&view.namespaces, wanted).map_err(Error::Invalid)?;
         let (mut details, text_changes) = plan_details(&view, wanted).map_err(Error::Invalid)?;
         let is_new = |name: &&String| view.namespace_named(name).is_none();
-        let created: Vec<String> = wanted.keys().filter(is_new).cloned().collect();
+        // A namespace of an older release needs no new feature version until it gets series or details.
+        let needs_creation =
+            |name: &&String| !view.namespaces.contains_key(*name) || details.contains_key(*name);
+        let created: Vec<String> = wanted.keys().filter(is_new).filter(needs_creation).cloned().collect();
         let has_rules = |(name, patch): (&String, &DetailsPatch)| {
             Some((name.clone(), patch.set.get(RELABEL.name)?.clone())).filter(|_| dry_run && !is_new(&name))
         };
@@ -101,6 +104,19 @@ impl Database {
         // Without the feature version there are no details, and a patch that changes nothing would be rejected.
         let has_details = feature.is_some() || !view.details.namespaces.is_empty();
         changes.extend(text_changes);
+        let removes_source = |change: &&SettingChange| {
+            change.removes
+                && change.setting == DOWNSAMPLE.name
+                && tiers::removes_source(&change.from, &change.to)
+        };
+        let source_of = changes.iter().find(removes_source).map(|change| change.namespace.clone());
+        if let Some(name) = source_of.filter(|_| !dry_run)
+            && !self.are_tiers_complete().await?
+        {
+            return Err(Error::Conflict(format!(
+                "namespace `{name}`: the coarser tier may still need the one that this change removes; try again later, or shorten it instead"
+            )));
+        }
 
         let (mut before, mut after, mut downsampled) = (Vec::new(), Vec::new(), Vec::new());
         for (name, patch) in patches.iter().filter(|(name, _)| !is_new(name)) {
@@ -305,6 +321,7 @@ fn plan_details(
         let before = view.namespaces.get(name).copied().unwrap_or(view.namespace());
         check_rules(&patch.set, &fixed.apply(before)).map_err(invalid)?;
         tiers::check(&values, &fixed.apply(before)).map_err(invalid)?;
+        tiers::check_change(view.details.of(name), &values).map_err(invalid)?;
         if !patch.set.is_empty() || !patch.reset.is_empty() {
             patches.insert(name.clone(), patch);
         }

@@ -109,11 +109,11 @@ pub(super) fn due_by<T: PartialOrd>(
 }
 
 /// Returns whether the sorted `names` have `namespace`.
-pub(super) fn lists(names: &[String], namespace: &str) -> bool {
+fn lists(names: &[String], namespace: &str) -> bool {
     names.binary_search_by(|name| name.as_str().cmp(namespace)).is_ok()
 }
 
-/// Returns few deletions for the rules of namespaces. `end` returns the time before which a retention has expired samples.
+/// Combines the rules of namespaces into deletions. `end` returns the time before which a retention has expired samples.
 pub(crate) fn expiries<'a>(
     rules: impl IntoIterator<Item = (&'a str, Rule)>,
     end: impl Fn(&str, i64) -> Option<i64>,
@@ -213,7 +213,7 @@ mod tests {
                     deleted = deleted.max(end);
                 }
                 let after = round.as_ref().map_or(0, |round| round.steps);
-                let step = Step { after, elapsed_ms: DAY_MS as u64 / 24, now_ms, ends: ended.is_some() };
+                let step = Step { after, elapsed_ms: DAY_MS as u64 / 24, now_ms, ends: ended.is_some(), postpones: false };
                 // A repeated step counts once.
                 (0..2).for_each(|_| Round::advance(&mut round, &step));
             }

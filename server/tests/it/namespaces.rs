@@ -264,6 +264,17 @@ fn the_tenancy_decides_what_the_header_means() {
 }
 
 #[test]
+fn the_first_write_creates_the_namespace_of_its_path_or_credentials() {
+    let (node, _file) = with_tokens();
+    run(&node, "ns delete team-a --yes").unwrap();
+    let by_token = || node.post("/api/v1/import/prometheus", &[("Authorization", "Bearer team-a")], b"m 1\n");
+    assert_eq!([by_token().status, import(&node, "new", "m 2\n").status], [404, 404]);
+    run(&node, "ns tenancy auto").unwrap();
+    assert_eq!([by_token().status, import(&node, "new", "m 2\n").status], [204, 204]);
+    assert_eq!(["team-a", "new"].map(|name| values(&node, name, "m")), [["1"], ["2"]]);
+}
+
+#[test]
 fn a_read_of_several_namespaces_labels_each_series() {
     let node = filled();
     let both = "team-a%7Cteam-b";
@@ -332,6 +343,8 @@ fn a_shorter_retention_hides_only_its_own_samples_until_they_are_purged() {
     let shortened = [["20", "20"], ["7", "7"], ["20", "3"]];
     shorten();
     assert_eq!(days(&node), shortened);
+    // Only a clock that a sender has confirmed rejects old samples.
+    store(&node, "default", &format!("present 1 {}\n", now()));
     let late = import(&node, "team-a", &format!("m 1 {}\n", now() - 8 * DAY_MS));
     assert!(late.status == 400 && late.text().contains("retention"), "{}", late.text());
     restore();
@@ -446,7 +459,7 @@ fn costs_are_reported_and_reads_are_remembered_across_a_restart() {
     assert_eq!(names(&usage["unread"]["metrics"]), json!(["ignored", "shared"]));
     assert_eq!(json!([usage["metrics"][0]["name"], usage["metrics"][0]["series"]]), json!(["ignored", 300]));
     assert!(usage["metrics"][0]["bytes"].as_u64() > usage["metrics"][1]["bytes"].as_u64(), "{usage}");
-    assert_eq!(json!([usage["labels"][1]["name"], usage["labels"][1]["values"]]), json!(["number", 300]));
+    assert_eq!(json!([usage["labels"][0]["name"], usage["labels"][0]["values"]]), json!(["number", 300]));
 }
 
 #[test]

@@ -126,6 +126,29 @@ fn samples_stay_until_the_horizon_has_passed_them_however_short_the_retention() 
 }
 
 #[test]
+fn held_samples_get_a_whole_grace_period_when_downsampling_is_turned_off() {
+    let mut world = world(&CrashVfs::new());
+    world.options.retention_grace_ms = DAY_MS as u64;
+    let engine = world.open();
+    write_day(&engine, 0, 0);
+    engine.flush_all().unwrap();
+    engine.set_retention_and_durability(Some(DAY_MS), storage::Durability::Fsync);
+    let mut now = NOW;
+    let mut has_blocks_after = |hours: i64| {
+        for _ in 0..2 * hours {
+            now += HOUR / 2;
+            world.set_now(now);
+            engine.maintain().unwrap();
+        }
+        !engine.blocks().is_empty()
+    };
+    assert!(has_blocks_after(48));
+    engine.set_downsampling(BTreeMap::new());
+    assert!(has_blocks_after(22));
+    assert!(!has_blocks_after(6));
+}
+
+#[test]
 fn summaries_from_another_replica_are_kept_flushed_and_deleted_like_samples() {
     let [from, to] = [(); 2].map(|()| world(&CrashVfs::new()).open());
     (0..2).for_each(|series| write_day(&from, series, 1));
@@ -164,6 +187,48 @@ fn only_the_namespaces_that_ask_for_it_are_summarized() {
     assert!(!is_summarized(&engine, NOW));
     settle(&engine);
     assert_eq!(with_summaries(&engine), [other, labels("m", 0)]);
+}
+
+#[test]
+fn a_new_namespace_with_known_resolutions_leaves_the_days_summarized() {
+    let mut world = world(&CrashVfs::new());
+    let engine = world.open();
+    write_day(&engine, 0, 0);
+    settle(&engine);
+    let mut all = settings(i64::MIN);
+    all.insert("new".into(), all[DEFAULT].clone());
+    engine.set_downsampling(all.clone());
+    assert!(is_summarized(&engine, NOW));
+    drop(engine);
+    all.insert("newer".into(), all[DEFAULT].clone());
+    world.options.downsampling = all.clone();
+    let engine = world.open();
+    assert!(is_summarized(&engine, NOW), "it was created while the node was down");
+    all.get_mut(DEFAULT).unwrap().tiers.pop();
+    engine.set_downsampling(all);
+    assert!(!is_summarized(&engine, NOW), "a restart does not forget which namespaces have series");
+}
+
+#[test]
+fn a_new_tier_counts_as_summarized_once_it_has_the_history_of_the_finer_one() {
+    let [kept, purged] = [(); 2].map(|()| world(&CrashVfs::new()).open());
+    let (horizon, daily) = (START + 5 * DAY_MS, Tier { resolution: Resolution::DAY, retention_ms: i64::MAX });
+    let mut more = settings(horizon);
+    more.get_mut(DEFAULT).unwrap().tiers.push(daily);
+    let digests = [(&kept, None), (&purged, Some(HOUR))].map(|(engine, retention_ms)| {
+        write_day(engine, 0, 1);
+        settle(engine);
+        engine.set_downsampling(settings(horizon));
+        engine.set_retention_and_durability(retention_ms, storage::Durability::Fsync);
+        engine.purge().unwrap();
+        engine.set_downsampling(more.clone());
+        assert!(!is_summarized(engine, horizon));
+        settle(engine);
+        assert_eq!(read(engine, &[], Resolution::DAY.rows(TimeRange::new(START, horizon))).len(), 1);
+        engine.summarized(Shard(0), TimeRange::new(i64::MIN, horizon), engine.downsampling_hash()).unwrap()
+    });
+    assert!(sampled(&purged).is_empty() && !sampled(&kept).is_empty());
+    assert!(digests[0].is_some() && digests[0] == digests[1], "replaced samples do not count: {digests:?}");
 }
 
 #[test]
