@@ -154,13 +154,13 @@ impl<'a, H: Host> Turn<'a, H> {
             return Err(duplicate("rule"));
         }
         let at_ms = self.at_ms;
-        let ended = |before: &HashSet<Labels>| {
-            before.difference(&series).map(|one| Sample::stale(one, at_ms)).collect()
-        };
-        let mut samples: Vec<Sample> = match &self.states[index].written {
-            Some(written) if written.at_ms < at_ms => ended(&written.series),
-            _ => ended(&self.stored_series(rule).await?),
-        };
+        let known = self.states[index].written.as_ref().filter(|written| written.at_ms < at_ms);
+        // Another node may have recorded the turns that this one has not.
+        let is_complete = known.is_some_and(|known| known.at_ms + self.group.interval_ms >= at_ms);
+        let stored = if is_complete { HashSet::new() } else { self.stored_series(rule).await? };
+        let before = known.map_or(&stored, |known| &known.series).union(&stored);
+        let mut samples: Vec<Sample> =
+            before.filter(|one| !series.contains(one)).map(|one| Sample::stale(one, at_ms)).collect();
         if self.kind == (Kind::Missed { is_overtaken: true }) {
             // The next turn did not know these series. If it has them too, its values win over the markers.
             samples.extend(series.iter().map(|one| Sample::stale(one, at_ms + self.group.interval_ms)));

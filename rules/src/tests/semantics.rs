@@ -171,6 +171,21 @@ fn a_node_whose_query_failed_learns_what_another_found_in_the_same_turn() {
 }
 
 #[test]
+fn a_series_ends_although_this_node_did_not_know_that_it_was_stored() {
+    check("rules: [{record: recorded, expr: m}, {record: y, expr: recorded}]", |bench| {
+        bench.load("m", "_ 1 _");
+        bench.run(0);
+        bench.host.broken.replace(Some(("recorded", Failure::Temporary("timeout".into()))));
+        bench.run(1);
+        bench.host.broken.take();
+        // Another node records the same turn.
+        ready(Runner::new(bench.group.clone(), 0, 0).run(&bench.host, Role::Owner));
+        bench.run(2);
+        assert_eq!(bench.seen("y", 3), "_ 1 _");
+    });
+}
+
+#[test]
 fn the_query_offset_moves_queries_and_samples_but_not_the_times_of_alerts() {
     check("query_offset: 1m\nrules: [{record: x, expr: m}, {alert: High, expr: x > 1}]", |bench| {
         bench.load("m", "1 2 _ 4");

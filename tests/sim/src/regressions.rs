@@ -65,4 +65,5 @@ pub const ALL: &[Regression] = &[
     ("the old-clock drill waits for moves", 3_989_944_309),
     ("a series of a rule's failed write was stored, and never ended", 10_000_000_016),
     ("a missed turn ended series in the next turn, which was missed too", 10_000_000_028),
+    ("the owner did not end a series of a turn that the standby had recorded", 10_000_000_044),
 ];
