@@ -33,6 +33,9 @@ const WORK_MIN: u64 = 70_000;
 /// The same for a node that holds every shard. It fetches nothing, so delegation adds work and only spreads it.
 const WORK_MIN_IF_HELD: u64 = 600_000;
 
+/// Number of series per shard below which such a node never delegates, because one shard says little about the others.
+const SERIES_MIN_IF_HELD: usize = 9;
+
 /// An owner is slow if it takes this many times as long per shard as the first finished part, plus a margin.
 const SLOW_FACTOR: u64 = 4;
 
@@ -81,16 +84,17 @@ pub(super) fn divide(
     let wide = |work: u64| {
         (work * parts.len() as u64).div_ceil(u64::from(shards).saturating_mul(SERIES_WORK + samples)) as usize
     };
-    let is_wide = |work_min: u64| counted.is_none_or(|series| series >= wide(work_min));
-    // The margin of two standard deviations makes it rare that a delegated selection turns out to be too small.
-    let is_held_by_all = view.placement.shards().iter().all(|it| readable(it).len() >= parts.len());
-    let least = wide(if is_held_by_all { WORK_MIN_IF_HELD } else { WORK_MIN });
-    let series_min = least.saturating_sub(2 * least.isqrt() + 1) * shards as usize;
+    let (wide, wide_if_held) = (wide(WORK_MIN), wide(WORK_MIN_IF_HELD).max(SERIES_MIN_IF_HELD));
+    let is_wide = |least: usize| counted.is_none_or(|series| series >= least);
     let is_delegated = match held.len() == shards as usize {
         // A read of one replica stays on this node if it can.
-        true => consistency != Consistency::One && is_wide(WORK_MIN_IF_HELD),
-        false => is_wide(WORK_MIN),
+        true => consistency != Consistency::One && is_wide(wide_if_held),
+        false => is_wide(wide),
     };
+    // The margin of two standard deviations makes it rare that a delegated selection turns out to be too small.
+    let is_held_by_all = view.placement.shards().iter().all(|it| readable(it).len() >= parts.len());
+    let least = if is_held_by_all { wide_if_held } else { wide };
+    let series_min = least.saturating_sub(2 * least.isqrt() + 1) * shards as usize;
     // Without a quorum, a single read gives the error or warning that names all affected shards.
     Division {
         shards,

@@ -60,7 +60,7 @@ fn the_size_from_which_a_selection_is_divided_follows_the_placement_and_the_rang
     let usual = series_min(3, 1, Consistency::Majority);
     assert_eq!(series_min(3, 1, Consistency::One), usual);
     assert!((1..usual).contains(&series_min(9, 1, Consistency::Majority)));
-    assert_eq!(series_min(3, 10_000, Consistency::Majority), 0);
+    assert_eq!([3, 9].map(|nodes| series_min(nodes, 10_000, Consistency::Majority)), [128, 0]);
 }
 
 #[test]
