@@ -201,7 +201,13 @@ impl rules::Host for Ruler {
 
     /// A write that is refused has stored half of its samples.
     async fn write(&self, samples: &[Sample]) -> Result<(), Failure> {
-        let admitted = self.admit();
+        let (admitted, mut samples) = (self.admit(), samples.to_vec());
+        // Stale markers come in the order of a hash set.
+        let is_stale =
+            |sample: &Sample| matches!(sample.point, Point::Float(value) if model::value::is_stale(value));
+        for markers in samples.chunk_by_mut(|a, b| is_stale(a) && is_stale(b)) {
+            markers.sort_by(|a, b| (&a.labels, a.at_ms).cmp(&(&b.labels, b.at_ms)));
+        }
         let stored = &samples[..if admitted.is_ok() { samples.len() } else { samples.len() / 2 }];
         if !stored.is_empty() {
             self.store(stored).await?;
