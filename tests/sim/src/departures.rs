@@ -226,7 +226,9 @@ impl World {
                 // departing non-voter may also be about to become a voter.
                 let about_to = usize::from(!nodes.iter().all(|node| voters.contains(node)));
                 // The leader may have proposed to demote a lost or draining voter.
-                let fewer = usize::from(live.iter().any(|node| view.nodes[node].state != NodeState::Up));
+                let goes =
+                    |node: NodeId| view.nodes[&node].state != NodeState::Up || self.is_being_healed(node);
+                let fewer = usize::from(live.iter().any(|node| goes(**node)));
                 voters.len() >= 3
                     && live.len() > (voters.len() + about_to) / 2
                     && live.len() - fewer > (voters.len() - fewer) / 2

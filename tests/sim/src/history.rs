@@ -9,6 +9,7 @@ use crate::clients::{Answer, ClientRequest, PATIENCE_MS};
 use crate::machine::EPOCH_MS;
 use crate::node::{Host, ReadExecutor};
 use crate::random::{Random, mix};
+use crate::swarm::How;
 use crate::world::World;
 use anyhow::{Context, ensure};
 use cluster_core::details::{DOWNSAMPLE, DetailsPatch};
@@ -157,6 +158,11 @@ impl History {
 
     /// Checks that a recovered cluster replaces all samples with the right summaries.
     pub fn finish(mut self, world: &mut World) {
+        // A member that never returns cannot confirm that it supports downsampling.
+        let is_abandoned = world.env.swarm.departures.iter().any(|departure| departure.how == How::Abandoned);
+        if is_abandoned && matches!(self.pending, Some(Step::Configure)) {
+            return;
+        }
         let end_ms = world.env.schedule.now_ms() + REPAIR_MS;
         let time = END_MS - DAY_MS + SLOT_MS * (SLOTS as i64 + 1);
         let mut late = Some(Step::Write((0..SERIES).map(|series| ((series, time), 1)).collect()));
