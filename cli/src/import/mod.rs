@@ -1,8 +1,8 @@
 //! `sarsen import`: copies history from another server. clap prints the doc comments of the arguments as help text.
 //!
 //! ```text
-//! Source --remote read or export--> Copier --remote write--> Target
-//!                                      ^------remote read-------'     to compare the counts of each series
+//! Source ─ remote read or export ─► Copier ─ remote write ─► Target
+//!                                      ▲───── remote read ──────┘     to compare the counts of each series
 //! ```
 //!
 //! The history is copied oldest first, one window of time after the other. Writes are idempotent, so a retry or a resumed

@@ -156,7 +156,8 @@ fn a_size_limit_removes_the_oldest_samples_from_all_copies() {
     cluster.nodes[0].terminate();
     cluster.nodes[0].set("SARSEN_RETENTION_BYTES_IN_CLUSTER", "yes").start();
     until("the limit is kept", BOUND, || {
-        // The node would wait ten minutes for more blocks before it rewrites any.
+        // The node would wait for minutes: first for the grace, and then for more blocks before it rewrites any.
+        client.data("/api/v1/admin/purge", &[])?;
         client.form("/api/v1/admin/tsdb/clean_tombstones", &[])?;
         bytes()?.filter(|bytes| *bytes <= limit).ok_or(format!("{:?} of {limit}", bytes()))
     });
