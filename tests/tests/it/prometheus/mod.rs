@@ -175,7 +175,9 @@ impl Comparison {
 
 /// Returns the label sets scraped from the node exporter, with `prefix` stripped from the metric names.
 fn scraped(client: &Client, prefix: &str, time: f64) -> BTreeSet<LabelSet> {
-    let query = format!("{{job=\"node\", __name__=~\"{prefix}(node|go|process|promhttp)_.*\"}}");
+    // The last scrape may have timed out, which marks all series as stale.
+    let query =
+        format!("last_over_time({{job=\"node\", __name__=~\"{prefix}(node|go|process|promhttp)_.*\"}}[5m])");
     let answer = client.instant(&query, time).expect("an answer");
     let plain = |mut labels: LabelSet| {
         let name = labels.remove("__name__").expect("a metric's name");
