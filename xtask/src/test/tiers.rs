@@ -33,8 +33,6 @@ const SLOW: &[&str] = &[
     "tests::cluster::rules::",
     "tests::exchange::series_move",
     "tests::memory::",
-    "tests::namespaces::a_flood",
-    "tests::namespaces::five_thousand",
     "tests::pairs::two_prometheus",
     "tests::prometheus::answers_",
     "tests::prometheus::remote_read::a_prometheus_reads_back",
