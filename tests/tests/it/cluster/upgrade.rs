@@ -34,7 +34,10 @@ fn a_cluster_of_the_previous_release_is_upgraded_under_load() {
         cluster.nodes[0].client.data("/api/v1/admin/namespaces", &[("second.retention", "7d")])
     };
     let change_older = |cluster: &Cluster, retention: &str| {
-        cluster.nodes[0].client.data("/api/v1/admin/namespaces", &[("older.retention", retention)]).unwrap();
+        let body = serde_json::json!({"older": {"retention": retention}}).to_string();
+        let answer =
+            cluster.nodes[0].client.send("POST", "/api/v1/admin/namespaces", &[], body.as_bytes()).unwrap();
+        assert_eq!(answer.status, 200, "{answer:?}");
     };
     change_older(&cluster, "7d");
     let start = yesterday();

@@ -26,7 +26,7 @@ pub const QUERIES: &[&str] = &[
     "{__name__=~\"go_.*\", job=~\"node|prometheus\", quantile=\"\"}",
     "node_scrape_collector_duration_seconds{collector=~\"c.+\"}",
     "up{JOBS} offset 20s",
-    "node_load1 @ AT",
+    "scrape_duration_seconds{JOBS} @ AT",
     "node_context_switches_total @ end()",
     "rate(node_context_switches_total[20s] @ AT offset 5s)",
     "prometheus_tsdb_head_samples_appended_total offset -1s",
