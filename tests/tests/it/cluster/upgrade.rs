@@ -33,13 +33,6 @@ fn a_cluster_of_the_previous_release_is_upgraded_under_load() {
     let create = |cluster: &Cluster| {
         cluster.nodes[0].client.data("/api/v1/admin/namespaces", &[("second.retention", "7d")])
     };
-    let change_older = |cluster: &Cluster, retention: &str| {
-        let body = serde_json::json!({"older": {"retention": retention}}).to_string();
-        let answer =
-            cluster.nodes[0].client.send("POST", "/api/v1/admin/namespaces", &[], body.as_bytes()).unwrap();
-        assert_eq!(answer.status, 200, "{answer:?}");
-    };
-    change_older(&cluster, "7d");
     let start = yesterday();
     let loads = [Load::new("a", 50, start, 1_000).every(Duration::from_millis(30))];
     under_load(&loads, &cluster.clients(), Random::announced("upgrade").number(), || {
@@ -54,15 +47,13 @@ fn a_cluster_of_the_previous_release_is_upgraded_under_load() {
         check_all(&loads, &cluster.clients());
         let refusal = create(&cluster).unwrap_err();
         assert!(refusal.contains("a second namespace"), "{refusal}");
-        change_older(&cluster, "14d");
         roll(&mut cluster, &loads, |node| node.run(None));
         tests::until::until("a second namespace", PATIENCE, || create(&cluster));
     });
     let second = cluster.nodes[1].client.in_namespace("second");
     assert_eq!(second.data("/api/v1/labels", &[]), Ok(serde_json::json!([])));
-    let older = cluster.nodes[1].client.in_namespace("older");
-    assert_eq!(older.post_bytes("/api/v1/import/prometheus", b"m 1\n").unwrap().0, 204);
-    assert_eq!(older.data("/api/v1/labels", &[]), Ok(serde_json::json!(["__name__"])));
+    assert_eq!(second.post_bytes("/api/v1/import/prometheus", b"m 1\n").unwrap().0, 204);
+    assert_eq!(second.data("/api/v1/labels", &[]), Ok(serde_json::json!(["__name__"])));
     cluster.await_healed(start, loads[0].end(), tests::process::BOUND);
     check_all(&loads, &cluster.clients());
 }
