@@ -23,7 +23,8 @@ test("an anonymous reader is offered no changes until signing in as an admin", a
   expect((await started.json()).error).toBeUndefined();
 
   await open(page, node, "cluster");
-  const actions = page.getByRole("main").getByRole("button");
+  // The buttons in a table's header only sort it.
+  const actions = page.getByRole("main").getByRole("button").and(page.locator(":not(th > *)"));
   await expect(button(page, "Anonymous · read")).toBeVisible();
   await expect(page.getByRole("article")).toHaveCount(2);
   await expect(actions).toHaveCount(0);
