@@ -105,6 +105,9 @@ proptest! {
         let (below, above) = (h.part(KeptSide::Below, at), h.part(KeptSide::Above, at));
         prop_assert!((below.count + above.count - h.count).abs() < 1e-9);
         if h.count > 0.0 && is_apart(&h) {
+            // Empty buckets tell `fraction` on which side the zero bucket lies, but `part` drops them first.
+            let mut h = h.clone();
+            h.compact();
             prop_assert!((h.fraction(f64::NEG_INFINITY, at) * h.count - below.count).abs() < 1e-9);
         }
     }

@@ -104,11 +104,17 @@ fn namespaces_keep_their_series_and_retentions_through_a_move_and_a_repair() {
 #[test]
 fn limits_are_for_the_whole_cluster() {
     let dir = tempfile::tempdir().unwrap();
-    let cluster = Cluster::start(dir.path(), 4);
+    let mut cluster = Cluster::start(dir.path(), 4);
     let clients = cluster.clients();
     apply(&clients[0], json!({"few": {"series_max": "2000"}, "slow": {"samples_per_second_max": "10"}}));
     let few: Vec<_> = clients.iter().map(|client| client.in_namespace("few")).collect();
     few.iter().for_each(|client| assert_eq!(count(client), Ok(0.0)));
+    // A running node applies a new limit within a second, and a starting one before it is ready.
+    for node in &mut cluster.nodes {
+        node.kill();
+        node.start();
+    }
+    cluster.await_safe();
     store(&few[0], &series(0..1_700, now_ms()));
     for (number, client) in (1..).zip(&few) {
         let answer = offer(client, &series(number * 2_000..number * 2_000 + 1_000, now_ms()));
@@ -117,7 +123,9 @@ fn limits_are_for_the_whole_cluster() {
             "{answer:?}"
         );
     }
-    assert!(count(&few[1]).unwrap() <= 2_400.0);
+    let stored = count(&few[1]).unwrap();
+    println!("{stored} series are stored");
+    assert!(stored <= 2_400.0);
 
     // The other nodes refuse too, although they get empty requests.
     for client in &clients[1..] {
