@@ -23,8 +23,12 @@ test("an anonymous reader is offered no changes until signing in as an admin", a
   expect((await started.json()).error).toBeUndefined();
 
   await open(page, node, "cluster");
-  // The buttons in a table's header only sort it.
-  const actions = page.getByRole("main").getByRole("button").and(page.locator(":not(th > *)"));
+  // The buttons of a table only sort it or turn its pages.
+  const actions = page
+    .getByRole("main")
+    .getByRole("button")
+    .and(page.locator(":not(th > *)"))
+    .filter({ hasNotText: /^(Previous|Next)$/ });
   await expect(button(page, "Anonymous · read")).toBeVisible();
   await expect(page.getByRole("article")).toHaveCount(2);
   await expect(actions).toHaveCount(0);
