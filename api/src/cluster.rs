@@ -94,6 +94,8 @@ pub struct ClusterStatus {
     /// Damaged ranges on the responding node.
     #[serde(default)]
     pub damage: Vec<Damage>,
+    #[serde(default)]
+    pub backups: crate::Backups,
 }
 
 /// Number of shards in each state.

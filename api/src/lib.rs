@@ -6,6 +6,7 @@
 //! a misspelled `dry_run` cannot change anything.
 
 mod autopilot;
+mod backups;
 mod cardinality;
 mod cluster;
 mod data;
@@ -23,6 +24,7 @@ mod user;
 mod words;
 
 pub use autopilot::*;
+pub use backups::*;
 pub use cardinality::*;
 pub use cluster::*;
 pub use data::*;

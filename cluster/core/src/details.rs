@@ -31,6 +31,9 @@ pub struct Details {
     /// `None` until retentions first differ.
     #[prost(message, optional, tag = "3")]
     pub round: Option<Round>,
+    /// `None` until backups are first used.
+    #[prost(message, optional, tag = "15")]
+    pub backups: Option<crate::backups::Backups>,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]

@@ -1,6 +1,7 @@
 //! The types and rules that all parts of the cluster share: placement, quorums, the replicated state and a node's view
 //! of it. This crate does no I/O.
 
+pub mod backups;
 pub mod details;
 pub mod expiry;
 pub mod faults;

@@ -16,6 +16,7 @@
 //! `await`.
 
 mod background;
+mod backups;
 mod bootstrap;
 mod control;
 mod copies;

@@ -53,16 +53,27 @@ impl Write {
         batch: &Arc<Batch>,
         only: Option<&[u32]>,
     ) -> Write {
-        let (options, data, view) = (&shared.options, shared.open_data(), shared.known_view());
-        let now = Now::at(shared.performer.now_ms());
-        let deadline_ms = now.ms.saturating_add(options.write_timeout.as_millis() as u64);
+        let options = &shared.options;
         let future_ms = i64::try_from(options.future_max.as_millis()).unwrap_or(i64::MAX);
         let (oldest, newest) = options.clock.bounds(retention_ms, future_ms);
         let oldest = horizon.map_or(oldest, |horizon| oldest.max(horizon.saturating_add(1)));
         let newest = newest.min(model::downsample::SAMPLES.max.0);
+        Write::begin_within(shared, consistency, Bounds { oldest, newest }, batch, only)
+    }
+
+    pub(super) fn begin_within(
+        shared: &Arc<Shared>,
+        consistency: Option<Consistency>,
+        bounds: Bounds,
+        batch: &Arc<Batch>,
+        only: Option<&[u32]>,
+    ) -> Write {
+        let (options, data, view) = (&shared.options, shared.open_data(), shared.known_view());
+        let now = Now::at(shared.performer.now_ms());
+        let deadline_ms = now.ms.saturating_add(options.write_timeout.as_millis() as u64);
         let write_options = WriteOptions {
             consistency,
-            bounds: Bounds { oldest, newest },
+            bounds,
             dictionary: data.dictionary.clone(),
             session: data.session,
             frame_limits: FrameLimits::of_frame(options.bounds.frame_bytes_max),

@@ -2,6 +2,7 @@
 //! applies only once.
 
 mod autopilot;
+pub(crate) mod backups;
 mod deletion;
 mod events;
 mod history;

@@ -78,6 +78,7 @@ fn cluster(
         repair: repair(status),
         hints: hints(status),
         damage: damage.collect(),
+        backups: super::backups::describe(view),
     }
 }
 

@@ -79,6 +79,8 @@ fn commands() -> Vec<Command> {
     all.extend([Command::RaiseFeatures { version: DETAILS }, Command::PatchDetails { patch }]);
     all.push(Command::AdvanceExpiry { step: cluster::expiry::Step { now_ms: 5, ..Default::default() } });
     all.push(Command::CreateNamespace { patch: created });
+    let event = Some(cluster::backups::Event::Start(Box::default()));
+    all.push(Command::ChangeBackups { change: cluster::backups::Change { event, ..Default::default() } });
     let (namespace, set) = ("default".to_owned(), [("group".to_owned(), vec![1, 2].into())].into());
     all.push(Command::PatchRules {
         patch: cluster::rules::RulesPatch { namespace, set, ..Default::default() },

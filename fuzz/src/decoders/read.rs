@@ -190,7 +190,9 @@ pub fn seeds() -> Vec<Vec<u8>> {
         shards: None,
         account: Default::default(),
     };
-    for what in [LookupKind::Digests(vec![RANGE, TimeRange::ALL]), LookupKind::Summarized(7)] {
+    for what in
+        [LookupKind::Digests(vec![RANGE, TimeRange::ALL]), LookupKind::Summarized(7), LookupKind::Scanned]
+    {
         let body = Body::Lookup { what, query: query.clone(), damaged: false };
         seeds.push(Question { epoch: 1, timeout_ms: 1000, body }.encode());
     }

@@ -81,7 +81,7 @@ impl Reader {
     }
 
     /// Opens a block file without checking its name.
-    pub(super) fn open_as(files: &Arc<Files>, path: &Path) -> Result<Reader> {
+    pub fn open_as(files: &Arc<Files>, path: &Path) -> Result<Reader> {
         let tail = retry_once(|| Tail::read(files, path))?;
         let number = files.number();
         Ok(Reader {

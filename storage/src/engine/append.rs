@@ -479,8 +479,9 @@ impl AppendResults {
     fn is_current(&self, batch: &Batch, series: &BatchSeries) -> bool {
         let histograms = batch.histograms[series.histograms()].iter().map(|row| &row.timestamp);
         let mut times = batch.timestamps[series.floats()].iter().chain(histograms).rev();
-        times.any(|t| *t >= self.current_since && self.accept.contains(t))
-            && !self.is_repair()
+        times.any(|t| {
+            (self.current_since..=model::downsample::SAMPLES.max.0).contains(t) && self.accept.contains(t)
+        }) && !self.is_repair()
             && !has_ended(batch, series)
     }
 

@@ -259,6 +259,11 @@ impl Engine {
         self.map_blocks(|block| block.meta().clone())
     }
 
+    /// Returns the range from the oldest to the newest sample of a shard that is in memory.
+    pub fn head_span(&self, shard: model::Shard) -> Option<model::TimeRange> {
+        self.shard(shard).ok()?.state.lock().head.span()
+    }
+
     /// Applies `map` to every block, under its shard's lock.
     fn map_blocks<T>(&self, map: impl Fn(&Arc<block::Reader>) -> T) -> Vec<T> {
         let mut all = Vec::new();

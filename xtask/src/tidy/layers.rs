@@ -18,7 +18,7 @@ const LAYERS: [&[&str]; 13] = [
     &["cluster-node"],
     &["cluster"],
     &["database"],
-    &["rules", "cli"],
+    &["rules", "backup", "cli"],
     &["sarsen", "operator", "tests", "promql", "sim", "xtask"],
     &["kubernetes"],
     &[FEATURES_PACKAGE],

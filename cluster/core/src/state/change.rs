@@ -71,6 +71,7 @@ impl State {
             Command::Put { table, id, revision, bytes } => self.table_mut(*table).put(*id, *revision, bytes),
             Command::DeleteSeries { deletion } => self.delete_series(deletion),
             Command::PatchRules { patch } => self.patch_rules(patch),
+            Command::ChangeBackups { change } => self.change_backups(change),
             Command::Delete { table, id, revision } => {
                 let records = self.table_mut(*table);
                 records.seen(*id, *revision)?;
@@ -94,6 +95,7 @@ impl State {
             Refusal::new(refusal.fault, format!("{why} ({refusal})"))
         })?;
         self.placement = next;
+        self.note_deletion_for_backups(bytes);
         Ok(outcome)
     }
 

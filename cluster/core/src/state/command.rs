@@ -142,6 +142,8 @@ pub enum Command {
     },
     /// Changes the groups of one rule file. Older binaries stop at this command.
     PatchRules { patch: crate::rules::RulesPatch },
+    /// Starts or advances a backup job, or sets the schedule. A start returns [`Outcome::Record`].
+    ChangeBackups { change: crate::backups::Change },
     /// Removes a record.
     Delete {
         table: Table,
@@ -163,6 +165,7 @@ impl Command {
                 }
             }
             Command::ChangeJob { revision, at_ms, .. } => (*revision, *at_ms) = (0, 0),
+            Command::ChangeBackups { change } => change.keep_intent(),
             _ => {}
         }
         command

@@ -51,8 +51,11 @@ impl State {
         if !settings.iter().filter(is_retention).eq(before.settings.iter().filter(is_retention)) {
             self.mark_retention_changed(namespace);
         }
-        let Details { namespaces, terms_given, .. } = Arc::make_mut(&mut self.details);
+        let Details { namespaces, terms_given, backups, .. } = Arc::make_mut(&mut self.details);
         let details = namespaces.entry(namespace.clone()).or_default();
+        if patch.horizon > details.horizon {
+            backups.iter_mut().for_each(|backups| backups.begin_again());
+        }
         if settings.contains_key(DOWNSAMPLE) {
             details.horizon = details.horizon.max(patch.horizon.map(floor_day)).or(Some(i64::MIN));
         }

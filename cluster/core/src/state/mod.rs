@@ -17,6 +17,7 @@
 //!   from earlier epochs.
 //! * A rejected command changes nothing, except that its token is remembered.
 
+mod backups;
 mod change;
 mod codec;
 mod command;

@@ -159,6 +159,9 @@ impl Lookup {
                     LookupKind::Summarized(_) => {
                         Item::parse(item, 1).is_some_and(|item| incoming.covers(item.shard()))
                     }
+                    LookupKind::Scanned => {
+                        Item::parse(item, 2).is_some_and(|item| incoming.covers(item.shard()))
+                    }
                     LookupKind::Names | LookupKind::Values(_) => std::str::from_utf8(item).is_ok(),
                 };
                 if items.iter().all(is_right) {

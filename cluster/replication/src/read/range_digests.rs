@@ -7,7 +7,7 @@
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
 use super::digests::half;
-use model::{Error, Replica, Shard, ShardSet, TimeRange};
+use model::{Digest, Error, Replica, Shard, ShardSet, TimeRange};
 use prost::Message;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -113,6 +113,27 @@ pub(super) fn summarized(
         Ok(Item { shard: shard.0.into(), digests: vec![digest.unwrap_or(UNKNOWN)] })
     };
     shards.iter().map(item).collect()
+}
+
+/// Returns the encoded item of each shard, with the low and the high half of its digest of `range`.
+pub(super) fn scanned(
+    replica: &dyn Replica,
+    shards: &ShardSet,
+    range: TimeRange,
+) -> Result<Vec<Vec<u8>>, Error> {
+    let item = |shard: Shard| {
+        let Digest(digest) = replica.digest(shard, range)?;
+        Ok(Item { shard: shard.0.into(), digests: vec![digest as u64, (digest >> 64) as u64] }
+            .encode_to_vec())
+    };
+    shards.iter().map(item).collect()
+}
+
+/// Returns the digest in the results of [`scanned`] for one shard, if all are equal.
+pub(super) fn agreed(items: &[Vec<u8>]) -> Option<Digest> {
+    let [item] = items else { return None };
+    let [low, high] = Item::parse(item, 2)?.digests.try_into().ok()?;
+    Some(Digest(u128::from(high) << 64 | u128::from(low)))
 }
 
 /// Like [`super::ClusterSource::is_summarized_on`], for a node that has the only copy of every shard.

@@ -178,6 +178,14 @@ impl Answer<'_> {
                         let items: Vec<_> = items.iter().map(Message::encode_to_vec).collect();
                         (false, Vec::new(), self.items(items.iter().map(Vec::as_slice))?)
                     }
+                    LookupKind::Scanned => {
+                        let items = range_digests::scanned(
+                            self.replica,
+                            &query.shards.unwrap_or_default(),
+                            query.range,
+                        )?;
+                        (false, Vec::new(), self.items(items.iter().map(Vec::as_slice))?)
+                    }
                     LookupKind::Names => {
                         let found = self.replica.label_names(&query)?;
                         (

@@ -149,6 +149,32 @@ impl<A: Asker> ClusterSource<A> {
         range_digests::combine(items, view.shards(), 1) != [None] && (self.view)().placement == view.placement
     }
 
+    /// Returns the digest of a shard's samples in `range`, including expired ones, or `None` if the replicas of a
+    /// quorum differ. Blocks.
+    ///
+    /// # Errors
+    /// Fails if too few undamaged replicas respond.
+    pub fn agreed_digest(
+        &self,
+        shard: model::Shard,
+        range: TimeRange,
+    ) -> Result<Option<model::Digest>, Error> {
+        let (shards, account) =
+            (Some(ShardSet::from_iter([shard])), self.replica.ledger().account(model::Share::Maintenance));
+        let query = LabelQuery { selectors: Vec::new(), range, limit: None, shards, account };
+        let begin: Begin<Lookup> = Box::new(move |view, plan, bounds| {
+            vec![Lookup::new(view.clone(), LookupKind::Scanned, query.clone(), plan.clone(), bounds.clone())]
+        });
+        let mut lookups = block_on(async |executor| self.run(executor, begin).await);
+        let found = lookups.pop().expect("BUG: a lookup has no reader").items()?;
+        match found.warnings.is_empty() {
+            true => Ok(range_digests::agreed(&found.items)),
+            false => {
+                Err(Error::Unavailable { shards: vec![shard.0], have: 0, need: 1, missing: found.warnings })
+            }
+        }
+    }
+
     /// Implements [`Source::delegate`].
     ///
     /// # Errors

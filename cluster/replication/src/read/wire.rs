@@ -158,6 +158,8 @@ pub enum LookupKind {
     Digests(Vec<TimeRange>),
     /// Each shard's [digest](model::Replica::summarized) of the query's range, under the settings with this hash.
     Summarized(u64),
+    /// Each shard's whole digest of the query's range, even if samples must be read for it.
+    Scanned,
 }
 
 /// One message of a response stream. The letter is the tag byte on the wire.
@@ -250,6 +252,7 @@ impl Question {
                     LookupKind::Values(name) => (2, &name[..]),
                     LookupKind::Digests(_) => (3, ""),
                     LookupKind::Summarized(_) => (4, ""),
+                    LookupKind::Scanned => (8, ""),
                 };
                 out.u8(number);
                 out.bytes(name.as_bytes());
@@ -257,7 +260,7 @@ impl Question {
                 match what {
                     LookupKind::Digests(ranges) => out.bytes(&encode_ranges(ranges)),
                     LookupKind::Summarized(settings) => out.bytes(&encode_settings(*settings)),
-                    LookupKind::Series | LookupKind::Names | LookupKind::Values(_) => {}
+                    LookupKind::Series | LookupKind::Names | LookupKind::Values(_) | LookupKind::Scanned => {}
                 }
                 put_shards(&mut out, query.shards.as_ref().unwrap_or(&ShardSet::default()));
                 put_range(&mut out, query.range);
@@ -345,6 +348,7 @@ impl Question {
                     3 if name.is_empty() => {
                         LookupKind::Digests(decode_ranges(r.bytes()?).ok_or(bad.clone())?)
                     }
+                    8 if name.is_empty() => LookupKind::Scanned,
                     4 if name.is_empty() => {
                         LookupKind::Summarized(decode_settings(r.bytes()?).ok_or(bad.clone())?)
                     }

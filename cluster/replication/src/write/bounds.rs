@@ -22,6 +22,8 @@ pub(super) struct Clipped {
 impl Bounds {
     /// Accepts every valid timestamp.
     pub const ALL: Bounds = Bounds { oldest: i64::MIN, newest: i64::MAX - 1 };
+    /// Marks rows from a backup, which may be summaries. Even a single node stores them like rows from another node.
+    pub const RESTORED: Bounds = Bounds { oldest: i64::MIN, newest: i64::MAX };
 
     fn judge(&self, timestamp: i64) -> Option<RejectReason> {
         match timestamp {

@@ -77,7 +77,7 @@ enum Destination {
 impl Destination {
     fn new(conditions: &Conditions, batch: &Arc<Batch>, only: Option<&[u32]>) -> Destination {
         let (view, now_ms) = (conditions.view.clone(), conditions.now_ms);
-        match view.is_alone() {
+        match view.is_alone() && conditions.options.bounds != super::Bounds::RESTORED {
             true => Destination::Local { view, durable: None },
             false => Destination::Replicas(
                 Coordinator::begin(&conditions.options, view, now_ms, batch, only).into(),

@@ -1,0 +1,108 @@
+use super::*;
+use crate::placement::{Domain, Node, NodeState, Placement, Policy, compute};
+use crate::view::Health;
+use std::num::{NonZeroU8, NonZeroU32};
+
+fn job(task: Task, backup: &str) -> Job {
+    let (location, node) = ("s3://b".to_owned(), "1".to_owned());
+    Job { task: task.into(), location, backup: backup.into(), node, shards: vec![0, 1], ..Job::default() }
+}
+
+fn apply(backups: &mut Backups, job: u64, attempt: u32, event: Event) -> Result<Outcome, Refusal> {
+    let totals = Some(Totals { bytes: 10, transferred_bytes: 1, ..Totals::default() });
+    let totals = totals.filter(|_| matches!(event, Event::Shard(_)));
+    backups.apply(&Change { job, attempt, totals, event: Some(event), ..Change::default() })
+}
+
+fn shard(shard: u32, index: u64) -> Event {
+    Event::Shard(ShardDone { shard, index })
+}
+
+fn view(nodes: u128) -> View {
+    let node = |id| Node {
+        id: NodeId(id),
+        domain: Domain::default(),
+        capacity: NonZeroU32::MIN,
+        state: NodeState::Up,
+    };
+    let (nodes, empty): (Vec<_>, _) = ((1..=nodes).map(node).collect(), Placement::empty(16).unwrap());
+    let policy = Policy { replication_factor: NonZeroU8::new(3).unwrap(), shards: 16 };
+    View::at_rest(1, NodeId(1), &nodes, 3, empty.adopt(&compute(&empty, &nodes, &policy).unwrap()))
+}
+
+#[test]
+fn a_deletion_during_a_backup_discards_its_shards_and_their_late_reports() {
+    let mut all = Backups::default();
+    apply(&mut all, 0, 0, Event::Start(job(Task::Create, "a").into())).unwrap();
+    assert_eq!(
+        apply(&mut all, 0, 0, Event::Start(job(Task::Create, "b").into())).unwrap_err().fault,
+        Fault::Conflict
+    );
+    for event in [Event::Prepared(7), shard(0, 1), shard(0, 2)] {
+        apply(&mut all, 1, 0, event).unwrap();
+    }
+    assert_eq!((all.jobs[&1].done[&0], all.jobs[&1].totals.bytes), (1, 10));
+    all.note_deletion(b"during");
+    for event in [shard(1, 3), Event::Finished(())] {
+        apply(&mut all, 1, 0, event).unwrap();
+    }
+    assert!(all.jobs[&1].is_running() && all.jobs[&1].done.is_empty() && all.last.is_none());
+    for event in [shard(0, 4), shard(1, 5), Event::Finished(())] {
+        apply(&mut all, 1, 1, event).unwrap();
+    }
+    let Totals { bytes, transferred_bytes, .. } = all.last.unwrap().totals;
+    assert_eq!((bytes, transferred_bytes, all.deletions.len()), (20, 3, 0));
+}
+
+#[test]
+fn a_restore_knows_all_deletions_since_the_last_good_backup_or_is_refused() {
+    let mut all = Backups::default();
+    for (id, name, end) in [(1, "good", Event::Finished(())), (2, "bad", Event::Failed("why".into()))] {
+        apply(&mut all, 0, 0, Event::Start(job(Task::Create, name).into())).unwrap();
+        apply(&mut all, id, 0, end).unwrap();
+        all.note_deletion(name.as_bytes());
+    }
+    let restore = |name| {
+        let restore = Some(Restore { keeps_deleted: true, ..Restore::default() });
+        Event::Start(Job { restore, ..job(Task::Restore, name) }.into())
+    };
+    assert!(apply(&mut all, 0, 0, restore("bad")).is_err());
+    apply(&mut all, 0, 0, restore("good")).unwrap();
+    all.note_deletion(b"later");
+    assert_eq!(all.jobs[&3].restore.as_ref().unwrap().deletions, [&b"good"[..], b"bad", b"later"]);
+    apply(&mut all, 3, 0, Event::Cancelled(())).unwrap();
+    all.note_deletion(&vec![0; DELETIONS_BYTES_MAX]);
+    assert!(apply(&mut all, 0, 0, restore("good")).is_err());
+    apply(&mut all, 0, 0, Event::Removing("good".into())).unwrap();
+    assert!(all.last.is_none() && all.deletions.is_empty());
+}
+
+#[test]
+fn every_shard_has_a_worker_while_one_able_node_is_up() {
+    let (mut view, mut job) = (view(4), job(Task::Create, "a"));
+    let workers = |job: &Job, view: &View| (0..16).map(|shard| job.worker(view, shard)).collect::<Vec<_>>();
+    view.nodes.get_mut(&NodeId(2)).unwrap().health = Health::Down;
+    for (shard, worker) in (0..).zip(workers(&job, &view)) {
+        assert!(worker != Some(NodeId(2)) && view.held_by(worker.unwrap()).contains(Shard(shard)));
+    }
+    job.excused = vec!["3".into(), "4".into()];
+    assert_eq!(workers(&job, &view), [Some(NodeId(1)); 16]);
+    view.nodes.get_mut(&NodeId(1)).unwrap().health = Health::Down;
+    assert_eq!(workers(&job, &view), [None; 16]);
+}
+
+#[test]
+fn a_backup_is_due_once_per_interval_on_one_node_and_after_a_wrong_clock() {
+    let (mut all, view) = (Backups::default(), view(3));
+    let schedule =
+        Schedule { location: "s3://b".into(), interval_ms: 100, node: "1".into(), ..Schedule::default() };
+    apply(&mut all, 0, 0, Event::Schedule(schedule.clone())).unwrap();
+    assert!(
+        all.due(&view, 1000).is_some() && all.due(&View { me: NodeId(2), ..view.clone() }, 1000).is_none()
+    );
+    apply(&mut all, 0, 0, Event::Start(Job { started_ms: 1000, ..job(Task::Create, "a") }.into())).unwrap();
+    assert!(all.due(&view, 2000).is_none());
+    apply(&mut all, 1, 0, Event::Finished(())).unwrap();
+    apply(&mut all, 0, 0, Event::Schedule(schedule)).unwrap();
+    assert_eq!([800, 1099, 1100].map(|now_ms| all.due(&view, now_ms).is_some()), [true, false, true]);
+}
