@@ -8,7 +8,7 @@ pub(crate) fn print(selector: &[Matcher]) -> String {
 }
 
 /// Parses a selector. The error is a message for the user.
-pub(crate) fn parse(text: &str) -> Result<Vec<Matcher>, String> {
+pub fn parse(text: &str) -> Result<Vec<Matcher>, String> {
     // The parser demands a matcher that excludes the empty string, so one is added and removed again.
     let extended = text.strip_prefix('{').map(|rest| format!("{{a='a',{rest}"));
     match query::parser::parse(extended.as_deref().unwrap_or(text)).map(|expr| expr.kind) {

@@ -109,7 +109,7 @@ pub struct Job {
     /// Limit for each node, or 0.
     #[prost(uint64, tag = "7")]
     pub bytes_per_second: u64,
-    /// Number of backups that pruning keeps, or 0 for all.
+    /// Number of backups that a prune keeps, or 0.
     #[prost(uint32, tag = "8")]
     pub keep: u32,
     /// The shards to process, of the cluster that made the backup.
@@ -226,9 +226,9 @@ pub enum Event {
     Failed(String),
     #[prost(message, tag = "14")]
     Cancelled(()),
-    /// The backup with this name is about to be removed.
+    /// The backup with this name was removed.
     #[prost(string, tag = "15")]
-    Removing(String),
+    Removed(String),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
@@ -326,16 +326,32 @@ impl Backups {
         self.jobs.iter().find(|(_, job)| job.task() == task && job.is_running()).map(|(id, job)| (*id, job))
     }
 
-    /// Returns the schedule if this node has to begin a backup at the time `now_ms`.
-    pub fn due(&self, view: &View, now_ms: u64) -> Option<&Schedule> {
+    /// Returns the job that this node has to begin for the schedule at the time `now_ms`, based on the one from `new`: a
+    /// backup when the interval has passed, or a prune after a good backup.
+    pub fn due(&self, view: &View, now_ms: u64, new: impl FnOnce(Task) -> Job) -> Option<Job> {
+        let Schedule { location, interval_ms, keep, bytes_per_second, node, started_ms, .. } =
+            self.schedule.as_ref()?;
         // A backup of an empty or partly restored cluster could displace a good one.
-        let is_ready = view.has_data && self.running(Task::Create).or(self.running(Task::Restore)).is_none();
-        self.schedule.as_ref().filter(|schedule| {
-            // A start in the future came from a wrong clock.
-            is_ready
-                && now_ms.abs_diff(schedule.started_ms) >= schedule.interval_ms
-                && preferred(view, &schedule.node, |_| true) == Some(view.me)
-        })
+        let is_busy =
+            [Task::Create, Task::Restore, Task::Prune].iter().any(|task| self.running(*task).is_some());
+        if is_busy || !view.has_data || preferred(view, node, |_| true) != Some(view.me) {
+            return None;
+        }
+        let mut here = self.jobs.values().rev().filter(|job| job.location == *location);
+        let latest = here.find(|job| matches!(job.task(), Task::Create | Task::Prune));
+        let job = if *keep > 0 && latest.zip(self.last.as_ref()).is_some_and(|(a, b)| a.token == b.token) {
+            Job { keep: *keep, ..new(Task::Prune) }
+        // A start in the future came from a wrong clock.
+        } else if now_ms.abs_diff(*started_ms) >= *interval_ms {
+            Job {
+                shards: (0..view.shards()).collect(),
+                bytes_per_second: *bytes_per_second,
+                ..new(Task::Create)
+            }
+        } else {
+            return None;
+        };
+        Some(Job { location: location.clone(), ..job })
     }
 
     /// Applies a change. A report that is out of date has no effect.
@@ -353,7 +369,7 @@ impl Backups {
                 self.schedule = Some(Schedule { since_ms, started_ms, ..schedule.clone() })
                     .filter(|schedule| !schedule.location.is_empty());
             }
-            Event::Removing(backup) => {
+            Event::Removed(backup) => {
                 if self.last.take_if(|last| last.backup == *backup).is_some() {
                     (self.deletions, self.lacks_deletions) = (Vec::new(), false);
                 }

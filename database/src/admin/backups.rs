@@ -3,7 +3,13 @@
 use cluster::backups::{Job, Stage, Task};
 use cluster::view::View;
 
-pub fn describe(view: &View) -> api::Backups {
+impl crate::Database {
+    pub fn backups(&self) -> api::Backups {
+        describe(&self.cluster.view())
+    }
+}
+
+pub(super) fn describe(view: &View) -> api::Backups {
     let Some(backups) = &view.details.backups else { return api::Backups::default() };
     api::Backups {
         last: backups.last.as_ref().map(|job| api::Backup {

@@ -2,7 +2,7 @@
 //! applies only once.
 
 mod autopilot;
-pub(crate) mod backups;
+mod backups;
 mod deletion;
 mod events;
 mod history;

@@ -73,7 +73,7 @@ fn a_restore_knows_all_deletions_since_the_last_good_backup_or_is_refused() {
     apply(&mut all, 3, 0, Event::Cancelled(())).unwrap();
     all.note_deletion(&vec![0; DELETIONS_BYTES_MAX]);
     assert!(apply(&mut all, 0, 0, restore("good")).is_err());
-    apply(&mut all, 0, 0, Event::Removing("good".into())).unwrap();
+    apply(&mut all, 0, 0, Event::Removed("good".into())).unwrap();
     assert!(all.last.is_none() && all.deletions.is_empty());
 }
 
@@ -92,17 +92,23 @@ fn every_shard_has_a_worker_while_one_able_node_is_up() {
 }
 
 #[test]
-fn a_backup_is_due_once_per_interval_on_one_node_and_after_a_wrong_clock() {
+fn one_node_begins_a_backup_in_each_interval_and_a_prune_after_it() {
     let (mut all, view) = (Backups::default(), view(3));
-    let schedule =
-        Schedule { location: "s3://b".into(), interval_ms: 100, node: "1".into(), ..Schedule::default() };
+    let due = |all: &Backups, view: &View, now_ms| {
+        all.due(view, now_ms, |task| Job { token: now_ms, started_ms: now_ms, ..job(task, "") })
+    };
+    let (location, node) = ("s3://b".to_owned(), "1".to_owned());
+    let schedule = Schedule { location, interval_ms: 100, keep: 2, node, ..Schedule::default() };
     apply(&mut all, 0, 0, Event::Schedule(schedule.clone())).unwrap();
-    assert!(
-        all.due(&view, 1000).is_some() && all.due(&View { me: NodeId(2), ..view.clone() }, 1000).is_none()
-    );
-    apply(&mut all, 0, 0, Event::Start(Job { started_ms: 1000, ..job(Task::Create, "a") }.into())).unwrap();
-    assert!(all.due(&view, 2000).is_none());
-    apply(&mut all, 1, 0, Event::Finished(())).unwrap();
+    assert!(due(&all, &View { me: NodeId(2), ..view.clone() }, 1000).is_none());
+    assert!(due(&all, &View { has_data: false, ..view.clone() }, 1000).is_none());
+    for (id, task) in [(1, Task::Create), (2, Task::Prune)] {
+        let job = due(&all, &view, 999 + id).unwrap();
+        assert_eq!(job.task(), task);
+        apply(&mut all, 0, 0, Event::Start(job.into())).unwrap();
+        assert!(due(&all, &view, 2000).is_none());
+        apply(&mut all, id, 0, Event::Finished(())).unwrap();
+    }
     apply(&mut all, 0, 0, Event::Schedule(schedule)).unwrap();
-    assert_eq!([800, 1099, 1100].map(|now_ms| all.due(&view, now_ms).is_some()), [true, false, true]);
+    assert_eq!([800, 1099, 1100].map(|now_ms| due(&all, &view, now_ms).is_some()), [true, false, true]);
 }

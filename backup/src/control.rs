@@ -1,0 +1,105 @@
+//! Lets the blocking work of a job wait: for futures, for its rate limit and between retries. Every wait ends when the job
+//! is stopped.
+
+use crate::{Error, Result};
+use parking_lot::Mutex;
+use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+/// Initial and maximum delay before a retry.
+const RETRY_MIN: Duration = Duration::from_millis(100);
+const RETRY_MAX: Duration = Duration::from_secs(10);
+/// Time for which an operation must have failed before that is reported.
+const REPORT_AFTER: Duration = Duration::from_secs(3);
+/// Maximum length of a reported error, in bytes.
+const TEXT_BYTES_MAX: usize = 1000;
+
+/// Callback that publishes the error after which the work is trying again, or an empty text once it has succeeded.
+pub(crate) type OnWait = Box<dyn Fn(String) + Send + Sync>;
+
+pub(crate) struct Control {
+    runtime: Handle,
+    stopped: watch::Receiver<bool>,
+    /// 0 means no limit.
+    bytes_per_second: u64,
+    /// The time at which the bytes so far are paid for.
+    paid_at: Mutex<Instant>,
+    /// `None` for a request, which fails instead of trying again.
+    on_wait: Option<OnWait>,
+}
+
+impl Control {
+    /// Creates a control that stops when `stopped` becomes true or its sender is dropped.
+    pub fn new(runtime: Handle, stopped: watch::Receiver<bool>, bytes_per_second: u64, on_wait: Option<OnWait>) -> Control {
+        Control { runtime, stopped, bytes_per_second, paid_at: Mutex::new(Instant::now()), on_wait }
+    }
+
+    pub fn check(&self) -> Result<()> {
+        if *self.stopped.borrow() || self.stopped.has_changed().is_err() { Err(Error::STOPPED) } else { Ok(()) }
+    }
+
+    pub fn wait<T>(&self, future: impl Future<Output = T>) -> Result<T> {
+        let mut stopped = self.stopped.clone();
+        self.runtime.block_on(async {
+            tokio::select! { biased;
+                _ = stopped.wait_for(|stopped| *stopped) => Err(Error::STOPPED),
+                output = future => Ok(output),
+            }
+        })
+    }
+
+    /// Runs cleanup in the background, even after a stop.
+    pub fn detach(&self, future: impl Future<Output = ()> + Send + 'static) {
+        self.runtime.spawn(future);
+    }
+
+    pub fn pause(&self, duration: Duration) -> Result<()> {
+        self.wait(async { tokio::time::sleep(duration).await })
+    }
+
+    /// Waits until `bytes` more may be transferred.
+    pub fn throttle(&self, bytes: usize) -> Result<()> {
+        if self.bytes_per_second == 0 {
+            return self.check();
+        }
+        let (mut paid_at, now) = (self.paid_at.lock(), Instant::now());
+        *paid_at = now.max(*paid_at) + Duration::from_secs_f64(bytes as f64 / self.bytes_per_second as f64);
+        let delay = *paid_at - now;
+        drop(paid_at);
+        self.pause(delay)
+    }
+
+    /// Repeats `operation` while it fails with a temporary error.
+    pub fn retry<T>(&self, mut operation: impl FnMut() -> Result<T>) -> Result<T> {
+        let Some(on_wait) = &self.on_wait else { return operation() };
+        let (start, mut delay, mut is_reported) = (Instant::now(), RETRY_MIN, false);
+        loop {
+            match operation() {
+                Err(error) if error.is_temporary() => {
+                    // Messages vary in their timings, so a lasting failure is reported only at intervals.
+                    if start.elapsed() >= REPORT_AFTER && (!is_reported || delay == RETRY_MAX) {
+                        on_wait(shorten(&error));
+                        is_reported = true;
+                    }
+                    self.pause(delay)?;
+                    delay = if delay == RETRY_MAX { RETRY_MIN * 10 } else { RETRY_MAX.min(delay * 2) };
+                }
+                result => {
+                    if is_reported {
+                        on_wait(String::new());
+                    }
+                    return result;
+                }
+            }
+        }
+    }
+}
+
+/// Returns the message of an error, cut to a length that suits the control plane.
+pub(crate) fn shorten(error: &impl ToString) -> String {
+    let mut text = error.to_string();
+    text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
+    text
+}

@@ -1,0 +1,51 @@
+//! The error of all backup operations.
+
+use cluster::control::ControlError;
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("{0}")]
+    Invalid(String),
+    #[error("{0}")]
+    NotFound(String),
+    /// The request conflicts with the current state, and only the user can resolve that.
+    #[error("{0}")]
+    Conflict(String),
+    /// An object is missing, or fails its checksum or digest.
+    #[error("{object} {why}")]
+    Damaged { object: String, why: String },
+    /// The location is unreachable or busy, or this node lacks the credentials or the key for it.
+    #[error("cannot use {location}: {why}")]
+    Store { location: String, why: String },
+    #[error(transparent)]
+    Data(#[from] model::Error),
+    #[error(transparent)]
+    Control(#[from] cluster::node::Error),
+}
+
+impl Error {
+    /// The job has ended, or the node is stopping.
+    pub(crate) const STOPPED: Error = Error::Data(model::Error::Canceled);
+
+    /// Returns whether the same operation can succeed later.
+    pub(crate) fn is_temporary(&self) -> bool {
+        match self {
+            Error::Invalid(_) | Error::NotFound(_) | Error::Conflict(_) | Error::Damaged { .. } => false,
+            Error::Data(model::Error::Canceled) => false,
+            Error::Control(cluster::node::Error::Control(ControlError::Refused(_))) => false,
+            Error::Store { .. } | Error::Data(_) | Error::Control(_) => true,
+        }
+    }
+}
+
+impl From<storage::Error> for Error {
+    fn from(error: storage::Error) -> Error {
+        Error::Data(error.into())
+    }
+}
+
+impl From<disk::Error> for Error {
+    fn from(error: disk::Error) -> Error {
+        storage::Error::from(error).into()
+    }
+}

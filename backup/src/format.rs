@@ -1,0 +1,185 @@
+//! The names and messages at a location. `docs/format/backup.md` describes them.
+
+use cluster::details::NamespaceDetails;
+use model::{Digest, SeriesKey, TimeRange};
+use prost::Message;
+use std::collections::BTreeMap;
+
+pub(crate) const FORMAT: u32 = 1;
+pub(crate) const MARKER: &str = "sarsen-repository";
+
+/// Identifies a repository. It is never encrypted.
+#[derive(Message)]
+pub(crate) struct Marker {
+    #[prost(uint32, tag = "1")]
+    pub format: u32,
+    #[prost(fixed64, tag = "2")]
+    pub id: u64,
+    /// An encrypted empty object, if the repository is encrypted.
+    #[prost(bytes = "vec", tag = "3")]
+    pub key_check: Vec<u8>,
+}
+
+#[derive(Clone, Message)]
+pub(crate) struct Manifest {
+    #[prost(string, tag = "1")]
+    pub cluster: String,
+    /// The key of the series ids, which digests depend on.
+    #[prost(fixed64, repeated, tag = "2")]
+    pub key: Vec<u64>,
+    #[prost(uint64, tag = "3")]
+    pub started_ms: u64,
+    /// The id of each shard's index.
+    #[prost(fixed64, repeated, tag = "4")]
+    pub indexes: Vec<u64>,
+    #[prost(uint64, tag = "5")]
+    pub bytes: u64,
+    #[prost(uint64, tag = "6")]
+    pub samples: u64,
+    /// The reasons why samples may be missing.
+    #[prost(string, repeated, tag = "7")]
+    pub problems: Vec<String>,
+}
+
+/// The objects of one shard.
+#[derive(Message)]
+pub(crate) struct Index {
+    #[prost(message, repeated, tag = "1")]
+    pub objects: Vec<Object>,
+}
+
+/// A block. The samples determine the fields that make up its name.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub(crate) struct Object {
+    #[prost(sint64, tag = "1")]
+    pub first: i64,
+    #[prost(sint64, tag = "2")]
+    pub last: i64,
+    #[prost(uint64, tag = "3")]
+    pub samples: u64,
+    #[prost(fixed64, tag = "4")]
+    pub digest_high: u64,
+    #[prost(fixed64, tag = "5")]
+    pub digest_low: u64,
+    #[prost(uint64, tag = "6")]
+    pub bytes: u64,
+    /// A hash of the object's size and entity tag, which shows whether it was overwritten.
+    #[prost(fixed32, tag = "7")]
+    pub tag: u32,
+}
+
+#[derive(Message)]
+pub(crate) struct Settings {
+    /// By name. The empty name has the settings of the cluster.
+    #[prost(btree_map = "string, message", tag = "1")]
+    pub namespaces: BTreeMap<String, Namespace>,
+    #[prost(message, repeated, tag = "2")]
+    pub metadata: Vec<Family>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Namespace {
+    #[prost(uint64, tag = "1")]
+    pub retention_ms: u64,
+    #[prost(bool, tag = "2")]
+    pub fsync: bool,
+    #[prost(string, tag = "3")]
+    pub write_consistency: String,
+    #[prost(string, tag = "4")]
+    pub read_consistency: String,
+    #[prost(message, required, tag = "5")]
+    pub details: NamespaceDetails,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Family {
+    #[prost(string, tag = "1")]
+    pub name: String,
+    #[prost(uint64, tag = "2")]
+    pub metric_type: u64,
+    #[prost(string, tag = "3")]
+    pub help: String,
+    #[prost(string, tag = "4")]
+    pub unit: String,
+}
+
+impl Manifest {
+    pub fn key(&self) -> SeriesKey {
+        SeriesKey(self.key.clone().try_into().unwrap_or_default())
+    }
+}
+
+impl Object {
+    pub fn new(span: TimeRange, samples: u64, Digest(digest): Digest) -> Object {
+        let (digest_high, digest_low) = ((digest >> 64) as u64, digest as u64);
+        Object { first: span.min.0, last: span.max.0, samples, digest_high, digest_low, bytes: 0, tag: 0 }
+    }
+
+    /// Parses an entry of a listing. Returns `None` for a foreign file.
+    pub fn listed(meta: &object_store::ObjectMeta) -> Option<Object> {
+        let name = meta.location.filename()?;
+        let [first, last, samples, digest] = name.strip_suffix(".block")?.split('_').collect::<Vec<_>>().try_into().ok()?;
+        let (span, digest) = (TimeRange::new(first.parse().ok()?, last.parse().ok()?), u128::from_str_radix(digest, 16).ok()?);
+        let tag = crc32fast::hash(format!("{} {}", meta.size, meta.e_tag.as_deref().unwrap_or_default()).as_bytes());
+        Some(Object { bytes: meta.size, tag, ..Object::new(span, samples.parse().ok()?, Digest(digest)) })
+    }
+
+    pub fn span(&self) -> TimeRange {
+        TimeRange::new(self.first, self.last)
+    }
+
+    pub fn digest(&self) -> Digest {
+        Digest(u128::from(self.digest_high) << 64 | u128::from(self.digest_low))
+    }
+
+    pub fn file_name(&self) -> String {
+        format!("{}_{}_{}_{:032x}.block", self.first, self.last, self.samples, self.digest().0)
+    }
+}
+
+/// The name of a backup, such as `20260101T030000.000Z-1a2b3c4d`: its start and its *source*. Backups of one source have
+/// the same series ids, and share their objects.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Name(String);
+
+impl Name {
+    pub fn new(started_ms: u64, key: SeriesKey) -> Name {
+        let time = common::time::print_rfc3339((started_ms - started_ms % 1000) as i64);
+        let time: String = time.chars().take(19).filter(|c| !matches!(c, '-' | ':')).collect();
+        Name(format!("{time}.{:03}Z-{:08x}", started_ms % 1000, key.hash(b"backup").0 as u32))
+    }
+
+    pub fn parse(text: &str) -> Option<Name> {
+        let shape = b"00000000T000000.000Z-00000000";
+        let fits = |(byte, shape): (u8, &u8)| if *shape == b'0' { byte.is_ascii_hexdigit() } else { byte == *shape };
+        (text.len() == shape.len() && text.bytes().zip(shape).all(fits)).then(|| Name(text.to_owned()))
+    }
+
+    pub fn source(&self) -> &str {
+        &self.0[self.0.len() - 8..]
+    }
+
+    /// Returns the name of one of the backup's own objects.
+    pub fn file(&self, file: &str) -> String {
+        format!("backups/{self}/{file}")
+    }
+
+    pub fn index(&self, shard: u32, id: u64) -> String {
+        self.file(&format!("index-{shard}-{id:016x}"))
+    }
+
+    /// Returns the folder with the blocks of a shard.
+    pub fn blocks(&self, shard: u32) -> String {
+        format!("blocks/{}/{shard}", self.source())
+    }
+
+    pub fn block(&self, shard: u32, object: &Object) -> String {
+        format!("{}/{}", self.blocks(shard), object.file_name())
+    }
+}
+
+impl std::fmt::Display for Name {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.0)
+    }
+}

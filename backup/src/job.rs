@@ -1,0 +1,346 @@
+//! This node's part in one job. [`cluster::backups`] says which part that is.
+
+use crate::control::{Control, shorten};
+use crate::format::{Manifest, Name, Object, Settings};
+use crate::prune::{self, Policy};
+use crate::repository::{Fetched, Lock, Repository};
+use crate::restore::{self, Filter, Target, Writer};
+use crate::save::Save;
+use crate::service::Service;
+use crate::snapshots::Snapshots;
+use crate::{Error, Result, settings};
+use cluster::backups::{Event, Job, Restore, ShardDone, Stage, Task, Totals};
+use cluster::details::DetailsPatch;
+use cluster::state::Command;
+use cluster::view::View;
+use database::Shards;
+use model::{Batch, Metadata, Shard};
+use parking_lot::Mutex;
+use std::collections::BTreeSet;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Number of shards that a node processes at once, so that one is read while another waits for the store.
+const THREADS: usize = 2;
+/// Interval at which an idle node checks whether work has fallen to it.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+pub(crate) struct Worker<'a> {
+    service: &'a Service,
+    id: u64,
+    control: Arc<Control>,
+    shards: Shards,
+    /// The attempts and shards that this node has begun.
+    claimed: Mutex<BTreeSet<(u32, u32)>>,
+}
+
+/// The data that a job reads or writes.
+enum Opened {
+    /// The backup that is made, and the one that it builds on.
+    Writing(Repository, Name, Option<(Name, Manifest)>),
+    Reading(Repository, Name, Manifest),
+    Pruning(Repository),
+    Snapshots(Snapshots),
+}
+
+impl Opened {
+    fn repository(&self) -> Option<&Repository> {
+        match self {
+            Opened::Writing(repository, ..) | Opened::Reading(repository, ..) | Opened::Pruning(repository) => Some(repository),
+            Opened::Snapshots(_) => None,
+        }
+    }
+}
+
+pub(crate) fn lock_of(job: &Job) -> Lock {
+    Lock { token: job.token, backup: Name::parse(&job.backup).filter(|_| job.task() != Task::Prune) }
+}
+
+/// Returns the policy of a prune.
+pub(crate) fn policy<'a>(job: &'a Job, view: &'a View, cluster: &'a str) -> Policy<'a> {
+    let last = view.details.backups.as_ref().and_then(|backups| Some(backups.last.as_ref()?.backup.as_str()));
+    if job.backup.is_empty() { Policy::Keep { cluster, count: job.keep, last } } else { Policy::Named(&job.backup) }
+}
+
+/// Lists a damaged object in `totals`, so that the job goes on without it.
+fn unless_damaged<T>(result: Result<T>, totals: &mut Totals) -> Result<Option<T>> {
+    match result {
+        Err(error @ Error::Damaged { .. }) => {
+            totals.note(&shorten(&error));
+            Ok(None)
+        }
+        result => result.map(Some),
+    }
+}
+
+impl Worker<'_> {
+    /// Works on job `id` until it has ended or `control` stops. Blocks.
+    pub fn run(service: &Service, id: u64, control: Arc<Control>) {
+        let worker = Worker { service, id, control, shards: service.parts.database.shards(), claimed: Mutex::default() };
+        let Some(lock) = worker.current().map(|(_, job)| lock_of(&job)) else { return };
+        let mut opened = None;
+        worker.or_fail(|| worker.follow(&mut opened));
+        // A job outlives a node that stops, and so must its lock.
+        if let Some(repository) = opened.as_ref().and_then(Opened::repository).filter(|_| worker.current().is_none()) {
+            repository.unlock(&lock);
+        }
+    }
+
+    /// Runs `work`, and ends the job if it fails.
+    fn or_fail(&self, work: impl FnOnce() -> Result<()>) {
+        let why = match catch_unwind(AssertUnwindSafe(work)) {
+            Ok(Ok(()) | Err(Error::Data(model::Error::Canceled))) => return,
+            Ok(Err(error)) => shorten(&error),
+            Err(_) => database::Error::Panicked.to_string(),
+        };
+        // This fails only if the job or the node is stopped.
+        let _ = self.report(0, Event::Failed(why), None);
+    }
+
+    fn current(&self) -> Option<(Arc<View>, Job)> {
+        let view = self.service.parts.cluster.view();
+        let job = view.details.backups.as_ref()?.jobs.get(&self.id).filter(|job| job.is_running())?.clone();
+        Some((view, job))
+    }
+
+    fn propose(&self, command: Command) -> Result<()> {
+        self.control.retry(|| Ok(self.control.wait(self.service.parts.cluster.propose(command.clone()))?.map(drop)?))
+    }
+
+    fn report(&self, attempt: u32, event: Event, totals: Option<Totals>) -> Result<()> {
+        let is_shard = matches!(event, Event::Shard(_));
+        self.propose(self.service.change(self.id, attempt, event, totals))?;
+        if is_shard { Ok(()) } else { self.catch_up() }
+    }
+
+    fn catch_up(&self) -> Result<()> {
+        self.control.retry(|| Ok(self.control.wait(self.service.parts.cluster.catch_up())??))
+    }
+
+    fn follow(&self, opened: &mut Option<Opened>) -> Result<()> {
+        while let Some((view, job)) = self.current() {
+            let is_between = job.stage() == Stage::Preparing || job.done.len() == job.shards.len();
+            let has_work = match is_between {
+                true => job.coordinator(&view) == Some(view.me),
+                false => self.next_shard(&view, &job, &self.claimed.lock()).is_some(),
+            };
+            if !has_work {
+                self.control.pause(POLL_INTERVAL)?;
+                continue;
+            }
+            if opened.is_none() {
+                *opened = self.open(&job)?;
+            }
+            // The coordinator may have changed while the job was prepared.
+            let is_same = |opened: &&Opened| {
+                job.stage() == Stage::Preparing || opened.repository().is_none_or(|found| found.id == job.repository)
+            };
+            match opened.as_ref().filter(is_same) {
+                None if job.node == view.me.to_string() => {
+                    return Err(Error::NotFound(format!("the backups at {} are gone, or were replaced", job.location)));
+                }
+                None => self.report(job.attempt, Event::Excused(()), None)?,
+                Some(opened) if job.stage() == Stage::Preparing => {
+                    self.prepare(opened, &job)?;
+                    self.report(job.attempt, Event::Prepared(opened.repository().map_or(0, |found| found.id)), None)?;
+                }
+                Some(opened) if is_between => self.finish(opened, &view, &job)?,
+                Some(opened) => std::thread::scope(|scope| {
+                    for _ in 1..THREADS {
+                        scope.spawn(|| self.or_fail(|| self.process_shards(opened)));
+                    }
+                    self.or_fail(|| self.process_shards(opened));
+                }),
+            }
+            self.control.check()?;
+        }
+        Ok(())
+    }
+
+    /// Returns `None` if this node does not find the job's repository.
+    fn open(&self, job: &Job) -> Result<Option<Opened>> {
+        let (control, access) = (&self.control, self.service.access());
+        if let Some(restore) = job.restore.as_ref().filter(|_| job.location.is_empty()) {
+            return Ok(Some(Opened::Snapshots(Snapshots::open(&restore.snapshots, &self.shards.ledger())?)));
+        }
+        let (creates, lock) = (job.task() == Task::Create, lock_of(job));
+        let is_first = job.stage() == Stage::Preparing;
+        let found = control.retry(|| Repository::open(&job.location, &access, control.clone(), creates && is_first))?;
+        let Some(repository) = found.filter(|found| is_first || found.id == job.repository) else { return Ok(None) };
+        let Some(name) = lock.backup.clone() else { return Ok(Some(Opened::Pruning(repository))) };
+        control.retry(|| repository.protect(&lock, creates))?;
+        if !creates {
+            let manifest = control.retry(|| repository.finished(&name))?;
+            return Ok(Some(Opened::Reading(repository, name, manifest)));
+        }
+        let mut earlier = control.retry(|| repository.names())?;
+        earlier.retain(|other| other.source() == name.source() && *other != name);
+        while let Some(other) = earlier.pop() {
+            let manifest = unless_damaged(control.retry(|| repository.manifest(&other)), &mut Totals::default())?;
+            if let Some(manifest) = manifest.flatten() {
+                return Ok(Some(Opened::Writing(repository, name, Some((other, manifest)))));
+            }
+        }
+        Ok(Some(Opened::Writing(repository, name, None)))
+    }
+
+    /// Restores the namespaces and the metadata, if the job is a restore.
+    fn prepare(&self, opened: &Opened, job: &Job) -> Result<()> {
+        let (Some(restore), cluster) = (&job.restore, &self.service.parts.cluster) else { return Ok(()) };
+        let metadata: Vec<Metadata> = match opened {
+            Opened::Reading(repository, name, _) => {
+                let saved: Settings = self.control.retry(|| repository.message(&name.file("settings")))?;
+                for (name, namespace) in &saved.namespaces {
+                    let commands = settings::commands(&cluster.view(), restore, name, namespace);
+                    if !commands.is_empty() {
+                        commands.into_iter().try_for_each(|command| self.propose(command))?;
+                        self.catch_up()?;
+                    }
+                }
+                settings::metadata(saved)
+            }
+            Opened::Snapshots(snapshots) => {
+                for namespace in snapshots.namespaces()?.into_iter().filter(|name| settings::includes(restore, name)) {
+                    self.propose(Command::CreateNamespace { patch: DetailsPatch { namespace, ..Default::default() } })?;
+                }
+                snapshots.metadata()
+            }
+            Opened::Writing(..) | Opened::Pruning(_) => return Ok(()),
+        };
+        let missing = settings::missing_metadata(restore, metadata, &self.shards.metadata()?);
+        self.control.retry(|| Ok(cluster.sink(None).describe(&missing)?))
+    }
+
+    fn next_shard(&self, view: &View, job: &Job, claimed: &BTreeSet<(u32, u32)>) -> Option<u32> {
+        let is_open = |shard: &u32| !job.done.contains_key(shard) && !claimed.contains(&(job.attempt, *shard));
+        job.shards.iter().copied().filter(is_open).find(|shard| job.worker(view, *shard) == Some(view.me))
+    }
+
+    fn process_shards(&self, opened: &Opened) -> Result<()> {
+        while let Some((view, job)) = self.current() {
+            let mut claimed = self.claimed.lock();
+            let Some(shard) = self.next_shard(&view, &job, &claimed) else { break };
+            claimed.insert((job.attempt, shard));
+            drop(claimed);
+            let (index, totals) = match (opened, &job.restore) {
+                (Opened::Writing(repository, name, previous), _) => self.save(repository, name, previous, &job, shard)?,
+                (_, Some(restore)) => (0, self.restore(opened, restore, &view, shard)?),
+                (_, None) => (0, self.read(opened, shard, None)?),
+            };
+            self.report(job.attempt, Event::Shard(ShardDone { shard, index }), Some(totals))?;
+        }
+        Ok(())
+    }
+
+    fn save(
+        &self,
+        repository: &Repository,
+        name: &Name,
+        previous: &Option<(Name, Manifest)>,
+        job: &Job,
+        shard: u32,
+    ) -> Result<(u64, Totals)> {
+        let read = |(name, manifest): &(Name, Manifest)| self.control.retry(|| repository.index(name, manifest, shard));
+        let previous = unless_damaged(previous.as_ref().map_or(Ok(Vec::new()), read), &mut Totals::default())?;
+        let (shards, scratch, started_ms) = (&self.shards, &*self.service.parts.scratch, job.started_ms as i64);
+        Save { shards, repository, scratch, name, started_ms }.shard(shard, previous.unwrap_or_default())
+    }
+
+    fn restore(&self, opened: &Opened, restore: &Restore, view: &View, shard: u32) -> Result<Totals> {
+        let (parts, control) = (&self.service.parts, &self.control);
+        let write = |batch: &Arc<Batch>| {
+            control.retry(|| {
+                let appended = parts.cluster.append_restored(batch)?;
+                control.wait(appended.durable)??;
+                match appended.rejected.is_empty() {
+                    true => Ok(()),
+                    false => Err(model::Error::SeriesRejected(appended.rejected).into()),
+                }
+            })
+        };
+        let expired = |name: &str| restore::expired(view, &parts.clock, name);
+        let target = Target { key: self.shards.key(), ledger: self.shards.ledger(), expired: &expired, write: &write };
+        let deletions: Vec<_> = restore.deletions.iter().map(|bytes| restore::decode(bytes)).collect::<Result<_>>()?;
+        let filter = Filter::new(restore::decode(&restore.selection)?, deletions);
+        let mut writer = Writer::new(&target, &filter);
+        let totals = match opened {
+            Opened::Snapshots(snapshots) => snapshots.restore(Shard(shard as u16), &filter, &mut writer, control)?,
+            _ => self.read(opened, shard, Some((&filter, &mut writer)))?,
+        };
+        writer.flush()?;
+        Ok(Totals { samples: writer.samples, expired_samples: writer.expired_samples, ..totals })
+    }
+
+    /// Downloads and verifies the objects of a shard, and restores them if there is a writer.
+    fn read(&self, opened: &Opened, shard: u32, mut to: Option<(&Filter, &mut Writer)>) -> Result<Totals> {
+        let mut totals = Totals::default();
+        let Opened::Reading(repository, name, manifest) = opened else { return Ok(totals) };
+        let index = unless_damaged(self.control.retry(|| repository.index(name, manifest, shard)), &mut totals)?;
+        for object in index.unwrap_or_default() {
+            if to.as_ref().is_some_and(|(filter, _)| !filter.may_select(object.span())) {
+                continue;
+            }
+            let fetched = self.fetch(repository, &name.block(shard, &object), &object, manifest);
+            let Some(fetched) = unless_damaged(fetched, &mut totals)? else { continue };
+            if let Some((_, writer)) = &mut to {
+                writer.block(&fetched.reader)?;
+            }
+            totals.bytes += object.bytes;
+            totals.transferred_bytes += fetched.transferred_bytes;
+            totals.samples += object.samples;
+        }
+        Ok(totals)
+    }
+
+    fn fetch(&self, repository: &Repository, name: &str, object: &Object, of: &Manifest) -> Result<Fetched> {
+        let (scratch, ledger) = (&self.service.parts.scratch, self.shards.ledger());
+        self.control.retry(|| repository.fetch(name, object, of.key(), scratch, &ledger))
+    }
+
+    fn finish(&self, opened: &Opened, view: &View, job: &Job) -> Result<()> {
+        let (mut totals, cluster) = (Totals::default(), format!("{:032x}", view.cluster));
+        match opened {
+            Opened::Writing(repository, name, _) => {
+                let Totals { bytes, samples, .. } = job.totals;
+                let (key, indexes) = (self.shards.key().0.into(), job.done.values().copied().collect());
+                let mut manifest =
+                    Manifest { cluster, key, started_ms: job.started_ms, indexes, bytes, samples, problems: Vec::new() };
+                totals.problems = job.totals.problems.clone();
+                job.shards.iter().try_for_each(|shard| self.check(repository, name, &manifest, *shard, &mut totals))?;
+                manifest.problems = totals.problems.clone();
+                let saved = settings::save(view, self.shards.metadata()?);
+                self.control.retry(|| repository.store.put_message(&name.file("settings"), &saved))?;
+                self.control.retry(|| repository.store.put_message(&name.file("manifest"), &manifest))?;
+            }
+            Opened::Reading(repository, name, manifest) => {
+                let read = self.control.retry(|| repository.message::<Settings>(&name.file("settings")));
+                unless_damaged(read, &mut totals)?;
+                manifest.problems.iter().for_each(|why| totals.note(&shorten(&format!("the backup is incomplete: {why}"))));
+            }
+            Opened::Pruning(repository) => {
+                let others = view.details.backups.iter().flat_map(|backups| backups.jobs.values());
+                let ended: Vec<u64> = others.filter(|other| !other.is_running()).map(|other| other.token).collect();
+                let policy = policy(job, view, &cluster);
+                self.control.retry(|| prune::run(repository, job.token, &ended, &policy, &mut totals))?;
+                if !job.backup.is_empty() && totals.removed > 0 {
+                    self.report(job.attempt, Event::Removed(job.backup.clone()), None)?;
+                }
+            }
+            Opened::Snapshots(_) => {}
+        }
+        self.report(job.attempt, Event::Finished(()), Some(totals))
+    }
+
+    /// Checks that the objects of a shard are still as they were when its index was written.
+    fn check(&self, repository: &Repository, name: &Name, manifest: &Manifest, shard: u32, totals: &mut Totals) -> Result<()> {
+        let index = self.control.retry(|| repository.index(name, manifest, shard));
+        let listed = self.control.retry(|| repository.blocks(name, shard))?;
+        let objects = unless_damaged(index, totals)?.unwrap_or_default();
+        // Another node may have uploaded the same samples again.
+        for object in objects.iter().filter(|object| listed.get(&object.digest()) != Some(object)) {
+            unless_damaged(self.fetch(repository, &name.block(shard, object), object, manifest), totals)?;
+        }
+        Ok(())
+    }
+}

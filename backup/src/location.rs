@@ -1,0 +1,108 @@
+//! Parses locations, and connects to them.
+//!
+//! A location names only a bucket and a path. Endpoints and credentials come from the node's environment, so a request
+//! cannot direct a node to another host, and the control plane holds no secrets.
+
+use crate::{Error, Result};
+use object_store::aws::AmazonS3Builder;
+use object_store::azure::MicrosoftAzureBuilder;
+use object_store::gcp::GoogleCloudStorageBuilder;
+use object_store::local::LocalFileSystem;
+use object_store::path::Path;
+use object_store::prefix::PrefixStore;
+use object_store::{ClientOptions, ObjectStore, RetryConfig};
+use std::sync::Arc;
+use std::time::Duration;
+
+const LOCATION_BYTES_MAX: usize = 1000;
+/// Minimum length of the secret. It is used without stretching, so it must be random.
+const SECRET_BYTES_MIN: usize = 32;
+/// Timeout for a response to make progress.
+const READ_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The credentials and the key of a node.
+#[derive(Clone, Default)]
+pub struct Access {
+    /// Environment variables. Those that begin with `AWS_`, `GOOGLE_` and `AZURE_` configure the stores.
+    pub environment: Vec<(String, String)>,
+    /// The file with the secret that encrypts backups.
+    pub key_file: Option<std::path::PathBuf>,
+}
+
+impl Access {
+    pub(crate) fn secret(&self) -> Result<Option<Vec<u8>>, String> {
+        let Some(path) = &self.key_file else { return Ok(None) };
+        let bytes = disk::Vfs::read(&disk::RealVfs, path).map_err(|error| format!("`backup_key_file`: {error}"))?;
+        match bytes.trim_ascii() {
+            secret if secret.len() >= SECRET_BYTES_MIN => Ok(Some(secret.to_vec())),
+            _ => Err(format!(
+                "`backup_key_file` needs at least {SECRET_BYTES_MIN} random characters; make it with `openssl rand -hex 32`"
+            )),
+        }
+    }
+}
+
+/// Returns the usual spelling of a location.
+pub(crate) fn normalize(text: &str) -> Result<String> {
+    let location = text.strip_prefix("file://").unwrap_or(text).trim_end_matches('/');
+    let is_bucket = |name: &str| !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
+    let path = match location.split_once("://") {
+        Some(("s3" | "gs" | "az", rest)) => {
+            let (bucket, path) = rest.split_once('/').unwrap_or((rest, ""));
+            Some(path).filter(|_| is_bucket(bucket) && !path.contains(['?', '#']))
+        }
+        Some(_) => None,
+        None => location.strip_prefix('/'),
+    };
+    // The text is not repeated, because it may contain a password.
+    path.filter(|path| location.len() <= LOCATION_BYTES_MAX && Path::parse(path).is_ok()).map(|_| location.to_owned()).ok_or_else(|| {
+        Error::Invalid("a location is an absolute folder, s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH; endpoints and credentials belong in the environment of the nodes".to_owned())
+    })
+}
+
+/// Connects to a [normalized](normalize) location. Sends no request, and creates no folder.
+pub(crate) fn connect(location: &str, access: &Access) -> object_store::Result<Arc<dyn ObjectStore>> {
+    let Some((scheme, rest)) = location.split_once("://") else {
+        let files = LocalFileSystem::new().with_fsync(true);
+        return Ok(Arc::new(PrefixStore::new(files, Path::parse(location)?)));
+    };
+    let (bucket, path) = rest.split_once('/').unwrap_or((rest, ""));
+    // reqwest uses the process's default provider. An error means that it is already set.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    // Jobs try again by themselves, and a request should fail soon.
+    let retry = RetryConfig { max_retries: 3, retry_timeout: Duration::from_secs(10), ..RetryConfig::default() };
+    // A throttled download has no time limit. Plain HTTP is used only for an endpoint that asks for it.
+    let client = ClientOptions::new().with_timeout_disabled().with_read_timeout(READ_TIMEOUT).with_allow_http(true);
+    macro_rules! build {
+        ($builder:ty, $prefix:literal) => {{
+            let mut builder = <$builder>::new().with_retry(retry).with_client_options(client);
+            for (name, value) in access.environment.iter().filter(|(name, _)| name.starts_with($prefix)) {
+                if let Ok(key) = name.to_ascii_lowercase().parse() {
+                    builder = builder.with_config(key, value);
+                }
+            }
+            let store = builder.with_url(format!("{scheme}://{bucket}")).build()?;
+            Ok(Arc::new(PrefixStore::new(store, Path::parse(path)?)))
+        }};
+    }
+    match scheme {
+        "s3" => build!(AmazonS3Builder, "AWS_"),
+        "gs" => build!(GoogleCloudStorageBuilder, "GOOGLE_"),
+        _ => build!(MicrosoftAzureBuilder, "AZURE_"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_location_is_a_folder_or_a_bucket_and_nothing_more() {
+        for (text, usual) in [("/srv/b/", "/srv/b"), ("file:///srv/a b", "/srv/a b"), ("s3://b", "s3://b"), ("az://c/d/", "az://c/d")] {
+            assert_eq!(normalize(text).unwrap(), usual);
+        }
+        for text in ["", "/", "srv", "/a/../b", "s3://", "s3://key:secret@b", "s3://b/p?endpoint=x", "ftp://b", "gs://b/a//b"] {
+            assert!(normalize(text).is_err_and(|error| !error.to_string().contains("secret@")), "{text}");
+        }
+    }
+}

@@ -1,0 +1,224 @@
+//! Saves one shard. All of time is divided into ranges, and each is settled by the digest that a majority agrees on:
+//!
+//! ```text
+//! no samples                              nothing
+//! objects at the location have them       nothing is uploaded, however the replicas have merged their blocks since
+//! local blocks have exactly them          the files are copied
+//! otherwise, or if the replicas differ    a majority read is encoded as a new block
+//! ```
+
+use crate::control::shorten;
+use crate::format::{Index, Name, Object};
+use crate::ranges::{self, WINDOW_MS};
+use crate::repository::Repository;
+use crate::scratch::{FREE_BYTES_MIN, Scratch};
+use crate::store::{CHUNK_BYTES, TRANSFER_BYTES};
+use crate::{Error, Result};
+use cluster::backups::Totals;
+use database::Shards;
+use disk::{OpenMode, RealVfs, Vfs};
+use model::downsample::ROWS;
+use model::{Busy, Digest, Samples, SealedBlock, Shard, Share, TimeRange};
+use std::collections::HashMap;
+use std::path::Path;
+use storage::block::{self, Builder, Header, Meta};
+
+/// Maximum and minimum length of a range that is encoded. It is halved while it needs too much memory.
+const ENCODED_MS_MAX: u64 = 16 * WINDOW_MS as u64;
+const ENCODED_MS_MIN: u64 = 1_000;
+/// Age below which samples get an object of their own. Late samples will probably outdate it.
+const RECENT_MS: i64 = 5 * 60_000;
+
+pub(crate) struct Save<'a> {
+    pub shards: &'a Shards,
+    pub repository: &'a Repository,
+    pub scratch: &'a Path,
+    pub name: &'a Name,
+    pub started_ms: i64,
+}
+
+/// The state of one shard's backup.
+struct Saver<'a> {
+    save: &'a Save<'a>,
+    shard: Shard,
+    /// The objects at the location that can be used as they are.
+    stored: HashMap<Digest, Object>,
+    /// The objects of the backup so far.
+    objects: Vec<Object>,
+    totals: Totals,
+}
+
+impl Save<'_> {
+    /// Uploads a shard and its index, and returns the id of the index. `previous` is the index of an earlier backup.
+    pub fn shard(&self, number: u32, mut previous: Vec<Object>) -> Result<(u64, Totals)> {
+        let (Save { repository, name, .. }, shard) = (self, Shard(number as u16));
+        let control = &repository.store.control;
+        let mut stored = control.retry(|| repository.blocks(name, number))?;
+        // An object that was overwritten since may be damaged.
+        for object in previous.extract_if(.., |object| stored.get(&object.digest()) != Some(object)).collect::<Vec<_>>() {
+            stored.remove(&object.digest());
+        }
+        previous.sort_unstable_by_key(|object| object.first);
+        let mut saver = Saver { save: self, shard, stored, objects: Vec::new(), totals: Totals::default() };
+        let mut unchanged = Vec::new();
+        saver.reuse(&previous, &mut unchanged)?;
+        let cuts = self.cuts(shard)?;
+        let mut rest: Vec<_> = ranges::gaps(unchanged).into_iter().flat_map(|gap| ranges::cut(gap, &cuts)).collect();
+        while let Some(range) = rest.pop() {
+            if !control.retry(|| saver.settle(range))? {
+                rest.extend(ranges::halves(range));
+            }
+        }
+
+        let Saver { mut objects, mut totals, .. } = saver;
+        self.shards.damage(shard).iter().for_each(|what| totals.note(&shorten(what)));
+        let listed = control.retry(|| repository.blocks(name, number))?;
+        for object in &mut objects {
+            // The coordinator reports an object that is missing.
+            *object = *listed.get(&object.digest()).unwrap_or(object);
+            totals.bytes += object.bytes;
+            totals.samples += object.samples;
+        }
+        objects.sort_unstable_by_key(|object| (object.first, object.last));
+        let (id, index) = (database::random() as u64, Index { objects });
+        control.retry(|| repository.store.put_message(&name.index(number, id), &index))?;
+        Ok((id, totals))
+    }
+
+    /// Returns the times at which ranges should begin. They only make the work cheaper.
+    fn cuts(&self, shard: Shard) -> Result<Vec<i64>> {
+        let blocks = ranges::union(self.shards.files().list(shard)?.iter().map(|block| block.range));
+        let recent = ranges::floor(self.started_ms - RECENT_MS, 60_000);
+        let now = ranges::windows(TimeRange::new(recent, self.started_ms + WINDOW_MS));
+        let spans = blocks.iter().copied().chain(self.shards.head_span(shard).map(ranges::windows)).chain([now, ROWS]);
+        let mut cuts: Vec<i64> = spans.flat_map(|span| [span.min.0, span.max.0.saturating_add(1)]).chain([0, recent]).collect();
+        cuts.retain(|cut| {
+            let next = blocks.get(blocks.partition_point(|block| block.max.0 < *cut));
+            next.is_none_or(|block| *cut <= block.min.0)
+        });
+        cuts.sort_unstable();
+        cuts.dedup();
+        Ok(cuts)
+    }
+}
+
+impl Saver<'_> {
+    fn digest(&self, range: TimeRange) -> Result<Option<Digest>> {
+        self.save.repository.store.control.check()?;
+        Ok(self.save.shards.digest(self.shard, range)?)
+    }
+
+    /// Keeps those of the sorted `objects` that still have all samples of their time, and adds that time to `unchanged`.
+    fn reuse(&mut self, objects: &[Object], unchanged: &mut Vec<TimeRange>) -> Result<()> {
+        let Some(span) = objects.iter().map(Object::span).reduce(TimeRange::hull) else { return Ok(()) };
+        let sum = Some(objects.iter().map(Object::digest).sum());
+        let middle = split_point(objects, ranges::windows);
+        // Part of a window has to be scanned, so it is compared only when there is no other way.
+        for range in [ranges::windows(span)].into_iter().chain(middle.is_none().then_some(span)) {
+            if self.save.repository.store.control.retry(|| self.digest(range))? == sum {
+                self.objects.extend(objects);
+                unchanged.push(range);
+                return Ok(());
+            }
+        }
+        let Some(middle) = middle.or_else(|| split_point(objects, |span| span)) else { return Ok(()) };
+        self.reuse(&objects[..middle], unchanged)?;
+        self.reuse(&objects[middle..], unchanged)
+    }
+
+    /// Adds the objects for `range`. Returns `false` if it must be split first.
+    fn settle(&mut self, range: TimeRange) -> Result<bool> {
+        if let Some(digest) = self.digest(range)? {
+            if digest == Digest::default() || self.stored.contains_key(&digest) {
+                self.objects.extend(self.stored.get(&digest));
+                return Ok(true);
+            }
+            let mut blocks = self.save.shards.files().list(self.shard)?;
+            blocks.retain(|block| range.hull(block.span) == range);
+            if blocks.iter().map(|block| block.digest).sum::<Option<Digest>>() == Some(digest) {
+                let objects: Vec<Object> = blocks.iter().map(|block| self.copy(block)).collect::<Result<_>>()?;
+                self.objects.extend(objects);
+                return Ok(true);
+            }
+        }
+        let length = range.max.0.abs_diff(range.min.0);
+        if length >= ENCODED_MS_MAX {
+            return Ok(false);
+        }
+        let meta = match self.encode(range) {
+            Err(Error::Data(model::Error::Limit { .. })) if length >= ENCODED_MS_MIN => return Ok(false),
+            meta => meta?,
+        };
+        let Some(Meta { path, span, samples, digest, bytes, .. }) = meta else { return Ok(true) };
+        let scratch = Scratch(path);
+        let file = RealVfs.open(&scratch.0, OpenMode::Read)?;
+        let object = Object::new(span, samples, digest.expect("BUG: a new block has no digest"));
+        let object = self.upload(object, &[bytes], |at, chunk| Ok(file.read_exact_at(chunk, at)?))?;
+        self.objects.push(object);
+        Ok(true)
+    }
+
+    fn copy(&mut self, block: &SealedBlock) -> Result<Object> {
+        let (files, shard) = (self.save.shards.files(), self.shard);
+        let object = Object::new(block.span, block.samples, block.digest.unwrap_or_default());
+        // The engine verifies only whole pages and a whole tail.
+        self.upload(object, &[block.tail_at(), block.bytes], |at, chunk| Ok(files.read(shard, block.id, at, chunk)?))
+    }
+
+    /// Uploads a file unless the location has its samples. The file is read in chunks up to the first of `ends`, and from
+    /// there to the second at once. `read` returns `false` if the file is gone.
+    fn upload(&mut self, object: Object, ends: &[u64], read: impl Fn(u64, &mut [u8]) -> Result<bool>) -> Result<Object> {
+        if self.stored.contains_key(&object.digest()) {
+            return Ok(object);
+        }
+        let Save { repository, name, shards, .. } = self.save;
+        repository.renew()?;
+        let bounds: Vec<u64> = (0..ends[0]).step_by(CHUNK_BYTES).chain(ends.iter().copied()).collect();
+        let _memory = shards.ledger().charge(Share::Maintenance, TRANSFER_BYTES.min(3 * ends[0]));
+        let chunks = bounds.array_windows().map(|[from, to]| {
+            let mut chunk = vec![0; (to - from) as usize];
+            // A merge or a deletion has replaced the block.
+            if read(*from, &mut chunk)? { Ok(chunk) } else { Err(model::Error::Busy(Busy::Maintenance).into()) }
+        });
+        self.totals.transferred_bytes += repository.store.put(&name.block(self.shard.0.into(), &object), chunks)?;
+        self.stored.insert(object.digest(), object);
+        Ok(object)
+    }
+
+    /// Writes the samples that a majority has in `range` to a temporary block, unless there are none.
+    fn encode(&self, range: TimeRange) -> Result<Option<Meta>> {
+        let Save { shards, scratch, repository, .. } = self.save;
+        let account = shards.ledger().account(Share::Maintenance);
+        let set = shards.select(self.shard, range, &account)?;
+        if !set.warnings().is_empty() && shards.damage(self.shard).is_empty() {
+            let (shards, missing) = (vec![self.shard.0], set.warnings().to_vec());
+            return Err(model::Error::Unavailable { shards, have: 0, need: 1, missing }.into());
+        }
+        let mut order: Vec<_> = (0..set.len()).map(|index| (set.labels(index), index)).collect();
+        order.sort_unstable_by(|a, b| block::order(&a.0, &b.0));
+        let _order = account.reserve(size_of_val(&order[..]) as u64)?;
+        RealVfs.create_dir_all(scratch)?;
+        let header = Header { shard: self.shard, range, level: 0, id: database::random() };
+        let mut builder = Builder::new(&RealVfs, scratch, header, WINDOW_MS)?;
+        builder.keep_free(FREE_BYTES_MIN);
+        let (mut samples, mut memory) = (Samples::default(), account.charge(0));
+        for (labels, index) in &order {
+            repository.store.control.check()?;
+            set.read(*index, range, &mut samples)?;
+            builder.add(set.id(*index), labels, &samples)?;
+            memory.cover(builder.memory())?;
+        }
+        Ok(if builder.is_empty() { None } else { Some(builder.finish()?) })
+    }
+}
+
+/// Returns the position nearest to the middle at which the sorted `objects` fall into two groups that do not overlap when
+/// they are widened by `widen`.
+fn split_point(objects: &[Object], widen: impl Fn(TimeRange) -> TimeRange) -> Option<usize> {
+    let ends = objects.iter().scan(i64::MIN, |end, object| {
+        *end = widen(object.span()).max.0.max(*end);
+        Some(*end)
+    });
+    let points = (1..).zip(ends.zip(&objects[1..])).filter(|(_, (end, next))| *end < next.first);
+    points.map(|(at, _)| at).min_by_key(|at: &usize| at.abs_diff(objects.len() / 2))
+}

@@ -1,0 +1,409 @@
+//! Takes requests, and runs this node's part of the jobs and of the schedule.
+
+use crate::control::Control;
+use crate::format::Name;
+use crate::job::{self, Worker};
+use crate::location::{self, Access};
+use crate::prune::{self, Listed};
+use crate::repository::Repository;
+use crate::scratch::Scratch;
+use crate::snapshots::Snapshots;
+use crate::{Error, Result};
+use cluster::backups::{Change, Event, Job, Restore, Schedule, Task, Totals};
+use cluster::node::Node;
+use cluster::state::{Command, DETAILS, Outcome};
+use database::Database;
+use model::{Clock, Deletion, TimeRange, namespace};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+/// Interval at which the control state is checked for new jobs.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Timeout for the jobs to stop with the node.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+const INTERVAL_MS_MIN: i64 = 1_000;
+const BYTES_PER_SECOND_MIN: u64 = 1 << 10;
+
+/// The parts of the node that backups use.
+pub struct Parts {
+    pub database: Arc<Database>,
+    pub cluster: Arc<Node>,
+    pub clock: Clock,
+    /// Returns the current credentials and key.
+    pub access: Box<dyn Fn() -> Access + Send + Sync>,
+    /// A folder for temporary files.
+    pub scratch: PathBuf,
+    /// Becomes true when the node stops.
+    pub stopped: watch::Receiver<bool>,
+}
+
+/// The methods for requests block. One that takes a `command_id` applies only once for each id.
+pub struct Service {
+    pub(crate) parts: Parts,
+    runtime: Handle,
+}
+
+fn rate(bytes_per_second: Option<u64>) -> Result<u64> {
+    match bytes_per_second.unwrap_or(0) {
+        1..BYTES_PER_SECOND_MIN => Err(Error::Invalid("the rate must be at least 1KiB per second, or 0 for no limit".to_owned())),
+        rate => Ok(rate),
+    }
+}
+
+fn keep(count: Option<u32>) -> Result<u32> {
+    match count {
+        Some(0) => Err(Error::Invalid("`keep` must be at least 1; to remove the last backup, name it".to_owned())),
+        count => Ok(count.unwrap_or(0)),
+    }
+}
+
+fn name(text: &str) -> Result<Name> {
+    Name::parse(text).ok_or_else(|| Error::Invalid(format!("{text:?} is not the name of a backup; see `sarsen backup list`")))
+}
+
+fn describe(location: &str, (name, manifest): &Listed) -> Option<api::Backup> {
+    let named = api::Backup { name: name.to_string(), location: location.to_owned(), ..api::Backup::default() };
+    match manifest {
+        Ok(manifest) => manifest.clone().map(|manifest| api::Backup {
+            cluster: manifest.cluster,
+            started_ms: manifest.started_ms,
+            bytes: manifest.bytes,
+            samples: manifest.samples,
+            problems: manifest.problems,
+            ..named
+        }),
+        Err(error) => Some(api::Backup { problems: vec![error.to_string()], ..named }),
+    }
+}
+
+/// Returns the deletion that would remove the rows that a request restores.
+fn selection(request: &api::RestoreBackup) -> Result<Deletion> {
+    let time = |text: &Option<String>, default: i64| match text {
+        None => Ok(default),
+        Some(text) => common::time::parse_time(text)
+            .ok_or_else(|| Error::Invalid(format!("{text:?} is not a time in RFC 3339 or Unix seconds"))),
+    };
+    let range = TimeRange::new(time(&request.start, i64::MIN)?, time(&request.end, i64::MAX)?);
+    if range.max < range.min {
+        return Err(Error::Invalid("the end must not be before the start".to_owned()));
+    }
+    request.namespace.as_deref().map_or(Ok(()), namespace::check_name).map_err(Error::Invalid)?;
+    let selector = request.selector.as_deref().map(database::parse_selector).transpose().map_err(Error::Invalid)?;
+    let selector = match (request.namespace.as_deref(), selector) {
+        (None, None) => vec![namespace::any()],
+        (name, selector) => {
+            let name = name.unwrap_or(namespace::DEFAULT);
+            [namespace::confine(name, &selector.unwrap_or_default()), vec![namespace::matcher(name)]].concat()
+        }
+    };
+    if selector.len() > Deletion::MATCHERS_MAX {
+        return Err(Error::Invalid(format!("the selector may have at most {} matchers", Deletion::MATCHERS_MAX)));
+    }
+    Ok(Deletion { number: 0, selectors: vec![selector], range })
+}
+
+/// Parses a list of shards, of which there are `count`.
+fn shards(list: Option<&str>, count: u32) -> Result<Vec<u32>> {
+    let Some(list) = list else { return Ok((0..count).collect()) };
+    let parse = |text: &str| {
+        let shard = text.trim().parse().ok().filter(|shard| *shard < count);
+        shard.ok_or_else(|| Error::Invalid(format!("{text:?} is not a shard; give numbers below {count}, separated by commas")))
+    };
+    Ok(list.split(',').map(parse).collect::<Result<std::collections::BTreeSet<u32>>>()?.into_iter().collect())
+}
+
+impl Service {
+    pub fn new(parts: Parts) -> Arc<Service> {
+        Scratch::clear(&parts.scratch);
+        Arc::new(Service { parts, runtime: Handle::current() })
+    }
+
+    /// Works on the jobs until the node stops.
+    pub async fn run(self: Arc<Self>) {
+        let mut running: BTreeMap<u64, (watch::Sender<bool>, JoinHandle<()>)> = BTreeMap::new();
+        let follow = async {
+            loop {
+                tokio::time::sleep(POLL_INTERVAL).await;
+                let view = self.parts.cluster.view();
+                let Some(backups) = &view.details.backups else { continue };
+                for (id, _) in running.extract_if(.., |id, _| !backups.jobs.get(id).is_some_and(Job::is_running)) {
+                    self.log_end(id);
+                }
+                for (id, job) in backups.jobs.iter().filter(|(_, job)| job.is_running()) {
+                    running.entry(*id).or_insert_with(|| self.spawn(*id, job));
+                }
+                if let Some(job) = backups.due(&view, self.now_ms(), |task| self.job(task)) {
+                    let job = Job { backup: self.name_of(&job), ..job };
+                    // Without a leader the backup stays due.
+                    let _ = self.parts.cluster.propose(self.change(0, 0, Event::Start(job.into()), None)).await;
+                    let _ = self.parts.cluster.catch_up().await;
+                }
+            }
+        };
+        let mut stopped = self.parts.stopped.clone();
+        tokio::select! {
+            () = follow => {}
+            _ = stopped.wait_for(|stopped| *stopped) => {}
+        }
+        let workers: Vec<_> = running.into_values().map(|(_, worker)| worker).collect();
+        // A worker that is still reading from other nodes changes nothing that matters.
+        let _ = tokio::time::timeout(STOP_TIMEOUT, futures_util::future::join_all(workers)).await;
+    }
+
+    /// Starts a thread for a job. Dropping the sender stops it.
+    fn spawn(self: &Arc<Self>, id: u64, job: &Job) -> (watch::Sender<bool>, JoinHandle<()>) {
+        let (service, (stop, stopped)) = (self.clone(), watch::channel(false));
+        let on_wait = move |why: String| {
+            if !why.is_empty() {
+                tracing::warn!(job = id, error = why, "a backup job is trying again");
+            }
+            let (cluster, change) = (service.parts.cluster.clone(), service.change(id, 0, Event::Waiting(why), None));
+            service.runtime.spawn(async move { cluster.propose(change).await });
+        };
+        let control = Control::new(self.runtime.clone(), stopped, job.bytes_per_second, Some(Box::new(on_wait)));
+        let service = self.clone();
+        (stop, tokio::task::spawn_blocking(move || Worker::run(&service, id, Arc::new(control))))
+    }
+
+    fn log_end(&self, id: u64) {
+        let Ok(api::BackupJob { task, state, backup, problems, .. }) = self.find(id) else { return };
+        match problems.is_empty() {
+            true => tracing::info!(job = id, task = task.word(), backup, state = state.word(), "a backup job ended"),
+            false => tracing::warn!(job = id, task = task.word(), backup, problems = problems.join("; "), "a backup job failed"),
+        }
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.parts.clock.now().0.max(0).unsigned_abs()
+    }
+
+    pub(crate) fn access(&self) -> Access {
+        (self.parts.access)()
+    }
+
+    pub(crate) fn change(&self, job: u64, attempt: u32, event: Event, totals: Option<Totals>) -> Command {
+        let (node, at_ms) = (self.parts.cluster.me().to_string(), self.now_ms());
+        Command::ChangeBackups { change: Change { job, attempt, node, at_ms, totals, event: Some(event) } }
+    }
+
+    /// Returns a job that this node begins now.
+    fn job(&self, task: Task) -> Job {
+        let (node, token) = (self.parts.cluster.me().to_string(), database::random() as u64);
+        Job { task: task.into(), node, token, started_ms: self.now_ms(), ..Job::default() }
+    }
+
+    /// Returns the name of the backup that a job makes, if it makes one.
+    fn name_of(&self, job: &Job) -> String {
+        let name = Name::new(job.started_ms, self.parts.cluster.view().key);
+        if job.task() == Task::Create { name.to_string() } else { String::new() }
+    }
+
+    fn control(&self) -> Arc<Control> {
+        Arc::new(Control::new(self.runtime.clone(), self.parts.stopped.clone(), 0, None))
+    }
+
+    fn catch_up(&self) -> Result<()> {
+        Ok(self.control().wait(self.parts.cluster.catch_up())??)
+    }
+
+    fn location(&self, given: &Option<String>) -> Result<String> {
+        let api::Backups { schedule, last, .. } = self.parts.database.backups();
+        let usual = schedule.map(|schedule| schedule.location).or(last.map(|last| last.location));
+        let missing = || Error::Invalid("give a location, such as /srv/backups or s3://BUCKET/PATH".to_owned());
+        location::normalize(&given.clone().or(usual).ok_or_else(missing)?)
+    }
+
+    fn open(&self, location: &Option<String>, to_write: bool) -> Result<Repository> {
+        let location = self.location(location)?;
+        Repository::open(&location, &self.access(), self.control(), to_write)?.ok_or_else(|| {
+            let address = self.parts.cluster.address();
+            Error::NotFound(format!("the node at {address} finds no backups at {location}"))
+        })
+    }
+
+    fn propose(&self, command_id: Option<&[u8]>, job: u64, event: Event) -> Result<Outcome> {
+        let cluster = &self.parts.cluster;
+        let outcome = self.control().wait(async {
+            cluster.require_feature(DETAILS, "backing up and restoring").await?;
+            let outcome = cluster.propose_once(command_id, self.change(job, 0, event, None)).await?;
+            let unconfirmed = |error: cluster::node::Error| cluster::node::Error::Unconfirmed(error.into());
+            cluster.catch_up().await.map(|()| outcome).map_err(unconfirmed)
+        });
+        Ok(outcome??)
+    }
+
+    fn start(&self, command_id: Option<&[u8]>, job: Job) -> Result<api::BackupJob> {
+        match self.propose(command_id, 0, Event::Start(job.into()))? {
+            Outcome::Record { id, .. } => self.find(id),
+            _ => unreachable!("BUG: a job has no id"),
+        }
+    }
+
+    fn find(&self, id: u64) -> Result<api::BackupJob> {
+        let job = self.parts.database.backups().jobs.into_iter().find(|job| job.id == id);
+        job.ok_or_else(|| Error::NotFound(format!("there is no backup job {id}; see `sarsen backup status`")))
+    }
+
+    /// Starts a job that reads a backup, or the shards of it in `shard_list`.
+    fn start_reading(
+        &self,
+        command_id: Option<&[u8]>,
+        (location, backup): (&Option<String>, &Option<String>),
+        job: Job,
+        shard_list: Option<&str>,
+    ) -> Result<api::BackupJob> {
+        let repository = self.open(location, false)?;
+        let backup = backup.as_deref().map_or_else(|| self.newest(&repository), name)?;
+        let job = Job { location: repository.store.location.clone(), backup: backup.to_string(), ..job };
+        // The backup must be safe from the moment that the request is accepted.
+        let lock = job::lock_of(&job);
+        let started = repository.protect(&lock, false).and_then(|()| {
+            let count = repository.finished(&backup)?.indexes.len() as u32;
+            self.start(command_id, Job { shards: shards(shard_list, count)?, ..job })
+        });
+        let view = self.parts.cluster.view();
+        if !view.details.backups.iter().flat_map(|all| all.jobs.values()).any(|job| job.token == lock.token && job.is_running()) {
+            repository.unlock(&lock);
+        }
+        started
+    }
+
+    /// Returns the newest good backup of this cluster, or else of the only cluster that has any at the location.
+    fn newest(&self, repository: &Repository) -> Result<Name> {
+        let (location, own) = (&repository.store.location, format!("{:032x}", self.parts.cluster.view().cluster));
+        let all: Vec<_> = prune::list(repository)?.iter().filter_map(|one| describe(location, one)).collect();
+        let has_own = all.iter().any(|one| one.cluster == own);
+        let mut all = all.iter().filter(|one| !has_own || one.cluster == own || one.cluster.is_empty());
+        let newest = all.next_back().ok_or_else(|| Error::NotFound(format!("{location} has no finished backup")))?;
+        let why = match newest.problems.first() {
+            Some(problem) => format!("the newest backup at {location} is not whole: {problem}"),
+            None if all.any(|one| one.cluster != newest.cluster && !one.cluster.is_empty()) => {
+                format!("{location} has backups of several clusters")
+            }
+            None => return name(&newest.name),
+        };
+        Err(Error::Conflict(format!("{why}; choose one from `sarsen backup list` with --backup")))
+    }
+
+    /// Returns the finished backups at a location, oldest first.
+    pub fn list(&self, request: &api::ListBackups) -> Result<Vec<api::Backup>> {
+        let repository = self.open(&request.location, false)?;
+        Ok(prune::list(&repository)?.iter().filter_map(|one| describe(&repository.store.location, one)).collect())
+    }
+
+    pub fn create(&self, command_id: Option<&[u8]>, request: &api::CreateBackup) -> Result<api::BackupJob> {
+        let job = Job { bytes_per_second: rate(request.bytes_per_second)?, ..self.job(Task::Create) };
+        let location = self.open(&request.location, true)?.store.location;
+        let shards = (0..self.parts.cluster.view().shards()).collect();
+        self.start(command_id, Job { location, backup: self.name_of(&job), shards, ..job })
+    }
+
+    pub fn verify(&self, command_id: Option<&[u8]>, request: &api::VerifyBackup) -> Result<api::BackupJob> {
+        let job = Job { bytes_per_second: rate(request.bytes_per_second)?, ..self.job(Task::Verify) };
+        self.start_reading(command_id, (&request.location, &request.backup), job, None)
+    }
+
+    pub fn restore(&self, command_id: Option<&[u8]>, request: &api::RestoreBackup) -> Result<api::BackupJob> {
+        let (selection, bytes_per_second) = (selection(request)?.encode(), rate(request.bytes_per_second)?);
+        self.catch_up()?;
+        let has_data = self.parts.cluster.view().has_data;
+        if has_data && !request.merge {
+            return Err(Error::Conflict(
+                "the cluster has data, and the restored samples would be permanently added to it; confirm with --yes, or in the API with `merge=true`".to_owned(),
+            ));
+        }
+        let restore = Restore {
+            snapshots: request.snapshots.iter().flat_map(|list| list.split(',')).map(str::to_owned).collect(),
+            selection,
+            namespace: (request.namespace.clone())
+                .or_else(|| request.selector.as_ref().map(|_| namespace::DEFAULT.to_owned()))
+                .unwrap_or_default(),
+            replaces_settings: request.settings || !has_data,
+            keeps_deleted: request.keep_deleted,
+            deletions: Vec::new(),
+        };
+        let (dirs, list) = (restore.snapshots.clone(), request.shards.as_deref());
+        let job = Job { bytes_per_second, restore: Some(restore), ..self.job(Task::Restore) };
+        let of_backups = request.location.is_some() || request.backup.is_some() || request.settings || request.keep_deleted;
+        if if dirs.is_empty() { request.partial } else { of_backups } || request.settings && request.keep_deleted {
+            return Err(Error::Invalid(
+                "`partial` is only for `snapshots`; `location`, `backup`, and either `settings` or `keep_deleted` are only for backups".to_owned(),
+            ));
+        }
+        if dirs.is_empty() {
+            let backup = request.backup.clone().or_else(|| {
+                self.parts.database.backups().last.map(|last| last.name).filter(|_| request.keep_deleted)
+            });
+            return self.start_reading(command_id, (&request.location, &backup), job, list);
+        }
+        let snapshots = Snapshots::open(&dirs, &self.parts.database.shards().ledger())?;
+        let shards = shards(list, snapshots.shards())?;
+        let covered = shards.iter().filter(|shard| snapshots.covers(**shard)).count();
+        if covered < shards.len() && !request.partial {
+            return Err(Error::Conflict(format!(
+                "the snapshots cover only {covered} of {} shards; give the snapshots of all nodes, or accept the gaps with --partial",
+                shards.len()
+            )));
+        }
+        self.start(command_id, Job { shards, ..job })
+    }
+
+    /// Returns the job that a request to prune would start, and the backups that it would remove.
+    fn plan_prune(&self, request: &api::PruneBackups) -> Result<(Job, Vec<api::Backup>)> {
+        if request.keep.is_some() == request.backup.is_some() {
+            return Err(Error::Invalid("give either the number of backups to `keep`, or the `backup` to remove".to_owned()));
+        }
+        let (keep, backup) = (keep(request.keep)?, request.backup.as_deref().map(name).transpose()?);
+        let (repository, view) = (self.open(&request.location, false)?, self.parts.cluster.view());
+        let (location, backup) = (repository.store.location.clone(), backup.map(|name| name.to_string()));
+        let job = Job { location, keep, backup: backup.unwrap_or_default(), ..self.job(Task::Prune) };
+        let (all, cluster) = (prune::list(&repository)?, format!("{:032x}", view.cluster));
+        let chosen = job::policy(&job, &view, &cluster).choose(&all);
+        if chosen.is_empty() && !job.backup.is_empty() {
+            return Err(Error::NotFound(format!("{} has no backup {}", job.location, job.backup)));
+        }
+        let chosen = chosen.into_iter().rev().filter_map(|one| describe(&job.location, one)).collect();
+        Ok((job, chosen))
+    }
+
+    /// Returns the backups that [`Service::prune`] would remove.
+    pub fn prunable(&self, request: &api::PruneBackups) -> Result<Vec<api::Backup>> {
+        Ok(self.plan_prune(request)?.1)
+    }
+
+    pub fn prune(&self, command_id: Option<&[u8]>, request: &api::PruneBackups) -> Result<api::BackupJob> {
+        self.start(command_id, self.plan_prune(request)?.0)
+    }
+
+    pub fn schedule(&self, command_id: Option<&[u8]>, request: &api::ScheduleBackups) -> Result<api::Backups> {
+        let mut schedule = Schedule::default();
+        if request.every != "off" {
+            let interval_ms = common::time::parse_duration_ms(&request.every).filter(|ms| *ms >= INTERVAL_MS_MIN);
+            let invalid = || Error::Invalid(format!("`every` takes a duration such as 6h, or `off`, not {:?}", request.every));
+            schedule = Schedule {
+                interval_ms: interval_ms.ok_or_else(invalid)?.unsigned_abs(),
+                keep: keep(request.keep)?,
+                bytes_per_second: rate(request.bytes_per_second)?,
+                node: self.parts.cluster.me().to_string(),
+                location: self.open(&request.location, true)?.store.location,
+                ..schedule
+            };
+        } else if *request != (api::ScheduleBackups { every: request.every.clone(), ..Default::default() }) {
+            return Err(Error::Invalid("`off` ends the schedule, and takes no other parameters".to_owned()));
+        }
+        self.propose(command_id, 0, Event::Schedule(schedule))?;
+        Ok(self.parts.database.backups())
+    }
+
+    pub fn cancel(&self, command_id: Option<&[u8]>, id: u64) -> Result<api::BackupJob> {
+        self.catch_up()?;
+        self.find(id)?;
+        self.propose(command_id, id, Event::Cancelled(()))?;
+        self.find(id)
+    }
+}

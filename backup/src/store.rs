@@ -1,0 +1,150 @@
+//! Blocking access to the objects at a location, with encryption and throttling. No method retries.
+
+use crate::cipher::Cipher;
+use crate::control::Control;
+use crate::{Error, Result};
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt};
+use object_store::buffered::BufWriter;
+use object_store::path::Path;
+use object_store::{GetResultPayload, ObjectMeta, ObjectStore, ObjectStoreExt};
+use prost::Message;
+use std::io::Read;
+use std::sync::Arc;
+use tokio::io::AsyncWriteExt;
+
+/// Size of the pieces in which objects are read and written.
+pub(crate) const CHUNK_BYTES: usize = 1 << 20;
+/// Size of the parts of an upload. S3 takes 10,000 parts, and a block has at most 32 GiB.
+const PART_BYTES: usize = 5 << 20;
+/// Maximum memory of a transfer.
+pub(crate) const TRANSFER_BYTES: u64 = (2 * PART_BYTES + 3 * CHUNK_BYTES) as u64;
+/// Maximum size of an object that is not a block.
+const MESSAGE_BYTES_MAX: usize = 256 << 20;
+
+#[derive(Clone)]
+pub(crate) struct Store {
+    pub location: String,
+    pub objects: Arc<dyn ObjectStore>,
+    pub secret: Option<Vec<u8>>,
+    pub control: Arc<Control>,
+}
+
+impl Store {
+    pub fn failure(&self, why: impl ToString) -> Error {
+        Error::Store { location: self.location.clone(), why: why.to_string() }
+    }
+
+    pub fn damage(&self, name: &str, why: impl ToString) -> Error {
+        Error::Damaged { object: format!("{}/{name}", self.location), why: why.to_string() }
+    }
+
+    fn wait<T, E: std::error::Error>(&self, future: impl Future<Output = Result<T, E>>) -> Result<T> {
+        self.control.wait(future)?.map_err(|error| self.failure(with_cause(&error)))
+    }
+
+    fn cipher<'a>(&'a self, name: &'a str) -> Option<Cipher<'a>> {
+        self.secret.as_deref().map(|secret| Cipher::new(secret, name))
+    }
+
+    /// Writes an object atomically and durably. Returns its size.
+    pub fn put(&self, name: &str, chunks: impl Iterator<Item = Result<Vec<u8>>>) -> Result<u64> {
+        let mut writer = BufWriter::with_capacity(self.objects.clone(), name.into(), PART_BYTES).with_max_concurrency(1);
+        let (mut cipher, mut size) = (self.cipher(name), 0);
+        let written = chunks.map(|chunk| chunk.map(Some)).chain([Ok(None)]).try_for_each(|chunk| {
+            let bytes = match &mut cipher {
+                Some(cipher) => cipher.seal(chunk?.as_deref()),
+                None => chunk?.unwrap_or_default(),
+            };
+            size += bytes.len() as u64;
+            self.control.throttle(bytes.len())?;
+            self.wait(writer.put(bytes.into()))
+        });
+        if let Err(error) = written {
+            self.control.detach(async move { drop(writer.abort().await) });
+            return Err(error);
+        }
+        self.wait(writer.shutdown()).map(|()| size)
+    }
+
+    /// Passes an object to `each`, in pieces. Returns its size, or `None` if it does not exist.
+    pub fn get(&self, name: &str, mut each: impl FnMut(&[u8]) -> Result<()>) -> Result<Option<u64>> {
+        let found = match self.control.wait(self.objects.get(&name.into()))? {
+            Err(object_store::Error::NotFound { .. }) => return Ok(None),
+            found => found.map_err(|error| self.failure(with_cause(&error)))?,
+        };
+        let (mut payload, mut cipher) = (found.payload, self.cipher(name));
+        loop {
+            let chunk: Option<Bytes> = match &mut payload {
+                GetResultPayload::Stream(stream) => self.wait(stream.try_next())?,
+                GetResultPayload::File(file, _) => {
+                    let mut chunk = Vec::with_capacity(CHUNK_BYTES.min(found.meta.size as usize));
+                    file.take(CHUNK_BYTES as u64).read_to_end(&mut chunk).map_err(|error| self.failure(error))?;
+                    (!chunk.is_empty()).then(|| chunk.into())
+                }
+            };
+            self.control.throttle(chunk.as_ref().map_or(0, Bytes::len))?;
+            match &mut cipher {
+                Some(cipher) => {
+                    let plain = cipher.open(chunk.as_deref());
+                    each(&plain.ok_or_else(|| self.damage(name, "is damaged: it fails authentication"))?)?;
+                }
+                None => each(chunk.as_deref().unwrap_or_default())?,
+            }
+            if chunk.is_none() {
+                return Ok(Some(found.meta.size));
+            }
+        }
+    }
+
+    /// Writes a message, followed by its checksum.
+    pub fn put_message(&self, name: &str, message: &impl Message) -> Result<u64> {
+        let mut bytes = message.encode_to_vec();
+        bytes.extend(crc32fast::hash(&[name.as_bytes(), &bytes].concat()).to_le_bytes());
+        self.put(name, [Ok(bytes)].into_iter())
+    }
+
+    pub fn get_message<T: Message + Default>(&self, name: &str) -> Result<Option<T>> {
+        let (mut bytes, damage) = (name.as_bytes().to_vec(), || self.damage(name, "is damaged: it fails its checksum"));
+        let append = |chunk: &[u8]| {
+            bytes.extend_from_slice(chunk);
+            if bytes.len() > MESSAGE_BYTES_MAX { Err(damage()) } else { Ok(()) }
+        };
+        if self.get(name, append)?.is_none() {
+            return Ok(None);
+        }
+        let checked = bytes.split_last_chunk().filter(|(body, sum)| crc32fast::hash(body).to_le_bytes() == **sum);
+        checked.and_then(|(body, _)| T::decode(body.get(name.len()..)?).ok()).map(Some).ok_or_else(damage)
+    }
+
+    /// Returns all objects below a folder.
+    pub fn list(&self, folder: &str) -> Result<Vec<ObjectMeta>> {
+        self.wait(self.objects.list(Some(&folder.into())).try_collect())
+    }
+
+    /// Returns the names of the folders in a folder, sorted.
+    pub fn folders(&self, folder: &str) -> Result<Vec<String>> {
+        let found = self.wait(self.objects.list_with_delimiter(Some(&folder.into())))?.common_prefixes;
+        let mut names: Vec<String> = found.iter().filter_map(|path| Some(path.filename()?.to_owned())).collect();
+        names.sort_unstable();
+        Ok(names)
+    }
+
+    /// Removes the objects that exist.
+    pub fn remove(&self, paths: Vec<Path>) -> Result<()> {
+        let results = self.objects.delete_stream(futures_util::stream::iter(paths).map(Ok).boxed());
+        let mut errors = results.filter_map(|result| {
+            std::future::ready(result.err().filter(|error| !matches!(error, object_store::Error::NotFound { .. })))
+        });
+        self.wait(async { errors.next().await.map_or(Ok(()), Err) })
+    }
+}
+
+/// Returns the message of an error with its innermost cause, such as a refused connection.
+fn with_cause(error: &dyn std::error::Error) -> String {
+    let (text, cause) = (error.to_string(), std::iter::successors(error.source(), |cause| cause.source()).last());
+    match cause.map(ToString::to_string).filter(|cause| !text.contains(cause)) {
+        Some(cause) => format!("{text}: {cause}"),
+        None => text,
+    }
+}
