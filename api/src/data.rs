@@ -49,4 +49,8 @@ pub struct Snapshot {
     pub blocks: u64,
     /// Total size of the blocks.
     pub bytes: u64,
+    /// The shards that the snapshot covers.
+    pub shards: Vec<u16>,
+    /// Number of shards of the cluster.
+    pub shards_total: u32,
 }

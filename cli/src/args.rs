@@ -133,6 +133,8 @@ pub enum ClusterCommand {
         #[command(flatten)]
         options: JobOptions,
     },
+    /// Continue without nodes whose disks are gone for good, although shards have lost their majority.
+    AcceptLoss(crate::loss::AcceptLoss),
     /// Redistribute copies according to the nodes' failure domains and capacities.
     Rebalance {
         #[command(flatten)]

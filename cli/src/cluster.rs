@@ -23,6 +23,7 @@ pub fn run(command: ClusterCommand) -> anyhow::Result<()> {
             let request = OperationRequest { old: Some(old), new: Some(new), lost, ..Default::default() };
             operation::run("replace", request, &options)
         }
+        ClusterCommand::AcceptLoss(args) => crate::loss::run(&args),
         ClusterCommand::Rebalance { options } => {
             operation::run("rebalance", OperationRequest::default(), &options)
         }

@@ -9,6 +9,7 @@ mod deletion;
 mod events;
 mod http;
 mod jobs;
+mod loss;
 pub mod names;
 mod ns;
 mod operation;

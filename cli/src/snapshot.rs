@@ -28,8 +28,11 @@ pub fn run(remote: &Remote, to: Option<&Path>) -> anyhow::Result<()> {
     if remote.output == Output::Json {
         return print_json(&taken);
     }
-    let api::Snapshot { path, blocks, bytes, .. } = read(&taken)?;
+    let api::Snapshot { path, blocks, bytes, shards, shards_total, .. } = read(&taken)?;
     println!("{path}: {blocks} blocks, {}", table::bytes(bytes));
+    if shards.len() < shards_total as usize {
+        println!("it covers only {} of {shards_total} shards; take a snapshot of every node", shards.len());
+    }
     Ok(())
 }
 

@@ -12,6 +12,7 @@
 //! [`Engine`] combines these and implements [`model::Sink`] and [`model::Source`]. All I/O is synchronous and goes
 //! through [`disk::Vfs`]. The caller provides the clock, randomness and background threads.
 
+pub mod coverage;
 pub mod critical;
 mod directory;
 pub mod engine;

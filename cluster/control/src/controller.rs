@@ -296,6 +296,11 @@ impl Controller {
         if call == Call::Whose && self.state.is_some() {
             return self.respond(id, Answer::Cluster(own));
         }
+        let call = match call {
+            Call::Survey if self.may_be_member(from) => return self.answer_survey(id),
+            Call::Recover(recovery) if self.may_be_member(from) => return self.recover(id, recovery),
+            call => call,
+        };
         if !self.leads() {
             return self.respond(id, Answer::NotLeader(self.leader_address()));
         }
@@ -306,9 +311,12 @@ impl Controller {
             return self.respond(id, answer);
         }
         match call {
-            Call::Whose | Call::Features | Call::Identify | Call::Introduce(_) => {
-                self.respond(id, Answer::NotLeader(None))
-            }
+            Call::Whose
+            | Call::Features
+            | Call::Identify
+            | Call::Introduce(_)
+            | Call::Survey
+            | Call::Recover(_) => self.respond(id, Answer::NotLeader(None)),
             Call::Heartbeat(beat, details) => self.receive_beat(from, id, beat, details),
             Call::Progress(reported) => {
                 self.senders.merge(&reported);

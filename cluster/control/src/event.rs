@@ -5,6 +5,7 @@ use super::health::HealthEntry;
 use crate::raft::Batch;
 use cluster_core::jobs::CopyProgress;
 use cluster_core::jobs::Outlook;
+use cluster_core::loss::Survey;
 use cluster_core::placement::NodeId;
 use cluster_core::probe::Evidence;
 use cluster_core::state::{Command, Outcome, Refusal};
@@ -170,6 +171,8 @@ pub enum Effect {
         /// Payload for the caller's [`Event::Reply`].
         body: Vec<u8>,
     },
+    /// Add the results of repair to the survey, and respond with [`super::Answer::Survey`] as for [`Effect::Respond`].
+    Survey { id: u64, survey: Survey },
     /// The node has joined a cluster. Write this identity to the data directory durably, before any later effect.
     Joined(Directory),
     /// Write the node file durably ([`NodeFile::write`]), before any later effect.
@@ -210,9 +213,8 @@ pub enum ControlError {
     /// Too few voters are reachable to elect a leader.
     #[error(
         "nothing can be changed: {} of the {voters} voters of the control plane do not answer ({}), and a majority \
-         needs {need} more. Restart that many with their data directories. If they are permanently lost, samples that \
-         only they acknowledged are lost too; export the rest from each remaining directory with `sarsen tsdb dump \
-         --data-dir DIR`, and import it into a new cluster",
+         needs {need} more. Restart that many with their data directories. If they are permanently lost, \
+         `sarsen cluster accept-loss` shows which samples may be lost with them, and continues without them",
         away.len(), away.join(", ")
     )]
     NoMajority {

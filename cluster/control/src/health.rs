@@ -1,13 +1,13 @@
 //! The failure detector, which combines heartbeats to the leader with each node's own observations.
 
-use super::event::{NodeReport, Options};
+use super::event::{NodeReport, Options, TICK_MS};
 use cluster_core::faults::{Mistake, planted};
 use cluster_core::jobs::CopyProgress;
 use cluster_core::placement::NodeId;
 use cluster_core::probe::Evidence;
 use cluster_core::view::Health;
 use model::Shard;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The heartbeat that a node sends to the leader every second.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -193,6 +193,13 @@ impl FailureDetector {
     /// Returns whether a node has been silent for long enough to be shown as suspect.
     pub fn is_silent(&self, node: NodeId, options: &Options) -> bool {
         self.of(node).heard_at.is_none_or(|at| self.ticks - at >= options.silent_ticks)
+    }
+
+    /// Returns the nodes that have been silent for less than `down_ms` of this process's running time: those among
+    /// `members`, and any other that was heard.
+    pub fn not_down(&self, members: impl Iterator<Item = NodeId>, options: &Options) -> BTreeSet<NodeId> {
+        let silent_ms = |node: &NodeId| (self.ticks - self.of(*node).heard_at.unwrap_or(0)) * TICK_MS;
+        members.chain(self.nodes.keys().copied()).filter(|node| silent_ms(node) < options.down_ms).collect()
     }
 
     /// Records the reply to a ping that was sent at `sent_ms`.

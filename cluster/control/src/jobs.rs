@@ -225,7 +225,8 @@ impl Controller {
         }
         if let [shard, ..] = plan.stranded[..] {
             waits.push(format!(
-                "{} shards ({} and others) have no live copy to rebuild from; bring one of their nodes back",
+                "{} shards ({} and others) have no live copy to rebuild from; bring one of their nodes back, or run \
+                 `sarsen cluster accept-loss`",
                 plan.stranded.len(),
                 shard.0
             ));

@@ -40,6 +40,7 @@ mod message;
 mod proposal;
 mod publish;
 pub mod raft;
+mod recovery;
 mod start;
 mod submit;
 

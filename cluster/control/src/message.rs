@@ -6,6 +6,7 @@ use super::event::NodeReport;
 use super::health::{COPIES_MAX, Copies, HealthEntry, Heard, Heartbeat, HeartbeatDetails};
 use cluster_core::jobs::Outlook;
 use cluster_core::layout;
+use cluster_core::loss::{Recovery, Survey};
 use cluster_core::pairs::Progress;
 use cluster_core::placement::NodeId;
 use cluster_core::state::{CommandRequest, Outcome, Refusal};
@@ -30,6 +31,10 @@ pub enum Call {
     Identify,
     /// Reports to the leader how far the elected senders have come.
     Progress(Progress),
+    /// Asks for the receiver's knowledge of the cluster, before a loss is accepted.
+    Survey,
+    /// Restarts the control plane at the receiver, after most voters were lost.
+    Recover(Recovery),
 }
 
 /// The response to a [`Call`].
@@ -61,6 +66,7 @@ pub enum Answer {
     Node(NodeId),
     /// The merged progress that all nodes have reported.
     Progress(Progress),
+    Survey(Survey),
 }
 
 impl Call {
@@ -112,6 +118,8 @@ layout! {
         5 => Introduce(state: Rest),
         6 => Identify,
         7 => Progress(progress),
+        40 => Survey,
+        41 => Recover(recovery),
     }
 }
 
@@ -127,6 +135,7 @@ layout! {
         8 => Features(version),
         9 => Node(node),
         10 => Progress(progress),
+        40 => Survey(survey),
     }
 }
 

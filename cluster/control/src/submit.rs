@@ -25,7 +25,7 @@ impl Controller {
     }
 
     /// Returns the state to which the next log entry will be applied, if that entry commits.
-    fn state_after_log(&self, state: &State) -> State {
+    pub(super) fn state_after_log(&self, state: &State) -> State {
         let mut state = state.clone();
         if let Some(member) = self.member.as_ref().filter(|_| !planted(Mistake::PatchStaleState)) {
             member.undelivered().iter().for_each(|(index, command)| state.replay(*index, command));

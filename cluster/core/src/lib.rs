@@ -5,6 +5,7 @@ pub mod details;
 pub mod expiry;
 pub mod faults;
 pub mod jobs;
+pub mod loss;
 pub mod machine;
 pub mod pairs;
 pub mod peer;

@@ -12,7 +12,7 @@ use super::serve::Respond;
 use super::shared::{Health, Shared};
 use bytes::Bytes;
 use cluster_control::raft::{Batch, Store};
-use cluster_control::{Controller, Effect, Event, NodeFile, Phase, TICK_MS, Target};
+use cluster_control::{Answer, Controller, Effect, Event, NodeFile, Phase, TICK_MS, Target};
 use cluster_core::faults::{Mistake, planted};
 use cluster_core::machine::Machine;
 use cluster_core::peer::{self, Kind, PeerAddress, Refusal};
@@ -230,10 +230,10 @@ impl Control {
                 // Raft tolerates lost messages.
                 Effect::Send { to, bytes } => drop(self.shared.performer.send(to, Kind::Raft, bytes.into())),
                 Effect::Call { to, id, body, timeout_ms } => self.call(to, id, body.into(), timeout_ms),
-                Effect::Respond { id, body } => {
-                    if let Some((_, respond)) = self.requests.remove(&id) {
-                        respond(Ok(body.into()));
-                    }
+                Effect::Respond { id, body } => self.respond(id, body),
+                Effect::Survey { id, mut survey } => {
+                    survey.compared = self.shared.compared();
+                    self.respond(id, Answer::Survey(survey).encode());
                 }
                 Effect::Joined(directory) => {
                     // Prefer the state's cluster id: a directory copied with `--fork` keeps the original cluster's id.
@@ -275,6 +275,12 @@ impl Control {
                 }
                 Effect::Fatal(stop) => self.end(stop),
             }
+        }
+    }
+
+    fn respond(&mut self, id: u64, body: Vec<u8>) {
+        if let Some((_, respond)) = self.requests.remove(&id) {
+            respond(Ok(body.into()));
         }
     }
 

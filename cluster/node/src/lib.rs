@@ -25,6 +25,7 @@ mod features;
 mod founding;
 mod hints;
 mod horizon;
+mod loss;
 mod options;
 mod pairs;
 pub mod performer;

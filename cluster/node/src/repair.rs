@@ -29,6 +29,9 @@ impl Background for Repair {
 
     fn publish(&self, now: Now, data: &Data) {
         *data.repaired.lock() = self.progress(now);
+        let mut compared = data.compared.lock();
+        compared.clear();
+        compared.extend(self.compared());
     }
 
     fn next_tick_ms(&self, now_ms: u64) -> u64 {

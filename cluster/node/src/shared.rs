@@ -85,6 +85,7 @@ pub(super) struct Data {
     pub hints: Arc<Hints>,
     pub repair: mpsc::Sender<repair::Notice>,
     pub repaired: Mutex<repair::Progress>,
+    pub compared: Mutex<Vec<cluster_core::loss::Compared>>,
     pub bootstrap: mpsc::Sender<bootstrap::Notice>,
     /// Bootstrap progress, in total and per shard.
     pub filled: Mutex<(bootstrap::Progress, Vec<CopyProgress>)>,

@@ -272,6 +272,7 @@ impl Boot {
             hints: Arc::new(Hints::new(store.map_err(Stop::from)?)),
             repair,
             repaired: Mutex::default(),
+            compared: Mutex::default(),
             bootstrap,
             filled: Mutex::default(),
         };

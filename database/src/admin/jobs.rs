@@ -191,7 +191,7 @@ fn kind(view: &View, operation: &str, request: &OperationRequest) -> Result<Oper
 }
 
 /// Resolves a node's id, a prefix of the id, one of its addresses (also as a URL), or its host. The match must be unique.
-fn find(view: &View, given: &str) -> Result<NodeId, Error> {
+pub(super) fn find(view: &View, given: &str) -> Result<NodeId, Error> {
     let place = given.split_once("://").map_or(given, |(_, rest)| rest.trim_end_matches('/'));
     let is_at = |address: &str| {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);

@@ -6,6 +6,7 @@ mod deletion;
 mod events;
 mod history;
 mod jobs;
+mod loss;
 mod node;
 mod retention;
 mod status;

@@ -13,10 +13,13 @@ impl Database {
         let name = format!("{second}Z-{:08x}", crate::random() as u32);
         let to = parent.join(&name);
         let path = to.display().to_string();
+        let view = self.cluster.view();
+        let covered = view.readable_at(view.me);
+        let shards = covered.iter().map(|shard| shard.0).collect();
         let storage::Snapshot { blocks, bytes, .. } =
-            self.with_engine(move |engine| engine.snapshot(&to, with_head)).await?;
+            self.with_engine(move |engine| engine.snapshot_covering(&covered, &to, with_head)).await?;
         tracing::info!(%path, blocks, bytes, "took a snapshot");
-        Ok(api::Snapshot { name, path, blocks, bytes })
+        Ok(api::Snapshot { name, path, blocks, bytes, shards, shards_total: view.shards() })
     }
 
     /// Prepares for a stop. The node becomes the last choice of its peers, hands over control plane leadership, and

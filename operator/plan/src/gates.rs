@@ -15,7 +15,7 @@ pub fn database(observed: &Observed) -> Result<&Database, (Reason, String)> {
         return Err((Reason::DatabaseSilent, "no database node is reachable".into()));
     };
     if !database.has_leader {
-        let message = "the database's control plane has no leader: most of its voters are unavailable; bring back one of them";
+        let message = "the database's control plane has no leader: most of its voters are unavailable; bring back one of them, or see `sarsen cluster accept-loss`";
         return Err((Reason::DatabaseSilent, message.into()));
     }
     if !database.holds_lease {
@@ -36,7 +36,10 @@ pub fn quorum(database: &Database, without: &BTreeSet<&str>) -> Gate {
         return Ok(());
     }
     let message = format!("{short} of {total} shards would have fewer than {majority} live copies");
-    Err((Reason::QuorumLost, format!("{message}; bring back one of the unavailable nodes")))
+    Err((
+        Reason::QuorumLost,
+        format!("{message}; bring back one of the unavailable nodes, or see `sarsen cluster accept-loss`"),
+    ))
 }
 
 /// Checks that all nodes other than `without` are reachable, ignoring standby and lost nodes.

@@ -288,7 +288,10 @@ impl StatusBuilder<'_, '_> {
                 yes("Available", "Majority", "every shard has a majority of its copies")
             }
             Some(counts) => {
-                let message = format!("{}: bring back one of the unavailable nodes", counts.unavailable());
+                let message = format!(
+                    "{}: bring back one of the unavailable nodes, or see `sarsen cluster accept-loss`",
+                    counts.unavailable()
+                );
                 no("Available", "QuorumLost", &message)
             }
         });

@@ -26,6 +26,7 @@ mod influx;
 pub mod json;
 mod linger;
 mod lookup;
+mod loss;
 pub mod namespace;
 mod otlp;
 mod page;
@@ -196,6 +197,7 @@ pub fn routes() -> Vec<(&'static str, Access, MethodRouter<Arc<App>>)> {
         ),
         ("/api/v1/admin/tsdb/snapshot", post(admin::snapshot).put(admin::snapshot)),
         ("/api/v1/admin/cluster/create", post(admin::create_cluster)),
+        ("/api/v1/admin/cluster/accept-loss", post(loss::accept)),
         ("/api/v1/admin/cluster/throttle", post(admin::throttle)),
         ("/api/v1/admin/cluster/{operation}", post(admin::start_operation)),
         ("/api/v1/admin/jobs/{id}/{step}", post(admin::change_job)),

@@ -49,6 +49,13 @@ pub async fn open(app: &Arc<App>, address: SocketAddr) -> anyhow::Result<Open> {
         format!("the data directory {} cannot be created; choose another with --data-dir", dir.display())
     })?;
     let existing = storage::identity::peek(&*vfs, dir)?;
+    // A snapshot has an identity, and no files of the control plane until its first start.
+    if existing.is_some()
+        && !vfs.exists(&dir.join("cluster"))?
+        && let Some(warning) = storage::coverage::check(vfs.clone(), dir)?
+    {
+        tracing::warn!("{warning}");
+    }
     let token = token::choose(config, existing.is_some(), random)?;
     let mut options = cluster_options(app, address, token.secret())?;
     let http_address = options.http_address.clone();

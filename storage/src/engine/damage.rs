@@ -54,7 +54,7 @@ struct Entry {
 
 /// All unrepaired damage, plus repaired holes that are still in the WAL.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Ledger {
+pub(crate) struct Ledger {
     entries: Vec<Entry>,
     next: u64,
     /// Whether there are unsaved changes.
@@ -62,7 +62,7 @@ pub(super) struct Ledger {
 }
 
 /// Newly detected damage, to be added to the ledger.
-pub(super) struct Finding {
+pub(crate) struct Finding {
     /// The affected shard, or `None` if any shard may be affected.
     pub shard: Option<model::Shard>,
     pub range: TimeRange,
@@ -213,6 +213,14 @@ impl Ledger {
             what,
         });
         self.next += 1;
+    }
+
+    /// Adds one entry for all time of several shards, unless one with the same source exists.
+    pub fn add_shards(&mut self, shards: ShardSet, source: &str, what: String) {
+        self.add(Finding { shard: None, range: TimeRange::ALL, source: source.to_owned(), what });
+        if let Some(entry) = self.entries.iter_mut().find(|entry| entry.source == source) {
+            entry.shards = Shards::Only(shards);
+        }
     }
 
     /// Removes an entry with the same source but a different description, so that `finding` counts as new.

@@ -26,7 +26,7 @@ mod cardinality;
 mod clean;
 mod compact;
 mod contents;
-mod damage;
+pub(crate) mod damage;
 mod deletion;
 mod digests;
 mod exemplars;

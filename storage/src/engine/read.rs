@@ -429,6 +429,20 @@ impl Engine {
     }
 }
 
+impl Engine {
+    /// Adds the warnings about damage to the result of a lookup.
+    fn with_warnings<T>(
+        &self,
+        found: Result<Limited<T>, Error>,
+        query: &LabelQuery,
+    ) -> Result<Limited<T>, Error> {
+        Ok(Limited {
+            warnings: self.damage.warnings(self.visible(query.range), query.shards.as_ref()),
+            ..found?
+        })
+    }
+}
+
 impl Source for Engine {
     fn select(&self, selection: &Selection) -> Result<Box<dyn SeriesSet>, Error> {
         let visible = self.visible(selection.range);
@@ -448,15 +462,15 @@ impl Source for Engine {
     }
 
     fn series(&self, query: &LabelQuery) -> Result<Limited<Labels>, Error> {
-        self.label_sets(query)
+        self.with_warnings(self.label_sets(query), query)
     }
 
     fn label_names(&self, query: &LabelQuery) -> Result<Limited<String>, Error> {
-        self.texts(None, query)
+        self.with_warnings(self.texts(None, query), query)
     }
 
     fn label_values(&self, name: &str, query: &LabelQuery) -> Result<Limited<String>, Error> {
-        self.texts(Some(name), query)
+        self.with_warnings(self.texts(Some(name), query), query)
     }
 
     fn metadata(&self, family: Option<&str>) -> Result<Vec<Metadata>, Error> {

@@ -10,8 +10,9 @@
 use super::flush::Maintained;
 use super::{Engine, contents};
 use crate::directory::Directory;
-use crate::{Result, identity};
+use crate::{Result, coverage, identity};
 use disk::log::{self, Log};
+use model::ShardSet;
 use std::path::Path;
 
 /// The size of a snapshot.
@@ -26,6 +27,11 @@ impl Engine {
     /// Creates a snapshot in `to`, which must be new or empty and on the same file system as the data. With `with_head`
     /// it contains all acknowledged samples, otherwise only those in blocks. It can be opened like any data directory.
     pub fn snapshot(&self, to: &Path, with_head: bool) -> Result<Snapshot> {
+        self.snapshot_covering(&ShardSet::all(self.identity.shards), to, with_head)
+    }
+
+    /// Like [`Engine::snapshot`], for a node that holds only the shards `covered`. See [`coverage`].
+    pub fn snapshot_covering(&self, covered: &ShardSet, to: &Path, with_head: bool) -> Result<Snapshot> {
         // The maintenance lock keeps block files from being deleted.
         let mut maintenance = self.tasks.maintenance.lock();
         if with_head {
@@ -50,6 +56,7 @@ impl Engine {
             vfs.sync_dir(&folder)?;
             all.push(blocks);
         }
+        coverage::write(&copy, covered)?;
         let log = self.log_of_metadata(&copy.wal())?;
         self.exemplars.copy_to(&copy)?;
         let first = log.segments().first().map(|info| info.segment).unwrap_or_default();

@@ -67,6 +67,8 @@ pub enum ClientRequest {
     History(crate::history::Step),
     /// Starts a cluster operation.
     Operate(Order),
+    /// Continues without nodes that are permanently lost.
+    AcceptLoss { nodes: std::collections::BTreeSet<cluster_core::placement::NodeId>, dry_run: bool },
     /// Changes settings of a namespace that no client uses.
     Patch {
         /// The id of the command, which stays the same across retries.

@@ -84,6 +84,20 @@ impl Ledger {
         cell.last_ms = now_ms;
     }
 
+    /// Returns every acknowledged row, with the time of its acknowledgement.
+    pub fn acknowledgements(&self) -> Vec<(Row, u64)> {
+        let all = self.cells.iter().flat_map(|(&(series, t), cell)| {
+            (0..).zip(cell.acknowledged_ms).map(move |(version, at_ms)| (Row { series, t, version }, at_ms))
+        });
+        all.filter(|(_, at_ms)| *at_ms != NEVER).collect()
+    }
+
+    /// Treats a row as sent, but never acknowledged.
+    pub fn withdraw(&mut self, row: Row) {
+        let cell = self.cells.get_mut(&(row.series, row.t)).expect("BUG: withdrawn and never sent");
+        cell.acknowledged_ms[usize::from(row.version)] = NEVER;
+    }
+
     /// Records a request to delete samples in `range`.
     pub fn deleting(&mut self, range: (i64, i64), now_ms: u64) {
         self.asked.entry(range).or_insert(now_ms);

@@ -29,6 +29,7 @@ pub mod faults;
 pub mod ghost;
 pub mod history;
 pub mod ledger;
+pub mod loss;
 pub mod machine;
 pub mod network;
 pub mod node;
@@ -83,6 +84,8 @@ pub struct Report {
     pub reused: u64,
     /// Number of nodes removed by departures.
     pub removed: u64,
+    /// Number of acknowledged rows that were lost with an [accepted loss](loss).
+    pub excused: u64,
     pub operated: operator::Operated,
     /// The final placement epoch.
     pub epochs: u64,
@@ -93,9 +96,13 @@ pub struct Report {
 
 /// Runs one seed. Keeps the trace text if `with_text` is set.
 pub fn run(seed: u64, with_text: bool) -> Report {
-    let mut world = World::new(Swarm::of(seed), with_text);
+    let is_loss = seed >= loss::FIRST_SEED;
+    let swarm = if is_loss { loss::swarm(Swarm::of(seed)) } else { Swarm::of(seed) };
+    let mut world = World::new(swarm, with_text);
     world.begin();
-    act(&mut world);
+    if !is_loss || world.lose_too_much() {
+        act(&mut world);
+    }
     let (faults, removed, answered) = (world.fault_count(), world.removed(), world.answered());
     let env = world.into_env();
     Report {
@@ -108,6 +115,7 @@ pub fn run(seed: u64, with_text: bool) -> Report {
         delegated: env.delegated,
         reused: env.reused,
         removed,
+        excused: env.excused,
         operated: env.operated,
         epochs: env.newest.map_or(0, |(_, view)| view.epoch()),
         simulated_ms: env.schedule.now_ms(),

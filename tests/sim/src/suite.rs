@@ -23,6 +23,8 @@ pub struct Tally {
     pub faults: u64,
     /// Number of nodes removed by departures.
     pub removed: u64,
+    /// Number of acknowledged rows that were lost with an accepted loss.
+    pub excused: u64,
     pub operated: Operated,
     /// Number of placement changes.
     pub epochs: u64,
@@ -48,6 +50,7 @@ impl Tally {
         self.answered.1 += report.answered.1;
         self.faults += report.faults;
         self.removed += report.removed;
+        self.excused += report.excused;
         self.operated.add(&report.operated);
         self.epochs += report.epochs;
         self.events += report.events;

@@ -2,7 +2,7 @@
 
 use crate::operator::Operated;
 use crate::suite::{describe, guarded, run_all};
-use crate::{regressions, run};
+use crate::{loss, regressions, run};
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
@@ -37,6 +37,16 @@ fn nothing_acknowledged_is_lost_whatever_fails_and_everything_heals() {
     let hard = heals.min(lost_under_way).min(replaced_again) > seeds / 200;
     let operated = granted > seeds / 4 && hard && stale.min(repeated) > seeds / 20;
     assert!(work && trouble && copied && operated && tally.reused > 0, "the seeds do too little");
+}
+
+#[test]
+fn an_accepted_loss_loses_only_what_it_announces() {
+    let (first, seeds) = (loss::FIRST_SEED + setting("SIM_FIRST", 0), setting("SIM_SEEDS", 400) / 10);
+    let tally = run_all(first..first + seeds, 2, false, || ());
+    let failures: Vec<String> = tally.failures.iter().map(describe).collect();
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+    println!("{tally}; {} rows excused", tally.excused);
+    assert!(tally.removed > seeds && tally.excused > 0, "the seeds do too little");
 }
 
 #[test]

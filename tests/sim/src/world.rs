@@ -87,6 +87,12 @@ pub struct Env {
     pub tenants: Vec<Option<NodeId>>,
     /// Nodes that lost their disk, with the rows that were on it.
     pub lost: BTreeMap<NodeId, Ghost>,
+    /// The nodes whose loss the administrator accepts.
+    pub abandoned: BTreeSet<NodeId>,
+    /// The plan of the last request to accept a loss.
+    pub loss_plan: Option<cluster_core::loss::Plan>,
+    /// Number of acknowledged rows that only the abandoned nodes had.
+    pub excused: u64,
     /// The newest view that any node has had, with its number of applied state changes.
     pub newest: Option<(u64, Arc<View>)>,
     /// The placement of each epoch.
@@ -306,6 +312,9 @@ impl World {
             reused: 0,
             tenants: vec![None; swarm.nodes],
             lost: BTreeMap::new(),
+            abandoned: BTreeSet::new(),
+            loss_plan: None,
+            excused: 0,
             newest: None,
             placements: BTreeMap::new(),
             orders: BTreeMap::new(),

@@ -28,6 +28,7 @@ const SLOW: &[&str] = &[
     "tests::cluster::healing::",
     "tests::cluster::history::",
     "tests::cluster::kill::",
+    "tests::cluster::loss::",
     "tests::cluster::operations::an_operator_heals",
     "tests::cluster::operations::nodes_are_drained",
     "tests::cluster::rules::",

@@ -4,6 +4,7 @@ use super::history::History;
 use super::message::{self, Refused};
 use super::record::{self, Batch, Durable, Identity, Snapshot};
 use cluster_core::faults::{Mistake, planted};
+use cluster_core::loss::Position;
 use protobuf::Message as _;
 use raft::eraftpb::{
     ConfChangeSingle, ConfChangeType, ConfChangeV2, ConfState, Entry, EntryType, Message, MessageType,
@@ -317,12 +318,53 @@ impl Member {
         self.leads() && self.delivered == self.node.raft.raft_log.last_index()
     }
 
-    /// Returns the commands in the leader's log that have not been delivered yet, with their indexes.
+    /// Returns the commands in the log that have not been delivered yet, with their indexes. The member must have a
+    /// [`Member::position`], as a leader always has.
     pub fn undelivered(&self) -> Vec<(u64, Vec<u8>)> {
         let entries =
             self.node.raft.raft_log.entries(self.delivered + 1, None, GetEntriesContext::empty(false));
-        let entries = entries.expect("BUG: an undelivered entry is not in the leader's log");
+        let entries = entries.expect("BUG: an undelivered entry is not in the log");
         record::commands(&entries).map(|(index, command)| (index, command.to_vec())).collect()
+    }
+
+    /// Returns the member's progress, or `None` while it installs a snapshot.
+    pub fn position(&self) -> Option<Position> {
+        let (raft, delivered) = (&self.node.raft, self.delivered);
+        let (last_term, last_index) = (raft.raft_log.last_term(), raft.raft_log.last_index());
+        let position = Position { term: raft.term, last_term, last_index, delivered };
+        (delivered + 1 >= raft.raft_log.first_index()).then_some(position)
+    }
+
+    /// Replaces the log with a snapshot of `state` in which this member is the only voter, and the other `members` (ids
+    /// with their incarnations) are learners. They get the snapshot once this member leads.
+    ///
+    /// This overrides consensus. The caller must ensure that the old voters have no majority, and that `index` and
+    /// `term` exceed those of all `members`.
+    ///
+    /// # Errors
+    /// Fails, without changing anything, if the snapshot does not lie ahead of this member or does not include it.
+    pub fn recover(
+        &mut self,
+        (index, term): (u64, u64),
+        members: BTreeMap<u64, u64>,
+        state: Vec<u8>,
+    ) -> Result<Vec<Effect>, &'static str> {
+        let (own, raft) = (self.identity.member, &self.node.raft);
+        let learners = members.keys().copied().filter(|member| *member != own).collect();
+        let conf = ConfState { voters: vec![own], learners, ..ConfState::default() };
+        let is_included = members.get(&own) == Some(&self.identity.incarnation);
+        let snapshot = Snapshot { index, term, members: conf, incarnations: members, state };
+        if !is_included || !snapshot.is_possible() || index <= raft.raft_log.last_index() || term <= raft.term
+        {
+            return Err("the recovered state does not fit this node's Raft log");
+        }
+        // Take the same path as a leader's snapshot. The reply is addressed to no member, and is dropped.
+        let mut message = Message { to: own, term, ..Message::default() };
+        message.set_msg_type(MessageType::MsgSnapshot);
+        message.set_snapshot(snapshot.to_message());
+        self.node.step(message).map_err(|_| "the Raft library rejects the recovered state")?;
+        self.membership = Membership::of(&self.node);
+        Ok(self.finish())
     }
 
     /// Adapts the election timeout to the round trip between the voters, given in ticks.

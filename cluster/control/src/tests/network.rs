@@ -353,7 +353,11 @@ impl Network {
                     machine.fatal = Some(stop);
                     return self.forget(n);
                 }
-                Effect::Health(_) | Effect::Outlook(_) | Effect::Held(_) | Effect::Refused { .. } => {}
+                Effect::Health(_)
+                | Effect::Outlook(_)
+                | Effect::Held(_)
+                | Effect::Refused { .. }
+                | Effect::Survey { .. } => {}
             }
         }
     }

@@ -86,8 +86,8 @@ impl Placement {
         }
     }
 
-    /// Builds a placement without validation. The codec has already checked the invariants.
-    pub(super) fn from_parts(epoch: u64, shards: Vec<Vec<Replica>>, changed: Vec<u64>) -> Self {
+    /// Builds a placement without validation. The caller must uphold the invariants.
+    pub(crate) fn from_parts(epoch: u64, shards: Vec<Vec<Replica>>, changed: Vec<u64>) -> Self {
         Self { epoch, shards, changed }
     }
 

@@ -19,6 +19,7 @@ impl State {
                 self.is_not_leaving(*id, *state)?;
                 self.set_node_state(*id, *state)
             }
+            Command::AcceptLoss { loss } => self.accept_loss(loss),
             Command::ApplyNamespace { name, namespace } => self.apply_namespace(name, *namespace),
             Command::PatchNamespace { .. } => self.change(&self.resolve(command.clone())),
             Command::PatchDetails { patch } => self.patch_details(patch),
@@ -273,8 +274,8 @@ impl State {
             return Err(Refusal::new(
                 Fault::Conflict,
                 format!(
-                    "without node {id} too few copies of shard {} are left to rebuild from; drain the node first, or \
-                     bring others back",
+                    "without node {id} too few copies of shard {} are left to rebuild from; drain the node first, \
+                     bring others back, or continue without them with `sarsen cluster accept-loss`",
                     shard.0
                 ),
             ));

@@ -152,6 +152,7 @@ layout! {
         25 => CreateNamespace { patch },
         26 => AdvanceExpiry { step },
         35 => PatchRules { patch },
+        40 => AcceptLoss { loss },
     }
 }
 

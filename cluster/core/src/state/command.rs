@@ -47,6 +47,8 @@ pub enum Command {
     },
     /// Changes a node's state. `Gone` is irreversible.
     SetNodeState { id: NodeId, state: NodeState },
+    /// Removes nodes although shards lose their majority. Returns [`Outcome::Epoch`]. Older binaries stop at this command.
+    AcceptLoss { loss: crate::loss::Loss },
     /// Creates or updates a namespace.
     ApplyNamespace { name: String, namespace: Namespace },
     /// Changes only the given settings. The leader logs it as [`Command::ApplyNamespace`], which all releases know.

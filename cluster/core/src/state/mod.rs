@@ -5,8 +5,9 @@
 //!
 //! Invariants:
 //!
-//! * Every placement change increments the epoch by one. A command computed from another epoch is rejected.
-//! * Once a write may have been acknowledged ([`State::has_data`], never reset), the placement changes only by moves.
+//! * Every placement change increases the epoch. A command computed from another epoch is rejected.
+//! * Once a write may have been acknowledged ([`State::has_data`], never reset), the placement changes only by moves,
+//!   or when a loss is accepted ([`crate::loss`]).
 //! * Requests are idempotent, so proposers can retry: a repeated token changes nothing and gets the original result.
 //!   The last [`TOKENS_MAX`] tokens are remembered.
 //! * Raft member ids are never reused. A node with a new incarnation has lost its Raft log and gets a new member id.
@@ -22,6 +23,7 @@ mod codec;
 mod command;
 mod details;
 mod jobs;
+mod loss;
 mod namespaces;
 mod preview;
 mod rules;
@@ -48,6 +50,8 @@ const FEATURES_AT_FIRST: u32 = 1;
 pub const DELETING: u32 = 2;
 /// Minimum feature version for the [`Details`] of namespaces, and for series outside `default`.
 pub const DETAILS: u32 = 3;
+/// The feature version to which [`Command::AcceptLoss`] raises the cluster.
+const ACCEPTING_LOSS: u32 = 3;
 /// Maximum number of nodes, excluding permanently removed ones.
 const NODES_MAX: usize = 256;
 const REPLICATION_FACTOR_MAX: u8 = 9;

@@ -7,6 +7,7 @@ use super::pull::{Cause, Fault, Next, Pull, Pulled, Rank, Tally};
 use super::windows;
 use super::work::{Done, RepairWork};
 use cluster_core::faults::{Mistake, planted};
+use cluster_core::loss::{Compared, Id};
 use cluster_core::machine::{self, Level, Machine, Now};
 use cluster_core::placement::{NodeId, Phase};
 use cluster_core::quorum::{Consistency, readers};
@@ -337,6 +338,13 @@ impl Repair {
         }
     }
 
+    /// Returns how far the comparisons with each peer have come since the process started.
+    pub fn compared(&self) -> impl Iterator<Item = Compared> {
+        self.pairs.iter().filter_map(|((shard, peer), pair)| {
+            Some(Compared { shard: shard.0.into(), peer: Id::of(peer), until_ms: pair.compared_until? })
+        })
+    }
+
     /// Returns whether repair of a moving shard may start, because no more block files are expected.
     fn is_filled(&self, shard: Shard, copying: &Copying) -> bool {
         // A node that already held the shard receives no files.
@@ -629,7 +637,7 @@ impl Repair {
         self.count(now, &pull);
         let options = self.options;
         if let (Cause::Copy(_), Some(copying)) = (&pull.cause, self.copying.get_mut(&pull.shard)) {
-            match pull.damaged.is_empty() && pull.unlike == 0 && pull.missing == 0 {
+            match pull.is_whole() {
                 true => {
                     self.token = self.token.wrapping_add(1);
                     copying.syncing.insert(pull.peer, self.token);
@@ -646,6 +654,10 @@ impl Repair {
             let first =
                 if matches!(pull.cause, Cause::Damage(_)) { RETRY_MS } else { options.recent_interval_ms };
             pair.not_before_ms = now.ms + back_off(first, pair.unlike, options.old_interval_ms);
+        }
+        if matches!(pull.cause, Cause::Recent | Cause::Old) && pull.is_whole() {
+            let recent = (windows::recent_start(pull.settled, options.recent_ms), pull.settled);
+            pair.note_compared(pull.cause == Cause::Recent, recent);
         }
         let told = pair.unlike == MISMATCHES_BEFORE_WARNING;
         match pull.cause {

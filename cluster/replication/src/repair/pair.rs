@@ -15,9 +15,44 @@ pub(super) struct Pair {
     pub unlike: u32,
     /// Number of windows that differed in the last comparison of the recent windows.
     pub divergent: u64,
+    /// Timestamp up to which complete comparisons have fetched all of the peer's rows.
+    pub compared_until: Option<i64>,
+    /// The range of the last complete comparison of the recent windows.
+    pub compared_recent: Option<(i64, i64)>,
+}
+
+impl Pair {
+    /// Records a complete comparison of the recent windows, from `start` to `end`, or of all time before them.
+    pub fn note_compared(&mut self, is_recent: bool, (start, end): (i64, i64)) {
+        match is_recent {
+            true => self.compared_recent = Some((start, end)),
+            false => self.compared_until = self.compared_until.max(Some(start.saturating_sub(1))),
+        }
+        if let (Some(until), Some((start, end))) = (&mut self.compared_until, self.compared_recent)
+            && start <= until.saturating_add(1)
+        {
+            *until = end;
+        }
+    }
 }
 
 /// Returns the exponential backoff after `times` consecutive failures, from `first_ms` up to `max_ms`.
 pub(super) fn back_off(first_ms: u64, times: u32, max_ms: u64) -> u64 {
     first_ms.saturating_mul(1u64.checked_shl(times.saturating_sub(1)).unwrap_or(u64::MAX)).min(max_ms)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn comparisons_count_only_as_far_as_they_leave_no_gap() {
+        let mut pair = Pair::default();
+        let steps = [(true, 10, 50), (false, 10, 51), (true, 20, 60), (true, 70, 110), (false, 70, 111)];
+        let until = steps.map(|(is_recent, start, end)| {
+            pair.note_compared(is_recent, (start, end));
+            pair.compared_until
+        });
+        assert_eq!(until, [None, Some(50), Some(60), Some(60), Some(110)]);
+    }
 }

@@ -152,7 +152,7 @@ pub(super) struct Pull {
     /// Number of differing ranges since the last window that matched its digest.
     barren: u32,
     /// Rows after this timestamp may still be in flight to a replica, so a digest mismatch there is expected.
-    settled: i64,
+    pub settled: i64,
     ranges: VecDeque<TimeRange>,
     leaves: VecDeque<Leaf>,
     state: State,
@@ -172,6 +172,11 @@ impl Cause {
 }
 
 impl Pull {
+    /// Returns whether the pull has so far fetched everything that the peer should have.
+    pub fn is_whole(&self) -> bool {
+        self.damaged.is_empty() && self.unlike == 0 && self.missing == 0
+    }
+
     /// Creates a pull. It compares the newest ranges first, because they are queried most.
     pub fn new(
         shard: Shard,

@@ -188,6 +188,10 @@ pub fn follows(out: &mut Out<'_>, before: Option<&View>, view: &Arc<View>) {
         out.env.informed.entry((view.me, *gone)).or_insert(now_ms);
     }
     let Some(before) = before.filter(|before| before.has_data) else { return };
+    // Accepting a loss ends moves in any phase.
+    if out.env.abandoned.iter().any(|node| view.gone.contains_key(node) && !before.gone.contains_key(node)) {
+        return;
+    }
     for number in 0..view.shards() {
         let shard = Shard(number as u16);
         let (then, now) = (&before.placement, &view.placement);
@@ -273,7 +277,10 @@ pub fn unreadable(env: &Env, shard: Shard, (id, t): (SeriesId, i64), value: &Val
     let (may, need) = readers(view.placement.replicas(shard), Consistency::Majority);
     // A node that lost its disk no longer answers reads.
     let answers = may.iter().filter(|node| !env.lost.contains_key(node));
-    let lacks = |node: &&NodeId| !env.ghost(**node).is_some_and(|ghost| ghost.has(id, t, value));
+    // An abandoned node that stays listed only makes reads and new copies need all remaining replicas.
+    let lacks = |node: &&NodeId| {
+        !env.abandoned.contains(node) && !env.ghost(**node).is_some_and(|ghost| ghost.has(id, t, value))
+    };
     let lacking: Vec<&NodeId> = answers.filter(lacks).collect();
     let epoch = view.epoch();
     // A new replica is copied from a set that intersects every majority, so a majority must have held the row. Replicas

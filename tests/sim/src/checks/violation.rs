@@ -29,6 +29,8 @@ pub enum Check {
     Commands,
     /// A copy of a running node does not start.
     Identity,
+    /// An accepted loss loses only the rows that it announces, and the cluster continues.
+    Loss,
     /// Views, epochs and leaders are consistent.
     ControlPlane,
     /// Blocks are merged although a sender writes old rows.

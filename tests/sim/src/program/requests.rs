@@ -70,6 +70,14 @@ impl Api {
                 served.map_or_else(|error| Answer::Failed(error.to_string()), |()| Answer::Administered)
             }
             ClientRequest::Operate(order) => operate(&self.host, &self.node, order).await,
+            ClientRequest::AcceptLoss { nodes, dry_run } => {
+                let plan = if dry_run {
+                    self.node.plan_loss(&nodes).await
+                } else {
+                    self.node.accept_loss(&nodes).await
+                };
+                answer(plan.map(|plan| self.host.later(|_, out| out.env.loss_plan = Some(plan))))
+            }
             ClientRequest::Patch { id, patch } => {
                 let command = Command::PatchNamespace { name: NAMESPACE.into(), patch };
                 let id = id.to_le_bytes();

@@ -13,12 +13,14 @@ mod hostile;
 mod joining;
 mod kill;
 mod lagging;
+mod loss;
 mod majority;
 mod moves;
 mod operations;
 mod partition;
 mod restart;
 mod rules;
+mod snapshots;
 mod truth;
 mod upgrade;
 

@@ -202,5 +202,5 @@ fn with_two_disks_lost_an_operation_says_what_is_so_and_the_way_out() {
     let told = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(!output.status.success() && !told.contains("try again"), "{told}");
     assert!(told.contains("2 of the 3 voters") && told.contains(&lost), "{told}");
-    assert!(told.contains("`sarsen tsdb dump --data-dir DIR`"), "{told}");
+    assert!(told.contains("`sarsen cluster accept-loss`"), "{told}");
 }

@@ -1,0 +1,104 @@
+//! `sarsen cluster accept-loss`: shows what may be missing, asks, and continues without the lost nodes.
+
+use crate::args::Remote;
+use crate::cluster::fetch_names;
+use crate::{Output, http, print_json, read, table};
+use anyhow::bail;
+use common::time::print_rfc3339;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::io::{self, IsTerminal};
+
+#[derive(Debug, clap::Args)]
+pub struct AcceptLoss {
+    /// The lost nodes, by id or address [default: all that do not answer]
+    #[arg(value_name = "NODE")]
+    nodes: Vec<String>,
+    /// Show what may be missing, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask. The nodes must be named
+    #[arg(long, requires = "nodes", conflicts_with = "dry_run")]
+    yes: bool,
+    #[command(flatten)]
+    remote: Remote,
+}
+
+pub fn run(AcceptLoss { nodes, dry_run, yes, remote }: &AcceptLoss) -> anyhow::Result<()> {
+    let send = |nodes: &[String], dry_run: bool| -> anyhow::Result<(Value, api::Loss)> {
+        let body = json!(api::AcceptLoss { nodes: (!nodes.is_empty()).then(|| nodes.join(",")), dry_run });
+        let data = http::send("POST", &remote.url, "/api/v1/admin/cluster/accept-loss", &[], Some(&body))?;
+        let loss = read(&data)?;
+        Ok((data, loss))
+    };
+    let names = fetch_names(remote)?;
+    let (data, mut loss) = send(nodes, !yes)?;
+    match remote.output {
+        Output::Json => print_json(&data)?,
+        Output::Table if loss.is_empty() => {
+            println!("nothing to do: no lost node is a member of the cluster")
+        }
+        Output::Table => print!("{}", describe(&loss, &names)),
+    }
+    if *dry_run || loss.is_empty() {
+        return Ok(());
+    }
+    if !yes {
+        let ids: Vec<String> = loss.nodes.iter().map(|node| node.id.clone()).collect();
+        if remote.output == Output::Json || !confirm()? {
+            let nodes = ids.join(" ");
+            bail!(
+                "nothing was changed; to give these nodes up, run `sarsen cluster accept-loss {nodes} --yes`"
+            );
+        }
+        loss = send(&ids, false)?.1;
+    }
+    if remote.output == Output::Table {
+        println!("\n{}", outcome(&loss));
+    }
+    Ok(())
+}
+
+/// Asks for confirmation. Returns `false` without a terminal.
+fn confirm() -> io::Result<bool> {
+    let mut answer = String::new();
+    if io::stdin().is_terminal() {
+        eprint!("\nThese nodes can never return. Make sure that their machines are off, and type `yes`: ");
+        io::stdin().read_line(&mut answer)?;
+    }
+    Ok(answer.trim() == "yes")
+}
+
+fn describe(loss: &api::Loss, names: &BTreeMap<String, String>) -> String {
+    let name = |id: &String| names.get(id).unwrap_or(id).clone();
+    let row = |shard: &api::ShardLoss| {
+        let remaining: Vec<String> = shard.remaining.iter().map(name).collect();
+        let missing = match shard.from_ms {
+            _ if !shard.may_lack_samples => "nothing".to_owned(),
+            _ if remaining.is_empty() => "all samples".to_owned(),
+            Some(from_ms) => format!("samples from {} on", print_rfc3339(from_ms - from_ms.rem_euclid(1000))),
+            None => "samples of any time".to_owned(),
+        };
+        let remaining = if remaining.is_empty() { "-".to_owned() } else { remaining.join(" ") };
+        vec![shard.shard.to_string(), remaining, missing]
+    };
+    let rows: Vec<Vec<String>> = loss.shards.iter().map(row).collect();
+    let mut text = match rows.is_empty() {
+        true => String::new(),
+        false => table::render(&["SHARD", "NODES", "MAY BE MISSING"], &rows) + "\n",
+    };
+    let mut line = |key: &str, value: &str| text.push_str(&format!("{key:<15}{value}\n"));
+    loss.nodes.iter().for_each(|node| line("lost", &format!("node {} ({})", name(&node.id), node.address)));
+    let lacking = loss.shards.iter().filter(|shard| shard.may_lack_samples).count();
+    line("shards", &format!("{} have no majority, and {lacking} may lack acknowledged samples", rows.len()));
+    if loss.restarts_control_plane {
+        line("control plane", "restarts on the remaining nodes; changes that none of them has seen are lost");
+    }
+    text
+}
+
+fn outcome(_: &api::Loss) -> String {
+    "the loss is accepted, and all shards take reads and writes again. Add nodes with `sarsen server --join` \
+     until `sarsen status` says SAFE"
+        .to_owned()
+}

@@ -1,0 +1,17 @@
+//! The endpoint that accepts the loss of nodes.
+
+use super::error::ApiError;
+use super::json::answer;
+use super::params::Typed;
+use crate::app::App;
+use axum::extract::State;
+use axum::response::Response;
+use std::sync::Arc;
+
+/// `POST /api/v1/admin/cluster/accept-loss`
+pub async fn accept(
+    app: State<Arc<App>>,
+    Typed(request): Typed<api::AcceptLoss>,
+) -> Result<Response, ApiError> {
+    Ok(answer(&app.database()?.accept_loss(&request).await?))
+}

@@ -1,0 +1,95 @@
+//! The shards that a snapshot covers. A node of a cluster may hold only some of them.
+//!
+//! ```text
+//! <snapshot>/blocks/covered/<shard>   an empty file for each shard that the node held
+//! ```
+//!
+//! The files are in `blocks/`, so that combining the blocks of several snapshots combines their coverage. Snapshots of
+//! older releases have none. Their coverage is inferred: series spread evenly, so many of them leave no shard empty.
+
+use crate::directory::Directory;
+use crate::engine::damage::Ledger;
+use crate::{Identity, Result, block};
+use disk::{OpenMode, Vfs};
+use model::{Shard, ShardSet};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// Maximum probability that the empty shards of a complete snapshot are taken for missing.
+const FALSE_ALARM: f64 = 1e-6;
+
+fn folder(dir: &Directory) -> PathBuf {
+    dir.path.join("blocks").join("covered")
+}
+
+pub(crate) fn write(dir: &Directory, shards: &ShardSet) -> Result<()> {
+    let folder = folder(dir);
+    dir.vfs.create_dir_all(&folder)?;
+    for shard in shards.iter() {
+        dir.vfs.open(&folder.join(shard.0.to_string()), OpenMode::Create)?;
+    }
+    Ok(dir.vfs.sync_dir(&folder)?)
+}
+
+/// Prepares the snapshot in `path` for its first start. If it lacks shards, records them as damage, so that the status
+/// and queries warn, and returns the warning.
+pub fn check(vfs: Arc<dyn Vfs>, path: &Path) -> Result<Option<String>> {
+    let dir = Directory { vfs, path: path.to_owned() };
+    let Some(_lock) = dir.vfs.lock(&path.join("lock"))? else {
+        return Err(dir.refusal("another process has it open; stop that process first"));
+    };
+    let shards = Identity::existing(&*dir.vfs, path)?.shards;
+    let missing = missing(&dir, shards)?;
+    if missing.is_empty() {
+        return Ok(None);
+    }
+    let what = format!(
+        "this node was started on a snapshot that covers only {} of its cluster's {shards} shards, so it lacks the \
+         series of the others. Restore the snapshots of all nodes with `sarsen backup restore`; to accept the loss \
+         instead, stop the node and remove the file `damage`",
+        shards as usize - missing.len()
+    );
+    let mut ledger = Ledger::open(&dir)?;
+    ledger.add_shards(missing, "snapshot", what.clone());
+    ledger.save(&dir)?;
+    Ok(Some(what))
+}
+
+fn missing(dir: &Directory, shards: u32) -> Result<ShardSet> {
+    let all = ShardSet::all(shards);
+    if let Some(files) = disk::if_exists(dir.vfs.list(&folder(dir)))? {
+        let covered: ShardSet = files.iter().filter_map(|file| file.name.parse().ok().map(Shard)).collect();
+        return Ok(all.iter().filter(|shard| !covered.contains(*shard)).collect());
+    }
+    let (mut empty, mut series) = (ShardSet::default(), 0.0);
+    let files = block::Files::new(dir.vfs.clone(), 0);
+    for shard in all.iter() {
+        let blocks = dir.list(&dir.blocks(shard))?.into_iter().filter(|file| file.name.ends_with(".block"));
+        let Some(largest) = blocks.max_by_key(|file| file.len) else {
+            empty.insert(shard);
+            continue;
+        };
+        // The engine reports a block that cannot be opened.
+        let block = block::Reader::open(&files, &dir.blocks(shard).join(largest.name));
+        series += block.map_or(0.0, |block| f64::from(block.series_count()));
+    }
+    Ok(if is_chance(shards, empty.len() as u32, series) { ShardSet::default() } else { empty })
+}
+
+/// Returns whether `series` series could plausibly leave `empty` of the `shards` shards empty.
+fn is_chance(shards: u32, empty: u32, series: f64) -> bool {
+    // The probability is at most C(shards, empty) * (1 - empty / shards) ^ series.
+    let choices: f64 = (0..empty).map(|n| (f64::from(shards - n) / f64::from(n + 1)).ln()).sum();
+    empty == shards || choices + series * (1.0 - f64::from(empty) / f64::from(shards)).ln() > FALSE_ALARM.ln()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_many_series_show_that_empty_shards_are_missing() {
+        assert!(!is_chance(64, 16, 749.0) && !is_chance(64, 16, 170.0));
+        assert!(is_chance(64, 16, 100.0) && is_chance(64, 1, 1_000.0) && is_chance(64, 64, 0.0));
+    }
+}
