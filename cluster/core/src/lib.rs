@@ -6,6 +6,7 @@ pub mod details;
 pub mod expiry;
 pub mod faults;
 pub mod jobs;
+pub mod loss;
 pub mod machine;
 pub mod pairs;
 pub mod peer;
