@@ -32,12 +32,21 @@ pub(crate) struct Control {
 
 impl Control {
     /// Creates a control that stops when `stopped` becomes true or its sender is dropped.
-    pub fn new(runtime: Handle, stopped: watch::Receiver<bool>, bytes_per_second: u64, on_wait: Option<OnWait>) -> Control {
+    pub fn new(
+        runtime: Handle,
+        stopped: watch::Receiver<bool>,
+        bytes_per_second: u64,
+        on_wait: Option<OnWait>,
+    ) -> Control {
         Control { runtime, stopped, bytes_per_second, paid_at: Mutex::new(Instant::now()), on_wait }
     }
 
     pub fn check(&self) -> Result<()> {
-        if *self.stopped.borrow() || self.stopped.has_changed().is_err() { Err(Error::STOPPED) } else { Ok(()) }
+        if *self.stopped.borrow() || self.stopped.has_changed().is_err() {
+            Err(Error::STOPPED)
+        } else {
+            Ok(())
+        }
     }
 
     pub fn wait<T>(&self, future: impl Future<Output = T>) -> Result<T> {

@@ -118,9 +118,13 @@ impl Object {
     /// Parses an entry of a listing. Returns `None` for a foreign file.
     pub fn listed(meta: &object_store::ObjectMeta) -> Option<Object> {
         let name = meta.location.filename()?;
-        let [first, last, samples, digest] = name.strip_suffix(".block")?.split('_').collect::<Vec<_>>().try_into().ok()?;
-        let (span, digest) = (TimeRange::new(first.parse().ok()?, last.parse().ok()?), u128::from_str_radix(digest, 16).ok()?);
-        let tag = crc32fast::hash(format!("{} {}", meta.size, meta.e_tag.as_deref().unwrap_or_default()).as_bytes());
+        let [first, last, samples, digest] =
+            name.strip_suffix(".block")?.split('_').collect::<Vec<_>>().try_into().ok()?;
+        let (span, digest) =
+            (TimeRange::new(first.parse().ok()?, last.parse().ok()?), u128::from_str_radix(digest, 16).ok()?);
+        let tag = crc32fast::hash(
+            format!("{} {}", meta.size, meta.e_tag.as_deref().unwrap_or_default()).as_bytes(),
+        );
         Some(Object { bytes: meta.size, tag, ..Object::new(span, samples.parse().ok()?, Digest(digest)) })
     }
 
@@ -151,7 +155,8 @@ impl Name {
 
     pub fn parse(text: &str) -> Option<Name> {
         let shape = b"00000000T000000.000Z-00000000";
-        let fits = |(byte, shape): (u8, &u8)| if *shape == b'0' { byte.is_ascii_hexdigit() } else { byte == *shape };
+        let fits =
+            |(byte, shape): (u8, &u8)| if *shape == b'0' { byte.is_ascii_hexdigit() } else { byte == *shape };
         (text.len() == shape.len() && text.bytes().zip(shape).all(fits)).then(|| Name(text.to_owned()))
     }
 

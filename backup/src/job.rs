@@ -47,7 +47,9 @@ enum Opened {
 impl Opened {
     fn repository(&self) -> Option<&Repository> {
         match self {
-            Opened::Writing(repository, ..) | Opened::Reading(repository, ..) | Opened::Pruning(repository) => Some(repository),
+            Opened::Writing(repository, ..)
+            | Opened::Reading(repository, ..)
+            | Opened::Pruning(repository) => Some(repository),
             Opened::Snapshots(_) => None,
         }
     }
@@ -60,7 +62,11 @@ pub(crate) fn lock_of(job: &Job) -> Lock {
 /// Returns the policy of a prune.
 pub(crate) fn policy<'a>(job: &'a Job, view: &'a View, cluster: &'a str) -> Policy<'a> {
     let last = view.details.backups.as_ref().and_then(|backups| Some(backups.last.as_ref()?.backup.as_str()));
-    if job.backup.is_empty() { Policy::Keep { cluster, count: job.keep, last } } else { Policy::Named(&job.backup) }
+    if job.backup.is_empty() {
+        Policy::Keep { cluster, count: job.keep, last }
+    } else {
+        Policy::Named(&job.backup)
+    }
 }
 
 /// Lists a damaged object in `totals`, so that the job goes on without it.
@@ -77,12 +83,20 @@ fn unless_damaged<T>(result: Result<T>, totals: &mut Totals) -> Result<Option<T>
 impl Worker<'_> {
     /// Works on job `id` until it has ended or `control` stops. Blocks.
     pub fn run(service: &Service, id: u64, control: Arc<Control>) {
-        let worker = Worker { service, id, control, shards: service.parts.database.shards(), claimed: Mutex::default() };
+        let worker = Worker {
+            service,
+            id,
+            control,
+            shards: service.parts.database.shards(),
+            claimed: Mutex::default(),
+        };
         let Some(lock) = worker.current().map(|(_, job)| lock_of(&job)) else { return };
         let mut opened = None;
         worker.or_fail(|| worker.follow(&mut opened));
         // A job outlives a node that stops, and so must its lock.
-        if let Some(repository) = opened.as_ref().and_then(Opened::repository).filter(|_| worker.current().is_none()) {
+        if let Some(repository) =
+            opened.as_ref().and_then(Opened::repository).filter(|_| worker.current().is_none())
+        {
             repository.unlock(&lock);
         }
     }
@@ -105,7 +119,9 @@ impl Worker<'_> {
     }
 
     fn propose(&self, command: Command) -> Result<()> {
-        self.control.retry(|| Ok(self.control.wait(self.service.parts.cluster.propose(command.clone()))?.map(drop)?))
+        self.control.retry(|| {
+            Ok(self.control.wait(self.service.parts.cluster.propose(command.clone()))?.map(drop)?)
+        })
     }
 
     fn report(&self, attempt: u32, event: Event, totals: Option<Totals>) -> Result<()> {
@@ -134,16 +150,24 @@ impl Worker<'_> {
             }
             // The coordinator may have changed while the job was prepared.
             let is_same = |opened: &&Opened| {
-                job.stage() == Stage::Preparing || opened.repository().is_none_or(|found| found.id == job.repository)
+                job.stage() == Stage::Preparing
+                    || opened.repository().is_none_or(|found| found.id == job.repository)
             };
             match opened.as_ref().filter(is_same) {
                 None if job.node == view.me.to_string() => {
-                    return Err(Error::NotFound(format!("the backups at {} are gone, or were replaced", job.location)));
+                    return Err(Error::NotFound(format!(
+                        "the backups at {} are gone, or were replaced",
+                        job.location
+                    )));
                 }
                 None => self.report(job.attempt, Event::Excused(()), None)?,
                 Some(opened) if job.stage() == Stage::Preparing => {
                     self.prepare(opened, &job)?;
-                    self.report(job.attempt, Event::Prepared(opened.repository().map_or(0, |found| found.id)), None)?;
+                    self.report(
+                        job.attempt,
+                        Event::Prepared(opened.repository().map_or(0, |found| found.id)),
+                        None,
+                    )?;
                 }
                 Some(opened) if is_between => self.finish(opened, &view, &job)?,
                 Some(opened) => std::thread::scope(|scope| {
@@ -160,14 +184,17 @@ impl Worker<'_> {
 
     /// Returns `None` if this node does not find the job's repository.
     fn open(&self, job: &Job) -> Result<Option<Opened>> {
-        let (control, access) = (&self.control, self.service.access());
+        let (control, access) = (&self.control, &self.service.parts.access);
         if let Some(restore) = job.restore.as_ref().filter(|_| job.location.is_empty()) {
             return Ok(Some(Opened::Snapshots(Snapshots::open(&restore.snapshots, &self.shards.ledger())?)));
         }
         let (creates, lock) = (job.task() == Task::Create, lock_of(job));
         let is_first = job.stage() == Stage::Preparing;
-        let found = control.retry(|| Repository::open(&job.location, &access, control.clone(), creates && is_first))?;
-        let Some(repository) = found.filter(|found| is_first || found.id == job.repository) else { return Ok(None) };
+        let found = control
+            .retry(|| Repository::open(&job.location, access, control.clone(), creates && is_first))?;
+        let Some(repository) = found.filter(|found| is_first || found.id == job.repository) else {
+            return Ok(None);
+        };
         let Some(name) = lock.backup.clone() else { return Ok(Some(Opened::Pruning(repository))) };
         control.retry(|| repository.protect(&lock, creates))?;
         if !creates {
@@ -177,7 +204,8 @@ impl Worker<'_> {
         let mut earlier = control.retry(|| repository.names())?;
         earlier.retain(|other| other.source() == name.source() && *other != name);
         while let Some(other) = earlier.pop() {
-            let manifest = unless_damaged(control.retry(|| repository.manifest(&other)), &mut Totals::default())?;
+            let manifest =
+                unless_damaged(control.retry(|| repository.manifest(&other)), &mut Totals::default())?;
             if let Some(manifest) = manifest.flatten() {
                 return Ok(Some(Opened::Writing(repository, name, Some((other, manifest)))));
             }
@@ -201,8 +229,12 @@ impl Worker<'_> {
                 settings::metadata(saved)
             }
             Opened::Snapshots(snapshots) => {
-                for namespace in snapshots.namespaces()?.into_iter().filter(|name| settings::includes(restore, name)) {
-                    self.propose(Command::CreateNamespace { patch: DetailsPatch { namespace, ..Default::default() } })?;
+                for namespace in
+                    snapshots.namespaces()?.into_iter().filter(|name| settings::includes(restore, name))
+                {
+                    self.propose(Command::CreateNamespace {
+                        patch: DetailsPatch { namespace, ..Default::default() },
+                    })?;
                 }
                 snapshots.metadata()
             }
@@ -213,7 +245,8 @@ impl Worker<'_> {
     }
 
     fn next_shard(&self, view: &View, job: &Job, claimed: &BTreeSet<(u32, u32)>) -> Option<u32> {
-        let is_open = |shard: &u32| !job.done.contains_key(shard) && !claimed.contains(&(job.attempt, *shard));
+        let is_open =
+            |shard: &u32| !job.done.contains_key(shard) && !claimed.contains(&(job.attempt, *shard));
         job.shards.iter().copied().filter(is_open).find(|shard| job.worker(view, *shard) == Some(view.me))
     }
 
@@ -224,7 +257,9 @@ impl Worker<'_> {
             claimed.insert((job.attempt, shard));
             drop(claimed);
             let (index, totals) = match (opened, &job.restore) {
-                (Opened::Writing(repository, name, previous), _) => self.save(repository, name, previous, &job, shard)?,
+                (Opened::Writing(repository, name, previous), _) => {
+                    self.save(repository, name, previous, &job, shard)?
+                }
                 (_, Some(restore)) => (0, self.restore(opened, restore, &view, shard)?),
                 (_, None) => (0, self.read(opened, shard, None)?),
             };
@@ -241,9 +276,13 @@ impl Worker<'_> {
         job: &Job,
         shard: u32,
     ) -> Result<(u64, Totals)> {
-        let read = |(name, manifest): &(Name, Manifest)| self.control.retry(|| repository.index(name, manifest, shard));
-        let previous = unless_damaged(previous.as_ref().map_or(Ok(Vec::new()), read), &mut Totals::default())?;
-        let (shards, scratch, started_ms) = (&self.shards, &*self.service.parts.scratch, job.started_ms as i64);
+        let read = |(name, manifest): &(Name, Manifest)| {
+            self.control.retry(|| repository.index(name, manifest, shard))
+        };
+        let previous =
+            unless_damaged(previous.as_ref().map_or(Ok(Vec::new()), read), &mut Totals::default())?;
+        let (shards, scratch, started_ms) =
+            (&self.shards, &*self.service.parts.scratch, job.started_ms as i64);
         Save { shards, repository, scratch, name, started_ms }.shard(shard, previous.unwrap_or_default())
     }
 
@@ -260,12 +299,16 @@ impl Worker<'_> {
             })
         };
         let expired = |name: &str| restore::expired(view, &parts.clock, name);
-        let target = Target { key: self.shards.key(), ledger: self.shards.ledger(), expired: &expired, write: &write };
-        let deletions: Vec<_> = restore.deletions.iter().map(|bytes| restore::decode(bytes)).collect::<Result<_>>()?;
+        let target =
+            Target { key: self.shards.key(), ledger: self.shards.ledger(), expired: &expired, write: &write };
+        let deletions: Vec<_> =
+            restore.deletions.iter().map(|bytes| restore::decode(bytes)).collect::<Result<_>>()?;
         let filter = Filter::new(restore::decode(&restore.selection)?, deletions);
         let mut writer = Writer::new(&target, &filter);
         let totals = match opened {
-            Opened::Snapshots(snapshots) => snapshots.restore(Shard(shard as u16), &filter, &mut writer, control)?,
+            Opened::Snapshots(snapshots) => {
+                snapshots.restore(Shard(shard as u16), &filter, &mut writer, control)?
+            }
             _ => self.read(opened, shard, Some((&filter, &mut writer)))?,
         };
         writer.flush()?;
@@ -276,7 +319,8 @@ impl Worker<'_> {
     fn read(&self, opened: &Opened, shard: u32, mut to: Option<(&Filter, &mut Writer)>) -> Result<Totals> {
         let mut totals = Totals::default();
         let Opened::Reading(repository, name, manifest) = opened else { return Ok(totals) };
-        let index = unless_damaged(self.control.retry(|| repository.index(name, manifest, shard)), &mut totals)?;
+        let index =
+            unless_damaged(self.control.retry(|| repository.index(name, manifest, shard)), &mut totals)?;
         for object in index.unwrap_or_default() {
             if to.as_ref().is_some_and(|(filter, _)| !filter.may_select(object.span())) {
                 continue;
@@ -304,10 +348,19 @@ impl Worker<'_> {
             Opened::Writing(repository, name, _) => {
                 let Totals { bytes, samples, .. } = job.totals;
                 let (key, indexes) = (self.shards.key().0.into(), job.done.values().copied().collect());
-                let mut manifest =
-                    Manifest { cluster, key, started_ms: job.started_ms, indexes, bytes, samples, problems: Vec::new() };
+                let mut manifest = Manifest {
+                    cluster,
+                    key,
+                    started_ms: job.started_ms,
+                    indexes,
+                    bytes,
+                    samples,
+                    problems: Vec::new(),
+                };
                 totals.problems = job.totals.problems.clone();
-                job.shards.iter().try_for_each(|shard| self.check(repository, name, &manifest, *shard, &mut totals))?;
+                job.shards
+                    .iter()
+                    .try_for_each(|shard| self.check(repository, name, &manifest, *shard, &mut totals))?;
                 manifest.problems = totals.problems.clone();
                 let saved = settings::save(view, self.shards.metadata()?);
                 self.control.retry(|| repository.store.put_message(&name.file("settings"), &saved))?;
@@ -316,11 +369,15 @@ impl Worker<'_> {
             Opened::Reading(repository, name, manifest) => {
                 let read = self.control.retry(|| repository.message::<Settings>(&name.file("settings")));
                 unless_damaged(read, &mut totals)?;
-                manifest.problems.iter().for_each(|why| totals.note(&shorten(&format!("the backup is incomplete: {why}"))));
+                manifest
+                    .problems
+                    .iter()
+                    .for_each(|why| totals.note(&shorten(&format!("the backup is incomplete: {why}"))));
             }
             Opened::Pruning(repository) => {
                 let others = view.details.backups.iter().flat_map(|backups| backups.jobs.values());
-                let ended: Vec<u64> = others.filter(|other| !other.is_running()).map(|other| other.token).collect();
+                let ended: Vec<u64> =
+                    others.filter(|other| !other.is_running()).map(|other| other.token).collect();
                 let policy = policy(job, view, &cluster);
                 self.control.retry(|| prune::run(repository, job.token, &ended, &policy, &mut totals))?;
                 if !job.backup.is_empty() && totals.removed > 0 {
@@ -333,7 +390,14 @@ impl Worker<'_> {
     }
 
     /// Checks that the objects of a shard are still as they were when its index was written.
-    fn check(&self, repository: &Repository, name: &Name, manifest: &Manifest, shard: u32, totals: &mut Totals) -> Result<()> {
+    fn check(
+        &self,
+        repository: &Repository,
+        name: &Name,
+        manifest: &Manifest,
+        shard: u32,
+        totals: &mut Totals,
+    ) -> Result<()> {
         let index = self.control.retry(|| repository.index(name, manifest, shard));
         let listed = self.control.retry(|| repository.blocks(name, shard))?;
         let objects = unless_damaged(index, totals)?.unwrap_or_default();

@@ -32,7 +32,8 @@ pub struct Access {
 impl Access {
     pub(crate) fn secret(&self) -> Result<Option<Vec<u8>>, String> {
         let Some(path) = &self.key_file else { return Ok(None) };
-        let bytes = disk::Vfs::read(&disk::RealVfs, path).map_err(|error| format!("`backup_key_file`: {error}"))?;
+        let bytes =
+            disk::Vfs::read(&disk::RealVfs, path).map_err(|error| format!("`backup_key_file`: {error}"))?;
         match bytes.trim_ascii() {
             secret if secret.len() >= SECRET_BYTES_MIN => Ok(Some(secret.to_vec())),
             _ => Err(format!(
@@ -45,7 +46,8 @@ impl Access {
 /// Returns the usual spelling of a location.
 pub(crate) fn normalize(text: &str) -> Result<String> {
     let location = text.strip_prefix("file://").unwrap_or(text).trim_end_matches('/');
-    let is_bucket = |name: &str| !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
+    let is_bucket =
+        |name: &str| !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
     let path = match location.split_once("://") {
         Some(("s3" | "gs" | "az", rest)) => {
             let (bucket, path) = rest.split_once('/').unwrap_or((rest, ""));
@@ -70,9 +72,11 @@ pub(crate) fn connect(location: &str, access: &Access) -> object_store::Result<A
     // reqwest uses the process's default provider. An error means that it is already set.
     let _ = rustls::crypto::ring::default_provider().install_default();
     // Jobs try again by themselves, and a request should fail soon.
-    let retry = RetryConfig { max_retries: 3, retry_timeout: Duration::from_secs(10), ..RetryConfig::default() };
+    let retry =
+        RetryConfig { max_retries: 3, retry_timeout: Duration::from_secs(10), ..RetryConfig::default() };
     // A throttled download has no time limit. Plain HTTP is used only for an endpoint that asks for it.
-    let client = ClientOptions::new().with_timeout_disabled().with_read_timeout(READ_TIMEOUT).with_allow_http(true);
+    let client =
+        ClientOptions::new().with_timeout_disabled().with_read_timeout(READ_TIMEOUT).with_allow_http(true);
     macro_rules! build {
         ($builder:ty, $prefix:literal) => {{
             let mut builder = <$builder>::new().with_retry(retry).with_client_options(client);
@@ -98,10 +102,25 @@ mod tests {
 
     #[test]
     fn a_location_is_a_folder_or_a_bucket_and_nothing_more() {
-        for (text, usual) in [("/srv/b/", "/srv/b"), ("file:///srv/a b", "/srv/a b"), ("s3://b", "s3://b"), ("az://c/d/", "az://c/d")] {
+        for (text, usual) in [
+            ("/srv/b/", "/srv/b"),
+            ("file:///srv/a b", "/srv/a b"),
+            ("s3://b", "s3://b"),
+            ("az://c/d/", "az://c/d"),
+        ] {
             assert_eq!(normalize(text).unwrap(), usual);
         }
-        for text in ["", "/", "srv", "/a/../b", "s3://", "s3://key:secret@b", "s3://b/p?endpoint=x", "ftp://b", "gs://b/a//b"] {
+        for text in [
+            "",
+            "/",
+            "srv",
+            "/a/../b",
+            "s3://",
+            "s3://key:secret@b",
+            "s3://b/p?endpoint=x",
+            "ftp://b",
+            "gs://b/a//b",
+        ] {
             assert!(normalize(text).is_err_and(|error| !error.to_string().contains("secret@")), "{text}");
         }
     }

@@ -18,7 +18,11 @@ pub(crate) type Listed = (Name, Result<Option<Manifest>>);
 pub(crate) enum Policy<'a> {
     Named(&'a str),
     /// The backups of `cluster` that are older than its `count` newest good ones, except for its `last`.
-    Keep { cluster: &'a str, count: u32, last: Option<&'a str> },
+    Keep {
+        cluster: &'a str,
+        count: u32,
+        last: Option<&'a str>,
+    },
 }
 
 /// Returns all backups, oldest first.
@@ -47,7 +51,13 @@ impl Policy<'_> {
 }
 
 /// Prunes a repository, and adds the results to `totals`. `ended` has the tokens of jobs that are known to be over.
-pub(crate) fn run(repository: &Repository, token: u64, ended: &[u64], policy: &Policy, totals: &mut Totals) -> Result<()> {
+pub(crate) fn run(
+    repository: &Repository,
+    token: u64,
+    ended: &[u64],
+    policy: &Policy,
+    totals: &mut Totals,
+) -> Result<()> {
     let (store, mut locked) = (&repository.store, BTreeSet::new());
     for (lock, in_force) in repository.lock(&Lock { token, backup: None })? {
         match in_force && !ended.contains(&lock.token) {
@@ -71,7 +81,8 @@ pub(crate) fn run(repository: &Repository, token: u64, ended: &[u64], policy: &P
     let mut kept = Vec::new();
     for listed @ (name, manifest) in &all {
         if locked.contains(name) && matches!(policy, Policy::Named(_)) && chosen.contains(name) {
-            totals.note(&format!("{name} is in use by a backup, verification or restore; try again after it"));
+            totals
+                .note(&format!("{name} is in use by a backup, verification or restore; try again after it"));
         }
         if locked.contains(name) || !chosen.contains(name) && !matches!(manifest, Ok(None)) {
             kept.push(listed);
@@ -79,32 +90,40 @@ pub(crate) fn run(repository: &Repository, token: u64, ended: &[u64], policy: &P
         }
         // The manifest goes first, so that no backup is ever listed with parts missing.
         let own = store.list(&name.file(""))?;
-        let (first, rest) = own.into_iter().partition(|object| object.location.filename() == Some("manifest"));
+        let (first, rest) =
+            own.into_iter().partition(|object| object.location.filename() == Some("manifest"));
         remove(first, totals)?;
         totals.removed += u64::from(chosen.contains(name));
         remove(rest, totals)?;
     }
 
     // A running backup may be about to refer to any block of its source.
-    for source in store.folders("blocks")?.iter().filter(|source| locked.iter().all(|name| name.source() != *source)) {
-        for shard in store.folders(&format!("blocks/{source}"))?.iter().filter_map(|shard| shard.parse().ok()) {
+    for source in
+        store.folders("blocks")?.iter().filter(|source| locked.iter().all(|name| name.source() != *source))
+    {
+        for shard in store.folders(&format!("blocks/{source}"))?.iter().filter_map(|shard| shard.parse().ok())
+        {
             repository.renew()?;
             let mut needed = HashSet::new();
-            let read = kept.iter().filter(|(name, _)| name.source() == source).try_for_each(|(name, manifest)| {
-                let manifest = match manifest {
-                    Ok(Some(manifest)) => manifest,
-                    _ => return Err(store.damage(&name.file("manifest"), "is damaged")),
-                };
-                needed.extend(repository.index(name, manifest, shard)?.iter().map(Object::digest));
-                Ok(())
-            });
+            let read =
+                kept.iter().filter(|(name, _)| name.source() == source).try_for_each(|(name, manifest)| {
+                    let manifest = match manifest {
+                        Ok(Some(manifest)) => manifest,
+                        _ => return Err(store.damage(&name.file("manifest"), "is damaged")),
+                    };
+                    needed.extend(repository.index(name, manifest, shard)?.iter().map(Object::digest));
+                    Ok(())
+                });
             if let Err(error @ Error::Damaged { .. }) = read {
-                totals.note(&shorten(&format!("{error}, so its blocks are unknown; remove that backup with `--backup`")));
+                totals.note(&shorten(&format!(
+                    "{error}, so its blocks are unknown; remove that backup with `--backup`"
+                )));
                 continue;
             }
             read?;
             let mut unused = store.list(&format!("blocks/{source}/{shard}"))?;
-            unused.retain(|meta| Object::listed(meta).is_some_and(|object| !needed.contains(&object.digest())));
+            unused
+                .retain(|meta| Object::listed(meta).is_some_and(|object| !needed.contains(&object.digest())));
             remove(unused, totals)?;
         }
     }

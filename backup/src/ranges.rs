@@ -44,7 +44,9 @@ pub(crate) fn union(ranges: impl IntoIterator<Item = TimeRange>) -> Vec<TimeRang
 pub(crate) fn gaps(ranges: impl IntoIterator<Item = TimeRange>) -> Vec<TimeRange> {
     let (mut gaps, mut from) = (Vec::new(), Some(i64::MIN));
     for range in union(ranges) {
-        gaps.extend(from.filter(|from| *from < range.min.0).map(|from| TimeRange::new(from, range.min.0 - 1)));
+        gaps.extend(
+            from.filter(|from| *from < range.min.0).map(|from| TimeRange::new(from, range.min.0 - 1)),
+        );
         from = range.max.0.checked_add(1);
     }
     gaps.extend(from.map(|from| TimeRange::new(from, i64::MAX)));
@@ -54,8 +56,11 @@ pub(crate) fn gaps(ranges: impl IntoIterator<Item = TimeRange>) -> Vec<TimeRange
 /// Splits a range so that a part begins at each of the sorted, distinct `cuts` within it.
 pub(crate) fn cut(range: TimeRange, cuts: &[i64]) -> impl Iterator<Item = TimeRange> {
     let within = &cuts[cuts.partition_point(|cut| *cut <= range.min.0)..];
-    let ends = within.iter().take_while(move |cut| **cut <= range.max.0).map(|cut| cut - 1).chain([range.max.0]);
-    ends.scan(range.min.0, |min, max| Some(TimeRange::new(std::mem::replace(min, max.saturating_add(1)), max)))
+    let ends =
+        within.iter().take_while(move |cut| **cut <= range.max.0).map(|cut| cut - 1).chain([range.max.0]);
+    ends.scan(range.min.0, |min, max| {
+        Some(TimeRange::new(std::mem::replace(min, max.saturating_add(1)), max))
+    })
 }
 
 #[cfg(test)]
@@ -64,7 +69,9 @@ mod tests {
     use proptest::prelude::*;
 
     fn range() -> impl Strategy<Value = TimeRange> {
-        let time = || prop_oneof![Just(i64::MIN), Just(i64::MAX), any::<i64>(), -5i64..5, -WINDOW_MS * 9..WINDOW_MS * 9];
+        let time = || {
+            prop_oneof![Just(i64::MIN), Just(i64::MAX), any::<i64>(), -5i64..5, -WINDOW_MS * 9..WINDOW_MS * 9]
+        };
         (time(), time()).prop_map(|(a, b)| TimeRange::new(a.min(b), a.max(b)))
     }
 

@@ -47,7 +47,11 @@ pub(crate) struct Lock {
 
 impl Lock {
     pub fn name(&self) -> String {
-        format!("locks/{:016x}-{}", self.token, self.backup.as_ref().map_or("prune".to_owned(), Name::to_string))
+        format!(
+            "locks/{:016x}-{}",
+            self.token,
+            self.backup.as_ref().map_or("prune".to_owned(), Name::to_string)
+        )
     }
 
     fn parse(name: &str) -> Option<Lock> {
@@ -67,7 +71,12 @@ pub(crate) struct Fetched {
 impl Repository {
     /// Opens the repository at a location, if there is one. With `to_write` it is created if necessary, and must be
     /// encrypted if the node has a key.
-    pub fn open(location: &str, access: &Access, control: Arc<Control>, to_write: bool) -> Result<Option<Repository>> {
+    pub fn open(
+        location: &str,
+        access: &Access,
+        control: Arc<Control>,
+        to_write: bool,
+    ) -> Result<Option<Repository>> {
         let failure = |why: String| Error::Store { location: location.to_owned(), why };
         let objects = location::connect(location, access).map_err(|error| failure(error.to_string()))?;
         let secret = access.secret().map_err(failure)?;
@@ -77,23 +86,35 @@ impl Repository {
             None if !to_write => return Ok(None),
             None => {
                 let key_check = secret.as_ref().map(|secret| Cipher::new(secret, MARKER).seal(None));
-                let marker = Marker { format: FORMAT, id: database::random() as u64, key_check: key_check.unwrap_or_default() };
+                let marker = Marker {
+                    format: FORMAT,
+                    id: database::random() as u64,
+                    key_check: key_check.unwrap_or_default(),
+                };
                 store.put_message(MARKER, &marker)?;
                 marker
             }
         };
         if marker.format != FORMAT {
-            return Err(Error::Invalid(format!("{location} has format {}; use the release that wrote it", marker.format)));
+            return Err(Error::Invalid(format!(
+                "{location} has format {}; use the release that wrote it",
+                marker.format
+            )));
         }
         let fits = |secret: &Vec<u8>| {
             let mut cipher = Cipher::new(secret, MARKER);
             cipher.open(Some(&marker.key_check)).and_then(|_| cipher.open(None)).is_some()
         };
         let secret = match (marker.key_check.is_empty(), secret) {
-            (true, Some(_)) if to_write => Err("it is not encrypted, but `backup_key_file` is set; choose a new location"),
+            (true, Some(_)) if to_write => {
+                Err("it is not encrypted, but `backup_key_file` is set; choose a new location")
+            }
             (true, _) => Ok(None),
             (false, None) => Err("it is encrypted; set `backup_key_file` on every node"),
-            (false, secret) => secret.filter(fits).map(Some).ok_or("it is encrypted with another key than that in `backup_key_file`"),
+            (false, secret) => secret
+                .filter(fits)
+                .map(Some)
+                .ok_or("it is encrypted with another key than that in `backup_key_file`"),
         };
         let secret = secret.map_err(|why| store.failure(why))?;
         Ok(Some(Repository { store: Store { secret, ..store }, id: marker.id, lock: Mutex::default() }))
@@ -106,7 +127,9 @@ impl Repository {
         *self.lock.lock() = Some((lock.clone(), written_at));
         let listed = self.store.list("locks")?;
         let mut all: Vec<(Lock, i64)> = (listed.iter())
-            .filter_map(|meta| Some((Lock::parse(meta.location.filename()?)?, meta.last_modified.timestamp())))
+            .filter_map(|meta| {
+                Some((Lock::parse(meta.location.filename()?)?, meta.last_modified.timestamp()))
+            })
             .collect();
         let own = all.iter().position(|(other, _)| other == lock);
         let (_, now_s) = all.remove(own.ok_or_else(|| self.store.failure("a new lock is not listed"))?);
@@ -182,7 +205,14 @@ impl Repository {
     }
 
     /// Downloads a block to a file in `dir`, and checks that its samples are those that its name states.
-    pub fn fetch(&self, name: &str, object: &Object, key: SeriesKey, dir: &Path, ledger: &Ledger) -> Result<Fetched> {
+    pub fn fetch(
+        &self,
+        name: &str,
+        object: &Object,
+        key: SeriesKey,
+        dir: &Path,
+        ledger: &Ledger,
+    ) -> Result<Fetched> {
         self.renew()?;
         let mut memory = ledger.charge(Share::Maintenance, object.bytes.min(TRANSFER_BYTES));
         let ((scratch, file), mut at) = (Scratch::create(dir, object.bytes)?, 0);
@@ -191,9 +221,13 @@ impl Repository {
             at += chunk.len() as u64;
             Ok(())
         };
-        let transferred_bytes = self.store.get(name, append)?.ok_or_else(|| self.store.damage(name, "is missing"))?;
+        let transferred_bytes =
+            self.store.get(name, append)?.ok_or_else(|| self.store.damage(name, "is missing"))?;
         let mut verify = || {
-            let reader = Reader::open_as(&Files::with_ledger(Arc::new(RealVfs), CACHE_BYTES, ledger.clone()), &scratch.0)?;
+            let reader = Reader::open_as(
+                &Files::with_ledger(Arc::new(RealVfs), CACHE_BYTES, ledger.clone()),
+                &scratch.0,
+            )?;
             // Verification rebuilds the index.
             memory.set(reader.cursor_bytes() as u64 + 128 * reader.meta().series);
             reader.verify(key).map(|()| reader)

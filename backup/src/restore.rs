@@ -6,8 +6,8 @@ use crate::{Error, Result};
 use cluster::view::View;
 use model::downsample::{ROWS, held_from};
 use model::{
-    Batch, BatchSeries, Clock, Deletion, HistogramRow, Labels, Ledger, Reservation, Samples, SeriesKey, Share, TimeRange,
-    namespace,
+    Batch, BatchSeries, Clock, Deletion, HistogramRow, Labels, Ledger, Reservation, Samples, SeriesKey,
+    Share, TimeRange, namespace,
 };
 use std::sync::Arc;
 use storage::block::{Reader, SampleCursor};
@@ -45,7 +45,11 @@ impl Filter {
     /// Removes the rows that are not selected from those of a selected series, which lie within `span`.
     fn apply(&self, labels: &Labels, span: TimeRange, samples: &mut Samples) {
         let outside = &self.outside[self.outside.partition_point(|range| range.max < span.min)..];
-        let deleted = self.deletions.iter().filter(|(deletion, _)| deletion.concerns(labels)).flat_map(|(_, rows)| rows);
+        let deleted = self
+            .deletions
+            .iter()
+            .filter(|(deletion, _)| deletion.concerns(labels))
+            .flat_map(|(_, rows)| rows);
         for range in outside.iter().take_while(|range| range.min <= span.max).chain(deleted) {
             if range.overlaps(&span) {
                 samples.cut_out(0, 0, *range);
@@ -100,7 +104,8 @@ impl<'a> Writer<'a> {
 
     /// Restores the selected rows of a block.
     pub fn block(&mut self, block: &Reader) -> Result<()> {
-        let (mut series, mut cursor, mut samples) = (block.cursor(), SampleCursor::default(), Samples::default());
+        let (mut series, mut cursor, mut samples) =
+            (block.cursor(), SampleCursor::default(), Samples::default());
         for number in 0..block.series_count() {
             let labels = series.labels(number)?;
             if !self.selects(&labels) {

@@ -55,7 +55,9 @@ impl Save<'_> {
         let control = &repository.store.control;
         let mut stored = control.retry(|| repository.blocks(name, number))?;
         // An object that was overwritten since may be damaged.
-        for object in previous.extract_if(.., |object| stored.get(&object.digest()) != Some(object)).collect::<Vec<_>>() {
+        for object in
+            previous.extract_if(.., |object| stored.get(&object.digest()) != Some(object)).collect::<Vec<_>>()
+        {
             stored.remove(&object.digest());
         }
         previous.sort_unstable_by_key(|object| object.first);
@@ -63,7 +65,8 @@ impl Save<'_> {
         let mut unchanged = Vec::new();
         saver.reuse(&previous, &mut unchanged)?;
         let cuts = self.cuts(shard)?;
-        let mut rest: Vec<_> = ranges::gaps(unchanged).into_iter().flat_map(|gap| ranges::cut(gap, &cuts)).collect();
+        let mut rest: Vec<_> =
+            ranges::gaps(unchanged).into_iter().flat_map(|gap| ranges::cut(gap, &cuts)).collect();
         while let Some(range) = rest.pop() {
             if !control.retry(|| saver.settle(range))? {
                 rest.extend(ranges::halves(range));
@@ -90,8 +93,13 @@ impl Save<'_> {
         let blocks = ranges::union(self.shards.files().list(shard)?.iter().map(|block| block.range));
         let recent = ranges::floor(self.started_ms - RECENT_MS, 60_000);
         let now = ranges::windows(TimeRange::new(recent, self.started_ms + WINDOW_MS));
-        let spans = blocks.iter().copied().chain(self.shards.head_span(shard).map(ranges::windows)).chain([now, ROWS]);
-        let mut cuts: Vec<i64> = spans.flat_map(|span| [span.min.0, span.max.0.saturating_add(1)]).chain([0, recent]).collect();
+        let spans = blocks
+            .iter()
+            .copied()
+            .chain(self.shards.head_span(shard).map(ranges::windows))
+            .chain([now, ROWS]);
+        let mut cuts: Vec<i64> =
+            spans.flat_map(|span| [span.min.0, span.max.0.saturating_add(1)]).chain([0, recent]).collect();
         cuts.retain(|cut| {
             let next = blocks.get(blocks.partition_point(|block| block.max.0 < *cut));
             next.is_none_or(|block| *cut <= block.min.0)
@@ -136,7 +144,8 @@ impl Saver<'_> {
             let mut blocks = self.save.shards.files().list(self.shard)?;
             blocks.retain(|block| range.hull(block.span) == range);
             if blocks.iter().map(|block| block.digest).sum::<Option<Digest>>() == Some(digest) {
-                let objects: Vec<Object> = blocks.iter().map(|block| self.copy(block)).collect::<Result<_>>()?;
+                let objects: Vec<Object> =
+                    blocks.iter().map(|block| self.copy(block)).collect::<Result<_>>()?;
                 self.objects.extend(objects);
                 return Ok(true);
             }
@@ -162,12 +171,19 @@ impl Saver<'_> {
         let (files, shard) = (self.save.shards.files(), self.shard);
         let object = Object::new(block.span, block.samples, block.digest.unwrap_or_default());
         // The engine verifies only whole pages and a whole tail.
-        self.upload(object, &[block.tail_at(), block.bytes], |at, chunk| Ok(files.read(shard, block.id, at, chunk)?))
+        self.upload(object, &[block.tail_at(), block.bytes], |at, chunk| {
+            Ok(files.read(shard, block.id, at, chunk)?)
+        })
     }
 
     /// Uploads a file unless the location has its samples. The file is read in chunks up to the first of `ends`, and from
     /// there to the second at once. `read` returns `false` if the file is gone.
-    fn upload(&mut self, object: Object, ends: &[u64], read: impl Fn(u64, &mut [u8]) -> Result<bool>) -> Result<Object> {
+    fn upload(
+        &mut self,
+        object: Object,
+        ends: &[u64],
+        read: impl Fn(u64, &mut [u8]) -> Result<bool>,
+    ) -> Result<Object> {
         if self.stored.contains_key(&object.digest()) {
             return Ok(object);
         }
@@ -178,9 +194,14 @@ impl Saver<'_> {
         let chunks = bounds.array_windows().map(|[from, to]| {
             let mut chunk = vec![0; (to - from) as usize];
             // A merge or a deletion has replaced the block.
-            if read(*from, &mut chunk)? { Ok(chunk) } else { Err(model::Error::Busy(Busy::Maintenance).into()) }
+            if read(*from, &mut chunk)? {
+                Ok(chunk)
+            } else {
+                Err(model::Error::Busy(Busy::Maintenance).into())
+            }
         });
-        self.totals.transferred_bytes += repository.store.put(&name.block(self.shard.0.into(), &object), chunks)?;
+        self.totals.transferred_bytes +=
+            repository.store.put(&name.block(self.shard.0.into(), &object), chunks)?;
         self.stored.insert(object.digest(), object);
         Ok(object)
     }

@@ -16,7 +16,10 @@ impl Scratch {
         RealVfs.create_dir_all(dir)?;
         let free = RealVfs.space(dir)?.free;
         if free < bytes.saturating_add(FREE_BYTES_MIN) {
-            let reason = format!("{} has {free} bytes free, too few for a block of {bytes}; free some space", dir.display());
+            let reason = format!(
+                "{} has {free} bytes free, too few for a block of {bytes}; free some space",
+                dir.display()
+            );
             return Err(model::Error::ReadOnly { reason }.into());
         }
         let path = dir.join(format!("{:032x}.tmp", database::random()));

@@ -34,8 +34,7 @@ pub struct Parts {
     pub database: Arc<Database>,
     pub cluster: Arc<Node>,
     pub clock: Clock,
-    /// Returns the current credentials and key.
-    pub access: Box<dyn Fn() -> Access + Send + Sync>,
+    pub access: Access,
     /// A folder for temporary files.
     pub scratch: PathBuf,
     /// Becomes true when the node stops.
@@ -50,24 +49,31 @@ pub struct Service {
 
 fn rate(bytes_per_second: Option<u64>) -> Result<u64> {
     match bytes_per_second.unwrap_or(0) {
-        1..BYTES_PER_SECOND_MIN => Err(Error::Invalid("the rate must be at least 1KiB per second, or 0 for no limit".to_owned())),
+        1..BYTES_PER_SECOND_MIN => {
+            Err(Error::Invalid("the rate must be at least 1KiB per second, or 0 for no limit".to_owned()))
+        }
         rate => Ok(rate),
     }
 }
 
 fn keep(count: Option<u32>) -> Result<u32> {
     match count {
-        Some(0) => Err(Error::Invalid("`keep` must be at least 1; to remove the last backup, name it".to_owned())),
+        Some(0) => {
+            Err(Error::Invalid("`keep` must be at least 1; to remove the last backup, name it".to_owned()))
+        }
         count => Ok(count.unwrap_or(0)),
     }
 }
 
 fn name(text: &str) -> Result<Name> {
-    Name::parse(text).ok_or_else(|| Error::Invalid(format!("{text:?} is not the name of a backup; see `sarsen backup list`")))
+    Name::parse(text).ok_or_else(|| {
+        Error::Invalid(format!("{text:?} is not the name of a backup; see `sarsen backup list`"))
+    })
 }
 
 fn describe(location: &str, (name, manifest): &Listed) -> Option<api::Backup> {
-    let named = api::Backup { name: name.to_string(), location: location.to_owned(), ..api::Backup::default() };
+    let named =
+        api::Backup { name: name.to_string(), location: location.to_owned(), ..api::Backup::default() };
     match manifest {
         Ok(manifest) => manifest.clone().map(|manifest| api::Backup {
             cluster: manifest.cluster,
@@ -93,7 +99,8 @@ fn selection(request: &api::RestoreBackup) -> Result<Deletion> {
         return Err(Error::Invalid("the end must not be before the start".to_owned()));
     }
     request.namespace.as_deref().map_or(Ok(()), namespace::check_name).map_err(Error::Invalid)?;
-    let selector = request.selector.as_deref().map(database::parse_selector).transpose().map_err(Error::Invalid)?;
+    let selector =
+        request.selector.as_deref().map(database::parse_selector).transpose().map_err(Error::Invalid)?;
     let selector = match (request.namespace.as_deref(), selector) {
         (None, None) => vec![namespace::any()],
         (name, selector) => {
@@ -102,7 +109,10 @@ fn selection(request: &api::RestoreBackup) -> Result<Deletion> {
         }
     };
     if selector.len() > Deletion::MATCHERS_MAX {
-        return Err(Error::Invalid(format!("the selector may have at most {} matchers", Deletion::MATCHERS_MAX)));
+        return Err(Error::Invalid(format!(
+            "the selector may have at most {} matchers",
+            Deletion::MATCHERS_MAX
+        )));
     }
     Ok(Deletion { number: 0, selectors: vec![selector], range })
 }
@@ -112,7 +122,11 @@ fn shards(list: Option<&str>, count: u32) -> Result<Vec<u32>> {
     let Some(list) = list else { return Ok((0..count).collect()) };
     let parse = |text: &str| {
         let shard = text.trim().parse().ok().filter(|shard| *shard < count);
-        shard.ok_or_else(|| Error::Invalid(format!("{text:?} is not a shard; give numbers below {count}, separated by commas")))
+        shard.ok_or_else(|| {
+            Error::Invalid(format!(
+                "{text:?} is not a shard; give numbers below {count}, separated by commas"
+            ))
+        })
     };
     Ok(list.split(',').map(parse).collect::<Result<std::collections::BTreeSet<u32>>>()?.into_iter().collect())
 }
@@ -131,7 +145,9 @@ impl Service {
                 tokio::time::sleep(POLL_INTERVAL).await;
                 let view = self.parts.cluster.view();
                 let Some(backups) = &view.details.backups else { continue };
-                for (id, _) in running.extract_if(.., |id, _| !backups.jobs.get(id).is_some_and(Job::is_running)) {
+                for (id, _) in
+                    running.extract_if(.., |id, _| !backups.jobs.get(id).is_some_and(Job::is_running))
+                {
                     self.log_end(id);
                 }
                 for (id, job) in backups.jobs.iter().filter(|(_, job)| job.is_running()) {
@@ -140,7 +156,8 @@ impl Service {
                 if let Some(job) = backups.due(&view, self.now_ms(), |task| self.job(task)) {
                     let job = Job { backup: self.name_of(&job), ..job };
                     // Without a leader the backup stays due.
-                    let _ = self.parts.cluster.propose(self.change(0, 0, Event::Start(job.into()), None)).await;
+                    let _ =
+                        self.parts.cluster.propose(self.change(0, 0, Event::Start(job.into()), None)).await;
                     let _ = self.parts.cluster.catch_up().await;
                 }
             }
@@ -162,10 +179,12 @@ impl Service {
             if !why.is_empty() {
                 tracing::warn!(job = id, error = why, "a backup job is trying again");
             }
-            let (cluster, change) = (service.parts.cluster.clone(), service.change(id, 0, Event::Waiting(why), None));
+            let (cluster, change) =
+                (service.parts.cluster.clone(), service.change(id, 0, Event::Waiting(why), None));
             service.runtime.spawn(async move { cluster.propose(change).await });
         };
-        let control = Control::new(self.runtime.clone(), stopped, job.bytes_per_second, Some(Box::new(on_wait)));
+        let control =
+            Control::new(self.runtime.clone(), stopped, job.bytes_per_second, Some(Box::new(on_wait)));
         let service = self.clone();
         (stop, tokio::task::spawn_blocking(move || Worker::run(&service, id, Arc::new(control))))
     }
@@ -173,17 +192,25 @@ impl Service {
     fn log_end(&self, id: u64) {
         let Ok(api::BackupJob { task, state, backup, problems, .. }) = self.find(id) else { return };
         match problems.is_empty() {
-            true => tracing::info!(job = id, task = task.word(), backup, state = state.word(), "a backup job ended"),
-            false => tracing::warn!(job = id, task = task.word(), backup, problems = problems.join("; "), "a backup job failed"),
+            true => tracing::info!(
+                job = id,
+                task = task.word(),
+                backup,
+                state = state.word(),
+                "a backup job ended"
+            ),
+            false => tracing::warn!(
+                job = id,
+                task = task.word(),
+                backup,
+                problems = problems.join("; "),
+                "a backup job failed"
+            ),
         }
     }
 
     fn now_ms(&self) -> u64 {
         self.parts.clock.now().0.max(0).unsigned_abs()
-    }
-
-    pub(crate) fn access(&self) -> Access {
-        (self.parts.access)()
     }
 
     pub(crate) fn change(&self, job: u64, attempt: u32, event: Event, totals: Option<Totals>) -> Command {
@@ -214,13 +241,14 @@ impl Service {
     fn location(&self, given: &Option<String>) -> Result<String> {
         let api::Backups { schedule, last, .. } = self.parts.database.backups();
         let usual = schedule.map(|schedule| schedule.location).or(last.map(|last| last.location));
-        let missing = || Error::Invalid("give a location, such as /srv/backups or s3://BUCKET/PATH".to_owned());
+        let missing =
+            || Error::Invalid("give a location, such as /srv/backups or s3://BUCKET/PATH".to_owned());
         location::normalize(&given.clone().or(usual).ok_or_else(missing)?)
     }
 
     fn open(&self, location: &Option<String>, to_write: bool) -> Result<Repository> {
         let location = self.location(location)?;
-        Repository::open(&location, &self.access(), self.control(), to_write)?.ok_or_else(|| {
+        Repository::open(&location, &self.parts.access, self.control(), to_write)?.ok_or_else(|| {
             let address = self.parts.cluster.address();
             Error::NotFound(format!("the node at {address} finds no backups at {location}"))
         })
@@ -267,7 +295,13 @@ impl Service {
             self.start(command_id, Job { shards: shards(shard_list, count)?, ..job })
         });
         let view = self.parts.cluster.view();
-        if !view.details.backups.iter().flat_map(|all| all.jobs.values()).any(|job| job.token == lock.token && job.is_running()) {
+        if !view
+            .details
+            .backups
+            .iter()
+            .flat_map(|all| all.jobs.values())
+            .any(|job| job.token == lock.token && job.is_running())
+        {
             repository.unlock(&lock);
         }
         started
@@ -275,11 +309,13 @@ impl Service {
 
     /// Returns the newest good backup of this cluster, or else of the only cluster that has any at the location.
     fn newest(&self, repository: &Repository) -> Result<Name> {
-        let (location, own) = (&repository.store.location, format!("{:032x}", self.parts.cluster.view().cluster));
+        let (location, own) =
+            (&repository.store.location, format!("{:032x}", self.parts.cluster.view().cluster));
         let all: Vec<_> = prune::list(repository)?.iter().filter_map(|one| describe(location, one)).collect();
         let has_own = all.iter().any(|one| one.cluster == own);
         let mut all = all.iter().filter(|one| !has_own || one.cluster == own || one.cluster.is_empty());
-        let newest = all.next_back().ok_or_else(|| Error::NotFound(format!("{location} has no finished backup")))?;
+        let newest =
+            all.next_back().ok_or_else(|| Error::NotFound(format!("{location} has no finished backup")))?;
         let why = match newest.problems.first() {
             Some(problem) => format!("the newest backup at {location} is not whole: {problem}"),
             None if all.any(|one| one.cluster != newest.cluster && !one.cluster.is_empty()) => {
@@ -293,7 +329,10 @@ impl Service {
     /// Returns the finished backups at a location, oldest first.
     pub fn list(&self, request: &api::ListBackups) -> Result<Vec<api::Backup>> {
         let repository = self.open(&request.location, false)?;
-        Ok(prune::list(&repository)?.iter().filter_map(|one| describe(&repository.store.location, one)).collect())
+        Ok(prune::list(&repository)?
+            .iter()
+            .filter_map(|one| describe(&repository.store.location, one))
+            .collect())
     }
 
     pub fn create(&self, command_id: Option<&[u8]>, request: &api::CreateBackup) -> Result<api::BackupJob> {
@@ -329,8 +368,13 @@ impl Service {
         };
         let (dirs, list) = (restore.snapshots.clone(), request.shards.as_deref());
         let job = Job { bytes_per_second, restore: Some(restore), ..self.job(Task::Restore) };
-        let of_backups = request.location.is_some() || request.backup.is_some() || request.settings || request.keep_deleted;
-        if if dirs.is_empty() { request.partial } else { of_backups } || request.settings && request.keep_deleted {
+        let of_backups = request.location.is_some()
+            || request.backup.is_some()
+            || request.settings
+            || request.keep_deleted;
+        if if dirs.is_empty() { request.partial } else { of_backups }
+            || request.settings && request.keep_deleted
+        {
             return Err(Error::Invalid(
                 "`partial` is only for `snapshots`; `location`, `backup`, and either `settings` or `keep_deleted` are only for backups".to_owned(),
             ));
@@ -356,7 +400,9 @@ impl Service {
     /// Returns the job that a request to prune would start, and the backups that it would remove.
     fn plan_prune(&self, request: &api::PruneBackups) -> Result<(Job, Vec<api::Backup>)> {
         if request.keep.is_some() == request.backup.is_some() {
-            return Err(Error::Invalid("give either the number of backups to `keep`, or the `backup` to remove".to_owned()));
+            return Err(Error::Invalid(
+                "give either the number of backups to `keep`, or the `backup` to remove".to_owned(),
+            ));
         }
         let (keep, backup) = (keep(request.keep)?, request.backup.as_deref().map(name).transpose()?);
         let (repository, view) = (self.open(&request.location, false)?, self.parts.cluster.view());
@@ -380,11 +426,21 @@ impl Service {
         self.start(command_id, self.plan_prune(request)?.0)
     }
 
-    pub fn schedule(&self, command_id: Option<&[u8]>, request: &api::ScheduleBackups) -> Result<api::Backups> {
+    pub fn schedule(
+        &self,
+        command_id: Option<&[u8]>,
+        request: &api::ScheduleBackups,
+    ) -> Result<api::Backups> {
         let mut schedule = Schedule::default();
         if request.every != "off" {
-            let interval_ms = common::time::parse_duration_ms(&request.every).filter(|ms| *ms >= INTERVAL_MS_MIN);
-            let invalid = || Error::Invalid(format!("`every` takes a duration such as 6h, or `off`, not {:?}", request.every));
+            let interval_ms =
+                common::time::parse_duration_ms(&request.every).filter(|ms| *ms >= INTERVAL_MS_MIN);
+            let invalid = || {
+                Error::Invalid(format!(
+                    "`every` takes a duration such as 6h, or `off`, not {:?}",
+                    request.every
+                ))
+            };
             schedule = Schedule {
                 interval_ms: interval_ms.ok_or_else(invalid)?.unsigned_abs(),
                 keep: keep(request.keep)?,

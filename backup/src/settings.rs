@@ -21,9 +21,18 @@ pub(crate) fn save(view: &View, metadata: Vec<Metadata>) -> Settings {
         let (write_consistency, read_consistency) = (write.to_string(), read.to_string());
         (name.to_owned(), Namespace { retention_ms, fsync, write_consistency, read_consistency, details })
     };
-    let family = |Metadata { family, metric_type, help, unit }| Family { name: family, metric_type: metric_type as u64, help, unit };
+    let family = |Metadata { family, metric_type, help, unit }| Family {
+        name: family,
+        metric_type: metric_type as u64,
+        help,
+        unit,
+    };
     Settings {
-        namespaces: view.namespaces_in_use().chain([(CLUSTER, &view::Namespace::default())]).map(describe).collect(),
+        namespaces: view
+            .namespaces_in_use()
+            .chain([(CLUSTER, &view::Namespace::default())])
+            .map(describe)
+            .collect(),
         metadata: metadata.into_iter().map(family).collect(),
     }
 }
@@ -44,19 +53,28 @@ pub(crate) fn includes(restore: &Restore, name: &str) -> bool {
 }
 
 /// Returns the families of `saved` that a restore adds to the `known` ones.
-pub(crate) fn missing_metadata(restore: &Restore, mut saved: Vec<Metadata>, known: &[Metadata]) -> Vec<Metadata> {
+pub(crate) fn missing_metadata(
+    restore: &Restore,
+    mut saved: Vec<Metadata>,
+    known: &[Metadata],
+) -> Vec<Metadata> {
     let known: HashSet<&str> = known.iter().map(|one| one.family.as_str()).collect();
-    saved.retain(|one| includes(restore, namespace::unqualify(&one.family).0) && !known.contains(one.family.as_str()));
+    saved.retain(|one| {
+        includes(restore, namespace::unqualify(&one.family).0) && !known.contains(one.family.as_str())
+    });
     saved
 }
 
 /// Returns the commands that restore one namespace, given the current `view`.
 pub(crate) fn commands(view: &View, restore: &Restore, name: &str, saved: &Namespace) -> Vec<Command> {
     let (now, is_new) = (view.details.of(name), name != CLUSTER && view.namespace_named(name).is_none());
-    if !includes(restore, name) || !(is_new || restore.replaces_settings || now.settings.contains_key(INCOMPLETE)) {
+    if !includes(restore, name)
+        || !(is_new || restore.replaces_settings || now.settings.contains_key(INCOMPLETE))
+    {
         return Vec::new();
     }
-    let (empty, mut commands) = (DetailsPatch { namespace: name.to_owned(), ..DetailsPatch::default() }, Vec::new());
+    let (empty, mut commands) =
+        (DetailsPatch { namespace: name.to_owned(), ..DetailsPatch::default() }, Vec::new());
     if is_new {
         let set = [(INCOMPLETE.to_owned(), "yes".to_owned())].into();
         commands.push(Command::CreateNamespace { patch: DetailsPatch { set, ..empty.clone() } });
@@ -75,13 +93,16 @@ pub(crate) fn commands(view: &View, restore: &Restore, name: &str, saved: &Names
         if current.is_none_or(|current| current.owner.is_empty()) {
             let remove = current.iter().flat_map(|current| current.groups.keys().cloned()).collect();
             let (namespace, file, set) = (name.to_owned(), file.clone(), rules.groups.clone());
-            commands.push(Command::PatchRules { patch: RulesPatch { namespace, file, set, remove, owner: String::new() } });
+            commands.push(Command::PatchRules {
+                patch: RulesPatch { namespace, file, set, remove, owner: String::new() },
+            });
         }
     }
     // A new namespace begins with the settings of `default`.
     let current = &view.details.of(if is_new { namespace::DEFAULT } else { name }).settings;
     let reset = current.keys().cloned().chain([INCOMPLETE.to_owned()]).collect();
-    let (set, horizon) = (saved.details.settings.clone(), saved.details.horizon.filter(|horizon| *horizon > i64::MIN));
+    let (set, horizon) =
+        (saved.details.settings.clone(), saved.details.horizon.filter(|horizon| *horizon > i64::MIN));
     commands.push(Command::PatchDetails { patch: DetailsPatch { set, reset, horizon, ..empty } });
     commands
 }

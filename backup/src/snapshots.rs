@@ -7,7 +7,10 @@ use crate::{Error, Result};
 use cluster::backups::Totals;
 use database::Shards;
 use disk::RealVfs;
-use model::{Digest, LabelQuery, Ledger, Metadata, Samples, Shard, ShardSet, Share, Source, TimeRange, Timestamp, namespace};
+use model::{
+    Digest, LabelQuery, Ledger, Metadata, Samples, Shard, ShardSet, Share, Source, TimeRange, Timestamp,
+    namespace,
+};
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
@@ -30,13 +33,20 @@ impl Snapshots {
     pub fn open(dirs: &[String], ledger: &Ledger) -> Result<Snapshots> {
         let open = |dir: &String| {
             if !Path::new(dir).is_absolute() {
-                return Err(Error::Invalid(format!("the snapshot {dir:?} must be an absolute path on the node's machine")));
+                return Err(Error::Invalid(format!(
+                    "the snapshot {dir:?} must be an absolute path on the node's machine"
+                )));
             }
-            let invalid = |error: storage::Error| Error::Invalid(format!("cannot read the snapshot {dir}: {error}"));
-            let options =
-                Options { ledger: ledger.clone(), block_cache_bytes: CACHE_BYTES, ..Options::new(dir, database::random) };
+            let invalid =
+                |error: storage::Error| Error::Invalid(format!("cannot read the snapshot {dir}: {error}"));
+            let options = Options {
+                ledger: ledger.clone(),
+                block_cache_bytes: CACHE_BYTES,
+                ..Options::new(dir, database::random)
+            };
             let clock = Arc::new(|| Timestamp(common::time::now_ms()));
-            let engine = Engine::open_read_only(Arc::new(RealVfs), options, clock, &|_| {}).map_err(invalid)?;
+            let engine =
+                Engine::open_read_only(Arc::new(RealVfs), options, clock, &|_| {}).map_err(invalid)?;
             let lacks = storage::coverage::lacking(Arc::new(RealVfs), Path::new(dir)).map_err(invalid)?;
             Ok(Snapshot { dir: dir.clone(), engine, lacks })
         };
@@ -63,10 +73,18 @@ impl Snapshots {
     /// Returns the namespaces other than `default` that have series.
     pub fn namespaces(&self) -> Result<BTreeSet<String>> {
         let selectors = vec![vec![namespace::any()]];
-        let query = LabelQuery { selectors, range: TimeRange::ALL, limit: None, shards: None, account: Default::default() };
+        let query = LabelQuery {
+            selectors,
+            range: TimeRange::ALL,
+            limit: None,
+            shards: None,
+            account: Default::default(),
+        };
         let mut names = BTreeSet::new();
         for one in &self.0 {
-            names.extend(one.engine.label_values(namespace::LABEL, &query).map_err(|error| one.damage(error))?.items);
+            names.extend(
+                one.engine.label_values(namespace::LABEL, &query).map_err(|error| one.damage(error))?.items,
+            );
         }
         Ok(names)
     }
@@ -76,12 +94,21 @@ impl Snapshots {
     }
 
     /// Restores one shard from all snapshots. Damage in one of them does not stop the others.
-    pub fn restore(&self, shard: Shard, filter: &Filter, writer: &mut Writer, control: &Control) -> Result<Totals> {
+    pub fn restore(
+        &self,
+        shard: Shard,
+        filter: &Filter,
+        writer: &mut Writer,
+        control: &Control,
+    ) -> Result<Totals> {
         let (mut totals, mut spans) = (Totals::default(), Vec::new());
         for Snapshot { dir, engine, lacks } in &self.0 {
             let blocks = engine.blocks().into_iter().filter(|block| block.shard == shard);
             spans.extend(blocks.map(|block| block.span).chain(engine.head_span(shard)).map(ranges::windows));
-            let damage = Shards::of_engine(engine.clone()).damage(shard).into_iter().filter(|_| !lacks.contains(shard));
+            let damage = Shards::of_engine(engine.clone())
+                .damage(shard)
+                .into_iter()
+                .filter(|_| !lacks.contains(shard));
             damage.for_each(|what| totals.note(&shorten(&format!("{dir}: {what}"))));
         }
         let mut rest = ranges::union(spans);
@@ -100,7 +127,9 @@ impl Snapshots {
                     break;
                 }
                 match read(&shards, shard, range, writer, control) {
-                    Err(Error::Data(error @ model::Error::Corrupt { .. })) => totals.note(&shorten(&one.damage(error))),
+                    Err(Error::Data(error @ model::Error::Corrupt { .. })) => {
+                        totals.note(&shorten(&one.damage(error)))
+                    }
                     result => result.map(|()| seen.push(digest))?,
                 }
             }
@@ -115,7 +144,13 @@ impl Snapshot {
     }
 }
 
-fn read(shards: &Shards, shard: Shard, range: TimeRange, writer: &mut Writer, control: &Control) -> Result<()> {
+fn read(
+    shards: &Shards,
+    shard: Shard,
+    range: TimeRange,
+    writer: &mut Writer,
+    control: &Control,
+) -> Result<()> {
     let account = shards.ledger().account(Share::Maintenance);
     let select = || match shards.select(shard, range, &account) {
         Err(error @ model::Error::Corrupt { .. }) => Ok(Err(error)),

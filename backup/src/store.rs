@@ -49,7 +49,8 @@ impl Store {
 
     /// Writes an object atomically and durably. Returns its size.
     pub fn put(&self, name: &str, chunks: impl Iterator<Item = Result<Vec<u8>>>) -> Result<u64> {
-        let mut writer = BufWriter::with_capacity(self.objects.clone(), name.into(), PART_BYTES).with_max_concurrency(1);
+        let mut writer =
+            BufWriter::with_capacity(self.objects.clone(), name.into(), PART_BYTES).with_max_concurrency(1);
         let (mut cipher, mut size) = (self.cipher(name), 0);
         let written = chunks.map(|chunk| chunk.map(Some)).chain([Ok(None)]).try_for_each(|chunk| {
             let bytes = match &mut cipher {
@@ -79,7 +80,9 @@ impl Store {
                 GetResultPayload::Stream(stream) => self.wait(stream.try_next())?,
                 GetResultPayload::File(file, _) => {
                     let mut chunk = Vec::with_capacity(CHUNK_BYTES.min(found.meta.size as usize));
-                    file.take(CHUNK_BYTES as u64).read_to_end(&mut chunk).map_err(|error| self.failure(error))?;
+                    file.take(CHUNK_BYTES as u64)
+                        .read_to_end(&mut chunk)
+                        .map_err(|error| self.failure(error))?;
                     (!chunk.is_empty()).then(|| chunk.into())
                 }
             };
@@ -105,7 +108,8 @@ impl Store {
     }
 
     pub fn get_message<T: Message + Default>(&self, name: &str) -> Result<Option<T>> {
-        let (mut bytes, damage) = (name.as_bytes().to_vec(), || self.damage(name, "is damaged: it fails its checksum"));
+        let (mut bytes, damage) =
+            (name.as_bytes().to_vec(), || self.damage(name, "is damaged: it fails its checksum"));
         let append = |chunk: &[u8]| {
             bytes.extend_from_slice(chunk);
             if bytes.len() > MESSAGE_BYTES_MAX { Err(damage()) } else { Ok(()) }
@@ -113,7 +117,8 @@ impl Store {
         if self.get(name, append)?.is_none() {
             return Ok(None);
         }
-        let checked = bytes.split_last_chunk().filter(|(body, sum)| crc32fast::hash(body).to_le_bytes() == **sum);
+        let checked =
+            bytes.split_last_chunk().filter(|(body, sum)| crc32fast::hash(body).to_le_bytes() == **sum);
         checked.and_then(|(body, _)| T::decode(body.get(name.len()..)?).ok()).map(Some).ok_or_else(damage)
     }
 
@@ -125,7 +130,8 @@ impl Store {
     /// Returns the names of the folders in a folder, sorted.
     pub fn folders(&self, folder: &str) -> Result<Vec<String>> {
         let found = self.wait(self.objects.list_with_delimiter(Some(&folder.into())))?.common_prefixes;
-        let mut names: Vec<String> = found.iter().filter_map(|path| Some(path.filename()?.to_owned())).collect();
+        let mut names: Vec<String> =
+            found.iter().filter_map(|path| Some(path.filename()?.to_owned())).collect();
         names.sort_unstable();
         Ok(names)
     }
@@ -134,7 +140,9 @@ impl Store {
     pub fn remove(&self, paths: Vec<Path>) -> Result<()> {
         let results = self.objects.delete_stream(futures_util::stream::iter(paths).map(Ok).boxed());
         let mut errors = results.filter_map(|result| {
-            std::future::ready(result.err().filter(|error| !matches!(error, object_store::Error::NotFound { .. })))
+            std::future::ready(
+                result.err().filter(|error| !matches!(error, object_store::Error::NotFound { .. })),
+            )
         });
         self.wait(async { errors.next().await.map_or(Ok(()), Err) })
     }
@@ -142,7 +150,8 @@ impl Store {
 
 /// Returns the message of an error with its innermost cause, such as a refused connection.
 fn with_cause(error: &dyn std::error::Error) -> String {
-    let (text, cause) = (error.to_string(), std::iter::successors(error.source(), |cause| cause.source()).last());
+    let (text, cause) =
+        (error.to_string(), std::iter::successors(error.source(), |cause| cause.source()).last());
     match cause.map(ToString::to_string).filter(|cause| !text.contains(cause)) {
         Some(cause) => format!("{text}: {cause}"),
         None => text,

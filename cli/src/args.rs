@@ -29,6 +29,9 @@ pub enum Command {
     /// Create and list namespaces, change their settings, and show their costs.
     #[command(subcommand)]
     Ns(NsCommand),
+    /// Back up the cluster to a folder or an object store, and restore it.
+    #[command(subcommand)]
+    Backup(crate::backup::Command),
     /// Take a snapshot of a running node's data. Blocks are hard-linked, so it takes seconds. See docs/operate/backup.md.
     Snapshot {
         /// A new directory on the node's machine [default: under snapshots/ in its data directory]

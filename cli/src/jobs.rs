@@ -29,16 +29,15 @@ pub fn run(command: JobsCommand) -> anyhow::Result<()> {
     }
 }
 
+/// Parses a number of bytes per second.
+pub fn parse_rate(rate: &str) -> anyhow::Result<u64> {
+    let rate = rate.strip_suffix("/s").unwrap_or(rate);
+    Bytes::check_unit(rate, 1 << 10).map_err(|fix| anyhow::anyhow!("the rate {fix}"))?;
+    Ok(Bytes::parse(rate).with_context(|| format!("the rate is {} a second", Bytes::EXPECTS))?.0)
+}
+
 fn throttle(rate: &str, remote: &Remote) -> anyhow::Result<()> {
-    let bytes = match rate {
-        "default" => None,
-        rate => {
-            let rate = rate.strip_suffix("/s").unwrap_or(rate);
-            Bytes::check_unit(rate, 1 << 10).map_err(|fix| anyhow::anyhow!("the rate {fix}"))?;
-            let rate = Bytes::parse(rate);
-            Some(rate.with_context(|| format!("the rate is {} a second, or `default`", Bytes::EXPECTS))?.0)
-        }
-    };
+    let bytes = if rate == "default" { None } else { Some(parse_rate(rate)?) };
     let body = json!(api::Throttle { bytes_per_second: bytes });
     let data = http::send("POST", &remote.url, "/api/v1/admin/cluster/throttle", &[], Some(&body))?;
     match (remote.output, bytes) {
@@ -183,7 +182,7 @@ pub fn watch(id: u64, remote: &Remote) -> anyhow::Result<()> {
     }
 }
 
-fn bar(percent: f64) -> String {
+pub fn bar(percent: f64) -> String {
     let full = (percent.clamp(0.0, 100.0) / 100.0 * BAR_WIDTH as f64) as usize;
     format!("[{}{}]", "#".repeat(full), "-".repeat(BAR_WIDTH - full))
 }

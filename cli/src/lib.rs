@@ -2,6 +2,7 @@
 
 pub mod args;
 mod autopilot;
+mod backup;
 mod check;
 mod cluster;
 mod csv;
@@ -38,6 +39,7 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Cluster(command) => cluster::run(command),
         Command::Jobs(command) => jobs::run(command),
         Command::Ns(command) => ns::run(command),
+        Command::Backup(command) => backup::run(command),
         Command::Snapshot { to, remote } => snapshot::run(&remote, to.as_deref()),
         Command::Delete { selectors, between, namespace, dry_run, yes, remote } => {
             deletion::run(&selectors, &between, &namespace, (dry_run, yes), &remote)

@@ -130,7 +130,7 @@ pub fn range(between: &TimeRangeArgs, now: i64) -> anyhow::Result<(Option<i64>, 
 }
 
 /// Formats a time as Unix seconds, without the rounding of a float.
-fn seconds(ms: i64) -> String {
+pub(crate) fn seconds(ms: i64) -> String {
     let sign = if ms < 0 { "-" } else { "" };
     format!("{sign}{}.{:03}", ms.unsigned_abs() / 1000, ms.unsigned_abs() % 1000)
 }

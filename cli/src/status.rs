@@ -46,6 +46,9 @@ pub fn run(remote: &Remote) -> anyhow::Result<()> {
     ];
     rows.extend(budget(&node.memory).map(|text| ("budget", text)));
     rows.extend(cluster.iter().flat_map(cluster::healing));
+    let backups =
+        cluster.iter().map(|cluster| &cluster.backups).filter(|all| **all != api::Backups::default());
+    rows.extend(backups.map(|backups| ("backup", crate::backup::last(backups))));
     if let Some(storage) = node.storage {
         let blocks = format!("{} ({})", storage.blocks, table::bytes(storage.block_bytes));
         rows.extend([

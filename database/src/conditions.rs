@@ -42,6 +42,8 @@ conditions! {
     SeriesLimit = "series_limit",
     /// Background work panicked and has not succeeded since.
     WorkRestarted = "work_restarted",
+    /// Backups are scheduled, but the last good one is too old.
+    BackupOverdue = "backup_overdue",
     /// The HTTP port is reachable from the network and has no authentication.
     Unauthenticated = "unauthenticated",
     /// Some nodes require credentials, and others do not.
@@ -66,6 +68,7 @@ impl Database {
             (Condition::Damage, damage(&self.engine.damage())),
             (Condition::SeriesLimit, self.series_limit_condition()),
             (Condition::WorkRestarted, self.panicked_work.message()),
+            (Condition::BackupOverdue, self.overdue_backup()),
             (Condition::OpenNode, open_nodes(&self.cluster.view())),
         ];
         all.into_iter().filter_map(|(condition, text)| Some((condition, text?))).collect()

@@ -158,3 +158,19 @@ tests:
         eval_time: 17m
         exp_samples:
           - { labels: '{alertname="SarsenConnectionsRefused", alertstate="firing"}', value: 1 }
+  - interval: 1m
+    input_series:
+      - { series: 'sarsen_condition{condition="backup_overdue"}', values: '1x17' }
+    promql_expr_test:
+      - expr: count by (alertname, alertstate) (ALERTS)
+        eval_time: 17m
+        exp_samples:
+          - { labels: '{alertname="SarsenBackupOverdue", alertstate="firing"}', value: 1 }
+  - interval: 1m
+    input_series:
+      - { series: 'sarsen_backup_failed{task="verify"}', values: '1x17' }
+    promql_expr_test:
+      - expr: count by (alertname, alertstate) (ALERTS)
+        eval_time: 17m
+        exp_samples:
+          - { labels: '{alertname="SarsenBackupFailed", alertstate="firing"}', value: 1 }

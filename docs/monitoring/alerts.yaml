@@ -52,7 +52,7 @@ groups:
         annotations:
           summary: "The node refuses writes. Usually its disk is full: free space or shorten the retention."
       - alert: SarsenCondition
-        expr: 'sarsen_condition{condition!~"read_only|damage|retention_shortened"} > 0'
+        expr: 'sarsen_condition{condition!~"read_only|damage|retention_shortened|backup_overdue"} > 0'
         for: 5m
         labels:
           severity: warning
@@ -135,3 +135,17 @@ groups:
           severity: warning
         annotations:
           summary: "Connections to the cluster port are refused: {{ $labels.reason }}."
+      - alert: SarsenBackupOverdue
+        expr: 'max by (job) (sarsen_condition{condition="backup_overdue"}) > 0'
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "No scheduled backup has succeeded for two intervals. `sarsen backup status` says why."
+      - alert: SarsenBackupFailed
+        expr: 'max by (job, task) (sarsen_backup_failed{task!="restore"}) > 0'
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The last backup job to {{ $labels.task }} failed. `sarsen backup status` names the objects."

@@ -99,6 +99,8 @@ pub struct App {
     database: OnceLock<Arc<Database>>,
     /// Set just before the database is open.
     pub ruler: OnceLock<Arc<Ruler>>,
+    /// Set just before the database is open.
+    pub backups: OnceLock<Arc<backup::Service>>,
 }
 
 impl App {
@@ -143,6 +145,7 @@ impl App {
             node: OnceLock::new(),
             database: OnceLock::new(),
             ruler: OnceLock::new(),
+            backups: OnceLock::new(),
             config,
         }
     }

@@ -55,6 +55,12 @@ pub fn check(vfs: Arc<dyn Vfs>, path: &Path) -> Result<Option<String>> {
     Ok(Some(what))
 }
 
+/// Returns the shards that the snapshot in `path` does not cover. Changes nothing.
+pub fn lacking(vfs: Arc<dyn Vfs>, path: &Path) -> Result<ShardSet> {
+    let shards = Identity::existing(&*vfs, path)?.shards;
+    missing(&Directory { vfs, path: path.to_owned() }, shards)
+}
+
 fn missing(dir: &Directory, shards: u32) -> Result<ShardSet> {
     let all = ShardSet::all(shards);
     if let Some(files) = disk::if_exists(dir.vfs.list(&folder(dir)))? {

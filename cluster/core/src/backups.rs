@@ -326,6 +326,15 @@ impl Backups {
         self.jobs.iter().find(|(_, job)| job.task() == task && job.is_running()).map(|(id, job)| (*id, job))
     }
 
+    /// Returns whether the schedule has produced no good backup for two intervals.
+    pub fn is_overdue(&self, now_ms: u64) -> bool {
+        self.schedule.as_ref().is_some_and(|schedule| {
+            let since_ms =
+                self.last.as_ref().map_or(schedule.since_ms, |last| last.started_ms.max(schedule.since_ms));
+            now_ms.saturating_sub(since_ms) > schedule.interval_ms.saturating_mul(2)
+        })
+    }
+
     /// Returns the job that this node has to begin for the schedule at the time `now_ms`, based on the one from `new`: a
     /// backup when the interval has passed, or a prune after a good backup.
     pub fn due(&self, view: &View, now_ms: u64, new: impl FnOnce(Task) -> Job) -> Option<Job> {

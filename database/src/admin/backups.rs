@@ -7,6 +7,19 @@ impl crate::Database {
     pub fn backups(&self) -> api::Backups {
         describe(&self.cluster.view())
     }
+
+    /// Warns if a scheduled backup is missing.
+    pub(crate) fn overdue_backup(&self) -> Option<String> {
+        let view = self.cluster.view();
+        view.details
+            .backups
+            .as_ref()
+            .filter(|backups| view.has_data && backups.is_overdue(self.now_ms()))
+            .map(|_| {
+                "no scheduled backup has succeeded for two intervals; `sarsen backup status` shows why"
+                    .to_owned()
+            })
+    }
 }
 
 pub(super) fn describe(view: &View) -> api::Backups {

@@ -176,6 +176,8 @@ settings! {
         http_path_prefix: PathPrefix = "none",
         /// Whether series can be deleted over the API.
         http_delete_series: bool = "no",
+        /// File with at least 32 random characters that encrypt [backups](../operate/backup.md#encryption). It must be the same on all nodes.
+        backup_key_file: FilePath = "none",
         /// Address for OTLP over gRPC, usually on port 4317. It has the TLS settings and credentials of `web_config_file`.
         otlp_grpc_listen: Option<Listen> = "none",
         /// How OTLP names become metric and label names, as in Prometheus: `UnderscoreEscapingWithSuffixes`,

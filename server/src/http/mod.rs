@@ -8,6 +8,7 @@
 
 pub mod access;
 mod admin;
+mod backups;
 pub mod body;
 mod cardinality;
 mod deletion;
@@ -196,6 +197,13 @@ pub fn routes() -> Vec<(&'static str, Access, MethodRouter<Arc<App>>)> {
             post(deletion::clean_tombstones).put(deletion::clean_tombstones),
         ),
         ("/api/v1/admin/tsdb/snapshot", post(admin::snapshot).put(admin::snapshot)),
+        ("/api/v1/admin/backups", get(backups::list)),
+        ("/api/v1/admin/backups/create", post(backups::create)),
+        ("/api/v1/admin/backups/verify", post(backups::verify)),
+        ("/api/v1/admin/backups/restore", post(backups::restore)),
+        ("/api/v1/admin/backups/prune", post(backups::prune)),
+        ("/api/v1/admin/backups/schedule", post(backups::schedule)),
+        ("/api/v1/admin/backups/cancel", post(backups::cancel)),
         ("/api/v1/admin/cluster/create", post(admin::create_cluster)),
         ("/api/v1/admin/cluster/accept-loss", post(loss::accept)),
         ("/api/v1/admin/cluster/throttle", post(admin::throttle)),

@@ -85,6 +85,7 @@ impl Snapshot {
             snapshot.machine(&status, node.clock, usage.map(|usage| usage.resident_bytes));
             snapshot.traffic(&status);
             snapshot.hints_and_repair(&status);
+            snapshot.backups(&db.backups());
         }
         snapshot
     }
@@ -331,6 +332,22 @@ impl Snapshot {
             Gauge sarsen_cluster_queue_bytes = status.queues.values().map(|queue| queue.bytes).sum::<usize>();
             /// Requests to other nodes that await a response
             Gauge sarsen_cluster_calls_waiting = status.queues.values().map(|queue| queue.waiting).sum::<usize>();
+        }
+    }
+
+    fn backups(&mut self, backups: &api::Backups) {
+        use api::BackupTask::{Create, Prune, Restore, Verify};
+        let has_failed = |task| {
+            let ended = backups.jobs.iter().rfind(|job| job.task == task && !job.state.is_active());
+            u8::from(ended.is_some_and(|job| job.state == api::JobState::Failed))
+        };
+        collect! { self;
+            /// Start of the last good backup in Unix seconds, or 0 if there is none
+            Gauge sarsen_backup_last_success_timestamp_seconds = backups.last.as_ref().map_or(0, |last| last.started_ms / 1000);
+            /// Size of the last good backup
+            Gauge sarsen_backup_bytes = backups.last.as_ref().map_or(0, |last| last.bytes);
+            /// Whether the last backup job that ended has failed, by task
+            Gauge sarsen_backup_failed{task} = [Create, Restore, Verify, Prune].map(|task| ([task.word()], has_failed(task)));
         }
     }
 

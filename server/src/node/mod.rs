@@ -40,6 +40,7 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
     let listeners = Listeners::bind(&config).await?;
     let address = listeners.http_address()?;
     let app = Arc::new(App::new(config));
+    let environment = sources.environment.clone();
     app.config.read_from(sources);
     app.security.apply(credentials);
     tokio::spawn(security::watch(app.security.clone(), app.config.clone()));
@@ -74,6 +75,15 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
         stopped: stopped.clone(),
     });
     let rules = tokio::spawn(app.ruler.get_or_init(|| ruler).clone().run());
+    let backups = backup::Service::new(backup::Parts {
+        database: database.clone(),
+        cluster: cluster.clone(),
+        clock: app.clock.clone(),
+        access: backup::Access { environment, key_file: app.config.backup_key_file.0.clone() },
+        scratch: app.config.data_dir.join("backup.tmp"),
+        stopped: stopped.clone(),
+    });
+    let backups = tokio::spawn(app.backups.get_or_init(|| backups).clone().run());
     app.open(database);
     tracing::info!(
         seconds = app.started.elapsed().as_millis() as f64 / 1e3,
@@ -110,7 +120,7 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
             "requests did not finish within `shutdown_timeout` and were aborted"
         );
     }
-    for task in [tasks, rules, self_scrape] {
+    for task in [tasks, rules, backups, self_scrape] {
         let _ = task.await;
     }
     cluster.stop().await;

@@ -37,6 +37,7 @@ fn example(path: &str) -> (String, bool) {
     let (query, has_dry_run) = match path.trim_start_matches("/api/v1/admin/") {
         "namespaces" => ("?default.durability=interval", true),
         "purge" => ("", true),
+        "backups/prune" => ("?keep=1", true),
         "tenancy" => ("?mode=auto", false),
         "tsdb/delete_series" => ("?match[]=kept", true),
         "cluster/{operation}" => ("?factor=2", true),
@@ -74,6 +75,7 @@ fn state(node: &Node) -> Value {
         data("admin/jobs").as_array().unwrap().len(),
         [&cluster["autopilot"], &cluster["replication_factor"], &cluster["moves"]["limit_bytes_per_second"]],
         own["state"],
+        cluster["backups"]["jobs"].as_array().unwrap().len(),
         node.dir.join("snapshots").exists(),
     ])
 }
@@ -86,6 +88,8 @@ fn filled() -> Node {
     let series = series.map(|(name, at)| Series::new(&[("__name__", name)], &[(at, 1.0)]));
     assert_eq!(node.write(&series).status, 204);
     assert_eq!(node.post("/api/v1/admin/namespaces", &[], br#"{"default":{"retention":"2d"}}"#).status, 200);
+    let backup = format!("/api/v1/admin/backups/create?location={}", node.dir.join("backups").display());
+    assert_eq!(node.post(&backup, &[], b"").status, 200);
     crate::node::until("the sample expires", || (state(&node)[1] == 1).then_some(()));
     node
 }
@@ -164,7 +168,7 @@ fn admin_routes_refuse_unknown_parameters_and_change_nothing_in_a_dry_run() {
         previewed.extend(has_dry_run.then_some(target));
     }
     // Without `dry_run`, the same requests do change the state.
-    assert_eq!(previewed.len(), 6);
+    assert_eq!(previewed.len(), 7);
     for target in previewed {
         let before = state(&node);
         let answer = node.post(&target, &[], b"");

@@ -75,7 +75,7 @@ const ALERTS: &[Alert] = &[
         name: "SarsenCondition",
         severity: "warning",
         minutes: 5,
-        expr: r#"sarsen_condition{condition!~"read_only|damage|retention_shortened"} > 0"#,
+        expr: r#"sarsen_condition{condition!~"read_only|damage|retention_shortened|backup_overdue"} > 0"#,
         summary: "The node reports {{ $labels.condition }}. `sarsen status` shows how to resolve it.",
         example: &[(r#"sarsen_condition{condition="clock_doubted"}"#, "1")],
     },
@@ -166,6 +166,22 @@ const ALERTS: &[Alert] = &[
         expr: "rate(sarsen_cluster_connections_refused_total[5m]) > 0",
         summary: "Connections to the cluster port are refused: {{ $labels.reason }}.",
         example: &[("sarsen_cluster_connections_refused_total", "0+9")],
+    },
+    Alert {
+        name: "SarsenBackupOverdue",
+        severity: "warning",
+        minutes: 15,
+        expr: r#"max by (job) (sarsen_condition{condition="backup_overdue"}) > 0"#,
+        summary: "No scheduled backup has succeeded for two intervals. `sarsen backup status` says why.",
+        example: &[(r#"sarsen_condition{condition="backup_overdue"}"#, "1")],
+    },
+    Alert {
+        name: "SarsenBackupFailed",
+        severity: "warning",
+        minutes: 15,
+        expr: r#"max by (job, task) (sarsen_backup_failed{task!="restore"}) > 0"#,
+        summary: "The last backup job to {{ $labels.task }} failed. `sarsen backup status` names the objects.",
+        example: &[(r#"sarsen_backup_failed{task="verify"}"#, "1")],
     },
 ];
 

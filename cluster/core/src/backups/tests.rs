@@ -111,4 +111,5 @@ fn one_node_begins_a_backup_in_each_interval_and_a_prune_after_it() {
     }
     apply(&mut all, 0, 0, Event::Schedule(schedule)).unwrap();
     assert_eq!([800, 1099, 1100].map(|now_ms| due(&all, &view, now_ms).is_some()), [true, false, true]);
+    assert_eq!([1200, 1201].map(|now_ms| all.is_overdue(now_ms)), [false, true]);
 }
