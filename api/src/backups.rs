@@ -64,6 +64,8 @@ pub struct BackupSchedule {
     pub bytes_per_second: Option<u64>,
     /// The time at which the schedule was first set, in Unix milliseconds.
     pub since_ms: u64,
+    /// Name of the requester, or empty.
+    pub by: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -181,4 +183,6 @@ pub struct ScheduleBackups {
     pub keep: Option<u32>,
     /// Limit for each node.
     pub bytes_per_second: Option<u64>,
+    /// Name of the requester, recorded in the schedule.
+    pub by: Option<String>,
 }

@@ -444,6 +444,7 @@ impl Service {
             schedule = Schedule {
                 interval_ms: interval_ms.ok_or_else(invalid)?.unsigned_abs(),
                 keep: keep(request.keep)?,
+                by: request.by.clone().unwrap_or_default(),
                 bytes_per_second: rate(request.bytes_per_second)?,
                 node: self.parts.cluster.me().to_string(),
                 location: self.open(&request.location, true)?.store.location,

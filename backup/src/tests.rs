@@ -1,1 +1,322 @@
+//! Saves real engines to a folder, and restores them.
 
+use crate::control::Control;
+use crate::format::{Manifest, Name, Settings};
+use crate::prune::{self, Policy};
+use crate::repository::{Lock, Repository};
+use crate::restore::{Filter, Target, Writer};
+use crate::save::Save;
+use crate::{Access, Error, Result};
+use cluster::backups::Totals;
+use database::Shards;
+use model::downsample::{ROWS, Resolution};
+use model::{
+    Batch, Deletion, Digest, Labels, Matcher, Replica, Samples, SeriesKey, Shard, Sink, TimeRange, Timestamp,
+    namespace,
+};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use storage::Engine;
+use tokio::sync::watch;
+
+const HOUR: i64 = 3_600_000;
+/// The start of a range that is merged into one block.
+const START: i64 = 15_342 * 32 * HOUR;
+const NOW: i64 = START + 100 * HOUR;
+const SECRET: &str = "0123456789abcdef0123456789abcdef";
+
+struct World {
+    dir: tempfile::TempDir,
+    control: Arc<Control>,
+    _alive: (tokio::runtime::Runtime, watch::Sender<bool>),
+}
+
+fn everything() -> Deletion {
+    Deletion { number: 0, selectors: vec![vec![namespace::any()]], range: TimeRange::ALL }
+}
+
+fn labels(namespace: &str, number: i64) -> Labels {
+    let labels = Labels::from_pairs([("__name__", "m"), ("number", &*number.to_string())]).unwrap();
+    Labels::from_canonical(&[&namespace::prefix(namespace), labels.as_bytes()].concat())
+}
+
+/// Runs `fill` with a writer to `engine`.
+fn write(engine: &Engine, filter: &Filter, fill: impl FnOnce(&mut Writer) -> Result<()>) -> Result<()> {
+    let write = |batch: &Arc<Batch>| Ok(engine.append_replicated(batch, None, engine.deleted()).map(drop)?);
+    let target =
+        Target { key: engine.key(), ledger: engine.ledger(), expired: &|_| Some(Vec::new()), write: &write };
+    let mut writer = Writer::new(&target, filter);
+    fill(&mut writer)?;
+    writer.flush()
+}
+
+/// Writes a sample of each of ten series at the `times`. Half of the series have start timestamps and a namespace.
+fn fill(engine: &Engine, times: impl Iterator<Item = i64> + Clone) {
+    let series = |writer: &mut Writer, number: i64| {
+        let timestamps: Vec<i64> = times.clone().collect();
+        let values = timestamps
+            .iter()
+            .map(|time| (time.wrapping_mul(number * 2 + 0x9e37_79b9_7f4a) as f64).sqrt())
+            .collect();
+        let starts = timestamps.iter().filter(|_| number % 2 == 0).map(|_| START - number).collect();
+        let labels = labels(["team", "default"][number as usize % 2], number);
+        writer.series(
+            &labels,
+            TimeRange::ALL,
+            &mut Samples { timestamps, values, starts, histograms: Vec::new() },
+        )
+    };
+    write(engine, &Filter::new(everything(), []), |writer| {
+        (0..10).try_for_each(|number| series(writer, number))
+    })
+    .unwrap();
+}
+
+fn minutes(hours: std::ops::Range<i64>) -> impl Iterator<Item = i64> + Clone {
+    (START + hours.start * HOUR..START + hours.end * HOUR).step_by(60_000)
+}
+
+/// Returns a digest of all rows that does not depend on the engine's key.
+fn digest(engine: &Arc<Engine>) -> Digest {
+    let (shards, mut samples, mut sum) =
+        (Shards::of_engine(engine.clone()), Samples::default(), Digest::default());
+    for shard in 0..shards.count() {
+        let set = shards.select(Shard(shard as u16), TimeRange::ALL, &Default::default()).unwrap();
+        for index in 0..set.len() {
+            set.read(index, TimeRange::ALL, &mut samples).unwrap();
+            sum += Digest::of(SeriesKey([0; 4]).id(set.labels(index).as_bytes()), &samples);
+        }
+    }
+    sum
+}
+
+fn files(dir: &Path) -> Vec<PathBuf> {
+    let paths = dir.read_dir().unwrap().map(|entry| entry.unwrap().path());
+    paths.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect()
+}
+
+impl World {
+    fn new() -> World {
+        let (runtime, (stop, stopped)) = (tokio::runtime::Runtime::new().unwrap(), watch::channel(false));
+        let control = Arc::new(Control::new(runtime.handle().clone(), stopped, 0, None));
+        World { dir: tempfile::tempdir().unwrap(), control, _alive: (runtime, stop) }
+    }
+
+    fn engine(&self, shards: u32) -> Arc<Engine> {
+        let dir = self.dir.path().join(database::random().to_string());
+        let options = storage::Options {
+            shards,
+            compaction_quiet_ms: 0,
+            ..storage::Options::new(dir, database::random)
+        };
+        Engine::open(Arc::new(disk::RealVfs), options, Arc::new(|| Timestamp(NOW)), &|_| ()).unwrap()
+    }
+
+    fn open_at(&self, dir: &Path, secret: Option<&str>, to_write: bool) -> Result<Repository> {
+        let key_file = secret.map(|secret| {
+            std::fs::write(self.dir.path().join("key"), secret).unwrap();
+            self.dir.path().join("key")
+        });
+        let access = Access { environment: Vec::new(), key_file };
+        Repository::open(dir.to_str().unwrap(), &access, self.control.clone(), to_write).map(Option::unwrap)
+    }
+
+    fn open(&self, secret: Option<&str>) -> Result<Repository> {
+        self.open_at(&self.dir.path().join("backups"), secret, true)
+    }
+
+    fn save(&self, repository: &Repository, engine: &Arc<Engine>) -> (Name, Totals) {
+        let (names, mut totals) = (repository.names().unwrap(), Totals::default());
+        let name = Name::new(NOW as u64 + names.len() as u64, engine.key());
+        let (shards, scratch) = (Shards::of_engine(engine.clone()), self.dir.path().join("scratch"));
+        let save = Save { shards: &shards, repository, scratch: &scratch, name: &name, started_ms: NOW };
+        let shard = |shard: u32| {
+            let previous =
+                names.last().map(|name| repository.index(name, &repository.finished(name)?, shard));
+            let (index, more) = save.shard(shard, previous.transpose().unwrap().unwrap_or_default()).unwrap();
+            totals.add(&more);
+            index
+        };
+        let indexes = (0..shards.count()).map(shard).collect();
+        let manifest =
+            Manifest { cluster: "c".into(), key: engine.key().0.into(), indexes, ..Manifest::default() };
+        let view = cluster::view::View::at_rest(
+            1,
+            cluster::placement::NodeId(1),
+            &[],
+            1,
+            cluster::placement::Placement::empty(1).unwrap(),
+        );
+        repository
+            .store
+            .put_message(&name.file("settings"), &crate::settings::save(&view, Vec::new()))
+            .unwrap();
+        repository.store.put_message(&name.file("manifest"), &manifest).unwrap();
+        (name, totals)
+    }
+
+    fn restore(
+        &self,
+        repository: &Repository,
+        name: &Name,
+        filter: &Filter,
+        to: &Arc<Engine>,
+    ) -> Result<Digest> {
+        let manifest = repository.finished(name)?;
+        assert!(repository.message::<Settings>(&name.file("settings"))?.namespaces["default"].fsync);
+        for shard in 0..manifest.indexes.len() as u32 {
+            for object in repository.index(name, &manifest, shard)? {
+                let block = name.block(shard, &object);
+                let fetched =
+                    repository.fetch(&block, &object, manifest.key(), self.dir.path(), &to.ledger())?;
+                write(to, filter, |writer| writer.block(&fetched.reader))?;
+            }
+        }
+        Ok(digest(to))
+    }
+
+    fn restored(&self, repository: &Repository, name: &Name) -> Result<Digest> {
+        self.restore(repository, name, &Filter::new(everything(), []), &self.engine(4))
+    }
+}
+
+/// Returns an engine with blocks, a head, summaries, and samples at the ends of time.
+fn sample(world: &World, shards: u32) -> Arc<Engine> {
+    let engine = world.engine(shards);
+    let summaries =
+        Resolution::DAY.exact_rows(TimeRange::new(START, START)).into_iter().map(|rows| rows.min.0);
+    fill(&engine, minutes(0..1).step_by(20).chain(summaries.take(2)));
+    engine.flush_all().unwrap();
+    fill(&engine, [i64::MIN, NOW, ROWS.min.0 - 1].into_iter());
+    engine
+}
+
+#[test]
+fn every_damaged_or_missing_object_is_named() {
+    for secret in [None, Some(SECRET)] {
+        let world = World::new();
+        let (engine, repository) = (sample(&world, 1), world.open(secret).unwrap());
+        let (name, _) = world.save(&repository, &engine);
+        assert_eq!(world.restored(&repository, &name).unwrap(), digest(&engine));
+        let all = files(&world.dir.path().join("backups"));
+        let block = all.iter().find(|path| path.extension().is_some_and(|it| it == "block")).unwrap();
+        for path in &all {
+            let (whole, other) = (std::fs::read(path).unwrap(), std::fs::read(block).unwrap());
+            let mut flipped = whole.clone();
+            flipped[whole.len() / 2] ^= 1;
+            for bytes in [flipped, whole[..whole.len() - 1].into(), Vec::new(), other]
+                .iter()
+                .filter(|it| **it != whole)
+            {
+                std::fs::write(path, bytes).unwrap();
+                let error =
+                    world.open(secret).and_then(|repository| world.restored(&repository, &name)).unwrap_err();
+                assert!(
+                    matches!(&error, Error::Damaged { object, .. } if Path::new(object) == path),
+                    "{error}"
+                );
+            }
+            std::fs::write(path, whole).unwrap();
+        }
+        disk::Vfs::remove(&disk::RealVfs, block).unwrap();
+        assert_eq!(
+            world.restored(&repository, &name).unwrap_err().to_string(),
+            format!("{} is missing", block.display())
+        );
+        world.save(&repository, &engine);
+        assert_eq!(world.restored(&repository, &name).unwrap(), digest(&engine));
+    }
+}
+
+#[test]
+fn a_repository_is_used_only_with_its_own_key() {
+    let (plain, sealed) = (World::new(), World::new());
+    plain.open(None).and(sealed.open(Some(SECRET))).unwrap();
+    let error = |world: &World, secret| world.open(secret).err().unwrap().to_string();
+    assert!(error(&plain, Some(SECRET)).contains("is not encrypted"));
+    assert!(error(&sealed, None).contains("set `backup_key_file`"));
+    assert!(error(&sealed, Some("another secret that is just as long as the first")).contains("another key"));
+    assert!(error(&sealed, Some("short")).contains("at least 32"));
+}
+
+#[test]
+fn merges_cause_no_upload_and_late_samples_and_deletions_only_that_of_their_time() {
+    let world = World::new();
+    let (engine, repository) = (world.engine(2), world.open(None).unwrap());
+    let save = || {
+        let (name, totals) = world.save(&repository, &engine);
+        assert_eq!(world.restored(&repository, &name).unwrap(), digest(&engine));
+        totals.transferred_bytes
+    };
+    fill(&engine, minutes(0..30));
+    engine.flush_all().unwrap();
+    let hour = save() / 30;
+    fill(&engine, minutes(30..31));
+    assert!(save() < 2 * hour);
+    fill(&engine, minutes(31..32));
+    engine.flush_all().unwrap();
+    assert!(engine.compact(&mut || true).unwrap().written > 0);
+    assert!(save() < 2 * hour);
+    assert_eq!(save(), 0);
+    fill(&engine, [START + 5 * HOUR + 1].into_iter());
+    assert!((1..3 * hour).contains(&save()));
+    let range = TimeRange::new(START + 8 * HOUR, START + 9 * HOUR);
+    engine.delete(1, &[Arc::new(Deletion { number: 1, range, ..everything() })]).unwrap();
+    assert!((1..2 * hour).contains(&save()));
+}
+
+#[test]
+fn a_restore_of_the_rows_of_a_deletion_undoes_it_and_one_that_knows_it_does_not() {
+    let world = World::new();
+    let (engine, repository) = (sample(&world, 2), world.open(None).unwrap());
+    let (whole, (name, _)) = (digest(&engine), world.save(&repository, &engine));
+    let selectors = vec![namespace::confine("team", &[Matcher::equal("number", "4")])];
+    let deletion = Deletion { number: 1, selectors, range: TimeRange::new(START, START + HOUR / 2) };
+    engine.delete(1, &[Arc::new(deletion.clone())]).unwrap();
+    let rest =
+        world.restore(&repository, &name, &Filter::new(everything(), [deletion.clone()]), &world.engine(1));
+    let part = world.restore(&repository, &name, &Filter::new(deletion, []), &world.engine(1)).unwrap();
+    assert_eq!((rest.unwrap(), digest(&engine) + part), (digest(&engine), whole));
+    assert_ne!(part, Digest::default());
+}
+
+#[test]
+fn a_prune_spares_locked_backups_and_the_blocks_of_unreadable_ones() {
+    let world = World::new();
+    let (engine, repository) = (world.engine(1), world.open(None).unwrap());
+    let names = [1, 2, 3].map(|number| {
+        engine.delete(number, &[Arc::new(Deletion { number, ..everything() })]).unwrap();
+        fill(&engine, minutes(number..number + 1));
+        world.save(&repository, &engine).0
+    });
+    let prune = |ended: &[u64], policy| {
+        let mut totals = Totals::default();
+        prune::run(&world.open(None).unwrap(), 9, ended, &policy, &mut totals).unwrap();
+        (totals.removed, files(&world.dir.path().join("backups/blocks")).len(), totals.problems.len())
+    };
+    let keep = |cluster, count| Policy::Keep { cluster, count, last: None };
+    let lock = Lock { token: 1, backup: Some(names[1].clone()) };
+    repository.protect(&lock, true).unwrap();
+    assert_eq!(prune(&[], keep("another cluster", 1)), (0, 3, 0));
+    assert_eq!(prune(&[], keep("c", 1)), (1, 3, 0));
+    assert!(repository.protect(&lock, true).unwrap_err().to_string().contains("being pruned"));
+    std::fs::write(world.dir.path().join("backups").join(names[1].file("manifest")), "?").unwrap();
+    assert_eq!(prune(&[1], keep("c", 1)), (0, 3, 1));
+    assert_eq!(prune(&[], Policy::Named(&names[1].to_string())), (1, 1, 0));
+    assert_eq!(world.restored(&repository, &names[2]).unwrap(), digest(&engine));
+}
+
+/// The files in `testdata` were written by [`World::save`] from [`sample`]. They must never change.
+#[test]
+fn backups_of_format_1_stay_readable() {
+    let world = World::new();
+    for (folder, secret) in [("plain", None), ("encrypted", Some(SECRET))] {
+        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/v1").join(folder);
+        if std::env::var_os("WRITE_FIXTURE").is_some() {
+            world.save(&world.open_at(&dir, secret, true).unwrap(), &sample(&world, 1));
+        }
+        let repository = world.open_at(&dir, secret, false).unwrap();
+        let restored = world.restored(&repository, &repository.names().unwrap()[0]).unwrap();
+        assert_eq!(restored, digest(&sample(&world, 1)));
+    }
+}

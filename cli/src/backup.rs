@@ -178,7 +178,8 @@ pub fn run(command: Command) -> anyhow::Result<()> {
             }
         }
         Command::Schedule { at: Location { location }, every, keep, rate, remote } => {
-            let body = json!(api::ScheduleBackups { location, every, keep, bytes_per_second: rate.rate });
+            let body =
+                json!(api::ScheduleBackups { location, every, keep, bytes_per_second: rate.rate, by: None });
             let data = post("schedule", body, &remote)?;
             match remote.output {
                 Output::Json => print_json(&data),

@@ -23,6 +23,9 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 
+/// Timeout for a request that makes the database open an object store.
+const BACKUPS_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
+
 /// The reason that an action failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -52,6 +55,9 @@ pub enum Error {
         /// Message fragment that names the owning cluster. Empty if no other cluster owns the object.
         owner: String,
     },
+    /// The database cannot use the location of backups.
+    #[error(transparent)]
+    Backups(database::Error),
 }
 
 impl Error {
@@ -76,16 +82,18 @@ impl Error {
     pub fn refusal(&self) -> Option<String> {
         match self {
             Error::Kube(kube::Error::Api(status)) => Some(status.message.clone()),
-            Error::Database(database::Error::Refused { .. }) | Error::NoCertManager | Error::Mutated(_) => {
-                Some(self.to_string())
-            }
+            Error::Database(database::Error::Refused { .. })
+            | Error::NoCertManager
+            | Error::Mutated(_)
+            | Error::Backups(_) => Some(self.to_string()),
             _ => None,
         }
     }
 
     /// Returns whether the error is permanent: a retry would fail until the user changes something.
     pub fn is_permanent(&self) -> bool {
-        matches!(self, Error::Kube(kube::Error::Api(status)) if (400..500).contains(&status.code) && status.code != 429)
+        matches!(self, Error::Backups(_))
+            || matches!(self, Error::Kube(kube::Error::Api(status)) if (400..500).contains(&status.code) && status.code != 429)
     }
 }
 
@@ -419,6 +427,15 @@ impl Executor<'_> {
         self.patch::<Pod>(instance, Patch::Strategic(patch)).await
     }
 
+    /// Asks only one node, because each would wait for the same object store.
+    async fn call_backups(&self, operation: &str, body: serde_json::Value) -> Result<(), Error> {
+        let (ips, path) =
+            (ready_ips(self.observed.pods.values()), format!("/api/v1/admin/backups/{operation}"));
+        let ip = ips.first().ok_or(database::Error::NoReadyNode)?;
+        let nodes = self.database.clone().with_timeout(BACKUPS_TIMEOUT);
+        nodes.post(ip, &path, &body).await.map(drop).map_err(Error::Backups)
+    }
+
     async fn call_admin_api(&self, request: &Request) -> Result<(), Error> {
         let by = render::MANAGER;
         let (operation, body) = match request {
@@ -427,6 +444,19 @@ impl Executor<'_> {
                 let ip = ip.ok_or_else(|| Error::Gone(instance.clone()))?;
                 self.database.post(ip, "/api/v1/admin/cluster/create", &json!({})).await?;
                 return Ok(());
+            }
+            Request::Restore(from) => {
+                return self
+                    .call_backups("restore", json!({ "location": from.location, "backup": from.backup }))
+                    .await;
+            }
+            Request::Schedule(None) => return self.call_backups("schedule", json!({ "every": "off" })).await,
+            Request::Schedule(Some(it)) => {
+                let body = json!({
+                    "location": it.location, "every": format!("{}s", it.interval_s), "keep": it.keep,
+                    "bytes_per_second": it.bytes_per_second, "by": by,
+                });
+                return self.call_backups("schedule", body).await;
             }
             Request::Cancel { job } => (&*format!("jobs/{job}/cancel"), json!({})),
             Request::Add { node } => ("cluster/add", json!({ "node": node, "by": by })),

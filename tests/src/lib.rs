@@ -23,5 +23,6 @@ pub mod proxy;
 // Included by path, because depending on the simulator crate would pull in the engine and the cluster.
 #[path = "../sim/src/random.rs"]
 pub mod random;
+pub mod s3;
 pub mod until;
 pub mod wire;

@@ -1,9 +1,9 @@
 //! Provides the external programs that tests and tools need: Debian's Prometheus, Alertmanager, node exporter, vmagent and faketime;
-//! collectd, the clients of InfluxDB and the OpenTelemetry SDKs as senders; HAProxy, jq and Compose for the manual; Chromium for the web page; Kubernetes and Helm for the operator; and LLVM
+//! collectd, the clients of InfluxDB and the OpenTelemetry SDKs as senders; HAProxy, jq and Compose for the manual; SeaweedFS as an S3 server; Chromium for the web page; Kubernetes and Helm for the operator; and LLVM
 //! tools for tuning the simulator.
 //!
 //! A program that is not on the `PATH` is downloaded and unpacked in the target directory, from Debian or (for
-//! Compose, Kubernetes, Helm and LLVM) from conda-forge. Libraries come from PyPI and npm. This needs no root and starts no service, and `cargo clean` removes it.
+//! Compose, SeaweedFS, Kubernetes, Helm and LLVM) from conda-forge. Libraries come from PyPI and npm. This needs no root and starts no service, and `cargo clean` removes it.
 
 use crate::process::{Missing, must, output, which};
 use crate::workspace;
@@ -190,11 +190,21 @@ pub fn manual_tools(path: &OsStr) -> Result<OsString> {
 
 /// Returns `path` with `docker-compose` added: the installed one, or conda-forge's.
 pub fn compose(path: &OsStr) -> Result<OsString> {
-    let dir = workspace::target_dir()?.join("peers/compose");
-    if which("docker-compose").is_none() && !dir.join("bin/docker-compose").is_file() {
-        let wanted = "docker-compose on the PATH, or micromamba to fetch it";
-        ensure!(which("micromamba").is_some(), Missing(wanted));
-        fetch_from_conda(&["docker-compose"], &dir)?;
+    let wanted = Missing("docker-compose on the PATH, or micromamba to fetch it");
+    conda_program("docker-compose", "docker-compose", wanted, path)
+}
+
+/// Returns `path` with SeaweedFS's `weed` added: the installed one, or conda-forge's.
+pub fn seaweedfs(path: &OsStr) -> Result<OsString> {
+    conda_program("weed", "seaweedfs", Missing("SeaweedFS on the PATH, or micromamba to fetch it"), path)
+}
+
+/// Returns `path` with `program` added. Unless it is installed, `package` is fetched.
+fn conda_program(program: &str, package: &str, wanted: Missing, path: &OsStr) -> Result<OsString> {
+    let dir = workspace::target_dir()?.join("peers").join(package.trim_start_matches("docker-"));
+    if which(program).is_none() && !dir.join("bin").join(program).is_file() {
+        ensure!(which("micromamba").is_some(), wanted);
+        fetch_from_conda(&[package], &dir)?;
     }
     std::env::join_paths(std::env::split_paths(path).chain([dir.join("bin")])).context("joining the PATH")
 }

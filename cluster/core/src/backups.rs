@@ -68,6 +68,9 @@ pub struct Schedule {
     /// Unix time at which the last backup to `location` began, or 0.
     #[prost(uint64, tag = "7")]
     pub started_ms: u64,
+    /// The requester.
+    #[prost(string, tag = "8")]
+    pub by: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]

@@ -40,6 +40,7 @@ pub(super) fn describe(view: &View) -> api::Backups {
             keep: Some(schedule.keep).filter(|keep| *keep > 0),
             bytes_per_second: Some(schedule.bytes_per_second).filter(|rate| *rate > 0),
             since_ms: schedule.since_ms,
+            by: schedule.by.clone(),
         }),
         jobs: backups.jobs.iter().map(|(id, job)| describe_job(view, *id, job)).collect(),
     }

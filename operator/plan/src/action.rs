@@ -1,7 +1,7 @@
 //! The parts of a plan: actions, deferrals and Events.
 
-use super::observed::{Leaving, Shared};
-use operator_resources::Template;
+use super::observed::{Leaving, Schedule, Shared};
+use operator_resources::{RestoreFrom, Template};
 use std::fmt;
 
 /// One step of a plan. Actions are idempotent. They carry the observed epoch, or the `uid` of the PVC or pod, as a
@@ -127,6 +127,10 @@ pub enum Request {
     Cancel { job: u64 },
     /// Rebuilds the replicas of an unreachable node on other nodes. The node may rejoin later.
     Heal { node: String, epoch: u64 },
+    /// Fills the empty database from a backup.
+    Restore(RestoreFrom),
+    /// Sets or ends the schedule of backups.
+    Schedule(Option<Schedule>),
 }
 
 impl Action {
@@ -136,7 +140,10 @@ impl Action {
         match self {
             Action::DeletePod { end, .. } => *end != Deletion::Finished,
             Action::DeleteClaim { .. } | Action::DeleteShared(_) | Action::RemoveFinalizer => true,
-            Action::Admin(request) => !matches!(request, Request::Add { .. } | Request::Cancel { .. }),
+            Action::Admin(request) => !matches!(
+                request,
+                Request::Add { .. } | Request::Cancel { .. } | Request::Restore(_) | Request::Schedule(_)
+            ),
             _ => false,
         }
     }
@@ -169,6 +176,7 @@ impl Action {
     pub fn subject(&self) -> Subject {
         let about = match self {
             Action::AddFinalizer | Action::RemoveFinalizer | Action::CreateToken => "",
+            Action::Admin(Request::Restore(_) | Request::Schedule(_)) => "",
             // Objects of several kinds have the cluster's name.
             Action::Apply(object) | Action::DeleteShared(object) | Action::Mark(object) => {
                 &format!("{}/{}", object.kind, object.name)
@@ -221,6 +229,8 @@ impl Action {
             Action::Admin(Request::Remove { .. }) => "database_remove",
             Action::Admin(Request::Cancel { .. }) => "database_cancel",
             Action::Admin(Request::Heal { .. }) => "database_heal",
+            Action::Admin(Request::Restore(_)) => "database_restore",
+            Action::Admin(Request::Schedule(_)) => "database_schedule",
         }
     }
 }
@@ -261,6 +271,9 @@ impl fmt::Display for Action {
             Action::Admin(Request::Remove { node, .. }) => write!(f, "remove node {node} permanently"),
             Action::Admin(Request::Cancel { job }) => write!(f, "cancel job {job}"),
             Action::Admin(Request::Heal { node, .. }) => write!(f, "rebuild the copies of node {node}"),
+            Action::Admin(Request::Restore(from)) => write!(f, "restore the database from {}", from.location),
+            Action::Admin(Request::Schedule(Some(it))) => write!(f, "schedule backups to {}", it.location),
+            Action::Admin(Request::Schedule(None)) => f.write_str("end the schedule of backups"),
         }
     }
 }
@@ -308,7 +321,7 @@ pub enum Reason {
     RestartBlocked,
     /// A container cannot start or keeps crashing.
     PodFailing,
-    /// A restored volume has not joined its separate cluster yet.
+    /// A restored volume has not joined its separate cluster yet, or a backup is not fully restored.
     Restoring,
     /// The user has paused the cluster or the rollout.
     Paused,

@@ -27,6 +27,7 @@
 //! create the database starts over (see `creation`).
 
 mod action;
+mod backup;
 mod budget;
 mod check;
 mod collect;
@@ -167,6 +168,7 @@ fn advance(draft: &mut Draft) {
     rollout::advance(draft);
     check::collect(draft);
     drill::disrupt(draft);
+    backup::advance(draft);
     scale::pods(draft);
     scale::gates(draft);
     if let Some(surplus) = observed.wanted.surplus.first().filter(|_| !draft.is_disruptive()) {

@@ -413,6 +413,36 @@ pub struct Database {
     pub jobs: Vec<Job>,
     /// Whether this operator holds the lease that entitles it to heal the database.
     pub holds_lease: bool,
+    pub backups: Backups,
+}
+
+/// The state of a database's backups.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Backups {
+    pub schedule: Option<Schedule>,
+    /// Start time of the last good backup.
+    pub last: Option<Ms>,
+    /// The latest restore.
+    pub restore: Option<Restore>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Schedule {
+    pub location: String,
+    pub interval_s: u64,
+    pub keep: Option<u32>,
+    pub bytes_per_second: Option<u64>,
+    /// Whether the operator has set the schedule.
+    pub is_own: bool,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum Restore {
+    /// A description of the progress.
+    Running(String),
+    /// The reason why the restore ended early.
+    Failed(String),
+    Done,
 }
 
 /// A member of the database.

@@ -157,7 +157,7 @@ pub fn gates(draft: &mut Draft) {
     let Some(database) = &draft.observed.database else { return };
     let is_noted =
         |instance: &Instance| instance.claim.is_some_and(|claim| matches!(claim.contents, Contents::Of(_)));
-    let complete = creation::has_all_groups(draft);
+    let complete = creation::has_all_groups(draft) && !super::backup::awaits_restore(draft);
     for instance in draft.all() {
         let Some(pod) = instance.pod.filter(|pod| !pod.deleting) else { continue };
         let holds = instance.node.is_some_and(|(id, node)| {

@@ -127,6 +127,13 @@ fn status(draft: &Draft) -> ClusterStatus {
         version: known((!versions.is_empty()).then(|| Vec::from_iter(versions).join(", ")), &last.version),
         cluster_id: known(database.map(|database| database.cluster_id.clone()), &last.cluster_id),
         placement_epoch: database.map_or(last.placement_epoch, |database| database.epoch),
+        last_backup_time: match draft.spec.backup {
+            Some(_) => known(
+                database.map(|it| it.backups.last.map(rfc3339).unwrap_or_default()),
+                &last.last_backup_time,
+            ),
+            None => String::new(),
+        },
         groups,
         replacements,
         waiting: draft.plan.deferrals.iter().map(waiting).collect(),

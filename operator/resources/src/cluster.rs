@@ -1,6 +1,6 @@
 //! The `SarsenCluster` resource, which describes one database.
 
-use super::{ClusterStatus, Grace, Security, Span, schema};
+use super::{Backup, ClusterStatus, Grace, RestoreFrom, Security, Span, schema};
 use k8s_openapi::api::core::v1::{EnvVar, LocalObjectReference, ResourceRequirements, Toleration};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::api::ObjectMeta;
@@ -154,6 +154,14 @@ pub struct ClusterSpec {
     /// Scraping of the database's own metrics.
     #[serde(default)]
     pub monitoring: Monitoring,
+
+    /// Regular backups to an object store.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<Backup>,
+
+    /// The backup that a new database is filled from. It has no effect on a database that has data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore_from: Option<RestoreFrom>,
 
     /// Stops the operator from making any changes to this cluster.
     #[serde(default)]

@@ -6,6 +6,7 @@
 
 #[cfg(test)]
 mod admission;
+mod backup;
 mod cluster;
 mod drill;
 mod duration;
@@ -16,6 +17,7 @@ mod security;
 mod status;
 mod template;
 
+pub use backup::*;
 pub use cluster::*;
 pub use drill::*;
 pub use duration::{Grace, Span};

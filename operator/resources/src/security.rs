@@ -24,6 +24,11 @@ pub struct Security {
     /// Replaces the join token that the operator generates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub join_token: Option<JoinToken>,
+
+    /// Name of a Secret whose key `key` encrypts backups. It needs at least 32 random characters.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub backup_key_secret_name: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]

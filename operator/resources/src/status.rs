@@ -29,6 +29,9 @@ pub struct ClusterStatus {
     pub cluster_id: String,
     /// Version of the shard placement. It increases with every change.
     pub placement_epoch: u64,
+    /// Start time of the last good backup (RFC 3339), with `spec.backup`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub last_backup_time: String,
     /// Instance counts of each group.
     #[schemars(length(max = 64))]
     pub groups: Vec<GroupStatus>,

@@ -5,7 +5,8 @@
 
 use super::client::{ApiResult, Error};
 use crate::plan::{
-    Copy, CopyState, Database, Health, Job, Membership, Node, NodeState, Trouble, TroubleKind,
+    Backups, Copy, CopyState, Database, Health, Job, Membership, Node, NodeState, Restore, Schedule, Trouble,
+    TroubleKind,
 };
 use crate::render::names::instance_of_address;
 use hyper::StatusCode;
@@ -109,7 +110,32 @@ pub fn database(
         shards: placement.shards.clone(),
         jobs: status.jobs.into_iter().filter_map(job).collect(),
         holds_lease: status.autopilot.lease.is_some_and(|lease| lease.holder == me),
+        backups: backups(status.backups),
     })
+}
+
+fn backups(backups: api::Backups) -> Backups {
+    let restore = backups.jobs.into_iter().rfind(|job| job.task == api::BackupTask::Restore);
+    Backups {
+        schedule: backups.schedule.map(|schedule| Schedule {
+            is_own: schedule.by == crate::render::MANAGER,
+            location: schedule.location,
+            interval_s: schedule.interval_s,
+            keep: schedule.keep,
+            bytes_per_second: schedule.bytes_per_second,
+        }),
+        last: backups.last.and_then(|last| last.started_ms.try_into().ok()),
+        restore: restore.map(|job| match job.state {
+            api::JobState::Done => Restore::Done,
+            api::JobState::Failed => Restore::Failed(job.problems.join("; ")),
+            api::JobState::Cancelled => Restore::Failed("it was cancelled".into()),
+            _ => Restore::Running(
+                [vec![format!("{} of {} shards", job.shards_done, job.shards)], job.waits_for]
+                    .concat()
+                    .join("; "),
+            ),
+        }),
+    }
 }
 
 fn node(instance: String, member: api::Member) -> Option<(String, Node)> {

@@ -35,7 +35,7 @@ fn general_advice(reason: &str) -> Option<&'static str> {
         }
         "RolloutStuck" => "correct the spec, or take the change back",
         "RestartBlocked" => "do as the message says, and do not delete the pod before",
-        "Restoring" => "wait",
+        "Restoring" => "wait, unless the message says that the restore is incomplete",
         "Refused" => "fix the cause in the message, such as a quota; the request is retried automatically",
         "Drill" => "wait, or delete the drill to end it",
         "SpecInvalid" => "correct the spec",

@@ -14,7 +14,7 @@ const WEB_FILE: &str = "web.yaml";
 pub const MOUNT: &str = "/etc/sarsen";
 
 /// Settings that users may not put in `spec.config`, each with the reason.
-const RESERVED: [(&str, &str); 15] = [
+const RESERVED: [(&str, &str); 16] = [
     ("data_dir", "the operator sets it to the volume's mount path"),
     ("http_listen", "the operator sets it, since probes and services rely on it"),
     ("cluster_listen", "the operator sets it, since the nodes find each other by it"),
@@ -23,6 +23,7 @@ const RESERVED: [(&str, &str); 15] = [
     ("join_token", "the operator keeps it in a secret"),
     ("join_token_previous", "spec.security.joinToken names its secret"),
     ("web_config_file", "the operator writes it from spec.security"),
+    ("backup_key_file", "spec.security.backupKeySecretName names its secret"),
     ("rejoin", "the operator replaces a node that has lost its part of the control plane"),
     ("zone", "it is the name of the group"),
     ("standby", "the operator gives nodes their shards"),
@@ -58,6 +59,10 @@ fn text(cluster: &SarsenCluster) -> String {
     settings.retain(|key, _| !RESERVED.iter().any(|(taken, _)| taken == key));
     settings.insert("replication_factor".into(), cluster.spec.replication_factor.into());
     settings.extend(cluster.spec.shards.map(|shards| ("shards".into(), shards.into())));
+    if cluster.spec.security.backup_key_secret_name.is_some() {
+        let path = [security::MOUNTS, security::BACKUP_VOLUME, security::BACKUP_KEY].join("/");
+        settings.insert("backup_key_file".into(), path.into());
+    }
     if security::web_config(cluster).is_some() {
         settings.insert("web_config_file".into(), format!("{MOUNT}/{WEB_FILE}").into());
         // With authentication or TLS, a `preStop` hook cannot call `/drain`, so the node flushes on shutdown instead.

@@ -10,6 +10,9 @@ use serde_json::{Map, Value, json};
 pub const CREDENTIALS_VOLUME: &str = "credentials";
 /// Name of the pod volume with the TLS certificate.
 pub const TLS_VOLUME: &str = "tls";
+/// Name of the pod volume with the key for backups, and its key in the Secret.
+pub(super) const BACKUP_VOLUME: &str = "backup";
+pub(super) const BACKUP_KEY: &str = "key";
 /// Directory under which the Secret volumes are mounted.
 pub(super) const MOUNTS: &str = "/etc/sarsen-secrets";
 
@@ -84,6 +87,9 @@ pub fn required(cluster: &SarsenCluster) -> Vec<Required> {
     if let Some((name, origin)) = tls(cluster) {
         require("Secret", &name, origin, &["tls.crt", "tls.key", "ca.crt"]);
     }
+    if let Some(name) = &cluster.spec.security.backup_key_secret_name {
+        require("Secret", name, Origin::Given, &[BACKUP_KEY]);
+    }
     for secret in cluster.spec.image_pull_secrets.iter().filter(|secret| !secret.name.is_empty()) {
         require("Secret", &secret.name, Origin::Registry, &[]);
     }
@@ -101,7 +107,8 @@ pub fn required(cluster: &SarsenCluster) -> Vec<Required> {
 /// Returns pairs of volume name and Secret name. The kubelet updates mounted Secrets, so rotation needs no restart.
 pub(super) fn volumes(cluster: &SarsenCluster) -> impl Iterator<Item = (&'static str, String)> {
     let credentials = credentials(cluster).map(|name| (CREDENTIALS_VOLUME, name));
-    credentials.into_iter().chain(tls(cluster).map(|(name, _)| (TLS_VOLUME, name)))
+    let backup = cluster.spec.security.backup_key_secret_name.clone().map(|name| (BACKUP_VOLUME, name));
+    credentials.into_iter().chain(tls(cluster).map(|(name, _)| (TLS_VOLUME, name))).chain(backup)
 }
 
 /// Returns the nodes' web configuration file, or `None` if neither authentication nor TLS is enabled.

@@ -2,6 +2,7 @@
 //!
 //! `cargo xtask test` builds the binary and fetches the programs.
 
+mod backup;
 mod bootstrap;
 mod clocks;
 mod cluster;

@@ -23,6 +23,7 @@ enum Need {
     SenderLibraries,
     ManualTools,
     Compose,
+    S3,
     Kubernetes,
     Helm,
     PackagingTools,
@@ -45,6 +46,7 @@ fn parse(reason: &str) -> Result<Vec<Need>> {
             "collectd" | "influx" => &[Need::DebianSenders],
             "the senders' libraries" => &[Need::SenderLibraries],
             "docker-compose" => &[Need::Compose],
+            "seaweedfs" => &[Need::S3],
             "helm" => &[Need::Helm],
             "chromium" => &[Need::Browser],
             "prometheus"
@@ -124,6 +126,7 @@ impl Environment {
             }
             Need::ManualTools => self.set("PATH", peers::manual_tools(&self.variables["PATH"])?),
             Need::Compose => self.set("PATH", peers::compose(&self.variables["PATH"])?),
+            Need::S3 => self.set("PATH", peers::seaweedfs(&self.variables["PATH"])?),
             Need::Kubernetes => self.set("PATH", peers::kubernetes(&self.variables["PATH"])?),
             Need::Helm => self.set("HELM", peers::helm()?),
             Need::PackagingTools => {

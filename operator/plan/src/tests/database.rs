@@ -76,6 +76,7 @@ impl World {
             shards: self.db.shards.clone(),
             jobs: remove.chain(replace).collect(),
             holds_lease: true,
+            backups: Backups::default(),
         }
     }
 
@@ -310,6 +311,7 @@ impl World {
                     }
                 }
             }
+            Request::Restore(_) | Request::Schedule(_) => panic!("no history has backups in its spec"),
             Request::Heal { node, epoch } => {
                 if *epoch != self.db.epoch
                     && !self.db.nodes.values().any(|member| member.state == NodeState::Lost)

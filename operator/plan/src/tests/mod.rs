@@ -1,5 +1,6 @@
 //! Tests the planner against a simulated cluster, with random fault histories and with named scenarios.
 
+mod backups;
 mod creation;
 mod database;
 mod disks;

@@ -44,5 +44,5 @@ pub mod world;
 
 pub use cluster::{CLASS_LOCAL, CLASS_LOCAL_RETAIN, CLASS_NETWORK, Kubernetes};
 pub use faults::Disk;
-pub use network::{Families, authority};
+pub use network::{Families, GATEWAY, authority};
 pub use parameters::Parameters;

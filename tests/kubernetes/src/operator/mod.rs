@@ -1,6 +1,7 @@
 //! End-to-end tests of the operator with a real control plane, simulated machines and real databases. After a failure,
 //! replicas must be rebuilt without manual work and without losing acknowledged writes.
 
+mod backups;
 mod creation;
 mod drains;
 mod drills;

@@ -1,0 +1,49 @@
+//! `spec.backup` and `spec.restoreFrom`, with a real S3 server.
+
+use super::losses::await_more_writes;
+use super::*;
+use tests::namespaces::inside;
+use tests::s3::{BUCKET, S3};
+
+#[test]
+#[ignore = "needs root, kube-apiserver and seaweedfs"]
+fn a_new_database_is_created_from_the_encrypted_backup_of_a_deleted_one() {
+    if !inside() {
+        return;
+    }
+    let case = Case::on(Parameters::default());
+    let s3 = S3::start_at(case.dir.path(), &crate::nodes::GATEWAY.to_string());
+    let key = json!({"key": "0123456789abcdef0123456789abcdef"});
+    case.add(
+        &json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "backup-key"}, "stringData": key}),
+    );
+    let mut spec = small_spec();
+    spec["security"] = json!({"backupKeySecretName": "backup-key"});
+    spec["storage"]["deletePolicy"] = json!("Delete");
+    spec["podTemplate"]["env"] =
+        s3.environment().iter().map(|(name, value)| json!({"name": name, "value": value})).collect();
+    case.create(NAME, spec.clone());
+    case.await_ready();
+    let load = [Load::new("before", 50, now_ms() - 86_400_000, 1_000)];
+    tests::load::under_load(&load, &case.clients(), Random::announced("backup").number(), || {
+        await_more_writes(&load, 20)
+    });
+    case.change(json!({"backup": {"location": BUCKET, "keep": 2}}));
+    let id =
+        case.await_status("a backup", |status| status["lastBackupTime"].is_string())["clusterId"].clone();
+
+    let api = case.clusters();
+    case.kubernetes.must(async move { api.delete(NAME, &DeleteParams::default()).await });
+    until("the database to go", HEALED, || {
+        (case.status().is_null() && case.claims().is_empty() && case.pods().is_empty())
+            .then_some(())
+            .ok_or(case.diagnostics())
+    });
+    spec["restoreFrom"] = json!({"location": format!("{BUCKET}/mistyped")});
+    case.create(NAME, spec);
+    case.await_cause("finds no backups");
+    case.change(json!({"restoreFrom": {"location": BUCKET}}));
+    case.await_ready();
+    assert_ne!(case.status()["clusterId"], id);
+    case.clients().iter().for_each(|client| load[0].check(client).expect("all samples"));
+}
