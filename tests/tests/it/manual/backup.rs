@@ -5,30 +5,31 @@ use tests::cluster::Cluster;
 use tests::files::copy;
 
 fn write(client: &Client, name: &str) {
-    import(client, &(0..200).map(|i| format!("{name}{{i=\"{i}\"}} {i}\n")).collect::<String>());
+    import(client, &(0..200).map(|i| format!("{name}{{job=\"api\",i=\"{i}\"}} {i}\n")).collect::<String>());
 }
 
 #[test]
-fn snapshots_restore_a_node_and_a_cluster() {
+fn backups_and_snapshots_restore_a_node_and_a_cluster() {
     let (mut terminal, mut page) = (Terminal::new(), Page::open("docs/operate/backup.md"));
-    let sum = "sarsen query instant 'sum({i=~\".+\"})'";
+    let sum = |port| format!("sarsen query instant 'sum({{i=~\".+\"}})' --url http://127.0.0.1:{port}");
     terminal.fill("/srv", terminal.path("srv").display());
-    terminal.check("sarsen server", "");
+    terminal.check("sarsen server --http-delete-series yes", "");
     write(&terminal.client(HTTP), "before");
     terminal.run(page.through("sarsen snapshot"));
     write(&terminal.client(HTTP), "later");
-    terminal.check(sum, "{} 39800 …");
-    terminal.nodes.clear();
-    terminal.run(page.through("sarsen server"));
-    terminal.check(sum, "{} 19900 …");
+    terminal.run(page.through("sarsen server --data-dir /srv/monday"));
+    for (port, expected) in [(7420, "{} 39800 …"), (7430, "{} 19900 …"), (7440, "{} 19900 …")] {
+        terminal.check(&sum(port), expected);
+    }
     terminal.nodes.clear();
 
+    terminal.check("sarsen server --data-dir /srv/empty", "");
     let mut cluster = Cluster::start(&terminal.path("cluster"), 3);
     write(&cluster.nodes[0].client, "kept");
     for (shown, client) in ["a:7420", "b:7420", "c:7420"].iter().zip(cluster.clients()) {
         terminal.route(shown, client.url());
     }
-    terminal.run(page.through("sarsen server --data-dir /srv/restored"));
+    terminal.run(page.through("sarsen backup restore --snapshots"));
     for (name, node) in ["a", "b", "c"].iter().zip(&mut cluster.nodes) {
         node.kill();
         copy(&node.dir.join("data"), &terminal.path(&format!("srv/copy/{name}")));
