@@ -87,6 +87,7 @@ impl Control {
         loop {
             match operation() {
                 Err(error) if error.is_temporary() => {
+                    self.check()?;
                     // Messages vary in their timings, so a lasting failure is reported only at intervals.
                     if start.elapsed() >= REPORT_AFTER && (!is_reported || delay == RETRY_MAX) {
                         on_wait(shorten(&error));

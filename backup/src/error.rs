@@ -31,7 +31,6 @@ impl Error {
     pub(crate) fn is_temporary(&self) -> bool {
         match self {
             Error::Invalid(_) | Error::NotFound(_) | Error::Conflict(_) | Error::Damaged { .. } => false,
-            Error::Data(model::Error::Canceled) => false,
             Error::Control(cluster::node::Error::Control(ControlError::Refused(_))) => false,
             Error::Store { .. } | Error::Data(_) | Error::Control(_) => true,
         }

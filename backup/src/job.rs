@@ -104,11 +104,11 @@ impl Worker<'_> {
     /// Runs `work`, and ends the job if it fails.
     fn or_fail(&self, work: impl FnOnce() -> Result<()>) {
         let why = match catch_unwind(AssertUnwindSafe(work)) {
-            Ok(Ok(()) | Err(Error::Data(model::Error::Canceled))) => return,
+            Ok(Ok(())) => return,
             Ok(Err(error)) => shorten(&error),
             Err(_) => database::Error::Panicked.to_string(),
         };
-        // This fails only if the job or the node is stopped.
+        // If the job or the node was stopped, that caused the error, and nothing is reported.
         let _ = self.report(0, Event::Failed(why), None);
     }
 

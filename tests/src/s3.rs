@@ -126,3 +126,20 @@ impl S3 {
         listing["Entries"].as_array().into_iter().flatten().flat_map(entry).collect()
     }
 }
+
+impl Drop for S3 {
+    /// Removes the sockets that the server always puts into `/tmp`, if it has made them.
+    fn drop(&mut self) {
+        self.kill();
+        for (flag, port) in PORTS
+            .iter()
+            .zip(self.ports)
+            .filter_map(|(flag, port)| Some((flag.strip_suffix(".port.grpc")?, port)))
+        {
+            let _ = disk::Vfs::remove(
+                &disk::RealVfs,
+                Path::new(&format!("/tmp/seaweedfs-{flag}-grpc-{port}.sock")),
+            );
+        }
+    }
+}

@@ -20,6 +20,8 @@ const SLOW: &[&str] = &[
     "kubernetes::operator::",
     "sarsen::memory::a_random_mix",
     "storage::compact::five_years",
+    "tests::backup::s3::a_backup_and_a_restore",
+    "tests::backup::s3::memory",
     "tests::clocks::a_new_node",
     "tests::clocks::all_clocks",
     "tests::clocks::one_wrong_clock",

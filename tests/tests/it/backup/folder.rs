@@ -109,18 +109,20 @@ fn a_prune_removes_nothing_that_a_running_backup_or_restore_needs() {
     fill(original, "m", end..end + MINUTE);
     let second = backup(original, "create --rate 32KiB --detach").unwrap();
     await_job(original, &second, "some progress", is_midway);
+    clusters[0].nodes[0].signal(libc::SIGSTOP);
     assert_eq!(backup(other, &format!("prune {to} --backup {first}")).unwrap()["removed"], 1);
-    await_job(original, &second, "the backup to be running still", is_midway);
+    clusters[0].nodes[0].signal(libc::SIGCONT);
     backup(original, &format!("watch {}", second["id"])).unwrap();
     backup(original, "verify").unwrap();
 
     let expected = digest(original, "{number!=''}[1d]", end);
     let restore = backup(other, &format!("restore {to} --rate 32KiB --detach")).unwrap();
+    clusters[1].nodes[0].signal(libc::SIGSTOP);
     delete(original, &[("match[]", "m")]);
     let third = backup(original, "create").unwrap();
     assert_eq!(backup(original, "prune --keep 1").unwrap()["removed"], 0);
     refuses(original, &format!("prune --backup {}", second["backup"].as_str().unwrap()), &["is in use"]);
-    await_job(other, &restore, "the restore to be running still", is_midway);
+    clusters[1].nodes[0].signal(libc::SIGCONT);
     backup(other, &format!("watch {}", restore["id"])).unwrap();
     assert_eq!(digest(other, "{number!=''}[1d]", end), expected);
 
