@@ -52,7 +52,7 @@ pub use fragment::fragment_runner;
 pub use gate::Gate;
 pub use read::Reader;
 pub use resources::{Resources, Settings};
-pub use scan::Scan;
+pub use scan::{Scan, Summaries};
 pub use scope::{Deadline, Scope};
 pub use selector::parse as parse_selector;
 pub use shards::Shards;
