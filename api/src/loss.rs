@@ -1,5 +1,6 @@
 //! Continuing without nodes that are permanently lost.
 
+use crate::{Backup, RestoreBackup};
 use serde::{Deserialize, Serialize};
 
 /// The body of `POST /api/v1/admin/cluster/accept-loss`.
@@ -21,6 +22,10 @@ pub struct Loss {
     pub restarts_control_plane: bool,
     /// The shards that have no majority without the lost nodes.
     pub shards: Vec<ShardLoss>,
+    /// The last good backup.
+    pub backup: Option<Backup>,
+    /// The restore to start once the loss is accepted, if that backup is new enough to have missing samples.
+    pub restore: Option<RestoreBackup>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -227,7 +227,7 @@ impl Restore {
     }
 }
 
-fn post(route: &str, body: Value, remote: &Remote) -> anyhow::Result<Value> {
+pub(crate) fn post(route: &str, body: Value, remote: &Remote) -> anyhow::Result<Value> {
     http::send("POST", &remote.url, &format!("{PATH}/{route}"), &[], Some(&body))
 }
 
@@ -248,7 +248,7 @@ fn start(route: &str, body: Value, JobOptions { detach, remote }: &JobOptions) -
     }
 }
 
-fn continues(id: u64) -> String {
+pub(crate) fn continues(id: u64) -> String {
     format!("backup job {id} runs in the background; follow it with `sarsen backup watch {id}`")
 }
 

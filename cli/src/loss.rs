@@ -2,8 +2,8 @@
 
 use crate::args::Remote;
 use crate::cluster::fetch_names;
-use crate::{Output, http, print_json, read, table};
-use anyhow::bail;
+use crate::{Output, backup, http, print_json, read, table};
+use anyhow::{Context, bail};
 use common::time::print_rfc3339;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -53,10 +53,27 @@ pub fn run(AcceptLoss { nodes, dry_run, yes, remote }: &AcceptLoss) -> anyhow::R
         }
         loss = send(&ids, false)?.1;
     }
-    if remote.output == Output::Table {
-        println!("\n{}", outcome(&loss));
+    // With JSON output, standard output has only the response.
+    let tell = |text: &str| match remote.output {
+        Output::Json => eprintln!("{text}"),
+        Output::Table => println!("{text}"),
+    };
+    tell("\nthe loss is accepted, and all shards take reads and writes again");
+    if let Some(request) = &loss.restore {
+        let job = backup::post("restore", json!(request), remote).with_context(|| {
+            format!("the backup is not being restored yet; run `{}`", restore_command(request))
+        })?;
+        tell(&backup::continues(read::<api::BackupJob>(&job)?.id));
     }
+    tell("add nodes with `sarsen server --join` until `sarsen status` says SAFE");
     Ok(())
+}
+
+fn restore_command(request: &api::RestoreBackup) -> String {
+    let api::RestoreBackup { location, backup, shards, start, .. } = request;
+    let arguments = [("", location), ("--backup ", backup), ("--shards ", shards), ("--start ", start)];
+    let arguments = arguments.iter().filter_map(|(flag, value)| Some(format!("{flag}{} ", value.as_ref()?)));
+    format!("sarsen backup restore {}--keep-deleted --yes", arguments.collect::<String>())
 }
 
 /// Asks for confirmation. Returns `false` without a terminal.
@@ -76,7 +93,7 @@ fn describe(loss: &api::Loss, names: &BTreeMap<String, String>) -> String {
         let missing = match shard.from_ms {
             _ if !shard.may_lack_samples => "nothing".to_owned(),
             _ if remaining.is_empty() => "all samples".to_owned(),
-            Some(from_ms) => format!("samples from {} on", print_rfc3339(from_ms - from_ms.rem_euclid(1000))),
+            Some(from_ms) => format!("samples from {} on", second(from_ms)),
             None => "samples of any time".to_owned(),
         };
         let remaining = if remaining.is_empty() { "-".to_owned() } else { remaining.join(" ") };
@@ -94,11 +111,21 @@ fn describe(loss: &api::Loss, names: &BTreeMap<String, String>) -> String {
     if loss.restarts_control_plane {
         line("control plane", "restarts on the remaining nodes; changes that none of them has seen are lost");
     }
+    let began = |backup: &api::Backup| second(i64::try_from(backup.started_ms).unwrap_or(i64::MAX));
+    match (&loss.backup, &loss.restore) {
+        _ if lacking == 0 => {}
+        (None, _) => line("backup", "none is known"),
+        (Some(last), None) => {
+            line("backup", &format!("the last, of {}, is older than the remaining copies", began(last)))
+        }
+        (Some(last), Some(_)) => {
+            line("backup", &format!("restores the samples acknowledged before {}", began(last)))
+        }
+    }
     text
 }
 
-fn outcome(_: &api::Loss) -> String {
-    "the loss is accepted, and all shards take reads and writes again. Add nodes with `sarsen server --join` \
-     until `sarsen status` says SAFE"
-        .to_owned()
+/// Formats a time, rounded down to a second.
+fn second(ms: i64) -> String {
+    print_rfc3339(ms.saturating_sub(ms.rem_euclid(1000)))
 }

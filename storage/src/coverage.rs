@@ -45,7 +45,7 @@ pub fn check(vfs: Arc<dyn Vfs>, path: &Path) -> Result<Option<String>> {
     }
     let what = format!(
         "this node was started on a snapshot that covers only {} of its cluster's {shards} shards, so it lacks the \
-         series of the others. Restore the snapshots of all nodes with `sarsen backup restore`; to accept the loss \
+         series of the others. Restore the snapshots of all nodes with `sarsen backup restore --snapshots`; to accept the loss \
          instead, stop the node and remove the file `damage`",
         shards as usize - missing.len()
     );

@@ -5,17 +5,19 @@ use crate::{Database, Error};
 use cluster::loss::{AffectedShard, Plan};
 use cluster::placement::NodeId;
 use cluster::view::View;
+use common::time::print_rfc3339;
 use std::collections::BTreeSet;
 
 impl Database {
     /// Describes what may be lost with some nodes and, unless it is a dry run, continues without them.
     pub async fn accept_loss(&self, request: &api::AcceptLoss) -> Result<api::Loss, Error> {
         let lost = lost_nodes(&self.cluster.view(), request)?;
-        if request.dry_run {
-            return Ok(describe(&self.cluster.plan_loss(&lost).await?));
-        }
-        let loss = describe(&self.cluster.accept_loss(&lost).await?);
-        if !loss.is_empty() {
+        let plan = match request.dry_run {
+            true => self.cluster.plan_loss(&lost).await?,
+            false => self.cluster.accept_loss(&lost).await?,
+        };
+        let loss = describe(&plan, self.backups().last);
+        if !request.dry_run && !loss.is_empty() {
             // A repeated request cannot tell any more what may be missing.
             tracing::warn!(loss = %serde_json::json!(loss), "accepted the loss of nodes");
         }
@@ -34,7 +36,7 @@ fn lost_nodes(view: &View, request: &api::AcceptLoss) -> Result<BTreeSet<NodeId>
     }
 }
 
-fn describe(plan: &Plan) -> api::Loss {
+fn describe(plan: &Plan, backup: Option<api::Backup>) -> api::Loss {
     let node =
         |(id, address): (&NodeId, &String)| api::LostNode { id: id.to_string(), address: address.clone() };
     let shard = |AffectedShard { shard, remaining, missing_from }: &AffectedShard| api::ShardLoss {
@@ -47,5 +49,47 @@ fn describe(plan: &Plan) -> api::Loss {
         nodes: plan.nodes.iter().map(node).collect(),
         restarts_control_plane: plan.recovery.is_some(),
         shards: plan.shards.iter().map(shard).collect(),
+        restore: backup.as_ref().and_then(|backup| restore(&plan.shards, backup)),
+        backup,
+    }
+}
+
+/// Returns the request that restores the missing samples, unless the remaining copies are newer than the backup.
+fn restore(shards: &[AffectedShard], backup: &api::Backup) -> Option<api::RestoreBackup> {
+    let started_ms = i64::try_from(backup.started_ms).unwrap_or(i64::MAX);
+    let missing = shards.iter().filter_map(|one| Some((one.shard.0.to_string(), one.missing_from?.0)));
+    let (shards, from): (Vec<String>, Vec<i64>) = missing.filter(|(_, from)| *from < started_ms).unzip();
+    let from = from.into_iter().min()?;
+    Some(api::RestoreBackup {
+        location: Some(backup.location.clone()),
+        backup: Some(backup.name.clone()),
+        shards: Some(shards.join(",")),
+        start: (from > i64::MIN).then(|| print_rfc3339(from)),
+        merge: true,
+        keep_deleted: true,
+        ..api::RestoreBackup::default()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use model::{Shard, Timestamp};
+
+    #[test]
+    fn only_shards_and_times_that_the_backup_can_improve_are_restored() {
+        let restored = |from: &[Option<i64>]| {
+            let shard = |(number, from): (u16, &Option<i64>)| AffectedShard {
+                shard: Shard(number),
+                remaining: Vec::new(),
+                missing_from: from.map(Timestamp),
+            };
+            let shards: Vec<_> = (0..).zip(from).map(shard).collect();
+            let request = restore(&shards, &api::Backup { started_ms: 5_000, ..api::Backup::default() })?;
+            Some((request.shards?, request.start.and_then(|start| common::time::parse_time(&start))))
+        };
+        assert_eq!(restored(&[None, Some(5_000)]), None);
+        assert_eq!(restored(&[Some(3_000), Some(9_000), Some(2_500)]), Some(("0,2".into(), Some(2_500))));
+        assert_eq!(restored(&[None, Some(i64::MIN), Some(2_500)]), Some(("1,2".into(), None)));
     }
 }

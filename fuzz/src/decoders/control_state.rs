@@ -86,6 +86,8 @@ fn commands() -> Vec<Command> {
         patch: cluster::rules::RulesPatch { namespace, set, ..Default::default() },
     });
     all.push(Command::DeleteNamespace { name });
+    let nodes = vec![cluster::loss::Id::of(&NodeId(1))];
+    all.push(Command::AcceptLoss { loss: cluster::loss::Loss { nodes, at_ms: 7, epoch_min: 9 } });
     all
 }
 

@@ -137,6 +137,28 @@ fn nodes_that_return_are_refused_and_keep_their_samples() {
     assert_eq!(["shared", "missed", "after"].map(|name| count(&fork, name)), [1000, 1000, 0]);
 }
 
+#[test]
+fn the_last_backup_restores_what_the_remaining_copy_lacks() {
+    let dir = folder();
+    let settings = Settings { environment: vec![("SARSEN_HTTP_DELETE_SERIES", "yes".into())] };
+    let mut cluster = Cluster::start_with(dir.path(), 5, &settings);
+    ["saved", "deleted"].iter().for_each(|name| write(&cluster.nodes[4], name));
+    let backups = dir.path().join("backups");
+    sarsen(&cluster.nodes[4], &["backup", "create", backups.to_str().expect("a path of text")]).unwrap();
+    sarsen(&cluster.nodes[4], &["delete", "deleted", "--yes"]).unwrap();
+    cluster.nodes[..4].iter_mut().for_each(Member::lose);
+
+    let node = &cluster.nodes[4];
+    let plan = await_plan(node);
+    assert!(plan["shards"].as_array().expect("shards").iter().any(|shard| shard["remaining"] == json!([])));
+    let mut arguments: Vec<&str> = cluster.nodes[..4].iter().map(|node| &*node.address).collect();
+    arguments.push("--yes");
+    let printed = accept_loss(node, &arguments).unwrap();
+    assert!(printed.contains("all samples") && printed.contains("`sarsen backup watch 2`"), "{printed}");
+    sarsen(node, &["backup", "watch", "2"]).unwrap();
+    assert_eq!(["saved", "deleted"].map(|name| count(node, name)), [1000, 0]);
+}
+
 /// Loses the first `lost` of five nodes, and returns the plan and the number of series that remain.
 fn lose_some_of_five(lost: usize) -> (Value, u64) {
     let dir = folder();

@@ -48,13 +48,30 @@ fn three_nodes_are_safe_in_two_minutes_survive_a_kill_and_replace_a_dead_node() 
     terminal.run(losses.through("sarsen server"));
     let new = node_id(&terminal.client(HTTP));
     terminal.fill("OLD-ID NEW-ID", format!("{old} {new}"));
-    terminal.run(losses.rest());
+    terminal.run(losses.through("sarsen cluster replace"));
     terminal.check("sarsen status", "SAFE: …");
+    accept_a_loss(losses);
 
     let mut node = waiting_node(&mut terminal);
     terminal.route("10.0.0.1:7420", node.client.url());
     terminal.run(page.rest());
     node.await_ready();
+}
+
+/// Runs the rest of the page on losses, in a new cluster that loses two of its three nodes.
+fn accept_a_loss(page: Page) {
+    let mut terminal = Terminal::new();
+    let settings = Settings { environment: vec![("SARSEN_REPAIR_INTERVAL", "1s".into())] };
+    let mut cluster = Cluster::start_with(&terminal.path("cluster"), 3, &settings);
+    import(&cluster.nodes[0].client, "kept 7\n");
+    terminal.route(HTTP, cluster.nodes[0].client.url());
+    terminal.check("sarsen status", "repair … all copies were compared…");
+    for (node, shown) in cluster.nodes[1..].iter_mut().zip(["10.0.0.2:7421", "10.0.0.3:7421"]) {
+        node.lose();
+        terminal.route(shown, &node.address);
+    }
+    terminal.run(page.rest());
+    terminal.check("sarsen query instant kept", "… 7 …");
 }
 
 #[test]
