@@ -197,7 +197,7 @@ impl Api {
             (None, LookupKind::Series) => texts(replica.series(&query)?),
             (None, LookupKind::Names) => replica.label_names(&query)?.items,
             (None, LookupKind::Values(name)) => replica.label_values(name, &query)?.items,
-            (None, LookupKind::Digests(_) | LookupKind::Summarized(_)) => {
+            (None, LookupKind::Digests(_) | LookupKind::Summarized(_) | LookupKind::Scanned) => {
                 unreachable!("BUG: only nodes look up digests and summarized days")
             }
         }))
