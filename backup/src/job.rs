@@ -338,8 +338,8 @@ impl Worker<'_> {
     }
 
     fn fetch(&self, repository: &Repository, name: &str, object: &Object, of: &Manifest) -> Result<Fetched> {
-        let (scratch, ledger) = (&self.service.parts.scratch, self.shards.ledger());
-        self.control.retry(|| repository.fetch(name, object, of.key(), scratch, &ledger))
+        self.control
+            .retry(|| repository.fetch(name, object, of.key(), &self.service.parts.scratch, &self.shards))
     }
 
     fn finish(&self, opened: &Opened, view: &View, job: &Job) -> Result<()> {

@@ -10,8 +10,9 @@ use crate::location::{self, Access};
 use crate::scratch::Scratch;
 use crate::store::{Store, TRANSFER_BYTES};
 use crate::{Error, Result};
+use database::Shards;
 use disk::RealVfs;
-use model::{Digest, Ledger, Reservation, SeriesKey, Share};
+use model::{Digest, Reservation, SeriesKey, Share};
 use object_store::ObjectStoreExt;
 use parking_lot::Mutex;
 use prost::Message;
@@ -211,11 +212,12 @@ impl Repository {
         object: &Object,
         key: SeriesKey,
         dir: &Path,
-        ledger: &Ledger,
+        node: &Shards,
     ) -> Result<Fetched> {
         self.renew()?;
+        let ledger = node.ledger();
         let mut memory = ledger.charge(Share::Maintenance, object.bytes.min(TRANSFER_BYTES));
-        let ((scratch, file), mut at) = (Scratch::create(dir, object.bytes)?, 0);
+        let ((scratch, file), mut at) = (Scratch::create(dir, object.bytes, node.disk_reserve_bytes())?, 0);
         let append = |chunk: &[u8]| {
             file.write_all_at(chunk, at)?;
             at += chunk.len() as u64;

@@ -11,7 +11,7 @@ use crate::control::shorten;
 use crate::format::{Index, Name, Object};
 use crate::ranges::{self, WINDOW_MS};
 use crate::repository::Repository;
-use crate::scratch::{FREE_BYTES_MIN, Scratch};
+use crate::scratch::Scratch;
 use crate::store::{CHUNK_BYTES, TRANSFER_BYTES};
 use crate::{Error, Result};
 use cluster::backups::Totals;
@@ -221,7 +221,7 @@ impl Saver<'_> {
         RealVfs.create_dir_all(scratch)?;
         let header = Header { shard: self.shard, range, level: 0, id: database::random() };
         let mut builder = Builder::new(&RealVfs, scratch, header, WINDOW_MS)?;
-        builder.keep_free(FREE_BYTES_MIN);
+        builder.keep_free(shards.disk_reserve_bytes());
         let (mut samples, mut memory) = (Samples::default(), account.charge(0));
         for (labels, index) in &order {
             repository.store.control.check()?;

@@ -4,20 +4,17 @@ use crate::Result;
 use disk::{File, OpenMode, RealVfs, Vfs};
 use std::path::{Path, PathBuf};
 
-/// Free space that temporary files must leave on the disk.
-pub(crate) const FREE_BYTES_MIN: u64 = 256 << 20;
-
 /// A file that is removed on drop.
 pub(crate) struct Scratch(pub PathBuf);
 
 impl Scratch {
-    /// Creates a file in `dir` that will have `bytes` bytes.
-    pub fn create(dir: &Path, bytes: u64) -> Result<(Scratch, Box<dyn File>)> {
+    /// Creates a file in `dir` that will have `bytes` bytes, and must leave `reserve_bytes` free.
+    pub fn create(dir: &Path, bytes: u64, reserve_bytes: u64) -> Result<(Scratch, Box<dyn File>)> {
         RealVfs.create_dir_all(dir)?;
         let free = RealVfs.space(dir)?.free;
-        if free < bytes.saturating_add(FREE_BYTES_MIN) {
+        if free < bytes.saturating_add(reserve_bytes) {
             let reason = format!(
-                "{} has {free} bytes free, too few for a block of {bytes}; free some space",
+                "{} has {free} bytes free, too few for a block of {bytes} and `limits.disk_free_min`; free some space",
                 dir.display()
             );
             return Err(model::Error::ReadOnly { reason }.into());

@@ -56,7 +56,7 @@ fn fill(engine: &Engine, times: impl Iterator<Item = i64> + Clone) {
         let timestamps: Vec<i64> = times.clone().collect();
         let values = timestamps
             .iter()
-            .map(|time| (time.wrapping_mul(number * 2 + 0x9e37_79b9_7f4a) as f64).sqrt())
+            .map(|time| (time.wrapping_mul(number * 2 + 0x9e37_79b9_7f4a).unsigned_abs() as f64).sqrt())
             .collect();
         let starts = timestamps.iter().filter(|_| number % 2 == 0).map(|_| START - number).collect();
         let labels = labels(["team", "default"][number as usize % 2], number);
@@ -167,8 +167,13 @@ impl World {
         for shard in 0..manifest.indexes.len() as u32 {
             for object in repository.index(name, &manifest, shard)? {
                 let block = name.block(shard, &object);
-                let fetched =
-                    repository.fetch(&block, &object, manifest.key(), self.dir.path(), &to.ledger())?;
+                let fetched = repository.fetch(
+                    &block,
+                    &object,
+                    manifest.key(),
+                    self.dir.path(),
+                    &Shards::of_engine(to.clone()),
+                )?;
                 write(to, filter, |writer| writer.block(&fetched.reader))?;
             }
         }

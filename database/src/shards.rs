@@ -46,6 +46,11 @@ impl Shards {
         self.engine.ledger()
     }
 
+    /// Returns the free space that temporary files must leave, so that the node keeps taking writes.
+    pub fn disk_reserve_bytes(&self) -> u64 {
+        self.engine.disk_reserve_bytes()
+    }
+
     /// Returns the digest of the rows in `range`, or `None` if the replicas differ.
     pub fn digest(&self, shard: Shard, range: TimeRange) -> Result<Option<Digest>, Error> {
         match self.cluster.as_ref().and_then(|cluster| cluster.cluster_source(MAJORITY)) {

@@ -259,6 +259,11 @@ impl Engine {
         self.map_blocks(|block| block.meta().clone())
     }
 
+    /// See [`Options::disk_reserve_bytes`].
+    pub fn disk_reserve_bytes(&self) -> u64 {
+        self.options.disk_reserve_bytes
+    }
+
     /// Returns the range from the oldest to the newest sample of a shard that is in memory.
     pub fn head_span(&self, shard: model::Shard) -> Option<model::TimeRange> {
         self.shard(shard).ok()?.state.lock().head.span()

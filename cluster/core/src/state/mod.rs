@@ -252,6 +252,8 @@ impl State {
             }
         }
         self.settings.lease = None;
+        // The schedule, the jobs and the last backup are those of the original.
+        Arc::make_mut(&mut self.details).backups = None;
         State { applied: 0, answers: VecDeque::new(), ..self }
     }
 

@@ -948,3 +948,15 @@ fn a_namespace_is_created_once_and_deleted_with_its_series() {
     apply(&mut state, Command::DeleteNamespace { name: "A".to_owned() }).unwrap();
     assert!(state.details.namespaces.is_empty() && state.placement.epoch() > epoch);
 }
+
+#[test]
+fn a_fork_does_not_continue_the_backups_of_its_original() {
+    let mut state = first(true);
+    let event = Some(crate::backups::Event::Start(Box::default()));
+    let start = Command::ChangeBackups { change: crate::backups::Change { event, ..Default::default() } };
+    assert!(apply(&mut state, start.clone()).is_err());
+    apply(&mut state, Command::RaiseFeatures { version: DETAILS }).unwrap();
+    apply(&mut state, start).unwrap();
+    assert!(state.details.backups.is_some() && State::decode(&state.encode()).unwrap() == state);
+    assert!(state.fork(2, NodeId(1), 1).details.backups.is_none());
+}

@@ -10,7 +10,9 @@ export function Backups({ backups: { last, schedule, jobs } }: { backups: Cluste
     <Card title="Backups" aside={<small>{schedule?.location ?? last?.location}</small>}>
       <Figures
         of={{
-          "Last good backup": last ? `${elapsed(Math.max(Date.now() - last.started_ms, 1000) / 1000)} ago` : "none",
+          "Last good backup": last
+            ? `${elapsed(Math.max(Date.now() - last.started_ms, 1000) / 1000)} ago`
+            : "none",
           Size: last && bytes(last.bytes),
           Schedule: schedule ? `every ${elapsed(schedule.interval_s)}` : "off",
           Kept: schedule && (schedule.keep ?? "all"),
@@ -33,9 +35,16 @@ export function Backups({ backups: { last, schedule, jobs } }: { backups: Cluste
               title: "State",
               cell: (job) => <Badge tone={job.state === "failed" ? "bad" : "plain"}>{job.state}</Badge>,
             },
-            { title: "Shards", numeric: true, cell: (job) => job.shards > 0 && `${job.shards_done} of ${job.shards}` },
+            {
+              title: "Shards",
+              numeric: true,
+              cell: (job) => job.shards > 0 && `${job.shards_done} of ${job.shards}`,
+            },
             { title: "Transferred", numeric: true, cell: (job) => bytes(job.transferred_bytes) },
-            { title: "Problems", cell: (job) => <Prose text={[...job.problems, ...job.waits_for].join("; ")} /> },
+            {
+              title: "Problems",
+              cell: (job) => <Prose text={[...job.problems, ...job.waits_for].join("; ")} />,
+            },
           ]}
         />
       )}
