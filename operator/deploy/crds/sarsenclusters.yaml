@@ -48,6 +48,35 @@ spec:
           spec:
             description: The desired state of a Sarsen database.
             properties:
+              backup:
+                description: Regular backups to an object store.
+                properties:
+                  every:
+                    default: 1d
+                    description: Interval between backups.
+                    maxLength: 32
+                    pattern: ^(0|([0-9]{1,9}(ms|s|m|h|d))+)$
+                    type: string
+                  keep:
+                    description: Number of backups to keep. The default is all.
+                    maximum: 100000.0
+                    minimum: 1.0
+                    type: integer
+                  location:
+                    description: >-
+                      s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH. The credentials come
+                      from `podTemplate.env`.
+                    maxLength: 1000
+                    pattern: ^(s3|gs|az)://[-._a-zA-Z0-9]+(/[-._a-zA-Z0-9]+)*$
+                    type: string
+                  mebibytesPerSecond:
+                    description: Upload limit for each node, in MiB per second. The default is none.
+                    maximum: 100000.0
+                    minimum: 1.0
+                    type: integer
+                required:
+                - location
+                type: object
               config:
                 description: >-
                   Database settings, as in its configuration file. Changing them starts a rolling
@@ -483,6 +512,24 @@ spec:
                     maxProperties: 32
                     type: object
                 type: object
+              restoreFrom:
+                description: >-
+                  The backup that a new database is filled from. It has no effect on a database
+                  that has data.
+                properties:
+                  backup:
+                    description: Name of the backup. The default is the newest.
+                    maxLength: 64
+                    minLength: 1
+                    type: string
+                  location:
+                    description: The location of the backup, as in `backup.location`.
+                    maxLength: 1000
+                    pattern: ^(s3|gs|az)://[-._a-zA-Z0-9]+(/[-._a-zA-Z0-9]+)*$
+                    type: string
+                required:
+                - location
+                type: object
               rollout:
                 default:
                   maxUnavailableInGroup: 1
@@ -536,6 +583,13 @@ spec:
                         maxItems: 2
                         type: array
                     type: object
+                  backupKeySecretName:
+                    description: >-
+                      Name of a Secret whose key `key` encrypts backups. It needs at least 32 random
+                      characters.
+                    maxLength: 253
+                    minLength: 1
+                    type: string
                   joinToken:
                     description: Replaces the join token that the operator generates.
                     properties:
@@ -766,6 +820,9 @@ spec:
                   type: object
                 maxItems: 64
                 type: array
+              lastBackupTime:
+                description: Start time of the last good backup (RFC 3339), with `spec.backup`.
+                type: string
               message:
                 default: ""
                 description: Human-readable explanation of the phase.
