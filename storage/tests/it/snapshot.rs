@@ -1,9 +1,9 @@
 //! Tests that a snapshot preserves its point in time, independent of later changes to the original.
 
 use crate::world::*;
-use disk::CrashVfs;
 use disk::crash::Exploration;
-use model::{Metadata, Sink, Source};
+use disk::{CrashVfs, Vfs};
+use model::{Metadata, Replica, Shard, ShardSet, Sink, Source};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -73,4 +73,26 @@ fn half_a_snapshot_is_never_taken_for_a_whole() {
         }
     }
     assert!(refused > 0 && whole > 0, "{refused} refused, {whole} whole");
+}
+
+#[test]
+fn missing_shards_become_damage_if_the_snapshot_or_the_number_of_its_series_shows_them() {
+    for (series, is_marked, missing) in
+        [(4, true, &[Shard(3)][..]), (4, false, &[]), (200, false, &[Shard(3)])]
+    {
+        let vfs = CrashVfs::new();
+        let engine = World::on(Arc::new(vfs.clone())).open();
+        (0..series).for_each(|i| write(&engine, &labels("m", i), &[(10, 1.0)]));
+        engine.forget(Shard(3)).unwrap();
+        let (covered, path): (ShardSet, _) = ((0..3).map(Shard).collect(), Path::new("/snapshot"));
+        engine.snapshot_covering(&covered, path, true).unwrap();
+        if !is_marked {
+            // Older releases write no such folder.
+            vfs.rename(&path.join("blocks/covered"), Path::new("/elsewhere")).unwrap();
+        }
+        let warning = storage::coverage::check(Arc::new(vfs.clone()), path).unwrap();
+        assert_eq!(warning.is_some_and(|text| text.contains("only 3 of")), !missing.is_empty());
+        let damage = restored(&vfs, "/snapshot").open().damage();
+        assert_eq!(damage.iter().map(|damage| damage.shard).collect::<Vec<_>>(), missing);
+    }
 }

@@ -3,6 +3,7 @@
 use super::loss::{sarsen, write};
 use super::upgrade::previous_release;
 use super::*;
+use disk::{RealVfs, Vfs};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -56,7 +57,7 @@ fn check_snapshots(dir: &Path) {
         node.start();
     }
     node.terminate();
-    std::fs::remove_file(node.dir.join("data/damage")).expect("the file that the warning names");
+    RealVfs.remove(&node.dir.join("data/damage")).expect("the file that the warning names");
     node.start();
     assert_eq!(series_and_warnings(&node).1, 0);
 
