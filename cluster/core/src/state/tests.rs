@@ -909,7 +909,7 @@ fn the_horizon_is_forgotten_once_downsampling_has_been_off_for_a_whole_round() {
     };
     let end_round = |state: &mut State| {
         let after = state.details.round.as_ref().map_or(0, |round| round.steps);
-        let step = crate::expiry::Step { after, elapsed_ms: 0, now_ms: 5, ends: true };
+        let step = crate::expiry::Step { after, now_ms: 5, ends: true, ..Default::default() };
         apply(state, Command::AdvanceExpiry { step }).unwrap();
         state.details.of("default").horizon
     };
@@ -947,4 +947,16 @@ fn a_namespace_is_created_once_and_deleted_with_its_series() {
     let epoch = state.placement.epoch();
     apply(&mut state, Command::DeleteNamespace { name: "A".to_owned() }).unwrap();
     assert!(state.details.namespaces.is_empty() && state.placement.epoch() > epoch);
+}
+
+#[test]
+fn a_fork_does_not_continue_the_backups_of_its_original() {
+    let mut state = first(true);
+    let event = Some(crate::backups::Event::Start(Box::default()));
+    let start = Command::ChangeBackups { change: crate::backups::Change { event, ..Default::default() } };
+    assert!(apply(&mut state, start.clone()).is_err());
+    apply(&mut state, Command::RaiseFeatures { version: DETAILS }).unwrap();
+    apply(&mut state, start).unwrap();
+    assert!(state.details.backups.is_some() && State::decode(&state.encode()).unwrap() == state);
+    assert!(state.fork(2, NodeId(1), 1).details.backups.is_none());
 }
