@@ -3,6 +3,7 @@ import { Card, Figures } from "../../parts/Card";
 import { Notice, Prose } from "../../parts/Notice";
 import type { ClusterPageProps } from "../../shell/status";
 import { AdminOnly } from "../../shell/user";
+import { Backups } from "./Backups";
 import { Events } from "./Events";
 import { Healing } from "./Healing";
 import { MemoryShares } from "./Memory";
@@ -61,6 +62,8 @@ export function ClusterPage({ cluster, node, verdict }: ClusterPageProps) {
         <Nodes nodes={nodes} leader={cluster.leader} own={node} onChange={setChange} />
       </Card>
       <ShardGrid nodes={nodes} />
+      {/* An older node reports no backups. */}
+      {cluster.backups && <Backups backups={cluster.backups} />}
       <Events />
       {/* An older node reports no budget. */}
       {node.memory?.budgetBytes > 0 && <MemoryShares memory={node.memory} />}
