@@ -318,7 +318,7 @@ pub(super) fn check(
         return refused(
             Refusal::Removed,
             format!(
-                "node {from} was removed from the cluster; to come back, start it with an empty data directory"
+                "node {from} was removed from the cluster; to come back, start it with an empty data directory. After `accept-loss`, keep this one: it may have samples that the cluster lacks"
             ),
         );
     }

@@ -123,7 +123,7 @@ fn nodes_that_return_are_refused_and_keep_their_samples() {
     // Together they would be a majority of the old cluster.
     thread::scope(|scope| {
         for node in &mut cluster.nodes[1..] {
-            scope.spawn(|| assert!(node.refused(REMOVED).contains("removed")));
+            scope.spawn(|| assert!(node.refused(REMOVED).contains("keep this one")));
         }
     });
     write(&cluster.nodes[0], "after");
