@@ -32,6 +32,8 @@ pub enum Command {
     /// Back up the cluster to a folder or an object store, and restore it.
     #[command(subcommand)]
     Backup(crate::backup::Command),
+    /// Copy history from a server with remote read, or from VictoriaMetrics, and compare the counts. See docs/start/migrate.md.
+    Import(Box<crate::import::Options>),
     /// Take a snapshot of a running node's data. Blocks are hard-linked, so it takes seconds. See docs/operate/backup.md.
     Snapshot {
         /// A new directory on the node's machine [default: under snapshots/ in its data directory]

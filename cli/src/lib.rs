@@ -9,6 +9,7 @@ mod csv;
 mod deletion;
 mod events;
 mod http;
+pub mod import;
 mod jobs;
 mod loss;
 pub mod names;
@@ -38,6 +39,7 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Events(remote) => events::run(&remote),
         Command::Cluster(command) => cluster::run(command),
         Command::Jobs(command) => jobs::run(command),
+        Command::Import(options) => import::run(&options),
         Command::Ns(command) => ns::run(command),
         Command::Backup(command) => backup::run(command),
         Command::Snapshot { to, remote } => snapshot::run(&remote, to.as_deref()),

@@ -14,6 +14,7 @@
 //!
 //! A run first injects faults and checks safety. It then ends all faults and checks liveness: within a time limit,
 //! clients must get responses, and replicas and views must converge. Some runs end with one of the [`drills`].
+//! The highest seeds run the scenario for [`rules`](mod@crate::rules) instead.
 //! `docs/design/simulation.md` lists the checks and
 //! explains how to replay a run.
 //!
@@ -37,6 +38,7 @@ pub mod operator;
 pub mod program;
 pub mod random;
 pub mod regressions;
+pub mod rules;
 pub mod safe;
 pub mod schedule;
 pub mod suite;
@@ -96,13 +98,14 @@ pub struct Report {
 
 /// Runs one seed. Keeps the trace text if `with_text` is set.
 pub fn run(seed: u64, with_text: bool) -> Report {
-    let is_loss = seed >= loss::FIRST_SEED;
-    let swarm = if is_loss { loss::swarm(Swarm::of(seed)) } else { Swarm::of(seed) };
+    let (swarm, scenario): (Swarm, fn(&mut World)) = match seed {
+        loss::FIRST_SEED.. => (loss::swarm(Swarm::of(seed)), loss::act),
+        rules::FIRST_SEED.. => (rules::swarm(seed), rules::act),
+        _ => (Swarm::of(seed), act),
+    };
     let mut world = World::new(swarm, with_text);
     world.begin();
-    if !is_loss || world.lose_too_much() {
-        act(&mut world);
-    }
+    scenario(&mut world);
     let (faults, removed, answered) = (world.fault_count(), world.removed(), world.answered());
     let env = world.into_env();
     Report {

@@ -153,6 +153,9 @@ impl Process {
             self.host.spawn(Box::pin(crate::history::move_horizons(host, node.clone(), clock)));
         }
         self.program.node = Some(node);
+        if let Some(scene) = &out.env.scene {
+            self.start_rules(scene.clone());
+        }
         if let (Some(retention_ms), None) = (wanted, known) {
             let namespace = Namespace { retention_ms: retention_ms as u64, ..Namespace::default() };
             self.command(Command::ApplyNamespace { name: "default".into(), namespace });
@@ -213,6 +216,10 @@ impl Process {
     /// Returns the last view that the node has accepted.
     pub fn view(&self) -> Option<&Arc<View>> {
         self.program.view.as_ref()
+    }
+
+    pub fn clock(&self) -> &Clock {
+        &self.program.clock
     }
 
     /// Returns the node once it is serving.
