@@ -9,6 +9,7 @@ use crate::clients::{Answer, ClientRequest, PATIENCE_MS};
 use crate::machine::EPOCH_MS;
 use crate::node::{Host, ReadExecutor};
 use crate::random::{Random, mix};
+use crate::swarm::How;
 use crate::world::World;
 use anyhow::{Context, ensure};
 use cluster_core::details::{DOWNSAMPLE, DetailsPatch};
@@ -75,6 +76,12 @@ pub fn downsampling(view: Option<&Arc<View>>) -> BTreeMap<String, Downsampling> 
     .into()
 }
 
+/// Returns whether a node puts off summarizing. Followers do during a grace period, so that the leader must wait for them.
+pub fn lags(view: &View) -> bool {
+    let round = view.details.round.as_ref().filter(|_| view.leader.is_some_and(|leader| leader != view.me));
+    round.is_some_and(|round| round.changed.iter().chain(&round.skipped).any(|name| name == NAMESPACE))
+}
+
 fn horizon(view: &View) -> i64 {
     view.details.of(NAMESPACE).current_horizon().unwrap_or(i64::MIN)
 }
@@ -100,7 +107,7 @@ pub async fn move_horizons(host: Host, node: Arc<Node>, clock: Clock) {
         let Some(round) = round.filter(|_| leads) else { continue };
         let due = |name: &str, retention_ms| round.horizon_due(name, retention_ms);
         let moves = node.move_horizons(&view, due, |days| is_summarized(&host, &node, days)).await;
-        for moved in moves.into_iter().flatten().filter(|moved| moved.is_done) {
+        if let Some(moved) = moves.unwrap_or_default().pop().filter(|moved| moved.is_done) {
             // As a purge does, remove the samples at once.
             let Deletion { selectors, range, .. } =
                 Deletion::expiry_of_samples(vec![vec![namespace::matcher(NAMESPACE)]], moved.to + 1);
@@ -151,7 +158,14 @@ impl History {
 
     /// Checks that a recovered cluster replaces all samples with the right summaries.
     pub fn finish(mut self, world: &mut World) {
+        // A member that never returns cannot confirm that it supports downsampling.
+        let is_abandoned = world.env.swarm.departures.iter().any(|departure| departure.how == How::Abandoned);
+        if is_abandoned && matches!(self.pending, Some(Step::Configure)) {
+            return;
+        }
         let end_ms = world.env.schedule.now_ms() + REPAIR_MS;
+        let time = END_MS - DAY_MS + SLOT_MS * (SLOTS as i64 + 1);
+        let mut late = Some(Step::Write((0..SERIES).map(|series| ((series, time), 1)).collect()));
         while agreed_horizon(world) < END_MS && world.env.violation.is_none() {
             let now_ms = world.env.schedule.now_ms();
             if now_ms > end_ms {
@@ -159,6 +173,7 @@ impl History {
                     format!("all faults have ended, but the horizon stays; pending: {:?}", self.pending);
                 return world.env.violated(Check::Liveness, what);
             }
+            self.pending = self.pending.take().or_else(|| late.take());
             if self.pending.is_none() && self.expired.0 < END_MS {
                 self.expired = (END_MS, now_ms);
             }
@@ -168,6 +183,8 @@ impl History {
                 world.run_until_it(now_ms + REPEAT_MS, |world| agreed_horizon(world) >= END_MS);
             }
         }
+        // A majority must have the summaries at once, before repair can spread those of a single copy.
+        world.audit(world.serving().map(|machine| (machine, ClientRequest::History(self.read()))).collect());
         world.run_until_it(world.env.schedule.now_ms() + REPAIR_MS, |world| unequal(world).is_none());
         let reads = world.serving().map(|machine| (machine, ClientRequest::History(self.read()))).collect();
         if let Some(why) = unequal(world).or_else(|| world.demand(reads).err()) {
@@ -209,7 +226,7 @@ impl History {
                     return Step::Delete { id: rng.number(), series, range };
                 }
             }
-            32 if first < last && agreed_horizon(world) >= first => {
+            32..40 if first < last && agreed_horizon(world) >= first => {
                 *expired = (first + DAY_MS, world.env.schedule.now_ms());
                 return Step::Expire(expired.0);
             }

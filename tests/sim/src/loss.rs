@@ -19,7 +19,7 @@ use cluster_core::safety::{Safety, assess};
 use std::collections::BTreeSet;
 
 /// The first seed of this scenario. Random seeds are lower.
-pub const FIRST_SEED: u64 = 10_000_000_000;
+pub const FIRST_SEED: u64 = 20_000_000_000;
 /// Timeout for each step of the scenario.
 const STEP_MS: u64 = 120_000;
 
@@ -47,15 +47,17 @@ pub fn swarm(mut swarm: Swarm) -> Swarm {
     }
 }
 
-impl World {
-    /// Runs the scenario. Returns `false` if it has ended early, with a violation or because there is no loss.
-    pub fn lose_too_much(&mut self) -> bool {
-        self.lose_and_accept().unwrap_or_else(|why| {
-            self.env.violated(Check::Loss, why);
-            false
-        })
+/// Runs the scenario, and then lets the cluster converge as in any run.
+pub fn act(world: &mut World) {
+    match world.lose_and_accept() {
+        Ok(true) => super::act(world),
+        Ok(false) => {}
+        Err(why) => world.env.violated(Check::Loss, why),
     }
+}
 
+impl World {
+    /// Returns `false` if the cluster tolerates the loss that the seed has chosen.
     fn lose_and_accept(&mut self) -> Result<bool, String> {
         self.prepare()?;
         let (mut victims, mut survivors) = (self.serving().collect::<Vec<_>>(), Vec::new());
