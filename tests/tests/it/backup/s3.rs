@@ -146,7 +146,7 @@ fn memory_does_not_grow_with_the_size_of_the_backup() {
         );
         (bytes, node.process.as_ref().unwrap().memory_peak() - before)
     };
-    let [(small, small_growth), (large, large_growth)] = [2, 12].map(growth);
+    let [(small, small_growth), (large, large_growth)] = [2, 14].map(growth);
     println!("{small} bytes took {small_growth} of memory, and {large} took {large_growth}");
     assert!(large > 200 << 20 && large_growth < small_growth + (32 << 20));
 }

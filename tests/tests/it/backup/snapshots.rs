@@ -11,7 +11,8 @@ fn snapshots_restore_with_their_deletions(program: std::path::PathBuf) {
         let join: Vec<String> = nodes.iter().map(|node| node.address.clone()).collect();
         let home = dir.path().join(format!("node{number}"));
         let mut node = Member::new(&home, &settings, &join, Some("a-token-for-this-test-only"));
-        node.run(Some(program.clone())).start();
+        // The previous release always has 64 shards.
+        node.set("SARSEN_SHARDS", "64").run(Some(program.clone())).start();
         nodes.push(node);
     }
     let cluster = Cluster { nodes, token: String::new() };
@@ -34,7 +35,7 @@ fn snapshots_restore_with_their_deletions(program: std::path::PathBuf) {
 
     let restored = start(dir.path(), 2, &settings);
     let client = &restored.nodes[0].client;
-    refuses(client, &format!("restore --snapshots {}", snapshots[0]), &["cover only 12 of 16 shards"]);
+    refuses(client, &format!("restore --snapshots {}", snapshots[0]), &["cover only 48 of 64 shards"]);
     backup(client, &format!("restore --snapshots {}", snapshots.join(" "))).expect("a restore");
     let sum = client.instant("sum(m)", at as f64 / 1e3).expect("an answer");
     assert_eq!(sum.into_values().next().map(|points| points[0].1), Some(7000.0));
