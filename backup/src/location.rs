@@ -77,6 +77,9 @@ pub(crate) fn connect(location: &str, access: &Access) -> object_store::Result<A
     // A throttled download has no time limit. Plain HTTP is used only for an endpoint that asks for it.
     let client =
         ClientOptions::new().with_timeout_disabled().with_read_timeout(READ_TIMEOUT).with_allow_http(true);
+    // Otherwise a system without certificate authorities gets no client, not even for plain HTTP.
+    let client =
+        client.with_no_system_certificates(rustls_native_certs::load_native_certs().certs.is_empty());
     macro_rules! build {
         ($builder:ty, $prefix:literal) => {{
             let mut builder = <$builder>::new().with_retry(retry).with_client_options(client);
