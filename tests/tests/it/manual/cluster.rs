@@ -61,8 +61,7 @@ fn three_nodes_are_safe_in_two_minutes_survive_a_kill_and_replace_a_dead_node() 
 /// Runs the rest of the page on losses, in a new cluster that loses two of its three nodes.
 fn accept_a_loss(page: Page) {
     let mut terminal = Terminal::new();
-    let settings = Settings { environment: vec![("SARSEN_REPAIR_INTERVAL", "1s".into())] };
-    let mut cluster = Cluster::start_with(&terminal.path("cluster"), 3, &settings);
+    let mut cluster = Cluster::start(&terminal.path("cluster"), 3);
     import(&cluster.nodes[0].client, "kept 7\n");
     terminal.route(HTTP, cluster.nodes[0].client.url());
     terminal.check("sarsen status", "repair … all copies were compared…");
