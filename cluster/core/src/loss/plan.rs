@@ -102,8 +102,8 @@ impl Surveys {
             for node in survey.heard.iter().map(Id::node).chain([*witness]) {
                 if let Some(address) = lost.get(&node) {
                     return conflict(format!(
-                        "node {node} ({address}) may still run: node {witness} has not missed it for long enough. If \
-                         it is lost, retry when `sarsen status` shows it as down"
+                        "node {node} ({address}) may still run: node {witness} has heard it recently, or has just \
+                         started. If it is lost, retry when `sarsen status` shows it as down"
                     ));
                 }
                 if !state.nodes().contains_key(&node) {
