@@ -49,15 +49,16 @@ fn the_last_of_three_nodes_continues_alone_and_fills_new_nodes() {
     let dir = folder();
     let mut cluster = Cluster::start(dir.path(), 3);
     let (began, [b, c]) = (now_ms(), [1, 2].map(|number| cluster.nodes[number].address.clone()));
+    // A comparison does not count if old samples are written during it.
+    until("the first round of repair", BOUND, || {
+        let repair = &cluster.nodes[0].status()?["repair"];
+        if repair["running"] == 0 && repair["waiting"] == 0 { Ok(()) } else { Err(repair.to_string()) }
+    });
     let load = Load::new("a", 200, yesterday(), 1_000);
     under_load(std::slice::from_ref(&load), &cluster.clients(), 1, || {
         progress(std::slice::from_ref(&load), 10)
     });
     cluster.await_equal_digests(yesterday(), load.end(), BOUND);
-    until("the first round of repair", BOUND, || {
-        let repair = &cluster.nodes[0].status()?["repair"];
-        if repair["running"] == 0 && repair["waiting"] == 0 { Ok(()) } else { Err(repair.to_string()) }
-    });
     let refusal = accept_loss(&cluster.nodes[0], &[&b, &c, "--yes"]).unwrap_err();
     assert!(refusal.contains("may still run"), "{refusal}");
 
