@@ -165,7 +165,8 @@ fn admin_routes_refuse_unknown_parameters_and_change_nothing_in_a_dry_run() {
             }
             assert_eq!(state(&node), before, "{method} {target}");
         }
-        previewed.extend(has_dry_run.then_some(target));
+        // A single node has no loss to accept.
+        previewed.extend((has_dry_run && !path.ends_with("accept-loss")).then_some(target));
     }
     // Without `dry_run`, the same requests do change the state.
     assert_eq!(previewed.len(), 7);

@@ -64,7 +64,7 @@ fn accept_a_loss(page: Page) {
     let mut cluster = Cluster::start(&terminal.path("cluster"), 3);
     import(&cluster.nodes[0].client, "kept 7\n");
     terminal.route(HTTP, cluster.nodes[0].client.url());
-    terminal.check("sarsen status", "repair … all copies were compared…");
+    terminal.check("sarsen status", "repair all copies were compared…");
     for (node, shown) in cluster.nodes[1..].iter_mut().zip(["10.0.0.2:7421", "10.0.0.3:7421"]) {
         node.lose();
         terminal.route(shown, &node.address);
