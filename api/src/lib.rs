@@ -6,11 +6,13 @@
 //! a misspelled `dry_run` cannot change anything.
 
 mod autopilot;
+mod backups;
 mod cardinality;
 mod cluster;
 mod data;
 mod events;
 mod jobs;
+mod loss;
 mod namespaces;
 mod node;
 mod placement;
@@ -23,11 +25,13 @@ mod user;
 mod words;
 
 pub use autopilot::*;
+pub use backups::*;
 pub use cardinality::*;
 pub use cluster::*;
 pub use data::*;
 pub use events::*;
 pub use jobs::*;
+pub use loss::*;
 pub use namespaces::*;
 pub use node::*;
 pub use placement::*;

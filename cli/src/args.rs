@@ -29,6 +29,9 @@ pub enum Command {
     /// Create and list namespaces, change their settings, and show their costs.
     #[command(subcommand)]
     Ns(NsCommand),
+    /// Back up the cluster to a folder or an object store, and restore it.
+    #[command(subcommand)]
+    Backup(crate::backup::Command),
     /// Copy history from a server with remote read, or from VictoriaMetrics, and compare the counts. See docs/start/migrate.md.
     Import(Box<crate::import::Options>),
     /// Take a snapshot of a running node's data. Blocks are hard-linked, so it takes seconds. See docs/operate/backup.md.
@@ -135,6 +138,8 @@ pub enum ClusterCommand {
         #[command(flatten)]
         options: JobOptions,
     },
+    /// Continue without nodes whose disks are gone for good, although shards have lost their majority.
+    AcceptLoss(crate::loss::AcceptLoss),
     /// Redistribute copies according to the nodes' failure domains and capacities.
     Rebalance {
         #[command(flatten)]

@@ -2,6 +2,7 @@
 
 pub mod args;
 mod autopilot;
+mod backup;
 mod check;
 mod cluster;
 mod csv;
@@ -10,6 +11,7 @@ mod events;
 mod http;
 pub mod import;
 mod jobs;
+mod loss;
 pub mod names;
 mod ns;
 mod operation;
@@ -39,6 +41,7 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Jobs(command) => jobs::run(command),
         Command::Import(options) => import::run(&options),
         Command::Ns(command) => ns::run(command),
+        Command::Backup(command) => backup::run(command),
         Command::Snapshot { to, remote } => snapshot::run(&remote, to.as_deref()),
         Command::Delete { selectors, between, namespace, dry_run, yes, remote } => {
             deletion::run(&selectors, &between, &namespace, (dry_run, yes), &remote)

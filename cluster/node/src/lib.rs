@@ -16,6 +16,7 @@
 //! `await`.
 
 mod background;
+mod backups;
 mod bootstrap;
 mod control;
 mod copies;
@@ -25,6 +26,7 @@ mod features;
 mod founding;
 mod hints;
 mod horizon;
+mod loss;
 mod options;
 mod pairs;
 pub mod performer;

@@ -2,10 +2,12 @@
 //! applies only once.
 
 mod autopilot;
+mod backups;
 mod deletion;
 mod events;
 mod history;
 mod jobs;
+mod loss;
 mod node;
 mod retention;
 mod status;

@@ -8,6 +8,7 @@
 
 pub mod access;
 mod admin;
+mod backups;
 pub mod body;
 mod cardinality;
 mod deletion;
@@ -26,6 +27,7 @@ mod influx;
 pub mod json;
 mod linger;
 mod lookup;
+mod loss;
 pub mod namespace;
 mod otlp;
 mod page;
@@ -195,7 +197,15 @@ pub fn routes() -> Vec<(&'static str, Access, MethodRouter<Arc<App>>)> {
             post(deletion::clean_tombstones).put(deletion::clean_tombstones),
         ),
         ("/api/v1/admin/tsdb/snapshot", post(admin::snapshot).put(admin::snapshot)),
+        ("/api/v1/admin/backups", get(backups::list)),
+        ("/api/v1/admin/backups/create", post(backups::create)),
+        ("/api/v1/admin/backups/verify", post(backups::verify)),
+        ("/api/v1/admin/backups/restore", post(backups::restore)),
+        ("/api/v1/admin/backups/prune", post(backups::prune)),
+        ("/api/v1/admin/backups/schedule", post(backups::schedule)),
+        ("/api/v1/admin/backups/cancel", post(backups::cancel)),
         ("/api/v1/admin/cluster/create", post(admin::create_cluster)),
+        ("/api/v1/admin/cluster/accept-loss", post(loss::accept)),
         ("/api/v1/admin/cluster/throttle", post(admin::throttle)),
         ("/api/v1/admin/cluster/{operation}", post(admin::start_operation)),
         ("/api/v1/admin/jobs/{id}/{step}", post(admin::change_job)),

@@ -26,7 +26,7 @@ mod cardinality;
 mod clean;
 mod compact;
 mod contents;
-mod damage;
+pub(crate) mod damage;
 mod deletion;
 mod digests;
 mod exemplars;
@@ -257,6 +257,16 @@ impl Engine {
     /// Returns the metadata of every block.
     pub fn blocks(&self) -> Vec<block::Meta> {
         self.map_blocks(|block| block.meta().clone())
+    }
+
+    /// See [`Options::disk_reserve_bytes`].
+    pub fn disk_reserve_bytes(&self) -> u64 {
+        self.options.disk_reserve_bytes
+    }
+
+    /// Returns the range from the oldest to the newest sample of a shard that is in memory.
+    pub fn head_span(&self, shard: model::Shard) -> Option<model::TimeRange> {
+        self.shard(shard).ok()?.state.lock().head.span()
     }
 
     /// Applies `map` to every block, under its shard's lock.

@@ -30,6 +30,7 @@ pub mod faults;
 pub mod ghost;
 pub mod history;
 pub mod ledger;
+pub mod loss;
 pub mod machine;
 pub mod network;
 pub mod node;
@@ -85,6 +86,8 @@ pub struct Report {
     pub reused: u64,
     /// Number of nodes removed by departures.
     pub removed: u64,
+    /// Number of acknowledged rows that were lost with an [accepted loss](loss).
+    pub excused: u64,
     pub operated: operator::Operated,
     /// The final placement epoch.
     pub epochs: u64,
@@ -95,14 +98,14 @@ pub struct Report {
 
 /// Runs one seed. Keeps the trace text if `with_text` is set.
 pub fn run(seed: u64, with_text: bool) -> Report {
-    let has_rules = seed >= rules::FIRST_SEED;
-    let mut world = World::new(if has_rules { rules::swarm(seed) } else { Swarm::of(seed) }, with_text);
+    let (swarm, scenario): (Swarm, fn(&mut World)) = match seed {
+        loss::FIRST_SEED.. => (loss::swarm(Swarm::of(seed)), loss::act),
+        rules::FIRST_SEED.. => (rules::swarm(seed), rules::act),
+        _ => (Swarm::of(seed), act),
+    };
+    let mut world = World::new(swarm, with_text);
     world.begin();
-    if has_rules {
-        rules::act(&mut world)
-    } else {
-        act(&mut world)
-    }
+    scenario(&mut world);
     let (faults, removed, answered) = (world.fault_count(), world.removed(), world.answered());
     let env = world.into_env();
     Report {
@@ -115,6 +118,7 @@ pub fn run(seed: u64, with_text: bool) -> Report {
         delegated: env.delegated,
         reused: env.reused,
         removed,
+        excused: env.excused,
         operated: env.operated,
         epochs: env.newest.map_or(0, |(_, view)| view.epoch()),
         simulated_ms: env.schedule.now_ms(),

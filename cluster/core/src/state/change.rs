@@ -19,6 +19,7 @@ impl State {
                 self.is_not_leaving(*id, *state)?;
                 self.set_node_state(*id, *state)
             }
+            Command::AcceptLoss { loss } => self.accept_loss(loss),
             Command::ApplyNamespace { name, namespace } => self.apply_namespace(name, *namespace),
             Command::PatchNamespace { .. } => self.change(&self.resolve(command.clone())),
             Command::PatchDetails { patch } => self.patch_details(patch),
@@ -71,6 +72,7 @@ impl State {
             Command::Put { table, id, revision, bytes } => self.table_mut(*table).put(*id, *revision, bytes),
             Command::DeleteSeries { deletion } => self.delete_series(deletion),
             Command::PatchRules { patch } => self.patch_rules(patch),
+            Command::ChangeBackups { change } => self.change_backups(change),
             Command::Delete { table, id, revision } => {
                 let records = self.table_mut(*table);
                 records.seen(*id, *revision)?;
@@ -94,6 +96,7 @@ impl State {
             Refusal::new(refusal.fault, format!("{why} ({refusal})"))
         })?;
         self.placement = next;
+        self.note_deletion_for_backups(bytes);
         Ok(outcome)
     }
 
@@ -273,8 +276,8 @@ impl State {
             return Err(Refusal::new(
                 Fault::Conflict,
                 format!(
-                    "without node {id} too few copies of shard {} are left to rebuild from; drain the node first, or \
-                     bring others back",
+                    "without node {id} too few copies of shard {} are left to rebuild from; drain the node first, \
+                     bring others back, or continue without them with `sarsen cluster accept-loss`",
                     shard.0
                 ),
             ));

@@ -152,6 +152,8 @@ layout! {
         25 => CreateNamespace { patch },
         26 => AdvanceExpiry { step },
         35 => PatchRules { patch },
+        40 => AcceptLoss { loss },
+        45 => ChangeBackups { change },
     }
 }
 

@@ -47,6 +47,8 @@ pub enum Command {
     },
     /// Changes a node's state. `Gone` is irreversible.
     SetNodeState { id: NodeId, state: NodeState },
+    /// Removes nodes although shards lose their majority. Returns [`Outcome::Epoch`]. Older binaries stop at this command.
+    AcceptLoss { loss: crate::loss::Loss },
     /// Creates or updates a namespace.
     ApplyNamespace { name: String, namespace: Namespace },
     /// Changes only the given settings. The leader logs it as [`Command::ApplyNamespace`], which all releases know.
@@ -142,6 +144,8 @@ pub enum Command {
     },
     /// Changes the groups of one rule file. Older binaries stop at this command.
     PatchRules { patch: crate::rules::RulesPatch },
+    /// Starts or advances a backup job, or sets the schedule. A start returns [`Outcome::Record`].
+    ChangeBackups { change: crate::backups::Change },
     /// Removes a record.
     Delete {
         table: Table,
@@ -163,6 +167,7 @@ impl Command {
                 }
             }
             Command::ChangeJob { revision, at_ms, .. } => (*revision, *at_ms) = (0, 0),
+            Command::ChangeBackups { change } => change.keep_intent(),
             _ => {}
         }
         command

@@ -70,6 +70,14 @@ impl Api {
                 served.map_or_else(|error| Answer::Failed(error.to_string()), |()| Answer::Administered)
             }
             ClientRequest::Operate(order) => operate(&self.host, &self.node, order).await,
+            ClientRequest::AcceptLoss { nodes, dry_run } => {
+                let plan = if dry_run {
+                    self.node.plan_loss(&nodes).await
+                } else {
+                    self.node.accept_loss(&nodes).await
+                };
+                answer(plan.map(|plan| self.host.later(|_, out| out.env.loss_plan = Some(plan))))
+            }
             ClientRequest::Patch { id, patch } => {
                 let command = Command::PatchNamespace { name: NAMESPACE.into(), patch };
                 let id = id.to_le_bytes();
@@ -189,7 +197,7 @@ impl Api {
             (None, LookupKind::Series) => texts(replica.series(&query)?),
             (None, LookupKind::Names) => replica.label_names(&query)?.items,
             (None, LookupKind::Values(name)) => replica.label_values(name, &query)?.items,
-            (None, LookupKind::Digests(_) | LookupKind::Summarized(_)) => {
+            (None, LookupKind::Digests(_) | LookupKind::Summarized(_) | LookupKind::Scanned) => {
                 unreachable!("BUG: only nodes look up digests and summarized days")
             }
         }))
