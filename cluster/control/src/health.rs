@@ -240,9 +240,18 @@ impl FailureDetector {
         signs.evidence = None;
     }
 
-    /// Drops the information about nodes for which `there` returns false.
-    pub fn retain(&mut self, there: impl Fn(NodeId) -> bool) {
-        self.nodes.retain(|node, _| there(*node));
+    /// Drops the information about unknown nodes, and the stop announcements of nodes that have restarted since.
+    /// `starts` returns the registered start count of a node.
+    pub fn drop_outdated(&mut self, starts: impl Fn(NodeId) -> Option<u64>) {
+        self.nodes.retain(|node, signs| {
+            let Some(starts) = starts(*node) else { return false };
+            // The new process sends no heartbeat that replaces the old one if the leader cannot reach it.
+            let direct = signs.beat.iter_mut().map(|(_, beat)| beat);
+            for beat in direct.chain(signs.told.iter_mut().map(|told| &mut told.beat)) {
+                beat.leaving &= beat.starts >= starts;
+            }
+            true
+        });
     }
 
     /// Builds a node's entry for the leader's health table.

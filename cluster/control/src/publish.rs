@@ -59,7 +59,7 @@ impl Controller {
             return self.report_progress(text);
         }
         if !self.publisher.is_current {
-            self.detector.retain(|node| state.nodes().contains_key(&node));
+            self.detector.drop_outdated(|node| Some(state.nodes().get(&node)?.profile.starts));
         }
         let is_same = |(id, peer): (&NodeId, &Peer)| {
             (peer.health, peer.is_read_only, peer.is_damaged) == self.observed(*id)

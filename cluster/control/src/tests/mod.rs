@@ -322,6 +322,28 @@ fn who_leaves_lets_another_lead_and_is_asked_last() {
 }
 
 #[test]
+fn a_restart_ends_the_stop_announcement_of_a_node_that_sends_no_heartbeat() {
+    let mut network = three(25);
+    let leader = network.leader().unwrap();
+    let follower = leader % 3 + 1;
+    let node = network.at(follower).me();
+    let health = |network: &Network| network.view(leader).unwrap().nodes[&node].health;
+    network.step(follower, Event::Leave);
+    network.until("the leader knows of the stop", |network| health(network) == Health::Suspect);
+    network.crash(follower);
+    network.run(5_000);
+
+    let known = network.at(leader).state().unwrap().nodes()[&node].clone();
+    let mut profile = known.profile;
+    (profile.starts, profile.boot) = (profile.starts + 1, profile.boot + 1);
+    network.propose(leader, Command::RegisterStart { node, disk: known.disk, profile });
+    network.until("the new process counts as up", |network| {
+        network.step(leader, Event::Seen(node));
+        health(network) == Health::Up
+    });
+}
+
+#[test]
 fn who_only_has_data_says_so() {
     let mut network = three(3);
     network.step(2, Event::Report(NodeReport { has_data: true, ..NodeReport::default() }));
