@@ -99,6 +99,8 @@ pub struct BackupJob {
     pub waits_for: Vec<String>,
     /// The reasons why the job fails, such as the names of damaged objects.
     pub problems: Vec<String>,
+    /// The reasons why a restore may lack samples even if it succeeds.
+    pub warnings: Vec<String>,
 }
 
 /// The parameters of `GET /api/v1/admin/backups`.

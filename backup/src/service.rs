@@ -364,10 +364,10 @@ impl Service {
                 .unwrap_or_default(),
             replaces_settings: request.settings || !has_data,
             keeps_deleted: request.keep_deleted,
-            deletions: Vec::new(),
+            ..Restore::default()
         };
         let (dirs, list) = (restore.snapshots.clone(), request.shards.as_deref());
-        let job = Job { bytes_per_second, restore: Some(restore), ..self.job(Task::Restore) };
+        let mut job = Job { bytes_per_second, restore: Some(restore), ..self.job(Task::Restore) };
         let of_backups = request.location.is_some()
             || request.backup.is_some()
             || request.settings
@@ -388,11 +388,20 @@ impl Service {
         let snapshots = Snapshots::open(&dirs, &self.parts.database.shards().ledger())?;
         let shards = shards(list, snapshots.shards())?;
         let covered = shards.iter().filter(|shard| snapshots.covers(**shard)).count();
-        if covered < shards.len() && !request.partial {
-            return Err(Error::Conflict(format!(
-                "the snapshots cover only {covered} of {} shards; give the snapshots of all nodes, or accept the gaps with --partial",
-                shards.len()
-            )));
+        let warnings = &mut job.restore.get_or_insert_default().warnings;
+        if covered < shards.len() {
+            let gaps = format!("the snapshots cover only {covered} of {} shards", shards.len());
+            if !request.partial {
+                return Err(Error::Conflict(format!(
+                    "{gaps}; give the snapshots of all nodes, or accept the gaps with --partial"
+                )));
+            }
+            warnings.push(gaps);
+        }
+        if !snapshots.record_coverage() {
+            warnings.push(
+                "completeness could not be verified, because snapshots of earlier releases do not record their shards; the snapshots of all nodes are needed, so restore any that you left out".to_owned(),
+            );
         }
         self.start(command_id, Job { shards, ..job })
     }

@@ -27,6 +27,8 @@ struct Snapshot {
     engine: Arc<Engine>,
     /// The shards that the node did not hold.
     lacks: ShardSet,
+    /// Whether `lacks` was recorded, and not inferred.
+    is_recorded: bool,
 }
 
 impl Snapshots {
@@ -48,7 +50,9 @@ impl Snapshots {
             let engine =
                 Engine::open_read_only(Arc::new(RealVfs), options, clock, &|_| {}).map_err(invalid)?;
             let lacks = storage::coverage::lacking(Arc::new(RealVfs), Path::new(dir)).map_err(invalid)?;
-            Ok(Snapshot { dir: dir.clone(), engine, lacks })
+            let is_recorded =
+                storage::coverage::is_recorded(Arc::new(RealVfs), Path::new(dir)).map_err(invalid)?;
+            Ok(Snapshot { dir: dir.clone(), engine, lacks, is_recorded })
         };
         let all: Vec<Snapshot> = dirs.iter().map(open).collect::<Result<_>>()?;
         let cluster = |one: &Snapshot| (one.engine.identity().cluster, one.engine.identity().shards);
@@ -68,6 +72,11 @@ impl Snapshots {
     /// Returns whether any snapshot covers a shard.
     pub fn covers(&self, shard: u32) -> bool {
         self.0.iter().any(|one| !one.lacks.contains(Shard(shard as u16)))
+    }
+
+    /// Returns whether all snapshots record their shards. Otherwise [`Snapshots::covers`] may be wrong.
+    pub fn record_coverage(&self) -> bool {
+        self.0.iter().all(|one| one.is_recorded)
     }
 
     /// Returns the namespaces other than `default` that have series.
@@ -102,7 +111,7 @@ impl Snapshots {
         control: &Control,
     ) -> Result<Totals> {
         let (mut totals, mut spans) = (Totals::default(), Vec::new());
-        for Snapshot { dir, engine, lacks } in &self.0 {
+        for Snapshot { dir, engine, lacks, .. } in &self.0 {
             let blocks = engine.blocks().into_iter().filter(|block| block.shard == shard);
             spans.extend(blocks.map(|block| block.span).chain(engine.head_span(shard)).map(ranges::windows));
             let damage = Shards::of_engine(engine.clone())

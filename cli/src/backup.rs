@@ -273,6 +273,7 @@ fn watch(id: u64, remote: &Remote) -> anyhow::Result<()> {
                 Output::Table if job.state == JobState::Done => println!("{}", result(&job)),
                 Output::Table => eprintln!("{}", progress(&job)),
             }
+            job.warnings.iter().for_each(|why| eprintln!("warning: {why}"));
             return match job.state {
                 JobState::Done => Ok(()),
                 JobState::Failed => bail!("backup job {id} failed:\n  {}", job.problems.join("\n  ")),
@@ -357,7 +358,14 @@ fn print_status(remote: &Remote) -> anyhow::Result<()> {
     let backups: Backups = read(&data)?;
     println!("last good backup: {}\n{}", last(&backups), schedule(&backups));
     let row = |job: &BackupJob| {
-        let note = job.problems.iter().chain(&job.waits_for).next().cloned().unwrap_or_default();
+        let note = job
+            .problems
+            .iter()
+            .chain(&job.waits_for)
+            .chain(&job.warnings)
+            .next()
+            .cloned()
+            .unwrap_or_default();
         let (task, state) = (job.task.word().to_owned(), job.state.word().to_owned());
         vec![job.id.to_string(), task, table::time(job.started_ms), state, progress(job), note]
     };

@@ -6,12 +6,14 @@
 //!
 //! The files are in `blocks/`, so that combining the blocks of several snapshots combines their coverage. Snapshots of
 //! older releases have none. Their coverage is inferred: series spread evenly, so many of them leave no shard empty.
+//! The inference misses a shard that the node has given away, but whose files it still has.
 
 use crate::directory::Directory;
 use crate::engine::damage::Ledger;
 use crate::{Identity, Result, block};
 use disk::{OpenMode, Vfs};
-use model::{Shard, ShardSet};
+use model::{Matcher, Shard, ShardSet};
+use std::cmp::Reverse;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -61,6 +63,12 @@ pub fn lacking(vfs: Arc<dyn Vfs>, path: &Path) -> Result<ShardSet> {
     missing(&Directory { vfs, path: path.to_owned() }, shards)
 }
 
+/// Returns whether the snapshot in `path` records its shards. Otherwise [`lacking`] may return too few.
+pub fn is_recorded(vfs: Arc<dyn Vfs>, path: &Path) -> Result<bool> {
+    let dir = Directory { vfs, path: path.to_owned() };
+    Ok(dir.vfs.exists(&folder(&dir))?)
+}
+
 fn missing(dir: &Directory, shards: u32) -> Result<ShardSet> {
     let all = ShardSet::all(shards);
     if let Some(files) = disk::if_exists(dir.vfs.list(&folder(dir)))? {
@@ -69,15 +77,23 @@ fn missing(dir: &Directory, shards: u32) -> Result<ShardSet> {
     }
     let (mut empty, mut series) = (ShardSet::default(), 0.0);
     let files = block::Files::new(dir.vfs.clone(), 0);
+    // Until a cluster's first write, each node stores its own metrics in all shards, so they show nothing.
+    let own = [Matcher::equal("job", "sarsen")];
     for shard in all.iter() {
-        let blocks = dir.list(&dir.blocks(shard))?.into_iter().filter(|file| file.name.ends_with(".block"));
-        let Some(largest) = blocks.max_by_key(|file| file.len) else {
-            empty.insert(shard);
-            continue;
+        let count_series = |name: &str| -> Result<usize> {
+            let block = block::Reader::open(&files, &dir.blocks(shard).join(name))?;
+            Ok((block.series_count() as usize).saturating_sub(block.select(&own)?.len()))
         };
-        // The engine reports a block that cannot be opened.
-        let block = block::Reader::open(&files, &dir.blocks(shard).join(largest.name));
-        series += block.map_or(0.0, |block| f64::from(block.series_count()));
+        let mut blocks = dir.list(&dir.blocks(shard))?;
+        blocks.retain(|file| file.name.ends_with(".block"));
+        blocks.sort_unstable_by_key(|file| Reverse(file.len));
+        // The engine reports a block that cannot be read.
+        let found = blocks.iter().map(|file| count_series(&file.name).unwrap_or(1)).find(|count| *count > 0);
+        if let Some(count) = found {
+            series += count as f64;
+        } else {
+            empty.insert(shard);
+        }
     }
     Ok(if is_chance(shards, empty.len() as u32, series) { ShardSet::default() } else { empty })
 }

@@ -166,6 +166,9 @@ pub struct Restore {
     /// Those deletions, encoded. The state machine fills them in, and adds each new one.
     #[prost(bytes = "vec", repeated, tag = "6")]
     pub deletions: Vec<Vec<u8>>,
+    /// The reasons why samples may be missing even if the job succeeds.
+    #[prost(string, repeated, tag = "7")]
+    pub warnings: Vec<String>,
 }
 
 /// The results of some work. `api::BackupJob` describes the fields.

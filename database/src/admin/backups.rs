@@ -82,5 +82,6 @@ fn describe_job(view: &View, id: u64, job: &Job) -> api::BackupJob {
         removed: job.totals.removed,
         waits_for,
         problems: job.totals.problems.clone(),
+        warnings: job.restore.iter().flat_map(|restore| restore.warnings.clone()).collect(),
     }
 }

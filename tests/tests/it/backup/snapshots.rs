@@ -2,8 +2,9 @@
 
 use super::*;
 
-/// Takes snapshots of four nodes that run `program`, after wrong values were deleted and right ones written.
-fn snapshots_restore_with_their_deletions(program: std::path::PathBuf) {
+/// Takes snapshots of four nodes that run `program`, after wrong values were deleted and right ones written. Returns
+/// the warnings of their restore.
+fn snapshots_restore_with_their_deletions(program: std::path::PathBuf) -> String {
     let dir = tempfile::tempdir().expect("a temporary folder can be made");
     let (settings, at) = (settings(vec![]), now_ms() - 5 * HOUR);
     let mut nodes: Vec<Member> = Vec::new();
@@ -11,6 +12,8 @@ fn snapshots_restore_with_their_deletions(program: std::path::PathBuf) {
         let join: Vec<String> = nodes.iter().map(|node| node.address.clone()).collect();
         let home = dir.path().join(format!("node{number}"));
         let mut node = Member::new(&home, &settings, &join, Some("a-token-for-this-test-only"));
+        // A node's own metrics reach shards that it does not hold.
+        node.set("SARSEN_SELF_SCRAPE_INTERVAL", "15s");
         // The previous release always has 64 shards.
         node.set("SARSEN_SHARDS", "64").run(Some(program.clone())).start();
         nodes.push(node);
@@ -36,18 +39,23 @@ fn snapshots_restore_with_their_deletions(program: std::path::PathBuf) {
     let restored = start(dir.path(), 2, &settings);
     let client = &restored.nodes[0].client;
     refuses(client, &format!("restore --snapshots {}", snapshots[0]), &["cover only 48 of 64 shards"]);
-    backup(client, &format!("restore --snapshots {}", snapshots.join(" "))).expect("a restore");
+    let part = backup(client, &format!("restore --partial --snapshots {}", snapshots[0])).expect("a restore");
+    assert_eq!(part["warnings"][0], "the snapshots cover only 48 of 64 shards");
+    let job =
+        backup(client, &format!("restore --yes --snapshots {}", snapshots.join(" "))).expect("a restore");
     let sum = client.instant("sum(m)", at as f64 / 1e3).expect("an answer");
     assert_eq!(sum.into_values().next().map(|points| points[0].1), Some(7000.0));
+    job["warnings"].to_string()
 }
 
 #[test]
 fn one_snapshot_of_four_is_refused_and_all_bring_no_deleted_value_back() {
-    snapshots_restore_with_their_deletions(binary());
+    assert_eq!(snapshots_restore_with_their_deletions(binary()), "[]");
 }
 
 #[test]
 #[ignore = "needs the previous release"]
 fn snapshots_of_the_previous_release_restore_likewise() {
-    snapshots_restore_with_their_deletions(std::env::var_os("SARSEN_OLD_BIN").unwrap().into());
+    let warnings = snapshots_restore_with_their_deletions(std::env::var_os("SARSEN_OLD_BIN").unwrap().into());
+    assert!(warnings.contains("could not be verified") && warnings.contains("all nodes"), "{warnings}");
 }
