@@ -260,7 +260,14 @@ impl Worker<'_> {
                 (Opened::Writing(repository, name, previous), _) => {
                     self.save(repository, name, previous, &job, shard)?
                 }
-                (_, Some(restore)) => (0, self.restore(opened, restore, &view, shard)?),
+                (_, Some(restore)) => match self.restore(opened, restore, &view, shard) {
+                    // The shard begins again, and leaves out the new deletion too.
+                    Err(_) if self.is_outdated(restore) => {
+                        self.claimed.lock().remove(&(job.attempt, shard));
+                        continue;
+                    }
+                    totals => (0, totals?),
+                },
                 (_, None) => (0, self.read(opened, shard, None)?),
             };
             self.report(job.attempt, Event::Shard(ShardDone { shard, index }), Some(totals))?;
@@ -286,10 +293,21 @@ impl Worker<'_> {
         Save { shards, repository, scratch, name, started_ms }.shard(shard, previous.unwrap_or_default())
     }
 
+    /// Returns whether the job has ended, or has gained a deletion since `restore` was read from it.
+    fn is_outdated(&self, restore: &Restore) -> bool {
+        self.current().is_none_or(|(_, job)| job.restore.as_ref() != Some(restore))
+    }
+
     fn restore(&self, opened: &Opened, restore: &Restore, view: &View, shard: u32) -> Result<Totals> {
         let (parts, control) = (&self.service.parts, &self.control);
         let write = |batch: &Arc<Batch>| {
             control.retry(|| {
+                if restore.keeps_deleted {
+                    control.wait(parts.cluster.catch_up())??;
+                    if self.is_outdated(restore) {
+                        return Err(Error::Conflict("series were deleted during the restore".to_owned()));
+                    }
+                }
                 let appended = parts.cluster.append_restored(batch)?;
                 control.wait(appended.durable)??;
                 match appended.rejected.is_empty() {

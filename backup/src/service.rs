@@ -380,10 +380,11 @@ impl Service {
             ));
         }
         if dirs.is_empty() {
-            let backup = request.backup.clone().or_else(|| {
-                self.parts.database.backups().last.map(|last| last.name).filter(|_| request.keep_deleted)
-            });
-            return self.start_reading(command_id, (&request.location, &backup), job, list);
+            let last = self.parts.database.backups().last.filter(|_| request.keep_deleted);
+            let (location, backup) = last.map(|last| (last.location, last.name)).unzip();
+            let (location, backup) =
+                (request.location.clone().or(location), request.backup.clone().or(backup));
+            return self.start_reading(command_id, (&location, &backup), job, list);
         }
         let snapshots = Snapshots::open(&dirs, &self.parts.database.shards().ledger())?;
         let shards = shards(list, snapshots.shards())?;

@@ -68,6 +68,23 @@ fn a_deletion_during_a_backup_applies_to_the_shards_that_were_already_saved() {
 }
 
 #[test]
+fn a_restore_that_keeps_deletions_also_keeps_one_that_is_made_meanwhile() {
+    let dir = tempfile::tempdir().unwrap();
+    let (cluster, end) = (start(dir.path(), 1, &settings(vec![])), now_ms());
+    let (client, folder) = (&cluster.nodes[0].client, dir.path().display());
+    fill(client, "m", end - 5 * HOUR..end);
+    // The last good backup is not at the location of the schedule.
+    backup(client, &format!("schedule {folder}/scheduled --every 1d")).unwrap();
+    await_job(client, &serde_json::json!({ "id": 1 }), "a backup", |job| job["state"] == "done");
+    backup(client, &format!("create {folder}/manual")).unwrap();
+    let started = backup(client, "restore --keep-deleted --yes --rate 32KiB --detach").unwrap();
+    await_job(client, &started, "some progress", is_midway);
+    delete(client, &[("match[]", "m{number!~'1.'}")]);
+    backup(client, &format!("watch {}", started["id"])).unwrap();
+    assert_eq!(digest(client, "m[1d]", end).0, 10);
+}
+
+#[test]
 fn summaries_settings_rules_and_metadata_are_restored() {
     let dir = tempfile::tempdir().unwrap();
     let settings = settings(vec![("SARSEN_RETENTION_GRACE", "1s".into())]);
