@@ -2,7 +2,7 @@
 
 use crate::control::shorten;
 use crate::format::{Manifest, Name, Object};
-use crate::repository::{Lock, PRUNE_LOCK_AGE_MAX, Repository};
+use crate::repository::{Lock, Repository};
 use crate::{Error, Result};
 use cluster::backups::Totals;
 use object_store::ObjectMeta;
@@ -67,9 +67,7 @@ pub(crate) fn run(
     }
     let remove = |objects: Vec<ObjectMeta>, totals: &mut Totals| {
         objects.chunks(REMOVED_AT_ONCE).try_for_each(|objects| {
-            if repository.renew()? > PRUNE_LOCK_AGE_MAX / 2 {
-                return Err(store.failure("the lock was not renewed in time"));
-            }
+            repository.renew()?;
             store.remove(objects.iter().map(|object| object.location.clone()).collect())?;
             totals.bytes += objects.iter().map(|object| object.size).sum::<u64>();
             Ok(())

@@ -26,7 +26,7 @@ use tokio::time::Instant;
 /// Interval at which a job writes its lock again.
 const RENEW_AFTER: Duration = Duration::from_secs(60);
 /// Age at which the lock of a prune, and that of another job, is abandoned.
-pub(crate) const PRUNE_LOCK_AGE_MAX: Duration = Duration::from_secs(600);
+const PRUNE_LOCK_AGE_MAX: Duration = Duration::from_secs(600);
 const LOCK_AGE_MAX: Duration = Duration::from_secs(24 * 3600);
 /// Memory for the index of a block that is read.
 const CACHE_BYTES: u64 = 4 << 20;
@@ -82,8 +82,15 @@ impl Repository {
         let objects = location::connect(location, access).map_err(|error| failure(error.to_string()))?;
         let secret = access.secret().map_err(failure)?;
         let store = Store { location: location.to_owned(), objects, secret: None, control };
+        let is_source = |name: &str| name.len() == 8 && name.bytes().all(|byte| byte.is_ascii_hexdigit());
         let marker = match store.get_message::<Marker>(MARKER)? {
             Some(marker) => marker,
+            // With a new marker, backups could rely on blocks that were written with another key.
+            None if store.folders("blocks")?.iter().any(|name| is_source(name)) => {
+                let why =
+                    "is missing; copy it from a location that uses the same key, or choose a new location";
+                return Err(store.damage(MARKER, why));
+            }
             None if !to_write => return Ok(None),
             None => {
                 let key_check = secret.as_ref().map(|secret| Cipher::new(secret, MARKER).seal(None));
@@ -155,15 +162,24 @@ impl Repository {
         }
     }
 
-    /// Writes the lock again if that is due. Returns the age that it had.
-    pub fn renew(&self) -> Result<Duration> {
-        let Some((lock, written_at)) = self.lock.lock().clone() else { return Ok(Duration::ZERO) };
+    /// Writes the lock again if that is due. Fails if it is a prune's and may have expired: other jobs may have begun
+    /// meanwhile, so the prune must [lock](Repository::lock) again.
+    pub fn renew(&self) -> Result<()> {
+        let Some((lock, written_at)) = self.lock.lock().clone() else { return Ok(()) };
         let now = Instant::now();
         if now - written_at >= RENEW_AFTER {
             self.store.put(&lock.name(), std::iter::empty())?;
+            if lock.backup.is_none() && written_at.elapsed() > PRUNE_LOCK_AGE_MAX / 2 {
+                return Err(self.store.failure("the lock was not renewed in time"));
+            }
             *self.lock.lock() = Some((lock, now));
         }
-        Ok(written_at.elapsed())
+        Ok(())
+    }
+
+    #[cfg(test)]
+    pub fn backdate_lock(&self, age: Duration) {
+        self.lock.lock().iter_mut().for_each(|(_, written_at)| *written_at -= age);
     }
 
     /// Removes a lock in the background. If that fails, the lock expires.

@@ -245,6 +245,30 @@ fn a_repository_is_used_only_with_its_own_key() {
 }
 
 #[test]
+fn blocks_without_their_marker_are_not_adopted() {
+    let world = World::new();
+    world.save(&world.open(None).unwrap(), &sample(&world, 1));
+    let dir = world.dir.path().join("backups");
+    disk::Vfs::remove(&disk::RealVfs, &dir.join("sarsen-repository")).unwrap();
+    for to_write in [true, false] {
+        let error = world.open_at(&dir, Some(SECRET), to_write).err().unwrap().to_string();
+        assert!(error.contains("sarsen-repository is missing"), "{error}");
+    }
+}
+
+#[test]
+fn a_prune_whose_lock_may_have_expired_must_lock_again() {
+    let world = World::new();
+    let (repository, lock) = (world.open(None).unwrap(), Lock { token: 1, backup: None });
+    repository.lock(&lock).unwrap();
+    repository.backdate_lock(std::time::Duration::from_secs(600));
+    assert!(repository.renew().is_err());
+    assert!(repository.renew().is_err(), "the failure must last");
+    repository.lock(&lock).unwrap();
+    repository.renew().unwrap();
+}
+
+#[test]
 fn merges_cause_no_upload_and_late_samples_and_deletions_only_that_of_their_time() {
     let world = World::new();
     let (engine, repository) = (world.engine(2), world.open(None).unwrap());
