@@ -1,7 +1,7 @@
 //! Takes requests, and runs this node's part of the jobs and of the schedule.
 
 use crate::control::Control;
-use crate::format::Name;
+use crate::format::{Name, Settings};
 use crate::job::{self, Worker};
 use crate::location::{self, Access};
 use crate::prune::{self, Listed};
@@ -292,6 +292,13 @@ impl Service {
         let lock = job::lock_of(&job);
         let started = repository.protect(&lock, false).and_then(|()| {
             let count = repository.finished(&backup)?.indexes.len() as u32;
+            if let Some(wanted) = job.restore.as_ref().map(|it| &it.namespace).filter(|it| !it.is_empty())
+                && !repository.message::<Settings>(&backup.file("settings"))?.namespaces.contains_key(wanted)
+            {
+                return Err(Error::NotFound(format!(
+                    "{backup} has no namespace {wanted:?}; if it was deleted, choose an earlier backup with --backup"
+                )));
+            }
             self.start(command_id, Job { shards: shards(shard_list, count)?, ..job })
         });
         let view = self.parts.cluster.view();
@@ -312,7 +319,8 @@ impl Service {
         let (location, own) =
             (&repository.store.location, format!("{:032x}", self.parts.cluster.view().cluster));
         let all: Vec<_> = prune::list(repository)?.iter().filter_map(|one| describe(location, one)).collect();
-        let has_own = all.iter().any(|one| one.cluster == own);
+        // A backup of a new, empty cluster must not hide those that it is to be restored from.
+        let has_own = self.parts.cluster.view().has_data && all.iter().any(|one| one.cluster == own);
         let mut all = all.iter().filter(|one| !has_own || one.cluster == own || one.cluster.is_empty());
         let newest =
             all.next_back().ok_or_else(|| Error::NotFound(format!("{location} has no finished backup")))?;

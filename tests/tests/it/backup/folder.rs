@@ -54,6 +54,19 @@ fn a_partial_restore_undoes_one_deletion_and_can_keep_the_others() {
 }
 
 #[test]
+fn a_restore_that_would_miss_the_wanted_data_is_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    let to = dir.path().join("backups").display().to_string();
+    let clusters = [(); 2].map(|()| start(dir.path(), 1, &settings(vec![])));
+    let [original, empty] = [0, 1].map(|number| &clusters[number].nodes[0].client);
+    fill(original, "m", now_ms() - HOUR..now_ms());
+    backup(original, &format!("create {to}")).unwrap();
+    refuses(original, "restore -n taem --yes", &["has no namespace", "taem"]);
+    backup(empty, &format!("create {to}")).unwrap();
+    refuses(empty, &format!("restore {to}"), &["several clusters"]);
+}
+
+#[test]
 fn a_deletion_during_a_backup_applies_to_the_shards_that_were_already_saved() {
     let dir = tempfile::tempdir().unwrap();
     let (cluster, end) = (start(dir.path(), 1, &settings(vec![])), now_ms());
