@@ -1,7 +1,7 @@
 //! Takes requests, and runs this node's part of the jobs and of the schedule.
 
 use crate::control::Control;
-use crate::format::Name;
+use crate::format::{Name, Settings};
 use crate::job::{self, Worker};
 use crate::location::{self, Access};
 use crate::prune::{self, Listed};
@@ -292,6 +292,13 @@ impl Service {
         let lock = job::lock_of(&job);
         let started = repository.protect(&lock, false).and_then(|()| {
             let count = repository.finished(&backup)?.indexes.len() as u32;
+            if let Some(wanted) = job.restore.as_ref().map(|it| &it.namespace).filter(|it| !it.is_empty())
+                && !repository.message::<Settings>(&backup.file("settings"))?.namespaces.contains_key(wanted)
+            {
+                return Err(Error::NotFound(format!(
+                    "{backup} has no namespace {wanted:?}; if it was deleted, choose an earlier backup with --backup"
+                )));
+            }
             self.start(command_id, Job { shards: shards(shard_list, count)?, ..job })
         });
         let view = self.parts.cluster.view();
@@ -312,7 +319,8 @@ impl Service {
         let (location, own) =
             (&repository.store.location, format!("{:032x}", self.parts.cluster.view().cluster));
         let all: Vec<_> = prune::list(repository)?.iter().filter_map(|one| describe(location, one)).collect();
-        let has_own = all.iter().any(|one| one.cluster == own);
+        // A backup of a new, empty cluster must not hide those that it is to be restored from.
+        let has_own = self.parts.cluster.view().has_data && all.iter().any(|one| one.cluster == own);
         let mut all = all.iter().filter(|one| !has_own || one.cluster == own || one.cluster.is_empty());
         let newest =
             all.next_back().ok_or_else(|| Error::NotFound(format!("{location} has no finished backup")))?;
@@ -364,10 +372,10 @@ impl Service {
                 .unwrap_or_default(),
             replaces_settings: request.settings || !has_data,
             keeps_deleted: request.keep_deleted,
-            deletions: Vec::new(),
+            ..Restore::default()
         };
         let (dirs, list) = (restore.snapshots.clone(), request.shards.as_deref());
-        let job = Job { bytes_per_second, restore: Some(restore), ..self.job(Task::Restore) };
+        let mut job = Job { bytes_per_second, restore: Some(restore), ..self.job(Task::Restore) };
         let of_backups = request.location.is_some()
             || request.backup.is_some()
             || request.settings
@@ -380,19 +388,29 @@ impl Service {
             ));
         }
         if dirs.is_empty() {
-            let backup = request.backup.clone().or_else(|| {
-                self.parts.database.backups().last.map(|last| last.name).filter(|_| request.keep_deleted)
-            });
-            return self.start_reading(command_id, (&request.location, &backup), job, list);
+            let last = self.parts.database.backups().last.filter(|_| request.keep_deleted);
+            let (location, backup) = last.map(|last| (last.location, last.name)).unzip();
+            let (location, backup) =
+                (request.location.clone().or(location), request.backup.clone().or(backup));
+            return self.start_reading(command_id, (&location, &backup), job, list);
         }
         let snapshots = Snapshots::open(&dirs, &self.parts.database.shards().ledger())?;
         let shards = shards(list, snapshots.shards())?;
         let covered = shards.iter().filter(|shard| snapshots.covers(**shard)).count();
-        if covered < shards.len() && !request.partial {
-            return Err(Error::Conflict(format!(
-                "the snapshots cover only {covered} of {} shards; give the snapshots of all nodes, or accept the gaps with --partial",
-                shards.len()
-            )));
+        let warnings = &mut job.restore.get_or_insert_default().warnings;
+        if covered < shards.len() {
+            let gaps = format!("the snapshots cover only {covered} of {} shards", shards.len());
+            if !request.partial {
+                return Err(Error::Conflict(format!(
+                    "{gaps}; give the snapshots of all nodes, or accept the gaps with --partial"
+                )));
+            }
+            warnings.push(gaps);
+        }
+        if !snapshots.record_coverage() {
+            warnings.push(
+                "completeness could not be verified, because snapshots of earlier releases do not record their shards; the snapshots of all nodes are needed, so restore any that you left out".to_owned(),
+            );
         }
         self.start(command_id, Job { shards, ..job })
     }

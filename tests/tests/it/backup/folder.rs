@@ -54,6 +54,19 @@ fn a_partial_restore_undoes_one_deletion_and_can_keep_the_others() {
 }
 
 #[test]
+fn a_restore_that_would_miss_the_wanted_data_is_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    let to = dir.path().join("backups").display().to_string();
+    let clusters = [(); 2].map(|()| start(dir.path(), 1, &settings(vec![])));
+    let [original, empty] = [0, 1].map(|number| &clusters[number].nodes[0].client);
+    fill(original, "m", now_ms() - HOUR..now_ms());
+    backup(original, &format!("create {to}")).unwrap();
+    refuses(original, "restore -n taem --yes", &["has no namespace", "taem"]);
+    backup(empty, &format!("create {to}")).unwrap();
+    refuses(empty, &format!("restore {to}"), &["several clusters"]);
+}
+
+#[test]
 fn a_deletion_during_a_backup_applies_to_the_shards_that_were_already_saved() {
     let dir = tempfile::tempdir().unwrap();
     let (cluster, end) = (start(dir.path(), 1, &settings(vec![])), now_ms());
@@ -65,6 +78,23 @@ fn a_deletion_during_a_backup_applies_to_the_shards_that_were_already_saved() {
     delete(client, &[("match[]", "m{number!~'1.'}")]);
     backup(client, &format!("watch {}", started["id"])).unwrap();
     assert_eq!(backup(client, "verify").unwrap()["samples"], 10 * 300);
+}
+
+#[test]
+fn a_restore_that_keeps_deletions_also_keeps_one_that_is_made_meanwhile() {
+    let dir = tempfile::tempdir().unwrap();
+    let (cluster, end) = (start(dir.path(), 1, &settings(vec![])), now_ms());
+    let (client, folder) = (&cluster.nodes[0].client, dir.path().display());
+    fill(client, "m", end - 5 * HOUR..end);
+    // The last good backup is not at the location of the schedule.
+    backup(client, &format!("schedule {folder}/scheduled --every 1d")).unwrap();
+    await_job(client, &serde_json::json!({ "id": 1 }), "a backup", |job| job["state"] == "done");
+    backup(client, &format!("create {folder}/manual")).unwrap();
+    let started = backup(client, "restore --keep-deleted --yes --rate 32KiB --detach").unwrap();
+    await_job(client, &started, "some progress", is_midway);
+    delete(client, &[("match[]", "m{number!~'1.'}")]);
+    backup(client, &format!("watch {}", started["id"])).unwrap();
+    assert_eq!(digest(client, "m[1d]", end).0, 10);
 }
 
 #[test]
