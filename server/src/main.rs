@@ -5,11 +5,14 @@ mod resolver;
 
 use clap::{CommandFactory, Parser};
 use common::credentials::Files;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use server::args::{CheckCommand, Cli, Command, RulesCommand, ServerArgs};
 use server::config::{self, Config, Sources};
 use server::security::Loaded;
 use server::security::web::Web;
 use server::{environment, exit, generate, log, node, ruler, stderr, tsdb};
+use std::io;
+use std::os::fd::AsFd;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -34,7 +37,7 @@ fn main() -> ExitCode {
         Err(error) => return fail(&error, exit::USAGE),
     };
     if !matches!(&command, Command::Server(args) if !args.print_config) {
-        exit_on_closed_pipe();
+        exit_on_failed_print();
     }
     let outcome = match command {
         Command::Server(args) => return serve(&args),
@@ -67,23 +70,39 @@ fn parse() -> anyhow::Result<Command> {
     }
 }
 
-/// Installs a panic hook that exits with code 0 when `println!` panics on a closed pipe, as with `| head`.
-fn exit_on_closed_pipe() {
+/// Installs a panic hook that exits when `println!` fails: with code 0 on a closed pipe, as with `| head`, and else with 1.
+fn exit_on_failed_print() {
     let usual = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
-        if panic.payload_as_str().is_some_and(|text| text.starts_with("failed printing to stdout")) {
-            std::process::exit(0);
+        if let Some(text) =
+            panic.payload_as_str().filter(|text| text.starts_with("failed printing to stdout"))
+        {
+            if has_no_reader(&io::stdout()) {
+                std::process::exit(0);
+            }
+            stderr::print_line(&format!("error: {text}"));
+            std::process::exit(1);
         }
         usual(panic);
     }));
 }
 
+/// Returns whether `output` is a pipe or socket whose other end is closed.
+fn has_no_reader(output: &impl AsFd) -> bool {
+    let mut polled = [PollFd::new(output, PollFlags::OUT)];
+    poll(&mut polled, Some(&Timespec { tv_sec: 0, tv_nsec: 0 })).is_ok()
+        && polled[0].revents().intersects(PollFlags::ERR | PollFlags::HUP)
+}
+
+/// Returns whether `error` means that the reader of `output` has gone. A connection to a server can break the same way.
+fn is_closed_output(error: &anyhow::Error, output: &impl AsFd) -> bool {
+    let mut causes = error.chain().filter_map(|cause| cause.downcast_ref::<io::Error>());
+    causes.any(|cause| cause.kind() == io::ErrorKind::BrokenPipe) && has_no_reader(output)
+}
+
 fn fail(error: &anyhow::Error, code: u8) -> ExitCode {
     // A closed pipe (`| head`) is not a failure.
-    let closed = |e: &(dyn std::error::Error + 'static)| {
-        e.downcast_ref::<std::io::Error>().is_some_and(|e| e.kind() == std::io::ErrorKind::BrokenPipe)
-    };
-    if error.chain().any(closed) {
+    if is_closed_output(error, &io::stdout()) {
         return ExitCode::SUCCESS;
     }
     stderr::print_line(&format!("error: {error:#}"));
@@ -147,4 +166,19 @@ fn check_web_config(file: &std::path::Path) -> anyhow::Result<()> {
     let clients = if web.is_open() { "without" } else { "with" };
     println!("{} is valid: {}, {clients} authentication", file.display(), web.scheme());
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_broken_pipe_is_a_failure_unless_the_output_is_closed() {
+        let broken = anyhow::Error::new(io::Error::from(io::ErrorKind::BrokenPipe)).context("no answer");
+        let (reader, writer) = io::pipe().unwrap();
+        assert!(!is_closed_output(&broken, &writer));
+        drop(reader);
+        assert!(is_closed_output(&broken, &writer));
+        assert!(!is_closed_output(&anyhow::anyhow!("refused"), &writer));
+    }
 }
