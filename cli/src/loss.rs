@@ -3,11 +3,11 @@
 use crate::args::Remote;
 use crate::cluster::fetch_names;
 use crate::{Output, backup, http, print_json, read, table};
-use anyhow::{Context, bail};
+use anyhow::{Context, anyhow, bail};
 use common::time::print_rfc3339;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::io::{self, IsTerminal};
+use std::io::{self, IsTerminal, Write};
 
 #[derive(Debug, clap::Args)]
 pub struct AcceptLoss {
@@ -32,26 +32,46 @@ pub fn run(AcceptLoss { nodes, dry_run, yes, remote }: &AcceptLoss) -> anyhow::R
         Ok((data, loss))
     };
     let names = fetch_names(remote)?;
-    let (data, mut loss) = send(nodes, !yes)?;
-    match remote.output {
-        Output::Json => print_json(&data)?,
-        Output::Table if loss.is_empty() => {
-            println!("nothing to do: no lost node is a member of the cluster")
+    let show = |data: &Value, loss: &api::Loss| -> anyhow::Result<()> {
+        match remote.output {
+            Output::Json => print_json(data),
+            Output::Table => Ok(io::stdout().write_all(describe(loss, &names).as_bytes())?),
         }
-        Output::Table => print!("{}", describe(&loss, &names)),
-    }
-    if *dry_run || loss.is_empty() {
-        return Ok(());
-    }
+    };
+    let (data, planned) = send(nodes, true)?;
+    let mut nodes = nodes.clone();
     if !yes {
-        let ids: Vec<String> = loss.nodes.iter().map(|node| node.id.clone()).collect();
+        show(&data, &planned)?;
+        if *dry_run || planned.is_empty() {
+            return Ok(());
+        }
+        nodes = planned.nodes.iter().map(|node| node.id.clone()).collect();
         if remote.output == Output::Json || !confirm()? {
-            let nodes = ids.join(" ");
+            let nodes = nodes.join(" ");
             bail!(
                 "nothing was changed; to give these nodes up, run `sarsen cluster accept-loss {nodes} --yes`"
             );
         }
-        loss = send(&ids, false)?.1;
+    }
+    // A repeated command cannot tell what to restore. So every failure names the restore, and it starts before any output.
+    let (data, loss) = send(&nodes, false).map_err(|error| match &planned.restore {
+        Some(request) => anyhow!(
+            "{error:#}. Repeat the command; if it has nothing to do, run `{}`",
+            restore_command(request)
+        ),
+        None => error,
+    })?;
+    let job = loss.restore.as_ref().map(|request| {
+        backup::post("restore", json!(request), remote).with_context(|| {
+            let command = restore_command(request);
+            format!("the loss is accepted, but the backup is not being restored; run `{command}` before the next backup")
+        })
+    });
+    let shown = if *yes { show(&data, &loss) } else { Ok(()) };
+    let job = job.transpose()?;
+    shown?;
+    if loss.is_empty() && *yes {
+        return Ok(());
     }
     // With JSON output, standard output has only the response.
     let tell = |text: &str| match remote.output {
@@ -59,10 +79,7 @@ pub fn run(AcceptLoss { nodes, dry_run, yes, remote }: &AcceptLoss) -> anyhow::R
         Output::Table => println!("{text}"),
     };
     tell("\nthe loss is accepted, and all shards take reads and writes again");
-    if let Some(request) = &loss.restore {
-        let job = backup::post("restore", json!(request), remote).with_context(|| {
-            format!("the backup is not being restored yet; run `{}`", restore_command(request))
-        })?;
+    if let Some(job) = job {
         tell(&backup::continues(read::<api::BackupJob>(&job)?.id));
     }
     tell("add nodes with `sarsen server --join` until `sarsen status` says SAFE");
@@ -87,6 +104,9 @@ fn confirm() -> io::Result<bool> {
 }
 
 fn describe(loss: &api::Loss, names: &BTreeMap<String, String>) -> String {
+    if loss.is_empty() {
+        return "nothing to do: no lost node is a member of the cluster\n".to_owned();
+    }
     let name = |id: &String| names.get(id).unwrap_or(id).clone();
     let row = |shard: &api::ShardLoss| {
         let remaining: Vec<String> = shard.remaining.iter().map(name).collect();

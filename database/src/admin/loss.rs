@@ -12,16 +12,16 @@ impl Database {
     /// Describes what may be lost with some nodes and, unless it is a dry run, continues without them.
     pub async fn accept_loss(&self, request: &api::AcceptLoss) -> Result<api::Loss, Error> {
         let lost = lost_nodes(&self.cluster.view(), request)?;
-        let plan = match request.dry_run {
-            true => self.cluster.plan_loss(&lost).await?,
-            false => self.cluster.accept_loss(&lost).await?,
-        };
-        let loss = describe(&plan, self.backups().last);
-        if !request.dry_run && !loss.is_empty() {
-            // A repeated request cannot tell any more what may be missing.
-            tracing::warn!(loss = %serde_json::json!(loss), "accepted the loss of nodes");
+        let planned = describe(&self.cluster.plan_loss(&lost).await?, self.backups().last);
+        if request.dry_run {
+            return Ok(planned);
         }
-        Ok(loss)
+        if !planned.is_empty() {
+            // The loss can take effect although this request fails, and a repeated one cannot tell what may be missing.
+            tracing::warn!(loss = %serde_json::json!(planned), "accepting the loss of nodes");
+        }
+        let plan = self.cluster.accept_loss(&lost).await?;
+        Ok(describe(&plan, self.backups().last))
     }
 }
 

@@ -164,6 +164,26 @@ fn the_last_backup_restores_what_the_remaining_copy_lacks() {
     assert_eq!(["saved", "deleted"].map(|name| count(node, name)), [1000, 0]);
 }
 
+#[test]
+fn the_restore_starts_even_if_the_output_is_closed() {
+    let dir = folder();
+    let mut cluster = Cluster::start(dir.path(), 3);
+    write(&cluster.nodes[0], "saved");
+    let backups = dir.path().join("backups");
+    sarsen(&cluster.nodes[0], &["backup", "create", backups.to_str().expect("a path of text")]).unwrap();
+    cluster.nodes[1..].iter_mut().for_each(Member::lose);
+    let node = &cluster.nodes[0];
+    assert!(await_plan(node)["restore"].is_object());
+
+    let (reader, closed) = std::io::pipe().expect("a pipe");
+    drop(reader);
+    let mut command = Command::new(binary());
+    command.args(["cluster", "accept-loss", "--yes", "--url", node.client.base()]).stdout(closed);
+    command.args(cluster.nodes[1..].iter().map(|node| &node.address));
+    assert!(command.status().expect("sarsen runs").success());
+    assert!(sarsen(node, &["backup", "watch", "2"]).unwrap().contains("restored"));
+}
+
 /// Loses the first `lost` of five nodes, and returns the plan and the number of series that remain.
 fn lose_some_of_five(lost: usize) -> (Value, u64) {
     let dir = folder();
