@@ -1,4 +1,4 @@
-//! The file from which an interrupted import resumes.
+//! The file from which an interrupted import resumes (`docs/format/import.md`).
 //!
 //! It only saves time: without a readable file, the import starts over.
 
@@ -76,5 +76,18 @@ impl Checkpoint {
 impl fmt::Display for Checkpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.as_ref().map_or(Ok(()), |path| path.display().fmt(f))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_example_in_the_format_page_is_read_and_written() {
+        let page = include_str!("../../../docs/format/import.md");
+        let example = page.lines().find(|line| line.starts_with('{')).unwrap();
+        let state: State = serde_json::from_str(example).unwrap();
+        assert_eq!(serde_json::to_string(&state).unwrap(), example);
     }
 }

@@ -7,7 +7,7 @@ use super::prompb::{Label, Matcher, TimeSeries, series_name};
 use super::server::{Backoff, Failure, Kind};
 use super::source::Source;
 use super::target::Target;
-use anyhow::Result;
+use anyhow::{Context, Result};
 use common::time::print_rfc3339;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
@@ -55,6 +55,8 @@ pub struct Copier<'a> {
     target_selector: Vec<Matcher>,
     parts: Vec<Part>,
     has_shown_missing: bool,
+    /// Whether samples are written to the target, or only counted and compared.
+    writes: bool,
 }
 
 impl<'a> Copier<'a> {
@@ -70,13 +72,22 @@ impl<'a> Copier<'a> {
             target_selector.retain(|matcher| matcher.name != name);
             target_selector.push(Matcher::new(&name, "=", &value));
         }
-        let parts = vec![Part::WHOLE];
-        Copier { options, source, target, selector, target_selector, parts, has_shown_missing: false }
+        let (parts, writes) = (vec![Part::WHOLE], !options.dry_run);
+        Copier { options, source, target, selector, target_selector, parts, has_shown_missing: false, writes }
     }
 
-    /// Returns whether the target has no samples in a copied window, for example because it was recreated.
-    pub fn has_lost(&self, window: Option<(i64, i64)>) -> bool {
-        window.is_some_and(|(start, end)| !self.target.reader.may_have(&self.target_selector, start..end))
+    /// Returns whether the target still has the source's samples in the last copied window. Since then, the target may
+    /// have been recreated, or either URL may lead to another server.
+    pub fn can_resume(&self, last_copied: Option<(i64, i64)>) -> Result<bool> {
+        let Some((start, end)) = last_copied else { return Ok(true) };
+        if !self.options.compares() {
+            return Ok(self.target.reader.may_have(&self.target_selector, start..end));
+        }
+        let copier = Copier::new(self.options, self.source, self.target, self.selector.clone());
+        let counts = Copier { writes: false, has_shown_missing: true, ..copier }
+            .copy(start..end, &mut Progress::new(start..end, start, 0))
+            .context("cannot compare the last samples that were copied before the interruption")?;
+        Ok(counts.samples > 0 && counts.missing == 0)
     }
 
     /// Returns the start of the first window in `range` that may have samples, or the end of the range.
@@ -149,7 +160,7 @@ impl<'a> Copier<'a> {
                 }
                 *unseen.entry(hasher.hash_one(&series.labels)).or_default() += samples;
             }
-            if !self.options.dry_run {
+            if self.writes {
                 self.target.write(&series, &mut request)?;
             }
             Ok(())

@@ -6,8 +6,7 @@
 //! ```
 //!
 //! The history is copied oldest first, one window of time after the other. Writes are idempotent, so a retry or a resumed
-//! import repeats part of a window. Errors carry network failures as text, because the program exits with 0 on an
-//! `io::Error` for a closed pipe.
+//! import repeats part of a window.
 
 mod checkpoint;
 mod chunks;
@@ -33,6 +32,7 @@ use progress::Progress;
 use prompb::Label;
 use serde_json::json;
 use source::Source;
+use std::io::{self, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 use target::Target;
@@ -111,11 +111,19 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     let source = Source::discover(&options.from, &profile, options.from_header.clone())?;
     let target = Target::open(options, now)?;
     let selector = target.parse_selector(options.selector.as_deref())?;
+    ensure!(
+        source.url() != target.reader.url()
+            || !options.labels.is_empty()
+            || !options.from_header.is_empty()
+            || options.from_config.is_some()
+            || options.dry_run,
+        "--from is the target itself; name the target with --url or --namespace"
+    );
     let mut copier = Copier::new(options, &source, &target, selector);
 
     let checkpoint = Checkpoint::of(options);
     let mut state = match checkpoint.load() {
-        Some(state) if !copier.has_lost(state.last_copied) => {
+        Some(state) if copier.can_resume(state.last_copied)? => {
             let at = print_rfc3339(state.next);
             progress::note(format_args!("resuming at {at}; to start over, delete {checkpoint}"));
             state
@@ -157,22 +165,24 @@ fn report(options: &Options, state: &State, last: i64, target: &Target) -> Resul
         "the source has no such samples; check --match, --start and --end, and the tenant in --from or --from-header"
     );
     let [start, end] = [state.start, last].map(print_rfc3339);
-    if options.remote.output == Output::Json {
+    // Missing samples take precedence over a closed output, which ends the program with exit code 0.
+    let printed = if options.remote.output == Output::Json {
         let missing = options.compares().then_some(missing);
         print_json(
             &json!({ "start": start, "end": end, "samples": samples, "histograms": histograms, "missing": missing }),
-        )?;
+        )
     } else {
-        println!("period     {start} to {end}");
-        println!("in source  {samples} samples, including {histograms} native histograms");
-        if options.dry_run {
-            println!("nothing was stored (--dry-run)");
+        let outcome = if options.dry_run {
+            "nothing was stored (--dry-run)".to_owned()
         } else if options.no_compare {
-            println!("in target  not compared (--no-compare)");
+            "in target  not compared (--no-compare)".to_owned()
         } else {
-            println!("in target  {} of them", samples - missing);
-        }
-    }
+            format!("in target  {} of them", samples - missing)
+        };
+        let source = format!("in source  {samples} samples, including {histograms} native histograms");
+        writeln!(io::stdout(), "period     {start} to {end}\n{source}\n{outcome}")
+            .map_err(anyhow::Error::from)
+    };
     if missing > 0 {
         let cause = match target.lossy_settings() {
             Some(settings) => format!("if {settings} of the namespace explains that, use --no-compare"),
@@ -180,5 +190,5 @@ fn report(options: &Options, state: &State, last: i64, target: &Target) -> Resul
         };
         bail!("{missing} of {samples} samples are missing in the target; {cause}");
     }
-    Ok(())
+    printed
 }

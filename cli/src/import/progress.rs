@@ -15,7 +15,7 @@ const INTERVAL_LOG: Duration = Duration::from_secs(10);
 /// Returns the cursor to the start of the line, and clears the line.
 const CLEAR: &str = "\r\x1b[K";
 
-/// Prints to standard error. `eprint!` would end the import with exit code 0 if the reader of a pipe has gone.
+/// Prints to standard error. `eprint!` would panic if the reader of a pipe has gone.
 fn print(text: Arguments) {
     let _ = write!(stderr(), "{}{text}", if stderr().is_terminal() { CLEAR } else { "" });
 }

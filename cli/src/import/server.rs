@@ -138,7 +138,9 @@ impl<'a> Server<'a> {
             408 | 429 | 499.. => (Kind::Temporary, String::new()),
             _ => (Kind::Fatal, String::new()),
         };
-        let mut text = response.headers().get("Location").map_or_else(Vec::new, |to| to.as_bytes().to_vec());
+        // A redirect repeats the parameters, which can hold a key.
+        let location = response.headers().get("Location").map_or(&[][..], HeaderValue::as_bytes);
+        let mut text: Vec<u8> = location.iter().copied().take_while(|byte| *byte != b'?').collect();
         if text.is_empty() {
             // The status is still worth reporting if the body breaks off.
             let _ = response.into_body().into_reader().take(MESSAGE_BYTES_MAX).read_to_end(&mut text);
@@ -177,5 +179,29 @@ impl Backoff {
         std::thread::park_timeout((DELAY_MIN * (1 << self.failures.min(16))).min(DELAY_MAX).min(left));
         self.failures += 1;
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::{BufRead, BufReader, Write};
+    use std::net::TcpListener;
+
+    #[test]
+    fn a_redirect_is_reported_without_its_parameters() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let answer =
+            format!("HTTP/1.1 308 Moved\r\nLocation: {url}/new?key=secret\r\nContent-Length: 0\r\n\r\n");
+        std::thread::spawn(move || {
+            let (mut stream, _) = listener.accept().unwrap();
+            BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);
+            stream.write_all(answer.as_bytes()).unwrap();
+        });
+        let profile = Profile::default();
+        let server = Server::new(&format!("{url}?key=secret"), &profile, Vec::new(), "a file").unwrap();
+        let text = server.send("/old", &[], &[], &[]).unwrap_err().error.to_string();
+        assert!(text.ends_with("/new") && !text.contains("secret"), "{text}");
     }
 }

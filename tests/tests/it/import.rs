@@ -281,6 +281,45 @@ fn a_killed_import_resumes_unless_the_target_has_lost_the_samples() {
 }
 
 #[test]
+fn an_import_starts_over_if_the_target_has_only_other_samples_in_the_copied_time() {
+    let dir = temporary();
+    let (source, target) =
+        (start(&dir, "source", &[]), start(&dir, "target", &["--http-delete-series", "yes"]));
+    // Each of the two windows takes one write. The second write fails.
+    write(&source.client, &floats(recent_window(), 480));
+    let writes = AtomicU64::new(0);
+    let to = proxy::tamper(&target.client, move |line, _| {
+        if line.contains("/write") && writes.fetch_add(1, Relaxed) == 1 { 0 } else { u64::MAX }
+    });
+    let (from, flags) = (source.client.url(), ["--retry-for", "0"]);
+    assert_contains(&fails(dir.path(), from, &to, &flags), &["will resume"]);
+    let deleted = target.client.form("/api/v1/admin/tsdb/delete_series", &[("match[]", "{job=\"a\"}")]);
+    assert_eq!(deleted.expect("an answer").status, 204);
+
+    let text = succeeds(dir.path(), from, &to, &flags);
+    assert!(!text.contains("resuming"), "{text}");
+    assert_eq!(count(&history(&target.client)), 8 * 480);
+}
+
+#[test]
+fn a_closed_or_full_output_hides_no_failure() {
+    let dir = temporary();
+    let (source, target) =
+        (start(&dir, "source", &[]), start(&dir, "target", &["--limits-label-value-bytes-max", "20"]));
+    write(&source.client, &floats(recent_window(), 10));
+    write(&source.client, &[Series::named("wide", "job", &"x".repeat(21)).sample(recent_window(), 1.0)]);
+    for (code, flags) in
+        [(0, &["--match", "up"][..]), (1, &["--skip-rejected"]), (1, &["--skip-rejected", "-o", "json"])]
+    {
+        let (reader, closed) = std::io::pipe().expect("a pipe");
+        drop(reader);
+        ends_with(code, command(dir.path(), source.client.url(), target.client.url(), flags).stdout(closed));
+    }
+    let full = std::fs::OpenOptions::new().write(true).open("/dev/full").expect("the device exists");
+    assert_contains(&ends_with(1, Command::new(binary()).arg("version").stdout(full)), &["No space left"]);
+}
+
+#[test]
 fn responses_that_break_off_are_read_again() {
     let dir = temporary();
     let (source, target) = (start(&dir, "source", &[]), start(&dir, "target", &[]));
@@ -397,7 +436,8 @@ fn mistakes_in_the_command_are_named() {
         (url, url, &["--match", "rate(up[1m])"], "plain selector"),
         (url, url, &["--match", "up offset 1h"], "plain selector"),
         (url, url, &["--start", "now", "--end", "now-1h"], "after --end"),
-        (url, url, &[], "no such samples"),
+        (url, url, &[], "the target itself"),
+        (url, url, &["--label", "copy=1"], "no such samples"),
     ] {
         let text = fails(dir.path(), from, to, flags);
         assert!(text.contains(expected) && !text.contains("secret"), "{text}");
