@@ -70,7 +70,7 @@ pub(crate) fn run(
             repository.renew()?;
             store.remove(objects.iter().map(|object| object.location.clone()).collect())?;
             totals.bytes += objects.iter().map(|object| object.size).sum::<u64>();
-            Ok(())
+            Ok::<_, Error>(())
         })
     };
 
