@@ -20,7 +20,7 @@ fn profile(n: u128) -> Profile {
     }
 }
 
-fn first() -> State {
+pub(super) fn first() -> State {
     let cluster = Cluster { id: super::CLUSTER, shards: 4, origin: None };
     State::create(cluster, 3, NodeId(1), (101, 1001), profile(1), false).expect("a possible cluster")
 }

@@ -4,6 +4,7 @@
 //! was accepted. `seeds` returns valid encodings for the initial corpus. The targets in `fuzz_targets/` run the checks
 //! indefinitely. The system tests (`tests/tests/it/decoders.rs`) run them briefly, without a nightly compiler.
 
+pub mod backup_jobs;
 pub mod compression;
 pub mod control_message;
 pub mod control_state;
@@ -44,8 +45,8 @@ macro_rules! all {
 }
 
 all! {
-    control_message control_state damage_file exemplars fragment frame handshake hints identity node_file placement
-    raft_log raft_message read repair rows write_frame
+    backup_jobs control_message control_state damage_file exemplars fragment frame handshake hints identity node_file
+    placement raft_log raft_message read repair rows write_frame
     compression graphite influx otlp
 }
 
