@@ -4,15 +4,35 @@
 //! samples in both blocks and the log, and the query results that the release returned. `t0` is the time of the first
 //! sample, and the key `QUERY @M` means that the query was evaluated M minutes later. The stored peer addresses have
 //! fixed ports, so each test runs in its own network namespace.
+//!
+//! `responses` maps the path of a GET request to the parts of its response that must stay the same.
+//! `responses_after_restart` holds only shortly after the time `stopped`.
+//!
+//! # Making a fixture
+//!
+//! Add a fixture for each new format, and never regenerate one.
+//!
+//! 1. Start the release in `/srv/n0`, with the join token [`TOKEN`], few shards and no self-scraping.
+//! 2. Use the feature, with samples at fixed times. Nothing may expire or become due, so give `100y` as a retention or
+//!    a backup interval. To replace samples with summaries, shorten the retention under `retention_grace=1s`, purge, and
+//!    raise it again.
+//! 3. Restart the node, which saves the state files. Write more samples, record the answers, and kill it.
+//! 4. Pack it with `tar --sort=name --mtime=@0 --owner=0 --group=0 --numeric-owner -c n0 | gzip -9n`.
+//!
+//! `format-3-single` has feature version 3: namespaces, an elected replica, summaries without their samples, rules with
+//! a pending and a firing alert, a backup with a schedule, later deletions, and a snapshot.
 
 use disk::{RealVfs, Vfs};
 use serde_json::{Map, Value};
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tests::client::Client;
+use tests::clock::Clock;
 use tests::cluster::{Cluster, Member, Settings};
 use tests::namespaces::{inside, run};
+use tests::process::BOUND;
+use tests::until::until;
 
 /// The join token of the recorded clusters.
 const TOKEN: &str = "released";
@@ -32,23 +52,36 @@ struct Released {
     /// Length of the period that the recorded results cover.
     hours: f64,
     answers: Map<String, Value>,
+    responses: Map<String, Value>,
+}
+
+fn fixture(name: &str, extension: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("released").join(name).with_extension(extension)
+}
+
+/// Returns the JSON file of a release.
+fn recorded(name: &str) -> Value {
+    let answers = fixture(name.trim_end_matches("-forked"), "json");
+    let text = fs::read_to_string(answers).expect("a release has its answers");
+    let text = CORRECTED_BOUNDS.iter().fold(text, |text, (old, new)| text.replace(old, new));
+    serde_json::from_str(&text).expect("the answers are JSON")
+}
+
+fn unpack(dir: &Path, name: &str) {
+    run(&format!("tar -xzf {} -C {}", fixture(name, "tar.gz").display(), dir.display()));
 }
 
 /// Unpacks a release into `dir` and starts its nodes there.
-fn start(dir: &Path, name: &str) -> Released {
-    let packed = Path::new(env!("CARGO_MANIFEST_DIR")).join("released").join(name);
-    let answers = packed.with_file_name(name.trim_end_matches("-forked")).with_extension("json");
-    let text = fs::read_to_string(answers).expect("a release has its answers");
-    let text = CORRECTED_BOUNDS.iter().fold(text, |text, (old, new)| text.replace(old, new));
-    let told: Value = serde_json::from_str(&text).expect("the answers are JSON");
-    run(&format!("tar -xzf {} -C {}", packed.with_extension("tar.gz").display(), dir.display()));
+fn start(dir: &Path, name: &str, settings: &Settings) -> Released {
+    let told = recorded(name);
+    unpack(dir, name);
     let ports = told["nodes"].as_object().expect("a release has nodes");
     let member = |(name, ports): (&String, &Value)| {
         let home = dir.join("nodes").join(name);
         fs::create_dir_all(&home).expect("a folder can be made");
         RealVfs.rename(&dir.join(name), &home.join("data")).expect("a folder can be renamed");
         let [listen, address] = [0, 1].map(|kind| format!("127.0.0.1:{}", ports[kind]));
-        Member::within(&[], &home, &Settings::default(), [&listen, &address], &[], TOKEN)
+        Member::within(&[], &home, settings, [&listen, &address], &[], TOKEN)
     };
     let mut nodes: Vec<Member> = ports.iter().map(member).collect();
     nodes.iter_mut().for_each(Member::spawn);
@@ -58,6 +91,7 @@ fn start(dir: &Path, name: &str) -> Released {
         t0_ms: told["t0"].as_i64().expect("a release has its time"),
         hours: if name.starts_with("425a677") { 6.0 } else { 7.0 },
         answers: told["answers"].as_object().expect("a release has answers").clone(),
+        responses: told["responses"].as_object().cloned().unwrap_or_default(),
     }
 }
 
@@ -83,6 +117,30 @@ fn sorted(answer: &Value) -> Vec<String> {
         answer.as_array().expect("an answer is a list").iter().map(Value::to_string).collect();
     all.sort();
     all
+}
+
+/// Returns whether `found` equals `wanted`, apart from the order of lists and additional fields other than labels.
+fn includes(found: &Value, wanted: &Value) -> bool {
+    match (found, wanted) {
+        (Value::Object(_), Value::Object(wanted)) => {
+            wanted.iter().all(|(name, wanted)| match name.as_str() {
+                "metric" | "labels" => found[name] == *wanted,
+                _ => includes(&found[name], wanted),
+            })
+        }
+        (Value::Array(found), Value::Array(wanted)) => {
+            let is_found = |wanted: &Value| found.iter().any(|found| includes(found, wanted));
+            found.len() == wanted.len() && wanted.iter().all(is_found)
+        }
+        _ => found == wanted,
+    }
+}
+
+/// Compares the response to a GET request with the recorded one, which is a string unless it is JSON.
+fn compare(client: &Client, path: &str, wanted: &Value) -> Result<(), String> {
+    let body = client.get(path)?.body;
+    let found: Value = serde_json::from_str(&body).unwrap_or_else(|_| body.as_str().into());
+    if includes(&found, wanted) { Ok(()) } else { Err(format!("{path}: expected {wanted}, got {body}")) }
 }
 
 impl Released {
@@ -130,6 +188,9 @@ impl Released {
                 asked += 1;
             }
             assert!(asked > 60, "only {asked} questions");
+            for (path, wanted) in &self.responses {
+                assert_eq!(compare(client, path, wanted), Ok(()));
+            }
         }
     }
 
@@ -163,7 +224,7 @@ fn is_gone_on_with(release: &str) {
     }
     run("ip link set lo up");
     let dir = tempfile::tempdir().expect("a temporary folder can be made");
-    let mut released = start(dir.path(), release);
+    let mut released = start(dir.path(), release, &Settings::default());
     released.settle();
     released.check();
     released.go_on();
@@ -198,4 +259,40 @@ fn a_cluster_of_5c43fb3_keeps_its_deletion_and_exemplar() {
 #[ignore = "needs root"]
 fn a_forked_directory_keeps_its_data() {
     is_gone_on_with("5c43fb3-single-forked");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_node_of_format_3_keeps_its_namespaces_summaries_rules_and_backups() {
+    is_gone_on_with("format-3-single");
+}
+
+/// Alerts are restored for an hour, and reads count for 30 days, so the clock is set to the time of the kill.
+#[test]
+#[ignore = "needs root and faketime"]
+fn a_node_of_format_3_restores_its_alerts_and_its_record_of_reads() {
+    if !inside() {
+        return;
+    }
+    run("ip link set lo up");
+    let (dir, told) = (tempfile::tempdir().unwrap(), recorded("format-3-single"));
+    let offset_s = (told["stopped"].as_i64().unwrap() - tests::random::now_ms()) / 1000 + 1;
+    let mut environment = Clock::in_folder(dir.path()).environment();
+    environment.push(("FAKETIME", format!("{offset_s:+}")));
+    let released = start(dir.path(), "format-3-single", &Settings { environment });
+    for (path, wanted) in told["responses_after_restart"].as_object().unwrap() {
+        until("the recorded response", BOUND, || compare(&released.cluster.nodes[0].client, path, wanted));
+    }
+}
+
+#[test]
+fn a_snapshot_of_format_3_lists_its_shards() {
+    let dir = tempfile::tempdir().unwrap();
+    unpack(dir.path(), "format-3-single");
+    let snapshot = fs::read_dir(dir.path().join("n0/snapshots")).unwrap().next().unwrap().unwrap().path();
+    let lacking = || storage::coverage::lacking(Arc::new(RealVfs), &snapshot).unwrap();
+    assert!(lacking().is_empty());
+    // The shard has blocks, so only the list can show that it is missing.
+    RealVfs.rename(&snapshot.join("blocks/covered/2"), &dir.path().join("removed")).unwrap();
+    assert_eq!(lacking().iter().collect::<Vec<_>>(), [model::Shard(2)]);
 }
