@@ -10,7 +10,7 @@ use anyhow::{Result, ensure};
 use std::process::Command;
 
 /// Number of consecutive commits that together run every slow test.
-const SHARES: usize = 8;
+const SHARES: usize = 12;
 /// Number of consecutive commits that together try every crash point of `storage`.
 const CRASH_SHARES: usize = 32;
 
@@ -20,13 +20,14 @@ const SLOW: &[&str] = &[
     "kubernetes::operator::",
     "sarsen::memory::a_random_mix",
     "storage::compact::five_years",
-    "tests::backup::s3::a_backup_and_a_restore",
-    "tests::backup::s3::memory",
+    "tests::backup::folder::a_prune",
+    "tests::backup::s3::",
     "tests::clocks::a_new_node",
     "tests::clocks::all_clocks",
     "tests::clocks::one_wrong_clock",
     "tests::cluster::commands::at_a_round_trip",
     "tests::cluster::equal::a_prometheus_writes",
+    "tests::cluster::fragments::fragments_read_the_summaries",
     "tests::cluster::healing::",
     "tests::cluster::history::",
     "tests::cluster::kill::",
@@ -34,7 +35,12 @@ const SLOW: &[&str] = &[
     "tests::cluster::operations::an_operator_heals",
     "tests::cluster::operations::nodes_are_drained",
     "tests::cluster::rules::",
+    "tests::downsampling::summaries_outlive",
+    "tests::downsampling::sums_over",
     "tests::exchange::series_move",
+    "tests::expressions::expressions_find",
+    "tests::import::every_kind",
+    "tests::import::samples_that_the_target",
     "tests::memory::",
     "tests::pairs::two_prometheus",
     "tests::prometheus::answers_",
@@ -49,6 +55,7 @@ const SLOW: &[&str] = &[
 const ALWAYS: &[&str] = &[
     "kubernetes::operator::everyday::a_database_comes_from_nothing",
     "kubernetes::operator::losses::a_machine_whose_node_object_is_deleted",
+    "tests::backup::s3::a_backup_under_writes",
     "tests::cluster::healing::a_node_is_lost_with_its_disk",
     "tests::cluster::kill::all_three",
     "tests::prometheus::answers_equal",
