@@ -198,7 +198,7 @@ impl Evaluator<'_> {
         let mut members: Vec<Vec<usize>> = Vec::new();
         let mut key = Vec::new();
         for (i, series) in vector.iter().enumerate() {
-            choice.key(&series.labels, |_| false, &mut key);
+            choice.key(&series.labels, false, &mut key);
             let group = match index.get(&key) {
                 Some(group) => *group,
                 None => {

@@ -197,14 +197,14 @@ impl Evaluator<'_> {
         let mut present: HashMap<Vec<u8>, Vec<bool>> = HashMap::new();
         let (deciding, filtered) = if op == BinaryOp::Or { (&lhs, &mut rhs) } else { (&rhs, &mut lhs) };
         for series in deciding {
-            choice.key(&series.labels, |_| false, &mut key);
+            choice.key(&series.labels, false, &mut key);
             let steps = present.entry(key.clone()).or_insert_with(|| vec![false; steps.count]);
             steps.iter_mut().enumerate().for_each(|(step, there)| *there |= series.column.has(step));
         }
         let wanted = op == BinaryOp::And;
         for series in filtered.iter_mut() {
             self.check_canceled()?;
-            choice.key(&series.labels, |_| false, &mut key);
+            choice.key(&series.labels, false, &mut key);
             match present.get(&key) {
                 Some(present) => series.column.retain(|step| present[step] == wanted),
                 None if wanted => series.column.reset(steps.count),
@@ -241,7 +241,7 @@ impl Evaluator<'_> {
             one.iter().enumerate().map(|s| (true, s)).chain(many.iter().enumerate().map(|s| (false, s)))
         {
             self.check_canceled()?;
-            choice.key(&series.1.labels, |_| false, &mut key);
+            choice.key(&series.1.labels, false, &mut key);
             let group = match index.get(&key) {
                 Some(group) => *group,
                 // A "many" series without a partner can match only a fill value.

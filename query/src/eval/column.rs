@@ -217,15 +217,20 @@ impl<'a> Filler<'a> {
     }
 
     /// Like [`Column::set`]. Fails if the query is out of memory.
-    #[inline]
+    #[inline(always)]
     pub fn set(&mut self, step: usize, point: Point) -> Result<(), model::Error> {
         if let Point::Histogram(histogram) = &point {
-            self.unreserved_bytes += histogram_bytes(histogram);
-            if self.unreserved_bytes > Self::UNRESERVED_BYTES_MAX {
-                self.held.join(self.budget.hold_with(0, std::mem::take(&mut self.unreserved_bytes))?);
-            }
+            self.reserve(histogram)?;
         }
         self.column.set(step, point);
+        Ok(())
+    }
+
+    fn reserve(&mut self, histogram: &FloatHistogram) -> Result<(), model::Error> {
+        self.unreserved_bytes += histogram_bytes(histogram);
+        if self.unreserved_bytes > Self::UNRESERVED_BYTES_MAX {
+            self.held.join(self.budget.hold_with(0, std::mem::take(&mut self.unreserved_bytes))?);
+        }
         Ok(())
     }
 }
@@ -246,8 +251,8 @@ pub fn metric_name(labels: &Labels) -> &str {
 }
 
 /// Returns whether `name` is a metadata label. Operations that drop the metric name drop all metadata labels.
-pub fn is_metadata(name: &str) -> bool {
-    matches!(name, "__name__" | "__type__" | "__unit__")
+pub fn is_metadata(name: impl AsRef<[u8]>) -> bool {
+    matches!(name.as_ref(), b"__name__" | b"__type__" | b"__unit__")
 }
 
 #[cfg(test)]

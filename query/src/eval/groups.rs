@@ -10,6 +10,7 @@ use crate::engine::Error;
 use crate::functions::HistogramSum;
 use model::Labels;
 use model::histogram::FloatHistogram;
+use model::labels::Pairs;
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -273,9 +274,10 @@ impl<A: State> Collector for Groups<'_, A> {
         self.series += 1;
         let dropped = drop_name && self.eager;
         if dropped && !self.metadata_dropped {
-            self.metadata_dropped = labels.iter().any(|(n, _)| n == "__type__" || n == "__unit__");
+            self.metadata_dropped =
+                Pairs::new(labels.as_bytes()).any(|(name, _)| matches!(name, b"__type__" | b"__unit__"));
         }
-        self.choice.key(&labels, |name| dropped && column::is_metadata(name), &mut self.key);
+        self.choice.key(&labels, dropped, &mut self.key);
         let at = match self.index.get(&self.key[..]) {
             Some(at) => *at,
             None => {

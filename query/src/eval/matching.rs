@@ -1,12 +1,13 @@
 //! Label selection for vector matching and aggregation grouping.
 
+use super::column::is_metadata;
 use crate::ast::Matching;
 use model::Labels;
-use model::labels::{METRIC_NAME, push};
+use model::labels::{METRIC_NAME, Pairs, push};
 
 /// The labels selected by `by`, `without`, `on` or `ignoring`. A series' key is their canonical encoding.
 pub struct LabelChoice<'a> {
-    /// The listed label names, sorted.
+    /// The listed label names, sorted by length and then by bytes. Lengths are cheaper to compare.
     names: Vec<&'a str>,
     /// True if `names` are kept (`by`, `on`). False if they and the metric name are dropped (`without`, `ignoring`).
     keep: bool,
@@ -16,7 +17,7 @@ impl<'a> LabelChoice<'a> {
     /// Creates a selection. Set `keep` for `by` and `on`.
     pub fn new(names: &'a [String], keep: bool) -> LabelChoice<'a> {
         let mut names: Vec<&str> = names.iter().map(String::as_str).collect();
-        names.sort_unstable();
+        names.sort_unstable_by_key(|name| (name.len(), *name));
         LabelChoice { names, keep }
     }
 
@@ -30,26 +31,27 @@ impl<'a> LabelChoice<'a> {
         self.keep && self.names.contains(&METRIC_NAME)
     }
 
-    fn takes(&self, name: &str) -> bool {
-        let listed = self.names.binary_search(&name).is_ok();
-        if self.keep { listed } else { !listed && name != METRIC_NAME }
+    fn takes(&self, name: &[u8]) -> bool {
+        let listed =
+            self.names.binary_search_by_key(&(name.len(), name), |it| (it.len(), it.as_bytes())).is_ok();
+        if self.keep { listed } else { !listed && name != METRIC_NAME.as_bytes() }
     }
 
-    /// Writes the key of a series to `into`, omitting the labels for which `skip` returns true.
-    pub fn key(&self, labels: &Labels, skip: impl Fn(&str) -> bool, into: &mut Vec<u8>) {
+    /// Writes the key of a series to `into`, without the metadata labels if `drops_name` is set.
+    pub fn key(&self, labels: &Labels, drops_name: bool, into: &mut Vec<u8>) {
         into.clear();
         if self.keep && self.names.is_empty() {
             return;
         }
-        for (name, value) in labels.iter() {
-            if self.takes(name) && !skip(name) {
-                push(into, name.as_bytes(), value.as_bytes());
+        for (name, value) in Pairs::new(labels.as_bytes()) {
+            if self.takes(name) && !(drops_name && is_metadata(name)) {
+                push(into, name, value);
             }
         }
     }
 
     /// Returns the selected labels of a series.
     pub fn labels(&self, labels: &Labels) -> Labels {
-        labels.retain(|name, _| self.takes(name))
+        labels.retain(|name, _| self.takes(name.as_bytes()))
     }
 }

@@ -160,7 +160,7 @@ impl<'a> Evaluator<'a> {
                 if !outline.read.is_empty() {
                     samples.take(&mut outline.read, detail);
                     outline.mark_gaps(samples);
-                    let notes = self.slide(windows, samples, &mut **function, column)?;
+                    let notes = function.run(self, windows, samples, column)?;
                     self.note(rollup, &set.labels(index), &notes, column);
                 }
                 Ok(())
@@ -187,7 +187,7 @@ impl<'a> Evaluator<'a> {
                 self.check_canceled()?;
                 to_samples(inner, &series.column, &mut samples);
                 column.reset(steps.count);
-                let notes = self.slide(windows, &samples, &mut *function, &mut column)?;
+                let notes = function.run(self, windows, &samples, &mut column)?;
                 self.note(rollup, &series.labels, &notes, &column);
                 if !column.is_empty() {
                     sink.push(series.labels.clone(), rollup.drops_name() || series.drop_name, &mut column)?;
@@ -198,11 +198,11 @@ impl<'a> Evaluator<'a> {
     }
 
     /// Runs the function over all windows of one series.
-    fn slide(
+    pub fn slide(
         &self,
         windows: Windows,
         samples: &Samples,
-        function: &mut dyn Slide,
+        function: &mut (impl Slide + ?Sized),
         column: &mut Column,
     ) -> Result<Notes, Error> {
         /// Maximum total number of window samples processed between cancellation checks.

@@ -77,6 +77,9 @@ impl Resets {
         self.resets.clear();
         self.overlaps.clear();
         let use_starts = use_starts && !track.starts.is_empty();
+        if !use_starts && track.gaps.is_empty() {
+            return self.resets.extend((1..track.times.len()).filter(|&i| is_counter && fell(i)));
+        }
         for i in 1..track.times.len() {
             if track.resets_in_gap(i).is_some() {
                 self.resets.extend(track.lost_in_gap(i).filter(|_| is_counter).map(|_| i));
@@ -230,7 +233,7 @@ struct Coverage {
 }
 
 impl Extrapolation {
-    #[inline]
+    #[inline(always)]
     fn factor(
         &mut self,
         window: &Window,
@@ -288,6 +291,7 @@ impl Slide for Rate {
         self.restarts.find(samples, self.counter, self.use_starts);
     }
 
+    #[inline]
     fn at(&mut self, window: &Window, notes: &mut Notes) -> Option<Point> {
         if window.is_mixed(notes) {
             return None;

@@ -5,7 +5,8 @@ use super::math::{self, Mean, Sum};
 use crate::annotations::{Note, Notes};
 use crate::ast::Span;
 use crate::engine::{Error, Point};
-use crate::eval::{Arguments, Evaluator, Samples, fail};
+use crate::eval::rollup::Windows;
+use crate::eval::{Arguments, Column, Evaluator, Samples, fail};
 use model::histogram::FloatHistogram;
 use std::ops::Range;
 use std::sync::Arc;
@@ -21,6 +22,17 @@ pub trait Slide: Send {
     /// Called after the windows of each series. An error fails the query.
     fn end(&mut self) -> Result<(), Error> {
         Ok(())
+    }
+
+    /// Runs over all windows of one series. As a method, the loop is compiled for each function and can inline it.
+    fn run(
+        &mut self,
+        evaluator: &Evaluator,
+        windows: Windows,
+        samples: &Samples,
+        column: &mut Column,
+    ) -> Result<Notes, Error> {
+        evaluator.slide(windows, samples, self, column)
     }
 }
 

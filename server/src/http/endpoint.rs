@@ -141,7 +141,8 @@ impl Read {
         let (sender, receiver) = mpsc::channel(1);
         // In a task of its own, the request can free its memory while the connection waits for a slow client.
         tokio::spawn(async move {
-            let request = async {
+            // Boxed, because each wrapper would copy the future's state.
+            let request = Box::pin(async {
                 let begin = move |context: &Context, params: &Params| {
                     Ok(handler(context, params)?.begin(context.reader)?)
                 };
@@ -149,7 +150,7 @@ impl Read {
                     (_, (piece, None)) => Ok(piece),
                     (scope, (piece, Some(rest))) => Ok(rest.send(piece, &db, &scope, &sender).await?),
                 }
-            };
+            });
             let last: Result<_, ApiError> = tokio::select! {
                 last = db.track(account, record, request) => last,
                 () = sender.closed() => return,

@@ -221,7 +221,8 @@ impl Index {
     }
 
     pub fn value(&self, number: u32) -> &str {
-        labels::Iter::new(self.label(number)).next().expect("BUG: a label without a value").1
+        let (_, value) = labels::Pairs::new(self.label(number)).next().expect("BUG: a label without a value");
+        std::str::from_utf8(value).expect("BUG: a label is not UTF-8")
     }
 
     /// Returns every label name with its values, and each value with its posting list.

@@ -113,22 +113,12 @@ impl Open {
 
     /// Iterates over the rows from newest to oldest.
     pub fn backwards(&self) -> impl Iterator<Item = (i64, f64)> {
-        let Open { last: mut t, mut bits, mut interval, .. } = *self;
-        let mut steps = &self.tail[..usize::from(self.tail_len)];
+        let mut cursor = Cursor::new(self);
         (0..self.rows).map(move |row| {
             if row > 0 {
-                if steps.is_empty() {
-                    steps = &self.spilled;
-                }
-                let control = usize::from(*steps.split_off_last().expect("BUG: an open row has no step"));
-                let (class, high, low) = (control >> 6, control >> 3 & 7, control & 7);
-                bits ^= pop(&mut steps, 8 - high - low) << (8 * low);
-                t -= i64::from(interval);
-                if class > 0 {
-                    interval ^= pop(&mut steps, INTERVAL_BYTES[class]) as u32;
-                }
+                cursor.step_back();
             }
-            (t, f64::from_bits(bits))
+            (cursor.t, f64::from_bits(cursor.bits))
         })
     }
 
@@ -141,11 +131,23 @@ impl Open {
 
     /// Appends the rows in `range` to two columns of equal length.
     pub fn unpack(&self, range: TimeRange, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) {
-        let from = timestamps.len();
-        self.backwards_in(range).for_each(|(t, v)| {
-            timestamps.push(t);
-            values.push(v);
-        });
+        if self.bounds().is_none_or(|(first, _)| first > range.max.0) {
+            return;
+        }
+        // Unlike the iterator, this loop keeps the cursor in registers.
+        let (from, mut cursor) = (timestamps.len(), Cursor::new(self));
+        for row in 0..self.rows {
+            if row > 0 {
+                cursor.step_back();
+            }
+            if cursor.t < range.min.0 {
+                break;
+            }
+            if cursor.t <= range.max.0 {
+                timestamps.push(cursor.t);
+                values.push(f64::from_bits(cursor.bits));
+            }
+        }
         timestamps[from..].reverse();
         values[from..].reverse();
     }
@@ -156,8 +158,40 @@ impl Open {
     }
 }
 
+/// A decoded row, and the steps that lead to the earlier ones.
+struct Cursor<'a> {
+    t: i64,
+    bits: u64,
+    interval: u32,
+    steps: &'a [u8],
+    spilled: &'a [u8],
+}
+
+impl Cursor<'_> {
+    /// Starts at the newest row.
+    fn new(open: &Open) -> Cursor<'_> {
+        let steps = &open.tail[..usize::from(open.tail_len)];
+        Cursor { t: open.last, bits: open.bits, interval: open.interval, steps, spilled: &open.spilled }
+    }
+
+    /// Moves to the previous row, which must exist.
+    #[inline(always)]
+    fn step_back(&mut self) {
+        if self.steps.is_empty() {
+            self.steps = self.spilled;
+        }
+        let control = usize::from(*self.steps.split_off_last().expect("BUG: an open row has no step"));
+        let (class, high, low) = (control >> 6, control >> 3 & 7, control & 7);
+        self.bits ^= pop(&mut self.steps, 8 - high - low) << (8 * low);
+        self.t -= i64::from(self.interval);
+        if class > 0 {
+            self.interval ^= pop(&mut self.steps, INTERVAL_BYTES[class]) as u32;
+        }
+    }
+}
+
 /// Removes `len` bytes (at most eight) from the end and returns them as a little-endian number.
-#[inline]
+#[inline(always)]
 fn pop(bytes: &mut &[u8], len: usize) -> u64 {
     let (rest, taken) = bytes.split_at(bytes.len() - len);
     match std::mem::replace(bytes, rest).last_chunk() {

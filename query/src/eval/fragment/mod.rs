@@ -261,7 +261,7 @@ fn note_metadata(set: &dyn SeriesSet, partial: &mut Partial) {
         let labels = set.labels(index);
         let early = Pairs::new(labels.as_bytes()).take_while(|(name, _)| *name <= &b"__unit__"[..]);
         for (name, value) in early.filter(|(name, _)| *name != METRIC_NAME.as_bytes()) {
-            if str::from_utf8(name).is_ok_and(super::column::is_metadata) {
+            if super::column::is_metadata(name) {
                 labels::push(&mut metadata, name, value);
             }
         }
