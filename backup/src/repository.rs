@@ -92,6 +92,11 @@ impl Repository {
                 return Err(store.damage(MARKER, why));
             }
             None if !to_write => return Ok(None),
+            None if store.folders("blocks")?.iter().any(|name| name == "default") => {
+                return Err(Error::Invalid(format!(
+                    "{location} is a data directory or a snapshot; choose a separate folder, preferably on another disk"
+                )));
+            }
             None => {
                 let key_check = secret.as_ref().map(|secret| Cipher::new(secret, MARKER).seal(None));
                 let marker = Marker {

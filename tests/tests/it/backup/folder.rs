@@ -61,6 +61,8 @@ fn a_restore_that_would_miss_the_wanted_data_is_refused() {
     let [original, empty] = [0, 1].map(|number| &clusters[number].nodes[0].client);
     fill(original, "m", now_ms() - HOUR..now_ms());
     backup(original, &format!("create {to}")).unwrap();
+    let data = clusters[0].nodes[0].dir.join("data");
+    refuses(original, &format!("create {}", data.display()), &["is a data directory"]);
     refuses(original, "restore -n taem --yes", &["has no namespace", "taem"]);
     backup(empty, &format!("create {to}")).unwrap();
     refuses(empty, &format!("restore {to}"), &["several clusters"]);
