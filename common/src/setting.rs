@@ -1,6 +1,5 @@
 //! The text syntax of settings' values, such as `16MiB`, `1h30m` and `auto`.
 
-use rustls::pki_types::ServerName;
 use std::num::{NonZeroU8, NonZeroU32};
 use std::time::Duration;
 
@@ -187,7 +186,8 @@ impl<T: Setting> Setting for Option<T> {
     }
 }
 
-impl Setting for ServerName<'static> {
+#[cfg(feature = "tls")]
+impl Setting for rustls::pki_types::ServerName<'static> {
     const FORM: &'static str = "NAME";
     const EXPECTS: &'static str = "a DNS name";
 
