@@ -92,7 +92,7 @@ impl Repository {
                 return Err(store.damage(MARKER, why));
             }
             None if !to_write => return Ok(None),
-            None if store.folders("blocks")?.iter().any(|name| name == "default") => {
+            None if store.get("identity", |_| Ok(()))?.is_some() => {
                 return Err(Error::Invalid(format!(
                     "{location} is a data directory or a snapshot; choose a separate folder, preferably on another disk"
                 )));
