@@ -335,6 +335,7 @@ impl Control {
             self.unaccepted = Some(view);
         }
         let is_behind = self.unaccepted.is_some() && !planted(Mistake::ClaimAcceptance);
+        self.shared.is_behind.store(is_behind, std::sync::atomic::Ordering::SeqCst);
         self.controller.stay_under(is_behind.then(|| self.shared.known_view().epoch()));
     }
 

@@ -55,6 +55,8 @@ pub(super) struct Shared {
     pub claimed: AtomicBool,
     /// Whether the node has announced that it is about to stop.
     pub is_leaving: AtomicBool,
+    /// Whether the node keeps an old view because it cannot accept the current one.
+    pub is_behind: AtomicBool,
     /// The peers that this node's writes do not reach.
     pub unreachable: Mutex<BTreeSet<NodeId>>,
     pub pending_syncs: Mutex<PendingSyncs>,
@@ -152,6 +154,7 @@ impl Shared {
             reachable_ms: OnceLock::new(),
             claimed: AtomicBool::new(false),
             is_leaving: AtomicBool::new(false),
+            is_behind: AtomicBool::new(false),
             unreachable: Mutex::default(),
             pending_syncs: Mutex::default(),
             usage: OnceLock::new(),

@@ -13,6 +13,7 @@ use model::{Busy, ShardSet, Source, TimeRange};
 use std::any::Any;
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// Allowance for clock skew. Samples that expire within this time are not read, because a replica with a faster clock
@@ -25,12 +26,15 @@ impl Node {
     /// own replica alone. Once the cluster is known to have data, this never waits.
     ///
     /// # Errors
-    /// Fails if no leader responds in time.
+    /// Fails if no leader responds in time, or if the node cannot accept the current view.
     pub async fn before_read(&self, within: Duration) -> Result<(), model::Error> {
         if self.view().has_data || planted(Mistake::ReadBeforeNote) {
             return Ok(());
         }
         match self.shared.performer.within(within.as_millis() as u64, self.catch_up()).await {
+            Some(Ok(())) if self.shared.is_behind.load(Ordering::SeqCst) => {
+                Err(model::Error::Busy(Busy::PlacementChanging))
+            }
             Some(Ok(())) => Ok(()),
             _ => Err(model::Error::Busy(Busy::NoLeaderForFirstRead)),
         }
