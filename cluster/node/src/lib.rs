@@ -98,6 +98,12 @@ pub enum Error {
     /// A proposal was not confirmed, and may still be committed.
     #[error("the change may or may not have been committed: {0}")]
     Unconfirmed(Box<Error>),
+    /// The node keeps an outdated view, because it cannot apply a series deletion.
+    #[error(
+        "this node has an outdated view of the cluster, because it cannot apply a series deletion; free some disk \
+         space, or ask another node"
+    )]
+    Behind,
     #[error("the node is stopping")]
     Stopped,
 }
@@ -107,9 +113,7 @@ impl Error {
     pub fn reason(&self) -> Reason {
         match self {
             Error::Refused(stop) => stop.reason,
-            Error::Listen { .. } | Error::Control(_) | Error::Unconfirmed(_) | Error::Stopped => {
-                Reason::Other
-            }
+            _ => Reason::Other,
         }
     }
 }
@@ -207,9 +211,10 @@ impl Node {
     /// Waits until [`Node::view`] reflects everything that was committed before the call.
     ///
     /// # Errors
-    /// Fails if no leader responds in time.
+    /// Fails if no leader responds in time, or with [`Error::Behind`].
     pub async fn catch_up(&self) -> Result<(), Error> {
-        self.shared.ask_control(|token| Event::Read { token }).await.map(drop)
+        self.shared.ask_control(|token| Event::Read { token }).await?;
+        if self.shared.is_behind.load(Ordering::SeqCst) { Err(Error::Behind) } else { Ok(()) }
     }
 
     /// Returns the progress of copying and jobs, as last reported by the leader.

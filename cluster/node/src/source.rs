@@ -2,7 +2,7 @@
 
 use super::performer::PeerRequest;
 use super::shared::Shared;
-use super::{Node, ReadOptions};
+use super::{Error, Node, ReadOptions};
 use bytes::Bytes;
 use cluster_core::faults::{Mistake, planted};
 use cluster_core::peer::{self, Kind};
@@ -13,7 +13,6 @@ use model::{Busy, ShardSet, Source, TimeRange};
 use std::any::Any;
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// Allowance for clock skew. Samples that expire within this time are not read, because a replica with a faster clock
@@ -32,10 +31,8 @@ impl Node {
             return Ok(());
         }
         match self.shared.performer.within(within.as_millis() as u64, self.catch_up()).await {
-            Some(Ok(())) if self.shared.is_behind.load(Ordering::SeqCst) => {
-                Err(model::Error::Busy(Busy::PlacementChanging))
-            }
             Some(Ok(())) => Ok(()),
+            Some(Err(Error::Behind)) => Err(model::Error::Busy(Busy::PlacementChanging)),
             _ => Err(model::Error::Busy(Busy::NoLeaderForFirstRead)),
         }
     }

@@ -7,7 +7,7 @@ use crate::node::{Boot, Directory, Error, Node, Options, ReadOptions, RunFragmen
 use crate::placement::ReplicaState;
 use crate::quorum::Consistency;
 use crate::safety::{self, Shards};
-use crate::state::Command;
+use crate::state::{Command, DELETING};
 use crate::stop::Reason;
 use crate::transport::{Kind, Listener};
 use crate::view::{Health, Namespace};
@@ -15,8 +15,8 @@ use cluster_testing::{Memory, batch_with_key, labels};
 use disk::CrashVfs;
 use model::fragment::{Fragment, Part};
 use model::{
-    Account, Error as DataError, Labels, Matcher, Replica as _, Samples, Selection, SeriesKey, ShardSet,
-    Source as _, TimeRange, Timestamp,
+    Account, Deletion, Error as DataError, Labels, Matcher, Replica as _, Samples, Selection, SeriesKey,
+    ShardSet, Source as _, TimeRange, Timestamp,
 };
 use parking_lot::Mutex;
 use std::ops::ControlFlow;
@@ -587,6 +587,23 @@ async fn any_node_takes_changes_and_all_see_them() {
     for one in &running {
         one.node.stop().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_cannot_apply_a_deletion_does_not_claim_to_be_current() {
+    let Running { node, memory, .. } = &Machine::new(1).start(|_| {}).await;
+    write(node, None, 3, NOW).await.unwrap();
+    memory.fail(Some(DataError::Canceled));
+    let selectors = vec![vec![Matcher::equal("__name__", "metric")]];
+    let deletion = Deletion { number: 0, selectors, range: TimeRange::ALL }.encode();
+    node.require_feature(DELETING, "deleting series").await.unwrap();
+    node.propose(Command::DeleteSeries { deletion }).await.unwrap();
+    let caught_up = node.catch_up().await;
+    assert!(matches!(caught_up, Err(Error::Behind)), "{caught_up:?}");
+    memory.fail(None);
+    until(|| node.view().deleted > 0).await;
+    node.catch_up().await.unwrap();
+    node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -183,6 +183,7 @@ impl From<cluster::node::Error> for ApiError {
             }
             Error::Refused(stop) => return ApiError::new(Kind::Internal, stop.to_string()),
             Error::Control(ControlError::NoMajority { .. }) => ApiError::busy(message, 60),
+            Error::Behind => ApiError::busy(message, 5),
             _ => ApiError::busy(format!("{message}; reads and writes are not affected"), 5),
         };
         ApiError { outcome: Some(outcome), ..busy }
