@@ -354,7 +354,8 @@ impl Backups {
         }
         let mut here = self.jobs.values().rev().filter(|job| job.location == *location);
         let latest = here.find(|job| matches!(job.task(), Task::Create | Task::Prune));
-        let job = if *keep > 0 && latest.zip(self.last.as_ref()).is_some_and(|(a, b)| a.token == b.token) {
+        let is_new = latest.zip(self.last.as_ref()).is_some_and(|(a, b)| a.token == b.token);
+        let job = if *keep > 0 && is_new && !self.has_failed_recovery(location) {
             Job { keep: *keep, ..new(Task::Prune) }
         // A start in the future came from a wrong clock.
         } else if now_ms.abs_diff(*started_ms) >= *interval_ms {
@@ -367,6 +368,16 @@ impl Backups {
             return None;
         };
         Some(Job { location: location.clone(), ..job })
+    }
+
+    /// Returns whether a restore of lost samples from `location` has failed, and no restore or prune has followed. An
+    /// old backup may then be the only one that has the samples.
+    fn has_failed_recovery(&self, location: &str) -> bool {
+        let mut here = self.jobs.values().rev().filter(|job| job.location == location);
+        here.find(|job| matches!(job.task(), Task::Restore | Task::Prune)).is_some_and(|job| {
+            job.restore.as_ref().is_some_and(|restore| restore.keeps_deleted)
+                && !job.totals.problems.is_empty()
+        })
     }
 
     /// Applies a change. A report that is out of date has no effect.

@@ -113,3 +113,27 @@ fn one_node_begins_a_backup_in_each_interval_and_a_prune_after_it() {
     assert_eq!([800, 1099, 1100].map(|now_ms| due(&all, &view, now_ms).is_some()), [true, false, true]);
     assert_eq!([1200, 1201].map(|now_ms| all.is_overdue(now_ms)), [false, true]);
 }
+
+#[test]
+fn the_schedule_does_not_prune_after_a_failed_restore_of_lost_samples() {
+    let (mut all, view) = (Backups::default(), view(3));
+    let (location, node) = ("s3://b".to_owned(), "1".to_owned());
+    let schedule = Schedule { location, interval_ms: 100, keep: 1, node, ..Schedule::default() };
+    apply(&mut all, 0, 0, Event::Schedule(schedule)).unwrap();
+    let restore = |keeps_deleted| Job {
+        restore: Some(Restore { keeps_deleted, ..Restore::default() }),
+        ..job(Task::Restore, "a")
+    };
+    let steps = [
+        (job(Task::Create, "a"), Event::Finished(()), true),
+        (restore(true), Event::Failed("the store is away".into()), false),
+        (job(Task::Create, "b"), Event::Finished(()), false),
+        (restore(false), Event::Finished(()), true),
+    ];
+    for (id, (started, end, prunes)) in (1..).zip(steps) {
+        apply(&mut all, 0, 0, Event::Start(started.into())).unwrap();
+        apply(&mut all, id, 0, end).unwrap();
+        let due = all.due(&view, 0, |task| job(task, ""));
+        assert_eq!(due.map(|job| job.task()), prunes.then_some(Task::Prune), "after job {id}");
+    }
+}
