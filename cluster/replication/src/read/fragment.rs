@@ -36,6 +36,9 @@ const WORK_MIN_IF_HELD: u64 = 600_000;
 /// Number of series per shard below which such a node never delegates, because one shard says little about the others.
 const SERIES_MIN_IF_HELD: usize = 9;
 
+/// Number of further shards that are counted if the first is close to the threshold for delegation.
+const CONFIRMING_SHARDS: usize = 4;
+
 /// An owner is slow if it takes this many times as long per shard as the first finished part, plus a margin.
 const SLOW_FACTOR: u64 = 4;
 
@@ -64,7 +67,19 @@ fn parts(view: &View) -> Vec<Part> {
     parts
 }
 
-/// Returns the parts, and decides from one shard of the local `replica` whether to delegate them.
+/// Estimates whether shards have `least` series on average, from the counts of the `first` shard and of `others`.
+///
+/// A selection that was delegated by mistake is evaluated twice, so a close result is confirmed with more shards.
+fn reaches(least: usize, first: usize, others: impl Iterator<Item = usize>) -> bool {
+    let deviation = least.isqrt();
+    let is_confirmed = || {
+        let counts: Vec<usize> = others.take(CONFIRMING_SHARDS).collect();
+        counts.iter().sum::<usize>() >= counts.len() * (least - deviation)
+    };
+    first >= least + 3 * deviation || first >= least && is_confirmed()
+}
+
+/// Returns the parts, and decides from a few shards of the local `replica` whether to delegate them.
 pub(super) fn divide(
     view: &View,
     replica: &dyn Source,
@@ -78,14 +93,15 @@ pub(super) fn divide(
         is_available &= may.iter().filter(|node| view.answers(**node)).count() >= need;
         held.extend(may.contains(&view.me).then_some(Shard(shard as u16)));
     }
-    let counted = held.first().map(|shard| model::fragment::count(replica, *shard, selection));
+    let count = |shard: &Shard| model::fragment::count(replica, *shard, selection);
+    let counted = held.first().map(count);
     let samples = selection.range.max.0.saturating_sub(selection.range.min.0).max(0) as u64 / INTERVAL_MS;
     // The number of series per shard from which each part has `work` to do.
     let wide = |work: u64| {
         (work * parts.len() as u64).div_ceil(u64::from(shards).saturating_mul(SERIES_WORK + samples)) as usize
     };
     let (wide, wide_if_held) = (wide(WORK_MIN), wide(WORK_MIN_IF_HELD).max(SERIES_MIN_IF_HELD));
-    let is_wide = |least: usize| counted.is_none_or(|series| series >= least);
+    let is_wide = |least| counted.is_none_or(|first| reaches(least, first, held[1..].iter().map(count)));
     let is_delegated = match held.len() == shards as usize {
         // A read of one replica stays on this node if it can.
         true => consistency != Consistency::One && is_wide(wide_if_held),
@@ -235,4 +251,18 @@ pub fn respond(result: Result<(ShardSet, Vec<u8>), FailureReason>, emit: Emit<'_
     bytes.chunks(CHUNK_BYTES).try_for_each(|item| emit(Chunk::Items(vec![item]).encode()))?;
     let count = bytes.len().div_ceil(CHUNK_BYTES) as u64;
     emit(Chunk::End { truncated: false, warnings: Vec::new(), count }.encode())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::reaches;
+
+    #[test]
+    fn one_shard_that_is_barely_wide_does_not_decide_alone() {
+        assert!(!reaches(87, 90, [66, 71, 60, 69].into_iter()));
+        assert!(reaches(87, 90, [80, 91, 85, 79].into_iter()));
+        assert!(reaches(87, 90, std::iter::empty()));
+        let uncounted = || std::iter::repeat_with(|| panic!("a clear result needs no further shard"));
+        assert!(reaches(87, 120, uncounted()) && !reaches(87, 86, uncounted()));
+    }
 }
