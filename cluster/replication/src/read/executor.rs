@@ -1,15 +1,14 @@
 //! The environment of a read: its event queue, and the threads on which it waits and reads the local replica.
 
+use super::helper::Jobs;
 use super::request::{Event, Token};
 use super::serve::Stop;
-use parking_lot::Mutex;
 use std::any::Any;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, channel};
 use std::task::{Context, Poll, Waker};
-use std::thread::{Builder, Scope};
 use std::time::Duration;
 
 /// Appends an event to a read's queue. Fails if the read has ended.
@@ -34,22 +33,21 @@ pub trait Executor {
 }
 
 /// The executor that blocks the query's thread. Its futures are never pending.
-pub struct Blocking<'scope, 'env> {
-    scope: &'scope Scope<'scope, 'env>,
+pub struct Blocking {
     post: Post,
     events: Receiver<Event>,
+    /// Dropped after `events`, so that a local read stops at its next chunk.
+    reads: Jobs,
 }
 
 /// Runs `read` on this thread, and waits for its local reads.
-pub fn block_on<T>(read: impl AsyncFnOnce(Blocking<'_, '_>) -> T) -> T {
-    std::thread::scope(|scope| {
-        let (post, events) = queue();
-        let read = pin!(read(Blocking { scope, post, events }));
-        match read.poll(&mut Context::from_waker(Waker::noop())) {
-            Poll::Ready(result) => result,
-            Poll::Pending => panic!("BUG: a blocking read has yielded"),
-        }
-    })
+pub fn block_on<T>(read: impl AsyncFnOnce(Blocking) -> T) -> T {
+    let (post, events) = queue();
+    let read = pin!(read(Blocking { post, events, reads: Jobs::default() }));
+    match read.poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(result) => result,
+        Poll::Pending => panic!("BUG: a blocking read has yielded"),
+    }
 }
 
 pub(super) fn queue() -> (Post, Receiver<Event>) {
@@ -57,7 +55,7 @@ pub(super) fn queue() -> (Post, Receiver<Event>) {
     (Arc::new(move |event| sender.send(event).map_err(|_| Stop)), events)
 }
 
-impl Executor for Blocking<'_, '_> {
+impl Executor for Blocking {
     fn sender(&self) -> Post {
         self.post.clone()
     }
@@ -71,11 +69,8 @@ impl Executor for Blocking<'_, '_> {
     }
 
     fn read_local(&mut self, reads: Vec<impl FnOnce() + Send + 'static>, awaits_peers: bool) {
-        let reads = Arc::new(Mutex::new(reads));
-        let work = move || reads.lock().drain(..).for_each(|read| read());
-        if !awaits_peers || Builder::new().spawn_scoped(self.scope, work.clone()).is_err() {
-            work();
-        }
+        let work = move || reads.into_iter().for_each(|read| read());
+        if awaits_peers { self.reads.start(work) } else { work() }
     }
 }
 
