@@ -14,7 +14,7 @@ pub fn plain(value: f64) -> String {
 
 /// Appends a finite number in the format of [`plain`].
 pub fn put_plain(out: &mut Vec<u8>, value: f64) {
-    let mut buffer = ryu::Buffer::new();
+    let mut buffer = zmij::Buffer::new();
     let text = buffer.format_finite(value);
     if !text.contains('e') {
         out.extend_from_slice(text.strip_suffix(".0").unwrap_or(text).as_bytes());
@@ -30,7 +30,7 @@ pub fn put_plain(out: &mut Vec<u8>, value: f64) {
         out.extend(zeros(-exponent - 1));
     }
     out.extend_from_slice(digits.as_bytes());
-    // Large numbers that `ryu` writes with an exponent are always integers, so no decimal point is needed.
+    // Large numbers that `zmij` writes with an exponent are always integers, so no decimal point is needed.
     out.extend(zeros(exponent + 1 - digits.len() as i32));
 }
 
@@ -57,7 +57,7 @@ pub fn general(value: f64) -> String {
 
 /// Formats a finite, non-zero number with an exponent and the fewest digits that round-trip (`%e`, precision -1).
 pub fn scientific(value: f64) -> String {
-    let (digits, exponent) = digits(ryu::Buffer::new().format_finite(value));
+    let (digits, exponent) = digits(zmij::Buffer::new().format_finite(value));
     let (first, rest) = digits.split_at(1);
     let (minus, dot) = (if value < 0.0 { "-" } else { "" }, if rest.is_empty() { "" } else { "." });
     let sign = if exponent < 0 { '-' } else { '+' };
