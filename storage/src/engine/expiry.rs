@@ -128,7 +128,7 @@ impl Engine {
                     });
                 }
             }
-            for block in &blocks {
+            for block in blocks.iter() {
                 let (meta, span) = (block.meta(), block.meta().span);
                 let within = span.intersection(range);
                 let share = |count: u64| {

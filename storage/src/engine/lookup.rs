@@ -21,10 +21,10 @@ use super::lru::{self, Cached};
 use crate::head::Head;
 use crate::postings::{self, union};
 use crate::{Result, block};
+use foldhash::HashMap;
 use hashbrown::HashTable;
 use model::{Error, LabelQuery, Labels, Limited, Matcher, SeriesId, TimeRange};
 use std::borrow::Cow;
-use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Weak};
 
@@ -228,12 +228,12 @@ impl CachedTexts {
             self.has_grown = true;
         }
         marks.resize(self.texts.ends.len(), false);
+        let marks = marks.as_mut_slice();
         match &self.blocks[&block.number()].texts {
             BlockTexts::Plain(texts) => texts.iter().for_each(|&text| marks[text as usize] = true),
             BlockTexts::Timed(texts) => {
-                for (text, span) in texts {
-                    marks[*text as usize] |= span.overlaps(&range);
-                }
+                let overlapping = texts.iter().filter(|(_, span)| span.overlaps(&range));
+                overlapping.for_each(|(text, _)| marks[*text as usize] = true);
             }
         }
         Ok(())
@@ -360,8 +360,8 @@ impl Engine {
                     found.mark_head(key, shard.number, head, range, &mut marks)
                 });
                 head?;
-                for block in blocks {
-                    found.mark_block(key, &block, range, &mut marks)?;
+                for block in blocks.iter() {
+                    found.mark_block(key, block, range, &mut marks)?;
                 }
                 query.account.check()?;
                 // The texts, and their copies in the result.
@@ -380,7 +380,7 @@ impl Engine {
         }
         let everything = [Vec::new()];
         let selectors = if query.selectors.is_empty() { &everything[..] } else { &query.selectors };
-        let mut seen: HashMap<SeriesId, Labels> = HashMap::new();
+        let mut seen: HashMap<SeriesId, Labels> = HashMap::default();
         let (mut bytes, mut memory) = (0, query.account.charge(0));
         for matchers in selectors {
             self.caches.selections.with_entry(lru::key(None, [&matchers[..]]), |found| {
@@ -401,8 +401,8 @@ impl Engine {
                         Result::<()>::Ok(())
                     });
                     head?;
-                    for block in blocks {
-                        for (_, id, labels) in found.in_block(self.key, &mut matchers, &block, range)? {
+                    for block in blocks.iter() {
+                        for (_, id, labels) in found.in_block(self.key, &mut matchers, block, range)? {
                             seen.entry(id).or_insert_with(|| counted(labels.clone()));
                         }
                     }

@@ -71,6 +71,18 @@ impl Selected {
     }
 }
 
+/// The blocks of a shard that overlap a time range.
+pub(super) struct BlocksIn {
+    all: Arc<[Arc<block::Reader>]>,
+    range: TimeRange,
+}
+
+impl BlocksIn {
+    pub fn iter(&self) -> impl Iterator<Item = &Arc<block::Reader>> {
+        self.all.iter().filter(|block| block.meta().span.overlaps(&self.range))
+    }
+}
+
 /// Reusable block cursors, by position in a series' block list. Adjacent series usually have the same list.
 #[derive(Default)]
 pub(super) struct Cursors(Vec<block::SampleCursor>);
@@ -305,11 +317,9 @@ impl Engine {
         shard: &crate::shard::ShardStore,
         range: TimeRange,
         head: impl FnOnce(&Head) -> T,
-    ) -> (T, Vec<Arc<block::Reader>>) {
+    ) -> (T, BlocksIn) {
         let state = shard.state.lock();
-        let blocks =
-            state.blocks.iter().filter(|block| block.meta().span.overlaps(&range)).cloned().collect();
-        (head(&state.head), blocks)
+        (head(&state.head), BlocksIn { all: state.blocks.shared().clone(), range })
     }
 
     fn collect_all(

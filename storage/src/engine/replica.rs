@@ -88,7 +88,7 @@ impl Replica for Engine {
             collector.head(head, series.iter().filter_map(|&id| head.find(id)))
         });
         head?;
-        for block in &blocks {
+        for block in blocks.iter() {
             collector.block(block, |id| series.binary_search(&id).is_ok())?;
         }
         found.sort_unstable_by_key(|series| series.id);

@@ -5,8 +5,8 @@
 
 use super::lru::Cached;
 use crate::{Result, block, postings};
+use foldhash::HashMap;
 use model::{Labels, Matcher, SeriesId, SeriesKey, Table, TimeRange};
-use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
 /// A matching series in one block.

@@ -79,7 +79,7 @@ impl Engine {
                 postings::resolve(&head.index, &[]).map(|slots| head_bytes(head, &slots))
             });
             add(DEFAULT, 0, default?);
-            for block in blocks {
+            for block in blocks.iter() {
                 // A block that cannot be read is reported as damage, and then replaced.
                 let _ = block.visit_lists(Some(LABEL), &mut |namespace, series| {
                     add(namespace, 0, block.bytes_of(series).unwrap_or(0));
@@ -110,7 +110,7 @@ impl Engine {
                 Result::<()>::Ok(())
             });
             outcome?;
-            for block in blocks {
+            for block in blocks.iter() {
                 let own = block.select(&selector)?;
                 if !own.is_empty() {
                     block.visit_lists(Some(METRIC_NAME), &mut |metric, series| {
@@ -147,18 +147,17 @@ impl Engine {
                     .map(|run| count(run, range, &mut amount.oldest))
                     .sum::<u64>();
             }
-            for block in blocks {
-                let (found, meta) = (newly_expired(&*block, before, after)?, block.meta());
+            for block in blocks.iter() {
+                let (found, meta) = (newly_expired(&**block, before, after)?, block.meta());
                 let (mut cursor, mut samples) = (block::SampleCursor::default(), Samples::default());
                 for group in found.chunks(found.len().div_ceil(SAMPLED_MAX).max(1)) {
                     let (series, range) = group[0];
-                    for slice in cursor
-                        .slices(&block, series)?
-                        .map(|slice| slice.intersection(range).intersection(all))
+                    for slice in
+                        cursor.slices(block, series)?.map(|slice| slice.intersection(range).intersection(all))
                     {
                         samples.clear();
                         if slice.min <= slice.max {
-                            cursor.read(&block, series, slice, &mut samples)?;
+                            cursor.read(block, series, slice, &mut samples)?;
                         }
                         let estimate = count(&samples, slice, &mut amount.oldest) * group.len() as u64;
                         amount.samples += estimate;
