@@ -224,7 +224,7 @@ mod tests {
             let mut census = Census::default();
             census.add(&series);
             for label in census.report(&Census::default(), None, 10).labels {
-                let left: BTreeSet<_> = series.iter().map(|all| all.retain(|name, _| name != label.name)).collect();
+                let left: BTreeSet<_> = series.iter().map(|all| all.retain_names(|name| name != label.name.as_bytes())).collect();
                 prop_assert_eq!(label.series_without, left.len() as u64);
             }
         }

@@ -161,6 +161,7 @@ impl<'a> Pairs<'a> {
 impl<'a> Iterator for Pairs<'a> {
     type Item = (&'a [u8], &'a [u8]);
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         if self.0.is_empty() {
             return None;
@@ -230,11 +231,15 @@ impl Labels {
         self.0.is_empty()
     }
 
-    /// Returns a copy with only the labels for which `keep(name, value)` holds.
-    pub fn retain(&self, mut keep: impl FnMut(&str, &str) -> bool) -> Labels {
-        let mut bytes = Vec::with_capacity(self.0.len());
-        for (name, value) in self.iter().filter(|(n, v)| keep(n, v)) {
-            push(&mut bytes, name.as_bytes(), value.as_bytes());
+    /// Returns a copy with only the labels whose name satisfies `keep`.
+    pub fn retain_names(&self, mut keep: impl FnMut(&[u8]) -> bool) -> Labels {
+        let (mut bytes, mut pairs) = (Vec::with_capacity(self.0.len()), Pairs(&self.0));
+        let mut rest = pairs.0;
+        while let Some((name, _)) = pairs.next() {
+            if keep(name) {
+                bytes.extend_from_slice(&rest[..rest.len() - pairs.0.len()]);
+            }
+            rest = pairs.0;
         }
         if bytes.len() == self.0.len() { self.clone() } else { Labels(Arc::from(bytes)) }
     }

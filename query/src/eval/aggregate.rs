@@ -194,6 +194,9 @@ impl Evaluator<'_> {
 
     /// Returns the series indexes of each group, in order of first appearance.
     pub fn members(&self, vector: &[Series], choice: &LabelChoice) -> Vec<Vec<usize>> {
+        if choice.is_empty() && !vector.is_empty() {
+            return vec![(0..vector.len()).collect()];
+        }
         let mut index: HashMap<Vec<u8>, usize> = HashMap::new();
         let mut members: Vec<Vec<usize>> = Vec::new();
         let mut key = Vec::new();

@@ -446,10 +446,10 @@ impl Matcher<'_> {
             (Side::Filled, Side::Filled) => (Labels::default(), false),
         };
         let renamed = self.operator.op.is_arithmetic();
-        let mut labels = if renamed { base.retain(|name, _| !column::is_metadata(name)) } else { base };
+        let mut labels = if renamed { base.retain_names(|name| !column::is_metadata(name)) } else { base };
         if self.matching.cardinality == Cardinality::OneToOne {
-            let listed = |name: &str| self.matching.labels.iter().any(|l| l == name);
-            labels = labels.retain(|name, _| listed(name) == self.matching.on);
+            let listed = |name: &[u8]| self.matching.labels.iter().any(|l| l.as_bytes() == name);
+            labels = labels.retain_names(|name| listed(name) == self.matching.on);
         }
         for name in &self.matching.include {
             let value = match one {

@@ -8,6 +8,7 @@ use super::budget::{Budget, Held};
 use crate::engine::Point;
 use model::Labels;
 use model::histogram::FloatHistogram;
+use model::labels::Pairs;
 use std::sync::Arc;
 
 /// The marker for a slot without a float.
@@ -253,6 +254,12 @@ pub fn metric_name(labels: &Labels) -> &str {
 /// Returns whether `name` is a metadata label. Operations that drop the metric name drop all metadata labels.
 pub fn is_metadata(name: impl AsRef<[u8]>) -> bool {
     matches!(name.as_ref(), b"__name__" | b"__type__" | b"__unit__")
+}
+
+/// Returns the names and values of the [metadata](is_metadata) labels.
+pub fn metadata(labels: &Labels) -> impl Iterator<Item = (&[u8], &[u8])> {
+    let early = Pairs::new(labels.as_bytes()).take_while(|(name, _)| *name <= &b"__unit__"[..]);
+    early.filter(|(name, _)| is_metadata(name))
 }
 
 #[cfg(test)]

@@ -278,7 +278,9 @@ impl<A: State> Collector for Groups<'_, A> {
                 Pairs::new(labels.as_bytes()).any(|(name, _)| matches!(name, b"__type__" | b"__unit__"));
         }
         self.choice.key(&labels, dropped, &mut self.key);
-        let at = match self.index.get(&self.key[..]) {
+        // Comparing empty keys is slow, because `memcmp` then makes a masked read from an unmapped address.
+        let only = (self.choice.is_empty() && !self.groups.is_empty()).then_some(&0);
+        let at = match only.or_else(|| self.index.get(&self.key[..])) {
             Some(at) => *at,
             None => {
                 let labels = Labels::from_canonical(&self.key);

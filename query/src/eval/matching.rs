@@ -31,6 +31,11 @@ impl<'a> LabelChoice<'a> {
         self.keep && self.names.contains(&METRIC_NAME)
     }
 
+    /// Returns whether no label is selected, so that all series form one group.
+    pub fn is_empty(&self) -> bool {
+        self.keep && self.names.is_empty()
+    }
+
     fn takes(&self, name: &[u8]) -> bool {
         let listed =
             self.names.binary_search_by_key(&(name.len(), name), |it| (it.len(), it.as_bytes())).is_ok();
@@ -40,7 +45,7 @@ impl<'a> LabelChoice<'a> {
     /// Writes the key of a series to `into`, without the metadata labels if `drops_name` is set.
     pub fn key(&self, labels: &Labels, drops_name: bool, into: &mut Vec<u8>) {
         into.clear();
-        if self.keep && self.names.is_empty() {
+        if self.is_empty() {
             return;
         }
         for (name, value) in Pairs::new(labels.as_bytes()) {
@@ -52,6 +57,6 @@ impl<'a> LabelChoice<'a> {
 
     /// Returns the selected labels of a series.
     pub fn labels(&self, labels: &Labels) -> Labels {
-        labels.retain(|name, _| self.takes(name.as_bytes()))
+        labels.retain_names(|name| self.takes(name))
     }
 }

@@ -52,7 +52,7 @@ use crate::ast::{At, Duration, Expr, Kind, Span, UnaryOp};
 use crate::engine::{Error, Options, Params};
 use budget::{Budget, Held};
 use model::histogram::FloatHistogram;
-use model::{Labels, SeriesSet, Source};
+use model::{SeriesSet, Source};
 use parking_lot::Mutex;
 use std::ops::Range;
 use std::sync::Arc;
@@ -356,7 +356,7 @@ pub fn map_histograms(mut vector: Vec<Series>, f: impl Fn(&FloatHistogram) -> f6
 /// Removes the metadata labels of a series if its name is marked for removal.
 pub fn without_metadata(mut series: Series) -> Series {
     if series.drop_name {
-        series.labels = series.labels.retain(|name, _| !column::is_metadata(name));
+        series.labels = series.labels.retain_names(|name| !column::is_metadata(name));
         series.drop_name = false;
     }
     series
@@ -364,15 +364,12 @@ pub fn without_metadata(mut series: Series) -> Series {
 
 /// Returns true if dropping names cannot create duplicates: no series is marked, or all are and share their metadata.
 fn can_drop_names(vector: &[Series]) -> bool {
-    fn metadata(labels: &Labels) -> impl Iterator<Item = (&str, &str)> {
-        labels.iter().filter(|(name, _)| column::is_metadata(name))
-    }
     let dropping: Vec<&Series> = vector.iter().filter(|s| s.drop_name).collect();
     match dropping.split_first() {
         None => true,
         Some((first, rest)) => {
             dropping.len() == vector.len()
-                && rest.iter().all(|s| metadata(&s.labels).eq(metadata(&first.labels)))
+                && rest.iter().all(|s| column::metadata(&s.labels).eq(column::metadata(&first.labels)))
         }
     }
 }

@@ -8,8 +8,20 @@ use super::histogram;
 use super::text::{Frame, Text};
 use axum::response::{IntoResponse, Response};
 use model::histogram::FloatHistogram;
+use model::labels::Pairs;
 use model::{Account, Exemplar, Labels, Metadata};
 use query::{Point, Points, Value, number};
+
+/// Whether each byte must be escaped in a string.
+static IS_ESCAPED: [bool; 256] = {
+    let mut table = [false; 256];
+    let mut byte = 0;
+    while byte < 256 {
+        table[byte] = matches!(byte as u8, ..0x20 | b'"' | b'\\');
+        byte += 1;
+    }
+    table
+};
 
 /// A buffer of JSON text. It does not enforce a size limit itself.
 #[derive(Debug, Default)]
@@ -24,13 +36,14 @@ impl Json {
 
     /// Appends a quoted and escaped string.
     pub fn string(&mut self, text: &str) -> &mut Self {
+        self.utf8(text.as_bytes())
+    }
+
+    /// Like [`Json::string`], for bytes that are known to be UTF-8.
+    fn utf8(&mut self, bytes: &[u8]) -> &mut Self {
         self.0.push(b'"');
-        let bytes = text.as_bytes();
         let mut copied = 0;
-        for (i, &byte) in bytes.iter().enumerate() {
-            if byte >= 0x20 && byte != b'"' && byte != b'\\' {
-                continue;
-            }
+        for (i, &byte) in bytes.iter().enumerate().filter(|(_, byte)| IS_ESCAPED[usize::from(**byte)]) {
             self.0.extend_from_slice(&bytes[copied..i]);
             copied = i + 1;
             match byte {
@@ -78,11 +91,11 @@ impl Json {
     /// Appends `{"name":"value",…}`.
     pub fn labels(&mut self, labels: &Labels) -> &mut Self {
         self.0.push(b'{');
-        for (i, (name, value)) in labels.iter().enumerate() {
+        for (i, (name, value)) in Pairs::new(labels.as_bytes()).enumerate() {
             if i > 0 {
                 self.0.push(b',');
             }
-            self.string(name).raw(":").string(value);
+            self.utf8(name).raw(":").utf8(value);
         }
         self.0.push(b'}');
         self

@@ -230,7 +230,10 @@ fn rewritten(line: Vec<u8>) -> (Vec<u8>, Option<LongQuery>) {
         return (line, None);
     };
     let protocol = if is_too_long { b"HTTP/1.1\r\n" } else { protocol.unwrap_or_default() };
-    let is_odd = |&b: &u8| !(b.is_ascii_alphanumeric() || b"-._~!$&'()*+,;=:@/?%[]".contains(&b));
+    let is_odd = |byte: &u8| {
+        !byte.is_ascii_graphic()
+            || matches!(byte, b'"' | b'#' | b'<' | b'>' | b'\\' | b'^' | b'`' | b'{'..=b'}')
+    };
     let odd = target.iter().filter(|byte| is_odd(byte)).count();
     let is_long = is_too_long || target.len() + 2 * odd > TARGET_BYTES_MAX;
     // Leave control characters for hyper to reject, as Go does.

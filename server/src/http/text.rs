@@ -4,6 +4,9 @@ use super::json::Json;
 use super::pieces::PIECE_BYTES;
 use model::{Account, Error};
 
+/// Maximum initial capacity of a list's buffer. The size that is known in advance is only an upper bound.
+const RESERVED_BYTES_MAX: usize = 8 << 10;
+
 pub struct Text {
     /// Bytes that are formatted and not yet sent.
     pending: Json,
@@ -53,7 +56,7 @@ impl Text {
         write: impl Fn(&mut Json, &T) + Send + 'static,
         account: &Account,
     ) -> Result<Text, Error> {
-        let Frame { start, separator, end, bytes_max: limit } = frame;
+        let Frame { mut start, separator, end, bytes_max: limit } = frame;
         let sizes = items.iter().map(|item| bytes_max(item) + separator.len());
         let (total, largest) =
             sizes.fold((start.0.len(), 0), |(total, largest), size| (total + size, size.max(largest)));
@@ -69,6 +72,7 @@ impl Text {
                 scratch.raw(separator);
             }
         }
+        start.0.reserve((total + end.0.len()).min(RESERVED_BYTES_MAX));
         let (mut items, mut is_first) = (items.into_iter(), true);
         let append = move |out: &mut Json| match items.next() {
             Some(item) => {

@@ -30,7 +30,7 @@ use crate::ast::Aggregate;
 use crate::engine::{Error, Options};
 use model::downsample::{Resolution, Summary, Tiers};
 use model::fragment::{Division, Fragment, Reply};
-use model::labels::{self, METRIC_NAME, Pairs};
+use model::labels::{self, METRIC_NAME};
 use model::{Labels, Samples, SeriesId, SeriesSet, ShardSet, TimeRange};
 use plan::Plan;
 use prost::Message;
@@ -259,18 +259,17 @@ fn note_metadata(set: &dyn SeriesSet, partial: &mut Partial) {
     for index in 0..set.len() {
         metadata.clear();
         let labels = set.labels(index);
-        let early = Pairs::new(labels.as_bytes()).take_while(|(name, _)| *name <= &b"__unit__"[..]);
-        for (name, value) in early.filter(|(name, _)| *name != METRIC_NAME.as_bytes()) {
-            if super::column::is_metadata(name) {
-                labels::push(&mut metadata, name, value);
-            }
+        for (name, value) in
+            super::column::metadata(&labels).filter(|(name, _)| *name != METRIC_NAME.as_bytes())
+        {
+            labels::push(&mut metadata, name, value);
         }
         add_metadata(partial, &metadata);
     }
 }
 
 fn add_metadata(partial: &mut Partial, metadata: &[u8]) {
-    if partial.metadata.len() < 2 && partial.metadata.first().is_none_or(|first| first != metadata) {
+    if partial.metadata.len() < 2 && partial.metadata.first().is_none_or(|first| first.iter().ne(metadata)) {
         partial.metadata.push(metadata.to_vec());
     }
 }
