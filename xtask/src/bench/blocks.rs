@@ -9,8 +9,8 @@ use std::path::Path;
 use std::time::Duration;
 
 /// Starts at 2026-01-01, which is a block boundary.
-const FLEET: Fleet = Fleet { series: 20_000, start_s: 1_767_225_600 };
-const SCRAPES: u64 = 1_440;
+pub const FLEET: Fleet = Fleet { series: 20_000, start_s: 1_767_225_600 };
+pub const SCRAPES: u64 = 1_440;
 /// Timeout for compaction. Sarsen compacts a shard after ten minutes without a new block.
 const MERGE_WAIT_MAX: Duration = Duration::from_secs(15 * 60);
 
@@ -20,7 +20,7 @@ pub fn store(bench: &Bench<'_>, table: &mut Table) -> Result<Vec<Server>> {
         let mut server = bench.start("blocks", system)?;
         bench.tsbench.write(&server, FLEET, 0..SCRAPES)?;
         match system {
-            System::Sarsen => {
+            System::Sarsen | System::Baseline => {
                 server.call("POST", "/drain")?;
                 server.restart()?;
                 table.add("bytes a sample before merging", system, bytes_a_sample(&server)?);
@@ -45,7 +45,8 @@ pub fn measure(bench: &Bench<'_>, mut servers: Vec<Server>, table: &mut Table) -
     }
     for system in bench.turns() {
         let server = servers.iter().find(|server| server.system == system).expect("BUG: all are started");
-        let report = bench.tsbench.query(server, FLEET.start_s + SCRAPES * SCRAPE_INTERVAL_S)?;
+        let end_s = FLEET.start_s + SCRAPES * SCRAPE_INTERVAL_S;
+        let report = bench.tsbench.query(server, end_s, &["--repetitions", "30"])?;
         for name in report.0["queries"].as_object().context("tsbench ran no queries")?.keys() {
             table.add(
                 &format!("{name}, ms"),
@@ -75,7 +76,7 @@ fn is_merged(server: &Server) -> Result<bool> {
 
 /// Returns the disk usage per sample, counting samples and index but not logs and caches.
 fn bytes_a_sample(server: &Server) -> Result<f64> {
-    let folders: &[&str] = if server.system == System::Sarsen { &["blocks"] } else { &["data", "indexdb"] };
+    let folders: &[&str] = if server.system == System::Victoria { &["data", "indexdb"] } else { &["blocks"] };
     let mut bytes = 0;
     for folder in folders {
         bytes += files(&server.data().join(folder))?.iter().map(|(_, len)| len).sum::<u64>();

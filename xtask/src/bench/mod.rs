@@ -6,6 +6,7 @@ mod blocks;
 mod bodies;
 mod ingest;
 mod protocols;
+mod queries;
 mod restart;
 mod server;
 mod table;
@@ -17,8 +18,9 @@ use anyhow::{Context, Result, ensure};
 use server::{Server, System};
 use std::ffi::OsString;
 use std::fs;
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
-use std::process::ExitCode;
+use std::process::{Command, ExitCode};
 use table::Table;
 use tsbench::Tsbench;
 
@@ -27,6 +29,12 @@ pub struct Options {
     /// The program `tsbench`
     #[arg(long, value_name = "PATH")]
     tsbench: PathBuf,
+    /// Another build of Sarsen, for the system `baseline` and the part `queries`
+    #[arg(long, value_name = "PATH")]
+    baseline: Option<PathBuf>,
+    /// Nodes of each cluster in the part `queries`
+    #[arg(long, default_value = "1")]
+    nodes: NonZeroUsize,
     /// What to measure
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = [Part::Ingest])]
     parts: Vec<Part>,
@@ -60,6 +68,8 @@ enum Part {
     Restart,
     /// Size and queries of six hours on disk; Sarsen merges them after ten minutes
     Blocks,
+    /// CPU time and latency of each query, beside `--baseline` and without the result cache
+    Queries,
 }
 
 /// State shared by all parts of a benchmark run.
@@ -74,7 +84,22 @@ struct Bench<'a> {
 impl Bench<'_> {
     /// Starts a system with an empty data directory.
     fn start(&self, part: &str, system: System) -> Result<Server> {
-        Server::start(system, self.home.join(format!("{part}-{system:?}").to_lowercase()), self.path.clone())
+        self.start_with(part, system, &[])
+    }
+
+    /// Like [`Bench::start`], with further flags for Sarsen.
+    fn start_with(&self, part: &str, system: System, flags: &[String]) -> Result<Server> {
+        // `env` searches the child's `PATH` and then execs the program, so the child's PID is the server's.
+        let mut command = Command::new("env");
+        command.env("PATH", &self.path);
+        let baseline = self.options.baseline.as_ref().context("name the other build with --baseline");
+        match system {
+            System::Sarsen => command.arg(workspace::sarsen()?).arg("server").args(flags),
+            System::Baseline => command.arg(baseline?).arg("server").args(flags),
+            System::Victoria => command.arg("victoria-metrics"),
+            System::Prometheus => command.arg("prometheus"),
+        };
+        Server::start(system, self.home.join(format!("{part}-{system:?}").to_lowercase()), command)
     }
 
     /// Returns the systems in measurement order. Every other round is reversed, so that no system is always first.
@@ -115,7 +140,10 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     if let Some(servers) = stored {
         blocks::measure(&bench, servers, &mut table)?;
     }
-    println!("\n{table}");
+    let queries = wants(Part::Queries).then(|| queries::measure(&bench)).transpose()?;
+    for table in [table].iter().chain(&queries).filter(|table| !table.is_empty()) {
+        println!("\n{table}");
+    }
     fs::remove_dir_all(&bench.home).with_context(|| format!("removing {}", bench.home.display()))?;
     Ok(ExitCode::SUCCESS)
 }

@@ -36,7 +36,9 @@ pub fn measure(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
     let hosts = series.div_ceil(SERIES_PER_HOST * HOSTS_PER_REQUEST) * HOSTS_PER_REQUEST;
     for system in bench.turns() {
         let protocols: &[Protocol] = match system {
-            System::Sarsen => &[RemoteWrite, RemoteWriteZstd, Influx, Graphite, Otlp, OtlpJson],
+            System::Sarsen | System::Baseline => {
+                &[RemoteWrite, RemoteWriteZstd, Influx, Graphite, Otlp, OtlpJson]
+            }
             System::Victoria => &[RemoteWrite, Influx, Graphite],
             System::Prometheus => &[RemoteWrite],
         };

@@ -1,8 +1,6 @@
 //! Runs a benchmarked system as a child process.
 
-use crate::workspace;
 use anyhow::{Context, Result, bail, ensure};
-use std::ffi::OsString;
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -16,6 +14,8 @@ const READY_PAUSE: Duration = Duration::from_millis(10);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum System {
     Sarsen,
+    /// The build of Sarsen in `--baseline`
+    Baseline,
     Victoria,
     Prometheus,
 }
@@ -26,6 +26,7 @@ pub struct Server {
     dir: PathBuf,
     port: u16,
     pub graphite_port: u16,
+    pub cluster_port: u16,
     command: Command,
     child: Child,
 }
@@ -37,20 +38,21 @@ impl Drop for Server {
 }
 
 impl Server {
-    /// Empties `dir`, starts the system and waits until it is ready. `path` is the `PATH` for the other systems.
-    pub fn start(system: System, dir: PathBuf, path: OsString) -> Result<Server> {
+    /// Empties `dir`, starts the system and waits until it is ready. `command` is its program, without flags.
+    pub fn start(system: System, dir: PathBuf, mut command: Command) -> Result<Server> {
         if dir.exists() {
             fs::remove_dir_all(&dir).with_context(|| format!("removing {}", dir.display()))?;
         }
         fs::create_dir_all(&dir).with_context(|| format!("creating {}", dir.display()))?;
         let listen = || TcpListener::bind("127.0.0.1:0").context("looking for a port");
-        let (port, graphite_port) = (listen()?.local_addr()?.port(), listen()?.local_addr()?.port());
+        let [port, graphite_port, cluster_port] = [listen()?, listen()?, listen()?]
+            .map(|listener| listener.local_addr().map_or(0, |address| address.port()));
         let log = fs::OpenOptions::new().create(true).append(true).open(dir.join("log"));
         let log = log.context("opening the server's log")?;
-        let mut command = command(system, &dir, port, graphite_port)?;
-        command.env("PATH", path).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
+        add_flags(&mut command, system, &dir, [port, graphite_port, cluster_port])?;
+        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         let child = command.spawn().with_context(|| format!("starting {system:?}"))?;
-        let mut server = Server { system, dir, port, graphite_port, command, child };
+        let mut server = Server { system, dir, port, graphite_port, cluster_port, command, child };
         server.wait_until_ready()?;
         Ok(server)
     }
@@ -143,18 +145,15 @@ impl Server {
     }
 }
 
-fn command(system: System, dir: &Path, port: u16, graphite_port: u16) -> Result<Command> {
-    let graphite = format!("127.0.0.1:{graphite_port}");
-    let (data, address) = (dir.join("data").display().to_string(), format!("127.0.0.1:{port}"));
-    // `env` searches the child's `PATH` and then execs the program, so the child's PID is the server's.
-    let mut command = Command::new("env");
+fn add_flags(command: &mut Command, system: System, dir: &Path, ports: [u16; 3]) -> Result<()> {
+    let [address, graphite, cluster] = ports.map(|port| format!("127.0.0.1:{port}"));
+    let data = dir.join("data").display().to_string();
     match system {
-        System::Sarsen => command
-            .arg(workspace::sarsen()?)
-            .args(["server", "--data-dir", &data, "--http-listen", &address])
-            .args(["--cluster-listen", "127.0.0.1:0", "--graphite-listen", &graphite]),
+        System::Sarsen | System::Baseline => {
+            command.args(["--data-dir", &data, "--http-listen", &address, "--cluster-listen", &cluster])
+        }
         System::Victoria => command
-            .args(["victoria-metrics", "-retentionPeriod=100y", "-loggerLevel=WARN"])
+            .args(["-retentionPeriod=100y", "-loggerLevel=WARN"])
             .args([format!("-storageDataPath={data}"), format!("-httpListenAddr={address}")])
             .arg(format!("-graphiteListenAddr={graphite}"))
             .args(["-search.latencyOffset=0s", "-search.maxSeries=1000000"]),
@@ -163,11 +162,15 @@ fn command(system: System, dir: &Path, port: u16, graphite_port: u16) -> Result<
             fs::write(&config, "storage: {tsdb: {out_of_order_time_window: 30m}}\n")
                 .with_context(|| format!("writing {}", config.display()))?;
             command
-                .args(["prometheus", "--storage.tsdb.retention.time=100y", "--log.level=warn"])
+                .args(["--storage.tsdb.retention.time=100y", "--log.level=warn"])
                 .arg("--web.enable-remote-write-receiver")
                 .arg(format!("--config.file={}", config.display()))
                 .args([format!("--storage.tsdb.path={data}"), format!("--web.listen-address={address}")])
         }
     };
-    Ok(command)
+    // An older baseline has no Graphite listener.
+    if system == System::Sarsen {
+        command.args(["--graphite-listen", &graphite]);
+    }
+    Ok(())
 }

@@ -14,6 +14,10 @@ impl Table {
         Table { systems: systems.to_vec(), rows: Vec::new() }
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+
     /// Adds the measurement of one round, and prints it as progress.
     pub fn add(&mut self, quantity: &str, system: System, figure: f64) {
         println!("{system:?}: {quantity}: {}", number(figure));

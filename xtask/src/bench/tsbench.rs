@@ -65,9 +65,9 @@ impl Tsbench<'_> {
         Ok(report)
     }
 
-    /// Runs every query 30 times over data that ends at `end_s`.
-    pub fn query(&self, server: &Server, end_s: u64) -> Result<Report> {
-        report(self.command("query", server, "").args(["--end", &end_s.to_string(), "--repetitions", "30"]))
+    /// Runs the queries over data that ends at `end_s`.
+    pub fn query(&self, server: &Server, end_s: u64, flags: &[&str]) -> Result<Report> {
+        report(self.command("query", server, "").args(["--end", &end_s.to_string()]).args(flags))
     }
 
     fn command(&self, name: &str, server: &Server, path: &str) -> Command {
