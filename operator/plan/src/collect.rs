@@ -60,9 +60,15 @@ fn leave(draft: &mut Draft, instance: &Instance, why: Leaving) {
         return draft.defer(instance.name, Reason::Starting, message);
     }
     // Removing a node while another is down would leave even fewer nodes to vote and hold replicas. The exception is a
-    // node that cannot return because this standby occupies its machine.
-    let displaced = draft.instances.displaced_by(instance).filter(|_| !instance.is_placed());
-    let without = displaced.and_then(Instance::node_id).into_iter().chain([id]).collect();
+    // node that can neither return nor be replaced while this standby occupies its machine.
+    let lacks_machine =
+        |new: &Instance| new.group == instance.group && new.pod.is_some_and(|pod| pod.machine.is_none());
+    let unreplaced = draft.instances.replacements().filter(|(new, _)| lacks_machine(new));
+    let blocked = unreplaced
+        .filter_map(|(_, old)| draft.instances.get(old))
+        .chain(draft.instances.displaced_by(instance));
+    let without =
+        blocked.filter(|_| !instance.is_placed()).filter_map(Instance::node_id).chain([id]).collect();
     let quorum = if silent {
         gates::quorum(database, &BTreeSet::from([id]))
     } else {

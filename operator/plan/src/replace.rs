@@ -198,7 +198,10 @@ fn before_commit(draft: &mut Draft, new: &Instance, old: &Instance) {
     }
     // The new instance may have taken the machine that the old instance needs in order to come back.
     let is_in_the_way = draft.instances.displaced_by(new).is_some_and(|other| other.name == old.name);
-    if evidence.is_none() && !is_committed && (is_in_the_way || (!planned && old.is_up())) {
+    // A node with a failed disk stays up, and the evidence is absent whenever it does not answer the operator.
+    let was_volume = new.replaces().is_some_and(|replaces| replaces.why == Kind::VolumeLost.word());
+    let is_back = old.is_up() && (!was_volume || old.pod.is_some_and(|pod| pod.containers_ready));
+    if evidence.is_none() && !is_committed && (is_in_the_way || (!planned && is_back)) {
         let why = match (is_in_the_way, is_growth) {
             (true, _) => "needs the machine",
             (false, true) => "is large enough",

@@ -411,6 +411,33 @@ fn a_replacement_is_abandoned_if_the_old_instance_returns_before_the_commit() {
 }
 
 #[test]
+fn a_failed_disk_does_not_count_as_recovered_while_its_node_does_not_report() {
+    let mut story = settled();
+    story.seen = |observed| fails(observed, TroubleKind::DiskFailed);
+    story.until("a newcomer", |_, done| !newcomers(done).is_empty());
+    story.seen = |observed| pod(observed).containers_ready = false;
+    story.steps(20);
+    assert_eq!(story.world.claims.get(HEIR).map(|claim| claim.leaving), Some(None));
+    story.seen = |_| {};
+    let done = story.until_well();
+    assert_eq!((commits(&done).len(), deleted(&done)), (0, vec![HEIR]));
+}
+
+#[test]
+fn an_abandoned_standby_frees_the_last_machine_for_the_next_newcomer() {
+    let mut story = Story::settled(spec(1), 2);
+    story.destroy(VICTIM);
+    story.seen = without_heir;
+    story.until("the newcomer runs", |world, _| world.pods.get(HEIR).is_some_and(|pod| pod.containers_ready));
+    story.steps(5);
+    story.claim(HEIR).leaving = Some(Leaving::Abandoned);
+    story.seen = |_| {};
+    let done = story.until_well();
+    assert_eq!(newcomers(&done), [("db-b-3", VICTIM, "NodeGone")]);
+    assert!(deleted(&done).contains(&HEIR), "{done:?}");
+}
+
+#[test]
 fn a_newcomer_that_is_lost_before_the_commit_is_abandoned_and_another_one_comes() {
     let mut story = settled();
     story.destroy(VICTIM);
