@@ -11,7 +11,10 @@ const OTHERS: [(&str, &[&str]); 12] = [
     ("prometheus, whose flags have dots", &["web"]),
     ("vmctl", &["prom-snapshot", "vm-addr", "vm-extra-label"]),
     ("cargo", &["release", "bin", "bins", "workspace", "examples", "example", "features", "locked", "path"]),
-    ("cargo xtask", &["full", "without-peers", "seconds", "list", "tsbench", "screenshots", "tuned"]),
+    (
+        "cargo xtask",
+        &["full", "without-peers", "seconds", "list", "tsbench", "baseline", "nodes", "screenshots", "tuned"],
+    ),
     ("curl", &["data-binary", "data-urlencode", "fail-with-body"]),
     (
         "kubectl",

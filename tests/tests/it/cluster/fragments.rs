@@ -158,7 +158,8 @@ fn fragments_read_the_summaries_that_have_replaced_samples() {
     let (admin, path) = (&cluster.nodes[0].client, "/api/v1/admin/namespaces");
     admin.data(path, &[("default.retention", "2d"), ("default.downsample", "1h:1y")]).unwrap();
     for node in &cluster.nodes {
-        tests::until::until("the horizon", PATIENCE, || {
+        // Summaries are written at a low priority, which takes long on a busy machine.
+        tests::until::until("the horizon", tests::process::BOUND, || {
             let listed = node.client.get(path)?;
             listed.body.contains("downsampled_until").then_some(()).ok_or(listed.body)
         });

@@ -75,8 +75,10 @@ fn the_log_of_a_join_a_kill_a_return_and_a_drain_fits_on_one_screen() {
 
     let killed_ms = now_ms();
     cluster.nodes[0].kill();
-    expect(&cluster, &["level=warn msg=\"DEGRADED: ", &format!("({first}) is down\"")]);
+    expect(&cluster, &[&format!("({first}) is down\"")]);
     let witness = &cluster.nodes[1];
+    // The verdict precedes that line, unless the witness is so new that the node may still be connecting to it.
+    await_story(witness, &["SAFE: ".to_owned(), "level=warn msg=\"DEGRADED: ".to_owned()]);
     await_story(witness, &["SAFE: ".to_owned(), "is the leader".to_owned()]);
     assert_check(witness, 5, "DEGRADED: ");
     assert!(row(witness, &first).contains(" down since 2"), "{}", row(witness, &first));
