@@ -5,7 +5,9 @@
 //! because rebuilding the data elsewhere would not fix them. [`trouble`] describes such problems to the user.
 
 use super::instances::{Instance, Instances, Role};
-use super::observed::{ClaimPhase, Health, Host, Machine, Membership, Node, Observed, TroubleKind, Volume};
+use super::observed::{
+    Claim, ClaimPhase, Contents, Health, Host, Machine, Membership, Node, Observed, TroubleKind, Volume,
+};
 use super::restore;
 use operator_resources::{FailurePolicy, Span, names};
 
@@ -207,7 +209,13 @@ pub fn trouble(observed: &Observed, instance: &Instance) -> Option<String> {
         let (other, _) = observed.pods.iter().find(|(_, pod)| pod.machine.as_ref() == Some(&host.name))?;
         Some(format!("; {other} now runs on its machine {}, so if its volume is local: {replace}", host.name))
     });
-    Some(format!("{name} cannot be scheduled: {message}{}", occupant.unwrap_or_default()))
+    // The machine is unknown if the pod was deleted before it first ran.
+    let is_unused = |claim: &&Claim| {
+        claim.volume.is_some() && claim.host.is_none() && claim.contents == Contents::Nothing
+    };
+    let unused = instance.claim.filter(is_unused).filter(|_| observed.volumes.is_none());
+    let unused = unused.map(|_| format!("; it has no data yet, so if its volume is local: {replace}"));
+    Some(format!("{name} cannot be scheduled: {message}{}", occupant.or(unused).unwrap_or_default()))
 }
 
 /// Returns the instance's last machine. Uses the identity recorded on the PVC, unless the pod is now on a machine with
