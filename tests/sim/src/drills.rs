@@ -91,12 +91,21 @@ impl World {
             .map_err(|why| format!("{claimant} reported SAFE, {stopped} stopped, and {why}"))
     }
 
+    /// Writes all series at `time_ms`. Retries once, because a node that joins late may just be changing the placement.
+    fn write_with_retry(&mut self, machine: Machine, time_ms: i64) -> Result<(), String> {
+        let request = vec![(machine, self.write_of_all_series(time_ms))];
+        self.demand(request.clone()).or_else(|_| {
+            self.run_for(1_000);
+            self.demand(request)
+        })
+    }
+
     fn write_with_old_clock(&mut self, machines: &[Machine]) -> Result<(), String> {
         // Write three blocks that compaction should merge into one, in a time range older than the clients' rows.
         let cell_ms = 16 * SHORT_WINDOW_MS;
         let first = (EPOCH_MS - 3 * 86_400_000) / cell_ms * cell_ms;
         for window in 0..3 {
-            self.demand(vec![(machines[0], self.write_of_all_series(first + window * SHORT_WINDOW_MS))])?;
+            self.write_with_retry(machines[0], first + window * SHORT_WINDOW_MS)?;
             // Let the replicas converge first: a row that arrives after the flush would rightly delay compaction.
             self.run_for(500);
             self.run_until_it(self.env.schedule.now_ms() + REPAIR_MS, |world| unequal(world).is_none());
@@ -105,7 +114,7 @@ impl World {
             }
         }
         for step in 0..3 {
-            self.demand(vec![(machines[0], self.write_of_all_series(OLD_CLOCK_MS + step))])?;
+            self.write_with_retry(machines[0], OLD_CLOCK_MS + step)?;
         }
         // Wait without writing: more writes would fill the small log and flush blocks, which delays compaction.
         self.run_for(10_000);

@@ -67,4 +67,5 @@ pub const ALL: &[Regression] = &[
     ("a missed turn ended series in the next turn, which was missed too", 10_000_000_028),
     ("the owner did not end a series of a turn that the standby had recorded", 10_000_000_044),
     ("a node with a full disk kept the view of an empty cluster, and answered from it", 510_052_475),
+    ("the old-clock drill began as a node joined, and did not retry a write", 3_406_857_063),
 ];
