@@ -141,7 +141,7 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         blocks::measure(&bench, servers, &mut table)?;
     }
     let queries = wants(Part::Queries).then(|| queries::measure(&bench)).transpose()?;
-    for table in [table].iter().chain(&queries).filter(|table| !table.is_empty()) {
+    for table in (!table.is_empty()).then(|| table.to_string()).into_iter().chain(queries) {
         println!("\n{table}");
     }
     fs::remove_dir_all(&bench.home).with_context(|| format!("removing {}", bench.home.display()))?;

@@ -2,49 +2,72 @@
 //!
 //! Both clusters run at once and take short turns, so that a change in the machine's speed affects both alike.
 
+use super::Bench;
 use super::blocks::{FLEET, SCRAPES};
 use super::server::{Server, System};
+use super::table::median;
 use super::tsbench::SCRAPE_INTERVAL_S;
-use super::{Bench, Table};
 use anyhow::{Context, Result};
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::ffi::OsString;
-use std::fs;
 use std::time::Duration;
 
-const SYSTEMS: [System; 2] = [System::Baseline, System::Sarsen];
 const END_S: u64 = FLEET.start_s + SCRAPES * SCRAPE_INTERVAL_S;
 /// Approximate duration of one turn.
 const TURN_MS: f64 = 50.0;
 /// Number of turns of each build in a round.
 const TURNS: usize = 7;
 
-pub fn measure(bench: &Bench<'_>) -> Result<Table> {
-    let mut table = Table::new(&SYSTEMS);
+/// The cost of one query in a turn.
+#[derive(Clone, Copy)]
+struct Cost {
+    cpu_ms: f64,
+    latency_ms: f64,
+}
+
+/// By query, the costs of the baseline and of this build in adjacent turns.
+type Pairs = BTreeMap<String, Vec<[Cost; 2]>>;
+
+/// Returns a Markdown table with the median ratios of this build to the baseline.
+pub fn measure(bench: &Bench<'_>) -> Result<String> {
+    let mut pairs = Pairs::new();
     // Two processes of one build can differ by a tenth, so each round starts new ones.
-    for _ in 0..bench.options.rounds {
-        compare(bench, &[store(bench, SYSTEMS[0])?, store(bench, SYSTEMS[1])?], &mut table)?;
+    for round in 1..=bench.options.rounds {
+        println!("queries: round {round} of {}", bench.options.rounds);
+        compare(bench, &[store(bench, System::Baseline)?, store(bench, System::Sarsen)?], &mut pairs)?;
+    }
+    let mut table = "| query | baseline, CPU ms | CPU ratio | latency ratio |\n|---|--:|--:|--:|".to_owned();
+    for (name, pairs) in pairs {
+        let middle =
+            |figure: fn(&[Cost; 2]) -> f64| median(pairs.iter().map(figure).collect()).unwrap_or(f64::NAN);
+        let baseline = middle(|[old, _]| old.cpu_ms);
+        let cpu = middle(|[old, new]| new.cpu_ms / old.cpu_ms);
+        let latency = middle(|[old, new]| new.latency_ms / old.latency_ms);
+        table += &format!("\n| {name} | {baseline:.2} | {cpu:.2} | {latency:.2} |");
     }
     Ok(table)
 }
 
-fn compare(bench: &Bench<'_>, clusters: &[Vec<Server>; 2], table: &mut Table) -> Result<()> {
-    let first = bench.tsbench.query(&clusters[0][0], END_S, &["--repetitions", "3"])?;
-    for name in first.0["queries"].as_object().context("tsbench ran no queries")?.keys() {
+fn compare(bench: &Bench<'_>, [baseline, own]: &[Vec<Server>; 2], pairs: &mut Pairs) -> Result<()> {
+    let all = bench.tsbench.query(&baseline[0], END_S, &["--repetitions", "3"])?;
+    for name in all.0["queries"].as_object().context("tsbench ran no queries")?.keys() {
         let latency = format!("/queries/{name}/latency_ms/p50");
-        let repetitions = (TURN_MS / first.figure(&latency)?).ceil();
+        let repetitions = (TURN_MS / all.figure(&latency)?).ceil();
         let flags = ["--only", name, "--repetitions", &repetitions.to_string(), "--param", "nocache=1"];
-        for turn in 0..2 * TURNS {
-            // In the order A B B A, neither build is always first.
-            let nodes = &clusters[turn.div_ceil(2) % 2];
-            let before = thread_times(nodes)?;
-            let report = bench.tsbench.query(&nodes[0], END_S, &flags)?;
-            let since = |(thread, ns): (OsString, u64)| ns - before.get(&thread).unwrap_or(&0);
-            let cpu_us = thread_times(nodes)?.into_iter().map(since).sum::<u64>() as f64 / 1e3;
+        let turn = |nodes: &[Server]| -> Result<Cost> {
+            let cpu_s = || nodes.iter().map(Server::cpu_s).sum::<Result<f64>>();
+            let before_s = cpu_s()?;
+            let latency_ms = bench.tsbench.query(&nodes[0], END_S, &flags)?.figure(&latency)?;
             // tsbench runs the query once more than it repeats it.
-            table.add(&format!("{name}, CPU µs"), nodes[0].system, cpu_us / (repetitions + 1.0));
-            table.add(&format!("{name}, µs"), nodes[0].system, 1e3 * report.figure(&latency)?);
+            Ok(Cost { cpu_ms: 1e3 * (cpu_s()? - before_s) / (repetitions + 1.0), latency_ms })
+        };
+        for number in 0..TURNS {
+            // Neither build is always first.
+            let early = number.is_multiple_of(2).then(|| turn(own)).transpose()?;
+            pairs
+                .entry(name.clone())
+                .or_default()
+                .push([turn(baseline)?, early.map_or_else(|| turn(own), Ok)?]);
         }
     }
     Ok(())
@@ -68,17 +91,4 @@ fn store(bench: &Bench<'_>, system: System) -> Result<Vec<Server>> {
     // A snapshot flushes the samples to blocks.
     nodes.iter().try_for_each(|node| node.call("POST", "/api/v1/admin/tsdb/snapshot").map(drop))?;
     Ok(nodes)
-}
-
-/// Returns the CPU time of each thread of the nodes in nanoseconds. A process's own counter is too coarse.
-fn thread_times(nodes: &[Server]) -> Result<BTreeMap<OsString, u64>> {
-    let mut times = BTreeMap::new();
-    for node in nodes {
-        for thread in fs::read_dir(format!("/proc/{}/task", node.pid()))?.flatten() {
-            // The thread may just have ended.
-            let Ok(text) = fs::read_to_string(thread.path().join("schedstat")) else { continue };
-            times.insert(thread.file_name(), text.split(' ').next().unwrap_or_default().parse()?);
-        }
-    }
-    Ok(times)
 }

@@ -130,13 +130,15 @@ impl Server {
         self.child.id()
     }
 
-    /// Returns the CPU time of the process in seconds.
+    /// Returns the CPU time of the process in seconds. `/proc` counts only in ticks, or omits the threads that ended.
+    #[expect(unsafe_code, reason = "the standard library cannot read the CPU clock of another process")]
     pub fn cpu_s(&self) -> Result<f64> {
-        /// `USER_HZ`, which is the same on all architectures that Sarsen runs on.
-        const TICKS_PER_S: f64 = 100.0;
-        let stat = fs::read_to_string(format!("/proc/{}/stat", self.pid()))?;
-        let fields = stat.rsplit(") ").next().unwrap_or_default().split(' ');
-        Ok(fields.skip(11).take(2).map(str::parse::<f64>).sum::<Result<f64, _>>()? / TICKS_PER_S)
+        // Linux's id for the CPU clock of a process. Not all systems have `clock_getcpuclockid`.
+        let (clock, mut time) = ((!self.pid() << 3 | 2) as libc::clockid_t, libc::timespec::default());
+        // SAFETY: the call writes only to `time`.
+        let is_read = unsafe { libc::clock_gettime(clock, &mut time) } == 0;
+        ensure!(is_read, "cannot read the CPU time of {:?}", self.system);
+        Ok(time.tv_sec as f64 + time.tv_nsec as f64 / 1e9)
     }
 
     /// Returns the data directory.
