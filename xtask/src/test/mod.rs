@@ -64,6 +64,7 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         let turn = tiers::turn();
         tests = tiers::default_tier(tests, is_whole.then_some(turn));
         environment.set("CRASH_SHARE", tiers::crash_share(turn));
+        tiers::sim_share(turn).for_each(|(name, value)| environment.set(name, value.to_string()));
     }
     let left_out = listed - tests.len();
     if options.release {

@@ -13,6 +13,9 @@ use std::process::Command;
 const SHARES: usize = 12;
 /// Number of consecutive commits that together try every crash point of `storage`.
 const CRASH_SHARES: usize = 32;
+/// Number of consecutive commits that together run the simulator's fixed seeds, and the number of seeds of each.
+const SIM_SHARES: usize = 2;
+const SIM_SHARE_SEEDS: usize = 200;
 
 /// Name prefixes of the slow tests.
 const SLOW: &[&str] = &[
@@ -93,6 +96,12 @@ pub fn turn() -> usize {
 /// Returns the value of `CRASH_SHARE`, which selects the crash points to test. `turn` is the commit count.
 pub fn crash_share(turn: usize) -> String {
     format!("{}/{CRASH_SHARES}", turn % CRASH_SHARES)
+}
+
+/// Returns the variables that select the simulator's seeds, except for those that the user has set.
+pub fn sim_share(turn: usize) -> impl Iterator<Item = (&'static str, usize)> {
+    let share = [("SIM_FIRST", turn % SIM_SHARES * SIM_SHARE_SEEDS), ("SIM_SEEDS", SIM_SHARE_SEEDS)];
+    share.into_iter().filter(|(name, _)| std::env::var_os(name).is_none())
 }
 
 /// Returns the tests that run by default. `turn`, the commit count, selects the rotating share of slow tests, if any.
