@@ -142,7 +142,8 @@ fn cached_steps_of_fragments_follow_late_and_deleted_samples() {
 #[test]
 fn fragments_read_the_summaries_that_have_replaced_samples() {
     const DAY: i64 = 86_400_000;
-    let (dir, end) = (folder(), yesterday() / DAY * DAY - 5 * DAY);
+    // A restarted node doubts its clock if its newest sample is over a week old, and then expires nothing.
+    let (dir, end) = (folder(), yesterday() / DAY * DAY - 4 * DAY);
     let settings = Settings { environment: vec![("SARSEN_RETENTION_GRACE", "1s".to_owned())] };
     let mut cluster = Cluster::start_with(dir.path(), 4, &settings);
     fill_from(&cluster.nodes[0], end - DAY / 2 + 1);
@@ -158,8 +159,7 @@ fn fragments_read_the_summaries_that_have_replaced_samples() {
     let (admin, path) = (&cluster.nodes[0].client, "/api/v1/admin/namespaces");
     admin.data(path, &[("default.retention", "2d"), ("default.downsample", "1h:1y")]).unwrap();
     for node in &cluster.nodes {
-        // Summaries are written at a low priority, which takes long on a busy machine.
-        tests::until::until("the horizon", tests::process::BOUND, || {
+        tests::until::until("the horizon", PATIENCE, || {
             let listed = node.client.get(path)?;
             listed.body.contains("downsampled_until").then_some(()).ok_or(listed.body)
         });
