@@ -343,8 +343,8 @@ fn a_shorter_retention_hides_only_its_own_samples_until_they_are_purged() {
     let shortened = [["20", "20"], ["7", "7"], ["20", "3"]];
     shorten();
     assert_eq!(days(&node), shortened);
-    // Only a clock that a sender has confirmed rejects old samples.
-    store(&node, "default", &format!("present 1 {}\n", now()));
+    // Only a clock that a sender has confirmed rejects old samples. The request's own arrival time confirms nothing.
+    store(&node, "default", &format!("present 1 {}\n", now() - 1000));
     let late = import(&node, "team-a", &format!("m 1 {}\n", now() - 8 * DAY_MS));
     assert!(late.status == 400 && late.text().contains("retention"), "{}", late.text());
     restore();
