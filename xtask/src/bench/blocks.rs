@@ -11,6 +11,8 @@ use std::time::Duration;
 /// Starts at 2026-01-01, which is a block boundary.
 pub const FLEET: Fleet = Fleet { series: 20_000, start_s: 1_767_225_600 };
 pub const SCRAPES: u64 = 1_440;
+/// Unix time at which the samples end.
+pub const END_S: u64 = FLEET.start_s + SCRAPES * SCRAPE_INTERVAL_S;
 /// Timeout for compaction. Sarsen compacts a shard after ten minutes without a new block.
 const MERGE_WAIT_MAX: Duration = Duration::from_secs(15 * 60);
 
@@ -45,8 +47,7 @@ pub fn measure(bench: &Bench<'_>, mut servers: Vec<Server>, table: &mut Table) -
     }
     for system in bench.turns() {
         let server = servers.iter().find(|server| server.system == system).expect("BUG: all are started");
-        let end_s = FLEET.start_s + SCRAPES * SCRAPE_INTERVAL_S;
-        let report = bench.tsbench.query(server, end_s, &["--repetitions", "30"])?;
+        let report = bench.tsbench.query(server, END_S, &["--repetitions", "30"])?;
         for name in report.0["queries"].as_object().context("tsbench ran no queries")?.keys() {
             table.add(
                 &format!("{name}, ms"),
@@ -70,7 +71,7 @@ fn is_merged(server: &Server) -> Result<bool> {
     // benchmark's series, starting at the first scrape.
     let names = files(&server.data().join("blocks"))?.into_iter().map(|(name, _)| name);
     let mut starts = names.filter_map(|name| name.split('-').next()?.parse::<u64>().ok());
-    let later = FLEET.start_s + 1..FLEET.start_s + SCRAPES * SCRAPE_INTERVAL_S;
+    let later = FLEET.start_s + 1..END_S;
     Ok(!starts.any(|start_ms| later.contains(&(start_ms / 1_000))))
 }
 

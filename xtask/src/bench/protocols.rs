@@ -36,11 +36,9 @@ pub fn measure(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
     let hosts = series.div_ceil(SERIES_PER_HOST * HOSTS_PER_REQUEST) * HOSTS_PER_REQUEST;
     for system in bench.turns() {
         let protocols: &[Protocol] = match system {
-            System::Sarsen | System::Baseline => {
-                &[RemoteWrite, RemoteWriteZstd, Influx, Graphite, Otlp, OtlpJson]
-            }
+            System::Sarsen => &[RemoteWrite, RemoteWriteZstd, Influx, Graphite, Otlp, OtlpJson],
             System::Victoria => &[RemoteWrite, Influx, Graphite],
-            System::Prometheus => &[RemoteWrite],
+            System::Prometheus | System::Baseline => &[RemoteWrite],
         };
         for &protocol in protocols {
             let (server, fleet) = (bench.start("protocols", system)?, Fleet::until_now(series, 1 + scrapes)?);

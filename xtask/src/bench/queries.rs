@@ -3,16 +3,14 @@
 //! Both clusters run at once and take short turns, so that a change in the machine's speed affects both alike.
 
 use super::Bench;
-use super::blocks::{FLEET, SCRAPES};
+use super::blocks::{END_S, FLEET, SCRAPES};
 use super::server::{Server, System};
 use super::table::median;
-use super::tsbench::SCRAPE_INTERVAL_S;
 use anyhow::{Context, Result};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-const END_S: u64 = FLEET.start_s + SCRAPES * SCRAPE_INTERVAL_S;
 /// Approximate duration of one turn.
 const TURN_MS: f64 = 50.0;
 /// Number of turns of each build in a round.
