@@ -4,7 +4,7 @@ use super::Rejected;
 use super::error::{ApiError, Kind};
 use super::json::answer;
 use super::namespace::Addressed;
-use super::params::Typed;
+use super::params::Tolerant;
 use crate::app::App;
 use crate::security::accounts::Role;
 use crate::security::https::Caller;
@@ -100,7 +100,7 @@ pub(super) async fn user(
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
     addressed: Addressed,
-    Typed(params): Typed<UserParams>,
+    Tolerant(params): Tolerant<UserParams>,
 ) -> Response {
     let authorization = headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes);
     match app.security.web().identify(&caller, authorization).await {

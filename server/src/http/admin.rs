@@ -2,10 +2,11 @@
 
 use super::error::{ApiError, Kind};
 use super::json::answer;
-use super::params::{NoParams, Params, Typed};
+use super::params::{NoParams, Params, Tolerant, Typed};
+use super::warning::Warning;
 use crate::app::App;
 use api::{LeaseRequest, OperationRequest, PauseRequest, PurgeRequest, Throttle};
-use axum::extract::{FromRequestParts, Path, State};
+use axum::extract::{Extension, FromRequestParts, Path, State};
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
@@ -48,7 +49,14 @@ pub async fn start_operation(
 }
 
 /// `POST /api/v1/admin/cluster/throttle`
-pub async fn throttle(app: Shared, id: CommandId, Typed(throttle): Typed<Throttle>) -> Reply {
+pub async fn throttle(
+    app: Shared,
+    id: CommandId,
+    Extension(warning): Extension<Warning>,
+    params: Params,
+) -> Reply {
+    // An absent rate resets the limit, which a misspelled name must not do.
+    let throttle: Throttle = params.parse_with(params.has("bytes_per_second").then_some(&warning))?;
     app.database()?.throttle(id.bytes(), &throttle).await?;
     Ok(answer(&throttle))
 }
@@ -79,12 +87,12 @@ pub async fn autopilot(app: Shared, _: NoParams) -> Reply {
 }
 
 /// `POST /api/v1/admin/cluster/autopilot`
-pub async fn pause_autopilot(app: Shared, id: CommandId, Typed(request): Typed<PauseRequest>) -> Reply {
+pub async fn pause_autopilot(app: Shared, id: CommandId, Tolerant(request): Tolerant<PauseRequest>) -> Reply {
     Ok(answer(&app.database()?.pause_autopilot(id.bytes(), request.paused).await?))
 }
 
 /// `POST /api/v1/admin/cluster/lease`
-pub async fn hold_lease(app: Shared, id: CommandId, Typed(lease): Typed<LeaseRequest>) -> Reply {
+pub async fn hold_lease(app: Shared, id: CommandId, Tolerant(lease): Tolerant<LeaseRequest>) -> Reply {
     Ok(answer(&app.database()?.hold_lease(id.bytes(), lease).await?))
 }
 
@@ -155,7 +163,7 @@ pub struct SnapshotRequest {
 }
 
 /// `POST /api/v1/admin/tsdb/snapshot`: as in Prometheus, copies this node's data to `snapshots/` in its data directory.
-pub async fn snapshot(app: Shared, Typed(request): Typed<SnapshotRequest>) -> Reply {
+pub async fn snapshot(app: Shared, Tolerant(request): Tolerant<SnapshotRequest>) -> Reply {
     let parent = std::path::absolute(app.config.data_dir.join("snapshots"))
         .map_err(|error| ApiError::new(Kind::Internal, error.to_string()))?;
     Ok(answer(&app.database()?.snapshot(&parent, !request.skip_head).await?))

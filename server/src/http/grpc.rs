@@ -8,6 +8,7 @@ use super::error::ApiError;
 use super::params::Params;
 use super::serve::{self, Options};
 use super::socket::Client;
+use super::warning::Warning;
 use super::write::{Failure, text};
 use super::{access, count, otlp};
 use crate::app::App;
@@ -74,7 +75,9 @@ pub async fn serve(
     serve::accept(listener, &options, stop, connection).await
 }
 
-async fn export(State(app): State<Arc<App>>, request: Request<Body>) -> Response {
+async fn export(State(app): State<Arc<App>>, mut request: Request<Body>) -> Response {
+    let warning = Warning::default();
+    request.extensions_mut().insert(warning.clone());
     let answer = async {
         match receive(&app, request).await {
             Ok(message) => success(&message),
@@ -85,6 +88,7 @@ async fn export(State(app): State<Arc<App>>, request: Request<Body>) -> Response
     };
     // The metrics count the status that HTTP would have had.
     let mut response = count(&app, EXPORT, answer).await;
+    warning.report(&app.metrics, EXPORT, &mut response);
     *response.status_mut() = StatusCode::OK;
     response.headers_mut().insert("grpc-accept-encoding", HeaderValue::from_static("gzip,zstd"));
     response

@@ -3,10 +3,11 @@
 use super::error::ApiError;
 use super::json_response;
 use super::params::Params;
+use super::warning::Warning;
 use super::write::{self, Failure, RequestWriter, text};
 use crate::app::App;
 use axum::body::Body;
-use axum::extract::State;
+use axum::extract::{Extension, State};
 use axum::http::{Request, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use ingest::Refusal;
@@ -68,10 +69,10 @@ async fn receive(app: &App, request: Request<Body>) -> Result<(), Failure> {
 }
 
 /// `GET` or `POST /query`: answers the statements with which a sender makes sure that its database exists.
-pub async fn query(params: Result<Params, ApiError>) -> Response {
+pub async fn query(Extension(warning): Extension<Warning>, params: Result<Params, ApiError>) -> Response {
     let answer = |params: Params| {
         let known = ["q", "epoch", "chunked", "chunk_size", "pretty", "params"];
-        params.only(&[&known[..], &COMMON_PARAMS].concat())?;
+        params.tolerate(&[&known[..], &COMMON_PARAMS].concat(), &warning)?;
         let statement = params.get("q").unwrap_or_default().trim().trim_end_matches(';');
         let words: Vec<_> = statement.split_whitespace().take(4).map(str::to_ascii_uppercase).collect();
         let result = match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {

@@ -49,13 +49,14 @@ mod target;
 mod text;
 mod tree;
 mod usage;
+mod warning;
 pub(crate) mod write;
 
 use crate::app::App;
 use crate::security::accounts::Role;
 use access::Access;
 use axum::Router;
-use axum::extract::State;
+use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::middleware;
 use axum::response::{IntoResponse, Response};
@@ -66,13 +67,14 @@ use error::ApiError;
 use params::NoParams;
 use std::sync::Arc;
 use tokio::time::Instant;
+use warning::Warning;
 
 const JSON: &str = "application/json";
 
 /// Returns every route with its access rule.
 ///
 /// A handler that reads series takes [`Read`], one that writes them opens a [`write::RequestWriter`], and one that administers
-/// takes [`params::Typed`]. Tests walk this table and check each route's treatment of parameters.
+/// takes [`params::Typed`] or [`params::Tolerant`]. Tests walk this table and check each route's treatment of parameters.
 pub fn routes() -> Vec<(&'static str, Access, MethodRouter<Arc<App>>)> {
     let answer = |content_type, handler: Handler| move |read: Read| read.answer(content_type, handler);
     let read_only = |handler: Handler| get(answer(JSON, handler));
@@ -242,8 +244,12 @@ impl App {
 
 pub fn router(app: Arc<App>) -> Router {
     let routes = routes().into_iter().fold(Router::new(), |router, (path, access, methods)| {
-        let guarded = move |State(app): State<Arc<App>>, request, next| async move {
-            count(&app, path, access.guard(&app, request, next)).await
+        let guarded = move |State(app): State<Arc<App>>, mut request: Request, next| async move {
+            let warning = Warning::default();
+            request.extensions_mut().insert(warning.clone());
+            let mut response = count(&app, path, access.guard(&app, request, next)).await;
+            warning.report(&app.metrics, path, &mut response);
+            response
         };
         router.route(path, methods.layer(middleware::from_fn_with_state(app.clone(), guarded)))
     });

@@ -23,7 +23,6 @@ pub async fn metrics(State(app): State<Arc<App>>, request: Request<Body>) -> Res
     let format = Format::of(text(&parts.headers, header::CONTENT_TYPE));
     let outcome = async {
         let params = Params::of_url(&parts)?;
-        params.only(&write::PARAMS)?;
         let compression = Compression::declared(text(&parts.headers, header::CONTENT_ENCODING))?;
         export(&app, &parts, &params, body, format.clone()?, |body| Ok((body, compression))).await
     };

@@ -1,14 +1,16 @@
 //! The parameters of a request, from its URL, a form or a JSON object.
 //!
-//! Routes that only read ignore unknown parameters, as in Prometheus. All other routes refuse them ([`Params::only`],
-//! [`Typed`]). The brackets that end a name such as `match[]` are optional.
+//! Queries ignore unknown parameters, as in Prometheus. Routes on which a typo could lose data refuse them ([`Params::only`],
+//! [`Typed`]). The others warn of them ([`Params::tolerate`], [`Tolerant`]); a sender drops its samples when it is refused.
+//! The brackets that end a name such as `match[]` are optional.
 
 mod source;
 mod typed;
 
-pub use typed::{NoParams, Typed};
+pub use typed::{NoParams, Tolerant, Typed};
 
 use super::error::ApiError;
+use super::warning::Warning;
 use crate::time;
 use axum::http::HeaderMap;
 use database::Consistency;
@@ -60,15 +62,33 @@ impl Params {
         if let Some(name) = self.names().find(|name| !is_among(name, known)) {
             return Err(unknown(name, known));
         }
-        for name in known.iter().filter(|name| !LISTS.contains(&stem(name))) {
-            let mut values = self.all(name);
-            if let Some(first) = values.next()
-                && let Some(other) = values.find(|other| *other != first)
-            {
-                return Err(conflict(name, first, other));
-            }
+        self.conflicting(known).map_or(Ok(()), |(name, first, other)| Err(conflict(name, first, other)))
+    }
+
+    /// Like [`Params::only`], but warns instead. Refuses only a request for a dry run, which must not take effect.
+    pub fn tolerate(&self, known: &[&str], warning: &Warning) -> Result<(), ApiError> {
+        let mut others = self.0.iter().filter(|(name, _)| !is_among(name, known));
+        let is_dry_run = |(name, value): &(String, String)| {
+            letters(name).contains("dryrun") && boolean(value) != Ok(false)
+        };
+        if others.clone().any(is_dry_run) {
+            return Err(unknown("dry_run", known));
+        }
+        if let Some((name, _)) = others.next() {
+            warning.set("unknown_parameter", format!("ignored {}", describe_unknown(name, known)));
+        } else if let Some((name, ..)) = self.conflicting(known) {
+            warning.set("repeated_parameter", format!("ignored all but the first value of `{name}`"));
         }
         Ok(())
+    }
+
+    /// Returns the first of `names` that takes one value and has different ones, and two of its values.
+    fn conflicting<'a>(&self, names: &[&'a str]) -> Option<(&'a str, &str, &str)> {
+        names.iter().filter(|name| !LISTS.contains(&stem(name))).find_map(|&name| {
+            let mut values = self.all(name);
+            let first = values.next()?;
+            Some((name, first, values.find(|other| *other != first)?))
+        })
     }
 
     /// Removes the parameter `name` where it has one of `values`.
@@ -231,19 +251,35 @@ fn boolean(text: &str) -> Result<bool, String> {
     }
 }
 
-/// Returns the error for an unknown parameter, which suggests the most similar of the `known` names.
-pub fn unknown(name: &str, known: &[&str]) -> ApiError {
+/// Returns the start of `name` in lower case and without punctuation.
+fn letters(name: &str) -> String {
+    name.chars().take(NAME_CHARS_MAX).filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase).collect()
+}
+
+/// Returns the most similar of the `known` names, if `name` could be a misspelling of it.
+fn nearest<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
+    let likeness = |other: &str| strsim::normalized_damerau_levenshtein(&letters(name), &letters(other));
+    known
+        .iter()
+        .copied()
+        .filter(|other| likeness(other) >= 0.5)
+        .max_by(|a, b| likeness(a).total_cmp(&likeness(b)))
+}
+
+fn describe_unknown(name: &str, known: &[&str]) -> String {
     let name: String = name.chars().take(NAME_CHARS_MAX).collect();
-    let letters = |name: &str| name.to_lowercase().replace(|c: char| !c.is_alphanumeric(), "");
-    let likeness = |other: &str| strsim::normalized_damerau_levenshtein(&letters(&name), &letters(other));
-    let nearest = known.iter().chain(&["dry_run"]).max_by(|a, b| likeness(a).total_cmp(&likeness(b)));
-    let fix = match nearest.filter(|nearest| likeness(nearest) >= 0.5) {
-        Some(nearest) if known.contains(nearest) => format!("did you mean `{nearest}`?"),
-        Some(_) => "this route has no dry run, and did nothing".to_owned(),
+    let fix = match nearest(&name, &[known, &["dry_run"]].concat()) {
+        Some(nearest) if known.contains(&nearest) => format!("did you mean `{nearest}`?"),
+        Some(_) => "this route has no dry run".to_owned(),
         None if known.is_empty() => "this route takes none".to_owned(),
         None => format!("this route takes `{}`", known.join("`, `")),
     };
-    ApiError::bad_data(format!("unknown parameter {name:?}; {fix}"))
+    format!("unknown parameter {name:?}; {fix}")
+}
+
+/// Returns the error for an unknown parameter, which suggests the most similar of the `known` names.
+pub fn unknown(name: &str, known: &[&str]) -> ApiError {
+    ApiError::bad_data(describe_unknown(name, known))
 }
 
 fn conflict(name: &str, first: &str, other: &str) -> ApiError {
@@ -340,7 +376,7 @@ mod tests {
         for (name, known, fix) in [
             ("dryRun", &["dry_run", "trust_clock"][..], "did you mean `dry_run`?"),
             ("matches", &["match[]", "start"], "did you mean `match[]`?"),
-            ("dry-run", &["skip_head"], "this route has no dry run, and did nothing"),
+            ("dry-run", &["skip_head"], "this route has no dry run"),
             ("force", &["start", "end"], "this route takes `start`, `end`"),
             ("force", &[], "this route takes none"),
         ] {

@@ -5,10 +5,11 @@
 
 use super::import::{exposition_params, import_exposition};
 use super::params::Params;
+use super::warning::Warning;
 use super::write::answer;
 use crate::app::App;
 use axum::body::Body;
-use axum::extract::State;
+use axum::extract::{Extension, State};
 use axum::http::{Request, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
@@ -32,8 +33,8 @@ pub async fn push(State(app): State<Arc<App>>, request: Request<Body>) -> Respon
 }
 
 /// `DELETE /metrics/job/…`: succeeds without deleting anything. There is no group state, and stored samples are kept.
-pub async fn forget(uri: Uri, params: Params) -> Response {
-    match (group(uri.path()), params.only(&exposition_params())) {
+pub async fn forget(uri: Uri, Extension(warning): Extension<Warning>, params: Params) -> Response {
+    match (group(uri.path()), params.tolerate(&exposition_params(), &warning)) {
         (Err(refusal), _) => answer(None, Err(refusal.into())),
         (_, Err(error)) => answer(None, Err(error.into())),
         _ => StatusCode::ACCEPTED.into_response(),

@@ -1,10 +1,11 @@
 //! The parameters and headers with which other databases restrict a request to some series, or add labels to it.
 //!
-//! Proxies rely on these to keep users apart, so they are obeyed or refused.
+//! Proxies rely on these to keep users apart, so a read obeys or refuses them.
 
 use super::error::ApiError;
 use super::namespace::{self, Addressed};
 use super::params::{self, Params};
+use super::warning::Warning;
 use axum::http::request::Parts;
 use database::Scope;
 use model::{Account, Error, Matcher};
@@ -16,8 +17,11 @@ pub const PARAMS: [&str; 2] = [LABEL, FILTERS];
 const LABEL: &str = "extra_label";
 const FILTERS: &str = "extra_filters[]";
 
-/// Headers that restrict or change labels in Grafana Enterprise Metrics and M3.
-const REFUSED_HEADERS: [&str; 3] = ["x-prom-label-policy", "m3-restrict-by-tags-json", "m3-map-tags-json"];
+/// Headers that restrict reads in Grafana Enterprise Metrics and M3.
+const RESTRICTING_HEADERS: [&str; 2] = ["x-prom-label-policy", "m3-restrict-by-tags-json"];
+
+/// The header that changes the labels of a write in M3.
+const MAPPING_HEADER: &str = "m3-map-tags-json";
 
 /// Headers that name a tenant in Mimir, Thanos and VictoriaMetrics.
 const TENANT_HEADERS: [&str; 4] = [namespace::HEADER, "thanos-tenant", "accountid", "projectid"];
@@ -29,16 +33,20 @@ pub fn ignored_tenant_header(request: &Parts) -> Option<&str> {
     names.find(|name| *name != namespace::HEADER || !Addressed::of(request).is_by_header)
 }
 
-/// Refuses the headers that would restrict or change labels.
+/// Refuses the headers in `refused`, and warns of the others that would restrict or change labels.
 ///
 /// An ignored tenant header is accepted, as in Mimir without multi-tenancy: senders and dashboards that were set up for Mimir
 /// always send it, and a sender drops its samples when it is refused.
-fn check_headers(request: &Parts) -> Result<(), ApiError> {
+fn check_headers(request: &Parts, refused: &[&str]) -> Result<(), ApiError> {
     static WARNING: Once = Once::new();
-    if let Some(name) = request.headers.keys().find(|name| REFUSED_HEADERS.contains(&name.as_str())) {
+    let names = request.headers.keys().map(|name| name.as_str());
+    for name in names.filter(|name| RESTRICTING_HEADERS.contains(name) || *name == MAPPING_HEADER) {
         let text =
             format!("the header `{name}` is not supported; use the parameter `{LABEL}` or `{FILTERS}`");
-        return Err(ApiError::bad_data(text));
+        if refused.contains(&name) {
+            return Err(ApiError::bad_data(text));
+        }
+        Warning::of(&request.extensions).set("unsupported_header", text);
     }
     if let Some(header) = ignored_tenant_header(request) {
         WARNING.call_once(|| {
@@ -72,7 +80,7 @@ pub fn of_write(
     mut labels: Vec<(String, String)>,
     labels_max: u64,
 ) -> Result<Scope, ApiError> {
-    check_headers(request)?;
+    check_headers(request, &[])?;
     if labels.len() as u64 > labels_max {
         let (what, key, got) = ("labels in the path", ingest::limits::LABELS_MAX, labels.len() as u64);
         return Err(ApiError::bad_data(Error::Limit { what, key, max: labels_max, got }.to_string()));
@@ -87,7 +95,7 @@ pub fn of_write(
 /// Returns the scope of a read or deletion, still without its [`filters`]. Refuses names similar to [`PARAMS`], because
 /// a typo would expose all series.
 pub fn of_read(params: &Params, request: &Parts, labels_max: u64) -> Result<Scope, ApiError> {
-    check_headers(request)?;
+    check_headers(request, &RESTRICTING_HEADERS)?;
     let is_similar = |name: &str| name.get(..5).is_some_and(|start| start.eq_ignore_ascii_case("extra"));
     if let Some(name) = params.names().find(|name| is_similar(name) && !params::is_among(name, &PARAMS)) {
         return Err(params::unknown(name, &PARAMS));

@@ -5,6 +5,7 @@ use super::body::{self, Bounds};
 use super::error::ApiError;
 use super::params::Params;
 use super::scope;
+use super::warning::Warning;
 use crate::app::App;
 use axum::body::{Body, HttpBody};
 use axum::extract::State;
@@ -175,7 +176,7 @@ pub(super) struct RequestWriter<'a> {
 impl RequestWriter<'_> {
     /// Returns the writer, whose scope has `labels` and the labels that the request adds.
     ///
-    /// Fails if a parameter is not in `known`, or the database is not open.
+    /// Warns of a parameter that is not in `known`. Fails if the database is not open.
     pub fn open<'a>(
         app: &'a App,
         request: &Parts,
@@ -185,7 +186,7 @@ impl RequestWriter<'_> {
     ) -> Result<RequestWriter<'a>, ApiError> {
         let db = app.database()?;
         let consistency = params.consistency(&request.headers)?;
-        params.only(known)?;
+        params.tolerate(known, &Warning::of(&request.extensions))?;
         let scope = scope::of_write(params, request, labels, app.config.limits.labels_per_series_max)?;
         let account = db.account(&scope.namespace, Share::Writes);
         Ok(RequestWriter { db, scope: Scope { consistency, account, ..scope } })

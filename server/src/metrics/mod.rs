@@ -21,6 +21,7 @@ pub struct Metrics {
     requests: Family<Request, Counter>,
     request_seconds: Family<Labels<1>, Histogram, fn() -> Histogram>,
     requests_rejected: Family<Labels<2>, Counter>,
+    requests_warned: Family<Labels<2>, Counter>,
     pub self_scrape_failures: Counter,
     pub influx_strings_skipped: Counter,
     pub rules: crate::ruler::Metrics,
@@ -44,6 +45,7 @@ impl Metrics {
             requests: Family::default(),
             request_seconds: Family::new_with_constructor(seconds as fn() -> Histogram),
             requests_rejected: Family::default(),
+            requests_warned: Family::default(),
             self_scrape_failures: Counter::default(),
             influx_strings_skipped: Counter::default(),
             rules: Default::default(),
@@ -60,6 +62,11 @@ impl Metrics {
             "requests_rejected",
             "Requests rejected as a whole, by route and by the limit or node state that caused it",
             metrics.requests_rejected.clone(),
+        );
+        registry.register(
+            "requests_warned",
+            "Requests with an ignored parameter or header, or without samples, by route and reason",
+            metrics.requests_warned.clone(),
         );
         database.metrics.register(&mut registry);
         registry.register(
@@ -83,6 +90,11 @@ impl Metrics {
 
     pub fn rejected(&self, handler: &'static str, reason: &'static str) {
         self.requests_rejected.get_or_create(&[("handler", handler), ("reason", reason)]).inc();
+    }
+
+    /// Counts a request that got a warning, and returns the previous count.
+    pub fn warned(&self, handler: &'static str, reason: &'static str) -> u64 {
+        self.requests_warned.get_or_create(&[("handler", handler), ("reason", reason)]).inc()
     }
 
     /// Returns all metrics as OpenMetrics text.

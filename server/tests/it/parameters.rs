@@ -1,4 +1,4 @@
-//! Walks the table of routes: a route that changes something refuses unknown parameters, and obeys or refuses `dry_run`.
+//! Walks the table of routes: a route that changes something refuses or warns of unknown parameters, and obeys or refuses `dry_run`.
 
 use crate::node::{Answer, Node, request};
 use ingest::remote_write::encode::{self, Series};
@@ -9,6 +9,26 @@ use server::security::accounts::Role;
 pub const METHODS: [&str; 5] = ["GET", "POST", "PUT", "DELETE", "PATCH"];
 
 const FORM: &str = "application/x-www-form-urlencoded";
+
+/// The admin routes that change something and ignore unknown parameters.
+const TOLERANT: [&str; 10] = [
+    "/api/v1/admin/cluster/autopilot",
+    "/api/v1/admin/cluster/lease",
+    "/api/v1/admin/cluster/throttle",
+    "/api/v1/admin/cluster/create",
+    "/api/v1/admin/jobs/{id}/{step}",
+    "/api/v1/admin/queries/{id}/stop",
+    "/api/v1/admin/tsdb/snapshot",
+    "/api/v1/admin/tsdb/clean_tombstones",
+    "/-/reload",
+    "/drain",
+];
+
+#[track_caller]
+fn assert_warns(answer: &Answer, cause: &str) {
+    let warning = answer.header("warning").unwrap_or_default();
+    assert!(warning.starts_with("299 - ") && warning.contains(cause) && warning.len() < 1000, "{answer:?}");
+}
 
 /// Sends a parameter in every position and encoding. The `target` may have a query string.
 fn everywhere(node: &Node, method: &str, target: &str, name: &str, value: &str) -> Vec<Answer> {
@@ -95,7 +115,7 @@ fn filled() -> Node {
 }
 
 #[test]
-fn admin_routes_refuse_unknown_parameters_and_change_nothing_in_a_dry_run() {
+fn admin_routes_change_nothing_in_a_dry_run_and_destructive_ones_refuse_unknown_parameters() {
     let node = filled();
     let before = state(&node);
     let mut previewed = Vec::new();
@@ -107,7 +127,7 @@ fn admin_routes_refuse_unknown_parameters_and_change_nothing_in_a_dry_run() {
         }
         let (target, has_dry_run) = example(path);
         let is_served =
-            |method: &&str| request(&node.url, method, &with(&target, "x=1"), &[], b"").status != 405;
+            |method: &&str| request(&node.url, method, &with(&target, "dryRun=1"), &[], b"").status != 405;
         let methods: Vec<&str> = METHODS.into_iter().filter(is_served).collect();
         assert!(!methods.is_empty(), "{path}");
         // The body of this request is a rule group.
@@ -123,7 +143,14 @@ fn admin_routes_refuse_unknown_parameters_and_change_nothing_in_a_dry_run() {
                     answer.status
                 );
             };
-            for name in ["nonsense", "dryRun", "dry-run"] {
+            let is_tolerant = TOLERANT.contains(&path) || method == "GET" && !path.ends_with("/backups");
+            if method == "GET" && is_tolerant && path != "/drain" {
+                let plain = target.split('?').next().unwrap();
+                let answer = node.get(&with(plain, "source=edge"));
+                assert_eq!(answer.status, node.get(plain).status, "{target}");
+                assert_warns(&answer, "source");
+            }
+            for name in ["dryRun", "dry-run"].into_iter().chain((!is_tolerant).then_some("nonsense")) {
                 for answer in everywhere(&node, method, &target, name, "true") {
                     refused(answer, "unknown parameter");
                 }
@@ -206,13 +233,72 @@ pub fn routes_of(role: Role) -> impl Iterator<Item = &'static str> {
 }
 
 #[test]
-fn write_routes_refuse_unknown_parameters_and_dry_runs() {
+fn harmless_admin_routes_warn_of_unknown_parameters() {
+    let node = filled();
+    assert_eq!(node.post("/api/v1/admin/cluster/throttle?rate=5", &[], b"").status, 400);
+    for path in TOLERANT {
+        let (target, _) = example(path);
+        let answer = node.post(&with(&target, "source=edge"), &[], b"");
+        assert_warns(&answer, "source");
+        assert_eq!(answer.status, node.post(&target, &[], b"").status, "{path}");
+    }
+}
+
+#[test]
+fn write_routes_store_samples_and_warn_of_unknown_parameters_and_headers() {
+    let node = Node::start();
+    let odd = format!("%0D%0A%22%FF{}=1", "x".repeat(5000));
+    let cases = [
+        ("source=hunter2", None, "source"),
+        ("extra_labels=a=b", None, "did you mean `extra_label`?"),
+        ("dry_run=false", None, "no dry run"),
+        (odd.as_str(), None, "xxx"),
+        ("consistency=one&consistency=all", None, "first value of `consistency`"),
+        ("", Some(("X-Prom-Label-Policy", "a")), "x-prom-label-policy"),
+        ("", Some(("M3-Restrict-By-Tags-JSON", "{}")), "m3-restrict-by-tags-json"),
+        ("", Some(("M3-Map-Tags-JSON", "{}")), "m3-map-tags-json"),
+    ];
+    let paths: Vec<_> = routes_of(Role::Write).filter(|path| !path.ends_with("/query")).collect();
+    for (route, path) in paths.iter().enumerate() {
+        for (case, (query, header, cause)) in cases.iter().enumerate() {
+            let name = format!("m{route}_{case}");
+            let (target, body) = write_example(path, &name);
+            let answer = node.post(&with(&target, query), header.as_slice(), &body);
+            assert!(answer.status < 300, "{path}?{query}: {answer:?}");
+            assert_warns(&answer, cause);
+            assert_eq!(
+                node.get(&format!("/api/v1/series?match[]={name}")).json()["data"][0]["__name__"],
+                name
+            );
+        }
+        let (target, body) = write_example(path, "plain");
+        assert_eq!(node.post(&target, &[], &body).header("warning"), None);
+        let line =
+            format!("sarsen_requests_warned_total{{handler=\"{path}\",reason=\"unknown_parameter\"}} 4\n");
+        assert!(node.get("/metrics").text().contains(&line), "{line}");
+    }
+    for (method, target) in [("DELETE", "/metrics/job/a?stray=1"), ("GET", "/query?q=SHOW+DATABASES&stray=1")]
+    {
+        let answer = request(&node.url, method, target, &[], b"");
+        assert!(answer.status < 300, "{answer:?}");
+        assert_warns(&answer, "stray");
+    }
+    let (_, log) = node.stop();
+    assert_eq!(
+        log.matches("ignored unknown parameter").count(),
+        paths.len() + 1,
+        "once for each route: {log}"
+    );
+    assert!(!log.contains("hunter2"), "{log}");
+}
+
+#[test]
+fn write_routes_refuse_dry_runs() {
     let node = Node::start();
     for path in routes_of(Role::Write) {
         let (target, body) = write_example(path, "a");
         for method in METHODS {
-            for query in ["nonsense=1", "dry_run=true", "extra_labels=a=b", "consistency=one&consistency=all"]
-            {
+            for query in ["dry_run=true", "dry_run", "source=edge&dryRun=1"] {
                 let body = if method == "DELETE" { &[][..] } else { &body[..] };
                 let answer = request(&node.url, method, &with(&target, query), &[], body);
                 // OTLP's errors are protobuf.
@@ -257,8 +343,8 @@ fn parameters_are_read_from_the_url_a_form_and_json() {
             assert_eq!(answer.json()["data"]["result"], json!([5, "42"]));
         }
     }
-    let typo = node.post("/api/v1/admin/tsdb/snapshot", &[], br#"{"skipHead":true}"#);
-    assert_eq!(typo.json()["error"], "unknown parameter \"skipHead\"; did you mean `skip_head`?");
+    let typo = node.post("/api/v1/admin/purge", &[], br#"{"trustClock":true}"#);
+    assert_eq!(typo.json()["error"], "unknown parameter \"trustClock\"; did you mean `trust_clock`?");
     for query in ["start=", "end=", "start=1&start=2", "from=1"] {
         let answer = node.post(&format!("/api/v1/admin/tsdb/delete_series?match[]=a&{query}"), &[], b"");
         assert_eq!(answer.status, 400, "{query}: {}", answer.text());

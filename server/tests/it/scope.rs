@@ -102,7 +102,6 @@ fn every_write_route_sets_extra_labels() {
         for query in ["extra_label=site", "extra_label==x", &"extra_label=a=b&".repeat(65)] {
             assert_eq!(node.post(&with(&target, query), &[], &body).status, 400, "{path}?{query}");
         }
-        assert_eq!(node.post(&target, &[("M3-Map-Tags-JSON", "{}")], &body).status, 400, "{path}");
         assert_eq!(sites(&node, &name), json!(["north", "south"]), "{path}");
     }
     assert_eq!(node.get("/api/v1/series?match[]={__name__!=%22%22,site=%22%22}").json()["data"], json!([]));

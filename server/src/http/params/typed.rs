@@ -1,8 +1,9 @@
-//! Reads parameters into a struct. Its fields are the only parameters that the route accepts.
+//! Reads parameters into a struct. Its fields are the only parameters that the route knows.
 
 use super::{Params, boolean};
 use crate::app::App;
 use crate::http::error::ApiError;
+use crate::http::warning::Warning;
 use axum::extract::{FromRequest, Request};
 use model::Share;
 use serde::de::value::{Error, MapDeserializer};
@@ -10,11 +11,14 @@ use serde::de::{DeserializeOwned, Deserializer, Error as _, IntoDeserializer, Vi
 use serde::{Deserialize, forward_to_deserialize_any};
 use std::sync::Arc;
 
-/// An extractor for the parameters of an admin route.
+/// An extractor for the parameters of an admin route. It refuses unknown parameters.
 pub struct Typed<T>(pub T);
 
-/// An extractor that refuses every parameter.
-pub type NoParams = Typed<Empty>;
+/// Like [`Typed`], but warns of unknown parameters. For routes on which a typo cannot lose data.
+pub struct Tolerant<T>(pub T);
+
+/// An extractor that warns of any parameter.
+pub type NoParams = Tolerant<Empty>;
 
 #[derive(Deserialize)]
 pub struct Empty {}
@@ -36,14 +40,28 @@ impl<T: DeserializeOwned> FromRequest<Arc<App>> for Typed<T> {
     }
 }
 
-impl Params {
-    /// Reads the parameters into a struct of booleans, unsigned integers and strings. An optional field may be `null`.
-    pub fn parse<T: DeserializeOwned>(&self) -> Result<T, ApiError> {
-        T::deserialize(Fields(self)).map_err(|error| ApiError::bad_data(error.to_string()))
+impl<T: DeserializeOwned> FromRequest<Arc<App>> for Tolerant<T> {
+    type Rejection = ApiError;
+
+    async fn from_request(request: Request, app: &Arc<App>) -> Result<Tolerant<T>, ApiError> {
+        let warning = Warning::of(request.extensions());
+        Params::from_request(request, app).await?.parse_with(Some(&warning)).map(Tolerant)
     }
 }
 
-struct Fields<'a>(&'a Params);
+impl Params {
+    /// Reads the parameters into a struct of booleans, unsigned integers and strings. An optional field may be `null`.
+    pub fn parse<T: DeserializeOwned>(&self) -> Result<T, ApiError> {
+        self.parse_with(None)
+    }
+
+    /// Like [`Params::parse`]. With a `warning`, unknown parameters are tolerated.
+    pub fn parse_with<T: DeserializeOwned>(&self, warning: Option<&Warning>) -> Result<T, ApiError> {
+        T::deserialize(Fields(self, warning)).map_err(|error| ApiError::bad_data(error.to_string()))
+    }
+}
+
+struct Fields<'a>(&'a Params, Option<&'a Warning>);
 
 impl<'de> Deserializer<'de> for Fields<'_> {
     type Error = Error;
@@ -58,7 +76,11 @@ impl<'de> Deserializer<'de> for Fields<'_> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        self.0.only(fields).map_err(|error| Error::custom(error.message))?;
+        let checked = match self.1 {
+            Some(warning) if self.0.conflicting(fields).is_none() => self.0.tolerate(fields, warning),
+            _ => self.0.only(fields),
+        };
+        checked.map_err(|error| Error::custom(error.message))?;
         let given = |&name: &&'static str| Some((name, Field { name, text: self.0.all(name).next()? }));
         visitor.visit_map(MapDeserializer::new(fields.iter().filter_map(given)))
     }

@@ -29,7 +29,7 @@ fn metric_rows(scrape: &str) -> Result<String, String> {
 
 #[test]
 fn the_page_of_metrics_lists_every_metric_with_its_type_labels_and_help() {
-    // Some metrics exist only with a peer, a certificate, a job, a second namespace or a rejected request.
+    // Some metrics exist only with a peer, a certificate, a job, a second namespace, a warning or a rejected request.
     let dir = tempfile::tempdir().expect("a temporary folder can be made");
     Authority::new("authority").issue("127.0.0.1", 100).save(dir.path(), "node");
     let web = "{tls_server_config: {cert_file: node.crt, key_file: node.key}, allow_plain_http: true}";
@@ -42,7 +42,7 @@ fn the_page_of_metrics_lists_every_metric_with_its_type_labels_and_help() {
     client.data("/api/v1/admin/namespaces", &[("second.retention", "7d")]).expect("a namespace");
     let job = client.form("/api/v1/admin/cluster/replication-factor", &[("factor", "3")]);
     assert_eq!(job.expect("an answer").status, 200);
-    assert_eq!(client.post_bytes("/api/v1/write", &vec![0; 2 << 20]).expect("an answer").0, 413);
+    assert_eq!(client.post_bytes("/api/v1/write?stray=1", &vec![0; 2 << 20]).expect("an answer").0, 413);
     let rows = until("a sample of every metric", BOUND, || metric_rows(&client.get("/metrics")?.body));
 
     let page = page::read("docs/reference/metrics.md");
