@@ -88,6 +88,48 @@ fn a_prometheus_writes_to_one_node_and_all_answer_as_a_single_node_does() {
 }
 
 #[test]
+#[ignore = "needs prometheus"]
+fn every_sample_of_a_prometheus_with_a_stray_url_parameter_is_read_back() {
+    let dir = folder();
+    let cluster = Cluster::start(dir.path(), 3);
+    let clients = cluster.clients();
+    let url = format!("{}/api/v1/write?source=edge", clients[0].base());
+    // Prometheus does not send samples from before its queue has started, so the target appears only afterwards.
+    let targets = dir.path().join("targets.json");
+    let port = free_port();
+    let mut config = peers::scrape_config(&[("early", port)]);
+    config += &format!(
+        "  - {{job_name: compared, file_sd_configs: [{{files: [{targets:?}], refresh_interval: 1s}}]}}\n"
+    );
+    config += &format!("remote_write: [{{url: '{url}', queue_config: {{batch_send_deadline: 1s}}}}]\n");
+    let prometheus = peers::prometheus_with(dir.path(), port, &config, &[]);
+    let await_result = |client: &Client, query: &str| {
+        until(query, PATIENCE, || {
+            let found = client.instant(query, now().as_secs_f64())?;
+            if found.is_empty() { Err(prometheus.process.output()) } else { Ok(()) }
+        });
+    };
+    await_result(&clients[0], "up");
+    std::fs::write(&targets, format!(r#"[{{"targets": ["127.0.0.1:{port}"]}}]"#)).expect("a file");
+    await_result(&prometheus.client, "sum_over_time(up{job='compared'}[10m]) >= 5");
+
+    let end = now().as_secs() as f64;
+    // Compared as text, because NaN differs from itself.
+    let samples =
+        |client: &Client| client.instant("{job='compared'}[10m]", end).map(|all| format!("{all:?}"));
+    for client in &clients {
+        until("the samples that Prometheus has", PATIENCE, || {
+            match (samples(client)?, samples(&prometheus.client)?) {
+                (ours, theirs) if ours == theirs && ours.contains("go_goroutines") => Ok(()),
+                (ours, theirs) => Err(format!("{} and {} bytes", ours.len(), theirs.len())),
+            }
+        });
+    }
+    let metrics = clients[0].get("/metrics").expect("an answer").body;
+    assert!(metrics.contains(r#"{handler="/api/v1/write",reason="unknown_parameter"}"#), "{metrics}");
+}
+
+#[test]
 fn what_is_written_at_any_node_is_read_at_every_other_at_once() {
     let dir = folder();
     let cluster = Cluster::start(dir.path(), 3);
