@@ -59,7 +59,6 @@ enum Syntax {
 struct Position {
     progress: Progress,
     has_samples: bool,
-    has_problems: bool,
     has_line_ends: bool,
     has_text: bool,
 }
@@ -169,8 +168,8 @@ impl Import {
     /// Decodes the current chunk of the body into `batch`, replacing its content. May be repeated, to retry a failed
     /// write.
     ///
-    /// A body without samples is reported as a problem, because `curl -d` strips newlines and thereby turns a file that
-    /// begins with a comment into one long comment.
+    /// Text without samples and line ends is reported as a problem, because `curl -d` strips newlines and thereby turns a
+    /// file that begins with a comment into one long comment.
     pub fn decode(&mut self, batch: &mut Batch, key: SeriesKey) -> Result<Decoded, Refusal> {
         batch.clear();
         let (options, limits, mut at) = (&self.options, &self.limits, self.before.clone());
@@ -189,7 +188,6 @@ impl Import {
             }
         };
         at.has_samples |= !batch.series.is_empty();
-        at.has_problems |= !decoded.problems.is_empty();
         at.has_line_ends |= piece.iter().any(|byte| matches!(byte, b'\n' | b'\r'));
         at.has_text |= !json_lines::without_marks(piece).is_empty();
         if self.is_last {
@@ -212,7 +210,7 @@ impl Import {
         decoded
     }
 
-    /// Completes the last batch: reports a body without samples, and adds the extra lines in `self.trailer`.
+    /// Completes the last batch: reports lost line ends, and adds the extra lines in `self.trailer`.
     fn finish(
         &self,
         at: &Position,
@@ -220,25 +218,16 @@ impl Import {
         batch: &mut Batch,
         key: SeriesKey,
     ) -> Result<(), Refusal> {
-        let is_empty = match self.syntax {
-            _ if self.trailer.is_some() && self.received == 0 => {
-                *decoded = Decoded::default();
-                false
-            }
-            Syntax::Text { .. } => !at.has_samples && (!at.has_line_ends || !at.has_problems),
-            Syntax::JsonLines => !at.has_text,
-            Syntax::Protobuf { .. } => false,
-        };
-        if is_empty {
+        if self.trailer.is_some() && self.received == 0 {
+            *decoded = Decoded::default();
+        }
+        if matches!(self.syntax, Syntax::Text { .. }) && at.has_text && !at.has_samples && !at.has_line_ends {
             decoded.problems.add(Reason::Line, 0, || {
                 let bytes = self.received;
                 format!("no samples in {bytes} bytes; send files with `curl --data-binary`, because `-d` strips newlines")
             });
-            if !at.has_line_ends {
-                // Without line ends, a `# HELP` comment would have swallowed the rest of the file, so drop the
-                // metadata.
-                batch.metadata.clear();
-            }
+            // A `# HELP` comment would have swallowed the rest of the file.
+            batch.metadata.clear();
         }
         if let Some(lines) = &self.trailer
             && (at.has_samples || decoded.problems.is_empty())

@@ -268,13 +268,18 @@ fn what_cannot_be_read_is_refused_with_its_cause_and_the_rest_is_stored() {
 }
 
 #[test]
-fn a_body_without_samples_is_400_and_names_curls_option() {
+fn an_empty_body_and_one_with_only_comments_are_accepted() {
+    for body in ["", "\n", "# a remark\n", "# EOF\n", "# HELP a The a.\n# TYPE a gauge\n"] {
+        let (sink, reply) = import(body);
+        assert_eq!(reply.status, 204, "{body:?}");
+        assert!(sink.dump().is_empty());
+        assert_eq!(sink.metadata().len(), usize::from(body.contains("gauge")), "{body:?}");
+    }
+}
+
+#[test]
+fn text_without_samples_and_line_ends_is_400_and_names_curls_option() {
     for body in [
-        "",
-        "\n",
-        "# a remark\n",
-        "# EOF\n",
-        "# HELP a The a.\n# TYPE a gauge\n",
         // Files whose newlines were stripped by `curl -d`.
         "# HELP a The a.# TYPE a gaugea 1",
         "# HELP a The a.# TYPE a gaugea 1# EOF",
@@ -289,7 +294,7 @@ fn a_body_without_samples_is_400_and_names_curls_option() {
             reply.body
         );
         assert!(sink.dump().is_empty());
-        assert_eq!(sink.metadata().len(), usize::from(body.contains("gauge\n")), "{body:?}");
+        assert!(sink.metadata().is_empty(), "{body:?}");
     }
 }
 

@@ -152,10 +152,10 @@ fn a_long_line_is_not_handled_again_for_each_chunk() {
 }
 
 #[test]
-fn a_body_without_lines_is_400() {
+fn a_body_without_lines_is_accepted() {
     for body in ["", "\n", " \r\n\n", "\u{feff}"] {
         let (_, reply) = import(body);
-        assert!(reply.status == 400 && reply.body.contains("no samples in"), "{body:?}: {reply:?}");
+        assert_eq!(reply.status, 204, "{body:?}: {reply:?}");
     }
 }
 

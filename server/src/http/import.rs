@@ -4,10 +4,12 @@
 
 use super::body::Incoming;
 use super::params::Params;
+use super::warning::Warning;
 use super::write::{self, Failure, RequestWriter, answer, answer_with, text};
 use crate::app::App;
 use axum::body::Body;
 use axum::extract::State;
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, Request, header};
 use axum::response::Response;
 use database::Error;
@@ -55,7 +57,7 @@ pub(super) async fn import_exposition(
         upload.import.trailer = trailer;
         Ok(Upload { assigned_time, is_text: true, ..upload })
     };
-    run(begin(), &parts.headers, body).await
+    run(begin(), &parts, body).await
 }
 
 /// `POST /api/v1/import`: imports JSON lines, optionally compressed.
@@ -64,18 +66,25 @@ pub async fn lines(State(app): State<Arc<App>>, request: Request<Body>) -> Respo
     let writer = Params::of_url(&parts)
         .and_then(|params| RequestWriter::open(&app, &parts, &params, &write::PARAMS, Vec::new()));
     let upload = writer.map(|writer| Upload::new(&app, writer, Import::json_lines));
-    run(upload.map_err(Failure::Api), &parts.headers, body).await
+    run(upload.map_err(Failure::Api), &parts, body).await
 }
 
 /// Receives and stores the body, and responds with the outcome.
-async fn run(upload: Result<Upload<'_>, Failure>, headers: &HeaderMap, body: Body) -> Response {
+async fn run(upload: Result<Upload<'_>, Failure>, request: &Parts, body: Body) -> Response {
     let mut upload = match upload {
         Ok(upload) => upload,
         Err(failure) => return answer(None, Err(failure)),
     };
-    let outcome = upload.receive(headers, body).await;
+    let outcome = upload.receive(&request.headers, body).await;
     let Upload { stored, lines, .. } = upload;
     let rejected: u64 = stored.problems.tallies().map(|(_, tally)| tally.rows).sum();
+    if outcome.is_ok()
+        && stored.problems.is_empty()
+        && stored.written.samples == 0
+        && stored.written.histograms == 0
+    {
+        Warning::of(&request.extensions).set("no_samples", "the import stored no samples".to_owned());
+    }
     let counts = format!("samples stored: {}, rejected: {rejected}", stored.written.samples);
     match outcome {
         Ok(()) => answer_with(None, Ok(stored), &format!("\n{counts}")),

@@ -73,11 +73,14 @@ fn protobuf_that_begins_like_gzip_is_stored() {
 }
 
 #[test]
-fn json_lines_may_be_long_but_not_absent() {
+fn json_lines_may_be_long_and_their_absence_gets_a_warning() {
     let node = Node::start();
     for body in [Vec::new(), gzip("")] {
         let answer = node.post("/api/v1/import", &[], &body);
-        assert!(answer.status == 400 && answer.text().contains("no samples"), "{}", answer.text());
+        assert!(
+            answer.status == 204 && answer.header("warning").unwrap().contains("no samples"),
+            "{answer:?}"
+        );
     }
     let (values, timestamps) = (vec![1; 400_000], (T..T + 400_000).collect::<Vec<_>>());
     let line = format!(r#"{{"metric":{{"__name__":"m"}},"values":{values:?},"timestamps":{timestamps:?}}}"#);

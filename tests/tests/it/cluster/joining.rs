@@ -75,7 +75,7 @@ fn what_nodes_store_of_themselves_does_not_leave_later_ones_empty() {
 
     // Like self-scraped metrics, requests that store nothing do not count as the cluster's first data.
     let import = |body: &str| nodes[4].client.send("POST", "/api/v1/import/prometheus", &[], body.as_bytes());
-    assert_eq!(import("# TYPE nothing counter\n").expect("an answer").status, 400);
+    assert_eq!(import("# TYPE nothing counter\n").expect("an answer").status, 204);
     let far = "tomorrow 1 4102444800000\n";
     // Nothing has confirmed the node's system time yet, so a sample from the future gets a retryable 503.
     assert_eq!(import(far).expect("an answer").status, 503);
