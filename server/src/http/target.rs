@@ -280,6 +280,10 @@ pub fn clean<'a>(path: &'a str, prefix: &str) -> Cow<'a, str> {
             kept.push(segment);
         }
     }
+    // Empty values leave no name without a value, so these are extra slashes.
+    if ends_with_label_name(&kept) && !path.ends_with('/') {
+        kept.retain(|segment| !segment.is_empty());
+    }
     Cow::Owned(format!("/{}", kept.join("/")))
 }
 

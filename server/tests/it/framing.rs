@@ -130,7 +130,9 @@ fn an_empty_value_in_a_push_path_does_not_shift_the_labels() {
         ("/sarsen//api/v1//import/prometheus/metrics/job/copy/zone//rack//host/a/", 200),
         ("//metrics//job@base64/Y29weQ//host/a", 200),
         ("/metrics/job/copy/zone//rack/", 400),
-        ("/metrics/job//host/a/b", 400),
+        ("/metrics/job//host/a", 400),
+        ("/metrics/job//copy/host/a", 200),
+        ("/metrics/job/copy/host//a", 200),
     ]
     .into_iter()
     .enumerate()
