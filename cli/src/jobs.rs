@@ -32,7 +32,9 @@ pub fn run(command: JobsCommand) -> anyhow::Result<()> {
 /// Parses a number of bytes per second.
 pub fn parse_rate(rate: &str) -> anyhow::Result<u64> {
     let rate = rate.strip_suffix("/s").unwrap_or(rate);
-    Bytes::check_unit(rate, 1 << 10).map_err(|fix| anyhow::anyhow!("the rate {fix}"))?;
+    if let Err(fix) = Bytes::check_unit(rate, 1 << 10) {
+        eprintln!("warning: the rate {fix}");
+    }
     Ok(Bytes::parse(rate).with_context(|| format!("the rate is {} a second", Bytes::EXPECTS))?.0)
 }
 

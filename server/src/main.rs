@@ -130,6 +130,9 @@ fn serve(args: &ServerArgs) -> ExitCode {
     for (name, meant) in config::suspicious_variables(&sources.environment) {
         tracing::warn!(name, meant, "ignoring an unknown environment variable; is it misspelled?");
     }
+    for (key, bytes) in config.suspicious_sizes() {
+        tracing::warn!(key, bytes, "this size is very small; does it lack a unit such as MiB?");
+    }
     environment::raise_files_max();
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     // Keep idle threads alive. If the operating system refuses new threads, tasks then wait for an existing thread.

@@ -63,20 +63,23 @@ fn unknown(key: &str) -> String {
     }
 }
 
-/// Sizes for which a forgotten unit loses data or cripples the node, each with the smallest number that needs no unit.
-/// Other sizes can be small on purpose, and a request that exceeds one is told so.
-const UNIT_NEEDED_BELOW: [(&str, u64); 11] = [
+/// Sizes for which a forgotten unit loses data, each with the smallest number that needs no unit.
+const UNIT_NEEDED_BELOW: [(&str, u64); 5] = [
     ("limits.memory_bytes_max", 16 << 20),
     ("retention_bytes", 1 << 20),
+    ("limits.write_batch_bytes_max", 1 << 10),
+    ("limits.write_body_bytes_max", 100),
+    ("limits.write_decoded_bytes_max", 100),
+];
+
+/// Sizes for which a forgotten unit only impairs the node, each with the smallest number of bytes that gets no warning.
+const WARNED_BELOW: [(&str, u64); 6] = [
     ("limits.wal_bytes_max", 16 << 10),
     ("limits.block_cache_bytes_max", 16 << 10),
     ("limits.disk_free_min", 16 << 10),
     ("limits.hint_bytes_max", 16 << 10),
     ("limits.write_bytes_in_flight_max", 1 << 10),
-    ("limits.write_batch_bytes_max", 1 << 10),
     ("limits.query_fetch_bytes_max", 1 << 10),
-    ("limits.write_body_bytes_max", 100),
-    ("limits.write_decoded_bytes_max", 100),
 ];
 
 /// Metadata of one setting in the settings table.
@@ -446,6 +449,14 @@ impl Config {
             config.apply(&format!("flag --{}", key.replace(['_', '.'], "-")), key, value, true)?;
         }
         Ok(config)
+    }
+
+    /// Returns the keys and values of the sizes that are so small that they probably lack a unit.
+    pub fn suspicious_sizes(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        WARNED_BELOW.into_iter().filter_map(|(key, below)| {
+            let Bytes(bytes) = Bytes::parse(&self.get(key)?)?;
+            (1..below).contains(&bytes).then_some((key, bytes))
+        })
     }
 
     /// Returns whether the join token is enough to admit a node to the cluster.

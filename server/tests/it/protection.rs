@@ -100,8 +100,25 @@ fn a_size_without_its_unit_is_refused_with_the_fix() {
         let (_, text) = run(&["server", "--print-config", "--retention-bytes", given]);
         assert!(text.contains(&format!("retention_bytes: \"{printed}\"")), "{text}");
     }
-    let (is_ok, text) = run(&["jobs", "throttle", "32", "--url", &answering(json!({ "status": "success" }))]);
-    assert!(!is_ok && text.contains("32MiB"), "{text}");
+}
+
+#[test]
+fn a_small_size_that_loses_no_data_gets_a_warning() {
+    let keys = [
+        "WAL_BYTES_MAX",
+        "BLOCK_CACHE_BYTES_MAX",
+        "DISK_FREE_MIN",
+        "HINT_BYTES_MAX",
+        "WRITE_BYTES_IN_FLIGHT_MAX",
+        "QUERY_FETCH_BYTES_MAX",
+    ];
+    let names = keys.map(|key| format!("SARSEN_LIMITS_{key}"));
+    let node = Node::with(&names.each_ref().map(|name| (name.as_str(), "500")));
+    assert_eq!(node.write(&[Series::new(&[("__name__", "m")], &[(T, 1.0)])]).status, 204);
+    let (is_ok, text) = run(&["jobs", "throttle", "32", "--url", &node.url]);
+    assert!(is_ok && text.contains("32MiB"), "{text}");
+    let (_, log) = node.stop();
+    assert_eq!(log.matches("lack a unit").count(), keys.len(), "{log}");
 }
 
 #[test]
