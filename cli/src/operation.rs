@@ -23,11 +23,14 @@ pub fn run(operation: &str, mut body: api::OperationRequest, options: &JobOption
         print!("{}", plan(&read::<api::PlanAnswer>(&data)?.plan, &names));
         return Ok(());
     }
-    let Some(api::Job { id, what, .. }) = read::<api::JobAnswer>(&data)?.job else {
+    let Some(api::Job { id, what, waits_for, .. }) = read::<api::JobAnswer>(&data)?.job else {
         println!("already done by an earlier job, which is no longer listed");
         return Ok(());
     };
     println!("job {id}: {what}");
+    if let Some(reason) = waits_for {
+        eprintln!("warning: the job is waiting: {reason}");
+    }
     if options.detach || !std::io::stdout().is_terminal() {
         println!("the job continues in the background; watch it with {}", jobs::watch_command(id, remote));
         return Ok(());

@@ -36,11 +36,17 @@ impl Database {
         request: &OperationRequest,
     ) -> Result<api::JobAnswer, Error> {
         self.cluster.catch_up().await?;
-        let (kind, lost, Preview { copies, bytes, .. }) =
+        let (kind, lost, Preview { copies, bytes, shortfall, .. }) =
             self.preview(&self.cluster.view(), operation, request).await?;
         let by = request.by.as_deref().unwrap_or("http").chars().take(BY_CHARS_MAX).collect();
         let (epoch, at_ms) = (request.epoch, self.now_ms());
-        self.propose_job(command_id, Command::StartJob { kind, lost, epoch, at_ms, by, copies, bytes }).await
+        let command = Command::StartJob { kind, lost, epoch, at_ms, by, copies, bytes };
+        let mut answer = self.propose_job(command_id, command).await?;
+        // The leader has not yet reported on a new job.
+        if let Some(job) = answer.job.as_mut().filter(|_| kind.empties().is_some() && !lost) {
+            job.waits_for = shortfall.or(job.waits_for.take());
+        }
+        Ok(answer)
     }
 
     /// Validates an operation. Returns it, whether its leaving node is lost, and its moves.

@@ -1,6 +1,6 @@
 //! Dry runs of jobs.
 
-use super::{Fault, Refusal, State};
+use super::{Refusal, State};
 use crate::jobs::{Kind, Preview};
 use crate::placement::{Move, NodeId, plan};
 use model::Shard;
@@ -10,7 +10,7 @@ impl State {
     /// Predicts the effect of a job. `away` lists the unreachable nodes, and `size` returns a replica's size in bytes.
     ///
     /// # Errors
-    /// Returns the refusal that starting the job would get. Also refuses a job that could never finish.
+    /// Returns the refusal that starting the job would get.
     pub fn preview(
         &self,
         kind: &Kind,
@@ -24,9 +24,6 @@ impl State {
             Some(answer) => drop(answer?),
             None => {
                 then.begin(kind, lost, 0)?;
-                if let Some(node) = kind.empties().filter(|_| !lost) {
-                    then.check_room(node)?;
-                }
             }
         }
         let target = then.target_without(away);
@@ -49,30 +46,13 @@ impl State {
             moves,
         })
     }
-
-    /// Fails if the target placement keeps replicas on `node`, because too few other nodes could take them.
-    fn check_room(&self, node: NodeId) -> Result<(), Refusal> {
-        if !self.target().is_some_and(|target| target.shards.iter().flatten().any(|holder| *holder == node)) {
-            return Ok(());
-        }
-        let others = self.nodes().values().filter(|other| other.state.has_share()).count();
-        Err(Refusal::new(
-            Fault::Conflict,
-            format!(
-                "node {node} cannot be emptied: each shard has {} copies, and only {others} other nodes can hold them. Add a node \
-         first (`sarsen server --join`), or lower the number of copies (`sarsen cluster replication-factor {others}`). \
-         A short stop needs no drain",
-                self.replication_factor()
-            ),
-        ))
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::placement::{Domain, NodeState, Reason};
-    use crate::state::{Cluster, Command, CommandRequest, Profile};
+    use crate::state::{Cluster, Command, CommandRequest, Fault, Profile};
 
     /// Returns a cluster in which nodes 1 to 3 hold all shards and node 4 is joining.
     fn state() -> State {
@@ -119,8 +99,7 @@ mod tests {
         let lost = preview(Kind::Replace { old: NodeId(2), new: NodeId(4) }, true).unwrap();
         assert_eq!((lost.copies, lost.fewest_live), (8, 2));
         // No node is left for the third replica.
-        let refusal = preview(Kind::Drain(NodeId(2)), false).unwrap_err();
-        assert!(refusal.fault == Fault::Conflict && refusal.text.contains("Add a node"), "{refusal:?}");
+        assert!(preview(Kind::Drain(NodeId(2)), false).unwrap().shortfall.unwrap().contains("add 1"));
         let more = preview(Kind::ReplicationFactor { from: 3, to: 4 }, false).unwrap();
         assert!(more.shortfall.unwrap().contains("add 1"));
         let fewer = preview(Kind::ReplicationFactor { from: 3, to: 2 }, false).unwrap();

@@ -91,22 +91,17 @@ fn all_nodes_agree_about_a_node_that_is_about_to_stop() {
 }
 
 #[test]
-fn a_node_whose_copies_have_nowhere_to_go_is_not_drained() {
+fn a_drain_without_room_for_the_copies_waits_and_says_why() {
     let dir = folder();
     let cluster = Cluster::start(dir.path(), 3);
     import(&cluster.nodes[0], "m 1\n");
     let (client, me) = (&cluster.nodes[0].client, cluster.nodes[1].status().expect("a status")["me"].take());
-    for (operation, dry_run) in [("drain", true), ("drain", false), ("remove", false)] {
+    for (operation, dry_run) in [("remove", true), ("drain", true), ("drain", false)] {
         let body = serde_json::json!({ "node": me, "dry_run": dry_run }).to_string();
         let answer = client.send("POST", &format!("/api/v1/admin/cluster/{operation}"), &[], body.as_bytes());
         let answer = answer.expect("an answer");
-        assert_eq!(answer.status, 409, "{answer:?}");
-        assert!(
-            answer.body.contains("Add a node first") && answer.body.contains("replication-factor 2"),
-            "{answer:?}"
-        );
+        assert!(answer.status == 200 && answer.body.contains("add 1"), "{answer:?}");
     }
-    assert_eq!(cluster.nodes[0].status().expect("a status")["jobs"], serde_json::json!([]));
 }
 
 #[test]
