@@ -73,6 +73,8 @@ mod tests {
     fn additions_of_the_api_server_and_of_other_controllers_are_tolerated() {
         for (kind, pointer, value) in [
             ("Service", "/spec/clusterIP", json!("10.96.0.7")),
+            ("Service", "/spec/type", json!("LoadBalancer")),
+            ("Service", "/spec/ports/0/nodePort", json!(30420)),
             ("Service", "/metadata/labels/team", json!("storage")),
             ("NetworkPolicy", "/spec/ingress/0/ports/0/protocol", json!("TCP")),
             ("PodDisruptionBudget", "/status", json!({ "disruptionsAllowed": 1 })),
@@ -87,7 +89,6 @@ mod tests {
             ("PodDisruptionBudget", "/spec/minAvailable", json!(0), json!(5)),
             ("PodDisruptionBudget", "/spec/maxUnavailable", json!(3), Value::Null),
             ("Service", "/spec/selector/version", json!("2"), Value::Null),
-            ("Service", "/spec/type", json!("NodePort"), json!("ClusterIP")),
             ("ConfigMap", "/data/other.yaml", json!(""), Value::Null),
         ] {
             let patch = corrected(kind, pointer, value).unwrap();

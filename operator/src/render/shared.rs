@@ -64,12 +64,11 @@ fn headless(cluster: &SarsenCluster) -> Service {
     }))
 }
 
-/// Returns the client Service, which routes writes and queries to ready pods.
+/// Returns the client Service, which routes writes and queries to ready pods. It sets no `type`, so that users can expose it.
 fn client(cluster: &SarsenCluster) -> Service {
     typed(json!({
         "metadata": owned(cluster, cluster.name_any(), "client"),
         "spec": {
-            "type": "ClusterIP",
             "ipFamilyPolicy": cluster.spec.ip_family_policy,
             "selector": selector(cluster),
             "ports": [port("http", HTTP_PORT)],

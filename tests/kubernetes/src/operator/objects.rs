@@ -135,7 +135,7 @@ fn edited_and_deleted_shared_objects_are_restored() {
         await_more_writes(loads, 5);
         let ports = json!([{"name": "http", "port": 80}]);
         for (kind, name, field, edit) in [
-            ("Service", NAME, "ports", json!({"ports": ports, "type": "NodePort"})),
+            ("Service", NAME, "ports", json!({"ports": ports})),
             ("Service", "db-nodes", "selector", json!({"selector": {"version": "2"}})),
             ("Service", "db-nodes", "publishNotReadyAddresses", json!({"publishNotReadyAddresses": false})),
             (BUDGET, NAME, "maxUnavailable", json!({"minAvailable": null, "maxUnavailable": 3})),
@@ -145,7 +145,10 @@ fn edited_and_deleted_shared_objects_are_restored() {
             case.edit(kind, name, json!({"spec": edit}));
             case.await_field(kind, name, &format!("/spec/{field}"), &spec[field]);
         }
-        case.await_field("Service", NAME, "/spec/type", &json!("ClusterIP"));
+        let selector = case.object("Service", NAME)["spec"]["selector"].clone();
+        case.edit("Service", NAME, json!({"spec": {"type": "NodePort", "selector": {"version": "2"}}}));
+        case.await_field("Service", NAME, "/spec/selector", &selector);
+        assert_eq!(case.object("Service", NAME)["spec"]["type"], "NodePort");
         for (kind, name) in [("NetworkPolicy", NAME), ("Service", "db-nodes"), (BUDGET, NAME)] {
             case.delete(kind, name);
             case.await_field(kind, name, "/metadata/name", &json!(name));

@@ -4,6 +4,11 @@
 {{- define "sarsen-operator.fullname" -}}
 {{- $name := default .Chart.Name .Values.nameOverride -}}
 {{- $usual := ternary .Release.Name (printf "%s-%s" .Release.Name $name) (contains $name .Release.Name) -}}
+{{- /* Earlier charts named the objects after the chart alone. Such a release keeps its names. */ -}}
+{{- $installed := lookup "apps/v1" "Deployment" .Release.Namespace $name -}}
+{{- if eq (dig "metadata" "annotations" "meta.helm.sh/release-name" "" $installed) .Release.Name -}}
+{{- $usual = $name -}}
+{{- end -}}
 {{- default $usual .Values.fullnameOverride | trunc 55 | trimSuffix "-" -}}
 {{- end -}}
 
