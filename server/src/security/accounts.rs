@@ -84,7 +84,7 @@ pub(super) struct Account {
 }
 
 /// The users and tokens that an `Authorization` header can identify.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Accounts {
     /// The bcrypt password hash and the account of each user, by name.
     users: BTreeMap<String, (String, Account)>,
@@ -118,13 +118,25 @@ impl Accounts {
         Ok(())
     }
 
+    /// Keeps only the users, by name and password hash, and the tokens, by name and fingerprint, that the callbacks accept.
+    pub fn retain(&mut self, user: impl Fn(&str, &str) -> bool, token: impl Fn(&str, &Fingerprint) -> bool) {
+        self.users.retain(|name, (hash, _)| user(name, hash));
+        self.tokens.retain(|fingerprint, account| token(&account.name, fingerprint));
+    }
+
+    fn all(&self) -> impl Iterator<Item = &Account> {
+        self.users.values().map(|(_, account)| account).chain(self.tokens.values())
+    }
+
     /// Returns whether any user or token is bound to namespaces.
     pub fn are_bound(&self) -> bool {
-        self.users
-            .values()
-            .map(|(_, account)| account)
-            .chain(self.tokens.values())
-            .any(|one| one.bound.is_some())
+        self.all().any(|account| account.bound.is_some())
+    }
+
+    /// Returns whether a name or a token that is bound in `before` still exists.
+    pub fn keep_any_bound_in(&self, before: &Accounts) -> bool {
+        before.all().any(|old| old.bound.is_some() && self.all().any(|new| new.name == old.name))
+            || before.tokens.iter().any(|(token, old)| old.bound.is_some() && self.tokens.contains_key(token))
     }
 
     /// Returns the account for a valid `Authorization` header. Checking a password runs bcrypt, which is slow.

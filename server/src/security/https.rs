@@ -60,6 +60,7 @@ enum Version {
 }
 
 /// TLS settings of the HTTP port.
+#[derive(Clone)]
 pub struct Https {
     pub config: Arc<ServerConfig>,
     client_auth: ClientAuth,
@@ -202,6 +203,15 @@ impl Https {
     pub(super) fn turns_off(&self, before: &Https) -> bool {
         before.requires_certificate() && !self.requires_certificate()
             || before.allowed_names.is_some() && self.allowed_names.is_none()
+    }
+
+    /// Returns these settings without the allowed names that are missing from the list in `section`, if it has one.
+    pub(super) fn without_revoked(mut self, section: Option<&Section>) -> Https {
+        let listed = section.and_then(|section| section.client_allowed_sans.as_ref());
+        if let Some((allowed, listed)) = self.allowed_names.as_mut().zip(listed) {
+            allowed.retain(|name| listed.contains(name));
+        }
+        self
     }
 
     /// Returns whether `caller` meets the current client certificate rules, which may be newer than its connection.

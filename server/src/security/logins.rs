@@ -32,7 +32,7 @@ pub(super) enum Failure {
 
 /// Accounts with their result cache and throttling state. Rebuilt whenever the accounts change.
 pub(super) struct Logins {
-    accounts: Arc<Accounts>,
+    pub accounts: Arc<Accounts>,
     known: Cache<(IpAddr, Fingerprint), Option<Account>>,
     /// Earliest time of the next attempt in each queue.
     queues: Vec<Mutex<Instant>>,

@@ -1,6 +1,6 @@
 //! Loads a node's certificates and credentials from files, and reloads them when the files change.
 //!
-//! Invalid files never replace the active credentials. `docs/operate/security.md` describes the security model.
+//! Invalid files never replace the active credentials, but can revoke some. `docs/operate/security.md` describes the security model.
 
 pub mod accounts;
 pub mod https;
@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
-use web::Web;
+use web::{Listing, Web};
 
 /// Polling interval for the files.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -37,6 +37,8 @@ pub struct Loaded {
     expiry: Option<Expiry>,
     /// Digest of all files read, to detect changes.
     digest: Vec<u8>,
+    /// `web` without the credentials that later, unusable files have revoked, and the digest of those files.
+    restricted: Option<(Arc<Web>, Vec<u8>)>,
 }
 
 impl Loaded {
@@ -46,7 +48,7 @@ impl Loaded {
         let web = config.web_config_file.0.as_ref().map(|path| Web::read(path, &mut files)).transpose()?;
         let provided = peers::provided(config, &mut files)?;
         let (digest, expiry) = files.finish();
-        Ok(Loaded { web: Arc::new(web.unwrap_or_default()), provided, expiry, digest })
+        Ok(Loaded { web: Arc::new(web.unwrap_or_default()), provided, expiry, digest, restricted: None })
     }
 }
 
@@ -64,7 +66,8 @@ pub struct Security {
 impl Security {
     /// Returns the TLS and access rules of the HTTP port.
     pub fn web(&self) -> Arc<Web> {
-        self.loaded.read().web.clone()
+        let loaded = self.loaded.read();
+        loaded.restricted.as_ref().map_or(&loaded.web, |(web, _)| web).clone()
     }
 
     /// Returns the earliest expiry among the certificates loaded from files.
@@ -83,7 +86,7 @@ impl Security {
         for warning in &next.web.warnings {
             tracing::warn!("{warning}");
         }
-        if next.web.turns_off(&self.web()) {
+        if next.web.turns_off(&self.loaded.read().web) {
             tracing::warn!("the reload has removed protection from the HTTP port; check `web_config_file`");
         }
         let mut loaded = self.loaded.write();
@@ -150,7 +153,7 @@ impl Security {
         let is_settled = std::mem::replace(last_digest, next.digest.clone()) == next.digest;
         if is_settled && next.digest != self.loaded.read().digest {
             ensure!(
-                !next.web.turns_off(&self.web()),
+                !next.web.turns_off(&self.loaded.read().web),
                 "`web_config_file` has lost its TLS, its demand for client certificates, its `client_allowed_sans`, its `user_roles`, its bindings to namespaces or all its credentials; if that is meant, confirm it with SIGHUP or /-/reload"
             );
             self.apply(next);
@@ -158,12 +161,29 @@ impl Security {
         }
         Ok(())
     }
+
+    /// Revokes the credentials that unusable files no longer list, once two consecutive polls read the same content.
+    fn apply_revocations(&self, config: &Config, last_digest: &mut Vec<u8>) {
+        let mut files = Files::default();
+        let listing = config.web_config_file.0.as_ref().and_then(|path| Listing::read(path, &mut files));
+        let (digest, _) = files.finish();
+        let is_settled = std::mem::replace(last_digest, digest.clone()) == digest;
+        let mut loaded = self.loaded.write();
+        let is_new = loaded.restricted.as_ref().is_none_or(|(_, applied)| *applied != digest);
+        if let Some(listing) = listing.filter(|_| is_settled && is_new) {
+            loaded.restricted = Some((listing.restrict(&loaded.web).into(), digest));
+            // Apply the next usable files even if they equal the last ones.
+            loaded.digest.clear();
+        }
+    }
 }
 
 /// Polls the files for changes, and logs each security condition when it appears or its message changes.
 pub async fn watch(security: Arc<Security>, config: Arc<LiveConfig>) {
     let has_files = config.web_config_file.0.is_some() || config.cluster_tls_ca_file.0.is_some();
-    let (mut last_digest, mut logged) = (Vec::new(), Conditions::new());
+    let mut last_digest = Vec::new();
+    let mut last_listing_digest = Vec::new();
+    let mut logged = Conditions::new();
     loop {
         let now = security.conditions(&config);
         for (condition, text) in now.iter().filter(|(condition, text)| logged.get(condition) != Some(text)) {
@@ -172,9 +192,14 @@ pub async fn watch(security: Arc<Security>, config: Arc<LiveConfig>) {
         logged = now;
         tokio::time::sleep(POLL_INTERVAL).await;
         if has_files {
-            let (security, config) = (security.clone(), config.clone());
+            let security = security.clone();
+            let config = config.clone();
             let poll = tokio::task::spawn_blocking(move || {
                 let followed = security.apply_changed_files(&config, &mut last_digest);
+                match followed {
+                    Ok(()) => last_listing_digest.clear(),
+                    Err(_) => security.apply_revocations(&config, &mut last_listing_digest),
+                }
                 let load_error = followed.err().map(|error| format!("{error:#}"));
                 if let Some(error) = &load_error
                     && *security.load_error.lock() != load_error
@@ -182,9 +207,9 @@ pub async fn watch(security: Arc<Security>, config: Arc<LiveConfig>) {
                     tracing::warn!(error, "changed certificates or credentials cannot be used");
                 }
                 *security.load_error.lock() = load_error;
-                last_digest
+                (last_digest, last_listing_digest)
             });
-            last_digest = poll.await.unwrap_or_default();
+            (last_digest, last_listing_digest) = poll.await.unwrap_or_default();
         }
     }
 }

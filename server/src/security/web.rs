@@ -2,6 +2,10 @@
 //!
 //! Errors give the file and line, and quote no text that could be a misplaced secret.
 
+mod listing;
+
+pub(super) use listing::Listing;
+
 use super::accounts::{Account, Accounts, Bound, Role, Roles};
 use super::https::{self, Caller, Https};
 use super::logins::{Failure, Logins};
@@ -14,6 +18,7 @@ use serde::Deserialize;
 use serde_saphyr::Spanned;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// A list of namespaces.
 type Names = Vec<String>;
@@ -79,7 +84,7 @@ pub struct Web {
     allows_plain: bool,
     /// Whether there are users but no `user_roles`, which makes every user an admin.
     has_only_admins: bool,
-    rate: Option<Rate>,
+    rate: Option<Arc<Rate>>,
     /// `None` if authentication is disabled, so that every client has all roles.
     authentication: Option<Authentication>,
 }
@@ -143,15 +148,13 @@ impl Web {
             .as_ref()
             .is_some_and(|before| self.https.as_ref().is_none_or(|now| now.turns_off(before)))
             || self.is_open() && !before.is_open()
-            || before.bindings().into_iter().zip(self.bindings()).any(|(before, now)| before && !now)
+            || self
+                .authentication
+                .as_ref()
+                .zip(before.authentication.as_ref())
+                .is_some_and(|(now, before)| now.unbinds(before))
             || before.authentication.is_some()
                 && (self.authentication.is_none() || self.has_only_admins && !before.has_only_admins)
-    }
-
-    fn bindings(&self) -> [bool; 3] {
-        self.authentication.as_ref().map_or([false; 3], |rules| {
-            [rules.has_bound_accounts, !rules.certificates_bound.is_empty(), rules.anonymous_bound.is_some()]
-        })
     }
 
     /// Checks TLS, the credentials and the rate limit for a request that requires `role`. Returns the namespaces in which
@@ -171,7 +174,7 @@ impl Web {
             Some(authentication) => authentication.admit(caller, authorization, role).await?,
             None => None,
         };
-        if self.rate.as_ref().is_none_or(Rate::admits) { Ok(bound) } else { Err(Denial::Rate) }
+        if self.rate.as_deref().is_none_or(Rate::admits) { Ok(bound) } else { Err(Denial::Rate) }
     }
 
     /// Returns the name and all roles of a client. Unlike [`Web::admit`], it checks credentials that are not needed.
@@ -194,6 +197,16 @@ impl Web {
 }
 
 impl Authentication {
+    /// Returns whether all bindings of one kind are gone, although a client that was bound in `before` is still admitted.
+    fn unbinds(&self, before: &Authentication) -> bool {
+        !self.has_bound_accounts && self.logins.accounts.keep_any_bound_in(&before.logins.accounts)
+            || self.certificates_bound.is_empty()
+                && before.certificates_bound.keys().any(|name| self.certificates.contains_key(name))
+            || self.anonymous_bound.is_none()
+                && before.anonymous_bound.is_some()
+                && self.anonymous != Roles::default()
+    }
+
     /// Of the password or token, the certificate and the anonymous roles, the first that has `role` decides.
     async fn admit(
         &self,
@@ -286,7 +299,7 @@ impl File {
             warnings,
             has_only_admins: has_users && self.user_roles.is_none(),
             allows_plain: self.allow_plain_http,
-            rate: self.rate_limit.map(rate::Section::build).transpose().with_context(name)?,
+            rate: self.rate_limit.map(rate::Section::build).transpose().with_context(name)?.map(Arc::new),
             authentication: authenticates.then(|| Authentication {
                 anonymous: self.anonymous_roles.unwrap_or_default(),
                 certificates,
@@ -454,6 +467,22 @@ mod tests {
         let whole = read(&format!("{users}user_roles: {{a: [read]}}")).unwrap();
         for cut in ["", users].map(|text| read(text).unwrap()) {
             assert!(cut.turns_off(&whole) && !whole.turns_off(&cut) && !cut.turns_off(&cut));
+        }
+    }
+
+    #[test]
+    fn removing_a_binding_turns_protection_off_unless_its_client_is_removed_too() {
+        let root = "bearer_tokens:\n  root: {token: root, roles: [admin]}\n";
+        let token = "  a: {token: a, roles: [read], namespaces: [a]}";
+        for (bound, unbound) in [
+            (token, "  a: {token: rotated, roles: [read]}"),
+            (token, "  renamed: {token: a, roles: [read]}"),
+            ("basic_auth_users: {a: HASH}\nuser_namespaces: {a: [a]}", "basic_auth_users: {a: HASH}"),
+            ("anonymous_roles: [read]\nanonymous_namespaces: [a]", "anonymous_roles: [read]"),
+        ] {
+            let web = |rest: &str| read(&format!("{root}{rest}")).unwrap();
+            assert!(web(unbound).turns_off(&web(bound)), "{unbound}");
+            assert!(!web("").turns_off(&web(bound)), "{bound}");
         }
     }
 

@@ -230,6 +230,88 @@ fn changed_files_come_into_force_unless_they_have_a_mistake() {
     until("the port to be open", BOUND, || probe.instant("1", 0.0));
 }
 
+fn await_status(what: &str, client: &Client, expected: u16) {
+    until(what, BOUND, || match status(client, QUERY) {
+        found if found == expected => Ok(()),
+        found => Err(found.to_string()),
+    });
+}
+
+#[test]
+fn the_last_token_that_is_bound_to_a_namespace_can_be_revoked() {
+    let case =
+        Case::start(&format!("{TLS}{TOKENS}  d: {{token: bound, roles: [read], namespaces: [default]}}"));
+    assert_eq!(status(&case.bearer("bound"), QUERY), 200);
+    case.change(&format!("{TLS}{TOKENS}"));
+    assert_eq!(status(&case.bearer("bound"), QUERY), 401);
+}
+
+#[test]
+fn the_last_user_is_revoked_without_opening_the_port() {
+    let case = Case::start(&format!("{TLS}{}", user("ada", "secret")));
+    assert_eq!(status(&case.basic("ada:secret"), QUERY), 200);
+    save(case.path("web.yml").into(), &format!("{TLS}basic_auth_users:\n"));
+    await_status("the revocation", &case.basic("ada:secret"), 401);
+    assert_eq!(status(&case.client(None, None), QUERY), 401);
+}
+
+#[test]
+fn removed_credentials_are_revoked_although_the_files_are_invalid() {
+    let case = Case::start(&format!("{TLS}{TOKENS}"));
+    let hash = bcrypt::hash("secret", 4).unwrap();
+    // The lines with a comment are removed below.
+    let config = format!(
+        "{TLS}{VERIFIED}  client_allowed_sans:
+  - plain
+  - agent
+  - listed #
+{TOKENS}  d: {{token: inline, roles: [read]}} #
+  e: {{token_file: deleted, roles: [read]}}
+  f: {{token_file: unreadable, roles: [read]}}
+bearer_tokens_dir: tokens
+basic_auth_users:
+  ada: {hash} #
+  bob: {hash}
+  eve: {hash}
+user_roles:
+  ada: [read]
+  bob: [read] #
+  eve: [read]
+client_certificate_roles:
+  listed: [read]
+  agent: [read] #
+client_certificate_namespaces: {{agent: [default]}}"
+    );
+    let write_token_files = || {
+        for name in ["deleted", "unreadable", "tokens/read-emptied", "tokens/read-kept"] {
+            save(case.path(name).into(), name);
+        }
+    };
+    write_token_files();
+    case.change(&config);
+    let client = |name: &str, header: Option<&str>| case.client(Some(&case.authority.issue(name, 1)), header);
+    let login = |secret: &str| client("plain", Some(&format!("Token {secret}")));
+    let secrets = ["inline", "deleted", "tokens/read-emptied", "ada:secret", "bob:secret"];
+    let mut revoked = Vec::from(secrets.map(|secret| (secret, login(secret), 401)));
+    revoked.extend([("agent", client("agent", None), 401), ("listed", client("listed", None), 403)]);
+    revoked.iter().for_each(|(name, client, _)| assert_eq!(status(client, QUERY), 200, "{name}"));
+
+    std::fs::write(case.path("unreadable"), [0xff]).unwrap();
+    std::fs::remove_file(case.path("deleted")).unwrap();
+    save(case.path("tokens/read-emptied").into(), "");
+    let lines: Vec<_> = config.lines().filter(|line| !line.ends_with('#')).collect();
+    save(case.path("web.yml").into(), &lines.join("\n"));
+    revoked.iter().for_each(|(name, client, expected)| await_status(name, client, *expected));
+    for kept in ["for-read", "unreadable", "tokens/read-kept", "eve:secret"] {
+        assert_eq!(status(&login(kept), QUERY), 200, "{kept}");
+    }
+    case.node.client.await_condition("credentials_invalid", true);
+
+    write_token_files();
+    case.change(&config);
+    revoked.iter().for_each(|(name, client, _)| await_status(name, client, 200));
+}
+
 #[test]
 fn a_list_that_loses_its_last_entry_admits_no_client() {
     let listed = format!("{TLS}{VERIFIED}  client_allowed_sans: [reader]\n");
