@@ -28,6 +28,9 @@ const VARIABLES: &str = "{{$labels := .Labels}}{{$externalLabels := .ExternalLab
 const MAIN: &str = "";
 /// Maximum length of a template, of its output, and of the results of functions.
 const TEXT_BYTES_MAX: usize = 64 << 10;
+/// Maximum number of `else if` and `else with` in a template. `gotmpl` limits all other nesting, but recurses for each of
+/// these. In a debug build, about 1,000 fill a stack of 2 MiB.
+const CHAINED_BRANCHES_MAX: usize = 500;
 /// Budget of one expansion. Each value costs its length and a constant.
 const BUDGET: usize = 2 << 20;
 const ITERATIONS_MAX: u64 = 50_000;
@@ -50,6 +53,13 @@ pub fn check(text: &str) -> Result<bool, String> {
 
 /// Returns the program of a template, and whether it calls `query`.
 fn parse(text: &str) -> Result<(gotmpl::Template, bool), String> {
+    // The lexer is private, so the words also count outside actions.
+    let after_else = text.split("else").skip(1).map(str::trim_start);
+    if after_else.filter(|rest| rest.starts_with("if") || rest.starts_with("with")).count()
+        > CHAINED_BRANCHES_MAX
+    {
+        return Err(format!("the template has more than {CHAINED_BRANCHES_MAX} `else if` and `else with`"));
+    }
     // The parser accepts a missing `end`. An added last action is at the top level only if nothing is left open.
     let source = format!("{VARIABLES}{text}{{{{0}}}}");
     let parsed = Parser::new(&source, "{{", "}}").and_then(Parser::parse);

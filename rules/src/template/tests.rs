@@ -128,3 +128,14 @@ fn expansions_end_at_the_time_limit() {
     let failure = ready(expander.expand("{{ 1 }}", &Labels::default(), 0.0)).unwrap_err();
     assert_eq!(failure, Failure::Temporary("the templates took over 120 s".into()));
 }
+
+#[test]
+fn a_long_chain_of_branches_is_refused() {
+    for link in ["{{else if 0}}", "{{- else\n with 0}}", "{{else\u{a0}if(0)}}"] {
+        let chain = |count| ["{{if 0}}", &link.repeat(count), "{{else}}last{{end}}"].concat();
+        assert_eq!(expand(&chain(199).repeat(2), 0.0), "lastlast");
+        for count in [CHAINED_BRANCHES_MAX + 1, 3000] {
+            assert!(check(&chain(count)).unwrap_err().contains("more than 500 `else if`"), "{link}");
+        }
+    }
+}

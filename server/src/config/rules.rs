@@ -3,6 +3,9 @@
 use common::setting::Setting;
 use model::Labels;
 
+/// Maximum number of folders in a pattern. `glob` recurses for each of them.
+const FOLDERS_MAX: usize = 100;
+
 /// Splits a list that is separated by commas, or is `none`.
 fn items(text: &str) -> impl Iterator<Item = &str> {
     text.split(',').map(str::trim).filter(move |_| text.trim() != "none")
@@ -29,11 +32,12 @@ impl RuleFiles {
 
 impl Setting for RuleFiles {
     const FORM: &'static str = "FILE,…";
-    const EXPECTS: &'static str = "`none`, or paths separated by commas such as /etc/sarsen/rules/*.yml";
+    const EXPECTS: &'static str =
+        "`none`, or paths separated by commas such as /etc/sarsen/rules/*.yml, at most 100 folders deep";
 
     fn parse(text: &str) -> Option<Self> {
         items(text)
-            .map(|item| (!item.is_empty()).then(|| item.to_owned()))
+            .map(|item| (!item.is_empty() && item.matches('/').count() <= FOLDERS_MAX).then(|| item.into()))
             .collect::<Option<_>>()
             .map(RuleFiles)
     }

@@ -9,30 +9,45 @@ use serde_json::{Value, json};
 
 /// Converts `expr` and its subexpressions to JSON.
 pub fn json(expr: &Expr) -> Value {
+    let mut tree = fields(expr);
+    match &expr.kind {
+        Kind::Paren(inner) | Kind::Unary(_, inner) => tree["expr"] = json(inner),
+        Kind::Binary(node) => {
+            tree["lhs"] = json(&node.lhs);
+            tree["rhs"] = json(&node.rhs);
+        }
+        Kind::Aggregate(node) => {
+            tree["expr"] = json(&node.expr);
+            tree["param"] = node.param.as_ref().map(json).into();
+        }
+        Kind::Call(call) => tree["args"] = call.args.iter().map(json).collect(),
+        Kind::Subquery(node) => tree["expr"] = json(&node.expr),
+        Kind::Number(..) | Kind::String(_) | Kind::Vector(_) | Kind::Matrix(_) => {}
+    }
+    tree
+}
+
+/// Converts `expr` without its subexpressions. Not inlined, because its stack frame is too large for the recursion.
+#[inline(never)]
+fn fields(expr: &Expr) -> Value {
     match &expr.kind {
         Kind::Number(value, _) => json!({"type": "numberLiteral", "val": number(*value)}),
         Kind::String(bytes) => json!({"type": "stringLiteral", "val": String::from_utf8_lossy(bytes)}),
-        Kind::Paren(inner) => json!({"type": "parenExpr", "expr": json(inner)}),
-        Kind::Unary(op, inner) => json!({"type": "unaryExpr", "op": op.to_string(), "expr": json(inner)}),
+        Kind::Paren(_) => json!({"type": "parenExpr"}),
+        Kind::Unary(op, _) => json!({"type": "unaryExpr", "op": op.to_string()}),
         Kind::Binary(node) => json!({
             "type": "binaryExpr",
             "op": node.op.symbol(),
-            "lhs": json(&node.lhs),
-            "rhs": json(&node.rhs),
             "matching": matching(node),
             "bool": node.return_bool,
         }),
         Kind::Aggregate(node) => json!({
             "type": "aggregation",
             "op": node.op.name(),
-            "expr": json(&node.expr),
-            "param": node.param.as_ref().map(json),
             "grouping": node.grouping,
             "without": node.without,
         }),
-        Kind::Call(call) => {
-            json!({"type": "call", "func": function(call.function), "args": call.args.iter().map(json).collect::<Value>()})
-        }
+        Kind::Call(call) => json!({"type": "call", "func": function(call.function)}),
         Kind::Vector(selector) => with(selected("vectorSelector", selector), json!({})),
         Kind::Matrix(node) => with(
             selected("matrixSelector", &node.selector),
@@ -42,7 +57,6 @@ pub fn json(expr: &Expr) -> Value {
             when(&node.at, &node.offset),
             json!({
                 "type": "subquery",
-                "expr": json(&node.expr),
                 "range": millis(&node.range),
                 "rangeExpr": expression(&node.range),
                 "step": node.step.as_ref().map_or(0, millis),
@@ -98,8 +112,11 @@ fn duration_node(expr: &DurationExpr, is_wrapped: bool) -> Value {
         DurationKind::Unary(op, operand) => (op.to_string(), None, Some(operand)),
         DurationKind::Binary(op, lhs, rhs) => (op.symbol().to_owned(), Some(lhs), Some(rhs)),
     };
-    let [lhs, rhs] = [lhs, rhs].map(|side| side.map(|side| duration_node(side, false)));
-    json!({"type": "durationExpr", "op": op, "lhs": lhs, "rhs": rhs, "wrapped": is_wrapped})
+    let mut tree = json!({"type": "durationExpr", "op": op, "wrapped": is_wrapped});
+    for (name, side) in [("lhs", lhs), ("rhs", rhs)] {
+        tree[name] = side.map(|side| duration_node(side, false)).into();
+    }
+    tree
 }
 
 fn when(at: &Option<At>, offset: &Option<Duration>) -> Value {

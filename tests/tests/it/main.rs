@@ -17,6 +17,7 @@ mod import;
 mod manual;
 mod memory;
 mod namespaces;
+mod nesting;
 mod pairs;
 mod prometheus;
 mod protocols;
