@@ -21,17 +21,21 @@
 //!
 //! `format-3-single` has feature version 3: namespaces, an elected replica, summaries without their samples, rules with
 //! a pending and a firing alert, a backup with a schedule, later deletions, and a snapshot.
+//!
+//! `553c19ac-features` has three nodes with namespaces, a pair, rules and summaries without their samples, and a backup
+//! folder. Its keys are `NAMESPACE QUERY @HOURS`.
 
 use disk::{RealVfs, Vfs};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::Arc;
 use tests::client::Client;
 use tests::clock::Clock;
 use tests::cluster::{Cluster, Member, Settings};
 use tests::namespaces::{inside, run};
-use tests::process::BOUND;
+use tests::process::{BOUND, binary};
 use tests::until::until;
 
 /// The join token of the recorded clusters.
@@ -252,6 +256,77 @@ fn a_node_of_5c43fb3_keeps_its_deletion_and_exemplar() {
 #[ignore = "needs root"]
 fn a_cluster_of_5c43fb3_keeps_its_deletion_and_exemplar() {
     is_gone_on_with("5c43fb3-cluster");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_node_of_553c19ac_keeps_its_data() {
+    is_gone_on_with("553c19ac-single");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_cluster_of_553c19ac_keeps_its_data() {
+    is_gone_on_with("553c19ac-cluster");
+}
+
+/// Asserts that a node has the recorded results, the settings and the rules of `553c19ac-features`.
+fn check_features(client: &Client) {
+    let recorded = recorded("553c19ac-features");
+    let answers = recorded["answers"].as_object().expect("answers");
+    assert_eq!(answers.len(), 21);
+    for (question, wanted) in answers {
+        let (namespace, rest) = question.split_once(' ').expect("a namespace");
+        let (query, hours) = rest.rsplit_once(" @").expect("a time");
+        let time =
+            recorded["t0"].as_i64().expect("a time") / 1000 + hours.parse::<i64>().expect("hours") * 3600;
+        let fields = [("query", query), ("time", &time.to_string())];
+        let found = client.in_namespace(namespace).data("/api/v1/query", &fields).expect(question);
+        assert_eq!(sorted(&found["result"]), sorted(wanted), "{question} at {}", client.url());
+    }
+    let settings = json!({"data": [
+        {"name": "default", "retention": "forever"},
+        {"name": "history", "retention": "30d", "downsample": "1h:forever"},
+        {"name": "paired", "ha_replica_label": "__replica__"},
+        {"name": "team-a", "retention_rules": "{env=\"dev\"}:50y", "series_max": "1000"},
+    ]});
+    assert_eq!(compare(client, "/api/v1/admin/namespaces", &settings), Ok(()));
+    // Evaluation pauses for minutes after an outage, so only the listing is checked.
+    until("the rules", BOUND, || {
+        let rules = client.in_namespace("team-a").get("/api/v1/rules")?.body;
+        rules.contains("Always").then_some(()).ok_or(rules)
+    });
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_cluster_of_553c19ac_keeps_its_namespaces_summaries_and_rules() {
+    if !inside() {
+        return;
+    }
+    run("ip link set lo up");
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = start(dir.path(), "553c19ac-features", &Settings::default()).cluster;
+    cluster.await_safe();
+    cluster.clients().iter().for_each(check_features);
+    cluster.nodes.iter_mut().for_each(Member::terminate);
+    cluster.nodes.iter_mut().for_each(Member::spawn);
+    cluster.nodes.iter_mut().for_each(Member::await_ready);
+    cluster.await_safe();
+    cluster.clients().iter().for_each(check_features);
+}
+
+#[test]
+fn a_backup_of_553c19ac_restores_its_namespaces_summaries_and_rules() {
+    let dir = tempfile::tempdir().unwrap();
+    unpack(dir.path(), "553c19ac-features");
+    let mut node = Member::new(&dir.path().join("restored"), &Settings::default(), &[], None);
+    node.start();
+    let mut restore = Command::new(binary());
+    restore.args(["backup", "restore", "--url", node.client.url()]).arg(dir.path().join("backup"));
+    let output = restore.output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    check_features(&node.client);
 }
 
 /// The fixture is `5c43fb3-single` after `--fork test`, with control state version 2 and node file format 3.
