@@ -12,7 +12,9 @@ use std::path::PathBuf;
 use std::process::Command;
 
 /// The commit of the latest release. Its nodes must run in one cluster with those of this build.
-const PREVIOUS_RELEASE: &str = "5c43fb3";
+pub const PREVIOUS_RELEASE: &str = "553c19ac";
+/// The commit of the last release without namespaces, query fragments and shard lists in snapshots.
+pub const EARLY_RELEASE: &str = "5c43fb3";
 /// Number of random event sequences on which the operator's planner is tested.
 const HISTORIES: &str = "10000";
 /// Prefix of the tests that run again with the release build.
@@ -66,20 +68,23 @@ fn build_fuzz_targets() -> Result<()> {
     ]))
 }
 
-/// Returns the program of the previous release. The first call builds it from the git history.
-pub fn previous_release() -> Result<PathBuf> {
-    let home = workspace::target_dir()?.join("previous").join(PREVIOUS_RELEASE);
+/// Returns the program of a release. Unless `variable` names it, the first call builds it from the git history.
+pub fn released(commit: &str, variable: &str) -> Result<PathBuf> {
+    if let Some(program) = std::env::var_os(variable) {
+        return Ok(program.into());
+    }
+    let home = workspace::target_dir()?.join("previous").join(commit);
     let (program, source, archive) = (home.join("bin/sarsen"), home.join("source"), home.join("source.tar"));
     if program.is_file() {
         return Ok(program);
     }
     fs::create_dir_all(&source)?;
     let mut git = workspace::at_root(Command::new("git"));
-    output(git.args(["archive", PREVIOUS_RELEASE, "--output"]).arg(&archive)).context(Missing(
-        "the previous release's commit; run `git fetch --unshallow`, or set SARSEN_OLD_BIN",
+    output(git.args(["archive", commit, "--output"]).arg(&archive)).context(Missing(
+        "a release's commit; run `git fetch --unshallow`, or set SARSEN_OLD_BIN and SARSEN_EARLY_BIN",
     ))?;
     must(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(&source))?;
-    println!("building the previous release, {PREVIOUS_RELEASE} (once)");
+    println!("building the release {commit} (once)");
     let mut cargo = workspace::cargo();
     cargo
         .env("CARGO_INCREMENTAL", "0")

@@ -17,7 +17,8 @@ use std::process::Command;
 enum Need {
     Root,
     SharedFiles,
-    PreviousRelease,
+    /// The commit of a release, and the variable that names its program.
+    Release(&'static str, &'static str),
     DebianPeers,
     DebianSenders,
     SenderLibraries,
@@ -39,7 +40,8 @@ fn parse(reason: &str) -> Result<Vec<Need>> {
             "root" => &[Need::Root],
             "root on Debian" => &[Need::Root, Need::PackagingTools],
             "../shared" => &[Need::SharedFiles],
-            "the previous release" => &[Need::PreviousRelease],
+            "the previous release" => &[Need::Release(full::PREVIOUS_RELEASE, "SARSEN_OLD_BIN")],
+            "an early release" => &[Need::Release(full::EARLY_RELEASE, "SARSEN_EARLY_BIN")],
             "the xtask program" => &[],
             "kube-apiserver" => &[Need::Kubernetes],
             "haproxy" | "jq" => &[Need::ManualTools],
@@ -114,8 +116,7 @@ impl Environment {
                     Missing("the PromQL test scripts and OTLP cases in ../shared; see CONTRIBUTING.md")
                 );
             }
-            Need::PreviousRelease if std::env::var_os("SARSEN_OLD_BIN").is_some() => {}
-            Need::PreviousRelease => self.set("SARSEN_OLD_BIN", full::previous_release()?),
+            Need::Release(commit, variable) => self.set(variable, full::released(commit, variable)?),
             _ if self.without_peers => bail!(Missing("another program, and --without-peers is given")),
             Need::DebianPeers => self.set("PATH", peers::ensure(&self.variables["PATH"])?),
             Need::DebianSenders => self.set("PATH", peers::debian_senders(&self.variables["PATH"])?),

@@ -14,7 +14,7 @@ fn snapshots_restore_with_their_deletions(program: std::path::PathBuf) -> String
         let mut node = Member::new(&home, &settings, &join, Some("a-token-for-this-test-only"));
         // A node's own metrics reach shards that it does not hold.
         node.set("SARSEN_SELF_SCRAPE_INTERVAL", "15s");
-        // The previous release always has 64 shards.
+        // An early release always has 64 shards.
         node.set("SARSEN_SHARDS", "64").run(Some(program.clone())).start();
         nodes.push(node);
     }
@@ -54,8 +54,9 @@ fn one_snapshot_of_four_is_refused_and_all_bring_no_deleted_value_back() {
 }
 
 #[test]
-#[ignore = "needs the previous release"]
-fn snapshots_of_the_previous_release_restore_likewise() {
-    let warnings = snapshots_restore_with_their_deletions(std::env::var_os("SARSEN_OLD_BIN").unwrap().into());
+#[ignore = "needs an early release"]
+fn snapshots_of_an_early_release_restore_likewise() {
+    let warnings =
+        snapshots_restore_with_their_deletions(std::env::var_os("SARSEN_EARLY_BIN").unwrap().into());
     assert!(warnings.contains("could not be verified") && warnings.contains("all nodes"), "{warnings}");
 }

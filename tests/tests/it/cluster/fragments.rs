@@ -1,5 +1,6 @@
 //! Tests of wide aggregations, whose fragments run on the owners of the shards.
 
+use super::upgrade::early_release;
 use super::*;
 use serde_json::Value;
 use std::fmt::Write;
@@ -195,13 +196,13 @@ fn fragments_read_only_their_namespace_and_obey_its_retention() {
 }
 
 #[test]
-#[ignore = "needs the previous release"]
+#[ignore = "needs an early release"]
 fn the_shards_of_an_older_node_are_aggregated_by_the_asked_node() {
     let dir = folder();
     let mut cluster = Cluster::start(dir.path(), 3);
     let (join, home) = ([cluster.nodes[0].address.clone()], dir.path().join("old"));
     let mut old = Member::new(&home, &Settings::default(), &join, Some(&cluster.token));
-    old.run(Some(super::upgrade::previous_release())).start();
+    old.run(Some(early_release())).start();
     cluster.nodes.push(old);
     cluster.await_safe();
     let time = fill(&cluster.nodes[0]);
@@ -210,7 +211,13 @@ fn the_shards_of_an_older_node_are_aggregated_by_the_asked_node() {
     let panel = Panel::fill(&cluster.nodes[0]);
     let refreshed = [(); 4].map(|()| panel.refresh());
     assert!(refreshed.iter().all(|result| *result == refreshed[0] && result[2]["values"][99].is_array()));
+    // It has no namespaces either.
+    let client = cluster.nodes[0].client.clone();
+    let create = || client.data("/api/v1/admin/namespaces", &[("second.retention", "7d")]);
+    let refusal = create().unwrap_err();
+    assert!(refusal.contains("a second namespace"), "{refusal}");
     cluster.nodes[3].terminate();
     cluster.nodes[3].run(None).start();
     assert_eq!(await_owners(&cluster.nodes[0], &cluster.nodes, &time), mixed);
+    tests::until::until("a second namespace", PATIENCE, create);
 }

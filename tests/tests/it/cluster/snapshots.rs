@@ -1,7 +1,7 @@
 //! Tests of nodes that start on snapshots of a cluster whose nodes each hold only some shards.
 
 use super::loss::{sarsen, write};
-use super::upgrade::previous_release;
+use super::upgrade::early_release;
 use super::*;
 use disk::{RealVfs, Vfs};
 use std::path::{Path, PathBuf};
@@ -76,9 +76,9 @@ fn a_node_on_one_snapshot_of_four_warns_until_the_loss_is_accepted() {
 }
 
 #[test]
-#[ignore = "needs the previous release"]
+#[ignore = "needs an early release"]
 fn a_node_on_one_snapshot_of_the_previous_release_warns_too() {
     let dir = folder();
-    take_snapshots(dir.path(), Some(previous_release()));
+    take_snapshots(dir.path(), Some(early_release()));
     check_snapshots(dir.path());
 }

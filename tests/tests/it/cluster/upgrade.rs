@@ -1,15 +1,30 @@
 //! Tests a mixed cluster of the previous release and this build.
 
 use super::*;
+use serde_json::{Value, json};
 use std::fs;
 use std::path::PathBuf;
-use tests::process::binary;
+use tests::process::{BOUND, binary};
 use tests::random::Random;
+use tests::until::until;
 
 const TOKEN: &str = "a-token-for-this-test";
+const NAMESPACES: &str = "/api/v1/admin/namespaces";
+const MINUTE: i64 = 60_000;
+const DAY: i64 = 1440 * MINUTE;
+const GROUP: &str = "name: g
+interval: 1s
+rules:
+- {record: turn, expr: time()}
+- {alert: Pending, expr: vector(1), for: 1d}";
+
+/// Returns the binary of a release without namespaces, query fragments and shard lists in snapshots.
+pub fn early_release() -> PathBuf {
+    std::env::var_os("SARSEN_EARLY_BIN").expect("SARSEN_EARLY_BIN is set").into()
+}
 
 /// Returns the binary of the previous release. `cargo xtask test` builds it unless `SARSEN_OLD_BIN` is set.
-pub fn previous_release() -> PathBuf {
+fn previous_release() -> PathBuf {
     let path = PathBuf::from(std::env::var_os("SARSEN_OLD_BIN").expect("SARSEN_OLD_BIN is set"));
     let [old, new] = [&path, &binary()].map(|path| fs::read(path).expect("a program can be read"));
     assert!(old != new, "SARSEN_OLD_BIN names this build, not an earlier release");
@@ -30,9 +45,7 @@ fn a_cluster_of_the_previous_release_is_upgraded_under_load() {
     };
     (0..3).for_each(|_| join(&mut cluster, Some(&old)));
     cluster.await_safe();
-    let create = |cluster: &Cluster| {
-        cluster.nodes[0].client.data("/api/v1/admin/namespaces", &[("second.retention", "7d")])
-    };
+    let create = |cluster: &Cluster| cluster.nodes[0].client.data(NAMESPACES, &[("second.retention", "7d")]);
     let start = yesterday();
     let loads = [Load::new("a", 50, start, 1_000).every(Duration::from_millis(30))];
     under_load(&loads, &cluster.clients(), Random::announced("upgrade").number(), || {
@@ -45,15 +58,166 @@ fn a_cluster_of_the_previous_release_is_upgraded_under_load() {
         cluster.await_safe();
         progress(&loads, 20);
         check_all(&loads, &cluster.clients());
-        let refusal = create(&cluster).unwrap_err();
-        assert!(refusal.contains("a second namespace"), "{refusal}");
         roll(&mut cluster, &loads, |node| node.run(None));
-        tests::until::until("a second namespace", PATIENCE, || create(&cluster));
+        until("a second namespace", PATIENCE, || create(&cluster));
     });
     let second = cluster.nodes[1].client.in_namespace("second");
-    assert_eq!(second.data("/api/v1/labels", &[]), Ok(serde_json::json!([])));
+    assert_eq!(second.data("/api/v1/labels", &[]), Ok(json!([])));
     assert_eq!(second.post_bytes("/api/v1/import/prometheus", b"m 1\n").unwrap().0, 204);
-    assert_eq!(second.data("/api/v1/labels", &[]), Ok(serde_json::json!(["__name__"])));
-    cluster.await_healed(start, loads[0].end(), tests::process::BOUND);
+    assert_eq!(second.data("/api/v1/labels", &[]), Ok(json!(["__name__"])));
+    cluster.await_healed(start, loads[0].end(), BOUND);
     check_all(&loads, &cluster.clients());
+}
+
+/// Sends a request until it succeeds.
+fn send(client: &Client, method: &str, path: &str, body: &str) {
+    until(path, PATIENCE, || {
+        let answer = client.send(method, path, &[], body.as_bytes())?;
+        (answer.status < 300).then_some(()).ok_or(answer.body)
+    });
+}
+
+fn write(client: &Client, namespace: &str, text: &str) {
+    send(&client.in_namespace(namespace), "POST", "/api/v1/import/prometheus", text);
+}
+
+/// Returns the values of an instant query. Retries errors, but not wrong results.
+fn values(client: &Client, namespace: &str, query: &str, time_ms: i64) -> Vec<f64> {
+    let result =
+        until(query, PATIENCE, || client.in_namespace(namespace).instant(query, time_ms as f64 / 1e3));
+    result.into_values().flatten().map(|(_, value)| value).collect()
+}
+
+/// Waits until the settings of a namespace satisfy `is_expected` on all nodes. They are null if it does not exist.
+fn await_settings(clients: &[Client], name: &str, is_expected: impl Fn(&Value) -> bool) {
+    for client in clients {
+        until(&format!("the settings of {name} at {}", client.url()), BOUND, || {
+            let listed = client.get(NAMESPACES)?.json();
+            let all = listed["data"].as_array().ok_or(listed.to_string())?;
+            let own = all.iter().find(|own| own["name"] == name).unwrap_or(&Value::Null);
+            is_expected(own).then_some(()).ok_or(own.to_string())
+        });
+    }
+}
+
+/// Creates the namespace `reused`, asserts that it inherits nothing, and writes the sample `mark` to it.
+fn create_reused(clients: &[Client], through: &Client, mark: i64) {
+    send(through, "POST", NAMESPACES, r#"{"reused":{"retention":"2d"}}"#);
+    await_settings(clients, "reused", |own| own["retention"] == "2d" && own["series_max"].is_null());
+    write(through, "reused", &format!("m{{mark=\"{mark}\"}} {mark} {}\n", yesterday()));
+    check_reused(clients, mark);
+}
+
+fn check_reused(clients: &[Client], mark: i64) {
+    for client in clients {
+        assert_eq!(values(client, "reused", "m[2d]", now_ms()), [mark as f64], "{}", client.url());
+    }
+}
+
+/// Changes and deletes `reused` through the first node and recreates it through the last, and then the reverse.
+fn recreate_reused(clients: &[Client], mark: &mut i64) {
+    for (deleter, creator) in [(&clients[0], &clients[2]), (&clients[2], &clients[0])] {
+        send(deleter, "POST", NAMESPACES, r#"{"reused":{"series_max":"1000"}}"#);
+        await_settings(clients, "reused", |own| own["retention"] == "2d" && own["series_max"] == "1000");
+        check_reused(clients, *mark);
+        send(deleter, "DELETE", &format!("{NAMESPACES}/reused?delete_series=true"), "");
+        await_settings(clients, "reused", Value::is_null);
+        *mark += 1;
+        create_reused(clients, creator, *mark);
+    }
+}
+
+/// Writes the values 1 to 288 to `history` in the two days before `end`, and replaces them with summaries.
+fn summarize_history(cluster: &mut Cluster, end: i64) {
+    let clients = cluster.clients();
+    let text: String = (1..=288).map(|n| format!("m {n} {}\n", end - 2 * DAY + 10 * MINUTE * n)).collect();
+    write(&clients[0], "history", &text);
+    for number in 0..clients.len() {
+        clients[number].drain();
+        restart(cluster, number, &[], |node| node);
+    }
+    send(&clients[0], "POST", NAMESPACES, r#"{"history":{"retention":"2d"}}"#);
+    await_settings(&clients, "history", |own| own["downsampled_until"].is_string());
+    send(&clients[0], "POST", "/api/v1/admin/purge", "");
+}
+
+/// Waits until the rules have recorded a new turn and all earlier ones. Returns the first turn and the alert's start.
+fn await_rules(client: &Client) -> (f64, String) {
+    let after = now_ms() as f64 / 1e3;
+    until("every turn and the alert", BOUND, || {
+        let turns = values(client, "team", "turn[1d]", now_ms());
+        if turns.last() < Some(&after) || turns.windows(2).any(|pair| pair[1] - pair[0] > 1.5) {
+            return Err(format!("{turns:?}"));
+        }
+        let alerts = client.in_namespace("team").get("/api/v1/alerts")?.json();
+        Ok((turns[0], alerts["data"]["alerts"][0]["activeAt"].as_str().ok_or(alerts.to_string())?.to_owned()))
+    })
+}
+
+#[test]
+#[ignore = "needs the previous release"]
+fn namespaces_pairs_rules_and_summaries_survive_an_upgrade_under_load() {
+    let dir = folder();
+    let old = previous_release();
+    let mut cluster = Cluster { nodes: Vec::new(), token: TOKEN.into() };
+    for number in 0..3 {
+        let peers: Vec<_> = cluster.nodes.iter().map(|node| node.address.clone()).collect();
+        let home = dir.path().join(format!("node{number}"));
+        let mut node = Member::new(&home, &repaired_every("1s"), &peers, Some(TOKEN));
+        node.set("SARSEN_RETENTION_GRACE", "1s").set("SARSEN_HTTP_DELETE_SERIES", "yes");
+        node.run(Some(old.clone())).start();
+        cluster.nodes.push(node);
+    }
+    cluster.await_safe();
+    let clients = cluster.clients();
+    let settings = json!({
+        "history": {"downsample": "30m:forever"},
+        "paired": {"ha_replica_label": "replica"},
+        "team": {"retention": "30d"},
+    });
+    send(&clients[0], "POST", NAMESPACES, &settings.to_string());
+    let history_end = now_ms() / DAY * DAY - 6 * DAY;
+    summarize_history(&mut cluster, history_end);
+    let team: Vec<_> = clients.iter().map(|client| client.in_namespace("team")).collect();
+    send(&team[0], "POST", "/config/v1/rules/file", GROUP);
+    let rules = await_rules(&clients[0]);
+    let mut mark = 0;
+    create_reused(&clients, &clients[0], mark);
+
+    let mut scrapes = Vec::new();
+    let mut check_features = || {
+        for client in &clients {
+            // Both replicas send the same sample, so the result does not depend on failovers.
+            let time = now_ms();
+            for replica in ["a", "b"] {
+                write(
+                    client,
+                    "paired",
+                    &format!("m{{cluster=\"eu\",replica=\"{replica}\"}} {time} {time}\n"),
+                );
+            }
+            scrapes.push(time as f64);
+            assert_eq!(values(client, "paired", "m[1d]", time), scrapes);
+            assert_eq!(values(client, "history", "sum_over_time(m[2d])", history_end), [288.0 * 289.0 / 2.0]);
+            assert_eq!(await_rules(client), rules);
+        }
+        await_settings(&clients, "paired", |own| own["elected"]["{cluster=\"eu\"}"].is_string());
+    };
+    let start = yesterday();
+    let loads = [Load::new("a", 50, start, 1_000).every(Duration::from_millis(100))];
+    under_load(&loads, &team, Random::announced("upgrade").number(), || {
+        check_features();
+        // The first node is new and the last is old, until the final round.
+        for number in 0..3 {
+            restart(&mut cluster, number, &loads, |node| node.run(None));
+            recreate_reused(&clients, &mut mark);
+            progress(&loads, 10);
+            check_features();
+        }
+        roll(&mut cluster, &loads, |node| node);
+    });
+    cluster.await_healed(history_end - 2 * DAY, loads[0].end(), BOUND);
+    check_all(&loads, &team);
+    check_reused(&clients, mark);
+    check_features();
 }
