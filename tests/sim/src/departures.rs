@@ -225,13 +225,7 @@ impl World {
                 // With fewer than three voters, another may be about to be added, and two voters tolerate no failure. A
                 // departing non-voter may also be about to become a voter.
                 let about_to = usize::from(!nodes.iter().all(|node| voters.contains(node)));
-                // The leader may have proposed to demote a lost or draining voter.
-                let goes =
-                    |node: NodeId| view.nodes[&node].state != NodeState::Up || self.is_being_healed(node);
-                let fewer = usize::from(live.iter().any(|node| goes(**node)));
-                voters.len() >= 3
-                    && live.len() > (voters.len() + about_to) / 2
-                    && live.len() - fewer > (voters.len() - fewer) / 2
+                voters.len() >= 3 && live.len() > (voters.len() + about_to) / 2
             })
     }
 }

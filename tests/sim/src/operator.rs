@@ -99,11 +99,6 @@ impl World {
         self.env.swarm.errands.get(errand)?.get(step).map(|(_, step)| step)
     }
 
-    /// Returns whether the operator has asked to heal `node`, which the leader may already be committing.
-    pub(crate) fn is_being_healed(&self, node: NodeId) -> bool {
-        self.operator.order.is_some_and(|order| order.kind == Kind::Heal(node))
-    }
-
     /// Acquires or renews the healing lease, and schedules the next renewal.
     pub(crate) fn hold_lease(&mut self) {
         let machines: Vec<Machine> = self.processes().map(|(at, _)| at).collect();

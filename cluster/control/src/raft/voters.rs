@@ -17,7 +17,7 @@ pub struct Candidate {
     pub zone: Domain,
     /// Whether the node was permanently removed.
     pub gone: bool,
-    /// Whether the node was declared lost. It is demoted to learner if another node can take over its vote.
+    /// Whether the node was declared lost. It is demoted to learner after another node has been promoted in its place.
     pub lost: bool,
     /// Whether the node is drained and may shut down. It must be demoted first, while a quorum can still commit that.
     pub leaves: bool,
@@ -35,6 +35,9 @@ pub struct Step {
 
 /// Returns the next membership change towards the best voter set, or `None` if none is needed. Every node becomes at
 /// least a learner, and `leader` remains a voter.
+///
+/// A successor is promoted before its predecessor is demoted. The other order passes through two voters, and if one of
+/// them dies then, not even the predecessor's return restores a majority.
 pub fn choose_voters(nodes: &[Candidate], current: &Membership, leader: u64) -> Option<Step> {
     let step = |change, why| Some(Step { change, why });
     let is_member = |id: u64| current.voters.contains(&id) || current.learners.contains(&id);
@@ -56,13 +59,6 @@ pub fn choose_voters(nodes: &[Candidate], current: &Membership, leader: u64) -> 
         let rest = || nodes.iter().filter(|node| votes(node) && node.member != old.member);
         2 * rest().filter(|node| node.well || node.member == leader).count() > rest().count()
     };
-    let is_lost = |node: &Candidate| node.lost && votes(node) && node.member != leader && spared(node);
-    if nodes.iter().any(|node| !node.gone && node.well && !votes(node))
-        && let Some(old) = nodes.iter().find(|node| is_lost(node))
-    {
-        let change = Change::AddLearner { member: old.member, incarnation: old.incarnation };
-        return step(change, "it has been away for too long");
-    }
     let fit = |node: &Candidate| !node.gone && (node.well || votes(node));
     let stays = |node: &Candidate| !node.leaves || node.member == leader;
     let eligible: Vec<&Candidate> = nodes.iter().copied().filter(|node| fit(node) && stays(node)).collect();
@@ -76,21 +72,22 @@ pub fn choose_voters(nodes: &[Candidate], current: &Membership, leader: u64) -> 
             .filter(|node| best.iter().all(|chosen| chosen.member != node.member))
             .min_by_key(|node| {
                 let nearness: usize = best.iter().map(|chosen| chosen.zone.common_depth(&node.zone)).sum();
-                (nearness, Reverse(votes(node)), node.member)
+                (node.lost, nearness, Reverse(votes(node)), node.member)
             })?;
         best.push(next);
     }
     let voters: Vec<&Candidate> = eligible.iter().copied().filter(|node| votes(node)).collect();
     let missing = best.iter().find(|node| !votes(node));
-    let spare = voters.iter().rev().find(|node| best.iter().all(|chosen| chosen.member != node.member));
+    let surplus = voters.iter().filter(|node| best.iter().all(|chosen| chosen.member != node.member));
+    let spare = surplus.max_by_key(|node| node.lost);
     // Demote a leaving voter before a surplus one, because its machine may be switched off at any moment.
     let leaving = nodes.iter().copied().find(|node| votes(node) && !stays(node) && spared(node));
     match (missing, spare) {
         (Some(new), _) if voters.len() < count => {
             step(Change::Promote { member: new.member }, "there are too few voters")
         }
-        (Some(new), Some(_)) if voters.len() == count && nearness(&best) < nearness(&voters) => {
-            step(Change::Promote { member: new.member }, "the voters would span more failure domains")
+        (Some(new), Some(_)) if voters.len() == count && risk(&best) < risk(&voters) => {
+            step(Change::Promote { member: new.member }, "it replaces a lost voter, or adds a failure domain")
         }
         // Never reduce two voters to one here, since commits would then rest on a single copy.
         (_, Some(old)) if leaving.is_none() && voters.len() > count.max(2) && spared(old) => {
@@ -105,17 +102,42 @@ pub fn choose_voters(nodes: &[Candidate], current: &Membership, leader: u64) -> 
     }
 }
 
-fn nearness(nodes: &[&Candidate]) -> usize {
+/// Ranks a voter set by its lost nodes, and then by the failure domains that its nodes share. Lower is better.
+fn risk(nodes: &[&Candidate]) -> (usize, usize) {
     let pairs = nodes
         .iter()
         .enumerate()
         .flat_map(|(i, a)| nodes[..i].iter().map(move |b| a.zone.common_depth(&b.zone)));
-    pairs.sum()
+    (nodes.iter().filter(|node| node.lost).count(), pairs.sum())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn successor_is_promoted_before_a_lost_voter_is_demoted() {
+        for successor in [4, 6] {
+            // The successor shares the leader's zone, so the handover worsens the spread.
+            let node = |member: u64| Candidate {
+                member,
+                incarnation: 1,
+                zone: format!("zone-{}", member % (successor - 1)).parse().unwrap(),
+                gone: false,
+                lost: member == 2,
+                leaves: false,
+                well: member != 2,
+            };
+            let nodes: Vec<Candidate> = (1..=successor).map(node).collect();
+            let next = |learners: Vec<u64>| {
+                let voters = (1..=successor).filter(|member| !learners.contains(member)).collect();
+                choose_voters(&nodes, &Membership { voters, learners }, 1).map(|step| step.change)
+            };
+            assert_eq!(next(vec![successor]), Some(Change::Promote { member: successor }));
+            assert_eq!(next(vec![]), Some(Change::AddLearner { member: 2, incarnation: 1 }));
+            assert_eq!(next(vec![2]), None);
+        }
+    }
 
     #[test]
     fn no_step_leaves_the_voters_that_answer_without_a_majority() {
