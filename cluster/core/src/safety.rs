@@ -5,7 +5,7 @@
 
 use crate::placement::{NodeId, NodeState, Replica, ReplicaState};
 use crate::quorum::{Consistency, readers};
-use crate::view::{Health, Obstacle, Peer, View};
+use crate::view::{Health, Namespace, Obstacle, Peer, View};
 use model::Shard;
 use std::collections::BTreeMap;
 
@@ -313,16 +313,30 @@ fn outage(view: &View, copies: &[Copies]) -> Option<(Safety, String)> {
         );
         return Some((Safety::ReadOnly, text));
     }
-    let namespace = view.namespace();
-    let (setting, why) = match (namespace.write, namespace.read) {
-        (Consistency::All, _) => ("write_consistency", describe(view, Problem::blocks_writes)?),
-        (_, Consistency::All) => ("read_consistency", describe(view, Problem::blocks_reads)?),
-        _ => return None,
+    let failing = |setting: &str, level: fn(&Namespace) -> Consistency, blocks: fn(Problem) -> bool| {
+        let why = describe(view, blocks)?;
+        let scope = namespaces_with(view, |one| level(one) == Consistency::All)?;
+        Some(format!("`{setting}` is `all`{scope} and {why}"))
     };
-    let text = format!(
-        "some requests answer 503, since `{setting}` is `all` and {why}; nothing that was acknowledged is lost"
-    );
+    let causes = [
+        failing("write_consistency", |one| one.write, Problem::blocks_writes),
+        failing("read_consistency", |one| one.read, Problem::blocks_reads),
+    ];
+    let causes = causes.into_iter().flatten().reduce(|all, cause| format!("{all}, and since {cause}"))?;
+    let text = format!("some requests answer 503, since {causes}; nothing that was acknowledged is lost");
     Some((Safety::Unavailable, text))
+}
+
+/// Names the namespaces that satisfy `is`, if any: " in `a`, `b`, `c` and 2 more". The text is empty if `default` is
+/// the only namespace.
+fn namespaces_with(view: &View, is: impl Fn(&Namespace) -> bool) -> Option<String> {
+    let mut names = view.namespaces_in_use().filter(|(_, one)| is(one)).map(|(name, _)| format!("`{name}`"));
+    let first = names.by_ref().take(3).reduce(|all, name| format!("{all}, {name}"))?;
+    Some(match names.count() {
+        _ if view.namespaces.len() == 1 => String::new(),
+        0 => format!(" in {first}"),
+        more => format!(" in {first} and {more} more"),
+    })
 }
 
 /// Returns the number of nodes that may hold replicas.
@@ -384,7 +398,7 @@ fn degradation(view: &View, copies: &[Copies]) -> Option<String> {
 
 /// Describes the failures that a healthy cluster tolerates.
 fn tolerance(view: &View, copies: &[Copies]) -> (Safety, String) {
-    let (wanted, namespace) = (view.replication_factor, view.namespace());
+    let wanted = view.replication_factor;
     if members(view) == 1 && wanted > 1 {
         let text = format!(
             "reads and writes work, and the data is on this node's disk only: losing the disk loses the data. With {} more nodes \
@@ -394,27 +408,38 @@ fn tolerance(view: &View, copies: &[Copies]) -> (Safety, String) {
         return (Safety::OneNode, text);
     }
     let spare = copies.iter().map(|c| c.spare).min().unwrap_or(0);
-    let limit = match (namespace.write, namespace.read) {
-        _ if spare == 0 && wanted == 1 => {
-            let text =
-                "everything has its one copy: reads and writes work, and losing a disk loses the data on it";
-            return (Safety::AsConfigured, text.to_owned());
-        }
-        (Consistency::One, _) => "with `write_consistency=one`, losing a node can lose its latest writes",
-        _ if spare == 0 => {
-            "losing one disk loses nothing, and while a node is away, writes and reads of its shards stop"
-        }
-        (Consistency::All, _) => "with `write_consistency=all`, writes stop while a node is away",
-        (_, Consistency::All) => "with `read_consistency=all`, reads stop while a node is away",
-        _ => {
-            let nodes = if spare == 1 { "one node".to_owned() } else { format!("{spare} nodes") };
-            let text = format!(
-                "every shard has its {wanted} copies: any {nodes} can be lost without losing or stopping anything"
-            );
-            return (Safety::Safe, text);
-        }
+    if spare == 0 && wanted == 1 {
+        let text =
+            "everything has its one copy: reads and writes work, and losing a disk loses the data on it";
+        return (Safety::AsConfigured, text.to_owned());
+    }
+    let with = |setting: &str, is: fn(&Namespace) -> bool, effect: &str| {
+        namespaces_with(view, is).map(|scope| format!("with `{setting}`{scope}, {effect}"))
     };
-    (Safety::AsConfigured, format!("everything has its {wanted} copies: {limit}"))
+    let no_spare =
+        "losing one disk loses nothing, and while a node is away, writes and reads of its shards stop";
+    let limits = [
+        with(
+            "write_consistency=one",
+            |one| one.write == Consistency::One,
+            "losing a node can lose its latest writes",
+        )
+        .or_else(|| (spare == 0).then(|| no_spare.to_owned())),
+        with(
+            "write_consistency=all",
+            |one| one.write == Consistency::All,
+            "writes stop while a node is away",
+        ),
+        with("read_consistency=all", |one| one.read == Consistency::All, "reads stop while a node is away"),
+    ];
+    if let Some(limits) = limits.into_iter().flatten().reduce(|all, limit| format!("{all}; {limit}")) {
+        return (Safety::AsConfigured, format!("everything has its {wanted} copies: {limits}"));
+    }
+    let nodes = if spare == 1 { "one node".to_owned() } else { format!("{spare} nodes") };
+    let text = format!(
+        "every shard has its {wanted} copies: any {nodes} can be lost without losing or stopping anything"
+    );
+    (Safety::Safe, text)
 }
 
 #[cfg(test)]
@@ -587,6 +612,23 @@ mod tests {
         assert!(text.starts_with("degraded") && text.contains("2 of 2 voters"), "{text}");
         view.voters.insert(NodeId(3));
         assert_eq!(assess(&view).0, Safety::Safe);
+    }
+
+    #[test]
+    fn verdict_covers_and_names_every_namespace() {
+        use Consistency::{All, Majority, One};
+        let settings = [("fast", One, Majority), ("strict", All, Majority), ("exact", Majority, All)];
+        for (down, expected) in [(&[][..], Safety::AsConfigured), (&[2], Safety::Unavailable)] {
+            let mut view = view(3, 3, 3, down);
+            for (name, write, read) in settings {
+                view.namespaces.insert(name.into(), Namespace { write, read, ..Namespace::default() });
+                std::sync::Arc::make_mut(&mut view.details).namespaces.entry(name.into()).or_default();
+            }
+            let (safety, text) = assess(&view);
+            assert_eq!(safety, expected);
+            assert!(text.contains("in `strict`") && text.contains("in `exact`"), "{text}");
+            assert_eq!(text.contains("in `fast`"), down.is_empty(), "{text}");
+        }
     }
 
     #[test]

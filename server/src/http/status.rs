@@ -258,12 +258,14 @@ pub async fn index(State(app): State<Arc<App>>, headers: HeaderMap, addressed: A
 }
 
 fn summary(app: &App, addressed: &Addressed) -> String {
-    // A condition can name any namespace or metric.
+    // Conditions and the explanation of the verdict can name any namespace or metric.
     let conditions = if addressed.bound.is_some() { Default::default() } else { app.conditions() };
     let phase = app.phase();
     let mut now = format!("This node: {}.\n", phase.reason_with(&conditions));
     if let Some(db) = app.opened() {
         let (safety, summary) = safety::assess(&db.view());
+        let summary =
+            if addressed.bound.is_some() { "an administrator can see the details" } else { &summary };
         now = format!("{}: {summary}.\n{now}", safety.title());
     }
     for (condition, text) in &conditions {
