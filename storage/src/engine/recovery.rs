@@ -249,6 +249,9 @@ impl Engine {
         }
         let last_use = Retention::last_use(&dir)?;
         let retention = Retention::open(&dir, &options, &clock, &shards)?;
+        if last_use.is_none() && matches!(usage, OpenFor::Serve(_)) {
+            retention.save_first_use();
+        }
         let maintenance = Mutex::new(flush::Maintenance::new(generation, clock.now()));
         let (lock, health) = match usage {
             OpenFor::Serve(lock) => (Some(lock), Health::default()),

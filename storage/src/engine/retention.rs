@@ -68,8 +68,9 @@ struct Expiry {
     /// Uptime at which the history was last updated.
     counted_ms: u64,
     unsaved_ms: u64,
-    /// Whether a limit was raised or first set since the last save. That is saved at once, to survive a crash.
-    is_raised: bool,
+    /// Whether a limit was raised or first set, or the clock was doubted, since the last save. The next save then
+    /// happens as soon as possible, to survive a crash.
+    is_urgent: bool,
 }
 
 impl Expiry {
@@ -106,7 +107,7 @@ impl Expiry {
             limits,
             options.retention_grace_ms,
         );
-        Ok(Expiry { unsaved_ms: 0, is_raised: expiry.is_raised || is_new_limit, ..expiry })
+        Ok(Expiry { unsaved_ms: 0, is_urgent: expiry.is_urgent || is_new_limit, ..expiry })
     }
 
     fn render(&self, now: Timestamp) -> String {
@@ -136,13 +137,14 @@ impl Expiry {
     fn record(&mut self, running_ms: u64, cut_off: Option<i64>, limits: Limits, grace_ms: u64) {
         let elapsed_ms = running_ms.saturating_sub(std::mem::replace(&mut self.counted_ms, running_ms));
         let piece_ms = grace_ms.div_ceil(READINGS);
+        self.is_urgent |= cut_off.is_none();
         let (cut_off, elapsed_ms) = match cut_off {
             // A long gap between updates advances the grace period by at most one history interval.
             Some(cut_off) => (cut_off, elapsed_ms.min(piece_ms)),
             None => (self.readings.back().map_or(i64::MIN, |last| last.cut_off), 0),
         };
         self.unsaved_ms += elapsed_ms.max(1);
-        self.is_raised |= self.readings.back().is_some_and(|last| last.limits.max(limits) != last.limits);
+        self.is_urgent |= self.readings.back().is_some_and(|last| last.limits.max(limits) != last.limits);
         match self.readings.back_mut().filter(|last| last.ran_ms + elapsed_ms <= piece_ms) {
             Some(last) => {
                 last.cut_off = last.cut_off.min(cut_off);
@@ -236,6 +238,16 @@ impl Retention {
         Ok(dir.read_note(FILE, Expiry::parse)?.valid().map(|(at, _)| at.0))
     }
 
+    /// Saves the current time in a directory that has none. After a crash, the newest sample would otherwise stand in
+    /// for it, however old that sample is.
+    pub fn save_first_use(&self) {
+        if self.clock.doubt().is_none() {
+            // A full disk must not prevent the start. Maintenance retries, and reports the error.
+            let saved = self.dir.write_note(FILE, &Expiry::default().render(self.clock.now()));
+            self.expiry.lock().is_urgent |= saved.is_err();
+        }
+    }
+
     /// Returns the retention; `i64::MAX` means forever.
     pub fn ms(&self) -> i64 {
         self.ms.load(Relaxed)
@@ -302,7 +314,7 @@ impl Retention {
         let mut expiry = self.expiry.lock();
         expiry.record(self.clock.running_ms(), cut_off, limits, grace_ms);
         let often = if grace_ms == 0 { SAVE_MS } else { (grace_ms / READINGS).clamp(SAVE_MIN_MS, SAVE_MS) };
-        if expiry.unsaved_ms >= often || expiry.is_raised { self.write(&mut expiry) } else { Ok(()) }
+        if expiry.unsaved_ms >= often || expiry.is_urgent { self.write(&mut expiry) } else { Ok(()) }
     }
 
     pub fn save(&self) -> Result<()> {
@@ -313,7 +325,7 @@ impl Retention {
         // Do not save a time that may be wrong: it would make the correct time look wrong after a restart.
         if expiry.unsaved_ms > 0 && self.clock.doubt().is_none() {
             self.dir.write_note(FILE, &expiry.render(self.clock.now()))?;
-            (expiry.unsaved_ms, expiry.is_raised) = (0, false);
+            (expiry.unsaved_ms, expiry.is_urgent) = (0, false);
         }
         Ok(())
     }

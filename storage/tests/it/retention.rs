@@ -341,6 +341,28 @@ fn doubting(world: &World) -> (Arc<Engine>, Clock) {
 }
 
 #[test]
+fn crash_after_an_import_of_old_samples_casts_no_doubt_on_the_clock() {
+    let world = days(Some(30 * DAY));
+    let (engine, _) = doubting(&world);
+    write(&engine, &labels("m", 0), &[(NOW - 10 * DAY, 1.0)]);
+    drop(engine);
+    assert_eq!(doubting(&world).1.doubt(), None);
+}
+
+#[test]
+fn crash_does_not_revive_a_settled_doubt() {
+    let world = days(Some(30 * DAY));
+    run(&world, &world.open(), 2 * HOUR, HOUR / 2);
+    world.set_now(NOW + 10 * DAY);
+    let (engine, clock) = doubting(&world);
+    assert!(clock.doubt().is_some());
+    clock.confirm();
+    engine.maintain().unwrap();
+    drop(engine);
+    assert_eq!(doubting(&world).1.doubt(), None);
+}
+
+#[test]
 fn a_doubted_clock_hides_refuses_and_removes_nothing() {
     for error in [YEAR, -YEAR] {
         for is_older_release in [false, true] {
