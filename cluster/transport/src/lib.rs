@@ -14,7 +14,8 @@
 //! The transport does not interpret frame bodies. Connections use [`tls`]. Every stream begins with a [`handshake`]
 //! that names the cluster and both nodes. Invariants:
 //!
-//! * The frames of a lane arrive in order or not at all. A lost connection fails all pending requests.
+//! * The frames of a lane arrive in order or not at all. After a lost connection, the pending requests of the write
+//!   lane and the unanswered streamed requests are sent once more. All other pending requests fail.
 //! * Sending never blocks. A full queue gives [`Error::Busy`] and a disconnected peer [`Error::Unreachable`], both
 //!   immediately.
 //! * Pings detect an unresponsive peer within seconds, and every request ends by its deadline.

@@ -1,9 +1,13 @@
 //! One lane to one peer: its send queue, pending requests and connection.
 //!
 //! ```text
-//!   Connecting ──► Up ──► Broken ──► Up …      while Connecting, frames are queued;
-//!        └─────────────────▲                   while Broken, sends fail immediately
+//!   Connecting ──► Up ◄──► Reconnecting      while Connecting or Reconnecting, frames are queued;
+//!        │         ▲            │            while Broken, sends fail immediately
+//!        └─────► Broken ◄───────┘
 //! ```
+//!
+//! A lost connection does not show that the peer is down: peers also drop the connections of a node that stalls. Reads
+//! and writes, which are idempotent, therefore fail only if one immediate attempt to reconnect fails too.
 
 use super::channel::{Channel, Connection, Dial, Unconnected};
 use super::codec::Codec;
@@ -16,7 +20,8 @@ use bytes::Bytes;
 use cluster_core::placement::NodeId;
 use http::uri::PathAndQuery;
 use parking_lot::Mutex;
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
+use std::error::Error as _;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -45,7 +50,7 @@ pub(super) struct Link {
     bounds: Bounds,
     counters: Arc<Counters>,
     state: Mutex<State>,
-    /// Notified when the phase changes, to wake streamed calls that wait for the first connection.
+    /// Notified when the phase changes, to wake streamed calls that wait for a connection.
     changed: Notify,
     /// Notified when the peer connects to this node.
     called: Notify,
@@ -60,13 +65,15 @@ struct State {
     queue_bytes: usize,
     waker: Option<Waker>,
     next_id: u64,
-    waiting: HashMap<u64, Waiting>,
+    waiting: BTreeMap<u64, Waiting>,
     /// The current connection, on which streamed calls open their own streams.
     channel: Option<Channel>,
 }
 
 struct Waiting {
     kind: Kind,
+    /// The frame to send once more if the connection is lost.
+    retry: Option<RequestFrame>,
     answer: oneshot::Sender<Result<Bytes, Error>>,
 }
 
@@ -75,6 +82,7 @@ enum Phase {
     #[default]
     Connecting,
     Up,
+    Reconnecting,
     Broken(String),
 }
 
@@ -182,7 +190,9 @@ impl Link {
         if let Some(answer) = answer {
             state.next_id += 1;
             id = state.next_id;
-            state.waiting.insert(id, Waiting { kind, answer });
+            let retry =
+                (self.lane == Lane::Write).then(|| RequestFrame { kind, id, timeout_ms, body: body.clone() });
+            state.waiting.insert(id, Waiting { kind, retry, answer });
         }
         state.queue_bytes += got;
         state.queue.push_back(RequestFrame { kind, id, timeout_ms, body });
@@ -207,32 +217,47 @@ impl Link {
         if got > max {
             return Err(Error::TooLarge { got, max });
         }
-        let channel = loop {
+        let call = |channel: Channel| {
+            let timeout_ms = milliseconds(deadline.saturating_duration_since(Instant::now()));
+            let frame = RequestFrame { kind, id: 0, timeout_ms, body: body.clone() };
+            self.counters.sent(kind, frame.wire_bytes());
+            let mut request = tonic::Request::new(frame);
+            handshake::greet(identity, channel.token.as_ref(), node, request.metadata_mut());
+            let mut client = channel.client(&self.bounds);
+            async move {
+                client.ready().await.map_err(|error| tonic::Status::from_error(error.into()))?;
+                client.server_streaming(request, PathAndQuery::from_static(CALL), Codec::new()).await
+            }
+        };
+        let calling = async {
+            let (generation, channel) = self.channel_after(0).await?;
+            let mut response = call(channel).await;
+            // A status has a source only if it comes from the connection, not from the peer.
+            if response.as_ref().is_err_and(|status| status.source().is_some())
+                && let Ok(Ok((_, channel))) =
+                    timeout(self.bounds.connect_timeout, self.channel_after(generation)).await
+            {
+                response = call(channel).await;
+            }
+            response.map(tonic::Response::into_inner).map_err(|status| self.error(&status))
+        };
+        timeout_at(deadline, calling).await.map_err(|_| Error::Deadline(node))?
+    }
+
+    /// Waits for a connection that is newer than `generation`, and returns it with its generation.
+    async fn channel_after(&self, generation: u64) -> Result<(u64, Channel), Error> {
+        loop {
             let changed = self.changed.notified();
             {
                 let state = self.state.lock();
-                match (&state.phase, &state.channel) {
-                    (Phase::Broken(why), _) => return Err(Error::Unreachable { node, why: why.clone() }),
-                    (_, Some(channel)) => break channel.clone(),
-                    (_, None) => {}
+                if let Phase::Broken(why) = &state.phase {
+                    return Err(Error::Unreachable { node: self.node, why: why.clone() });
+                }
+                if let Some(channel) = state.channel.as_ref().filter(|_| state.generation > generation) {
+                    return Ok((state.generation, channel.clone()));
                 }
             }
-            timeout_at(deadline, changed).await.map_err(|_| Error::Deadline(node))?;
-        };
-        let timeout_ms = milliseconds(deadline.saturating_duration_since(Instant::now()));
-        let frame = RequestFrame { kind, id: 0, timeout_ms, body };
-        self.counters.sent(kind, frame.wire_bytes());
-        let mut request = tonic::Request::new(frame);
-        handshake::greet(identity, channel.token.as_ref(), node, request.metadata_mut());
-        let mut client = channel.client(&self.bounds);
-        let calling = async {
-            client.ready().await.map_err(|error| tonic::Status::unavailable(error.to_string()))?;
-            client.server_streaming(request, PathAndQuery::from_static(CALL), Codec::new()).await
-        };
-        match timeout_at(deadline, calling).await {
-            Ok(Ok(response)) => Ok(response.into_inner()),
-            Ok(Err(status)) => Err(self.error(&status)),
-            Err(_) => Err(Error::Deadline(node)),
+            changed.await;
         }
     }
 
@@ -257,7 +282,9 @@ impl Link {
         let mut pause = first;
         let mut told = String::new();
         let mut tries = 0;
-        let (mut worked_at, mut warned) = (Instant::now(), String::new());
+        let mut worked_at = Instant::now();
+        let mut warned = String::new();
+        let mut is_retry = false;
         loop {
             let mut addresses = way.table.addresses(self.node, &way.join);
             let address = match addresses.len() {
@@ -265,7 +292,8 @@ impl Link {
                 count => addresses.swap_remove(tries % count),
             };
             self.counters.connecting();
-            let opened = timeout(self.bounds.open_timeout(), self.open(&way, &address)).await;
+            let within = if is_retry { self.bounds.connect_timeout } else { self.bounds.open_timeout() };
+            let opened = timeout(within, self.open(&way, &address)).await;
             let began = Instant::now();
             let (why, refused) = match opened {
                 Ok(Ok((answers, _connection))) => {
@@ -277,11 +305,9 @@ impl Link {
                     self.receive(answers).await
                 }
                 Ok(Err(failed)) => failed,
-                Err(_) => {
-                    let seconds = self.bounds.open_timeout().as_secs_f64();
-                    (format!("{address} did not answer within {seconds} s"), None)
-                }
+                Err(_) => (format!("{address} did not answer within {} s", within.as_secs_f64()), None),
             };
+            is_retry = self.is_up() && refused.is_none() && (!is_retry || began.elapsed() > GOOD);
             if began.elapsed() <= GOOD {
                 tries += 1;
             } else {
@@ -309,8 +335,12 @@ impl Link {
                 );
                 told.clone_from(&why);
             }
-            self.down(why);
             pause = if began.elapsed() > GOOD { first } else { (pause * 2).min(longest) };
+            if is_retry {
+                self.disconnect(Phase::Reconnecting);
+                continue;
+            }
+            self.down(why);
             // Jitter of 50 to 100 % of the backoff keeps peers from reconnecting in lockstep.
             let pausing = pause / 2 + pause.mul_f64(draw(&mut rng) / 2.0);
             tokio::time::sleep(pausing.min(PAUSE_MIN)).await;
@@ -386,28 +416,29 @@ impl Link {
         }
     }
 
-    /// Marks the link as broken and fails all pending requests. Also ends the outgoing stream, which would otherwise
-    /// keep the connection open.
+    /// Marks the link as broken and fails all pending requests.
     pub fn down(&self, why: String) {
-        let (queue, waiting, sender);
-        {
-            let mut state = self.state.lock();
-            state.phase = Phase::Broken(why);
-            state.generation += 1;
-            state.channel = None;
-            state.queue_bytes = 0;
-            queue = std::mem::take(&mut state.queue);
-            waiting = std::mem::take(&mut state.waiting);
-            sender = state.waker.take();
-        }
-        if let Some(sender) = sender {
+        self.disconnect(Phase::Broken(why));
+    }
+
+    /// Enters `phase`, and either fails each pending request or queues it again, in the original order. Also ends the
+    /// outgoing stream, which would otherwise keep the connection open.
+    fn disconnect(&self, phase: Phase) {
+        let state = &mut *self.state.lock();
+        state.generation += 1;
+        state.channel = None;
+        state.queue.clear();
+        // Dropping a pending request gives its caller `Error::Lost`.
+        state.waiting.retain(|_, waiting| {
+            let retry = waiting.retry.take().filter(|_| matches!(phase, Phase::Reconnecting));
+            retry.map(|frame| state.queue.push_back(frame)).is_some()
+        });
+        state.queue_bytes = state.queue.iter().map(|frame| frame.body.len()).sum();
+        state.phase = phase;
+        if let Some(sender) = state.waker.take() {
             sender.wake();
         }
         self.changed.notify_waiters();
-        drop(queue);
-        for (_, waiting) in waiting {
-            let _ = waiting.answer.send(Err(Error::Lost(self.node)));
-        }
     }
 }
 

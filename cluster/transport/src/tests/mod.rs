@@ -243,6 +243,36 @@ async fn a_peer_that_restarts_is_lost_and_seen_again() {
 }
 
 #[tokio::test]
+async fn reads_and_writes_survive_the_loss_of_their_connection_to_a_live_peer() {
+    let peer = Peer::new(Manner::Hold);
+    let two = start(identity(2), quick(), &peer).await;
+    let target = two.0.address();
+    let relay = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (one, _events) = start(identity(1), quick(), &Peer::new(Manner::Echo)).await;
+    connect(&one, 2, relay.local_addr().unwrap());
+    let connections = Arc::new(Mutex::new(tokio::task::JoinSet::new()));
+    let accepted = connections.clone();
+    tokio::spawn(async move {
+        while let Ok((mut from, _)) = relay.accept().await {
+            let mut to = TcpStream::connect(target).await.unwrap();
+            accepted.lock().spawn(async move { tokio::io::copy_bidirectional(&mut from, &mut to).await });
+        }
+    });
+    let body = Bytes::from_static(b"1 1");
+    let write = one.call(TWO, Kind::Write, body.clone(), LONG);
+    let proposal = one.call(TWO, Kind::Control, body.clone(), LONG);
+    until(|| peer.held.lock().len() == 2).await;
+    stream(&one, "1 1", LONG).await;
+    *peer.manner.lock() = Manner::Echo;
+
+    connections.lock().abort_all();
+    let mut read = one.stream(TWO, Kind::Read, body.clone(), LONG).await.unwrap();
+    assert_eq!(read.next().await, Some(Ok(Bytes::from_static(&[0]))));
+    assert_eq!(write.await, Ok(body));
+    assert_eq!(proposal.await, Err(Error::Lost(TWO)), "it may not be idempotent");
+}
+
+#[tokio::test]
 async fn a_peer_that_calls_is_called_back_at_once() {
     let reserved = Listener::bind("127.0.0.1:0").await.unwrap();
     let address = reserved.address().to_string();
