@@ -10,7 +10,7 @@ use cluster_core::placement::{
     Change, Move, NodeId, NodeState, Phase, Placement, Plan, Replica, ReplicaState,
 };
 use cluster_core::quorum::{blocking, is_available};
-use cluster_core::state::{Command, Node, State, Table};
+use cluster_core::state::{Command, Node, State};
 use cluster_core::view::Health;
 use model::Shard;
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,21 +51,18 @@ impl Controller {
         }
     }
 
-    /// Returns a command that removes the oldest deletion record once every node has applied it. A node has applied all
-    /// deletions if it has accepted the latest epoch and reports a disk size, which shows that its storage is open.
+    /// Returns a command that retires a deletion record. A node has applied all deletions if it has accepted the latest
+    /// epoch and reports a disk size, which shows that its storage is open.
     fn old_deletion(&self, state: &State) -> Option<Command> {
-        let (id, record) = state.records(Table::Tombstones).first_key_value()?;
         let epoch = state.placement().epoch();
-        let accepted = |node: &NodeId| match *node == self.file.node {
+        let accepted = |node: NodeId| match node == self.file.node {
             true => self.accepted() >= epoch && self.status.report.disk_total > 0,
             false => self
                 .detector
-                .last_beat(*node)
+                .last_beat(node)
                 .is_some_and(|beat| beat.epoch >= epoch && beat.report.disk_total > 0),
         };
-        let mut members = state.nodes().iter().filter(|(_, node)| node.state != NodeState::Gone);
-        let is_over = members.all(|(node, _)| accepted(node));
-        is_over.then_some(Command::Delete { table: Table::Tombstones, id: *id, revision: record.revision })
+        state.retire_deletion(accepted, |node| self.is_down(node))
     }
 
     fn next_command(&mut self) -> Option<Command> {

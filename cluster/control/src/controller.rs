@@ -439,7 +439,7 @@ impl Controller {
         }
         let result = state.apply(index, &request);
         self.publisher.invalidate();
-        self.must_compact |= matches!(request.command, Command::Delete { .. });
+        self.must_compact |= matches!(request.command, Command::Delete { .. } | Command::Put { .. });
         // The leader's reply may be lost or late, so a proposer also finds its result in the log.
         self.pending.on_commit(request.token, index, &result);
         if let Some(waiting) = token.and_then(|token| self.pending.end(token)) {

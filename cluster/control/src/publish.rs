@@ -5,6 +5,7 @@ use super::event::Effect;
 use cluster_core::faults::{Mistake, planted};
 use cluster_core::placement::{NodeId, NodeState};
 use cluster_core::probe::{Evidence, Report};
+use cluster_core::state::tombstones::{WIPE, is_wipe};
 use cluster_core::state::{Gone, Node, Profile, State, Table};
 use cluster_core::view::{Departed, Health, Obstacle, Peer, View};
 use model::Deletion;
@@ -196,6 +197,7 @@ fn deletions(state: &State, before: Option<&View>) -> Arc<[Arc<Deletion>]> {
     let known = before.map(|view| &view.deletions);
     if let Some(known) = known
         && known.iter().map(|deletion| deletion.number).eq(records.keys().map(|id| *id as i64))
+        && known.iter().zip(records.values()).all(|(one, record)| record.bytes != *WIPE || is_wipe(one))
     {
         return known.clone();
     }

@@ -4,6 +4,7 @@ use crate::details::Details;
 use crate::jobs::Job;
 use crate::placement::{Domain, Node, NodeId, NodeState, Placement, Replica};
 use crate::quorum::{Consistency, readers};
+use crate::state::tombstones::is_wipe;
 use model::namespace::DEFAULT;
 use model::{Deletion, SeriesKey, Shard, ShardSet};
 use std::collections::{BTreeMap, BTreeSet};
@@ -223,6 +224,17 @@ impl View {
             }
         }
         view
+    }
+
+    /// Returns this view with the deletions for newly opened storage whose last applied deletion is `applied`.
+    ///
+    /// Storage that has lost this number reports 0 and applies all deletions again. A node with a complete replica is
+    /// past every [wipe](crate::state::tombstones), and must not repeat it.
+    pub fn for_opening(&self, applied: i64) -> View {
+        let holds = |shard: u32| self.placement.holding(Shard(shard as u16)).contains(&self.me);
+        let skips_wipe = applied == 0 && (0..self.shards()).any(holds);
+        let deletions = self.deletions.iter().filter(|one| !(skips_wipe && is_wipe(one))).cloned().collect();
+        View { deletions, ..self.clone() }
     }
 
     /// Returns a node's address for use in messages, or its id if the node is unknown.

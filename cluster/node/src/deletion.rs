@@ -3,6 +3,7 @@
 use super::{Error, Node};
 use cluster_control::ControlError;
 use cluster_core::placement::NodeId;
+use cluster_core::state::tombstones::is_wipe;
 use cluster_core::state::{Command, DELETING, Fault, Outcome, RECORD_BYTES_MAX, Refusal};
 use cluster_core::view::Health;
 use model::{Deletion, Matcher, TimeRange};
@@ -51,11 +52,13 @@ impl Node {
     }
 
     /// Waits a while until this node's Raft log no longer contains the selectors of the deletions so far, and returns
-    /// whether that happened. The selectors are kept until every member has applied them.
+    /// whether that happened. The selectors are kept until every holder of a replica has applied them.
     pub async fn await_deletions_erased(&self) -> bool {
         let (shared, last) = (&self.shared, self.view().deleted);
         let erased = async {
-            shared.view_where(|view| view.deletions.iter().all(|deletion| deletion.number > last)).await;
+            shared
+                .view_where(|view| view.deletions.iter().all(|one| one.number > last || is_wipe(one)))
+                .await;
             // The compacted Raft log was queued for writing before the view changed. Wait until it is written.
             let mut progress = shared.log_progress.subscribe();
             let (queued, _) = *progress.borrow();

@@ -266,7 +266,7 @@ impl Shared {
     pub async fn open(&self, data: Data) -> Result<(), Error> {
         let _alone = self.deleting.lock().await;
         if let Some(view) = self.view().filter(|_| !planted(Mistake::OpenWithoutDeletions)) {
-            self.delete(&data, view).await?;
+            self.delete(&data, Arc::new(view.for_opening(data.replica.deleted()))).await?;
         }
         assert!(self.data.set(data).is_ok(), "BUG: a node serves twice");
         Ok(())

@@ -260,6 +260,32 @@ fn a_node_that_is_away_for_too_long_is_lost_and_gets_its_share_when_it_is_back()
 }
 
 #[test]
+fn deletions_that_only_a_healed_node_lacks_become_one_wipe() {
+    use cluster_core::state::{DELETING, tombstones::is_wipe};
+    let (mut network, id, leader) = four_and_one_is_away(22);
+    let report = NodeReport { disk_total: 100, disk_free: 50, ..NodeReport::default() };
+    (1..=3).for_each(|n| network.step(n, Event::Report(report)));
+    network.propose(leader, Command::RaiseFeatures { version: DELETING });
+    let pending = |network: &Network, n| -> Vec<(i64, bool)> {
+        let view = network.view(n);
+        view.iter().flat_map(|view| view.deletions.iter()).map(|one| (one.number, is_wipe(one))).collect()
+    };
+    for number in 1..=3 {
+        let selectors = vec![vec![model::Matcher::equal("user", "ada")]];
+        let deletion = model::Deletion { number, selectors, range: model::TimeRange::ALL }.encode();
+        network.propose(leader, Command::DeleteSeries { deletion });
+        network.until("only a wipe is left", |network| pending(network, leader) == [(number, true)]);
+        assert_eq!(holds(&network, leader, id), 0, "a replica would be wiped");
+    }
+    assert!(network.view(leader).unwrap().for_opening(0).deletions.is_empty());
+    network.start(4);
+    network.until("the returning node sees the wipe", |network| pending(network, 4) == [(3, true)]);
+    assert_eq!(network.view(4).unwrap().for_opening(0).deletions.len(), 1);
+    network.step(4, Event::Report(report));
+    network.until("the wipe is retired", |network| pending(network, leader).is_empty());
+}
+
+#[test]
 fn nobody_is_declared_lost_while_somebody_else_heals_or_the_autopilot_is_paused() {
     let (mut network, id, leader) = four_and_one_is_away(23);
     let state = |network: &Network| network.view(leader).unwrap().nodes[&id].state;

@@ -415,3 +415,4 @@ impl Node {
 
 #[cfg(test)]
 mod tests;
+pub mod tombstones;
