@@ -4,9 +4,9 @@
 use crate::ranges;
 use crate::{Error, Result};
 use cluster::view::View;
-use model::downsample::{ROWS, held_from};
+use model::downsample::held_from;
 use model::{
-    Batch, BatchSeries, Clock, Deletion, HistogramRow, Labels, Ledger, Reservation, Samples, SeriesKey,
+    Batch, BatchSeries, Clock, Deletion, HistogramRow, Labels, Lane, Ledger, Reservation, Samples, SeriesKey,
     Share, TimeRange, namespace,
 };
 use std::sync::Arc;
@@ -63,7 +63,7 @@ pub(crate) fn expired(view: &View, clock: &Clock, name: &str) -> Option<Vec<Time
     let (namespace, horizon) = (view.namespace_named(name)?, view.details.of(name).current_horizon());
     let oldest = horizon.map(held_from).or_else(|| clock.cut_off(namespace.retention()));
     let samples = oldest.and_then(|oldest| oldest.checked_sub(1)).map(|last| TimeRange::new(i64::MIN, last));
-    Some(samples.into_iter().chain(horizon.is_none().then_some(ROWS)).collect())
+    Some(samples.into_iter().chain(horizon.is_none().then_some(Lane::Summaries.rows())).collect())
 }
 
 /// The cluster that rows are restored to.

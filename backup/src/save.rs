@@ -17,8 +17,7 @@ use crate::{Error, Result};
 use cluster::backups::Totals;
 use database::Shards;
 use disk::{OpenMode, RealVfs, Vfs};
-use model::downsample::ROWS;
-use model::{Busy, Digest, Samples, SealedBlock, Shard, Share, TimeRange};
+use model::{Busy, Digest, Lane, Samples, SealedBlock, Shard, Share, TimeRange};
 use std::collections::HashMap;
 use std::path::Path;
 use storage::block::{self, Builder, Header, Meta};
@@ -97,7 +96,7 @@ impl Save<'_> {
             .iter()
             .copied()
             .chain(self.shards.head_span(shard).map(ranges::windows))
-            .chain([now, ROWS]);
+            .chain([now, Lane::Summaries.rows()]);
         let mut cuts: Vec<i64> =
             spans.flat_map(|span| [span.min.0, span.max.0.saturating_add(1)]).chain([0, recent]).collect();
         cuts.retain(|cut| {

@@ -9,10 +9,10 @@ use crate::save::Save;
 use crate::{Access, Error, Result};
 use cluster::backups::Totals;
 use database::Shards;
-use model::downsample::{ROWS, Resolution};
+use model::downsample::Resolution;
 use model::{
-    Batch, Deletion, Digest, Labels, Matcher, Replica, Samples, SeriesKey, Shard, Sink, TimeRange, Timestamp,
-    namespace,
+    Batch, Deletion, Digest, Labels, Lane, Matcher, Replica, Samples, SeriesKey, Shard, Sink, TimeRange,
+    Timestamp, namespace,
 };
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -192,7 +192,7 @@ fn sample(world: &World, shards: u32) -> Arc<Engine> {
         Resolution::DAY.exact_rows(TimeRange::new(START, START)).into_iter().map(|rows| rows.min.0);
     fill(&engine, minutes(0..1).step_by(20).chain(summaries.take(2)));
     engine.flush_all().unwrap();
-    fill(&engine, [i64::MIN, NOW, ROWS.min.0 - 1].into_iter());
+    fill(&engine, [i64::MIN, NOW, Lane::Summaries.rows().min.0 - 1].into_iter());
     engine
 }
 

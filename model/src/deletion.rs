@@ -1,7 +1,7 @@
 //! Explicit deletion of series.
 
 use crate::downsample::{ROWS, Resolution, SAMPLES, TIMES};
-use crate::{Input, Labels, MatchOp, Matcher, TimeRange, varint};
+use crate::{Input, Labels, Lane, MatchOp, Matcher, TimeRange, namespace, varint};
 
 /// Deletes the existing samples in `range` of every series that matches at least one selector. Samples written after
 /// the deletion are kept, regardless of their timestamps.
@@ -13,6 +13,17 @@ pub struct Deletion {
     pub selectors: Vec<Vec<Matcher>>,
     /// Time range of the samples to delete.
     pub range: TimeRange,
+}
+
+/// The cause of a deletion, which its range and selectors encode.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DeletionKind<'a> {
+    /// A user deleted series.
+    Series,
+    /// A user deleted the namespace with this name.
+    Namespace(&'a str),
+    /// A retention expired rows. A range within [`Lane::Summaries`] expires exactly these rows.
+    Expiry,
 }
 
 impl Deletion {
@@ -37,15 +48,34 @@ impl Deletion {
         Deletion { number: 0, selectors, range: TimeRange::new(Deletion::SAMPLES_START, last) }
     }
 
-    /// Returns whether a retention caused the deletion. A range within [`ROWS`] expires exactly these rows of summaries.
+    /// Creates the deletion of a namespace. A client's selector never has this form.
+    pub fn of_namespace(name: &str) -> Deletion {
+        Deletion { number: 0, selectors: vec![vec![namespace::matcher(name)]], range: TimeRange::ALL }
+    }
+
+    pub fn kind(&self) -> DeletionKind<'_> {
+        if [Deletion::EXPIRY_START, Deletion::SAMPLES_START].contains(&self.range.min.0)
+            || Lane::of(self.range) == Lane::Summaries
+        {
+            DeletionKind::Expiry
+        } else if let [selector] = &self.selectors[..]
+            && let [Matcher { name, op: MatchOp::Equal, value, .. }] = &selector[..]
+            && name == namespace::LABEL
+            && self.range == TimeRange::ALL
+        {
+            DeletionKind::Namespace(value)
+        } else {
+            DeletionKind::Series
+        }
+    }
+
     pub fn is_expiry(&self) -> bool {
-        [Deletion::EXPIRY_START, Deletion::SAMPLES_START].contains(&self.range.min.0)
-            || ROWS.contains(self.range.min.0)
+        self.kind() == DeletionKind::Expiry
     }
 
     /// Returns whether the deletion applies to the series with these labels.
     pub fn concerns(&self, labels: &Labels) -> bool {
-        self.selectors.iter().any(|selector| crate::namespace::selects(selector, labels))
+        self.selectors.iter().any(|selector| namespace::selects(selector, labels))
     }
 
     /// Returns the ranges of stored timestamps to delete: the samples, and the summaries that any of them is part of.
@@ -176,6 +206,21 @@ mod tests {
             if let Some(deletion) = Deletion::decode(1, &bytes) {
                 prop_assert_eq!(Deletion::decode(1, &deletion.encode()), Some(deletion));
             }
+        }
+    }
+
+    #[test]
+    fn kind_survives_the_encoding() {
+        let series = vec![namespace::confine("a", &[Matcher::equal("job", "x")])];
+        let whole = Deletion::of_namespace("a");
+        for (deletion, kind) in [
+            (whole.clone(), DeletionKind::Namespace("a")),
+            (Deletion { selectors: series, ..whole.clone() }, DeletionKind::Series),
+            (Deletion::expiry(whole.selectors.clone(), 5), DeletionKind::Expiry),
+            (Deletion::expiry_of_samples(whole.selectors.clone(), 5), DeletionKind::Expiry),
+            (Deletion { range: Lane::Summaries.rows(), ..whole.clone() }, DeletionKind::Expiry),
+        ] {
+            assert_eq!(Deletion::decode(1, &deletion.encode()).unwrap().kind(), kind);
         }
     }
 }

@@ -4,9 +4,9 @@
 //! and the later start timestamp breaks ties. This is a maximum under a total order, so merging is commutative,
 //! associative and idempotent.
 //!
-//! In the rows of summaries ([`ROWS`]), the start timestamp is a version, and is compared before the value.
+//! In the rows of summaries ([`Lane`]), the start timestamp is a version, and is compared before the value.
 
-use crate::downsample::ROWS;
+use crate::Lane;
 use crate::value::cmp_floats;
 use crate::{Histogram, Samples};
 use std::borrow::Cow;
@@ -174,7 +174,7 @@ fn cmp_histograms(a: &(i64, i64, Arc<Histogram>), b: &(i64, i64, Arc<Histogram>)
 
 /// Compares two rows at timestamp `t`, given the order of their values and their start timestamps.
 fn cmp_rows(t: i64, values: Ordering, a: i64, b: i64) -> Ordering {
-    if ROWS.contains(t) { a.cmp(&b).then(values) } else { values.then(a.cmp(&b)) }
+    if Lane::at(t) == Lane::Summaries { a.cmp(&b).then(values) } else { values.then(a.cmp(&b)) }
 }
 
 fn merge_two(a: &Samples, b: &Samples, into: &mut Samples) {

@@ -9,13 +9,10 @@ use crate::template::Expander;
 use crate::{Failure, Host, Read, Sample};
 use model::Labels;
 use model::labels::{METRIC_NAME, Quoted};
+use model::reserved::{RULE_FILE, RULE_GROUP, Reserved, SOURCE};
 use query::{Points, Value};
 use std::collections::BTreeMap;
 
-const CHECKPOINT: &str = "sarsen_rule_group_recorded_timestamp_seconds";
-const ALERT_STATE: &str = "sarsen_rule_alert_state";
-/// Prefix of the result's labels in the state of an alert. It keeps the state out of users' selectors.
-const SOURCE: &str = "source_";
 const FIELD: &str = "rule_field";
 
 /// The progress of a group.
@@ -43,8 +40,8 @@ pub async fn read<'a>(
     }
 }
 
-fn labels_of<'a>(name: &'a str, group: &'a Group) -> [(&'a str, &'a str); 3] {
-    [(METRIC_NAME, name), ("rule_file", &group.file), ("rule_group", &group.name)]
+fn labels_of(metric: Reserved, group: &Group) -> [(&str, &str); 3] {
+    [(METRIC_NAME, metric.name()), (RULE_FILE, &group.file), (RULE_GROUP, &group.name)]
 }
 
 fn seconds(ms: i64) -> f64 {
@@ -63,9 +60,8 @@ impl Checkpoint {
         from_ms: i64,
         until_ms: i64,
     ) -> Result<Option<Checkpoint>, Failure> {
-        let series = read(host, labels_of(CHECKPOINT, group), from_ms - 1, until_ms).await?;
-        // A copy that another system wrote has further labels.
-        let own = series.iter().filter(|(labels, _)| labels.iter().count() == 3);
+        let series = read(host, labels_of(Reserved::RuleCheckpoint, group), from_ms - 1, until_ms).await?;
+        let own = series.iter().filter(|(labels, _)| Reserved::RuleCheckpoint.is_state(labels));
         let samples = own.flat_map(|(_, points)| points.floats());
         Ok(samples
             .map(|(turn_ms, value)| Checkpoint {
@@ -76,7 +72,8 @@ impl Checkpoint {
     }
 
     pub fn sample(self, group: &Group) -> Sample {
-        let labels = Labels::from_pairs(labels_of(CHECKPOINT, group)).expect("BUG: the names are distinct");
+        let labels = Labels::from_pairs(labels_of(Reserved::RuleCheckpoint, group))
+            .expect("BUG: the names are distinct");
         Sample::float(labels, self.turn_ms, seconds(self.recorded_ms))
     }
 }
@@ -88,8 +85,9 @@ pub fn alert_samples(group: &Group, rule: &Rule, alerts: &Alerts, turn_ms: i64) 
         let id = format!("{:016x}", hash([labels.as_bytes()]));
         let source: Vec<_> =
             alert.source.iter().map(|(name, value)| (format!("{SOURCE}{name}"), value)).collect();
-        let pairs =
-            labels_of(ALERT_STATE, group).into_iter().chain([("rule_key", &*rule), ("rule_alert", &*id)]);
+        let pairs = labels_of(Reserved::AlertState, group)
+            .into_iter()
+            .chain([("rule_key", &*rule), ("rule_alert", &*id)]);
         let pairs = pairs.chain(source.iter().map(|(name, value)| (name.as_str(), *value)));
         let labels = Labels::from_pairs(pairs).expect("BUG: the names are distinct");
         for (field, value) in [
@@ -114,9 +112,8 @@ pub async fn read_alerts(host: &impl Host, group: &Group, turn_ms: i64) -> Resul
     let indexes: BTreeMap<String, usize> =
         group.rules.iter().enumerate().map(|(index, rule)| (format!("{:016x}", rule.key), index)).collect();
     let mut fields_by_alert = BTreeMap::<Labels, BTreeMap<String, f64>>::new();
-    for (labels, points) in read(host, labels_of(ALERT_STATE, group), turn_ms - 1, turn_ms).await? {
-        // A copy that another system wrote has further labels.
-        if labels.iter().filter(|(name, _)| !name.starts_with(SOURCE)).count() != 6 {
+    for (labels, points) in read(host, labels_of(Reserved::AlertState, group), turn_ms - 1, turn_ms).await? {
+        if !Reserved::AlertState.is_state(&labels) {
             continue;
         }
         let field = labels.get(FIELD).map(str::to_owned).zip(points.floats().next().map(|(_, value)| value));

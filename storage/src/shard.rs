@@ -8,8 +8,7 @@ use crate::block;
 use crate::engine::{Counted, Digests, Summarized};
 use crate::head::Head;
 use disk::log::{Log, Position};
-use model::TimeRange;
-use model::downsample::ROWS;
+use model::{Lane, TimeRange};
 use parking_lot::Mutex;
 use std::ops::Deref;
 use std::sync::Arc;
@@ -75,7 +74,7 @@ impl Deref for Blocks {
 /// Returns the greatest timestamp in `blocks`, apart from those that have only summaries.
 pub(crate) fn last_sample(blocks: &[Arc<block::Reader>]) -> Option<i64> {
     let spans = blocks.iter().map(|block| block.meta().span);
-    spans.filter(|span| !ROWS.contains(span.min.0)).map(|span| span.max.0).max()
+    spans.filter(|span| Lane::of(*span) == Lane::Samples).map(|span| span.max.0).max()
 }
 
 /// An atomic change to a shard's block list.
@@ -109,7 +108,7 @@ impl State {
 
     /// Returns the greatest timestamp of a sample in the head and the blocks.
     pub fn newest(&self) -> Option<i64> {
-        last_sample(&self.blocks).max(self.head.newest.filter(|newest| !ROWS.contains(*newest)))
+        last_sample(&self.blocks).max(self.head.newest.filter(|newest| Lane::at(*newest) == Lane::Samples))
     }
 
     /// Returns whether all of `blocks` are still in the shard's block list.

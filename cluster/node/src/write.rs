@@ -10,7 +10,9 @@ use cluster_core::quorum::Consistency;
 use cluster_replication::write::{
     AppendSummary, AttemptId, Bounds, ClientWrite, Effect, Event, FrameLimits, Outgoing, WriteOptions,
 };
-use model::{Appended, Batch, BatchSeries, Busy, Durable, Error, HistogramRow, Ledger, Reservation, Share};
+use model::{
+    Appended, Batch, BatchSeries, Busy, Durable, Error, HistogramRow, Lane, Ledger, Reservation, Share,
+};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::sync::oneshot;
@@ -57,7 +59,7 @@ impl Write {
         let future_ms = i64::try_from(options.future_max.as_millis()).unwrap_or(i64::MAX);
         let (oldest, newest) = options.clock.bounds(retention_ms, future_ms);
         let oldest = horizon.map_or(oldest, |horizon| oldest.max(horizon.saturating_add(1)));
-        let newest = newest.min(model::downsample::SAMPLES.max.0);
+        let newest = newest.min(Lane::Samples.rows().max.0);
         Write::begin_within(shared, consistency, Bounds { oldest, newest }, batch, only)
     }
 

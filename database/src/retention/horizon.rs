@@ -6,8 +6,8 @@ use crate::{Database, Error};
 use cluster::node::HorizonMove;
 use cluster::view::View;
 use common::time::print_rfc3339;
-use model::downsample::{DAY_MS, ROWS, floor_day, held_from};
-use model::{Deletion, TimeRange};
+use model::downsample::{DAY_MS, floor_day, held_from};
+use model::{Deletion, Lane, TimeRange};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -144,7 +144,8 @@ impl Database {
             changes.iter().filter(|one| one.setting == DOWNSAMPLE.name)
         {
             let series = self.engine.active_series_by_namespace().get(namespace).copied().unwrap_or(0);
-            let blocks = self.engine.blocks().into_iter().filter(|block| !ROWS.contains(block.span.min.0));
+            let blocks =
+                self.engine.blocks().into_iter().filter(|block| Lane::of(block.span) == Lane::Samples);
             // The index dominates small blocks. Until there are enough samples, assume the usual byte each.
             let blocks = blocks.filter(|block| block.samples >= 100 * block.series);
             let (bytes, samples) =

@@ -6,8 +6,8 @@ use cluster::details::{self, Details, NamespaceDetails};
 use cluster::expiry::Round;
 use cluster::view::Namespace;
 use common::setting::{Retention, Setting};
-use model::downsample::{Downsampling, ROWS, Resolution, TIMES, Tier};
-use model::{Batch, Deletion, TimeRange};
+use model::downsample::{Downsampling, Resolution, TIMES, Tier};
+use model::{Batch, Deletion, Lane, TimeRange};
 use std::collections::BTreeMap;
 
 pub(crate) const DOWNSAMPLE: TextSetting = TextSetting { name: details::DOWNSAMPLE, default: OFF, normalize };
@@ -133,7 +133,7 @@ pub(crate) fn check_imported(details: &NamespaceDetails, batch: &Batch, now_ms: 
 /// Returns the ranges of rows that a namespace with these tiers does not keep at the time `now_ms`, as first and last
 /// timestamp. They end where blocks do.
 fn expired_rows(details: &NamespaceDetails, now_ms: i64) -> Vec<(i64, i64)> {
-    let (mut ranges, mut from) = (Vec::new(), ROWS.min.0);
+    let (mut ranges, mut from) = (Vec::new(), Lane::Summaries.rows().min.0);
     for tier in of(details).into_iter().flat_map(|downsampling| downsampling.tiers) {
         let kept =
             tier.resolution.rows(TimeRange::new(tier.expired_until(now_ms).saturating_add(1), TIMES.max.0));
@@ -141,7 +141,7 @@ fn expired_rows(details: &NamespaceDetails, now_ms: i64) -> Vec<(i64, i64)> {
         ranges.push((from, kept.min.0 - kept.min.0 % cell - 1));
         from = tier.resolution.rows(TIMES).max.0 + 1;
     }
-    ranges.push((from, ROWS.max.0));
+    ranges.push((from, Lane::Summaries.rows().max.0));
     ranges.retain(|(first, last)| first <= last);
     ranges
 }

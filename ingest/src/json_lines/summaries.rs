@@ -3,8 +3,8 @@
 //! It is opaque because the timestamps of these rows do not fit into the numbers of most JSON tools.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use model::downsample::{ROWS, Resolution, TIMES};
-use model::{Histogram, Input, Samples, varint};
+use model::downsample::{Resolution, TIMES};
+use model::{Histogram, Input, Lane, Samples, varint};
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ pub(super) fn decode(text: &str) -> Option<Samples> {
     let (mut input, mut rows, mut before) = (Input(&bytes), Samples::default(), (0i64, 0i64));
     let mut take_key = |input: &mut Input<'_>| {
         before = (before.0.checked_add(input.signed()?)?, before.1.checked_add(input.signed()?)?);
-        (ROWS.contains(before.0) && VERSIONS.contains(&before.1)).then_some(before)
+        (Lane::at(before.0) == Lane::Summaries && VERSIONS.contains(&before.1)).then_some(before)
     };
     for _ in 0..input.varint()? {
         let (row, version) = take_key(&mut input)?;

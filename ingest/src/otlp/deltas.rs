@@ -21,6 +21,7 @@ use crate::{Limits, Refusal};
 use model::batch::HistogramRow;
 use model::histogram::FloatHistogram;
 use model::labels::{self, METRIC_NAME};
+use model::reserved::{METRIC, Reserved, STREAM};
 use model::value::Value;
 use model::{
     Account, Batch, Error, Exemplar, Labels, MatchOp, Matcher, Samples, Selection, SeriesId, SeriesKey,
@@ -29,9 +30,8 @@ use model::{
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-const POINTS: &str = "sarsen_delta_points";
-const TOTALS: &str = "sarsen_delta_totals";
-const STREAM: &str = "stream";
+const POINTS: &str = Reserved::DeltaPoints.name();
+const TOTALS: &str = Reserved::DeltaTotals.name();
 
 /// How far before a request's first point the helper series are read. A total restarts at zero after a longer pause.
 const LOOKBACK_MS: i64 = 3_600_000;
@@ -109,8 +109,7 @@ impl Deltas {
                 let series = Labels::from_canonical(bytes);
                 let helper = |name| {
                     let (mut helper, metric) = (Vec::new(), series.metric_name().unwrap_or_default());
-                    for (name, value) in
-                        [(METRIC_NAME, name), ("metric", metric), (STREAM, &stream_label(id))]
+                    for (name, value) in [(METRIC_NAME, name), (METRIC, metric), (STREAM, &stream_label(id))]
                     {
                         labels::push(&mut helper, name.as_bytes(), value.as_bytes());
                     }

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! An interval is left-open like a PromQL range, and aligned to the epoch. A [`Summary`] is stored as rows of its own
-//! series in the reserved time range [`ROWS`], so storage and replication treat it like samples.
+//! series in a [lane](crate::Lane) of timestamps, so storage and replication treat it like samples.
 //! `docs/format/summaries.md` has the layout, and `docs/decisions/0013-summaries.md` the reasons.
 
 mod resolution;
@@ -17,7 +17,8 @@ mod summary;
 #[cfg(test)]
 mod tests;
 
-pub use resolution::{DAY_MS, ROWS, Resolution, SAMPLES, TIMES, floor_day};
+pub use resolution::{DAY_MS, Resolution, TIMES, floor_day};
+pub(crate) use resolution::{ROWS, SAMPLES};
 pub use source::{Downsampled, Tiers};
 pub use summary::{Stamp, Summary, Values, coarsen, summarize};
 

@@ -10,7 +10,7 @@ use crate::shard::State;
 use crate::wal::RowsWriter;
 use disk::log::Position;
 use model::{
-    Appended, Batch, BatchSeries, Busy, DigestKey, Durable, Error, Exemplar, Metadata, RejectReason,
+    Appended, Batch, BatchSeries, Busy, DigestKey, Durable, Error, Exemplar, Lane, Metadata, RejectReason,
     Rejection, SeriesKey, Shard, Sink, TimeRange, Written, value,
 };
 use std::cell::RefCell;
@@ -479,9 +479,9 @@ impl AppendResults {
     fn is_current(&self, batch: &Batch, series: &BatchSeries) -> bool {
         let histograms = batch.histograms[series.histograms()].iter().map(|row| &row.timestamp);
         let mut times = batch.timestamps[series.floats()].iter().chain(histograms).rev();
-        times.any(|t| {
-            (self.current_since..=model::downsample::SAMPLES.max.0).contains(t) && self.accept.contains(t)
-        }) && !self.is_repair()
+        times
+            .any(|t| (self.current_since..=Lane::Samples.rows().max.0).contains(t) && self.accept.contains(t))
+            && !self.is_repair()
             && !has_ended(batch, series)
     }
 

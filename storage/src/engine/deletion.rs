@@ -20,8 +20,8 @@ use super::Engine;
 use crate::faults::{Mistake, planted};
 use crate::shard::{Change, ShardStore};
 use crate::{Result, block, wal};
-use model::Deletion;
-use model::downsample::{ROWS, TIMES};
+use model::downsample::TIMES;
+use model::{Deletion, Lane};
 use std::sync::Arc;
 
 impl Engine {
@@ -87,7 +87,7 @@ impl Engine {
                 has_empty |= state.head.delete(deletion, now)?;
             }
             state.changed(now, deletion.range);
-            state.changed(now, ROWS);
+            state.changed(now, Lane::Summaries.rows());
             state.summarized.job = None;
             // The summaries at the ends of the range are made again from the samples that remain.
             if !deletion.is_expiry() && deletion.range.overlaps(&TIMES) {

@@ -20,8 +20,7 @@ use super::read::Cursors;
 use crate::block::Reader;
 use crate::head::MINUTE_MS;
 use crate::shard::{self, State};
-use model::downsample::ROWS;
-use model::{Digest, Error, Samples, SeriesId, TimeRange, Timestamp};
+use model::{Digest, Error, Lane, Samples, SeriesId, TimeRange, Timestamp};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -216,7 +215,8 @@ impl KnownDigests<'_> {
     fn new(state: &mut State, window_ms: i64, last: Timestamp) -> KnownDigests<'_> {
         // Summaries would extend the bounds far beyond the newest sample.
         let spans = state.blocks.iter().map(|block| block.meta().span);
-        let spans = spans.filter(|span| last >= ROWS.min || !ROWS.contains(span.min.0));
+        let spans =
+            spans.filter(|span| last >= Lane::Summaries.rows().min || Lane::of(*span) == Lane::Samples);
         let nothing = TimeRange { min: Timestamp::MAX, max: Timestamp::MIN };
         let bounds = spans.chain(state.head.span()).fold(nothing, TimeRange::hull);
         KnownDigests { state, window_ms, bounds }

@@ -6,8 +6,7 @@ use super::flush::{Maintained, Maintenance};
 use super::size::time_span;
 use crate::Result;
 use crate::shard::{Change, ShardStore};
-use model::downsample::ROWS;
-use model::{Samples, TimeRange, Timestamp};
+use model::{Lane, Samples, TimeRange, Timestamp};
 use std::sync::atomic::Ordering::Relaxed;
 
 /// The amount of data in a time range.
@@ -69,7 +68,9 @@ impl Engine {
             // If compaction replaced one of the expired blocks meanwhile, the next maintenance run tries again.
             if self
                 .blocks
-                .change(shard, change, Disposal::Delete, |state| state.digests.changed(ROWS))
+                .change(shard, change, Disposal::Delete, |state| {
+                    state.digests.changed(Lane::Summaries.rows())
+                })
                 .is_some()
             {
                 bytes += size;

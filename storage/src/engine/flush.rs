@@ -21,8 +21,7 @@ use crate::shard::{Change, State};
 use crate::wal::{self, RowsWriter};
 use crate::{Result, block};
 use disk::log::SegmentNumber;
-use model::downsample::ROWS;
-use model::{Labels, Samples, SeriesId, Shard, Share, TimeRange, Timestamp};
+use model::{Labels, Lane, Samples, SeriesId, Shard, Share, TimeRange, Timestamp};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -135,7 +134,7 @@ impl View {
         if self.is_full || long_log || old_log || again {
             return Step::FlushAll;
         }
-        let has_summaries = ROWS.contains(newest);
+        let has_summaries = Lane::at(newest) == Lane::Summaries;
         // Samples from the future must not cause the current time window to be flushed early.
         let newest = newest.min(self.now);
         let boundary = newest.div_euclid(self.window).saturating_mul(self.window);

@@ -5,11 +5,11 @@ use super::lru;
 use super::summarized::times_of;
 use crate::head::{Head, Snapshot};
 use crate::{block, merge, postings};
-use model::downsample::{DAY_MS, Resolution, SAMPLES, Summary};
+use model::downsample::{DAY_MS, Resolution, Summary};
 use model::fragment::Division;
 use model::{
-    Account, Digest, Error, Exemplar, LabelQuery, Labels, Limited, Matcher, Metadata, Reservation, Samples,
-    Selection, SeriesId, SeriesSet, Shard, ShardSet, Source, Table, TimeRange, Timestamp,
+    Account, Digest, Error, Exemplar, LabelQuery, Labels, Lane, Limited, Matcher, Metadata, Reservation,
+    Samples, Selection, SeriesId, SeriesSet, Shard, ShardSet, Source, Table, TimeRange, Timestamp,
 };
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -424,7 +424,7 @@ impl Engine {
         range: TimeRange,
         visit: &mut dyn FnMut(&Labels, &Samples),
     ) -> Result<(), Error> {
-        let range = self.visible(range).intersection(SAMPLES);
+        let range = self.visible(range).intersection(Lane::Samples.rows());
         let (mut all, _) =
             self.collect_all(matchers, range, usize::MAX, None, &Account::default(), &mut BTreeMap::new())?;
         all.sort_by(|a, b| a.labels.cmp(&b.labels));

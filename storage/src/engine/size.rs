@@ -7,8 +7,7 @@
 use super::Engine;
 use super::summarized::times_of;
 use crate::block::Reader;
-use model::downsample::ROWS;
-use model::{Deletion, TimeRange, namespace};
+use model::{Deletion, Lane, TimeRange, namespace};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -45,7 +44,7 @@ impl Engine {
     /// Like [`Engine::block_sizes`], without the blocks of summaries.
     fn sample_sizes(&self) -> Vec<(TimeRange, u64)> {
         let mut sizes = self.map_blocks(|block| (block.meta().span, block.meta().bytes));
-        sizes.retain(|(span, _)| !ROWS.contains(span.min.0));
+        sizes.retain(|(span, _)| Lane::of(*span) == Lane::Samples);
         sizes
     }
 
@@ -70,7 +69,7 @@ impl Engine {
 /// Returns the time that a block has samples or summaries of.
 pub(super) fn time_span(block: &Reader) -> TimeRange {
     let span = block.meta().span;
-    times_of(span).filter(|_| ROWS.contains(span.min.0)).reduce(TimeRange::hull).unwrap_or(span)
+    times_of(span).filter(|_| Lane::of(span) == Lane::Summaries).reduce(TimeRange::hull).unwrap_or(span)
 }
 
 /// Estimates the time span that fits in `max` bytes. Gaps between the blocks do not count, because one sender with a

@@ -17,8 +17,8 @@ use super::writer::BlockWriter;
 use super::{Engine, Options};
 use crate::shard::{Change, ShardStore};
 use crate::{Error, Result, block};
-use model::downsample::{self, DAY_MS, Downsampling, ROWS, Resolution, Summary, TIMES, floor_day};
-use model::{Digest, Pressure, Samples, SeriesKey, Share, TimeRange, dedup, namespace};
+use model::downsample::{self, DAY_MS, Downsampling, Resolution, Summary, TIMES, floor_day};
+use model::{Digest, Lane, Pressure, Samples, SeriesKey, Share, TimeRange, dedup, namespace};
 use parking_lot::{Mutex, RwLock};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -276,7 +276,7 @@ impl Engine {
         }
         done.written += new.len() as u64;
         done.bytes += new.iter().map(|block| block.meta().bytes).sum::<u64>();
-        let differs = (!new.is_empty()).then_some(ROWS);
+        let differs = (!new.is_empty()).then_some(Lane::Summaries.rows());
         state.change_blocks(self.clock.now().0, Change { add: new, differs, ..Change::default() });
         state.summarized.finish();
         Ok(Merge::Finished)

@@ -13,8 +13,8 @@ use crate::block::Reader;
 use crate::faults::{Mistake, planted};
 use crate::head::Head;
 use crate::shard::{ShardStore, State};
-use model::downsample::{ROWS, Resolution, TIMES};
-use model::{TimeRange, dedup};
+use model::downsample::{Resolution, TIMES};
+use model::{Lane, TimeRange, dedup};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::sync::Arc;
@@ -55,7 +55,7 @@ impl RangeSet {
 
 /// Returns the times that the stored timestamps in `rows` are samples or summaries of.
 pub(super) fn times_of(rows: TimeRange) -> impl Iterator<Item = TimeRange> {
-    let summaries = Resolution::all().filter(move |_| rows.overlaps(&ROWS));
+    let summaries = Resolution::all().filter(move |_| rows.overlaps(&Lane::Summaries.rows()));
     let samples = rows.overlaps(&TIMES).then(|| rows.intersection(TIMES));
     summaries.filter_map(move |resolution| resolution.times(rows)).chain(samples)
 }
@@ -63,8 +63,10 @@ pub(super) fn times_of(rows: TimeRange) -> impl Iterator<Item = TimeRange> {
 /// Returns the days whose summaries may depend on the stored timestamps in `rows`.
 fn days_affected_by(rows: TimeRange) -> impl Iterator<Item = TimeRange> {
     // Deduplication looks at neighboring samples.
-    let reach =
-        dedup::widen(TimeRange::new(0, 0), if rows.overlaps(&ROWS) { 0 } else { dedup::INTERVAL_MS_MAX });
+    let reach = dedup::widen(
+        TimeRange::new(0, 0),
+        if rows.overlaps(&Lane::Summaries.rows()) { 0 } else { dedup::INTERVAL_MS_MAX },
+    );
     let widen = move |times: TimeRange| TimeRange::new(times.min.0 - reach.max.0, times.max.0 - reach.min.0);
     times_of(rows).map(move |times| Resolution::DAY.align(widen(times)))
 }

@@ -16,8 +16,7 @@
 //!
 //! Invariant: the sum of an unmixed minute is the digest of all of the shard's samples in it, in the head and blocks.
 
-use model::downsample::ROWS;
-use model::{Digest, DigestKey, TimeRange};
+use model::{Digest, DigestKey, Lane, TimeRange};
 
 /// Digest granularity. In-flight rows make the newest minute differ between replicas; a short interval keeps the
 /// follow-up comparison small.
@@ -113,7 +112,7 @@ impl Minutes {
 
     /// Invalidates the digests of the minutes in `range`, after a change that they do not reflect.
     pub fn mark_mixed(&mut self, now: i64, range: TimeRange) {
-        if ROWS.contains(range.min.0) {
+        if Lane::of(range) == Lane::Summaries {
             return;
         }
         let (first, last) = (minute_of(range.min.0), minute_of(range.max.0));
@@ -136,7 +135,7 @@ impl Minutes {
         let is_whole =
             range.min.0.rem_euclid(MINUTE_MS) == 0 && range.max.0.rem_euclid(MINUTE_MS) == MINUTE_MS - 1;
         let is_counted = last < self.uncounted.0 || self.uncounted.1 < first;
-        if !is_whole || !is_counted || first < self.first() || range.overlaps(&ROWS) {
+        if !is_whole || !is_counted || first < self.first() || range.overlaps(&Lane::Summaries.rows()) {
             return None;
         }
         let mut sum = Digest::default();

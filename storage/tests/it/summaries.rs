@@ -3,9 +3,9 @@
 use crate::world::*;
 use disk::CrashVfs;
 use disk::crash::Exploration;
-use model::downsample::{DAY_MS, Downsampled, Downsampling, ROWS, Resolution, SAMPLES, Tier};
+use model::downsample::{DAY_MS, Downsampled, Downsampling, Resolution, Tier};
 use model::namespace::{self, DEFAULT};
-use model::{Batch, Deletion, Labels, Matcher, Replica, Selection, Shard, Source, TimeRange};
+use model::{Batch, Deletion, Labels, Lane, Matcher, Replica, Selection, Shard, Source, TimeRange};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use storage::Engine;
@@ -74,7 +74,7 @@ fn summarized(engine: &Arc<Engine>, horizon: i64) -> Totals {
 /// Returns the totals according to the stored samples.
 fn sampled(engine: &Engine) -> Totals {
     let mut totals = Totals::new();
-    for (labels, plain) in read(engine, &[], SAMPLES) {
+    for (labels, plain) in read(engine, &[], Lane::Samples.rows()) {
         for (t, _, bits) in plain.floats {
             let total =
                 totals.entry((labels.clone(), hourly().align(TimeRange::new(t, t)).max.0)).or_default();
@@ -101,7 +101,10 @@ fn a_day_is_summarized_once_it_has_ended_and_only_once() {
     world.set_now(START + DAY_MS + HOUR);
     assert_eq!((settle(&engine), is_summarized(&engine, START + DAY_MS)), (2, true), "one block per tier");
     assert_eq!(summarized(&engine, i64::MIN), sampled(&engine));
-    assert_eq!(engine.summarized(Shard(0), SAMPLES, engine.downsampling_hash() ^ 1).unwrap(), None);
+    assert_eq!(
+        engine.summarized(Shard(0), Lane::Samples.rows(), engine.downsampling_hash() ^ 1).unwrap(),
+        None
+    );
     drop(engine);
     assert!(is_summarized(&world.open(), START + DAY_MS), "a restart does not forget it");
     world.vfs.remove(&world.options.dir.join("summarized")).unwrap();
@@ -121,7 +124,7 @@ fn samples_stay_until_the_horizon_has_passed_them_however_short_the_retention() 
     assert_eq!(sampled(&engine), all);
     engine.set_downsampling(settings(START + 5 * DAY_MS));
     engine.purge().unwrap();
-    assert!(engine.blocks().iter().all(|block| ROWS.contains(block.span.min.0)));
+    assert!(engine.blocks().iter().all(|block| Lane::of(block.span) == Lane::Summaries));
     assert_eq!(summarized(&engine, START + 5 * DAY_MS), all);
 }
 
@@ -153,13 +156,20 @@ fn summaries_from_another_replica_are_kept_flushed_and_deleted_like_samples() {
     let [from, to] = [(); 2].map(|()| world(&CrashVfs::new()).open());
     (0..2).for_each(|series| write_day(&from, series, 1));
     settle(&from);
-    let ids: Vec<_> =
-        from.series_digests(Shard(0), ROWS).unwrap().into_iter().map(|series| series.0).collect();
+    let ids: Vec<_> = from
+        .series_digests(Shard(0), Lane::Summaries.rows())
+        .unwrap()
+        .into_iter()
+        .map(|series| series.0)
+        .collect();
     let mut batch = Batch::default();
-    assert_eq!(from.export(Shard(0), ROWS, &ids, 1 << 20, &mut batch).unwrap(), None);
+    assert_eq!(from.export(Shard(0), Lane::Summaries.rows(), &ids, 1 << 20, &mut batch).unwrap(), None);
     assert_eq!(to.append_repaired(&Arc::new(batch), 0).unwrap().rejected, []);
     assert_eq!(summarized(&to, NOW), sampled(&from));
-    assert_eq!(to.digest(Shard(0), ROWS).unwrap(), from.digest(Shard(0), ROWS).unwrap());
+    assert_eq!(
+        to.digest(Shard(0), Lane::Summaries.rows()).unwrap(),
+        from.digest(Shard(0), Lane::Summaries.rows()).unwrap()
+    );
     for engine in [&from, &to] {
         let (selectors, range) = (vec![vec![Matcher::equal("i", "0")]], TimeRange::new(START, i64::MAX));
         delete(engine, Deletion { number: 0, selectors, range });
@@ -168,7 +178,10 @@ fn summaries_from_another_replica_are_kept_flushed_and_deleted_like_samples() {
         assert!(engine.blocks().iter().all(|block| block.series == 1), "{:?}", engine.blocks());
     }
     assert_eq!(summarized(&to, NOW), sampled(&from));
-    assert_eq!(to.digest(Shard(0), ROWS).unwrap(), from.digest(Shard(0), ROWS).unwrap());
+    assert_eq!(
+        to.digest(Shard(0), Lane::Summaries.rows()).unwrap(),
+        from.digest(Shard(0), Lane::Summaries.rows()).unwrap()
+    );
 }
 
 #[test]
@@ -178,8 +191,9 @@ fn only_the_namespaces_that_ask_for_it_are_summarized() {
     write(&engine, &other, &[(START + 1, 1.0)]);
     write_day(&engine, 0, 0);
     settle(&engine);
-    let with_summaries =
-        |engine: &Engine| read(engine, &[namespace::any()], ROWS).into_keys().collect::<Vec<_>>();
+    let with_summaries = |engine: &Engine| {
+        read(engine, &[namespace::any()], Lane::Summaries.rows()).into_keys().collect::<Vec<_>>()
+    };
     assert_eq!(with_summaries(&engine), [labels("m", 0)]);
     engine.set_downsampling(
         ["other", DEFAULT].map(|name| (name.into(), settings(i64::MIN)[DEFAULT].clone())).into(),
@@ -259,8 +273,10 @@ fn hourly_summaries_take_less_than_a_tenth_of_the_samples() {
     settle(&engine);
     // The frame and the index of a block are the same for any number of samples.
     let bytes = |are_summaries: bool| {
-        let blocks =
-            engine.blocks().into_iter().filter(|block| ROWS.contains(block.span.min.0) == are_summaries);
+        let blocks = engine
+            .blocks()
+            .into_iter()
+            .filter(|block| (Lane::of(block.span) == Lane::Summaries) == are_summaries);
         blocks
             .flat_map(|block| world.block(&block).stats().sections.into_iter().take(3))
             .map(|part| part.1)

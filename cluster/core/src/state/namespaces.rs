@@ -3,8 +3,8 @@
 use super::*;
 use crate::details::{DOWNSAMPLE, DetailsPatch};
 use crate::expiry::{Round, Step};
+use model::Deletion;
 use model::namespace::{self, DEFAULT};
-use model::{Deletion, TimeRange};
 
 impl State {
     pub(super) fn apply_namespace(&mut self, name: &str, namespace: Namespace) -> Result<Outcome, Refusal> {
@@ -52,8 +52,7 @@ impl State {
             return Err(Refusal::new(Fault::NotFound, format!("there is no namespace {name:?}")));
         }
         if self.details.namespaces.contains_key(name) {
-            let selectors = vec![vec![namespace::matcher(name)]];
-            self.delete_series(&Deletion { number: 0, selectors, range: TimeRange::ALL }.encode())?;
+            self.delete_series(&Deletion::of_namespace(name).encode())?;
             let details = Arc::make_mut(&mut self.details);
             details.namespaces.remove(name);
             details.round.iter_mut().for_each(|round| round.changed.retain(|changed| changed != name));

@@ -12,8 +12,7 @@ use cluster_core::machine::{self, Level, Machine, Now};
 use cluster_core::placement::{NodeId, Phase};
 use cluster_core::quorum::{Consistency, readers};
 use cluster_core::view::{Health, View};
-use model::downsample::ROWS;
-use model::{Damage, Shard, TimeRange};
+use model::{Damage, Lane, Shard, TimeRange};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -835,7 +834,11 @@ impl Repair {
         let floor = windows::floor(now.wall.0, retention_ms).min(held_from.unwrap_or(i64::MAX));
         let kept = |range: TimeRange, until: i64| {
             // Summaries are stored after all samples, and expire by deletions.
-            let bounds = if ROWS.contains(range.min.0) { ROWS } else { TimeRange::new(floor, until) };
+            let bounds = if Lane::of(range) == Lane::Summaries {
+                Lane::Summaries.rows()
+            } else {
+                TimeRange::new(floor, until)
+            };
             let range = range.intersection(bounds);
             (range.min <= range.max).then_some(range)
         };
@@ -877,7 +880,8 @@ impl Repair {
             }
             PullCandidate::Old(shard, peer) => {
                 let before = windows::recent_start(settled, self.options.recent_ms).saturating_sub(1);
-                let old = kept(TimeRange::ALL, before).into_iter().chain(held_from.map(|_| ROWS));
+                let old =
+                    kept(TimeRange::ALL, before).into_iter().chain(held_from.map(|_| Lane::Summaries.rows()));
                 (shard, peer, Cause::Old, old.flat_map(windows::split).collect())
             }
         };
