@@ -10,11 +10,11 @@ use crate::service::Service;
 use crate::snapshots::Snapshots;
 use crate::{Error, Result, settings};
 use cluster::backups::{Event, Job, Restore, ShardDone, Stage, Task, Totals};
-use cluster::details::DetailsPatch;
+use cluster::namespaces::NamespaceChange;
 use cluster::state::Command;
 use cluster::view::View;
 use database::Shards;
-use model::{Batch, Metadata, Shard};
+use model::{Batch, Shard};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -216,30 +216,25 @@ impl Worker<'_> {
     /// Restores the namespaces and the metadata, if the job is a restore.
     fn prepare(&self, opened: &Opened, job: &Job) -> Result<()> {
         let (Some(restore), cluster) = (&job.restore, &self.service.parts.cluster) else { return Ok(()) };
-        let metadata: Vec<Metadata> = match opened {
+        let (changes, metadata): (Vec<_>, _) = match opened {
             Opened::Reading(repository, name, _) => {
                 let saved: Settings = self.control.retry(|| repository.message(&name.file("settings")))?;
-                for (name, namespace) in &saved.namespaces {
-                    let commands = settings::commands(&cluster.view(), restore, name, namespace);
-                    if !commands.is_empty() {
-                        commands.into_iter().try_for_each(|command| self.propose(command))?;
-                        self.catch_up()?;
-                    }
-                }
-                settings::metadata(saved)
+                let view = cluster.view();
+                let changes = saved
+                    .namespaces
+                    .iter()
+                    .filter_map(|(name, one)| settings::change(&view, restore, name, one));
+                (changes.collect(), settings::metadata(saved))
             }
             Opened::Snapshots(snapshots) => {
-                for namespace in
-                    snapshots.namespaces()?.into_iter().filter(|name| settings::includes(restore, name))
-                {
-                    self.propose(Command::CreateNamespace {
-                        patch: DetailsPatch { namespace, ..Default::default() },
-                    })?;
-                }
-                snapshots.metadata()
+                let names =
+                    snapshots.namespaces()?.into_iter().filter(|name| settings::includes(restore, name));
+                (names.map(|name| NamespaceChange::new(&name)).collect(), snapshots.metadata())
             }
             Opened::Writing(..) | Opened::Pruning(_) => return Ok(()),
         };
+        self.control
+            .retry(|| Ok(self.control.wait(cluster.change_namespaces(None, changes.clone()))??))?;
         let missing = settings::missing_metadata(restore, metadata, &self.shards.metadata()?);
         self.control.retry(|| Ok(cluster.sink(None).describe(&missing)?))
     }

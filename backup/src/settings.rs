@@ -2,15 +2,12 @@
 
 use crate::format::{Family, Namespace, Settings};
 use cluster::backups::Restore;
-use cluster::details::{CLUSTER, DetailsPatch, NamespaceDetails};
+use cluster::details::{CLUSTER, NamespaceDetails};
+use cluster::namespaces::NamespaceChange;
 use cluster::rules::RulesPatch;
-use cluster::state::Command;
 use cluster::view::{self, NamespacePatch, View};
 use model::{Metadata, MetricType, namespace};
 use std::collections::HashSet;
-
-/// A setting that marks a namespace whose creation is not complete, so that a resumed restore completes it.
-const INCOMPLETE: &str = "restoring";
 
 pub(crate) fn save(view: &View, metadata: Vec<Metadata>) -> Settings {
     let describe = |(name, namespace): (&str, &view::Namespace)| {
@@ -65,44 +62,42 @@ pub(crate) fn missing_metadata(
     saved
 }
 
-/// Returns the commands that restore one namespace, given the current `view`.
-pub(crate) fn commands(view: &View, restore: &Restore, name: &str, saved: &Namespace) -> Vec<Command> {
-    let (now, is_new) = (view.details.of(name), name != CLUSTER && view.namespace_named(name).is_none());
-    if !includes(restore, name)
-        || !(is_new || restore.replaces_settings || now.settings.contains_key(INCOMPLETE))
-    {
-        return Vec::new();
+/// Returns the change that restores one namespace, given the current `view`.
+pub(crate) fn change(
+    view: &View,
+    restore: &Restore,
+    name: &str,
+    saved: &Namespace,
+) -> Option<NamespaceChange> {
+    let is_new = name != CLUSTER && view.namespace_named(name).is_none();
+    if !includes(restore, name) || !(is_new || restore.replaces_settings) {
+        return None;
     }
-    let (empty, mut commands) =
-        (DetailsPatch { namespace: name.to_owned(), ..DetailsPatch::default() }, Vec::new());
-    if is_new {
-        let set = [(INCOMPLETE.to_owned(), "yes".to_owned())].into();
-        commands.push(Command::CreateNamespace { patch: DetailsPatch { set, ..empty.clone() } });
-    }
+    let mut change = NamespaceChange::new(name);
     if name != CLUSTER {
-        let patch = NamespacePatch {
+        change.settings = NamespacePatch {
             retention_ms: Some(saved.retention_ms),
             fsync: Some(saved.fsync),
             write: saved.write_consistency.parse().ok(),
             read: saved.read_consistency.parse().ok(),
         };
-        commands.push(Command::PatchNamespace { name: name.to_owned(), patch });
     }
     for (file, rules) in &saved.details.rules {
-        let current = now.rules.get(file);
+        let current = view.details.of(name).rules.get(file);
         if current.is_none_or(|current| current.owner.is_empty()) {
-            let remove = current.iter().flat_map(|current| current.groups.keys().cloned()).collect();
-            let (namespace, file, set) = (name.to_owned(), file.clone(), rules.groups.clone());
-            commands.push(Command::PatchRules {
-                patch: RulesPatch { namespace, file, set, remove, owner: String::new() },
+            change.rules.push(RulesPatch {
+                namespace: name.to_owned(),
+                file: file.clone(),
+                set: rules.groups.clone(),
+                remove: current.iter().flat_map(|current| current.groups.keys().cloned()).collect(),
+                owner: String::new(),
             });
         }
     }
     // A new namespace begins with the settings of `default`.
     let current = &view.details.of(if is_new { namespace::DEFAULT } else { name }).settings;
-    let reset = current.keys().cloned().chain([INCOMPLETE.to_owned()]).collect();
-    let (set, horizon) =
-        (saved.details.settings.clone(), saved.details.horizon.filter(|horizon| *horizon > i64::MIN));
-    commands.push(Command::PatchDetails { patch: DetailsPatch { set, reset, horizon, ..empty } });
-    commands
+    change.details.reset = current.keys().cloned().collect();
+    change.details.set = saved.details.settings.clone();
+    change.details.horizon = saved.details.horizon.filter(|horizon| *horizon > i64::MIN);
+    Some(change)
 }

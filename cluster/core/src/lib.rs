@@ -8,6 +8,7 @@ pub mod faults;
 pub mod jobs;
 pub mod loss;
 pub mod machine;
+pub mod namespaces;
 pub mod pairs;
 pub mod peer;
 pub mod placement;

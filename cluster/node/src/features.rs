@@ -32,7 +32,8 @@ impl Node {
                 return Err(Refusal::new(Fault::Conflict, text).into());
             }
         }
-        self.shared.propose(None, Command::RaiseFeatures { version }).await?;
-        Ok(())
+        let raised = self.shared.propose(None, Command::RaiseFeatures { version }).await;
+        // The command is refused if a concurrent request has raised the version further.
+        if self.shared.state().await?.feature_version() >= version { Ok(()) } else { raised.map(drop) }
     }
 }

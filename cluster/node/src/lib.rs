@@ -27,6 +27,7 @@ mod founding;
 mod hints;
 mod horizon;
 mod loss;
+mod namespaces;
 mod options;
 mod pairs;
 pub mod performer;

@@ -85,6 +85,8 @@ fn commands() -> Vec<Command> {
     all.push(Command::PatchRules {
         patch: cluster::rules::RulesPatch { namespace, set, ..Default::default() },
     });
+    all.push(Command::RaiseFeatures { version: cluster::state::ATOMIC_CHANGES });
+    all.push(Command::ApplyNamespaces { changes: vec![cluster::namespaces::NamespaceChange::new("other")] });
     all.push(Command::DeleteNamespace { name });
     let nodes = vec![cluster::loss::Id::of(&NodeId(1))];
     all.push(Command::AcceptLoss { loss: cluster::loss::Loss { nodes, at_ms: 7, epoch_min: 9 } });

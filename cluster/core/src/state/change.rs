@@ -23,7 +23,10 @@ impl State {
             Command::ApplyNamespace { name, namespace } => self.apply_namespace(name, *namespace),
             Command::PatchNamespace { .. } => self.change(&self.resolve(command.clone())),
             Command::PatchDetails { patch } => self.patch_details(patch),
-            Command::CreateNamespace { patch } => self.create_namespace(patch),
+            Command::CreateNamespace { patch } => {
+                self.create_namespace(patch, State::change_details_within_limit)
+            }
+            Command::ApplyNamespaces { changes } => self.apply_namespaces(changes),
             Command::DeleteNamespace { name } => self.delete_namespace(name),
             Command::AdvanceExpiry { step } => self.advance_expiry(step),
             Command::AdoptPlacement { from_epoch, placement } => self.adopt(*from_epoch, placement),

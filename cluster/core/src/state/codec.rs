@@ -151,6 +151,7 @@ layout! {
         24 => PatchDetails { patch },
         25 => CreateNamespace { patch },
         26 => AdvanceExpiry { step },
+        27 => ApplyNamespaces { changes },
         35 => PatchRules { patch },
         40 => AcceptLoss { loss },
         45 => ChangeBackups { change },

@@ -57,6 +57,8 @@ pub enum Command {
     PatchDetails { patch: DetailsPatch },
     /// Creates a namespace with the settings of `default` and the patch. Does not change one that holds series.
     CreateNamespace { patch: DetailsPatch },
+    /// Applies all changes or none. Older binaries stop at this command.
+    ApplyNamespaces { changes: Vec<crate::namespaces::NamespaceChange> },
     /// Removes a namespace, and deletes its series.
     DeleteNamespace { name: String },
     /// Counts running time towards the removal of expired samples.

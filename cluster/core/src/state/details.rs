@@ -20,22 +20,26 @@ impl State {
         if namespace != CLUSTER && !self.namespaces.contains_key(namespace) {
             return Err(Refusal::new(Fault::NotFound, format!("there is no namespace {namespace:?}")));
         }
+        self.change_details_within_limit(patch)
+    }
+
+    /// Returns the size of the details that counts towards [`DETAILS_BYTES_MAX`].
+    pub(super) fn details_bytes(&self) -> usize {
+        self.details.encoded_len() - self.details.rules_bytes()
+    }
+
+    pub(super) fn change_details_within_limit(&mut self, patch: &DetailsPatch) -> Result<Outcome, Refusal> {
+        let elections = &self.details.of(&patch.namespace).elections;
+        let grows = !patch.set.is_empty() || patch.elect.keys().any(|group| !elections.contains_key(group));
+        if grows && self.details_bytes() + patch.encoded_len() > DETAILS_BYTES_MAX {
+            return Err(too_large());
+        }
         self.change_details(patch)
     }
 
     pub(super) fn change_details(&mut self, patch: &DetailsPatch) -> Result<Outcome, Refusal> {
-        let DetailsPatch { namespace, set, elect, .. } = patch;
+        let DetailsPatch { namespace, elect, .. } = patch;
         let before = self.details.of(namespace);
-        let grows = !set.is_empty() || elect.keys().any(|group| !before.elections.contains_key(group));
-        if grows
-            && self.details.encoded_len() - self.details.rules_bytes() + patch.encoded_len()
-                > DETAILS_BYTES_MAX
-        {
-            let text = format!(
-                "the settings and groups of replicas of all namespaces have at most {DETAILS_BYTES_MAX} bytes"
-            );
-            return Err(Refusal::new(Fault::Limit, text));
-        }
         let mut settings = before.settings.clone();
         patch.apply_to(&mut settings);
         if settings.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() > RECORD_BYTES_MAX {
@@ -74,4 +78,11 @@ impl State {
         }
         Ok(Outcome::Done)
     }
+}
+
+pub(super) fn too_large() -> Refusal {
+    let text = format!(
+        "the settings and groups of replicas of all namespaces have at most {DETAILS_BYTES_MAX} bytes"
+    );
+    Refusal::new(Fault::Limit, text)
 }

@@ -44,13 +44,15 @@ use std::sync::Arc;
 /// Number of results kept for deduplication. Proposers retry for seconds, and there are a few commands per second.
 pub const TOKENS_MAX: usize = 1024;
 /// Highest feature version that this binary supports.
-pub const FEATURES: u32 = 3;
+pub const FEATURES: u32 = 4;
 /// Feature version of a new cluster. The first request that needs a higher one raises it, if all nodes support it.
 const FEATURES_AT_FIRST: u32 = 1;
 /// Minimum feature version for deleting series.
 pub const DELETING: u32 = 2;
 /// Minimum feature version for the [`Details`] of namespaces, and for series outside `default`.
 pub const DETAILS: u32 = 3;
+/// Minimum feature version for [`Command::ApplyNamespaces`].
+pub const ATOMIC_CHANGES: u32 = 4;
 /// The feature version to which [`Command::AcceptLoss`] raises the cluster.
 const ACCEPTING_LOSS: u32 = 3;
 /// Maximum number of nodes, excluding permanently removed ones.

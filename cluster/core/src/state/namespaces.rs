@@ -3,6 +3,7 @@
 use super::*;
 use crate::details::{DOWNSAMPLE, DetailsPatch};
 use crate::expiry::{Round, Step};
+use crate::namespaces::NamespaceChange;
 use model::Deletion;
 use model::namespace::{self, DEFAULT};
 
@@ -25,7 +26,32 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    pub(super) fn create_namespace(&mut self, patch: &DetailsPatch) -> Result<Outcome, Refusal> {
+    pub(super) fn apply_namespaces(&mut self, changes: &[NamespaceChange]) -> Result<Outcome, Refusal> {
+        if self.feature_version < ATOMIC_CHANGES {
+            return Err(Refusal::invalid(format!("this change needs feature version {ATOMIC_CHANGES}")));
+        }
+        let mut next = self.clone();
+        // Measuring the details visits all namespaces, so it is done only at the end.
+        for step in NamespaceChange::steps(changes) {
+            match &step {
+                Command::CreateNamespace { patch } => next.create_namespace(patch, State::change_details),
+                Command::PatchDetails { patch } => next.change_details(patch),
+                _ => next.change(&step),
+            }?;
+        }
+        let bytes = next.details_bytes();
+        if bytes > DETAILS_BYTES_MAX && bytes > self.details_bytes() {
+            return Err(details::too_large());
+        }
+        *self = next;
+        Ok(Outcome::Done)
+    }
+
+    pub(super) fn create_namespace(
+        &mut self,
+        patch: &DetailsPatch,
+        change_details: fn(&mut State, &DetailsPatch) -> Result<Outcome, Refusal>,
+    ) -> Result<Outcome, Refusal> {
         let name = &patch.namespace;
         self.require_details()?;
         namespace::check_name(name).map_err(Refusal::invalid)?;
@@ -37,7 +63,7 @@ impl State {
         }
         let mut set = self.details.of(DEFAULT).settings.clone();
         patch.apply_to(&mut set);
-        self.change_details(&DetailsPatch { namespace: name.clone(), set, ..DetailsPatch::default() })?;
+        change_details(self, &DetailsPatch { namespace: name.clone(), set, ..DetailsPatch::default() })?;
         let default = self.namespaces.get(DEFAULT).copied().unwrap_or_default();
         self.namespaces.entry(name.clone()).or_insert(default);
         self.mark_retention_changed(name);
@@ -87,4 +113,56 @@ impl State {
 
 fn too_many(max: usize) -> Refusal {
     Refusal::new(Fault::Limit, format!("a cluster has at most {max} namespaces"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::tests::first;
+
+    fn change(name: &str, value: &str) -> NamespaceChange {
+        let mut change = NamespaceChange::new(name);
+        change.details.set.insert(format!("of {name}"), value.to_owned());
+        change.settings.fsync = Some(false);
+        change
+    }
+
+    fn state_with_version(version: u32) -> State {
+        let mut state = first(true);
+        state.change(&Command::RaiseFeatures { version }).unwrap();
+        state
+    }
+
+    #[test]
+    fn atomic_change_equals_its_separate_steps() {
+        let changes = [change(DEFAULT, "1"), change("Team", "2"), NamespaceChange::new("plain")];
+        let mut atomic = state_with_version(ATOMIC_CHANGES);
+        let mut stepwise = atomic.clone();
+        atomic.apply_namespaces(&changes).unwrap();
+        for step in NamespaceChange::steps(&changes) {
+            stepwise.change(&step).unwrap();
+        }
+        assert!(atomic == stepwise);
+        assert_eq!(
+            [DEFAULT, "Team", "plain"].map(|name| atomic.namespaces[name].fsync),
+            [false, false, true]
+        );
+        assert_eq!(atomic.details.of("Team").settings.len(), 1);
+    }
+
+    #[test]
+    fn refused_change_leaves_all_namespaces_unchanged() {
+        let large = "x".repeat(RECORD_BYTES_MAX - 100);
+        for (version, more, fault) in [
+            (DETAILS, vec![], Fault::Invalid),
+            (ATOMIC_CHANGES, vec![change("b c", "1")], Fault::Invalid),
+            (ATOMIC_CHANGES, vec![change(DEFAULT, &large.repeat(2))], Fault::Limit),
+            (ATOMIC_CHANGES, (0..90).map(|n| change(&n.to_string(), &large)).collect(), Fault::Limit),
+        ] {
+            let mut state = state_with_version(version);
+            let changes = [vec![change("a", "1")], more].concat();
+            assert_eq!(state.apply_namespaces(&changes).unwrap_err().fault, fault);
+            assert!(state == state_with_version(version));
+        }
+    }
 }

@@ -26,7 +26,7 @@ fn up(n: u16) -> Command {
     Command::SetNodeState { id: NodeId(u128::from(n)), state: NodeState::Up }
 }
 
-fn first(has_data: bool) -> State {
+pub(super) fn first(has_data: bool) -> State {
     let cluster = Cluster { id: 0xc1, shards: 4, origin: None };
     State::create(cluster, 3, NodeId(1), (101, 1001), profile(1, 1, 1), has_data).unwrap()
 }
