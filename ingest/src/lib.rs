@@ -19,6 +19,7 @@ pub mod compression;
 mod exemplars;
 pub mod exposition;
 mod extra;
+pub mod filter;
 pub mod graphite;
 pub mod import;
 pub mod influx;

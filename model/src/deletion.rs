@@ -22,6 +22,8 @@ pub enum DeletionKind<'a> {
     Series,
     /// A user deleted the namespace with this name.
     Namespace(&'a str),
+    /// Stands for the deletions that a node without replicas has missed.
+    Everything,
     /// A retention expired rows. A range within [`Lane::Summaries`] expires exactly these rows.
     Expiry,
 }
@@ -59,14 +61,19 @@ impl Deletion {
         {
             DeletionKind::Expiry
         } else if let [selector] = &self.selectors[..]
-            && let [Matcher { name, op: MatchOp::Equal, value, .. }] = &selector[..]
+            && let [Matcher { name, op, value, .. }] = &selector[..]
             && name == namespace::LABEL
             && self.range == TimeRange::ALL
         {
-            DeletionKind::Namespace(value)
+            if *op == MatchOp::Equal { DeletionKind::Namespace(value) } else { DeletionKind::Everything }
         } else {
             DeletionKind::Series
         }
+    }
+
+    /// Returns whether the namespace `name` may have been deleted as a whole.
+    pub fn ends_namespace(&self, name: &str) -> bool {
+        [DeletionKind::Namespace(name), DeletionKind::Everything].contains(&self.kind())
     }
 
     pub fn is_expiry(&self) -> bool {
@@ -215,6 +222,7 @@ mod tests {
         let whole = Deletion::of_namespace("a");
         for (deletion, kind) in [
             (whole.clone(), DeletionKind::Namespace("a")),
+            (Deletion { selectors: vec![vec![namespace::any()]], ..whole.clone() }, DeletionKind::Everything),
             (Deletion { selectors: series, ..whole.clone() }, DeletionKind::Series),
             (Deletion::expiry(whole.selectors.clone(), 5), DeletionKind::Expiry),
             (Deletion::expiry_of_samples(whole.selectors.clone(), 5), DeletionKind::Expiry),

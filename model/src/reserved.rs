@@ -1,7 +1,7 @@
 //! The series in which the database keeps its own state: `docs/format/rules.md` and `ingest::otlp::deltas`.
 
 use crate::labels::{self, METRIC_NAME};
-use crate::{Labels, Matcher};
+use crate::{Labels, MatchOp, Matcher};
 
 /// The label with the file of a rule group.
 pub const RULE_FILE: &str = "rule_file";
@@ -63,4 +63,10 @@ pub fn alert_state_of(selector: &[Matcher]) -> Vec<Matcher> {
     state.iter_mut().for_each(|matcher| matcher.name.insert_str(0, SOURCE));
     state.push(Matcher::equal(METRIC_NAME, Reserved::AlertState.name()));
     state
+}
+
+/// Returns the matcher for the helper series of all deltas.
+pub fn delta_helpers() -> Matcher {
+    let names = [Reserved::DeltaPoints, Reserved::DeltaTotals].map(Reserved::name);
+    Matcher::new(METRIC_NAME, MatchOp::Matches, names.join("|")).expect("BUG: the regex is invalid")
 }

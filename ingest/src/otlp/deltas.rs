@@ -21,7 +21,7 @@ use crate::{Limits, Refusal};
 use model::batch::HistogramRow;
 use model::histogram::FloatHistogram;
 use model::labels::{self, METRIC_NAME};
-use model::reserved::{METRIC, Reserved, STREAM};
+use model::reserved::{self, METRIC, Reserved, STREAM};
 use model::value::Value;
 use model::{
     Account, Batch, Error, Exemplar, Labels, MatchOp, Matcher, Samples, Selection, SeriesId, SeriesKey,
@@ -37,7 +37,7 @@ const TOTALS: &str = Reserved::DeltaTotals.name();
 const LOOKBACK_MS: i64 = 3_600_000;
 
 /// Maximum number of streams in one selector.
-const STREAMS_PER_SELECTOR: usize = 1000;
+pub const STREAMS_PER_SELECTOR: usize = 1000;
 
 /// The series that [`Deltas::fill`] writes to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,6 +74,13 @@ impl Stream {
 
 fn stream_label(id: SeriesId) -> String {
     format!("{:032x}", id.0)
+}
+
+/// Returns the selector for the helper series of at most [`STREAMS_PER_SELECTOR`] streams. The id of a stream is the
+/// [hash](SeriesKey::hash) of its labels before relabelling.
+pub fn helpers_of(streams: impl Iterator<Item = SeriesId>) -> Result<Vec<Matcher>, model::regex::Error> {
+    let ids: Vec<_> = streams.map(stream_label).collect();
+    Ok(vec![reserved::delta_helpers(), Matcher::new(STREAM, MatchOp::Matches, ids.join("|"))?])
 }
 
 impl Deltas {
@@ -163,11 +170,7 @@ impl Deltas {
     pub fn selections(&self, account: &Account) -> Result<Vec<Selection>, model::regex::Error> {
         let streams: Vec<_> = self.streams.iter().collect();
         let select = |streams: &[(&SeriesId, &Stream)]| {
-            let ids: Vec<_> = streams.iter().map(|(id, _)| stream_label(**id)).collect();
-            let matchers = vec![
-                Matcher::new(METRIC_NAME, MatchOp::Matches, format!("{POINTS}|{TOTALS}"))?,
-                Matcher::new(STREAM, MatchOp::Matches, ids.join("|"))?,
-            ];
+            let matchers = helpers_of(streams.iter().map(|(id, _)| **id))?;
             let ranges = streams.iter().map(|(_, stream)| stream.range());
             let range = ranges.min_by_key(|range| range.min).unwrap_or(TimeRange::ALL);
             let series_max = 4 * STREAMS_PER_SELECTOR;

@@ -1,0 +1,79 @@
+//! Removes the rows of a batch that must not be stored.
+
+use crate::pairs::labels_of;
+use crate::{Limits, Problems, Reason};
+use model::reserved::Reserved;
+use model::{Batch, Deletion, Labels, TimeRange, namespace};
+use std::sync::Arc;
+
+/// Removes everything that `deletions` would have removed if the batch had been stored before them. The batch must
+/// have its namespace. Returns whether it had such rows.
+pub fn remove_deleted(batch: &mut Batch, deletions: &[Arc<Deletion>], limits: &Limits) -> bool {
+    if deletions.is_empty() {
+        return false;
+    }
+    let rows: Vec<Vec<TimeRange>> = deletions.iter().map(|deletion| deletion.rows()).collect();
+    let deleted_of = |labels: &Labels| -> Vec<TimeRange> {
+        let matching = deletions.iter().zip(&rows).filter(|(deletion, _)| deletion.concerns(labels));
+        matching.flat_map(|(_, rows)| rows).copied().collect()
+    };
+    let is_kept = |deleted: &[TimeRange], time: i64| !deleted.iter().any(|range| range.contains(time));
+    let mut has_removed = false;
+    let mut series = std::mem::take(&mut batch.series);
+    series.retain_mut(|one| {
+        let labels = match labels_of(batch, one, limits) {
+            _ if one.checked => Labels::from_canonical(batch.labels(one)),
+            Some(labels) => Labels::from_canonical(&[&batch.prefix, labels.as_bytes()].concat()),
+            None => return true,
+        };
+        let deleted = deleted_of(&labels);
+        let before = *one;
+        one.floats_len = 0;
+        one.histograms_len = 0;
+        for row in before.floats() {
+            if is_kept(&deleted, batch.timestamps[row]) {
+                let to = one.floats().end;
+                batch.timestamps.swap(row, to);
+                batch.values.swap(row, to);
+                if !batch.starts.is_empty() {
+                    batch.starts.swap(row, to);
+                }
+                one.floats_len += 1;
+            }
+        }
+        for row in before.histograms() {
+            if is_kept(&deleted, batch.histograms[row].timestamp) {
+                batch.histograms.swap(row, one.histograms().end);
+                one.histograms_len += 1;
+            }
+        }
+        has_removed |= one.floats_len < before.floats_len || one.histograms_len < before.histograms_len;
+        one.floats_len + one.histograms_len > 0
+    });
+    batch.series = series;
+    batch.exemplars.retain(|one| is_kept(&deleted_of(&one.series), one.timestamp));
+    batch.metadata.retain(|one| {
+        !deletions.iter().any(|deletion| deletion.ends_namespace(namespace::unqualify(&one.family).0))
+    });
+    has_removed
+}
+
+/// Rejects the series that the database reads as its own state, if that state `is_in_use`.
+pub fn reject_reserved(
+    batch: &mut Batch,
+    limits: &Limits,
+    problems: &mut Problems,
+    is_in_use: impl Fn(Reserved, &Labels) -> bool,
+) {
+    let mut series = std::mem::take(&mut batch.series);
+    series.retain(|one| {
+        let Some(metric) = Reserved::named_in(batch.labels(one)) else { return true };
+        let is_reserved = |labels: &Labels| metric.is_state(labels) && is_in_use(metric, labels);
+        let Some(labels) = labels_of(batch, one, limits).filter(is_reserved) else { return true };
+        problems.add(Reason::InvalidLabels, (one.floats_len + one.histograms_len).into(), || {
+            format!("the database keeps its own state in the series {labels}; drop it at the sender, or add a label")
+        });
+        false
+    });
+    batch.series = series;
+}
