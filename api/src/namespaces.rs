@@ -55,6 +55,10 @@ pub struct Namespace {
     /// The elected replica by group.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub elected: BTreeMap<String, String>,
+    /// Settings that have no field of their own.
+    #[serde(flatten)]
+    #[cfg_attr(test, schemars(skip))]
+    pub other: BTreeMap<String, serde_json::Value>,
 }
 
 /// One rule of `write_relabel_configs`, as in Prometheus.

@@ -78,7 +78,8 @@ fn ls(remote: &Remote) -> anyhow::Result<()> {
         ];
         let setting =
             |(setting, value): (_, Option<String>)| Some(format!("{}: {setting}={}", ns.name, value?));
-        details.extend(settings.into_iter().filter_map(setting));
+        let other = ns.other.iter().map(|(name, value)| (name.as_str(), value.as_str().map(str::to_owned)));
+        details.extend(settings.into_iter().chain(other).filter_map(setting));
         let replaced = |until| format!("{}: summaries have replaced the samples up to {until}", ns.name);
         details.extend(ns.downsampled_until.map(replaced));
         let elected =
