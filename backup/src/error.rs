@@ -17,6 +17,9 @@ pub enum Error {
     /// The location is unreachable or busy, or this node lacks the credentials or the key for it.
     #[error("cannot use {location}: {why}")]
     Store { location: String, why: String },
+    /// Restored series were rejected, for example at a limit that the user can raise.
+    #[error("{0}")]
+    Rejected(String),
     #[error(transparent)]
     Data(#[from] model::Error),
     #[error(transparent)]
@@ -32,7 +35,7 @@ impl Error {
         match self {
             Error::Invalid(_) | Error::NotFound(_) | Error::Conflict(_) | Error::Damaged { .. } => false,
             Error::Control(cluster::node::Error::Control(ControlError::Refused(_))) => false,
-            Error::Store { .. } | Error::Data(_) | Error::Control(_) => true,
+            Error::Store { .. } | Error::Rejected(_) | Error::Data(_) | Error::Control(_) => true,
         }
     }
 }

@@ -13,7 +13,7 @@ use cluster::backups::{Event, Job, Restore, ShardDone, Stage, Task, Totals};
 use cluster::namespaces::NamespaceChange;
 use cluster::state::Command;
 use cluster::view::View;
-use database::Shards;
+use database::{Consistency, Origin, Scope, Shards, Ticket};
 use model::{Batch, Shard};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
@@ -31,6 +31,8 @@ pub(crate) struct Worker<'a> {
     id: u64,
     control: Arc<Control>,
     shards: Shards,
+    /// Keeps a restore from undoing the deletions that are made while it runs.
+    ticket: Ticket,
     /// The attempts and shards that this node has begun.
     claimed: Mutex<BTreeSet<(u32, u32)>>,
 }
@@ -83,11 +85,13 @@ fn unless_damaged<T>(result: Result<T>, totals: &mut Totals) -> Result<Option<T>
 impl Worker<'_> {
     /// Works on job `id` until it has ended or `control` stops. Blocks.
     pub fn run(service: &Service, id: u64, control: Arc<Control>) {
+        let scope = Scope { consistency: Some(Consistency::Majority), ..Scope::default() };
         let worker = Worker {
             service,
             id,
             control,
-            shards: service.parts.database.shards(),
+            shards: service.parts.database.local.shards(),
+            ticket: service.parts.database.writes.ticket(Origin::Restore, scope),
             claimed: Mutex::default(),
         };
         let Some(lock) = worker.current().map(|(_, job)| lock_of(&job)) else { return };
@@ -216,27 +220,51 @@ impl Worker<'_> {
     /// Restores the namespaces and the metadata, if the job is a restore.
     fn prepare(&self, opened: &Opened, job: &Job) -> Result<()> {
         let (Some(restore), cluster) = (&job.restore, &self.service.parts.cluster) else { return Ok(()) };
-        let (changes, metadata): (Vec<_>, _) = match opened {
+        let metadata = match opened {
             Opened::Reading(repository, name, _) => {
                 let saved: Settings = self.control.retry(|| repository.message(&name.file("settings")))?;
-                let view = cluster.view();
-                let changes = saved
-                    .namespaces
-                    .iter()
-                    .filter_map(|(name, one)| settings::change(&view, restore, name, one));
-                (changes.collect(), settings::metadata(saved))
+                for (name, namespace) in &saved.namespaces {
+                    let Some(change) = settings::change(&cluster.view(), restore, name, namespace) else {
+                        continue;
+                    };
+                    let is_atomic = self.control.wait(cluster.enable_atomic_changes())?;
+                    self.change(if is_atomic { vec![change] } else { settings::resumable(change) })?;
+                }
+                settings::metadata(saved)
             }
             Opened::Snapshots(snapshots) => {
                 let names =
                     snapshots.namespaces()?.into_iter().filter(|name| settings::includes(restore, name));
-                (names.map(|name| NamespaceChange::new(&name)).collect(), snapshots.metadata())
+                self.change(names.map(|name| NamespaceChange::new(&name)).collect())?;
+                snapshots.metadata()
             }
             Opened::Writing(..) | Opened::Pruning(_) => return Ok(()),
         };
+        let metadata = settings::missing_metadata(restore, metadata, &self.shards.metadata()?);
+        let batch = Batch { metadata, ..Batch::default() };
+        self.control.retry(|| self.write(&batch))
+    }
+
+    fn change(&self, changes: Vec<NamespaceChange>) -> Result<()> {
+        let cluster = &self.service.parts.cluster;
         self.control
             .retry(|| Ok(self.control.wait(cluster.change_namespaces(None, changes.clone()))??))?;
-        let missing = settings::missing_metadata(restore, metadata, &self.shards.metadata()?);
-        self.control.retry(|| Ok(cluster.sink(None).describe(&missing)?))
+        self.catch_up()
+    }
+
+    /// Writes restored rows durably.
+    fn write(&self, batch: &Batch) -> Result<()> {
+        let written =
+            self.control.wait(self.service.parts.database.writes.write_batch(&self.ticket, batch))?;
+        let stored = written.map_err(|error| match error {
+            database::Error::Data(error) => Error::Data(error),
+            error => Error::Invalid(error.to_string()),
+        })?;
+        stored
+            .problems
+            .messages()
+            .first()
+            .map_or(Ok(()), |problem| Err(Error::Rejected(problem.message.clone())))
     }
 
     fn next_shard(&self, view: &View, job: &Job, claimed: &BTreeSet<(u32, u32)>) -> Option<u32> {
@@ -303,12 +331,7 @@ impl Worker<'_> {
                         return Err(Error::Conflict("series were deleted during the restore".to_owned()));
                     }
                 }
-                let appended = parts.cluster.append_restored(batch)?;
-                control.wait(appended.durable)??;
-                match appended.rejected.is_empty() {
-                    true => Ok(()),
-                    false => Err(model::Error::SeriesRejected(appended.rejected).into()),
-                }
+                self.write(batch)
             })
         };
         let expired = |name: &str| restore::expired(view, &parts.clock, name);

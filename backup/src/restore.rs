@@ -93,8 +93,8 @@ fn count(samples: &Samples) -> u64 {
 
 impl<'a> Writer<'a> {
     pub fn new(target: &'a Target<'a>, filter: &'a Filter) -> Writer<'a> {
-        // A slice of a series, the batch, and its frames.
-        let _memory = target.ledger.charge(Share::Maintenance, 6 * BATCH_BYTES as u64);
+        // A slice of a series, the batch, its copy, and its frames.
+        let _memory = target.ledger.charge(Share::Maintenance, 7 * BATCH_BYTES as u64);
         Writer { target, filter, batch: Batch::default(), bytes: 0, _memory, samples: 0, expired_samples: 0 }
     }
 

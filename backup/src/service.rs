@@ -239,7 +239,7 @@ impl Service {
     }
 
     fn location(&self, given: &Option<String>) -> Result<String> {
-        let api::Backups { schedule, last, .. } = self.parts.database.backups();
+        let api::Backups { schedule, last, .. } = self.parts.database.cluster.backups();
         let usual = schedule.map(|schedule| schedule.location).or(last.map(|last| last.location));
         let missing =
             || Error::Invalid("give a location, such as /srv/backups or s3://BUCKET/PATH".to_owned());
@@ -273,7 +273,7 @@ impl Service {
     }
 
     fn find(&self, id: u64) -> Result<api::BackupJob> {
-        let job = self.parts.database.backups().jobs.into_iter().find(|job| job.id == id);
+        let job = self.parts.database.cluster.backups().jobs.into_iter().find(|job| job.id == id);
         job.ok_or_else(|| Error::NotFound(format!("there is no backup job {id}; see `sarsen backup status`")))
     }
 
@@ -388,13 +388,13 @@ impl Service {
             ));
         }
         if dirs.is_empty() {
-            let last = self.parts.database.backups().last.filter(|_| request.keep_deleted);
+            let last = self.parts.database.cluster.backups().last.filter(|_| request.keep_deleted);
             let (location, backup) = last.map(|last| (last.location, last.name)).unzip();
             let (location, backup) =
                 (request.location.clone().or(location), request.backup.clone().or(backup));
             return self.start_reading(command_id, (&location, &backup), job, list);
         }
-        let snapshots = Snapshots::open(&dirs, &self.parts.database.shards().ledger())?;
+        let snapshots = Snapshots::open(&dirs, &self.parts.database.local.shards().ledger())?;
         let shards = shards(list, snapshots.shards())?;
         let covered = shards.iter().filter(|shard| snapshots.covers(**shard)).count();
         let warnings = &mut job.restore.get_or_insert_default().warnings;
@@ -472,7 +472,7 @@ impl Service {
             return Err(Error::Invalid("`off` ends the schedule, and takes no other parameters".to_owned()));
         }
         self.propose(command_id, 0, Event::Schedule(schedule))?;
-        Ok(self.parts.database.backups())
+        Ok(self.parts.database.cluster.backups())
     }
 
     pub fn cancel(&self, command_id: Option<&[u8]>, id: u64) -> Result<api::BackupJob> {

@@ -9,6 +9,10 @@ use cluster::view::{self, NamespacePatch, View};
 use model::{Metadata, MetricType, namespace};
 use std::collections::HashSet;
 
+/// A setting that marks a namespace while it is created in several steps, so that a resumed restore completes it. A
+/// cluster with atomic changes needs none.
+const INCOMPLETE: &str = "restoring";
+
 pub(crate) fn save(view: &View, metadata: Vec<Metadata>) -> Settings {
     let describe = |(name, namespace): (&str, &view::Namespace)| {
         let mut details = NamespaceDetails { elections: Default::default(), ..view.details.of(name).clone() };
@@ -70,7 +74,8 @@ pub(crate) fn change(
     saved: &Namespace,
 ) -> Option<NamespaceChange> {
     let is_new = name != CLUSTER && view.namespace_named(name).is_none();
-    if !includes(restore, name) || !(is_new || restore.replaces_settings) {
+    let is_incomplete = view.details.of(name).settings.contains_key(INCOMPLETE);
+    if !includes(restore, name) || !(is_new || is_incomplete || restore.replaces_settings) {
         return None;
     }
     let mut change = NamespaceChange::new(name);
@@ -100,4 +105,12 @@ pub(crate) fn change(
     change.details.set = saved.details.settings.clone();
     change.details.horizon = saved.details.horizon.filter(|horizon| *horizon > i64::MIN);
     Some(change)
+}
+
+/// Splits `change` for a cluster without atomic changes, so that it can be interrupted anywhere.
+pub(crate) fn resumable(mut change: NamespaceChange) -> Vec<NamespaceChange> {
+    let mut end = NamespaceChange::new(&change.details.namespace);
+    end.details.reset.push(INCOMPLETE.to_owned());
+    change.details.set.insert(INCOMPLETE.to_owned(), "yes".to_owned());
+    vec![change, end]
 }

@@ -2,10 +2,8 @@
 //!
 //! Every condition is derived from the current state, so none can outlive its cause.
 
-use crate::Database;
-use cluster::safety;
-use cluster::view::View;
-use model::Replica;
+use cluster_core::safety;
+use cluster_core::view::View;
 use std::collections::{BTreeMap, BTreeSet};
 
 macro_rules! conditions {
@@ -40,7 +38,7 @@ conditions! {
     Damage = "damage",
     /// The node rejects new series.
     SeriesLimit = "series_limit",
-    /// Background work panicked and has not succeeded since.
+    /// Background work panicked recently.
     WorkRestarted = "work_restarted",
     /// Backups are scheduled, but the last good one is too old.
     BackupOverdue = "backup_overdue",
@@ -59,24 +57,8 @@ conditions! {
 /// Active conditions. Each has a one-sentence message, without a full stop, that gives the problem, cause and fix.
 pub type Conditions = BTreeMap<Condition, String>;
 
-impl Database {
-    /// Returns the active conditions of the data and the cluster. Cheap enough to call on every readiness probe.
-    pub fn conditions(&self) -> Conditions {
-        let all = [
-            (Condition::ReadOnly, self.engine.read_only()),
-            (Condition::RetentionShortened, self.shortening.message(&self.engine)),
-            (Condition::Damage, damage(&self.engine.damage())),
-            (Condition::SeriesLimit, self.series_limit_condition()),
-            (Condition::WorkRestarted, self.panicked_work.message()),
-            (Condition::BackupOverdue, self.overdue_backup()),
-            (Condition::OpenNode, open_nodes(&self.cluster.view())),
-        ];
-        all.into_iter().filter_map(|(condition, text)| Some((condition, text?))).collect()
-    }
-}
-
 /// Summarizes the damage, if any. Entries are deduplicated, because one damaged location may affect many shards.
-fn damage(found: &[model::Damage]) -> Option<String> {
+pub(crate) fn damage(found: &[model::Damage]) -> Option<String> {
     let places: BTreeSet<&str> = found.iter().map(|damage| damage.what.as_str()).collect();
     let first = places.first()?;
     let more = match places.len() {
@@ -88,7 +70,7 @@ fn damage(found: &[model::Damage]) -> Option<String> {
 
 /// Warns if some nodes require no credentials although others do. Clients without credentials can read the warning, so
 /// it names no address.
-fn open_nodes(view: &View) -> Option<String> {
+pub(crate) fn open_nodes(view: &View) -> Option<String> {
     let (open, all) = (safety::open_nodes(view).len(), view.nodes.len());
     (open > 0).then(|| {
         format!(

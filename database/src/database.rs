@@ -1,129 +1,100 @@
-//! The open database, and the state of this node's copy of it.
+//! The facade: connects the components, and starts their background work.
 
-use crate::admin::History;
-use crate::latency::WriteLatencies;
-use crate::pairs::{self, AllElections, HeldSamples, PairDetector};
-use crate::result_cache::ResultCache;
-use crate::shortened::Shortening;
-use crate::tenant::Tenant;
-use crate::usage::ReadLog;
-use crate::workers::PanickedWork;
-use crate::{Error, Resources, Settings};
-use cluster::node::{Node, Status};
-use cluster::view::View;
-use model::{Digest, Replica, Shard, TimeRange};
-use parking_lot::{Mutex, RwLock};
-use std::collections::HashMap;
+use crate::admin::{Cluster, Deletions, LocalNode, Namespaces};
+use crate::conditions::{self, Condition, Conditions};
+use crate::lifecycle::{Retention, Workers};
+use crate::namespace::Catalog;
+use crate::read::Queries;
+use crate::resources::{Environment, Resources};
+use crate::usage::Usage;
+use crate::write::{PairDetector, Pairs, Pipeline, SeriesLimiter};
+use cluster_node::Node;
+use model::Replica;
 use std::sync::Arc;
-use storage::{Engine, ScrubProgress, Stats, block};
+use storage::Engine;
 
 pub struct Database {
-    /// Routes reads and writes to the replicas.
-    pub(crate) cluster: Arc<Node>,
-    pub(crate) engine: Arc<Engine>,
-    pub(crate) resources: Arc<Resources>,
-    pub(crate) results: ResultCache,
-    pub(crate) latencies: WriteLatencies,
-    pub(crate) shortening: Shortening,
-    pub(crate) history: Mutex<History>,
-    pub(crate) panicked_work: Arc<PanickedWork>,
-    pub(crate) tenants: RwLock<HashMap<String, Arc<Tenant>>>,
-    /// The view whose settings the engine has.
-    pub(crate) applied: Mutex<Option<Arc<View>>>,
-    pub(crate) reads: ReadLog,
-    pub(crate) elections: AllElections,
-    pub(crate) held: Mutex<HeldSamples>,
-    pub(crate) detector: PairDetector,
+    pub env: Arc<Environment>,
+    pub catalog: Arc<Catalog>,
+    pub queries: Arc<Queries>,
+    pub writes: Arc<Pipeline>,
+    pub retention: Arc<Retention>,
+    pub usage: Arc<Usage>,
+    pub namespaces: Namespaces,
+    pub deletions: Deletions,
+    pub cluster: Arc<Cluster>,
+    pub local: LocalNode,
 }
 
 impl Database {
-    /// Combines a started cluster node with its engine. Writes become durable only while [`Workers`](crate::Workers) run.
+    /// Combines a started cluster node with its engine.
     pub fn new(cluster: Arc<Node>, engine: Arc<Engine>, resources: Arc<Resources>) -> Arc<Database> {
+        let env = Arc::new(Environment { cluster, engine, resources });
+        let catalog = Catalog::new(env.clone());
+        let queries = Queries::new(env.clone(), catalog.clone());
+        let retention = Retention::new(env.clone(), catalog.clone());
         Arc::new(Database {
-            history: Mutex::new(History::new(cluster.view())),
-            results: ResultCache::new(resources.ledger.clone(), resources.metrics.query_cache_hits.clone()),
-            tenants: RwLock::default(),
-            applied: Mutex::default(),
-            reads: ReadLog::open(&engine, &resources.ledger),
-            elections: AllElections::default(),
-            held: Mutex::new(pairs::held_samples(&resources.ledger)),
-            detector: PairDetector::default(),
-            cluster,
-            engine,
-            resources,
-            latencies: WriteLatencies::default(),
-            shortening: Shortening::default(),
-            panicked_work: Arc::default(),
+            writes: Pipeline::new(env.clone(), catalog.clone(), queries.clone()),
+            usage: Usage::new(env.clone(), catalog.clone()),
+            namespaces: Namespaces {
+                env: env.clone(),
+                catalog: catalog.clone(),
+                queries: queries.clone(),
+                retention: retention.clone(),
+            },
+            deletions: Deletions { env: env.clone(), catalog: catalog.clone(), queries: queries.clone() },
+            cluster: Cluster::new(env.clone()),
+            local: LocalNode { env: env.clone() },
+            env,
+            catalog,
+            queries,
+            retention,
         })
     }
 
-    pub fn settings(&self) -> Settings {
-        (self.resources.settings)()
+    /// Starts the engine's threads. Writes become durable only while they run.
+    pub fn start_workers(&self) -> Workers {
+        Workers::start(self.retention.clone(), self.queries.clone())
     }
 
-    /// Returns the cluster view, updated with this node's current read-only and damage state.
-    pub fn view(&self) -> View {
-        let mut view = View::clone(&self.cluster.view());
-        if let Some(own) = view.nodes.get_mut(&view.me) {
-            own.is_read_only = self.engine.read_only().is_some();
-            own.is_damaged = !self.engine.damage().is_empty();
+    /// Applies the namespaces' settings to the engine, and starts the loops. Awaiting the result stops them.
+    pub fn start_loops(&self) -> impl Future<Output = ()> + use<> {
+        let Database { env, catalog, writes, retention, usage, cluster, .. } = self;
+        catalog.apply_to_engine();
+        retention.apply_size_limit();
+        let loops = [
+            env.supervised("namespaces", catalog, Catalog::follow_settings),
+            env.supervised("elections", &writes.pairs, Pairs::follow_elections),
+            env.supervised("held samples", writes, Pipeline::store_held_samples),
+            env.supervised("pair detection", &writes.detector, PairDetector::run),
+            env.supervised("series rate", &writes.series, SeriesLimiter::limit_creation),
+            env.supervised("latency", writes, Pipeline::report_latency),
+            env.supervised("expiry", retention, Retention::delete_expired_samples),
+            env.supervised("horizons", retention, Retention::move_horizons),
+            env.supervised("hidden samples", retention, Retention::count_hidden_samples),
+            env.supervised("load", usage, Usage::follow_load),
+            env.supervised("usage", usage, Usage::maintain),
+            env.supervised("history", cluster, Cluster::record_history),
+        ];
+        let tasks = loops.map(|work| env.task(work));
+        let usage = usage.clone();
+        async move {
+            drop(tasks);
+            usage.save_reads().await;
         }
-        view
     }
 
-    /// Returns the cluster node's state and counters.
-    pub fn node_status(&self) -> Status {
-        self.cluster.status()
+    /// Returns the active conditions of the data and the cluster. Cheap enough to call on every readiness probe.
+    pub fn conditions(&self) -> Conditions {
+        let all = [
+            (Condition::ReadOnly, self.env.engine.read_only()),
+            (Condition::RetentionShortened, self.retention.condition()),
+            (Condition::Damage, conditions::damage(&self.env.engine.damage())),
+            (Condition::SeriesLimit, self.writes.series.condition()),
+            (Condition::WorkRestarted, self.env.resources.supervisor.message()),
+            (Condition::BackupOverdue, self.cluster.overdue_backup()),
+            (Condition::OpenNode, conditions::open_nodes(&self.env.cluster.view())),
+        ];
+        all.into_iter().filter_map(|(condition, text)| Some((condition, text?))).collect()
     }
-
-    /// Returns the error after which this node's disk accepts no more writes.
-    pub fn disk_failure(&self) -> Option<String> {
-        self.engine.failed()
-    }
-
-    /// Returns this node's storage statistics. Visits every series in memory.
-    pub fn stats(&self) -> Stats {
-        self.engine.stats()
-    }
-
-    pub fn series_count(&self) -> u64 {
-        self.engine.series_count()
-    }
-
-    pub fn damage_count(&self) -> usize {
-        self.engine.damage().len()
-    }
-
-    pub fn scrub_progress(&self) -> ScrubProgress {
-        self.engine.scrub_progress()
-    }
-
-    pub fn blocks(&self) -> Vec<block::Meta> {
-        self.engine.blocks()
-    }
-
-    /// Returns a digest of the samples in `range` for each shard that this node holds. Blocks.
-    pub fn digests(&self, range: TimeRange) -> Result<Vec<(Shard, Digest)>, Error> {
-        let view = self.cluster.view();
-        // Exclude expired samples, which different nodes delete at different times.
-        let range = self.engine.visible(range);
-        view.held_by(view.me).iter().map(|shard| Ok((shard, self.engine.digest(shard, range)?))).collect()
-    }
-
-    /// Runs `work` on a blocking thread.
-    pub(crate) async fn with_engine<T: Send + 'static>(
-        &self,
-        work: impl FnOnce(&Engine) -> storage::Result<T> + Send + 'static,
-    ) -> Result<T, Error> {
-        let engine = self.engine.clone();
-        let result = tokio::task::spawn_blocking(move || work(&engine)).await.map_err(|_| Error::Panicked)?;
-        Ok(result.map_err(model::Error::from)?)
-    }
-}
-
-/// Returns 128 random bits from the operating system.
-pub fn random() -> u128 {
-    let mut bytes = [0; 16];
-    getrandom::fill(&mut bytes).expect("the operating system has no randomness");
-    u128::from_le_bytes(bytes)
 }

@@ -15,7 +15,7 @@ pub enum Error {
     Decode(#[from] ingest::Refusal),
     /// The control plane rejected a command, or did not confirm it.
     #[error(transparent)]
-    Control(#[from] cluster::node::Error),
+    Control(#[from] cluster_node::Error),
     /// A limit is temporarily reached. `key` is its configuration key.
     #[error("{message}")]
     Overloaded { message: String, key: &'static str, retry_after_s: u32 },

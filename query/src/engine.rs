@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 
 /// Settings shared by all queries of an engine.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Options {
     /// Lookback delta of instant selectors. Default: 5 minutes.
     pub lookback_ms: i64,

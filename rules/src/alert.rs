@@ -32,6 +32,8 @@ pub struct Alert {
     pub resolved_ms: Option<i64>,
     /// The time at which this node last sent the alert in its current state.
     pub sent_ms: Option<i64>,
+    /// Whether its series were deleted after the last result. It is still sent, but no longer stored.
+    pub is_deleted: bool,
 }
 
 /// Alerts by their labels.
@@ -51,6 +53,15 @@ impl Alert {
     /// Returns an estimate of the memory of the alert with `labels`, including its series, in bytes.
     pub fn memory(&self, labels: &Labels) -> u64 {
         (size_of::<Alert>() + 8 * labels.memory() + 2 * memory(&self.annotations)) as u64
+    }
+
+    /// Returns the series of `ALERTS` and `ALERTS_FOR_STATE` of the alert with `labels`, and their values.
+    pub fn series(&self, labels: &Labels) -> [(Labels, f64); 2] {
+        let state = if self.is_firing() { "firing" } else { "pending" };
+        [
+            (labels.with(METRIC_NAME, ALERTS).with("alertstate", state), 1.0),
+            (labels.with(METRIC_NAME, ALERTS_FOR_STATE), self.active_ms.div_euclid(1000) as f64),
+        ]
     }
 
     /// Expands the labels that `rule` gives to this alert.
@@ -97,6 +108,7 @@ impl Alerts {
                 self.0.entry(labels).or_insert_with(|| Alert { active_ms: turn_ms, ..Alert::default() });
             (alert.source, alert.value, alert.annotations, alert.absent_ms) =
                 (source, value, annotations, None);
+            alert.is_deleted = false;
         }
         for alert in self.0.values_mut().filter(|alert| alert.resolved_ms.is_none()) {
             match turn_ms - alert.active_ms >= rule.hold_ms {
@@ -124,12 +136,6 @@ impl Alerts {
 
     /// Returns the series of `ALERTS` and `ALERTS_FOR_STATE`, with their values.
     pub fn series(&self) -> impl Iterator<Item = (Labels, f64)> {
-        self.active().flat_map(|(labels, alert)| {
-            let state = if alert.is_firing() { "firing" } else { "pending" };
-            [
-                (labels.with(METRIC_NAME, ALERTS).with("alertstate", state), 1.0),
-                (labels.with(METRIC_NAME, ALERTS_FOR_STATE), alert.active_ms.div_euclid(1000) as f64),
-            ]
-        })
+        self.active().filter(|(_, alert)| !alert.is_deleted).flat_map(|(labels, alert)| alert.series(labels))
     }
 }

@@ -7,7 +7,7 @@
 //!                                       └─ notifies
 //! ```
 //!
-//! The crate does no I/O and needs no runtime: time, data and Alertmanagers are reached through a [`Host`].
+//! Evaluation does no I/O: it reaches time, data and Alertmanagers through a [`Host`]. The [`ruler`] runs it on a node.
 //!
 //! Invariants:
 //!
@@ -24,6 +24,7 @@ mod host;
 mod notification;
 pub mod report;
 mod role;
+pub mod ruler;
 mod runner;
 pub mod spec;
 mod stored;

@@ -6,6 +6,7 @@ use crate::report::{GroupReport, RuleReport};
 use crate::stored::{self, Checkpoint};
 use crate::turn::{self, Kind, Outcome, RuleState, Written};
 use crate::{Ending, Failure, Group, Host, Notification, Role, Rule, template};
+use model::Labels;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -103,6 +104,23 @@ impl Runner {
         Ending {
             interval_ms: old.interval_ms,
             written: removed.into_values().filter_map(|rule| rule.written).collect(),
+        }
+    }
+
+    /// Forgets the series whose last sample `is_deleted`, so that no stale marker or state brings them back.
+    pub fn forget(&mut self, is_deleted: impl Fn(&Labels, i64) -> bool) {
+        let (Some(state), Some(Checkpoint { turn_ms, .. })) = (&mut self.state, self.progress) else {
+            return;
+        };
+        for (rule, RuleState { alerts, written, .. }) in self.group.rules.iter().zip(&mut state.rules) {
+            if let Some(Written { at_ms, series }) = written {
+                series.retain(|labels| !is_deleted(labels, *at_ms));
+            }
+            for (labels, alert) in &mut alerts.0 {
+                alert.is_deleted |=
+                    is_deleted(&stored::alert_labels(&self.group, rule, labels, alert), turn_ms)
+                        || alert.series(labels).iter().any(|(series, _)| is_deleted(series, turn_ms));
+            }
         }
     }
 

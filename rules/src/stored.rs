@@ -78,18 +78,24 @@ impl Checkpoint {
     }
 }
 
+/// Returns the labels that all series in the state of an alert have.
+pub fn alert_labels(group: &Group, rule: &Rule, labels: &Labels, alert: &Alert) -> Labels {
+    let rule = format!("{:016x}", rule.key);
+    let id = format!("{:016x}", hash([labels.as_bytes()]));
+    let source: Vec<_> =
+        alert.source.iter().map(|(name, value)| (format!("{SOURCE}{name}"), value)).collect();
+    let pairs = labels_of(Reserved::AlertState, group)
+        .into_iter()
+        .chain([("rule_key", &*rule), ("rule_alert", &*id)]);
+    let pairs = pairs.chain(source.iter().map(|(name, value)| (name.as_str(), *value)));
+    Labels::from_pairs(pairs).expect("BUG: the names are distinct")
+}
+
 /// Returns the samples that hold the state of the alerts of `rule`.
 pub fn alert_samples(group: &Group, rule: &Rule, alerts: &Alerts, turn_ms: i64) -> Vec<Sample> {
-    let (mut samples, rule) = (Vec::new(), format!("{:016x}", rule.key));
-    for (labels, alert) in &alerts.0 {
-        let id = format!("{:016x}", hash([labels.as_bytes()]));
-        let source: Vec<_> =
-            alert.source.iter().map(|(name, value)| (format!("{SOURCE}{name}"), value)).collect();
-        let pairs = labels_of(Reserved::AlertState, group)
-            .into_iter()
-            .chain([("rule_key", &*rule), ("rule_alert", &*id)]);
-        let pairs = pairs.chain(source.iter().map(|(name, value)| (name.as_str(), *value)));
-        let labels = Labels::from_pairs(pairs).expect("BUG: the names are distinct");
+    let mut samples = Vec::new();
+    for (labels, alert) in alerts.0.iter().filter(|(_, alert)| !alert.is_deleted) {
+        let labels = alert_labels(group, rule, labels, alert);
         for (field, value) in [
             ("value", Some(alert.value)),
             ("active_at", Some(seconds(alert.active_ms))),

@@ -1,20 +1,21 @@
 //! State shared by all requests: configuration, the lifecycle phase, the database and metrics.
 
-use crate::config::{Bytes, Config};
+use crate::config::{Bytes, Config, OtlpDelta};
 use crate::metrics::{Metrics, NodeState};
 use crate::pool::Pool;
 use crate::process::cpus;
 use crate::reload::LiveConfig;
-use crate::ruler::Ruler;
 use crate::security::Security;
 use crate::{clock, memory, systemd};
 use database::conditions::{Condition, Conditions};
-use database::{Database, Gate, Resources, Settings};
+use database::{Database, Gate, Resources, Settings, Supervisor};
 use ingest::remote_write::Seen;
 use model::{Account, Ledger, Share};
 use parking_lot::RwLock;
+use rules::ruler::Ruler;
 use std::sync::{Arc, OnceLock};
-use tokio::time::Instant;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Phase {
@@ -110,7 +111,9 @@ impl App {
         let writers = limits.write_concurrency_max.or(|| 4 * cpus());
         let ledger = memory::ledger(limits);
         let shared = ledger.clone();
+        let clock = clock::machine(limits.future_max);
         let resources = Resources {
+            supervisor: Supervisor::new(clock.clone()),
             settings: Box::new(move || settings(&live, &shared)),
             queries: Gate::new(
                 limits.query_concurrency_max.or(|| (2 * cpus()).max(4)),
@@ -129,7 +132,7 @@ impl App {
             metrics: Default::default(),
         };
         App {
-            clock: clock::machine(limits.future_max),
+            clock,
             buffers: Pool::new(count(writers), ledger.clone()),
             seen: Seen::new(ledger),
             security: Arc::default(),
@@ -157,7 +160,7 @@ impl App {
             Phase::Starting { step, .. } if self.node().is_some_and(|node| node.facts().waits) => {
                 Phase::Waiting { why: step }
             }
-            Phase::Ready => match self.opened().and_then(|db| db.disk_failure()) {
+            Phase::Ready => match self.opened().and_then(|db| db.local.disk_failure()) {
                 Some(why) => Phase::DiskFailed { why },
                 None => Phase::Ready,
             },
@@ -211,6 +214,16 @@ impl App {
 
     pub fn opened(&self) -> Option<&Arc<Database>> {
         self.database.get()
+    }
+
+    /// Spawns a loop that runs until it ends without a panic. The database need not be open.
+    pub fn supervise<F: Future<Output = ()> + Send + 'static>(
+        self: &Arc<App>,
+        name: &'static str,
+        work: impl Fn(Arc<App>) -> F + Send + 'static,
+    ) -> JoinHandle<()> {
+        let app = self.clone();
+        tokio::spawn(self.resources.supervisor.clone().run(name, sleep, move || work(app.clone())))
     }
 
     /// Returns the active conditions. Cheap enough to call on every readiness probe.
@@ -280,5 +293,6 @@ fn settings(config: &Config, ledger: &Ledger) -> Settings {
         retention_bytes_in_cluster: config.retention_bytes_in_cluster,
         retention_grace: config.retention_grace,
         scrub_period: config.scrub_period,
+        sums_deltas: config.otlp_delta == OtlpDelta::Sum,
     }
 }

@@ -2,8 +2,13 @@
 
 use crate::config::{Bytes, Limits};
 use crate::process;
-use model::{Ledger, Share};
+use database::{Error, Resources, Settings, retry_delay};
+use model::{Busy, Ledger, Reservation, Share};
 use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// Size up to which a body is exempt from `limits.write_bytes_in_flight_max`, so that large uploads cannot delay it.
+const SMALL_BODY_BYTES: u64 = 1 << 20;
 
 /// Assumed speed at which a process can touch new memory, in bytes per millisecond.
 const GROWTH_BYTES_PER_MS: u64 = 4 << 20;
@@ -32,6 +37,36 @@ pub fn describe(ledger: &Ledger) -> api::Memory {
         limit_bytes: ledger.limit(share),
     };
     api::Memory { budget_bytes: ledger.budget(), shares: Share::ALL.map(describe).into() }
+}
+
+/// Resizes the reservation of a write's body, and waits for the memory if necessary.
+pub async fn reserve_body(resources: &Resources, body: &mut Reservation, bytes: u64) -> Result<(), Error> {
+    if bytes <= body.bytes() {
+        return Ok(body.resize(bytes)?);
+    }
+    let Settings { write_bytes_in_flight_max, write_queue_timeout, .. } = (resources.settings)();
+    // Bodies never take the whole share, or none of them could be decoded.
+    let (max, key) = match bytes <= SMALL_BODY_BYTES {
+        true => (resources.ledger.limit(Share::Writes) / 16 * 15, model::memory::KEY),
+        false => (write_bytes_in_flight_max, "limits.write_bytes_in_flight_max"),
+    };
+    let start = Instant::now();
+    loop {
+        let others = resources.ledger.used(Share::Writes).saturating_sub(body.bytes());
+        // A body of any size gets its turn once half of the limit is free.
+        let fits = |others: u64, max: u64| others + bytes.min(max / 2) <= max;
+        // One of several namespaces leaves a third to the others.
+        let own = body.owner_used().map_or(0, |own| own.saturating_sub(body.bytes()));
+        let error = match (fits(others, max) && fits(own, max / 3 * 2)).then(|| body.resize(bytes)) {
+            Some(Err(error @ model::Error::Busy(Busy::Memory))) => error.into(),
+            Some(outcome) => return Ok(outcome?),
+            None => {
+                let message = format!("other writes are using {others} bytes of memory (`{key}`)");
+                Error::Overloaded { message, key, retry_after_s: 5 }
+            }
+        };
+        sleep(retry_delay(start.elapsed(), write_queue_timeout).ok_or(error)?).await;
+    }
 }
 
 /// Watches the resident memory for the life of the process. Blocks.

@@ -9,8 +9,7 @@ use crate::security::{Loaded, Security};
 use model::Timestamp;
 use parking_lot::RwLock;
 use std::ops::Deref;
-use std::sync::{Arc, OnceLock};
-use tokio::signal::unix::{SignalKind, signal};
+use std::sync::OnceLock;
 
 /// The current configuration.
 ///
@@ -146,18 +145,6 @@ pub fn run(config: &LiveConfig, security: &Security) -> anyhow::Result<Reloaded>
         tracing::warn!(keys, "these changed settings take effect only after a restart");
     }
     Ok(reloaded)
-}
-
-/// Spawns a task that reloads on every SIGHUP. Once this returns, SIGHUP no longer terminates the process.
-pub fn on_sighup(config: Arc<LiveConfig>, security: Arc<Security>) -> std::io::Result<()> {
-    let mut hangups = signal(SignalKind::hangup())?;
-    tokio::spawn(async move {
-        while hangups.recv().await.is_some() {
-            // `run` logs any error.
-            let _ = run(&config, &security);
-        }
-    });
-    Ok(())
 }
 
 #[cfg(test)]

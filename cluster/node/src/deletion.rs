@@ -26,7 +26,19 @@ impl Node {
         selectors: Vec<Vec<Matcher>>,
         range: TimeRange,
     ) -> Result<Vec<String>, Error> {
-        let deletion = Deletion { number: 0, selectors, range }.encode();
+        let deletion = Deletion { number: 0, selectors, range };
+        self.delete_for(id, &deletion, &deletion).await
+    }
+
+    /// Like [`Node::delete`], for a `deletion` that was derived from `request`. A repeated request may derive another.
+    pub async fn delete_for(
+        &self,
+        id: Option<&[u8]>,
+        request: &Deletion,
+        deletion: &Deletion,
+    ) -> Result<Vec<String>, Error> {
+        let token = id.map(|id| self.token(id, &Command::DeleteSeries { deletion: request.encode() }));
+        let deletion = deletion.encode();
         if deletion.len() > RECORD_BYTES_MAX {
             let text = format!(
                 "the selectors of one deletion must have at most {RECORD_BYTES_MAX} bytes; split the request"
@@ -36,7 +48,7 @@ impl Node {
         self.catch_up().await?;
         // A node of an older release would make the deleted samples reappear.
         self.require_feature(DELETING, "deleting series").await?;
-        let outcome = self.propose_once(id, Command::DeleteSeries { deletion }).await?;
+        let outcome = self.propose_as(token, Command::DeleteSeries { deletion }).await?;
         let Outcome::Record { id: number, .. } = outcome else {
             return Err(Refusal::invalid("BUG: a deletion has no number").into());
         };

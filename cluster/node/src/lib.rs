@@ -16,13 +16,13 @@
 //! `await`.
 
 mod background;
-mod backups;
 mod bootstrap;
 mod control;
 mod copies;
 mod deletion;
 mod digests;
 mod features;
+mod fence;
 mod founding;
 mod hints;
 mod horizon;
@@ -45,11 +45,13 @@ mod tasks;
 mod usage;
 mod write;
 
+pub use fence::{DeletionCursor, Fence};
 pub use hints::HintStatus;
 pub use horizon::HorizonMove;
 pub use options::{Directory, Options, ReadOptions, RunFragment};
 pub use serve::{Declined, Port, Respond, Serving};
 pub use shared::Facts;
+pub use sink::{Accepted, SinkOptions};
 pub use start::{Boot, Handle, Starting, start};
 pub use status::Status;
 pub use tasks::Task;
@@ -62,12 +64,12 @@ use cluster_core::probe::Evidence;
 use cluster_core::quorum::Consistency;
 use cluster_core::state::{Command, CommandRequest, Outcome};
 use cluster_core::stop::{Reason, Stop};
-use cluster_core::view::{Health, Namespace, View};
+use cluster_core::view::{Health, View};
 use cluster_replication::bootstrap::Notice;
 use control::Input;
 use model::{Batch, Sink};
 use parking_lot::Mutex;
-use performer::Thread;
+use performer::{Performer, Thread};
 use shared::{Data, Shared};
 use start::Running;
 use std::collections::BTreeMap;
@@ -144,39 +146,28 @@ impl Node {
         self.shared.performer.address()
     }
 
-    /// Returns a sink that writes to the cluster with the settings of `default`. `None` selects its write consistency.
+    pub fn performer(&self) -> &(dyn Performer + 'static) {
+        &*self.shared.performer
+    }
+
+    /// Returns a cursor that is before every deletion which the current view lacks.
+    pub fn deletions(&self) -> DeletionCursor {
+        self.shared.announcements.cursor()
+    }
+
+    /// Returns a sink that writes to the cluster.
+    pub fn sink_with(&self, options: SinkOptions) -> Arc<dyn Sink> {
+        Arc::new(sink::ClusterSink { shared: self.shared.clone(), options })
+    }
+
+    /// Returns a sink without a fence, for the samples within the longest retention.
     pub fn sink(&self, consistency: Option<Consistency>) -> Arc<dyn Sink> {
-        let view = self.view();
-        self.sink_of(&view.namespace(), view.details.of(model::namespace::DEFAULT).horizon, consistency)
+        self.sink_with(self.plain_options(consistency))
     }
 
-    /// Like [`Node::sink`], with the settings of any namespace, and its horizon if it is downsampled.
-    pub fn sink_of(
-        &self,
-        namespace: &Namespace,
-        horizon: Option<i64>,
-        consistency: Option<Consistency>,
-    ) -> Arc<dyn Sink> {
-        let (consistency, retention_ms) = (consistency.or(Some(namespace.write)), namespace.retention());
-        Arc::new(sink::ClusterSink {
-            shared: self.shared.clone(),
-            consistency,
-            retention_ms,
-            horizon,
-            has_summaries: false,
-        })
-    }
-
-    /// Returns a sink for the rows of summaries. It checks no timestamps.
-    pub fn summary_sink(&self, consistency: Consistency) -> Arc<dyn Sink> {
-        let (shared, consistency) = (self.shared.clone(), Some(consistency));
-        Arc::new(sink::ClusterSink {
-            shared,
-            consistency,
-            retention_ms: None,
-            horizon: None,
-            has_summaries: true,
-        })
+    fn plain_options(&self, consistency: Option<Consistency>) -> SinkOptions {
+        let accepted = Accepted::Samples { retention_ms: self.view().retention_ms(), horizon: None };
+        SinkOptions { consistency, accepted, fence: Fence::None }
     }
 
     /// Runs the first half of [`Sink::append`]; [`Write::append`] is the second. The split lets the simulator
@@ -187,7 +178,7 @@ impl Node {
         batch: &Arc<Batch>,
         only: Option<&[u32]>,
     ) -> Write {
-        Write::begin(&self.shared, consistency, self.view().retention_ms(), None, batch, only)
+        Write::begin(&self.shared, &self.plain_options(consistency), batch, only)
     }
 
     /// Proposes a change to the replicated state. This node need not be the leader.
@@ -201,9 +192,17 @@ impl Node {
     /// Like [`Node::propose`]. If the same command was recently proposed with the same `id`, on any node, it changes
     /// nothing and returns the first result.
     pub async fn propose_once(&self, id: Option<&[u8]>, command: Command) -> Result<Outcome, Error> {
-        let intent = || CommandRequest { token: 0, command: command.intent() }.encode();
-        let id = id.map(|id| self.view().key.id(&[&intent(), id].concat()).0);
-        self.shared.propose(id, command).await.map_err(|error| match error {
+        self.propose_as(id.map(|id| self.token(id, &command)), command).await
+    }
+
+    /// Returns the token of the request with this `id` that asks for `command`.
+    fn token(&self, id: &[u8], command: &Command) -> u128 {
+        let intent = CommandRequest { token: 0, command: command.intent() }.encode();
+        self.view().key.id(&[&intent, id].concat()).0
+    }
+
+    async fn propose_as(&self, token: Option<u128>, command: Command) -> Result<Outcome, Error> {
+        self.shared.propose(token, command).await.map_err(|error| match error {
             Error::Control(ControlError::Refused(_) | ControlError::Busy) => error,
             error => Error::Unconfirmed(error.into()),
         })

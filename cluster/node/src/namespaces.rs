@@ -2,7 +2,7 @@
 
 use super::{Error, Node};
 use cluster_core::namespaces::NamespaceChange;
-use cluster_core::state::{ATOMIC_CHANGES, Command, DETAILS};
+use cluster_core::state::{ATOMIC_CHANGES, Command, DETAILS, State};
 use cluster_core::wire::Writer;
 
 /// Maximum size of an atomic change. It must fit into one entry of the Raft log.
@@ -22,14 +22,17 @@ impl Node {
         changes: Vec<NamespaceChange>,
     ) -> Result<(), Error> {
         let mut steps = NamespaceChange::steps(&changes);
-        let version = self.shared.state().await?.feature_version();
+        let state = self.shared.state().await?;
+        let version = state.feature_version();
         let mut encoded = Writer::default();
         encoded.put(&changes);
+        let is_needed = version >= ATOMIC_CHANGES || has_several_effects(&state, &steps);
         if version < DETAILS {
             steps.retain(|step| matches!(step, Command::PatchNamespace { .. }));
         } else if steps.len() > 1
             && encoded.0.len() <= ATOMIC_BYTES_MAX
-            && (version >= ATOMIC_CHANGES || self.raise_features_for(&steps).await)
+            && is_needed
+            && self.enable_atomic_changes().await
         {
             steps = vec![Command::ApplyNamespaces { changes }];
         }
@@ -39,15 +42,31 @@ impl Node {
         Ok(())
     }
 
-    /// Tries to raise the feature version if several of `steps` have an effect. Raising it prevents a downgrade.
-    async fn raise_features_for(&self, steps: &[Command]) -> bool {
+    /// Returns whether changes are atomic, and tries to raise the feature version for that. This prevents a downgrade.
+    pub async fn enable_atomic_changes(&self) -> bool {
         let view = self.view();
-        let has_effect = |step: &&Command| match step {
-            Command::CreateNamespace { patch } => view.namespace_named(&patch.namespace).is_none(),
-            _ => true,
-        };
-        steps.iter().filter(has_effect).count() > 1
-            && view.nodes.keys().all(|node| view.answers(*node))
-            && self.require_feature(ATOMIC_CHANGES, "an atomic change").await.is_ok()
+        let is_enabled =
+            self.shared.state().await.is_ok_and(|state| state.feature_version() >= ATOMIC_CHANGES);
+        is_enabled
+            || view.nodes.keys().all(|node| view.answers(*node))
+                && self.require_feature(ATOMIC_CHANGES, "an atomic change").await.is_ok()
     }
+}
+
+/// Returns whether more than one of `steps` changes `state`.
+fn has_several_effects(state: &State, steps: &[Command]) -> bool {
+    let has_effect = |step: &&Command| match step {
+        Command::CreateNamespace { patch } => !state.details().namespaces.contains_key(&patch.namespace),
+        Command::PatchNamespace { name, patch } => {
+            state.namespaces().get(name).is_none_or(|old| patch.apply(*old) != *old)
+        }
+        Command::PatchDetails { patch } => {
+            let old = &state.details().of(&patch.namespace).settings;
+            let mut new = old.clone();
+            patch.apply_to(&mut new);
+            new != *old
+        }
+        _ => true,
+    };
+    steps.iter().filter(has_effect).count() > 1
 }

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 pub type Pending<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
@@ -51,6 +52,11 @@ pub enum Moment<'a> {
 pub trait Performer: Send + Sync {
     /// Returns the time of a monotonic clock.
     fn now_ms(&self) -> u64;
+
+    /// Like [`Performer::now_ms`], with the clock's full precision.
+    fn now(&self) -> Duration {
+        Duration::from_millis(self.now_ms())
+    }
 
     /// Returns a future that completes when [`Performer::now_ms`] reaches `at_ms`.
     fn wake_at(&self, at_ms: u64) -> Pending<()>;

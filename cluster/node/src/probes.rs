@@ -104,6 +104,7 @@ impl Target {
 
 /// Probes all nodes, including this one, until the future is dropped.
 pub(super) async fn run(shared: Arc<Shared>) {
+    let _watched = shared.watch("probing");
     let performer = &shared.performer;
     let (mut targets, mut pending) = (BTreeMap::<NodeId, Target>::new(), Race::default());
     let mut tick = performer.pause(0);

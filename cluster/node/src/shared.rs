@@ -1,6 +1,7 @@
 //! State shared by the components of a node: the cluster view, access to time and the network, and the local data.
 
 use super::control::Input;
+use super::fence::Announcements;
 use super::hints::Hints;
 use super::performer::{Moment, Performer, Thread};
 use super::probes::PendingSyncs;
@@ -74,6 +75,7 @@ pub(super) struct Shared {
     proposing_has_data: tokio::sync::Mutex<()>,
     /// Held while deletions are applied, so that opening the data and accepting a view cannot interleave.
     deleting: tokio::sync::Mutex<()>,
+    pub announcements: Arc<Announcements>,
 }
 
 /// The local replica and the state of the write, read, hint, repair and bootstrap paths.
@@ -166,6 +168,7 @@ impl Shared {
             fill_failure: Mutex::default(),
             proposing_has_data: tokio::sync::Mutex::new(()),
             deleting: tokio::sync::Mutex::new(()),
+            announcements: Arc::default(),
         })
     }
 
@@ -275,7 +278,10 @@ impl Shared {
     /// Applies those of the view's deletions that the replica has not applied yet.
     async fn delete(&self, data: &Data, view: Arc<View>) -> Result<(), Error> {
         let (hints, replica) = (data.hints.clone(), data.replica.clone());
+        let announcements = self.announcements.clone();
+        let accepted = self.known_view().deleted;
         let deleting = self.performer.run(Thread::Any, move || {
+            announcements.announce(accepted, &view);
             if replica.deleted() >= view.deleted {
                 return Ok(());
             }
@@ -287,7 +293,9 @@ impl Shared {
 
     fn set_view(&self, view: Arc<View>) {
         self.performer.observe(Moment::Accepted(&view));
+        let deleted = view.deleted;
         self.current.send_replace(Some(view));
+        self.announcements.accept(deleted);
     }
 
     /// Forgets which metric metadata was forwarded, so that it is sent again. A new or returning peer may lack some.

@@ -1,25 +1,41 @@
 //! The cluster as a [`Sink`] for the rows, metadata and exemplars that clients send to this node.
 
+use super::Fence;
 use super::shared::Shared;
 use super::write::Write;
 use bytes::Bytes;
 use cluster_core::peer::{self, Kind};
 use cluster_core::quorum::Consistency;
-use cluster_replication::write::{Bounds, by_node, encode_exemplars, encode_metadata, in_frames};
+use cluster_replication::write::{by_node, encode_exemplars, encode_metadata, in_frames};
 use model::{Appended, Batch, Error, Exemplar, Metadata, SeriesKey, Sink};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// A sink that writes to the cluster at a fixed consistency level.
+/// The rows that a sink accepts.
+#[derive(Clone, Copy)]
+pub enum Accepted {
+    /// Samples within the retention. Those up to the horizon are rejected, because they would never be summarized.
+    Samples { retention_ms: Option<i64>, horizon: Option<i64> },
+    /// Rows of any lane, whose timestamps the caller has checked.
+    Any,
+}
+
+pub struct SinkOptions {
+    /// `None` selects the write consistency of `default`.
+    pub consistency: Option<Consistency>,
+    pub accepted: Accepted,
+    pub fence: Fence,
+}
+
 pub(super) struct ClusterSink {
     pub shared: Arc<Shared>,
-    pub consistency: Option<Consistency>,
-    /// Age beyond which samples are rejected.
-    pub retention_ms: Option<i64>,
-    /// Time up to which samples are rejected, because they would never be summarized.
-    pub horizon: Option<i64>,
-    /// Whether the rows are summaries, whose timestamps the caller has checked.
-    pub has_summaries: bool,
+    pub options: SinkOptions,
+}
+
+impl ClusterSink {
+    fn fenced<T>(&self, append: impl FnOnce() -> T) -> Result<T, Error> {
+        self.shared.announcements.unless_crossed(&self.options.fence, append)
+    }
 }
 
 impl Sink for ClusterSink {
@@ -28,17 +44,12 @@ impl Sink for ClusterSink {
     }
 
     fn append(&self, batch: &Arc<Batch>, only: Option<&[u32]>) -> Result<Appended, Error> {
-        if self.has_summaries {
-            return Write::begin_within(&self.shared, self.consistency, Bounds::RESTORED, batch, only)
-                .append(None);
-        }
-        Write::begin(&self.shared, self.consistency, self.retention_ms, self.horizon, batch, only)
-            .append(None)
+        Write::begin(&self.shared, &self.options, batch, only).append(None)
     }
 
     fn describe(&self, metadata: &[Metadata]) -> Result<(), Error> {
         let (data, view) = (self.shared.open_data(), self.shared.known_view());
-        data.replica.describe(metadata)?;
+        self.fenced(|| data.replica.describe(metadata))??;
         if view.nodes.len() > 1 {
             let changed = data.sent_metadata.lock().changed(metadata);
             for some in in_frames(&changed, self.shared.options.bounds.frame_bytes_max) {
@@ -62,13 +73,13 @@ impl Sink for ClusterSink {
     fn append_exemplars(&self, exemplars: &[Exemplar]) -> Result<u64, Error> {
         let (data, view) = (self.shared.open_data(), self.shared.known_view());
         if view.is_alone() {
-            return data.replica.append_exemplars(exemplars);
+            return self.fenced(|| data.replica.append_exemplars(exemplars))?;
         }
         let mut nodes = by_node(&view, exemplars);
         let mut own: BTreeSet<Exemplar> = BTreeSet::new();
         let mut kept = 0;
         if let Some(exemplars) = nodes.remove(&view.me) {
-            match data.replica.append_exemplars(&exemplars) {
+            match self.fenced(|| data.replica.append_exemplars(&exemplars))? {
                 Ok(count) => {
                     kept += count;
                     own.extend(exemplars);

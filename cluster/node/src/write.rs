@@ -1,12 +1,11 @@
 //! Drives one client write: its [`ClientWrite`] is stepped first on the caller's thread, and then asynchronously.
 
-use super::hints;
 use super::performer::PeerRequest;
 use super::race::Race;
 use super::shared::Shared;
+use super::{Accepted, Fence, SinkOptions, hints};
 use cluster_core::machine::{Machine, Now};
 use cluster_core::peer::{self, Kind};
-use cluster_core::quorum::Consistency;
 use cluster_replication::write::{
     AppendSummary, AttemptId, Bounds, ClientWrite, Effect, Event, FrameLimits, Outgoing, WriteOptions,
 };
@@ -28,6 +27,8 @@ pub type Witness = Box<dyn FnOnce(&ClientWrite) + Send>;
 pub struct Write {
     shared: Arc<Shared>,
     request: ClientWrite,
+    /// `None` once a deletion has crossed it, which ends the write.
+    fence: Option<Fence>,
     /// Effects that have not been executed yet.
     effects: Vec<Effect>,
     pending: Race<Event>,
@@ -49,32 +50,26 @@ fn stopped() -> Error {
 impl Write {
     pub(super) fn begin(
         shared: &Arc<Shared>,
-        consistency: Option<Consistency>,
-        retention_ms: Option<i64>,
-        horizon: Option<i64>,
+        sink: &SinkOptions,
         batch: &Arc<Batch>,
         only: Option<&[u32]>,
     ) -> Write {
         let options = &shared.options;
-        let future_ms = i64::try_from(options.future_max.as_millis()).unwrap_or(i64::MAX);
-        let (oldest, newest) = options.clock.bounds(retention_ms, future_ms);
-        let oldest = horizon.map_or(oldest, |horizon| oldest.max(horizon.saturating_add(1)));
-        let newest = newest.min(Lane::Samples.rows().max.0);
-        Write::begin_within(shared, consistency, Bounds { oldest, newest }, batch, only)
-    }
-
-    pub(super) fn begin_within(
-        shared: &Arc<Shared>,
-        consistency: Option<Consistency>,
-        bounds: Bounds,
-        batch: &Arc<Batch>,
-        only: Option<&[u32]>,
-    ) -> Write {
-        let (options, data, view) = (&shared.options, shared.open_data(), shared.known_view());
+        let bounds = match sink.accepted {
+            Accepted::Any => Bounds::RESTORED,
+            Accepted::Samples { retention_ms, horizon } => {
+                let future_ms = i64::try_from(options.future_max.as_millis()).unwrap_or(i64::MAX);
+                let (oldest, newest) = options.clock.bounds(retention_ms, future_ms);
+                let oldest = horizon.map_or(oldest, |horizon| oldest.max(horizon.saturating_add(1)));
+                Bounds { oldest, newest: newest.min(Lane::Samples.rows().max.0) }
+            }
+        };
+        let data = shared.open_data();
+        let view = shared.known_view();
         let now = Now::at(shared.performer.now_ms());
         let deadline_ms = now.ms.saturating_add(options.write_timeout.as_millis() as u64);
         let write_options = WriteOptions {
-            consistency,
+            consistency: sink.consistency,
             bounds,
             dictionary: data.dictionary.clone(),
             session: data.session,
@@ -85,6 +80,7 @@ impl Write {
         Write {
             shared: shared.clone(),
             request: ClientWrite::begin(write_options, batch, only, view, now, &mut effects),
+            fence: Some(sink.fence.clone()),
             effects,
             pending: Race::default(),
             deadline_ms,
@@ -104,6 +100,9 @@ impl Write {
     pub fn append(mut self, witness: Option<Witness>) -> Result<Appended, Error> {
         self.witness = witness;
         self.perform();
+        if self.fence.is_none() {
+            return Err(Error::Busy(Busy::ConcurrentDeletion));
+        }
         let AppendSummary { written, unknown, rejected } = self.request.take_summary();
         let durable: Durable = match &self.answer {
             Some(Err(error)) => return Err(error.clone()),
@@ -125,7 +124,7 @@ impl Write {
     async fn run(mut self) -> Result<(), Error> {
         let shared = self.shared.clone();
         let (mut late, mut is_late) = (shared.performer.wake_at(self.deadline_ms), false);
-        while !self.request.is_over() {
+        while !self.request.is_over() && self.fence.is_some() {
             let event = tokio::select! { biased;
                 Some(event) = self.pending.next() => event,
                 view = shared.view_after(self.request.view()), if self.request.awaits_view() => Event::ViewChanged(view),
@@ -159,6 +158,7 @@ impl Write {
     fn perform(&mut self) {
         for effect in std::mem::take(&mut self.effects) {
             match effect {
+                _ if self.fence.is_none() => return,
                 Effect::Append(of) => self.append_own(of),
                 Effect::Send(of, frame) => self.send(of, frame),
                 Effect::ProposeHasData => {
@@ -194,7 +194,16 @@ impl Write {
     }
 
     fn append_own(&mut self, of: AttemptId) {
-        let appended = self.request.append(of, &*self.shared.open_data().replica);
+        let Some(fence) = &self.fence else { return };
+        let append = || self.request.append(of, &*self.shared.open_data().replica);
+        let appended = match self.shared.announcements.unless_crossed(fence, append) {
+            Ok(appended) => appended,
+            Err(error) => {
+                self.fence = None;
+                self.answer.get_or_insert(Err(error));
+                return self.answer_client();
+            }
+        };
         let summary = appended.map(AppendSummary::split).map(|(summary, durable)| {
             self.pending.push(async move { Event::Durable(of, durable.await) });
             summary

@@ -107,6 +107,10 @@ impl Performer for Runtime {
         self.began.elapsed().as_millis() as u64
     }
 
+    fn now(&self) -> Duration {
+        self.began.elapsed()
+    }
+
     fn wake_at(&self, at_ms: u64) -> Pending<()> {
         Box::pin(sleep_until(self.began + Duration::from_millis(at_ms)))
     }

@@ -1,16 +1,30 @@
-//! Deletion of series.
+//! Deletion of series, together with the state that alerts and deltas keep about them.
 
-use crate::{Database, Error, Reader, Scan, Scope};
-use model::{Deletion, Matcher, Samples, TimeRange};
+use crate::Error;
+use crate::lifecycle::rules::pack;
+use crate::namespace::{Catalog, check_single};
+use crate::read::{Queries, Reader, Scan, cardinality};
+use crate::resources::{Environment, Scope};
+use cluster_core::state::RECORD_BYTES_MAX;
+use ingest::otlp::deltas;
+use model::labels::METRIC_NAME;
+use model::reserved::{self, METRIC};
+use model::{Deletion, Matcher, Samples, Share, Sink, TimeRange, namespace};
+use std::sync::Arc;
+
+/// Maximum number of deletions for one request. Each begins an epoch, and is kept until the next backup.
+const DELETIONS_MAX: usize = 6;
+const HELPERS_REMAIN: &str = "the series are deleted, but some helper series of deltas may remain; \
+    delete `{__name__=~\"sarsen_delta_.+\",metric=\"NAME\"}`, which restarts the totals of that metric";
 
 impl Reader {
-    /// Counts the series and samples that [`Database::delete`] would delete.
+    /// Counts the series and samples that [`Deletions::delete`] would delete.
     pub fn count_deletion(
         &self,
         selectors: &[Vec<Matcher>],
         range: TimeRange,
     ) -> Result<api::Matched, Error> {
-        narrow(self.scope(), selectors)?;
+        narrow(self.scope(), selectors, range)?;
         let mut scan = Scan::new(selectors, range, usize::MAX, None);
         let (mut found, mut samples) = (api::Matched { series: 0, samples: 0 }, Samples::default());
         while scan.next(self, &mut samples)?.is_some() {
@@ -22,9 +36,14 @@ impl Reader {
     }
 }
 
-impl Database {
-    /// Deletes the existing samples of the matching series on all nodes. Returns the addresses of the live nodes that
-    /// have not applied the deletion yet.
+pub struct Deletions {
+    pub(crate) env: Arc<Environment>,
+    pub(crate) catalog: Arc<Catalog>,
+    pub(crate) queries: Arc<Queries>,
+}
+
+impl Deletions {
+    /// Deletes the existing samples of the matching series on all nodes. Returns warnings if the deletion is incomplete.
     pub async fn delete(
         &self,
         command_id: Option<&[u8]>,
@@ -32,31 +51,103 @@ impl Database {
         selectors: &[Vec<Matcher>],
         range: TimeRange,
     ) -> Result<Vec<String>, Error> {
-        let selectors = narrow(scope, selectors)?;
-        self.resolve(&scope.namespace).await?;
-        let late = self.cluster.delete(command_id, selectors, range).await?;
+        let own = narrow(scope, selectors, range)?;
+        self.catalog.resolve(&scope.namespace).await?;
+        let selectors = scope.narrow(selectors)?;
+        let confine = |selector: Vec<Matcher>| namespace::confine(&scope.namespace, &selector);
+        let alerts: Vec<_> = selectors.iter().map(|one| confine(reserved::alert_state_of(one))).collect();
+        let lookup = Scope {
+            namespace: scope.namespace.clone(),
+            account: self.catalog.account(&scope.namespace, Share::Queries),
+            partial: true,
+            ..Scope::default()
+        };
+        let find = move |reader: &Reader| delta_helpers(reader, &selectors, range);
+        // The series must be deleted even if their helper series cannot be found.
+        let (helpers, is_complete) = self.queries.run(lookup, find).await.unwrap_or_default();
+        let state: Vec<_> = alerts.into_iter().chain(helpers.into_iter().map(confine)).collect();
+        let mut groups = vec![[&own[..], &state].concat()];
+        if !fits(&groups[0], range) {
+            groups =
+                [own.clone()].into_iter().chain(pack(state)).filter(|group| fits(group, range)).collect();
+        }
+        let mut warnings = Vec::new();
+        if groups.len() > DELETIONS_MAX || !is_complete && self.env.settings().sums_deltas {
+            warnings.push(HELPERS_REMAIN.to_owned());
+        }
+        let request = Deletion { number: 0, selectors: own, range };
+        let mut id = command_id.map(<[u8]>::to_vec);
+        let mut late = Vec::new();
+        for selectors in groups.into_iter().take(DELETIONS_MAX) {
+            late = self
+                .env
+                .cluster
+                .delete_for(id.as_deref(), &request, &Deletion { number: 0, selectors, range })
+                .await?;
+            // Each deletion needs an id of its own.
+            id.iter_mut().for_each(|id| id.push(0));
+        }
+        if !late.is_empty() {
+            warnings.push(format!(
+                "the deletion is committed, but {} may return the samples until it is applied there",
+                late.join(", ")
+            ));
+        }
         // Do not log the selectors: the series may be being deleted because a label contains a secret.
         tracing::info!(namespace = &*scope.namespace, start = %range.min, end = %range.max, "deleted series on request");
-        Ok(late)
+        Ok(warnings)
     }
 
     /// Reclaims the disk space of deleted samples on this node now. Returns whether the selectors have also left the
     /// Raft log, which keeps them until every node has applied the deletion.
     pub async fn clean_tombstones(&self) -> Result<bool, Error> {
-        self.with_engine(|engine| engine.clean(&mut || true)).await?;
-        Ok(self.cluster.await_deletions_erased().await)
+        self.env.with_engine(|engine| engine.clean(&mut || true)).await?;
+        Ok(self.env.cluster.await_deletions_erased().await)
     }
 }
 
+/// Returns selectors for the helper series of the delta streams that `selectors` match, and whether these are all.
+fn delta_helpers(
+    reader: &Reader,
+    selectors: &[Vec<Matcher>],
+    range: TimeRange,
+) -> Result<(Vec<Vec<Matcher>>, bool), Error> {
+    let lookup = |selectors| reader.lookup(selectors, range, DELETIONS_MAX * deltas::STREAMS_PER_SELECTOR);
+    let metrics = reader.label_values(METRIC, &lookup(vec![vec![reserved::delta_helpers()]]))?;
+    let mut is_complete = !metrics.truncated && metrics.warnings.is_empty();
+    let is_whole = |metric: &String| {
+        selectors
+            .iter()
+            .any(|selector| selector.iter().all(|one| one.name == METRIC_NAME && one.matches(metric)))
+    };
+    let (whole, partial): (Vec<_>, Vec<_>) = metrics.items.into_iter().partition(is_whole);
+    let mut helpers: Vec<_> =
+        whole.iter().map(|metric| vec![reserved::delta_helpers(), Matcher::equal(METRIC, metric)]).collect();
+    for metrics in partial.chunks(cardinality::GROUP_METRICS_MAX) {
+        let found = reader.series(&lookup(cardinality::narrow(selectors, metrics)?))?;
+        is_complete &= !found.truncated && found.warnings.is_empty();
+        for series in found.items.chunks(deltas::STREAMS_PER_SELECTOR) {
+            let streams = series.iter().map(|labels| reader.env.engine.key().hash(labels.as_bytes()));
+            helpers.push(deltas::helpers_of(streams).map_err(|error| Error::Invalid(error.to_string()))?);
+        }
+    }
+    Ok((helpers, is_complete))
+}
+
+fn fits(selectors: &[Vec<Matcher>], range: TimeRange) -> bool {
+    selectors.iter().map(Vec::len).sum::<usize>() <= Deletion::MATCHERS_MAX
+        && Deletion { number: 0, selectors: selectors.to_vec(), range }.encode().len() <= RECORD_BYTES_MAX
+}
+
 /// Restricts `selectors` to the scope, and checks that they fit into one deletion.
-fn narrow(scope: &Scope, selectors: &[Vec<Matcher>]) -> Result<Vec<Vec<Matcher>>, Error> {
-    crate::tenant::check_single(&scope.namespace)?;
-    let confine = |selector: &Vec<Matcher>| model::namespace::confine(&scope.namespace, selector);
-    let (selectors, max): (Vec<_>, _) =
-        (scope.narrow(selectors)?.iter().map(confine).collect(), Deletion::MATCHERS_MAX);
-    if selectors.iter().map(Vec::len).sum::<usize>() > max {
+fn narrow(scope: &Scope, selectors: &[Vec<Matcher>], range: TimeRange) -> Result<Vec<Vec<Matcher>>, Error> {
+    check_single(&scope.namespace)?;
+    let confine = |selector: &Vec<Matcher>| namespace::confine(&scope.namespace, selector);
+    let selectors: Vec<_> = scope.narrow(selectors)?.iter().map(confine).collect();
+    if !fits(&selectors, range) {
         return Err(Error::Invalid(format!(
-            "a deletion may have at most {max} matchers; split it into several requests"
+            "a deletion may have at most {} matchers, of at most {RECORD_BYTES_MAX} bytes together; split the request",
+            Deletion::MATCHERS_MAX
         )));
     }
     Ok(selectors)

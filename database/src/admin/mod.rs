@@ -1,15 +1,17 @@
 //! Administration. Methods that change the cluster take a `command_id`: a command that is repeated with the same id
 //! applies only once.
 
-mod autopilot;
-mod backups;
+mod change;
+mod cluster;
 mod deletion;
-mod events;
-mod history;
-mod jobs;
-mod loss;
+mod namespaces;
 mod node;
-mod retention;
-mod status;
+mod relabeling;
+mod shards;
 
-pub(crate) use history::History;
+pub use change::Wanted;
+pub use cluster::Cluster;
+pub use deletion::Deletions;
+pub use namespaces::Namespaces;
+pub use node::LocalNode;
+pub use shards::Shards;

@@ -1,11 +1,12 @@
 //! Combines the answers of all nodes into the costs of namespaces, metrics and labels.
 
-use super::ReadKey;
-use super::reads::UNREAD_MS;
+use super::Usage;
 use super::wire::Topic;
-use crate::cardinality::count_hour;
-use crate::limits::SERIES;
-use crate::{Database, Error, Reader, selector};
+use crate::Error;
+use crate::namespace::reads::{ReadKey, UNREAD_MS};
+use crate::namespace::selector;
+use crate::read::Reader;
+use crate::read::cardinality::count_hour;
 use model::labels::METRIC_NAME;
 use model::namespace::DEFAULT;
 use model::{Source, TimeRange};
@@ -13,18 +14,18 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-impl Database {
+impl Usage {
     /// Returns the usage of the namespaces in `only`, or of all, and warnings.
-    pub async fn usage(
+    pub async fn of_namespaces(
         self: &Arc<Self>,
         only: Option<&[String]>,
     ) -> Result<(Vec<api::NamespaceUsage>, Vec<String>), Error> {
-        let _permit =
-            self.resources.queries.enter(only.and_then(<[_]>::first).map_or(DEFAULT, |name| name)).await?;
+        let first = only.and_then(<[_]>::first).map_or(DEFAULT, |name| name);
+        let _permit = self.env.resources.queries.enter(first, |timeout| self.env.sleep(timeout)).await?;
         let (answers, warnings) = self.ask_all(Topic::Namespaces, "").await;
-        let view = self.cluster.view();
+        let view = self.env.cluster.view();
         let usage = |name: &String| {
-            let series_max = SERIES.of(&view.details.of(name).settings);
+            let series_max = self.catalog.find(name).and_then(|namespace| namespace.config.series_max);
             let mut usage = api::NamespaceUsage { name: name.clone(), series_max, ..Default::default() };
             answers
                 .values()
@@ -35,20 +36,22 @@ impl Database {
         let names = view.namespaces.keys().filter(|name| only.is_none_or(|only| only.contains(name)));
         Ok((names.map(usage).collect(), warnings))
     }
-}
 
-impl Reader {
-    /// Returns the `limit` largest metrics, labels and unread metrics of the namespace, and warnings.
-    pub fn usage(&self, limit: usize) -> Result<(api::Usage, Vec<String>), Error> {
-        let Some(namespace) = self.whole_namespace() else {
+    /// Returns the `limit` largest metrics, labels and unread metrics of the reader's namespace, and warnings. Blocks.
+    pub fn of_metrics(
+        self: &Arc<Self>,
+        reader: &Reader,
+        limit: usize,
+    ) -> Result<(api::Usage, Vec<String>), Error> {
+        let Some(namespace) = reader.whole_namespace() else {
             return Err(Error::Invalid(
                 "the usage is of one whole namespace; name one, without `extra_label`".into(),
             ));
         };
-        let asking = self.database.ask_all(Topic::Metrics, namespace);
-        let (answers, mut warnings) = tokio::runtime::Handle::current().block_on(asking);
-        let (now_ms, is_complete) = (self.database.engine.clock().now().0, warnings.is_empty());
-        let census = count_hour(self, &[], now_ms, &mut warnings)?;
+        let (answers, mut warnings) = pollster::block_on(self.ask_all(Topic::Metrics, namespace));
+        let now_ms = self.env.clock().now().0;
+        let is_complete = warnings.is_empty();
+        let census = count_hour(reader, &[], now_ms, &mut warnings)?;
 
         // The flag is set if a query has read the metric.
         let mut metrics = BTreeMap::<&str, (api::MetricUsage, bool)>::new();
@@ -74,8 +77,8 @@ impl Reader {
                 ReadKey::Metric(name) => vec![name.clone()],
                 ReadKey::Selector(text) => {
                     let selectors = selector::parse(text).into_iter().collect();
-                    let query = self.lookup(selectors, TimeRange::ALL, self.settings.lookup_names_max);
-                    self.source.label_values(METRIC_NAME, &query)?.items
+                    let query = reader.lookup(selectors, TimeRange::ALL, reader.settings.lookup_names_max);
+                    reader.source.label_values(METRIC_NAME, &query)?.items
                 }
             };
             for name in &names {

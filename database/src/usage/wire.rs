@@ -1,5 +1,6 @@
 //! The messages in which nodes tell each other their usage: `docs/format/transport.md`.
 
+use crate::namespace::Counters;
 use prost::Message;
 use std::collections::BTreeMap;
 
@@ -36,41 +37,7 @@ pub(super) struct Answer {
     pub reads_since_ms: i64,
 }
 
-/// One node's part of an [`api::NamespaceUsage`].
-#[derive(Clone, Copy, PartialEq, Message)]
-pub(crate) struct Counters {
-    #[prost(uint64, tag = "1")]
-    pub active_series: u64,
-    #[prost(uint64, tag = "2")]
-    pub bytes: u64,
-    #[prost(uint64, tag = "3")]
-    pub samples: u64,
-    #[prost(uint64, tag = "4")]
-    pub rejected_samples: u64,
-    #[prost(uint64, tag = "5")]
-    pub refused_requests: u64,
-    #[prost(uint64, tag = "6")]
-    pub queries: u64,
-    #[prost(double, tag = "7")]
-    pub query_seconds: f64,
-    /// Number of queries that run or wait now.
-    #[prost(uint64, tag = "8")]
-    pub query_demand: u64,
-}
-
-impl Counters {
-    pub(super) fn add_to(&self, usage: &mut api::NamespaceUsage) {
-        usage.active_series += self.active_series;
-        usage.bytes += self.bytes;
-        usage.samples += self.samples;
-        usage.rejected_samples += self.rejected_samples;
-        usage.refused_requests += self.refused_requests;
-        usage.queries += self.queries;
-        usage.query_seconds += self.query_seconds;
-    }
-}
-
-/// An entry of [`super::Reads`].
+/// An entry of the record of reads.
 #[derive(Message)]
 pub(super) struct Read {
     #[prost(string, tag = "1")]

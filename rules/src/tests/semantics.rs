@@ -373,3 +373,22 @@ fn groups_are_spread_evenly_and_only_those_of_a_lost_node_move() {
     }
     assert!((200..300).contains(&lost), "{lost}");
 }
+
+#[test]
+fn deleted_series_get_no_markers_or_state_and_their_alerts_still_resolve() {
+    check("rules: [{record: x, expr: m}, {alert: A, expr: m, keep_firing_for: 1m}]", |bench| {
+        bench.load("m{user='secret'}", "1");
+        bench.load("m{user='other'}", "1 _");
+        bench.run(0);
+        bench.sent();
+        let is_deleted = |labels: &model::Labels| labels.iter().any(|(_, value)| value == "secret");
+        bench.host.store.borrow_mut().0.retain(|labels, _| !is_deleted(labels));
+        bench.runner.forget(|labels, _| is_deleted(labels));
+        bench.run_all(1..3);
+        assert!(!bench.host.store.borrow().0.keys().any(is_deleted));
+        assert_eq!(bench.seen("x{user='other'}", 2), "1 _");
+        let is_resolved = |sent: &Notification| is_deleted(&sent.labels) && sent.ends_ms == bench.time(2);
+        // A new owner cannot know the alert, which then expires at the Alertmanager.
+        assert_eq!(bench.sent().iter().any(is_resolved), !bench.moves);
+    });
+}

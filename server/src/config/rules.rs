@@ -25,7 +25,7 @@ impl RuleFiles {
     pub fn by_namespace(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0.iter().map(|item| {
             let prefixed = item.split_once('=').filter(|(namespace, _)| !namespace.contains('/'));
-            prefixed.unwrap_or((database::namespaces::DEFAULT, item))
+            prefixed.unwrap_or((database::namespace::DEFAULT, item))
         })
     }
 }

@@ -10,7 +10,7 @@ use axum::extract::{Extension, FromRequestParts, Path, State};
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
-use database::{Error, namespaces};
+use database::{Error, namespace};
 use std::convert::Infallible;
 use std::sync::Arc;
 
@@ -43,8 +43,8 @@ pub async fn start_operation(
 ) -> Reply {
     let db = app.database()?;
     Ok(match request.dry_run {
-        true => answer(&api::PlanAnswer { plan: db.plan_operation(&operation, &request).await? }),
-        false => answer(&db.start_operation(id.bytes(), &operation, &request).await?),
+        true => answer(&api::PlanAnswer { plan: db.cluster.plan_operation(&operation, &request).await? }),
+        false => answer(&db.cluster.start_operation(id.bytes(), &operation, &request).await?),
     })
 }
 
@@ -57,18 +57,18 @@ pub async fn throttle(
 ) -> Reply {
     // An absent rate resets the limit, which a misspelled name must not do.
     let throttle: Throttle = params.parse_with(params.has("bytes_per_second").then_some(&warning))?;
-    app.database()?.throttle(id.bytes(), &throttle).await?;
+    app.database()?.cluster.throttle(id.bytes(), &throttle).await?;
     Ok(answer(&throttle))
 }
 
 /// `GET /api/v1/admin/jobs`
 pub async fn jobs(app: Shared, _: NoParams) -> Reply {
-    Ok(answer(&app.database()?.jobs().await))
+    Ok(answer(&app.database()?.cluster.jobs().await))
 }
 
 /// `GET /api/v1/admin/jobs/{id}`
 pub async fn job(app: Shared, Path(job): Path<String>, _: NoParams) -> Reply {
-    Ok(answer(&app.database()?.job(&job).await?))
+    Ok(answer(&app.database()?.cluster.job(&job).await?))
 }
 
 /// `POST /api/v1/admin/jobs/{id}/{step}`
@@ -78,27 +78,27 @@ pub async fn change_job(
     id: CommandId,
     _: NoParams,
 ) -> Reply {
-    Ok(answer(&app.database()?.change_job(id.bytes(), &job, &step).await?))
+    Ok(answer(&app.database()?.cluster.change_job(id.bytes(), &job, &step).await?))
 }
 
 /// `GET /api/v1/admin/cluster/autopilot` and `GET /api/v1/admin/cluster/lease`
 pub async fn autopilot(app: Shared, _: NoParams) -> Reply {
-    Ok(answer(&app.database()?.autopilot()))
+    Ok(answer(&app.database()?.cluster.autopilot()))
 }
 
 /// `POST /api/v1/admin/cluster/autopilot`
 pub async fn pause_autopilot(app: Shared, id: CommandId, Tolerant(request): Tolerant<PauseRequest>) -> Reply {
-    Ok(answer(&app.database()?.pause_autopilot(id.bytes(), request.paused).await?))
+    Ok(answer(&app.database()?.cluster.pause_autopilot(id.bytes(), request.paused).await?))
 }
 
 /// `POST /api/v1/admin/cluster/lease`
 pub async fn hold_lease(app: Shared, id: CommandId, Tolerant(lease): Tolerant<LeaseRequest>) -> Reply {
-    Ok(answer(&app.database()?.hold_lease(id.bytes(), lease).await?))
+    Ok(answer(&app.database()?.cluster.hold_lease(id.bytes(), lease).await?))
 }
 
 /// `GET /api/v1/admin/namespaces`
 pub async fn namespaces(app: Shared, _: NoParams) -> Reply {
-    Ok(answer(&app.database()?.namespaces()))
+    Ok(answer(&app.database()?.namespaces.list()))
 }
 
 /// `POST /api/v1/admin/namespaces`: applies a partial update such as `{"default":{"retention":"30d"}}`.
@@ -113,17 +113,17 @@ pub async fn apply_namespaces(app: Shared, id: CommandId, mut params: Params) ->
         let settings = r#"settings have the form {"default":{"retention":"30d"}} or default.retention=30d"#;
         ApiError::bad_data(format!("{error} ({settings})"))
     })?;
-    Ok(answer(&db.apply_namespaces(id.bytes(), &wanted, dry_run).await?))
+    Ok(answer(&db.namespaces.apply(id.bytes(), &wanted, dry_run).await?))
 }
 
 /// `GET /api/v1/admin/tenancy`
 pub async fn tenancy(app: Shared, _: NoParams) -> Reply {
-    Ok(answer(&api::Tenancy { mode: app.database()?.tenancy().word().to_owned() }))
+    Ok(answer(&api::Tenancy { mode: app.database()?.catalog.tenancy().word().to_owned() }))
 }
 
 /// `POST /api/v1/admin/tenancy`
 pub async fn set_tenancy(app: Shared, id: CommandId, Typed(tenancy): Typed<api::Tenancy>) -> Reply {
-    app.database()?.set_tenancy(id.bytes(), &tenancy.mode).await?;
+    app.database()?.namespaces.set_tenancy(id.bytes(), &tenancy.mode).await?;
     Ok(answer(&tenancy))
 }
 
@@ -141,9 +141,9 @@ pub async fn delete_namespace(
     id: CommandId,
     Typed(request): Typed<DeleteRequest>,
 ) -> Reply {
-    match app.database()?.delete_namespace(id.bytes(), &name, request.delete_series).await {
+    match app.database()?.namespaces.delete(id.bytes(), &name, request.delete_series).await {
         Ok(()) => Ok(answer(&api::NamespaceDeleted { deleted: true })),
-        Err(error @ Error::Invalid(_)) if name != namespaces::DEFAULT => {
+        Err(error @ Error::Invalid(_)) if name != namespace::DEFAULT => {
             Err(ApiError { status: Some(StatusCode::NOT_FOUND), ..error.into() })
         }
         Err(error) => Err(error.into()),
@@ -152,7 +152,7 @@ pub async fn delete_namespace(
 
 /// `POST /api/v1/admin/purge`
 pub async fn purge(app: Shared, Typed(request): Typed<PurgeRequest>) -> Reply {
-    Ok(answer(&app.database()?.purge(request).await?))
+    Ok(answer(&app.database()?.retention.purge(request).await?))
 }
 
 #[derive(serde::Deserialize)]
@@ -166,7 +166,7 @@ pub struct SnapshotRequest {
 pub async fn snapshot(app: Shared, Tolerant(request): Tolerant<SnapshotRequest>) -> Reply {
     let parent = std::path::absolute(app.config.data_dir.join("snapshots"))
         .map_err(|error| ApiError::new(Kind::Internal, error.to_string()))?;
-    Ok(answer(&app.database()?.snapshot(&parent, !request.skip_head).await?))
+    Ok(answer(&app.database()?.local.snapshot(&parent, !request.skip_head).await?))
 }
 
 /// `POST /api/v1/admin/cluster/create`: tells a node that is waiting to join a cluster to create one instead.

@@ -66,7 +66,9 @@ impl From<Error> for ApiError {
         match error {
             Error::Invalid(_) => ApiError::bad_data(message),
             Error::NotFound(_) => ApiError::new(Kind::NotFound, message),
-            Error::Conflict(_) | Error::Damaged { .. } => ApiError::new(Kind::Conflict, message),
+            Error::Conflict(_) | Error::Rejected(_) | Error::Damaged { .. } => {
+                ApiError::new(Kind::Conflict, message)
+            }
             Error::Store { .. } => ApiError::busy(message, 10),
             Error::Data(error) => error.into(),
             Error::Control(error) => error.into(),

@@ -2,6 +2,7 @@
 
 use super::Rejected;
 use super::error::ApiError;
+use crate::memory::reserve_body;
 use axum::body::{Body, HttpBody};
 use axum::http::{HeaderMap, header};
 use bytes::Bytes;
@@ -90,7 +91,7 @@ pub async fn receive(
             // trusting the header.
             let wanted = announced.unwrap_or(bounds.bytes_max).min(len * 2).max(len);
             match bounds.waits_in {
-                Some(resources) => resources.reserve_body(&mut memory, wanted).await?,
+                Some(resources) => reserve_body(resources, &mut memory, wanted).await?,
                 None => memory.resize(wanted)?,
             }
             into.reserve_exact(wanted as usize - into.len());

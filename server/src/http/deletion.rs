@@ -55,14 +55,11 @@ pub async fn delete_series(
         return Ok(answer(&matched));
     }
     refuse_unless_allowed(&app)?;
-    let late = db.delete(id.bytes(), &scope, &selectors, range).await?;
-    if late.is_empty() {
+    let warnings = db.deletions.delete(id.bytes(), &scope, &selectors, range).await?;
+    if warnings.is_empty() {
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
-    accepted(format!(
-        "the deletion is committed, but {} may return the samples until it is applied there",
-        late.join(", ")
-    ))
+    accepted(warnings.join("; "))
 }
 
 /// Reclaims the disk space of deleted samples on this node now. Otherwise that happens once no new blocks have been
@@ -70,7 +67,7 @@ pub async fn delete_series(
 pub async fn clean_tombstones(State(app): State<Arc<App>>, _: NoParams) -> Result<Response, ApiError> {
     let db = app.database()?;
     refuse_unless_allowed(&app)?;
-    if db.clean_tombstones().await? {
+    if db.deletions.clean_tombstones().await? {
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
     accepted("the samples are removed, but the selectors stay in cluster/raft until every node has applied the deletion; start or remove the nodes that are down".to_owned())

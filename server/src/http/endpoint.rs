@@ -15,7 +15,7 @@ use axum::extract::{FromRequest, Request};
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, header};
 use axum::response::Response;
-use database::{Database, Deadline, Reader, Scope};
+use database::{Database, LocalNode, Reader, Scope};
 use model::{Account, Reservation, Share, Timestamp};
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -39,11 +39,12 @@ pub struct Context<'a> {
 }
 
 impl Context<'_> {
-    /// Returns the whole database. Fails if the request may see only some series.
-    pub fn unrestricted(&self) -> Result<&Database, ApiError> {
+    /// Returns all data of this node. Fails if the request may see only some series.
+    pub fn unrestricted(&self) -> Result<&LocalNode, ApiError> {
         let text = "this route covers all series, so it takes neither `extra_label` nor `extra_filters[]`; \
                     use /api/v1/status/cardinality";
-        self.reader.unrestricted().ok_or_else(|| ApiError::bad_data(text))
+        let local = &self.app.database()?.local;
+        self.reader.scope().is_everything().then_some(local).ok_or_else(|| ApiError::bad_data(text))
     }
 
     pub fn account(&self) -> &Account {
@@ -92,14 +93,14 @@ impl FromRequest<Arc<App>> for Read {
 impl Read {
     /// Opens the account of a request. A node that is starting fails here, before it reads the body.
     pub fn account(app: &App, request: &Parts) -> Result<Account, ApiError> {
-        Ok(app.database()?.account(&Addressed::of(request).namespace()?, Share::Queries))
+        Ok(app.database()?.catalog.account(&Addressed::of(request).namespace()?, Share::Queries))
     }
 
     pub fn new(app: Arc<App>, request: Parts, params: Params, account: Account) -> Result<Read, ApiError> {
         let (db, limits) = (app.database()?.clone(), &app.config.limits);
         account.keep(params.memory() as u64)?;
         let scope = Scope {
-            deadline: Some(Deadline::after(timeout(&params, limits.query_timeout)?)),
+            deadline: Some(db.env.deadline(timeout(&params, limits.query_timeout)?)),
             consistency: params.consistency(&request.headers)?,
             partial: params.partial()?,
             account,
@@ -152,7 +153,7 @@ impl Read {
                 }
             });
             let last: Result<_, ApiError> = tokio::select! {
-                last = db.track(account, record, request) => last,
+                last = db.queries.track(account, record, request) => last,
                 () = sender.closed() => return,
             };
             drop(guard);
@@ -173,7 +174,7 @@ impl Read {
             ..queries::record(&self.request, &self.scope, &self.params, self.now)
         };
         let (db, account) = (self.db.clone(), self.scope.account.clone());
-        db.track(account, record, self.run(work)).await
+        db.queries.track(account, record, self.run(work)).await
     }
 
     async fn run<T: Send + 'static>(
@@ -185,13 +186,13 @@ impl Read {
             let compile = move |reader: &Reader| {
                 scope::filters(&params, reader.account()).map(|filters| (filters, params))
             };
-            (scope.filters, params) = db.query(scope.clone(), compile).await?;
+            (scope.filters, params) = db.queries.run(scope.clone(), compile).await?;
         }
         let work = move |reader: &Reader| {
             let buffer = RefCell::new(reader.account().charge(0));
             work(&Context { app: &app, reader, request: &request, now, buffer }, &params)
         };
-        db.query(scope.clone(), work).await.map(|result| (scope, result))
+        db.queries.run(scope.clone(), work).await.map(|result| (scope, result))
     }
 }
 

@@ -40,7 +40,7 @@ pub async fn ready(State(app): State<Arc<App>>) -> Response {
 pub async fn drain(State(app): State<Arc<App>>) -> Result<Response, ApiError> {
     let db = app.database()?;
     app.drain();
-    Ok(json_line(&db.drain().await?))
+    Ok(json_line(&db.local.drain().await?))
 }
 
 /// Returns a JSON response without the API's envelope.

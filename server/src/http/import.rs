@@ -7,12 +7,13 @@ use super::params::Params;
 use super::warning::Warning;
 use super::write::{self, Failure, RequestWriter, answer, answer_with, text};
 use crate::app::App;
+use crate::memory::reserve_body;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Request, header};
 use axum::response::Response;
-use database::Error;
+use database::{Error, Origin, Rows};
 use ingest::compression::{Compression, Decompressor};
 use ingest::{Import, Stored, exposition};
 use model::{Batch, Reservation, Timestamp};
@@ -123,8 +124,8 @@ impl<'a> Upload<'a> {
         mut writer: RequestWriter<'a>,
         import: impl FnOnce(Vec<(String, String)>, ingest::Limits) -> Import,
     ) -> Upload<'a> {
-        let import = import(std::mem::take(&mut writer.scope.labels), writer.db.settings().ingest);
-        let (memory, stored) = (writer.scope.account.charge(0), Stored::nothing());
+        let import = import(std::mem::take(&mut writer.ticket.scope.labels), writer.db.env.settings().ingest);
+        let (memory, stored) = (writer.ticket.scope.account.charge(0), Stored::nothing());
         Upload { app, writer, import, assigned_time: None, is_text: false, memory, stored, lines: 0 }
     }
 
@@ -181,7 +182,7 @@ impl<'a> Upload<'a> {
             self.import.push(bytes)?;
         }
         let memory = self.import.memory() + other_memory;
-        self.app.resources.reserve_body(&mut self.memory, memory as u64).await?;
+        reserve_body(&self.app.resources, &mut self.memory, memory as u64).await?;
         self.store_pieces().await
     }
 
@@ -202,14 +203,22 @@ impl<'a> Upload<'a> {
     async fn store(&mut self) -> Result<Stored, Failure> {
         let is_short_text = self.is_text && self.lines == 0 && self.import.is_last();
         let until = Instant::now() + if is_short_text { Duration::ZERO } else { RETRY_TIMEOUT };
-        self.writer.scope.has_summaries = self.import.has_summaries();
+        if !self.is_text {
+            self.writer.ticket.origin =
+                if self.import.has_summaries() { Origin::Summaries } else { Origin::Import };
+        }
         loop {
             let is_large = self.memory.bytes() > LARGE_BYTES;
-            let decode = |rows: &mut Batch, key, limits: &ingest::Limits| {
+            let fill = &mut |rows: &mut Batch, key, limits: &ingest::Limits| {
                 self.import.decode_within(rows, key, &limits.account)
             };
-            let RequestWriter { db, scope } = &self.writer;
-            let outcome = db.write(scope, &mut Arc::default(), self.assigned_time, is_large, decode).await;
+            let RequestWriter { db, ticket } = &mut self.writer;
+            db.writes.renew(ticket);
+            let assigned_time = self.assigned_time;
+            let outcome = db
+                .writes
+                .write(ticket, Rows { batch: &mut Arc::default(), fill, assigned_time, is_large })
+                .await;
             let delay_s = match &outcome {
                 Err(Error::Data(model::Error::Busy(cause))) => Some(cause.retry_after_s()),
                 outcome => outcome.as_ref().err().and_then(Error::throttled_s),

@@ -78,7 +78,7 @@ pub async fn query(Extension(warning): Extension<Warning>, params: Result<Params
         let result = match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
             ["CREATE", "DATABASE", _, ..] if !statement.contains(';') => json!({"statement_id": 0}),
             ["SHOW", "DATABASES"] => {
-                let names = [[database::namespaces::DEFAULT]];
+                let names = [[database::namespace::DEFAULT]];
                 json!({"statement_id": 0, "series": [{"name": "databases", "columns": ["name"], "values": names}]})
             }
             _ => {

@@ -13,5 +13,5 @@ pub async fn accept(
     app: State<Arc<App>>,
     Typed(request): Typed<api::AcceptLoss>,
 ) -> Result<Response, ApiError> {
-    Ok(answer(&app.database()?.accept_loss(&request).await?))
+    Ok(answer(&app.database()?.cluster.accept_loss(&request).await?))
 }

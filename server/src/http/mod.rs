@@ -237,7 +237,7 @@ impl App {
     }
 
     /// Like [`App::database`], for the ruler.
-    fn ruler(&self) -> Result<&Arc<crate::ruler::Ruler>, ApiError> {
+    fn ruler(&self) -> Result<&Arc<::rules::ruler::Ruler>, ApiError> {
         self.database().map(|_| self.ruler.get().expect("BUG: the database is open without a ruler"))
     }
 }

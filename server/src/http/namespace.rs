@@ -7,7 +7,7 @@ use crate::security::accounts::{Bound, Role};
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use database::Tenancy;
-use database::namespaces::DEFAULT;
+use database::namespace::DEFAULT;
 use std::borrow::Cow;
 use std::convert::Infallible;
 
@@ -59,7 +59,7 @@ impl Addressed {
     ) -> Result<Addressed, ApiError> {
         let in_path = request.extensions.get::<InPath>().map(|InPath(name)| name.as_str());
         let tenancy = match (request.headers.contains_key(HEADER), app.database()) {
-            (true, Ok(db)) => db.tenancy(),
+            (true, Ok(db)) => db.catalog.tenancy(),
             // The meaning of the header is not known yet.
             (true, Err(starting)) if is_namespaced => return Err(starting),
             _ => Tenancy::Off,

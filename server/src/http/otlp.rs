@@ -59,12 +59,12 @@ pub(super) async fn export(
     params: &Params,
     body: Body,
     format: Format,
-    unframe: impl Fn(&[u8]) -> Result<(&[u8], Option<Compression>), Refusal>,
+    unframe: impl Fn(&[u8]) -> Result<(&[u8], Option<Compression>), Refusal> + Sync,
 ) -> Result<Vec<u8>, Failure> {
     static WARNINGS: Throttle = Throttle::new();
     let writer = RequestWriter::open(app, request, params, &write::PARAMS, Vec::new())?;
     let (options, mut export) = (options(&app.config), Export::default());
-    let mut deltas_memory = writer.scope.account.charge(0);
+    let mut deltas_memory = writer.ticket.scope.account.charge(0);
     let decode = |body: &[u8], batch: &mut Batch, key, limits: &ingest::Limits| {
         let (message, compression) = unframe(body)?;
         let message = compression::decompress(message, compression, limits)?;
@@ -75,7 +75,7 @@ pub(super) async fn export(
     };
     let mut stored = writer.store_body(app, &request.headers, body, None, write::may_expand, decode).await?;
     if !export.deltas.series.is_empty() {
-        stored.add(writer.db.write_deltas(&writer.scope, export.deltas).await?);
+        stored.add(writer.db.writes.write_deltas(&writer.ticket, export.deltas).await?);
     }
     if let Some(problem) = stored.problems.messages().first() {
         if WARNINGS.admits() {

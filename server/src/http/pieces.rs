@@ -13,7 +13,7 @@ use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use database::{Database, Deadline, Error, Reader, Scope};
+use database::{Database, Error, Reader, Scope};
 use model::{Account, Reservation};
 use std::sync::Arc;
 use tokio::sync::mpsc::{Receiver, Sender};
@@ -119,12 +119,12 @@ impl Rest {
                     tokio::task::spawn_blocking(format).await.map_err(|_| Error::Panicked)?
                 }
                 Content::Pieces(mut pieces) => {
-                    let deadline = scope.deadline.map(|deadline| Deadline::after(deadline.timeout));
+                    let deadline = scope.deadline.map(|deadline| db.env.deadline(deadline.timeout));
                     let read = move |reader: &Reader| {
                         let piece = encoder.encode(pieces.next(reader)?);
                         Ok::<_, Error>((piece, Rest { content: Content::Pieces(pieces), encoder }))
                     };
-                    db.query(Scope { deadline, ..scope.clone() }, read).await?
+                    db.queries.run(Scope { deadline, ..scope.clone() }, read).await?
                 }
             };
         }

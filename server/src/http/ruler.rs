@@ -6,7 +6,6 @@ use super::json::{answer, raw_data};
 use super::namespace::Addressed;
 use super::params::{NoParams, Params, Typed};
 use crate::app::App;
-use crate::ruler::files::Load;
 use axum::body::Body;
 use axum::extract::{FromRequestParts, Path, State};
 use axum::http::request::Parts;
@@ -14,6 +13,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use database::block_if;
 use model::{Share, TimeRange};
+use rules::ruler::files::Load;
 use rules::spec::{parse_file, parse_group, to_yaml};
 use rules::{Failure, Group, Invalid};
 use serde::Deserialize;
@@ -95,7 +95,7 @@ pub async fn put(
 ) -> Reply {
     Params::of_url(&request)?.only(&[])?;
     let (limits, account, mut bytes) =
-        (&app.config.limits, app.database()?.account(&namespace, Share::Queries), Vec::new());
+        (&app.config.limits, app.database()?.catalog.account(&namespace, Share::Queries), Vec::new());
     let bounds = Bounds {
         bytes_max: limits.query_form_bytes_max.0,
         key: "limits.query_form_bytes_max",
@@ -140,6 +140,7 @@ pub async fn load(app: Shared, Tenant(namespace): Tenant, mut params: Params) ->
     }
     let _memory = app
         .database()?
+        .catalog
         .account(&namespace, Share::Queries)
         .reserve(PARSING_FACTOR * params.memory() as u64)?;
     let files = params.take_group("files")?;
@@ -172,6 +173,7 @@ pub async fn backfill(app: Shared, Tenant(namespace): Tenant, Typed(request): Ty
     }
     let _memory = app
         .database()?
+        .catalog
         .account(&namespace, Share::Queries)
         .reserve(PARSING_FACTOR * request.text.len() as u64)?;
     let mut all = Vec::new();

@@ -5,7 +5,6 @@ use super::error::ApiError;
 use super::json::{self, Json, Notes, answer};
 use super::params::Params;
 use crate::app::App;
-use crate::ruler::status::{GroupStatus, Status};
 use axum::extract::State;
 use axum::http::request::Parts;
 use axum::response::{Redirect, Response};
@@ -13,6 +12,7 @@ use common::time::print_rfc3339;
 use database::Scope;
 use model::{Matcher, SeriesKey};
 use rules::report::{AlertReport, GroupReport, RuleReport};
+use rules::ruler::status::{GroupStatus, Status};
 use rules::{Group, Rule};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -68,7 +68,7 @@ pub fn rules(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
         let text = "group_limit needs to be present in order to paginate over the groups";
         return Err(ApiError::parameter("group_next_token", text));
     }
-    let is_restricted = context.reader.unrestricted().is_none();
+    let is_restricted = !context.reader.scope().is_everything();
     let Status { groups, warnings } = status(context, exclude_alerts && !is_restricted)?;
     let skipped = first.map_or(Ok(0), |first| {
         let text = format!("invalid group_next_token '{first}'. were rule groups changed?");

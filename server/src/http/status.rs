@@ -15,7 +15,7 @@ use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
 use cluster::safety;
 use database::conditions::Conditions;
-use database::{Cardinality, Stats, namespaces};
+use database::{Cardinality, Stats, namespace};
 use std::sync::Arc;
 
 /// The Prometheus version whose API and PromQL Sarsen implements. Clients use it to decide which features to use.
@@ -41,8 +41,8 @@ pub async fn runtimeinfo(State(app): State<Arc<App>>) -> Response {
         "serverTime": print_rfc3339(crate::time::now()),
         "reloadConfigSuccess": is_loaded,
         "lastConfigTime": print_rfc3339(loaded_at),
-        "timeSeriesCount": app.opened().map_or(0, |db| db.series_count()),
-        "corruptionCount": app.opened().map_or(0, |db| db.damage_count()),
+        "timeSeriesCount": app.opened().map_or(0, |db| db.local.series_count()),
+        "corruptionCount": app.opened().map_or(0, |db| db.local.damage_count()),
         "goroutineCount": tokio::runtime::Handle::current().metrics().num_alive_tasks(),
         "GOMAXPROCS": crate::process::cpus(),
         "GOMEMLIMIT": i64::MAX,
@@ -55,7 +55,7 @@ pub async fn runtimeinfo(State(app): State<Arc<App>>) -> Response {
 /// Returns a setting of the `default` namespace, or the node's configured value while the node is starting.
 fn setting_in_effect(app: &App, setting: &str) -> String {
     match app.opened() {
-        Some(db) => namespaces::get(&db.default_namespace(), setting),
+        Some(db) => namespace::get(&db.cluster.view().namespace(), setting),
         None => {
             app.config.values().find(|(key, _)| key == setting).map(|(_, value)| value).unwrap_or_default()
         }
@@ -173,7 +173,7 @@ pub async fn wal_replay(State(app): State<Arc<App>>) -> Response {
 /// UI, which polls every second.
 pub async fn node(State(app): State<Arc<App>>, params: Params) -> Result<Response, ApiError> {
     let is_brief = params.flag("brief")?;
-    let stats = app.opened().filter(|_| !is_brief).map(|db| db.stats());
+    let stats = app.opened().filter(|_| !is_brief).map(|db| db.local.stats());
     let usage = crate::process::Usage::read();
     let (phase, conditions) = (app.phase(), app.conditions());
     let facts = app.node().map(|node| node.facts());
@@ -204,8 +204,8 @@ pub async fn node(State(app): State<Arc<App>>, params: Params) -> Result<Respons
             read_only: stats.read_only,
             suspect: stats.suspect,
         }),
-        explosion: app.opened().and_then(|db| db.explosion()),
-        suggestion: app.opened().and_then(|db| db.suggestion()),
+        explosion: app.opened().and_then(|db| db.writes.series.explosion()),
+        suggestion: app.opened().and_then(|db| db.writes.detector.suggestion()),
         progress: start_progress(&phase),
         clock: clock::describe(&app.clock),
     }))
@@ -213,17 +213,17 @@ pub async fn node(State(app): State<Arc<App>>, params: Params) -> Result<Respons
 
 /// `/api/v1/status/cluster`
 pub async fn cluster(State(app): State<Arc<App>>) -> Result<Response, ApiError> {
-    Ok(answer(&app.database()?.cluster_status()))
+    Ok(answer(&app.database()?.cluster.status()))
 }
 
 /// `/api/v1/status/events`
 pub async fn events(State(app): State<Arc<App>>) -> Result<Response, ApiError> {
-    Ok(answer(&app.database()?.events()))
+    Ok(answer(&app.database()?.cluster.events()))
 }
 
 /// `/api/v1/status/placement`
 pub async fn placement(State(app): State<Arc<App>>) -> Result<Response, ApiError> {
-    Ok(answer(&app.database()?.placement()))
+    Ok(answer(&app.database()?.cluster.placement()))
 }
 
 /// `/api/v1/status/digests`: two nodes with equal digests for a shard hold the same samples between `start` and `end`.
@@ -263,7 +263,7 @@ fn summary(app: &App, addressed: &Addressed) -> String {
     let phase = app.phase();
     let mut now = format!("This node: {}.\n", phase.reason_with(&conditions));
     if let Some(db) = app.opened() {
-        let (safety, summary) = safety::assess(&db.view());
+        let (safety, summary) = safety::assess(&db.cluster.view());
         let summary =
             if addressed.bound.is_some() { "an administrator can see the details" } else { &summary };
         now = format!("{}: {summary}.\n{now}", safety.title());

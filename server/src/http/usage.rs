@@ -15,7 +15,7 @@ const LIMIT_DEFAULT: usize = 20;
 
 /// `/api/v1/status/namespaces`
 pub async fn namespaces(State(app): State<Arc<App>>, addressed: Addressed) -> Result<Response, ApiError> {
-    let (usage, warnings) = app.database()?.usage(addressed.visible().as_deref()).await?;
+    let (usage, warnings) = app.database()?.usage.of_namespaces(addressed.visible().as_deref()).await?;
     let body = json::success(&Notes { warnings, ..Notes::default() }, |json| {
         json.value(&usage);
         Ok(())
@@ -25,7 +25,8 @@ pub async fn namespaces(State(app): State<Arc<App>>, addressed: Addressed) -> Re
 
 /// `/api/v1/status/usage`
 pub fn metrics(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
-    let (usage, warnings) = context.reader.usage(params.limit()?.unwrap_or(LIMIT_DEFAULT))?;
+    let limit = params.limit()?.unwrap_or(LIMIT_DEFAULT);
+    let (usage, warnings) = context.app.database()?.usage.of_metrics(context.reader, limit)?;
     json::success(&Notes { warnings, ..Notes::default() }, |json| {
         json.value(&usage);
         Ok(context.check_answer(json.0.len())?)

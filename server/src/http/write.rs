@@ -12,7 +12,7 @@ use axum::extract::State;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use database::{Database, Error, Scope};
+use database::{Database, Error, Origin, Rows, Scope, Ticket};
 use ingest::remote_write::{self, Protocol};
 use ingest::store::Decoded;
 use ingest::{Refusal, Reply, Stored};
@@ -160,7 +160,11 @@ impl From<Refusal> for Failure {
 /// Receives a remote write body, decodes it into a batch and stores the batch.
 async fn receive(app: &App, request: Request<Body>, protocol: Protocol) -> Result<Stored, Failure> {
     let (parts, body) = request.into_parts();
-    let writer = RequestWriter::open(app, &parts, &Params::of_url(&parts)?, &PARAMS, Vec::new())?;
+    let mut writer = RequestWriter::open(app, &parts, &Params::of_url(&parts)?, &PARAMS, Vec::new())?;
+    // This is how all releases of `sarsen import` identify themselves.
+    if text(&parts.headers, header::USER_AGENT).is_some_and(|agent| agent.starts_with("ureq/")) {
+        writer.ticket.origin = Origin::Import;
+    }
     let decode = |body: &[u8], rows: &mut Batch, key, limits: &ingest::Limits| {
         remote_write::decompress(body, &mut rows.bytes, limits)?;
         remote_write::decode(protocol, rows, key, &app.seen, limits)
@@ -170,7 +174,7 @@ async fn receive(app: &App, request: Request<Body>, protocol: Protocol) -> Resul
 
 pub(super) struct RequestWriter<'a> {
     pub db: &'a Arc<Database>,
-    pub scope: Scope,
+    pub ticket: Ticket,
 }
 
 impl RequestWriter<'_> {
@@ -188,11 +192,14 @@ impl RequestWriter<'_> {
         let consistency = params.consistency(&request.headers)?;
         params.tolerate(known, &Warning::of(&request.extensions))?;
         let scope = scope::of_write(params, request, labels, app.config.limits.labels_per_series_max)?;
-        let account = db.account(&scope.namespace, Share::Writes);
-        Ok(RequestWriter { db, scope: Scope { consistency, account, ..scope } })
+        let account = db.catalog.account(&scope.namespace, Share::Writes);
+        Ok(RequestWriter {
+            db,
+            ticket: db.writes.ticket(Origin::Client, Scope { consistency, account, ..scope }),
+        })
     }
 
-    /// Receives a whole body, and stores the batch that `decode` makes of it. See [`Database::write`].
+    /// Receives a whole body, and stores the batch that `decode` makes of it.
     pub async fn store_body(
         &self,
         app: &App,
@@ -200,23 +207,23 @@ impl RequestWriter<'_> {
         body: Body,
         assigned_time: Option<Timestamp>,
         is_large: fn(&[u8]) -> bool,
-        mut decode: impl FnMut(&[u8], &mut Batch, SeriesKey, &ingest::Limits) -> Result<Decoded, Refusal>,
+        mut decode: impl FnMut(&[u8], &mut Batch, SeriesKey, &ingest::Limits) -> Result<Decoded, Refusal> + Send,
     ) -> Result<Stored, Failure> {
-        let RequestWriter { db, scope } = self;
+        let RequestWriter { db, ticket } = self;
         let mut buffers = app.buffers.take();
         let limits = &app.config.limits;
         let bounds = Bounds {
             bytes_max: limits.write_body_bytes_max.0,
             key: ingest::limits::BODY_BYTES_MAX,
             rate_min: limits.body_rate_min.0,
-            account: &scope.account,
+            account: &ticket.scope.account,
             waits_in: Some(&app.resources),
         };
         let memory = body::receive(headers, body, &mut buffers.body, bounds).await?;
-        let decode =
-            |rows: &mut Batch, key, limits: &ingest::Limits| decode(&buffers.body, rows, key, limits);
-        let stored =
-            db.write(scope, &mut buffers.batch, assigned_time, is_large(&buffers.body), decode).await;
+        let fill =
+            &mut |rows: &mut Batch, key, limits: &ingest::Limits| decode(&buffers.body, rows, key, limits);
+        let rows = Rows { batch: &mut buffers.batch, fill, assigned_time, is_large: is_large(&buffers.body) };
+        let stored = db.writes.write(ticket, rows).await;
         app.buffers.give(buffers);
         drop(memory);
         Ok(stored?)

@@ -24,7 +24,7 @@ pub struct Metrics {
     requests_warned: Family<Labels<2>, Counter>,
     pub self_scrape_failures: Counter,
     pub influx_strings_skipped: Counter,
-    pub rules: crate::ruler::Metrics,
+    pub rules: rules::ruler::Metrics,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]

@@ -78,14 +78,14 @@ impl Snapshot {
         }
         snapshot.requests(&node);
         if let Some(db) = node.database {
-            let status = db.node_status();
+            let status = db.cluster.node_status();
             snapshot.storage(db);
-            snapshot.namespaces(&db.local_usage());
+            snapshot.namespaces(&db.usage.local());
             snapshot.cluster(&status);
             snapshot.machine(&status, node.clock, usage.map(|usage| usage.resident_bytes));
             snapshot.traffic(&status);
             snapshot.hints_and_repair(&status);
-            snapshot.backups(&db.backups());
+            snapshot.backups(&db.cluster.backups());
         }
         snapshot
     }
@@ -147,7 +147,7 @@ impl Snapshot {
     }
 
     fn storage(&mut self, db: &Database) {
-        let (stats, scrub) = (db.stats(), db.scrub_progress());
+        let (stats, scrub) = (db.local.stats(), db.local.scrub_progress());
         collect! { self;
             /// Series in memory
             Gauge sarsen_storage_series = stats.series;

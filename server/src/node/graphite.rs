@@ -9,10 +9,11 @@ use crate::http::namespace::Addressed;
 use crate::http::serve::{self, Client, Leave, Options};
 use crate::http::{access, write};
 use crate::log::Throttle;
+use crate::memory::reserve_body;
 use crate::security::accounts::Role;
 use crate::security::https::Caller;
 use crate::security::web::Denial;
-use database::Scope;
+use database::{Origin, Rows, Scope};
 use ingest::{Stored, graphite};
 use model::{Batch, Share, Timestamp};
 use std::net::SocketAddr;
@@ -98,7 +99,7 @@ async fn receive(
             let more = if is_full { 3 * bytes.len() } else { 0 };
             // The text gets a copy of the bytes.
             let needed = (2 * (bytes.len() + more) + text.memory()) as u64;
-            while let Err(error) = app.resources.reserve_body(&mut memory, needed).await {
+            while let Err(error) = reserve_body(&app.resources, &mut memory, needed).await {
                 pause_if_temporary(error.into()).await?;
             }
             bytes.reserve_exact(more);
@@ -120,7 +121,7 @@ async fn receive(
 }
 
 /// Stores datagrams until `stop` resolves. Those that arrive during a write are stored together.
-pub async fn serve_udp(socket: UdpSocket, app: Arc<App>, stop: impl Future<Output = ()>) {
+pub async fn serve_udp(socket: Arc<UdpSocket>, app: Arc<App>, stop: impl Future<Output = ()>) {
     let _memory = app.resources.ledger.charge(Share::Writes, (BATCH_BYTES + DATAGRAM_BYTES_MAX) as u64);
     let mut lines = Vec::with_capacity(BATCH_BYTES + DATAGRAM_BYTES_MAX);
     let receive = async {
@@ -174,11 +175,15 @@ async fn attempt(app: &App, caller: &Caller, lines: &[u8], now: Timestamp) -> Re
         }
     };
     let (db, namespace) = (app.database()?, Addressed::bound_to(bound).namespace()?);
-    let scope = Scope { account: db.account(&namespace, Share::Writes), namespace, ..Scope::default() };
-    let decode =
-        |batch: &mut Batch, key, limits: &ingest::Limits| graphite::decode(lines, now.0, batch, key, limits);
+    let scope =
+        Scope { account: db.catalog.account(&namespace, Share::Writes), namespace, ..Scope::default() };
+    let fill = &mut |batch: &mut Batch, key, limits: &ingest::Limits| {
+        graphite::decode(lines, now.0, batch, key, limits)
+    };
     let mut buffers = app.buffers.take();
-    let stored = db.write(&scope, &mut buffers.batch, Some(now), write::may_expand(lines), decode).await;
+    let is_large = write::may_expand(lines);
+    let rows = Rows { batch: &mut buffers.batch, fill, assigned_time: Some(now), is_large };
+    let stored = db.writes.write(&db.writes.ticket(Origin::Client, scope), rows).await;
     app.buffers.give(buffers);
     Ok(stored?)
 }

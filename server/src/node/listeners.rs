@@ -55,7 +55,11 @@ impl Listeners {
         }
         if let Some((listener, socket)) = self.graphite {
             tasks.spawn(graphite::serve_tcp(listener, app.clone(), options.clone(), stop()));
-            tokio::spawn(graphite::serve_udp(socket, app.clone(), stop()));
+            let socket = Arc::new(socket);
+            let stopped = stopped.clone();
+            app.supervise("graphite", move |app| {
+                graphite::serve_udp(socket.clone(), app, until(stopped.clone()))
+            });
         }
         tasks.spawn(serve::serve(self.http, http::router(app), options, stop()));
         tasks.join_all().await.into_iter().sum()

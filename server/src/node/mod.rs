@@ -25,14 +25,16 @@ pub use open::{Open, open, storage_options};
 
 use crate::app::App;
 use crate::config::{Config, Sources};
-use crate::ruler::{Parts, Ruler};
+use crate::ruler::NodeConfiguration;
+use crate::ruler::configured::Loader;
 use crate::{clock, environment, memory, reload, security, systemd};
 use anyhow::Context;
-use database::{Database, Workers};
+use database::Database;
 use listeners::Listeners;
+use rules::ruler::{Parts, Ruler};
 use std::sync::Arc;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 
 /// Runs a node until it receives a stop signal or fails. All acknowledged writes are durable when this returns.
 pub async fn run(config: Config, sources: Sources, credentials: security::Loaded) -> anyhow::Result<()> {
@@ -43,12 +45,18 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
     let environment = sources.environment.clone();
     app.config.read_from(sources);
     app.security.apply(credentials);
-    tokio::spawn(security::watch(app.security.clone(), app.config.clone()));
-    reload::on_sighup(app.config.clone(), app.security.clone())?;
+    app.supervise("credentials", |app| security::watch(app.security.clone(), app.config.clone()));
+    let hangups = Arc::new(Mutex::new(signal(SignalKind::hangup())?));
+    app.supervise("reload", move |app| reload_on(hangups.clone(), app));
     environment::log(&app.config);
-    let ledger = app.resources.ledger.clone();
+    let resources = app.resources.clone();
+    let watch_memory = move || {
+        resources
+            .supervisor
+            .run_blocking("memory", std::thread::park_timeout, || memory::watch(&resources.ledger))
+    };
     let watcher = std::thread::Builder::new().name("memory".to_owned());
-    watcher.spawn(move || memory::watch(&ledger)).context("starting threads")?;
+    watcher.spawn(watch_memory).context("starting threads")?;
     let (stop, stopped) = watch::channel(false);
     let serving = tokio::spawn(listeners.serve(app.clone(), stopped.clone()));
 
@@ -61,20 +69,24 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
         }
     };
     let database = Database::new(cluster.clone(), engine, app.resources.clone());
-    let workers = Workers::start(&database);
+    let workers = database.start_workers();
     settings::reconcile(&app.config, &cluster).await;
-    let tasks = database.spawn_tasks(until(stopped.clone()));
+    let stop_loops = database.start_loops();
+    let env = database.env.clone();
+    let own_url = format!("{}://{http_address}", app.security.web().scheme());
     let ruler = Ruler::new(Parts {
         database: database.clone(),
         cluster: cluster.clone(),
-        config: app.config.clone(),
-        clock: app.clock.clone(),
-        ledger: app.resources.ledger.clone(),
+        config: Arc::new(NodeConfiguration { config: app.config.clone(), own_url }),
         metrics: app.metrics.rules.clone(),
-        own_url: format!("{}://{http_address}", app.security.web().scheme()),
+        // Much of a turn is spent waiting for disks and peers.
+        turns_max: (4 * crate::process::cpus()).clamp(8, 1024) as u32,
         stopped: stopped.clone(),
     });
-    let rules = tokio::spawn(app.ruler.get_or_init(|| ruler).clone().run());
+    let loader =
+        Arc::new(Loader { ruler: ruler.clone(), cluster: cluster.clone(), config: app.config.clone() });
+    let loading = env.task(env.supervised("rule files", &loader, Loader::run));
+    let rules = tokio::spawn(env.supervised("rules", app.ruler.get_or_init(|| ruler), Ruler::run));
     let backups = backup::Service::new(backup::Parts {
         database: database.clone(),
         cluster: cluster.clone(),
@@ -83,7 +95,8 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
         scratch: app.config.data_dir.join("backup.tmp"),
         stopped: stopped.clone(),
     });
-    let backups = tokio::spawn(app.backups.get_or_init(|| backups).clone().run());
+    let backups =
+        tokio::spawn(env.supervised("backups", app.backups.get_or_init(|| backups), backup::Service::run));
     app.open(database);
     tracing::info!(
         seconds = app.started.elapsed().as_millis() as f64 / 1e3,
@@ -93,8 +106,10 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
     );
     systemd::notify(&[systemd::Ready, systemd::Status("ready")]);
     banner::print(&app.config, app.security.web().scheme(), address, &cluster.view(), &token);
-    let self_scrape = tokio::spawn(self_scrape::run(app.clone(), http_address, until(stopped)));
-    tokio::spawn(clock::watch(app.clock.clone()));
+    let self_scrape = app.supervise("own metrics", move |app| {
+        self_scrape::run(app, http_address.clone(), until(stopped.clone()))
+    });
+    app.supervise("clock", |app| clock::watch(app.clock.clone()));
 
     let failure = tokio::select! {
         () = signals.next() => None,
@@ -120,7 +135,9 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
             "requests did not finish within `shutdown_timeout` and were aborted"
         );
     }
-    for task in [tasks, rules, backups, self_scrape] {
+    drop(loading);
+    stop_loops.await;
+    for task in [rules, backups, self_scrape] {
         let _ = task.await;
     }
     cluster.stop().await;
@@ -134,6 +151,14 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
         // Report the original failure, because an error while closing may only be a consequence of it.
         Some(stop) => Err(stop.into()),
         None => closed.inspect(|()| tracing::info!("stopped")),
+    }
+}
+
+/// Reloads the configuration at every signal.
+async fn reload_on(signals: Arc<Mutex<Signal>>, app: Arc<App>) {
+    while signals.lock().await.recv().await.is_some() {
+        // `run` logs any error.
+        let _ = reload::run(&app.config, &app.security);
     }
 }
 

@@ -13,7 +13,7 @@ use crate::{VERSION, memory, process, time};
 use anyhow::{Context, bail};
 use cluster::control::NodeReport;
 use cluster::view::{Namespace, View};
-use database::{namespaces, random};
+use database::{namespace, random};
 use disk::{RealVfs, Vfs};
 use model::Share;
 use parking_lot::Mutex;
@@ -257,9 +257,9 @@ fn open_engine(
     view: &View,
 ) -> anyhow::Result<Arc<storage::Engine>> {
     let mut options = storage_options(&app.config, &view.shared_settings(), &*vfs)?;
-    options.is_replicated = namespaces::is_replicated(view);
+    options.is_replicated = namespace::is_replicated(view);
     options.alone = !options.is_replicated;
-    options.downsampling = namespaces::downsampling(view);
+    options.downsampling = namespace::downsampling(view);
     options.retention_bytes = (app.resources.settings)().size_limit(view);
     options.identity = Some(identity);
     options.ledger = app.resources.ledger.clone();
@@ -297,7 +297,7 @@ pub fn storage_options(
     options.block_cache_bytes = limits.block_cache_bytes_max.or(|| Bytes(ledger.limit(Share::Caches) / 3)).0;
     let floor = || Bytes((total / 50).clamp(2 << 30, 20 << 30));
     options.disk_reserve_bytes = limits.disk_free_min.or(floor).0;
-    (options.retention_ms, options.durability) = namespaces::storage_settings(namespace);
+    (options.retention_ms, options.durability) = namespace::storage_settings(namespace);
     Ok(options)
 }
 

@@ -4,6 +4,9 @@
 //! `instance="host:port"`, and an `up` sample is added.
 
 use crate::app::App;
+use database::{Database, Error, Origin, Rows, Scope};
+use ingest::exposition::{self, Format, Options};
+use model::Batch;
 use std::sync::Arc;
 
 /// Scrapes immediately and then at every interval, until `stopped` resolves. `instance` must be unique per node, so it
@@ -26,9 +29,19 @@ pub async fn run(app: Arc<App>, instance: String, stopped: impl Future<Output = 
             continue;
         }
         let labels = vec![("job".to_owned(), "sarsen".to_owned()), ("instance".to_owned(), instance.clone())];
-        if let Err(error) = db.write_own_metrics(&format!("up 1\n{}", app.metrics_text()), labels).await {
+        if let Err(error) = store(db, &format!("up 1\n{}", app.metrics_text()), labels).await {
             app.metrics.self_scrape_failures.inc();
             tracing::debug!(reason = %error, "the node's own metrics could not be stored");
         }
     }
+}
+
+async fn store(db: &Database, text: &str, extra_labels: Vec<(String, String)>) -> Result<(), Error> {
+    let options = Options { default_timestamp: db.env.clock().now().0, extra_labels, ..Options::default() };
+    let fill = &mut |batch: &mut Batch, key, limits: &ingest::Limits| {
+        exposition::parse(text.as_bytes(), Format::OpenMetrics, &options, batch, key, limits)
+    };
+    let rows = Rows { batch: &mut Arc::default(), fill, assigned_time: None, is_large: false };
+    let stored = db.writes.write(&db.writes.ticket(Origin::Own, Scope::default()), rows).await?;
+    stored.problems.messages().first().map_or(Ok(()), |problem| Err(Error::Invalid(problem.message.clone())))
 }

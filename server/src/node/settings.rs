@@ -7,7 +7,7 @@ use crate::config::{Auto, Config, Durability, Retention};
 use cluster::node::Node;
 use cluster::state::Command;
 use cluster::view::Namespace;
-use database::namespaces::{self, DEFAULT};
+use database::namespace::{self, DEFAULT};
 
 /// Returns the namespace with this node's configured values applied, or `None` if that changes nothing.
 fn configured(config: &Config, now: &Namespace) -> Option<Namespace> {
@@ -35,10 +35,10 @@ pub async fn reconcile(config: &Config, cluster: &Node) {
     let now = view.namespace();
     let Some(wanted) = configured(config, &now) else { return };
     let difference = |setting: &str| {
-        let (here, there) = (namespaces::get(&wanted, setting), namespaces::get(&now, setting));
+        let (here, there) = (namespace::get(&wanted, setting), namespace::get(&now, setting));
         (here != there).then(|| format!("{setting}: {here} here, {there} in the namespace"))
     };
-    let differences = namespaces::SETTINGS.into_iter().filter_map(difference).collect::<Vec<_>>().join("; ");
+    let differences = namespace::SETTINGS.into_iter().filter_map(difference).collect::<Vec<_>>().join("; ");
     if view.nodes.len() > 1 {
         tracing::warn!(
             differences,

@@ -1,12 +1,14 @@
 //! Loads the files that `rule_files` names into the control plane, at the start and after each reload.
 
-use super::Ruler;
-use super::files::Load;
-use super::notifier::Client;
+use super::alertmanager::Client;
 use crate::config::Config;
+use crate::reload::LiveConfig;
 use anyhow::Context;
+use cluster::node::Node;
 use common::yaml;
 use database::block_if;
+use rules::ruler::Ruler;
+use rules::ruler::files::Load;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -64,13 +66,19 @@ pub fn check_files(paths: &[PathBuf]) -> anyhow::Result<()> {
     Ok(())
 }
 
-impl Ruler {
-    pub(super) async fn follow_configuration(self: &Arc<Self>) {
+pub struct Loader {
+    pub ruler: Arc<Ruler>,
+    pub cluster: Arc<Node>,
+    pub config: Arc<LiveConfig>,
+}
+
+impl Loader {
+    pub async fn run(self: Arc<Self>) {
         let mut loaded = None;
         loop {
-            let wanted = Some(self.parts.config.last_load().1);
+            let wanted = Some(self.config.last_load().1);
             if loaded != wanted {
-                match self.load_configured().await {
+                match self.load().await {
                     Ok(()) => loaded = wanted,
                     Err(error) => {
                         tracing::warn!(error = format!("{error:#}"), "cannot load `rule_files`; retrying");
@@ -82,8 +90,9 @@ impl Ruler {
         }
     }
 
-    async fn load_configured(self: &Arc<Self>) -> anyhow::Result<()> {
-        let (config, view) = (&**self.parts.config, self.parts.cluster.view());
+    async fn load(&self) -> anyhow::Result<()> {
+        let config = &**self.config;
+        let view = self.cluster.view();
         // In a cluster, a node without the setting leaves the files of the other nodes alone.
         if config.rule_files.0.is_empty() && view.nodes.len() > 1 {
             return Ok(());
@@ -98,7 +107,7 @@ impl Ruler {
         for (namespace, files) in all {
             let count = files.len();
             let load = Load { files, owner: OWNER.to_owned(), prune: true, ..Load::default() };
-            match self.load(&namespace, &load).await {
+            match self.ruler.load(&namespace, &load).await {
                 Ok(answer) => tracing::info!(
                     namespace,
                     files = count,

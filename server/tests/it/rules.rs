@@ -306,3 +306,20 @@ fn an_owner_replaces_its_own_files_and_keeps_those_that_became_invalid() {
     assert_eq!(stdout(&["rules", "delete", "d", "--force", "--url", &node.url]), "deleted d\n");
     assert_eq!(node.get("/config/v1/rules/own/g").status, 200);
 }
+
+#[test]
+fn rules_do_not_bring_back_a_deleted_label() {
+    let node = Node::with(&[("SARSEN_HTTP_DELETE_SERIES", "yes")]);
+    let write = |line: &str| node.post("/api/v1/import/prometheus", &[], line.as_bytes()).status;
+    let series = || node.get("/api/v1/series?match[]=%7B__name__!%3D%22%22%7D").text();
+    assert_eq!(write("m{password=\"hunter2\"} 2\n"), 204);
+    assert_eq!(send(&node, "POST", "/config/v1/rules/f", GROUP).status, 202);
+    until("the alert's state", || series().contains("source_password").then_some(()));
+    let delete = "/api/v1/admin/tsdb/delete_series?match[]=%7Bpassword%3D%22hunter2%22%7D";
+    assert_eq!(send(&node, "POST", delete, "").status, 204);
+    assert_eq!(write("m{later=\"yes\"} 2\n"), 204);
+    until("a later turn", || series().contains("source_later").then_some(()));
+    assert!(!series().contains("hunter2"), "{}", series());
+    let checkpoint = r#"sarsen_rule_group_recorded_timestamp_seconds{rule_file="f",rule_group="a/b c"} 1"#;
+    assert_eq!(write(&format!("{checkpoint}\n")), 400);
+}

@@ -90,7 +90,7 @@ fn agreed_horizon(world: &World) -> i64 {
     world.env.newest.as_ref().map_or(i64::MIN, |(_, view)| horizon(view))
 }
 
-/// Runs the rounds and moves the horizon while the node leads, as `database::retention` does.
+/// Runs the rounds and moves the horizon while the node leads, as `database::lifecycle` does.
 pub async fn move_horizons(host: Host, node: Arc<Node>, clock: Clock) {
     let mut pacer = Pacer::default();
     loop {

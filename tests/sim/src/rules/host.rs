@@ -1,4 +1,4 @@
-//! A stand-in for `server::ruler`, and the senders. It reads and writes through the node, as `database` does.
+//! A stand-in for `rules::ruler`, and the senders. It reads and writes through the node, as `database` does.
 
 use super::START_MS;
 use super::scene::{Scene, Wrong};

@@ -167,7 +167,7 @@ impl Scene {
         }
     }
 
-    /// Passes a notification to the Alertmanager, under the conditions on which `server::ruler` sends it.
+    /// Passes a notification to the Alertmanager, under the conditions on which `rules::ruler` sends it.
     pub(super) fn receive(&mut self, sent: Notification, now_ms: u64) -> Result<(), Wrong> {
         let (id, now_ms) = (id_of(&sent.labels), unix(now_ms));
         let ends_ms = self.alertmanager.get(&id).map(|known| known.ends_ms);

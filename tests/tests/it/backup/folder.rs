@@ -100,6 +100,22 @@ fn a_restore_that_keeps_deletions_also_keeps_one_that_is_made_meanwhile() {
 }
 
 #[test]
+fn restore_does_not_undo_a_deletion_that_is_made_while_it_runs() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = start(dir.path(), 1, &settings(vec![]));
+    let client = &cluster.nodes[0].client;
+    let end = now_ms();
+    fill(client, "m", end - 5 * HOUR..end);
+    backup(client, &format!("create {}/backups", dir.path().display())).unwrap();
+    delete(client, &[("match[]", "m")]);
+    let started = backup(client, "restore --yes --rate 32KiB --detach").unwrap();
+    await_job(client, &started, "some progress", is_midway);
+    delete(client, &[("match[]", "m{number!~'1.'}")]);
+    backup(client, &format!("watch {}", started["id"])).unwrap();
+    assert_eq!(digest(client, "m[1d]", end).0, 10);
+}
+
+#[test]
 fn summaries_settings_rules_and_metadata_are_restored() {
     let dir = tempfile::tempdir().unwrap();
     let settings = settings(vec![("SARSEN_RETENTION_GRACE", "1s".into())]);

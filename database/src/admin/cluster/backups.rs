@@ -1,0 +1,88 @@
+//! Converts the state of backups to API types.
+
+use super::Cluster;
+use cluster_core::backups::{Job, Stage, Task};
+use cluster_core::view::View;
+
+impl Cluster {
+    pub fn backups(&self) -> api::Backups {
+        describe(&self.env.cluster.view())
+    }
+
+    /// Warns if a scheduled backup is missing.
+    pub(crate) fn overdue_backup(&self) -> Option<String> {
+        let view = self.env.cluster.view();
+        view.details
+            .backups
+            .as_ref()
+            .filter(|backups| view.has_data && backups.is_overdue(self.now_ms()))
+            .map(|_| {
+                "no scheduled backup has succeeded for two intervals; `sarsen backup status` shows why"
+                    .to_owned()
+            })
+    }
+}
+
+pub(super) fn describe(view: &View) -> api::Backups {
+    let Some(backups) = &view.details.backups else { return api::Backups::default() };
+    api::Backups {
+        last: backups.last.as_ref().map(|job| api::Backup {
+            name: job.backup.clone(),
+            location: job.location.clone(),
+            cluster: format!("{:032x}", view.cluster),
+            started_ms: job.started_ms,
+            bytes: job.totals.bytes,
+            samples: job.totals.samples,
+            problems: Vec::new(),
+        }),
+        schedule: backups.schedule.as_ref().map(|schedule| api::BackupSchedule {
+            location: schedule.location.clone(),
+            interval_s: schedule.interval_ms / 1000,
+            keep: Some(schedule.keep).filter(|keep| *keep > 0),
+            bytes_per_second: Some(schedule.bytes_per_second).filter(|rate| *rate > 0),
+            since_ms: schedule.since_ms,
+            by: schedule.by.clone(),
+        }),
+        jobs: backups.jobs.iter().map(|(id, job)| describe_job(view, *id, job)).collect(),
+    }
+}
+
+fn describe_job(view: &View, id: u64, job: &Job) -> api::BackupJob {
+    let waiting = view.nodes.iter().filter(|(node, _)| view.answers(**node));
+    let waiting =
+        waiting.filter_map(|(node, peer)| Some((&peer.address, job.waiting.get(&node.to_string())?)));
+    let mut waits_for: Vec<String> = waiting.map(|(address, why)| format!("{address}: {why}")).collect();
+    if job.is_running() && job.coordinator(view).is_none() {
+        waits_for.push(format!("only node {} can read the files, and it is not up", job.node));
+    }
+    let snapshots = job.restore.as_ref().filter(|_| job.location.is_empty());
+    api::BackupJob {
+        id,
+        task: match job.task() {
+            Task::Create => api::BackupTask::Create,
+            Task::Restore => api::BackupTask::Restore,
+            Task::Verify => api::BackupTask::Verify,
+            Task::Prune => api::BackupTask::Prune,
+        },
+        state: match job.stage() {
+            Stage::Preparing | Stage::Copying => api::JobState::Running,
+            Stage::Finished if job.totals.problems.is_empty() => api::JobState::Done,
+            Stage::Finished => api::JobState::Failed,
+            Stage::Cancelled => api::JobState::Cancelled,
+        },
+        location: snapshots.map_or(job.location.clone(), |restore| restore.snapshots.join(",")),
+        backup: job.backup.clone(),
+        started_ms: job.started_ms,
+        ended_ms: (!job.is_running()).then_some(job.ended_ms),
+        shards: job.shards.len() as u32,
+        shards_done: job.done.len() as u32,
+        bytes: job.totals.bytes,
+        transferred_bytes: job.totals.transferred_bytes,
+        samples: job.totals.samples,
+        expired_samples: job.totals.expired_samples,
+        removed: job.totals.removed,
+        waits_for,
+        problems: job.totals.problems.clone(),
+        warnings: job.restore.iter().flat_map(|restore| restore.warnings.clone()).collect(),
+    }
+}

@@ -1,0 +1,218 @@
+//! Lists, changes and deletes namespaces. The user sees a change first, and must confirm one that removes samples.
+
+use super::change::{Update, Wanted};
+use super::relabeling;
+use crate::Error;
+use crate::lifecycle::Retention;
+use crate::namespace::config::RELABEL;
+use crate::namespace::{Catalog, Config, DEFAULT, SETTINGS, TENANCY, Tenancy, tiers};
+use crate::read::{Queries, Reader};
+use crate::resources::{Environment, Scope};
+use cluster_core::details::{CLUSTER, DOWNSAMPLE, DetailsPatch};
+use cluster_core::state::{Command, DETAILS};
+use cluster_core::view::Namespace;
+use common::time::print_rfc3339;
+use model::{Share, TimeRange};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+pub struct Namespaces {
+    pub(crate) env: Arc<Environment>,
+    pub(crate) catalog: Arc<Catalog>,
+    pub(crate) queries: Arc<Queries>,
+    pub(crate) retention: Arc<Retention>,
+}
+
+impl Namespaces {
+    pub fn list(&self) -> Vec<api::Namespace> {
+        let view = self.env.cluster.view();
+        let describe = |(name, namespace): (&String, &Namespace)| {
+            let details = view.details.of(name);
+            let mut fields = details.settings.clone();
+            fields.retain(|setting, _| Config::NAMES.contains(&setting.as_str()));
+            fields.extend(
+                SETTINGS.map(|setting| (setting.to_owned(), crate::namespace::get(namespace, setting))),
+            );
+            fields.insert("name".to_owned(), name.clone());
+            let settings: api::Namespace =
+                serde_json::from_value(fields.into_iter().collect()).expect("BUG: a setting is not text");
+            let elections = details.elections.iter().filter(|_| settings.ha_replica_label.is_some());
+            api::Namespace {
+                downsampled_until: details
+                    .current_horizon()
+                    .filter(|time| *time > i64::MIN)
+                    .map(print_rfc3339),
+                elected: elections
+                    .map(|(group, election)| (group.clone(), election.replica.clone()))
+                    .collect(),
+                ..settings
+            }
+        };
+        view.namespaces.iter().map(describe).collect()
+    }
+
+    /// Applies a partial update, unless `dry_run` is set, and returns the changes. It creates the namespaces that do not
+    /// exist, with the current settings of `default` for those that it omits.
+    pub async fn apply(
+        &self,
+        command_id: Option<&[u8]>,
+        wanted: &Wanted,
+        dry_run: bool,
+    ) -> Result<api::NamespaceChanges, Error> {
+        if !dry_run {
+            self.env.cluster.catch_up().await?;
+        }
+        let view = self.env.cluster.view();
+        let mut answer = api::NamespaceChanges { applied: !dry_run, ..Default::default() };
+        let mut updates = Vec::new();
+        for (name, settings) in wanted {
+            let update = Update::plan(&view, name, settings).map_err(Error::Invalid)?;
+            // A namespace of an older release needs no new feature version until it gets series or details.
+            let has_details = settings.keys().any(|setting| !SETTINGS.contains(&setting.as_str()));
+            if update.is_new && (has_details || !view.namespaces.contains_key(name)) {
+                answer.created.push(name.clone());
+            }
+            if update.differences.iter().any(|one| one.setting == DOWNSAMPLE) {
+                answer.summaries.extend(self.retention.estimate_summaries(name, &update.after.downsample));
+            }
+            if dry_run
+                && !update.is_new
+                && answer.relabeling.is_none()
+                && update.change.details.set.contains_key(RELABEL)
+            {
+                let rules = update.after.write_relabel_configs.clone();
+                answer.relabeling =
+                    Some(self.read(name, move |reader| relabeling::preview(reader, &rules)).await?);
+            }
+            answer.changes.extend_from_slice(&update.differences);
+            updates.push(update);
+        }
+        answer.hides = self.hidden_by(&updates).await;
+        // A command with an id is recorded even if it changes nothing now, so that its repetition changes nothing either.
+        if !dry_run && (!answer.changes.is_empty() || !answer.created.is_empty() || command_id.is_some()) {
+            self.check_readiness(&updates, &answer).await?;
+            let changes = updates.into_iter().map(|update| update.change).collect();
+            self.env.cluster.change_namespaces(command_id, changes).await?;
+            self.catalog.apply_to_engine();
+        }
+        Ok(answer)
+    }
+
+    /// Fails if the cluster is not ready for the updates yet.
+    async fn check_readiness(
+        &self,
+        updates: &[Update<'_>],
+        answer: &api::NamespaceChanges,
+    ) -> Result<(), Error> {
+        if !answer.created.is_empty() {
+            self.env.cluster.require_feature(DETAILS, "a second namespace").await?;
+        } else if let Some(change) =
+            answer.changes.iter().find(|one| !SETTINGS.contains(&one.setting.as_str()))
+        {
+            self.env.cluster.require_feature(DETAILS, &format!("`{}`", change.setting)).await?;
+        }
+        let removes_source = |one: &&Update| {
+            !one.is_new && tiers::removes_source(&one.before.downsample, &one.after.downsample)
+        };
+        if let Some(Update { name, .. }) = updates.iter().find(removes_source)
+            && !self.retention.are_tiers_complete().await?
+        {
+            return Err(Error::Conflict(format!(
+                "namespace `{name}`: the coarser tier may still need the one that this change removes; try again later, or shorten it instead"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Measures the data that `updates` hide, if they expire any.
+    async fn hidden_by(&self, updates: &[Update<'_>]) -> Option<api::Hidden> {
+        let removing: Vec<_> = updates.iter().filter(|one| one.removing().next().is_some()).collect();
+        if removing.is_empty() {
+            return None;
+        }
+        let mut before = Vec::new();
+        let mut after = Vec::new();
+        let mut is_downsampled = true;
+        for one in removing {
+            before.extend(one.before.retentions().into_iter().map(|rule| (one.name, rule)));
+            after.extend(one.after.retentions().into_iter().map(|rule| (one.name, rule)));
+            is_downsampled &= one.removing().eq(["retention"]) && !one.after.downsample.is_empty();
+        }
+        Some(api::Hidden { is_downsampled, ..self.retention.hidden_by(before, after).await })
+    }
+
+    async fn read<T: Send + 'static>(
+        &self,
+        name: &str,
+        work: impl FnOnce(&Reader) -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        let account = self.catalog.account(name, Share::Queries);
+        self.queries.run(Scope { namespace: name.to_owned().into(), account, ..Scope::default() }, work).await
+    }
+
+    pub async fn set_tenancy(&self, command_id: Option<&[u8]>, word: &str) -> Result<(), Error> {
+        let invalid = || Error::Invalid(format!("the tenancy is `off`, `known` or `auto`, not {word:?}"));
+        let mode = Tenancy::parse(word).ok_or_else(invalid)?;
+        self.env.cluster.catch_up().await?;
+        if mode == Tenancy::Off && !self.env.cluster.view().details.namespaces.contains_key(CLUSTER) {
+            return Ok(());
+        }
+        self.env.cluster.require_feature(DETAILS, "tenancy").await?;
+        let set = [(TENANCY.to_owned(), word.to_owned())].into();
+        let patch = DetailsPatch { namespace: CLUSTER.to_owned(), set, ..DetailsPatch::default() };
+        self.env.cluster.propose_once(command_id, Command::PatchDetails { patch }).await?;
+        tracing::info!(mode = word, "the tenancy was set");
+        Ok(())
+    }
+
+    /// Deletes a namespace. Fails with [`Error::Conflict`] if it has series, unless they are to be deleted too.
+    pub async fn delete(
+        &self,
+        command_id: Option<&[u8]>,
+        name: &str,
+        with_series: bool,
+    ) -> Result<(), Error> {
+        self.env.cluster.catch_up().await?;
+        if let Some(why) = refuse_deletion(&self.env.cluster.view().namespaces, name) {
+            return Err(Error::Invalid(why));
+        }
+        let has_series = |reader: &Reader| {
+            Ok(!reader.label_names(&reader.lookup(Vec::new(), TimeRange::ALL, 1))?.items.is_empty())
+        };
+        if !with_series && self.read(name, has_series).await? {
+            return Err(Error::Conflict(format!(
+                "the namespace `{name}` has series, which would be permanently deleted; confirm with --yes, or in the API with `delete_series=true`"
+            )));
+        }
+        self.env.cluster.propose_once(command_id, Command::DeleteNamespace { name: name.to_owned() }).await?;
+        self.catalog.apply_to_engine();
+        tracing::info!(namespace = name, "deleted a namespace on request");
+        Ok(())
+    }
+}
+
+/// Returns the reason why the namespace cannot be deleted, or `None` if it can.
+fn refuse_deletion(now: &BTreeMap<String, Namespace>, name: &str) -> Option<String> {
+    match name {
+        DEFAULT => Some(format!(
+            "`{DEFAULT}` cannot be deleted; to delete old samples, set a retention \
+             (`sarsen ns apply {DEFAULT} retention=30d`)"
+        )),
+        _ if !now.contains_key(name) => {
+            Some(format!("there is no namespace `{name}`; `sarsen ns list` shows all"))
+        }
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn default_and_unknown_namespaces_cannot_be_deleted() {
+        let now = BTreeMap::from([(DEFAULT.to_string(), Namespace::default())]);
+        assert!(refuse_deletion(&now, DEFAULT).unwrap().contains("retention=30d"));
+        assert!(refuse_deletion(&now, "x").unwrap().contains("sarsen ns list"));
+    }
+}

@@ -1,0 +1,95 @@
+//! The stored rows of whole shards, for backups: all namespaces as they are stored, with their summaries.
+
+use cluster_core::quorum::Consistency;
+use cluster_node::{Node, ReadOptions};
+use model::{
+    Account, Digest, Error, Ledger, Metadata, Replica, SealedBlocks, Selection, SeriesKey, SeriesSet, Shard,
+    ShardSet, Sink, Source, TimeRange, namespace,
+};
+use std::sync::Arc;
+use std::time::Duration;
+use storage::Engine;
+
+const MAJORITY: ReadOptions = ReadOptions {
+    consistency: Some(Consistency::Majority),
+    partial: false,
+    timeout: Some(Duration::from_secs(300)),
+};
+
+/// Reads a majority of each shard's replicas, or a single engine. Methods block.
+pub struct Shards {
+    pub(super) engine: Arc<Engine>,
+    pub(super) cluster: Option<Arc<Node>>,
+}
+
+impl Shards {
+    /// Reads an engine that belongs to no running node, such as that of a snapshot.
+    pub fn of_engine(engine: Arc<Engine>) -> Shards {
+        Shards { engine, cluster: None }
+    }
+
+    pub fn key(&self) -> SeriesKey {
+        self.engine.key()
+    }
+
+    pub fn count(&self) -> u32 {
+        self.engine.shards()
+    }
+
+    pub fn ledger(&self) -> Ledger {
+        self.engine.ledger()
+    }
+
+    /// Returns the free space that temporary files must leave, so that the node keeps taking writes.
+    pub fn disk_reserve_bytes(&self) -> u64 {
+        self.engine.disk_reserve_bytes()
+    }
+
+    /// Returns the digest of the rows in `range`, or `None` if the replicas differ.
+    pub fn digest(&self, shard: Shard, range: TimeRange) -> Result<Option<Digest>, Error> {
+        match self.cluster.as_ref().and_then(|cluster| cluster.cluster_source(MAJORITY)) {
+            Some(source) => source.agreed_digest(shard, range),
+            None => self.engine.digest(shard, range).map(Some),
+        }
+    }
+
+    /// Selects all series that may have rows in `range`. The set has warnings if rows may be missing.
+    pub fn select(
+        &self,
+        shard: Shard,
+        range: TimeRange,
+        account: &Account,
+    ) -> Result<Box<dyn SeriesSet>, Error> {
+        let source =
+            self.cluster.as_ref().map_or(self.engine.clone() as _, |cluster| cluster.source(MAJORITY));
+        source.select(&Selection {
+            matchers: vec![namespace::any()],
+            range,
+            series_max: usize::MAX,
+            shards: Some(ShardSet::from_iter([shard])),
+            account: account.clone(),
+        })
+    }
+
+    /// Returns the damage of a shard that no other replica can make up for.
+    pub fn damage(&self, shard: Shard) -> Vec<String> {
+        let is_alone = self.cluster.as_ref().is_none_or(|cluster| cluster.view().is_alone());
+        let damage = self.engine.damage().into_iter().filter(|damage| is_alone && damage.shard == shard);
+        damage.map(|damage| damage.what).collect()
+    }
+
+    /// Returns the local block files. One may stand in for a majority only if its digest proves that.
+    pub fn files(&self) -> &dyn SealedBlocks {
+        &*self.engine
+    }
+
+    /// Returns the time that the local rows outside of blocks span.
+    pub fn head_span(&self, shard: Shard) -> Option<TimeRange> {
+        self.engine.head_span(shard)
+    }
+
+    /// Returns the local metadata, with [qualified](namespace::qualify) names.
+    pub fn metadata(&self) -> Result<Vec<Metadata>, Error> {
+        self.engine.metadata(None)
+    }
+}

@@ -1,0 +1,168 @@
+//! The engine's background threads: WAL commit, maintenance (flushes and retention), memory relief, compaction and scrubbing.
+//!
+//! They run until the node stops. A panic during a commit or flush aborts the process ([`storage::critical`]). After
+//! any other panic, the work is retried.
+
+use super::Retention;
+use crate::read::Queries;
+use crate::resources::Supervisor;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+/// Interval between runs of each background task.
+const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Interval between checks for a shortage of memory.
+const RELIEF_INTERVAL: Duration = Duration::from_millis(100);
+
+pub struct Workers {
+    engine: Arc<storage::Engine>,
+    commit: std::thread::JoinHandle<()>,
+    /// The maintenance, relief, compaction and scrub threads. Dropping a sender stops its thread.
+    background: [(std::thread::JoinHandle<()>, mpsc::Sender<()>); 4],
+    /// Tells a running compaction to stop at the next series.
+    is_stopping: Arc<AtomicBool>,
+}
+
+/// Nice value of the compaction thread, which gives it about a tenth of a contended core.
+const NICE: i32 = 10;
+
+impl Workers {
+    pub(crate) fn start(retention: Arc<Retention>, queries: Arc<Queries>) -> Workers {
+        let env = retention.env.clone();
+        let engine = &env.engine;
+        let supervisor = &env.resources.supervisor;
+        let committing = engine.clone();
+        let commit = spawn("commit", move || {
+            if let Err(error) = committing.commit_loop() {
+                tracing::error!(%error, "the write-ahead log failed: writes are refused, reads continue; restart on a healthy disk");
+            }
+        });
+        let maintain = every(supervisor, MAINTENANCE_INTERVAL, "maintain", move || {
+            retention.apply_size_limit();
+            let storage::Maintained { flushed, expired, .. } = retention.env.engine.maintain()?;
+            if flushed > 0 {
+                tracing::info!(blocks = flushed, "flushed samples from memory to blocks");
+            }
+            if expired > 0 {
+                tracing::info!(blocks = expired, "removed expired blocks");
+            }
+            Ok(())
+        });
+        let relieving = engine.clone();
+        let relieve = every(supervisor, RELIEF_INTERVAL, "relieve", move || {
+            queries.relieve();
+            let done = relieving.relieve()?;
+            if done != storage::Maintained::default() {
+                tracing::info!(blocks = done.flushed, "flushed early to release memory");
+            }
+            Ok(())
+        });
+        let (compacting, is_stopping) = (engine.clone(), Arc::new(AtomicBool::new(false)));
+        let ends = is_stopping.clone();
+        let compact = every(supervisor, MAINTENANCE_INTERVAL, "compact", move || {
+            // On Linux this affects only the calling thread. If it is not permitted, compact at normal priority.
+            let _ = rustix::process::setpriority_process(None, NICE);
+            let done = compacting.compact(&mut || !ends.load(Relaxed))?;
+            if done != storage::Compacted::default() {
+                tracing::info!(from = done.merged, into = done.written, bytes = done.bytes, "merged blocks");
+            }
+            Ok(())
+        });
+        let scrubbing = engine.clone();
+        let period_ms = common::time::millis(env.settings().scrub_period);
+        let scrub = every(supervisor, MAINTENANCE_INTERVAL, "scrub", move || {
+            let before = scrubbing.scrub_progress();
+            let budget = storage::pace(scrubbing.clock().now(), period_ms, &before);
+            if budget > 0 && scrubbing.scrub_step(budget)?.damaged > before.damaged {
+                tracing::error!(
+                    "damaged blocks were found on the disk; `sarsen status` lists them, and repair fetches the data from other replicas"
+                );
+            }
+            Ok(())
+        });
+        Workers {
+            engine: engine.clone(),
+            commit,
+            background: [maintain, relieve, compact, scrub],
+            is_stopping,
+        }
+    }
+
+    /// Optionally flushes the head, stops the background threads, and then commits and closes the WAL. Blocks.
+    pub fn stop(self, flush: bool) -> storage::Result<()> {
+        if flush {
+            flush_for_stop(&self.engine);
+        }
+        self.is_stopping.store(true, Relaxed);
+        for (thread, keep) in self.background {
+            drop(keep);
+            let _ = thread.join();
+        }
+        let closed = self.engine.close();
+        let _ = self.commit.join();
+        closed
+    }
+}
+
+/// Flushes the head to blocks. An error is logged and returned; it only makes the next start slower.
+pub(crate) fn flush_for_stop(engine: &storage::Engine) -> Option<storage::Error> {
+    let error = engine.flush_all().err()?;
+    tracing::warn!(%error, "cannot flush samples from memory to blocks; the next start replays the write-ahead log");
+    Some(error)
+}
+
+/// Spawns a thread that runs `work` every `interval` until the returned sender is dropped. Consecutive identical errors
+/// are logged only once.
+fn every(
+    supervisor: &Arc<Supervisor>,
+    interval: Duration,
+    name: &'static str,
+    mut work: impl FnMut() -> storage::Result<()> + Send + 'static,
+) -> (std::thread::JoinHandle<()>, mpsc::Sender<()>) {
+    let supervisor = supervisor.clone();
+    let (keep, kept) = mpsc::channel();
+    let thread = spawn(name, move || {
+        let repeat = || {
+            let mut before = None;
+            while kept.recv_timeout(interval) == Err(mpsc::RecvTimeoutError::Timeout) {
+                let failure = work().err().map(|error| error.to_string());
+                if let Some(error) = failure.as_ref().filter(|_| failure != before) {
+                    tracing::error!(%error, work = name, "a background task failed and will be retried");
+                }
+                before = failure;
+            }
+        };
+        supervisor.run_blocking(name, |delay| _ = kept.recv_timeout(delay), repeat);
+    });
+    (thread, keep)
+}
+
+fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> std::thread::JoinHandle<()> {
+    std::thread::Builder::new().name(name.to_string()).spawn(work).expect("cannot spawn a thread")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn work_that_a_bug_stopped_begins_again() {
+        let (tell, told) = mpsc::channel();
+        let mut times = 0;
+        let panicked =
+            Supervisor::new(model::Clock::new(Arc::new(|| model::Timestamp(0)), Arc::new(|| 0), 0));
+        let observed = panicked.clone();
+        let (thread, keep) = every(&panicked, Duration::from_millis(1), "test", move || {
+            times += 1;
+            assert!(times != 2, "planted");
+            let condition = observed.message();
+            let _ = tell.send((times, condition.is_some_and(|text| text.contains("\"test\""))));
+            Ok(())
+        });
+        assert_eq!(told.iter().take(3).collect::<Vec<_>>(), [(1, false), (3, true), (4, true)]);
+        drop(keep);
+        thread.join().unwrap();
+    }
+}

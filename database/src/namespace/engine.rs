@@ -1,0 +1,71 @@
+//! Passes the settings of the namespaces to the storage engine.
+
+use super::limits::series_on_node;
+use super::{Catalog, SETTINGS, Snapshot};
+use cluster_core::view::{Namespace, View};
+use common::setting::Durability;
+use model::downsample::Downsampling;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use storage::NamespaceOptions;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+
+impl Catalog {
+    /// Brings the engine's settings up to date, and logs the changes of `default`.
+    pub(crate) fn apply_to_engine(&self) {
+        let mut applied = self.applied.lock();
+        let snapshot = self.snapshot();
+        let view = &snapshot.view;
+        if applied.as_ref().is_some_and(|applied| Arc::ptr_eq(applied, view)) {
+            return;
+        }
+        let held = view.held_by(view.me).len() as f64 / f64::from(view.shards());
+        let options = snapshot.namespaces.iter().map(|one| {
+            let series_max = one.config.series_max.map(|max| series_on_node(max, held));
+            (
+                one.name().to_owned(),
+                NamespaceOptions { series_max, fsync: one.config.durability == Durability::Fsync },
+            )
+        });
+        self.env.engine.set_namespaces(options.collect());
+        self.env.engine.set_downsampling(snapshot.downsampling());
+        let (retention_ms, durability) = storage_settings(&view.shared_settings());
+        self.env.engine.set_retention_and_durability(retention_ms, durability);
+        if let Some(before) =
+            applied.replace(view.clone()).filter(|before| before.namespace() != view.namespace())
+        {
+            let text = |view: &View| {
+                SETTINGS.map(|name| format!("{name}={}", super::get(&view.namespace(), name))).join(" ")
+            };
+            tracing::info!(
+                was = text(&before),
+                is = text(view),
+                "the settings of the namespace `default` changed"
+            );
+        }
+    }
+
+    pub(crate) async fn follow_settings(self: Arc<Self>) {
+        loop {
+            self.env.sleep(INTERVAL).await;
+            self.apply_to_engine();
+        }
+    }
+}
+
+pub fn storage_settings(namespace: &Namespace) -> (Option<i64>, storage::Durability) {
+    let interval = storage::Durability::Interval(Duration::from_millis(200));
+    (namespace.retention(), if namespace.fsync { storage::Durability::Fsync } else { interval })
+}
+
+/// Returns the settings of the namespaces that are downsampled.
+pub fn downsampling(view: &View) -> BTreeMap<String, Downsampling> {
+    Snapshot::new(Default::default(), Arc::new(view.clone())).downsampling()
+}
+
+/// Returns whether other nodes have copies of this node's data.
+pub fn is_replicated(view: &View) -> bool {
+    view.nodes.len() > 1 && view.replication_factor > 1
+}

@@ -1,0 +1,22 @@
+//! Namespaces: their identity, their parsed settings, and this node's state for each.
+
+mod catalog;
+pub(crate) mod config;
+mod engine;
+pub(crate) mod limits;
+pub(crate) mod reads;
+pub(crate) mod retention;
+pub(crate) mod selector;
+mod snapshot;
+mod tenant;
+pub(crate) mod tiers;
+
+pub use catalog::{Catalog, Tenancy};
+pub(crate) use catalog::{TENANCY, check_single};
+pub(crate) use config::Config;
+pub use config::{SETTINGS, get};
+pub use engine::{downsampling, is_replicated, storage_settings};
+pub use model::namespace::DEFAULT;
+pub use snapshot::NamespaceId;
+pub(crate) use snapshot::{Namespace, Snapshot};
+pub(crate) use tenant::{Counters, Tenant};

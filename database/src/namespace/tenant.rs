@@ -1,0 +1,50 @@
+//! This node's counters for one namespace. They last through changes of its settings, and end with it.
+
+use super::limits::RateLimiter;
+use model::memory::Owner;
+use parking_lot::Mutex;
+use prost::Message;
+use std::sync::atomic::AtomicU64;
+
+#[derive(Default)]
+pub(crate) struct Tenant {
+    pub memory: Owner,
+    pub rate: Mutex<RateLimiter>,
+    /// Number of the namespace's queries that run or wait on other nodes.
+    pub queries_elsewhere: AtomicU64,
+    pub counters: Mutex<Counters>,
+}
+
+/// One node's part of an [`api::NamespaceUsage`].
+#[derive(Clone, Copy, PartialEq, Message)]
+pub(crate) struct Counters {
+    #[prost(uint64, tag = "1")]
+    pub active_series: u64,
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+    #[prost(uint64, tag = "3")]
+    pub samples: u64,
+    #[prost(uint64, tag = "4")]
+    pub rejected_samples: u64,
+    #[prost(uint64, tag = "5")]
+    pub refused_requests: u64,
+    #[prost(uint64, tag = "6")]
+    pub queries: u64,
+    #[prost(double, tag = "7")]
+    pub query_seconds: f64,
+    /// Number of queries that run or wait now.
+    #[prost(uint64, tag = "8")]
+    pub query_demand: u64,
+}
+
+impl Counters {
+    pub fn add_to(&self, usage: &mut api::NamespaceUsage) {
+        usage.active_series += self.active_series;
+        usage.bytes += self.bytes;
+        usage.samples += self.samples;
+        usage.rejected_samples += self.rejected_samples;
+        usage.refused_requests += self.refused_requests;
+        usage.queries += self.queries;
+        usage.query_seconds += self.query_seconds;
+    }
+}

@@ -1,0 +1,21 @@
+//! The read path.
+//!
+//! ```text
+//! Queries::track   query log, and the end of all work of a request
+//! Queries::run     query gate ─► ReadPlan ─► blocking thread ─► Reader ─► the plan's source
+//! ```
+
+pub(crate) mod cardinality;
+mod export;
+mod plan;
+mod queries;
+mod reader;
+mod result_cache;
+mod scan;
+
+pub use export::Export;
+pub(crate) use plan::ReadPlan;
+pub use plan::fragment_runner;
+pub use queries::Queries;
+pub use reader::Reader;
+pub use scan::{Scan, Summaries};

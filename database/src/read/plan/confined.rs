@@ -1,0 +1,229 @@
+//! A source that has only one namespace, as its clients see it: without the namespace's label and expired samples.
+
+use crate::namespace::Namespace;
+use crate::namespace::reads::ReadKey;
+use crate::namespace::retention::Rule;
+use model::downsample::{Downsampled, Resolution, Summary, Tiers};
+use model::fragment::{Division, EachPart, Fragment, Part};
+use model::namespace::{self, DEFAULT, LABEL};
+use model::{
+    Clock, Deletion, Error, Exemplar, LabelQuery, Labels, Limited, Matcher, Metadata, Samples, Selection,
+    SeriesId, SeriesSet, Source, TimeRange, Timestamp,
+};
+use parking_lot::Mutex;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// The samples of a namespace that its retention hides, and that storage may still have.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Expired {
+    /// The oldest time that is kept of any series.
+    pub oldest: Option<i64>,
+    /// The [expiries](Deletion::expiry) of series with a shorter retention. Their selectors are in the client's terms.
+    pub rules: Arc<[Deletion]>,
+    /// The summaries that replace expired samples.
+    pub tiers: Tiers,
+}
+
+impl Expired {
+    /// Returns the samples that reads must hide now. While the clock is in doubt, there are none. Storage hides those of a
+    /// namespace that `is_alone`.
+    pub fn of(namespace: &Namespace, is_alone: bool, clock: &Clock) -> Expired {
+        let downsampling = namespace.downsampling();
+        let own = namespace.config.retention_ms().filter(|_| !is_alone && downsampling.is_none());
+        let expiry = |rule: &Rule| {
+            Some(Deletion::expiry(vec![rule.selector.clone()], clock.cut_off(Some(rule.retention_ms))?))
+        };
+        Expired {
+            oldest: own.and_then(|retention_ms| clock.cut_off(Some(retention_ms))),
+            rules: namespace.config.retention_rules.iter().filter_map(expiry).collect(),
+            tiers: downsampling.map(|one| one.visible(clock.cut_off(Some(0)))).unwrap_or_default(),
+        }
+    }
+
+    fn clip(&self, range: TimeRange) -> TimeRange {
+        TimeRange { min: range.min.max(Timestamp(self.oldest.unwrap_or(i64::MIN))), ..range }
+    }
+
+    /// Clips `range` to the retention of one series.
+    fn clip_for(&self, labels: &Labels, range: TimeRange) -> TimeRange {
+        let rules = self.rules.iter().filter(|rule| rule.concerns(labels));
+        rules.fold(self.clip(range), after)
+    }
+
+    /// Clips `range` to the time in which no series has expired samples.
+    pub fn clip_for_all(&self, range: TimeRange) -> TimeRange {
+        self.rules.iter().fold(self.clip(range), after)
+    }
+}
+
+fn after(range: TimeRange, expiry: &Deletion) -> TimeRange {
+    TimeRange { min: range.min.max(Timestamp(expiry.range.max.0.saturating_add(1))), ..range }
+}
+
+pub(super) struct Confined {
+    namespace: String,
+    expired: Expired,
+    source: Arc<dyn Source>,
+    /// The metrics and labels that were selected so far.
+    pub reads: Mutex<BTreeSet<ReadKey>>,
+}
+
+impl Confined {
+    pub fn new(namespace: String, expired: Expired, source: Arc<dyn Source>) -> Confined {
+        let source = Arc::new(Downsampled { stored: source, tiers: expired.tiers.clone() });
+        Confined { namespace, expired, source, reads: Mutex::default() }
+    }
+
+    fn selection(&self, selection: &Selection) -> Selection {
+        let Selection { matchers, range, .. } = selection;
+        self.reads.lock().extend(ReadKey::of(matchers));
+        let matchers = namespace::confine(&self.namespace, matchers);
+        Selection { matchers, range: self.expired.clip(*range), ..selection.clone() }
+    }
+
+    fn selectors(&self, selectors: &[Vec<Matcher>]) -> Vec<Vec<Matcher>> {
+        selectors.iter().map(|selector| namespace::confine(&self.namespace, selector)).collect()
+    }
+
+    fn lookup(&self, query: &LabelQuery) -> LabelQuery {
+        let LabelQuery { selectors, range, limit, shards, account } = query;
+        let selectors = match selectors.is_empty() && self.namespace != DEFAULT {
+            true => self.selectors(&[Vec::new()]),
+            false => self.selectors(selectors),
+        };
+        let range = self.expired.clip(*range);
+        LabelQuery { selectors, range, limit: *limit, shards: shards.clone(), account: account.clone() }
+    }
+
+    fn set(&self, set: Box<dyn SeriesSet>) -> Box<dyn SeriesSet> {
+        if self.namespace == DEFAULT && self.expired.clip_for_all(TimeRange::ALL) == TimeRange::ALL {
+            return set;
+        }
+        Box::new(ConfinedSet { set, expired: self.expired.clone() })
+    }
+}
+
+impl Source for Confined {
+    fn select(&self, selection: &Selection) -> Result<Box<dyn SeriesSet>, Error> {
+        Ok(self.set(self.source.select(&self.selection(selection))?))
+    }
+
+    fn select_all(&self, selections: &[Selection]) -> Result<Vec<Box<dyn SeriesSet>>, Error> {
+        let selections: Vec<_> = selections.iter().map(|selection| self.selection(selection)).collect();
+        Ok(self.source.select_all(&selections)?.into_iter().map(|set| self.set(set)).collect())
+    }
+
+    fn divide(&self, selection: &Selection) -> Option<Division> {
+        self.source.divide(&self.selection(selection))
+    }
+
+    fn delegate(&self, fragment: &Fragment, parts: &[Part], each: EachPart<'_>) -> Result<(), Error> {
+        self.source.delegate(fragment, parts, each)
+    }
+
+    fn series(&self, query: &LabelQuery) -> Result<Limited<Labels>, Error> {
+        let found = self.source.series(&self.lookup(query))?;
+        let is_kept = |labels: &Labels| self.expired.clip_for(labels, query.range).min <= query.range.max;
+        Ok(Limited {
+            items: found.items.into_iter().map(namespace::strip).filter(is_kept).collect(),
+            ..found
+        })
+    }
+
+    fn label_names(&self, query: &LabelQuery) -> Result<Limited<String>, Error> {
+        let limit = query.limit.map(|limit| limit.saturating_add(usize::from(self.namespace != DEFAULT)));
+        let mut found = self.source.label_names(&LabelQuery { limit, ..self.lookup(query) })?;
+        found.items.retain(|name| name != LABEL);
+        Ok(found)
+    }
+
+    fn label_values(&self, name: &str, query: &LabelQuery) -> Result<Limited<String>, Error> {
+        if name == LABEL {
+            Ok(Limited::default())
+        } else {
+            self.source.label_values(name, &self.lookup(query))
+        }
+    }
+
+    fn metadata(&self, family: Option<&str>) -> Result<Vec<Metadata>, Error> {
+        let qualified = family.map(|family| namespace::qualify(&self.namespace, family));
+        let own = |one: Metadata| {
+            let (namespace, family) = namespace::unqualify(&one.family);
+            let family = (namespace == self.namespace).then(|| family.to_owned())?;
+            Some(Metadata { family, ..one })
+        };
+        Ok(self.source.metadata(qualified.as_deref())?.into_iter().filter_map(own).collect())
+    }
+
+    fn exemplars(&self, selectors: &[Vec<Matcher>], range: TimeRange) -> Result<Limited<Exemplar>, Error> {
+        let mut found = self.source.exemplars(&self.selectors(selectors), self.expired.clip(range))?;
+        for exemplars in found.items.chunk_by_mut(|a, b| a.series == b.series) {
+            let series = namespace::strip(exemplars[0].series.clone());
+            exemplars.iter_mut().for_each(|one| one.series = series.clone());
+        }
+        found.items.retain(|one| self.expired.clip_for(&one.series, range).contains(one.timestamp));
+        Ok(found)
+    }
+}
+
+struct ConfinedSet {
+    set: Box<dyn SeriesSet>,
+    expired: Expired,
+}
+
+impl ConfinedSet {
+    fn clip(&self, index: usize, range: TimeRange) -> TimeRange {
+        // Most reads are of recent samples, which need no look at the labels.
+        match self.expired.clip_for_all(range) == self.expired.clip(range) {
+            true => self.expired.clip(range),
+            false => self.expired.clip_for(&self.labels(index), range),
+        }
+    }
+}
+
+impl SeriesSet for ConfinedSet {
+    fn len(&self) -> usize {
+        self.set.len()
+    }
+
+    fn id(&self, index: usize) -> SeriesId {
+        self.set.id(index)
+    }
+
+    fn labels(&self, index: usize) -> Labels {
+        namespace::strip(self.set.labels(index))
+    }
+
+    fn read(&self, index: usize, range: TimeRange, into: &mut Samples) -> Result<(), Error> {
+        let range = self.clip(index, range);
+        if range.min > range.max {
+            into.clear();
+            return Ok(());
+        }
+        self.set.read(index, range, into)
+    }
+
+    fn tiers(&self, index: usize) -> Option<&Tiers> {
+        self.set.tiers(index)
+    }
+
+    fn read_summaries(
+        &self,
+        index: usize,
+        resolution: Resolution,
+        range: TimeRange,
+        into: &mut Vec<Summary>,
+    ) -> Result<(), Error> {
+        let mut kept = self.clip(index, range);
+        if kept.min > range.min {
+            // Skip the interval whose first samples have expired.
+            kept.min.0 = resolution.align(TimeRange::new(kept.min.0 - 1, kept.min.0 - 1)).max.0 + 1;
+        }
+        if kept.min > kept.max { Ok(()) } else { self.set.read_summaries(index, resolution, kept, into) }
+    }
+
+    fn warnings(&self) -> &[String] {
+        self.set.warnings()
+    }
+}

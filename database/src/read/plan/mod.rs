@@ -1,0 +1,126 @@
+//! All restrictions of a read, as one value.
+//!
+//! ```text
+//! Restricted ─► Federated ─► for each namespace: Deduplicated ─► Confined ─► Downsampled ─► stored series
+//! ```
+//!
+//! Invariant: queries, their fragments and the result cache apply the same restrictions, because all use a plan.
+
+mod confined;
+mod dedup;
+mod envelope;
+mod federated;
+mod restricted;
+
+pub use envelope::fragment_runner;
+pub(super) use restricted::{Restricted, union};
+
+use crate::namespace::{Namespace, NamespaceId, Snapshot};
+use crate::resources::{Purpose, Scope};
+use cluster_core::quorum::Consistency;
+use cluster_node::{Node, ReadOptions};
+use confined::{Confined, Expired};
+use federated::Federated;
+use model::{Clock, Matcher, Source, TimeRange};
+use std::sync::Arc;
+use std::time::Duration;
+
+pub(crate) struct ReadPlan {
+    pub scope: Scope,
+    /// One for each namespace. There is at least one.
+    parts: Vec<Part>,
+}
+
+struct Part {
+    namespace: NamespaceId,
+    expired: Expired,
+    dedup_ms: Option<i64>,
+    consistency: Consistency,
+    /// [`Namespace::horizon`].
+    horizon: Option<i64>,
+}
+
+/// Plans with equal keys read the same samples within [`ReadPlan::cacheable`].
+#[derive(Clone, Default, PartialEq)]
+pub(super) struct CacheKey {
+    pub namespaces: Vec<NamespaceId>,
+    pub labels: Vec<(String, String)>,
+    /// The filters as text. A compiled regular expression is large.
+    pub filters: Vec<String>,
+}
+
+impl CacheKey {
+    pub fn new(namespaces: Vec<NamespaceId>, scope: &Scope) -> CacheKey {
+        let print = |filter: &Vec<Matcher>| crate::namespace::selector::print(filter);
+        CacheKey {
+            namespaces,
+            labels: scope.labels.clone(),
+            filters: scope.filters.iter().map(print).collect(),
+        }
+    }
+
+    pub fn memory(&self) -> usize {
+        let texts = self.labels.iter().flat_map(|(name, value)| [name, value]).chain(&self.filters);
+        size_of_val(&self.namespaces[..]) + texts.map(|text| size_of::<String>() + text.len()).sum::<usize>()
+    }
+}
+
+impl ReadPlan {
+    pub fn new(scope: Scope, namespaces: &[Arc<Namespace>], all: &Snapshot, clock: &Clock) -> ReadPlan {
+        let part = |namespace: &Arc<Namespace>| Part {
+            namespace: namespace.id.clone(),
+            expired: Expired::of(namespace, !all.has_several(), clock),
+            dedup_ms: namespace.config.dedup_interval.filter(|_| scope.purpose == Purpose::Query),
+            consistency: scope.consistency.unwrap_or(namespace.config.read_consistency),
+            horizon: namespace.horizon,
+        };
+        ReadPlan { parts: namespaces.iter().map(part).collect(), scope }
+    }
+
+    /// Applies the plan to the series that `stored` returns for a consistency level.
+    pub fn open(self, stored: impl Fn(Consistency) -> Arc<dyn Source>) -> Restricted {
+        let mut parts = Vec::new();
+        let mut named = Vec::new();
+        for Part { namespace, expired, dedup_ms, consistency, .. } in &self.parts {
+            let confined =
+                Arc::new(Confined::new(namespace.name.to_string(), expired.clone(), stored(*consistency)));
+            named.push((namespace.name.to_string(), dedup::deduplicate(confined.clone(), *dedup_ms)));
+            parts.push(confined);
+        }
+        let source = if named.len() == 1 { named.remove(0).1 } else { Arc::new(Federated(named)) };
+        Restricted { plan: self, source, parts }
+    }
+
+    /// Applies the plan to the series of the cluster.
+    pub fn open_cluster(self, cluster: &Node, timeout: Duration) -> Restricted {
+        let partial = self.scope.partial;
+        self.open(|level| {
+            cluster.source(ReadOptions { consistency: Some(level), partial, timeout: Some(timeout) })
+        })
+    }
+
+    /// Returns `None` if results cannot be cached: deduplication reads samples beyond those whose digests are compared.
+    pub(super) fn cache_key(&self) -> Option<CacheKey> {
+        let namespaces =
+            self.parts.iter().map(|part| part.dedup_ms.is_none().then(|| part.namespace.clone()));
+        Some(CacheKey::new(namespaces.collect::<Option<_>>()?, &self.scope))
+    }
+
+    /// Returns the part of `range` that digests describe. They include expired samples, and no summaries.
+    pub(super) fn cacheable(&self, range: TimeRange) -> TimeRange {
+        self.parts.iter().fold(range, |range, part| {
+            let first = part.horizon.map_or(i64::MIN, |horizon| horizon.saturating_add(1));
+            part.expired.clip_for_all(range).intersection(TimeRange::new(first, i64::MAX))
+        })
+    }
+
+    /// Returns the strictest consistency level of all parts.
+    pub(super) fn consistency(&self) -> Option<Consistency> {
+        self.parts.iter().map(|part| part.consistency).max_by_key(|level| *level as u8)
+    }
+
+    /// Returns the latest time up to which summaries stand in for samples, if they do.
+    pub(super) fn summarized_until(&self) -> Option<i64> {
+        self.parts.iter().map(|part| part.expired.tiers.horizon).max().filter(|horizon| *horizon > i64::MIN)
+    }
+}

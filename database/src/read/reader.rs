@@ -1,0 +1,211 @@
+//! The operations of one read.
+
+use super::plan::Restricted;
+use super::result_cache::{self, ResultCache};
+use crate::Error;
+use crate::namespace::limits::QUERY_SAMPLES;
+use crate::namespace::{Config, Namespace};
+use crate::resources::{Environment, Purpose, Scope, Settings};
+use cluster_node::ReadOptions;
+use model::{
+    Account, Exemplar, LabelQuery, Labels, Limited, Matcher, Metadata, Source, TimeRange, Timestamp,
+};
+use query::{Answer, Params};
+use std::sync::Arc;
+use std::time::Duration;
+use storage::{Cardinality, Stats};
+
+/// Timeout for validating a cached result. Afterwards the query is evaluated in full.
+const DIGESTS_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Returns the lowest value of a limit, and the namespace that has it.
+pub(super) fn lowest(
+    namespaces: &[Arc<Namespace>],
+    limit: fn(&Config) -> Option<u64>,
+) -> Option<(u64, &Namespace)> {
+    namespaces.iter().filter_map(|one| Some((limit(&one.config)?, &**one))).min_by_key(|(max, _)| *max)
+}
+
+/// Reads the series within a [`Scope`]. Its methods block.
+pub struct Reader {
+    /// The settings at the start of the read.
+    pub settings: Settings,
+    /// Time between the start of the request and that of its evaluation.
+    pub queued: Duration,
+    pub(crate) source: Restricted,
+    /// The namespaces that `source` consists of. There is at least one.
+    pub(super) namespaces: Vec<Arc<Namespace>>,
+    pub(crate) env: Arc<Environment>,
+    pub(super) results: Arc<ResultCache>,
+}
+
+impl Reader {
+    pub fn scope(&self) -> &Scope {
+        &self.source.plan.scope
+    }
+
+    pub fn account(&self) -> &Account {
+        &self.source.plan.scope.account
+    }
+
+    /// Builds a lookup of at most `limit` items in this request's account.
+    pub fn lookup(&self, selectors: Vec<Vec<Matcher>>, range: TimeRange, limit: usize) -> LabelQuery {
+        LabelQuery { selectors, range, limit: Some(limit), shards: None, account: self.account().clone() }
+    }
+
+    /// Returns the name of the scope's namespace, if it has one and includes all of its series.
+    pub fn whole_namespace(&self) -> Option<&str> {
+        let [namespace] = &self.namespaces[..] else { return None };
+        self.source.plan.scope.is_everything().then_some(namespace.name())
+    }
+
+    /// Returns the `limit` largest metrics, labels and label pairs of a [whole namespace](Reader::whole_namespace) in this
+    /// node's memory. The statistics are empty if they would cover other namespaces.
+    pub fn head_cardinality(&self, limit: usize) -> Option<(Stats, Cardinality)> {
+        let cardinality = self.env.engine.cardinality_of(self.whole_namespace()?, limit);
+        let is_alone = self.env.cluster.view().namespaces_in_use().nth(1).is_none();
+        Some((if is_alone { self.env.engine.stats() } else { Stats::default() }, cardinality))
+    }
+
+    /// Returns a warning for the client if summaries have replaced samples at or after `start`.
+    pub fn approximation(&self, start: Timestamp) -> Option<String> {
+        self.source.plan.summarized_until().filter(|horizon| start.0 <= *horizon).map(|horizon| {
+            let horizon = common::time::print_rfc3339(horizon);
+            format!("approximate up to {horizon}: the samples are only the first and last of each downsampled interval")
+        })
+    }
+
+    /// Keeps the series selected so far from counting as read by a query.
+    pub(crate) fn forget_reads(&self) {
+        self.source.take_reads();
+    }
+
+    pub fn instant(&self, text: &str, at: Timestamp, params: Params) -> Result<Answer, Error> {
+        self.evaluate(params, |engine, params| engine.instant(&self.source, text, at, params))
+    }
+
+    pub fn range(&self, text: &str, range: TimeRange, step_ms: i64, params: Params) -> Result<Answer, Error> {
+        self.evaluate(params, |engine, params| {
+            engine.range(&self.source, text, range.min, range.max, step_ms, params)
+        })
+    }
+
+    /// Like [`Reader::range`], but reuses the steps of earlier queries whose samples have not changed. The statistics
+    /// cover only the other steps.
+    pub fn cached_range(
+        &self,
+        text: &str,
+        range: TimeRange,
+        step_ms: i64,
+        params: Params,
+    ) -> Result<Answer, Error> {
+        let Environment { cluster, engine: storage, .. } = &*self.env;
+        let plan = &self.source.plan;
+        let Some(key) = plan.cache_key() else { return self.range(text, range, step_ms, params) };
+        let readable =
+            plan.cacheable(storage.visible(TimeRange { min: Timestamp::MIN, max: storage.clock().now() }));
+        let remaining =
+            plan.scope.deadline.map_or(self.settings.query_timeout, |deadline| self.env.remaining(deadline));
+        let timeout = Some(DIGESTS_TIMEOUT.min(remaining / 8));
+        let reading = ReadOptions { consistency: plan.consistency(), partial: false, timeout };
+        // Samples that a namespace's retention hides are still in the digests.
+        let digests = |ranges: &[TimeRange]| {
+            let digests = cluster.digests(reading, ranges).into_iter().zip(ranges);
+            digests.map(|(digest, range)| digest.filter(|_| range.min >= readable.min)).collect()
+        };
+        self.evaluate(params, |engine, params| {
+            self.results.answer(&result_cache::Request {
+                text,
+                range,
+                step_ms,
+                options: &engine.options,
+                params,
+                plan: &key,
+                deleted: cluster.view().deleted,
+                readable,
+                evaluate: &|part, params| {
+                    engine.range(&self.source, text, part.min, part.max, step_ms, params)
+                },
+                digests: &digests,
+            })
+        })
+    }
+
+    fn evaluate(
+        &self,
+        params: Params,
+        attempt: impl Fn(&query::Engine, &Params) -> Result<Answer, query::Error>,
+    ) -> Result<Answer, Error> {
+        let mut options = self.settings.query.clone();
+        let own = lowest(&self.namespaces, |config| config.query_samples_max);
+        let own = own.filter(|_| self.scope().purpose == Purpose::Query);
+        let own =
+            own.filter(|(max, _)| *max < options.samples_max).inspect(|(max, _)| options.samples_max = *max);
+        let engine = query::Engine::new(options);
+        let params = Params { account: self.account().clone(), ..params };
+        let answer = match (retry_after_damage(|_| Ok(attempt(&engine, &params)?)), own) {
+            (
+                Err(Error::Data(model::Error::Limit { key: "limits.query_samples_max", .. })),
+                Some((_, namespace)),
+            ) => {
+                namespace.tenant.counters.lock().refused_requests += 1;
+                let message = QUERY_SAMPLES.reached(namespace);
+                return Err(Error::NamespaceLimit { message, key: QUERY_SAMPLES.setting });
+            }
+            (answer, _) => answer?,
+        };
+        self.count_query(answer.samples_read);
+        Ok(answer)
+    }
+
+    /// Adds a finished query to the metrics. PromQL queries are counted automatically.
+    pub fn count_query(&self, samples_read: u64) {
+        self.env.resources.metrics.query(samples_read, self.queued);
+        self.namespaces.iter().for_each(|namespace| namespace.tenant.counters.lock().queries += 1);
+    }
+
+    pub fn series(&self, query: &LabelQuery) -> Result<Limited<Labels>, Error> {
+        let found = self.source.series(query)?;
+        self.keep(&found.items, Labels::memory).map(|()| found)
+    }
+
+    pub fn label_names(&self, query: &LabelQuery) -> Result<Limited<String>, Error> {
+        let found = self.source.label_names(query)?;
+        self.keep(&found.items, String::len).map(|()| found)
+    }
+
+    pub fn label_values(&self, name: &str, query: &LabelQuery) -> Result<Limited<String>, Error> {
+        let found = self.source.label_values(name, query)?;
+        self.keep(&found.items, String::len).map(|()| found)
+    }
+
+    pub fn metadata(&self, family: Option<&str>) -> Result<Vec<Metadata>, Error> {
+        let found = self.source.metadata(family)?;
+        self.keep(&found, |one| one.family.len() + one.help.len() + one.unit.len()).map(|()| found)
+    }
+
+    pub fn exemplars(
+        &self,
+        selectors: &[Vec<Matcher>],
+        range: TimeRange,
+    ) -> Result<Limited<Exemplar>, Error> {
+        let found = self.source.exemplars(selectors, range)?;
+        self.keep(&found.items, |one| one.labels.memory()).map(|()| found)
+    }
+
+    /// Counts a result until the request ends.
+    fn keep<T>(&self, items: &[T], heap_bytes: impl Fn(&T) -> usize) -> Result<(), Error> {
+        Ok(self.account().keep((size_of_val(items) + items.iter().map(heap_bytes).sum::<usize>()) as u64)?)
+    }
+}
+
+/// Runs `attempt`, and once more with the error if it found corrupt data. The first attempt marks the local copy as
+/// damaged, so the second reads from other replicas.
+pub(crate) fn retry_after_damage<T>(
+    mut attempt: impl FnMut(Option<Error>) -> Result<T, Error>,
+) -> Result<T, Error> {
+    match attempt(None) {
+        Err(damage @ Error::Data(model::Error::Corrupt { .. })) => attempt(Some(damage)),
+        result => result,
+    }
+}

@@ -1,0 +1,15 @@
+//! The handles, limits and counters that all components share.
+
+mod environment;
+pub(crate) mod gate;
+mod metrics;
+pub mod query_log;
+mod scope;
+mod shared;
+mod supervisor;
+
+pub use environment::{Environment, block_if, random};
+pub use gate::Gate;
+pub use scope::{Deadline, Purpose, Scope};
+pub use shared::{Resources, Settings, retry_delay};
+pub use supervisor::Supervisor;

@@ -1,0 +1,192 @@
+//! In-memory lists of this node's running queries, most recent slow queries and costliest queries.
+//!
+//! A connection carries one request at a time, so `limits.connections_max` bounds the number of running queries.
+
+mod totals;
+
+use crate::Error;
+use api::QueryRecord;
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+use totals::Totals;
+
+/// Duration from which a query counts as slow.
+const SLOW: Duration = Duration::from_secs(1);
+const SLOW_COUNT_MAX: usize = 100;
+
+pub struct QueryLog(Mutex<State>);
+
+struct State {
+    last_id: u64,
+    running: BTreeMap<u64, Running>,
+    /// Newest first.
+    slow: VecDeque<QueryRecord>,
+    totals: Totals,
+}
+
+struct Running {
+    record: QueryRecord,
+    since: Instant,
+    stop: Arc<Notify>,
+}
+
+impl Default for QueryLog {
+    fn default() -> QueryLog {
+        // Start at a random id, so that an id from another node or from before a restart cannot stop a query here.
+        // JavaScript represents 48 bits exactly.
+        let last_id = super::random() as u64 >> 16;
+        let totals = Totals::new(Instant::now());
+        QueryLog(Mutex::new(State { last_id, running: BTreeMap::new(), slow: VecDeque::new(), totals }))
+    }
+}
+
+impl QueryLog {
+    /// Runs `evaluation` and lists it as a running query meanwhile. [`QueryLog::stop`] cancels it by dropping it.
+    pub(crate) async fn track<T, E: From<Error> + ToString>(
+        &self,
+        record: QueryRecord,
+        evaluation: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
+        let stop = Arc::new(Notify::new());
+        let id = self.insert(record, stop.clone());
+        let mut entry =
+            Entry { log: self, id, error: Some("the client disconnected".to_owned()), is_stopped: false };
+        let result = tokio::select! { biased;
+            result = evaluation => result,
+            () = stop.notified() => {
+                entry.is_stopped = true;
+                Err(Error::Stopped.into())
+            }
+        };
+        entry.error = result.as_ref().err().map(|error| shorten(&error.to_string()));
+        result
+    }
+
+    fn insert(&self, record: QueryRecord, stop: Arc<Notify>) -> u64 {
+        let mut state = self.0.lock();
+        state.last_id += 1;
+        let id = state.last_id;
+        state
+            .running
+            .insert(id, Running { record: QueryRecord { id, ..record }, since: Instant::now(), stop });
+        id
+    }
+
+    /// Stops a query of the namespaces `only`, or of any. Returns false if no such query with this id is running.
+    pub fn stop(&self, id: u64, only: Option<&[String]>) -> bool {
+        let state = self.0.lock();
+        let found = state.running.get(&id).filter(|running| is_within(&running.record.namespace, only));
+        found.map(|running| running.stop.notify_one()).is_some()
+    }
+
+    /// Stops and forgets the queries of a namespace that was deleted.
+    pub(crate) fn forget(&self, namespace: &str) {
+        let is_other = |names: &str| names.split('|').all(|name| name != namespace);
+        let mut state = self.0.lock();
+        let stopped = state.running.extract_if(.., |_, running| !is_other(&running.record.namespace));
+        stopped.for_each(|(_, running)| running.stop.notify_one());
+        state.slow.retain(|record| is_other(&record.namespace));
+        state.totals.retain(is_other);
+    }
+
+    /// Lists the queries that read nothing but the namespaces `only`, or all queries.
+    pub fn list(&self, only: Option<&[String]>) -> api::Queries {
+        let mut state = self.0.lock();
+        let costliest = state.totals.list(Instant::now(), only);
+        let running =
+            state.running.values().filter(|running| is_within(&running.record.namespace, only)).map(
+                |running| QueryRecord {
+                    seconds: running.since.elapsed().as_secs_f64(),
+                    ..running.record.clone()
+                },
+            );
+        api::Queries {
+            running: running.collect(),
+            slow: state.slow.iter().filter(|record| is_within(&record.namespace, only)).cloned().collect(),
+            slow_seconds: SLOW.as_secs_f64(),
+            costliest,
+        }
+    }
+}
+
+fn is_within(namespaces: &str, only: Option<&[String]>) -> bool {
+    only.is_none_or(|only| namespaces.split('|').all(|name| only.iter().any(|allowed| allowed == name)))
+}
+
+/// Truncates `text` for storage in the query log. A query can be a megabyte long.
+pub fn shorten(text: &str) -> String {
+    const BYTES_MAX: usize = 4096;
+    match text.len() > BYTES_MAX {
+        true => format!("{}…", &text[..text.floor_char_boundary(BYTES_MAX)]),
+        false => text.to_owned(),
+    }
+}
+
+/// Guard that removes a query from the running list on drop, including when the client disconnects.
+struct Entry<'a> {
+    log: &'a QueryLog,
+    id: u64,
+    error: Option<String>,
+    is_stopped: bool,
+}
+
+impl Drop for Entry<'_> {
+    fn drop(&mut self) {
+        let mut state = self.log.0.lock();
+        let Some(Running { record, since, .. }) = state.running.remove(&self.id) else { return };
+        let took = since.elapsed();
+        let record = QueryRecord { seconds: took.as_secs_f64(), error: self.error.take(), ..record };
+        if took >= SLOW || self.is_stopped {
+            state.slow.push_front(record.clone());
+            state.slow.truncate(SLOW_COUNT_MAX);
+        }
+        state.totals.add(since + took, record);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::future::pending;
+    use tokio::time::{advance, timeout};
+
+    #[tokio::test(start_paused = true)]
+    async fn only_the_last_slow_queries_are_remembered() {
+        let log = QueryLog::default();
+        for number in 0..300 {
+            let evaluation = async {
+                advance(if number % 2 == 0 { SLOW } else { SLOW / 2 }).await;
+                Ok::<_, Error>(())
+            };
+            log.track(QueryRecord { query: number.to_string(), ..Default::default() }, evaluation)
+                .await
+                .unwrap();
+        }
+        let api::Queries { running, slow, .. } = log.list(None);
+        assert_eq!((running.len(), slow.len()), (0, SLOW_COUNT_MAX));
+        assert_eq!((&*slow[0].query, &*slow[1].query, &slow[0].error), ("298", "296", &None));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_query_leaves_the_list_when_it_is_stopped_or_abandoned() {
+        let log = QueryLog::default();
+        let endless = || log.track::<(), Error>(QueryRecord::default(), pending());
+        let (result, found) =
+            tokio::join!(biased; endless(), async { log.stop(log.list(None).running[0].id, None) });
+        assert!(found && matches!(result, Err(Error::Stopped)));
+        timeout(SLOW, endless()).await.unwrap_err();
+        let api::Queries { running, slow, .. } = log.list(None);
+        assert!(running.is_empty() && !log.stop(slow[0].id, None));
+        let errors: Vec<_> = slow.into_iter().filter_map(|record| record.error).collect();
+        assert_eq!(errors, ["the client disconnected", "query was stopped by an administrator"]);
+    }
+
+    #[test]
+    fn a_long_text_is_cut_between_characters() {
+        assert_eq!(shorten(&"€".repeat(2000)), "€".repeat(1365) + "…");
+    }
+}

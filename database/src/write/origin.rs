@@ -1,0 +1,91 @@
+//! The sources of rows, and the stages that each passes.
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Origin {
+    Client,
+    /// A copy of another database, which may include that database's state.
+    Import,
+    /// The summaries in an export.
+    Summaries,
+    /// The totals of a client's deltas.
+    Delta,
+    /// The helper series of deltas.
+    DeltaState,
+    /// Samples of an elected replica that fill gaps near a failover.
+    Failover,
+    /// Held samples of a standby replica that fill gaps.
+    Standby,
+    Rule,
+    RuleState,
+    /// Rows of a backup. Their labels are valid and name their namespaces.
+    Restore,
+    /// The node's own metrics.
+    Own,
+}
+
+/// A condition for starting a write.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Admission {
+    /// Creates a missing namespace if the tenancy allows it.
+    Create,
+    /// Applies `samples_per_second_max`.
+    Throttle,
+    /// Takes a place in the write gate.
+    Queue,
+}
+
+/// A step between decoding a batch and appending it.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Stage {
+    AddLabels,
+    /// Compares the timestamps with this node's clock.
+    CheckClock,
+    /// Requires summaries of the namespace's tiers.
+    CheckTiers,
+    Relabel,
+    /// Rejects series that would overwrite the database's state.
+    ProtectState,
+    /// Takes out the samples of replicas that cannot be stored without a check.
+    SplitPairs,
+    /// Adds the samples to the namespace's usage and rate.
+    Charge,
+    /// Moves the batch into its namespace.
+    Assign,
+    /// Drops the rows that were deleted after the ticket was taken.
+    DropDeleted,
+    /// Fails if there are such rows, so that their sender retries.
+    RefuseDeleted,
+}
+
+impl Origin {
+    /// Returns the conditions and the stages, in order.
+    pub(super) fn route(self) -> (&'static [Admission], &'static [Stage]) {
+        use {Admission::*, Stage::*};
+        const SENDER: &[Admission] = &[Create, Throttle, Queue];
+        match self {
+            Origin::Client => {
+                (SENDER, &[AddLabels, CheckClock, Relabel, ProtectState, SplitPairs, Charge, Assign])
+            }
+            Origin::Import => (SENDER, &[AddLabels, CheckClock, Relabel, SplitPairs, Charge, Assign]),
+            Origin::Summaries => (SENDER, &[AddLabels, CheckTiers, Relabel, Charge, Assign]),
+            Origin::Delta => {
+                (&[Queue], &[AddLabels, CheckClock, Relabel, SplitPairs, Charge, Assign, RefuseDeleted])
+            }
+            Origin::DeltaState => (&[Queue], &[CheckClock, Assign, RefuseDeleted]),
+            Origin::Failover => (&[], &[Assign, RefuseDeleted]),
+            Origin::Standby => (&[], &[Assign, DropDeleted]),
+            Origin::Rule => (&[Throttle, Queue], &[Charge, Assign, DropDeleted]),
+            Origin::RuleState => (&[Queue], &[Charge, Assign, DropDeleted]),
+            Origin::Restore => (&[], &[DropDeleted]),
+            Origin::Own => (&[], &[]),
+        }
+    }
+
+    pub(super) fn needs(self, admission: Admission) -> bool {
+        self.route().0.contains(&admission)
+    }
+
+    pub(super) fn passes(self, stage: Stage) -> bool {
+        self.route().1.contains(&stage)
+    }
+}

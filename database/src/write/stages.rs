@@ -1,0 +1,136 @@
+//! One attempt to write a batch: decode, pass the stages, append.
+
+use super::origin::Stage;
+use super::pairs::Senders;
+use super::{Origin, Pipeline, Rows, Ticket};
+use crate::Error;
+use crate::namespace::{Namespace, tiers};
+use cluster_core::pairs::Elections;
+use cluster_node::{Accepted, Fence, SinkOptions};
+use ingest::{Counted, Limits, Problems, Stored, filter};
+use model::reserved::{RULE_FILE, RULE_GROUP, Reserved};
+use model::{Batch, Busy, Labels, Sink};
+use std::sync::Arc;
+
+/// The reason why an attempt ended early.
+pub(super) enum Interruption {
+    /// Nothing was stored, because these groups of replicas need their first election.
+    Election(Elections),
+    Failure(Error),
+}
+
+impl<E: Into<Error>> From<E> for Interruption {
+    fn from(error: E) -> Interruption {
+        Interruption::Failure(error.into())
+    }
+}
+
+pub(super) struct Appended {
+    pub stored: Stored,
+    /// The samples that relabelling dropped.
+    pub relabeled: Counted,
+    pub senders: Senders,
+    /// Its account holds the memory of the batch.
+    pub _limits: Limits,
+}
+
+impl Pipeline {
+    /// Decodes and appends `rows`. No other function of the database reaches a sink.
+    pub(super) fn append(
+        &self,
+        ticket: &Ticket,
+        namespace: &Namespace,
+        rows: &mut Rows,
+        limits: Limits,
+    ) -> Result<Appended, Interruption> {
+        let mut cursor = ticket.deletions.clone();
+        let deletions = cursor.advance(i64::MAX);
+        ticket.check()?;
+        let mut fence = Fence::Namespace(cursor.clone(), namespace.id.name.clone());
+
+        // If the sink still holds a reference to the batch, allocate a new one.
+        if Arc::get_mut(rows.batch).is_none() {
+            *rows.batch = Arc::default();
+        }
+        let batch = Arc::get_mut(rows.batch).expect("BUG: the batch is shared");
+        // Keep `bytes`: decompression overwrites it, and would have to zero-fill it again if it were cleared.
+        batch.clear_rows();
+        let key = self.env.engine.key();
+        let clock = self.env.clock();
+        let mut decoded = (rows.fill)(batch, key, &limits)?;
+        let mut relabeled = Counted::default();
+        let mut senders = Senders::new();
+        for stage in ticket.origin.route().1 {
+            match stage {
+                Stage::AddLabels => ingest::add_labels(batch, &ticket.scope.labels, key, &limits)?,
+                Stage::CheckClock => clock.compare(batch, rows.assigned_time)?,
+                Stage::CheckTiers => {
+                    tiers::check_imported(&namespace.config.downsample, batch, clock.now().0)
+                        .map_err(Error::Invalid)?
+                }
+                Stage::Relabel => {
+                    if let Some(relabeler) = namespace.relabeler(&self.env.resources.ledger)? {
+                        relabeled = relabeler.apply(batch, key, &limits, clock.running_ms())?;
+                    }
+                }
+                Stage::ProtectState => self.protect_state(namespace, batch, &limits, &mut decoded.problems),
+                Stage::SplitPairs => senders = self.pairs.split(namespace, batch, key, &limits)?,
+                Stage::Charge => self.charge(namespace, batch),
+                Stage::Assign => ingest::assign_namespace(batch, namespace.name(), key),
+                Stage::DropDeleted | Stage::RefuseDeleted => {
+                    fence = Fence::Any(cursor.clone());
+                    if filter::remove_deleted(batch, &deletions, &limits) && *stage == Stage::RefuseDeleted {
+                        let message = Busy::ConcurrentDeletion.to_string();
+                        return Err(Error::Overloaded { message, key: "busy", retry_after_s: 1 }.into());
+                    }
+                }
+            }
+        }
+        let stored = ingest::store(&*self.sink(ticket, namespace, fence), rows.batch, decoded, &limits)?;
+        Ok(Appended { stored, relabeled, senders, _limits: limits })
+    }
+
+    fn sink(&self, ticket: &Ticket, namespace: &Namespace, fence: Fence) -> Arc<dyn Sink> {
+        let accepted = match ticket.origin {
+            // Until a cluster's first write, shards are simply reassigned whenever a node joins. More nodes may be
+            // about to join, so this must not be that write. Repair replicates the samples later.
+            Origin::Own if !self.env.cluster.view().has_data => return self.env.engine.clone(),
+            Origin::Summaries | Origin::Restore => Accepted::Any,
+            _ => Accepted::Samples {
+                retention_ms: namespace.config.retention_ms(),
+                horizon: namespace.horizon,
+            },
+        };
+        let consistency = ticket.scope.consistency.or(Some(namespace.config.write_consistency));
+        self.env.cluster.sink_with(SinkOptions { consistency, accepted, fence })
+    }
+
+    fn protect_state(
+        &self,
+        namespace: &Namespace,
+        batch: &mut Batch,
+        limits: &Limits,
+        problems: &mut Problems,
+    ) {
+        let view = self.env.cluster.view();
+        let files = &view.details.of(namespace.name()).rules;
+        let sums_deltas = self.env.settings().sums_deltas;
+        let group = |labels: &Labels| files.get(labels.get(RULE_FILE)?)?.groups.get(labels.get(RULE_GROUP)?);
+        if sums_deltas || !files.is_empty() {
+            filter::reject_reserved(batch, limits, problems, |metric, labels| match metric {
+                Reserved::RuleCheckpoint | Reserved::AlertState => group(labels).is_some(),
+                Reserved::DeltaPoints | Reserved::DeltaTotals => sums_deltas,
+            });
+        }
+    }
+
+    fn charge(&self, namespace: &Namespace, batch: &Batch) {
+        self.detector.offer(namespace, batch);
+        // Earlier stages remove series, but leave their rows.
+        let samples = batch.series.iter().map(|one| u64::from(one.floats_len + one.histograms_len)).sum();
+        namespace.tenant.counters.lock().samples += samples;
+        if let Some(rate) = namespace.config.samples_per_second_max {
+            namespace.tenant.rate.lock().add(rate, self.env.clock().running_ms(), samples);
+        }
+    }
+}

@@ -1,0 +1,6 @@
+//! Tests of a whole database on one node, without HTTP.
+
+mod deletions;
+mod namespaces;
+mod node;
+mod supervision;

@@ -1,0 +1,92 @@
+//! Collects the state of a namespace's groups from the nodes that evaluate them.
+
+use super::Ruler;
+use crate::Group;
+use crate::report::{GroupReport, Request, Response};
+use bytes::Bytes;
+use cluster_core::placement::NodeId;
+use futures_util::future::join_all;
+use prost::Message;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Timeout for a peer's answer.
+const ASK_MS: u64 = 3_000;
+/// Maximum size of the alerts in one node's answer.
+const ALERTS_BYTES_MAX: usize = 8 << 20;
+
+/// The groups of a namespace, ordered by file and name.
+#[derive(Default)]
+pub struct Status {
+    pub groups: Vec<GroupStatus>,
+    /// The reasons why the state may be incomplete.
+    pub warnings: Vec<String>,
+}
+
+pub struct GroupStatus {
+    pub group: Arc<Group>,
+    /// The HTTP address of the node that has the newest state, and its report.
+    pub evaluated: Option<(String, GroupReport)>,
+}
+
+impl Ruler {
+    /// Answers a peer's question.
+    pub(super) fn answer(&self, question: &[u8]) -> Option<Vec<u8>> {
+        Some(self.own_reports(&Request::decode(question).ok()?).encode_to_vec())
+    }
+
+    fn own_reports(&self, request: &Request) -> Response {
+        let (catalog, mut bytes) =
+            (self.catalog.lock(), if request.exclude_alerts { 0 } else { ALERTS_BYTES_MAX });
+        let slots =
+            catalog.namespaces.get(&request.namespace).into_iter().flat_map(|namespace| &namespace.slots);
+        let reports = slots.filter_map(|((file, name), slot)| {
+            let report = slot.report.lock().as_ref()?.within(&mut bytes);
+            Some(GroupReport { file: file.clone(), name: name.clone(), ..report })
+        });
+        Response { groups: reports.collect() }
+    }
+
+    /// Returns the state of a namespace's groups in the whole cluster. Blocks.
+    pub fn status(self: &Arc<Self>, namespace: &str, exclude_alerts: bool) -> Status {
+        self.refresh();
+        let groups = self.groups(namespace);
+        // Without rules, the peers may be of a release that does not know the question.
+        if groups.is_empty() {
+            return Status::default();
+        }
+        let (view, request) =
+            (self.parts.cluster.view(), Request { namespace: namespace.to_owned(), exclude_alerts });
+        let question = Bytes::from(request.encode_to_vec());
+        let ask = async |node: &NodeId| {
+            let answer = self.parts.cluster.ask_rules(*node, question.clone(), ASK_MS).await;
+            (*node, answer.ok().and_then(|answer| Response::decode(answer).ok()))
+        };
+        let peers = view.nodes.keys().filter(|node| **node != view.me && view.answers(**node));
+        let answers = pollster::block_on(join_all(peers.map(ask))).into_iter();
+        let (mut newest, mut warnings) = (BTreeMap::<_, (String, GroupReport)>::new(), Vec::new());
+        for (node, answer) in answers.chain([(view.me, Some(self.own_reports(&request)))]) {
+            let address = view.nodes.get(&node).map(|peer| peer.http_address.clone()).unwrap_or_default();
+            if answer.is_none() {
+                warnings.push(format!("the node at {address} did not report the state of its rules"));
+            }
+            for report in answer.into_iter().flat_map(|answer| answer.groups) {
+                let key = (report.file.clone(), report.name.clone());
+                if newest.get(&key).is_none_or(|(_, known)| known.rank() < report.rank()) {
+                    newest.insert(key, (address.clone(), report));
+                }
+            }
+        }
+        let rules = newest.values().flat_map(|(_, report)| report.rules.values());
+        let omitted: u64 =
+            rules.map(|rule| (rule.pending + rule.firing).saturating_sub(rule.alerts.len() as u64)).sum();
+        if omitted > 0 && !exclude_alerts {
+            warnings.push(format!("{omitted} alerts are not listed; the series `ALERTS` has all of them"));
+        }
+        let status = |group: Arc<Group>| GroupStatus {
+            evaluated: newest.remove(&(group.file.clone(), group.name.clone())),
+            group,
+        };
+        Status { groups: groups.into_iter().map(status).collect(), warnings }
+    }
+}

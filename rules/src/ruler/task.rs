@@ -1,0 +1,140 @@
+//! The task of one group. It runs the group's [`Runner`] whenever that is due.
+
+use super::Ruler;
+use super::host::NodeHost;
+use crate::report::GroupReport;
+use crate::{Ending, Group, Role, Runner};
+use database::{NamespaceId, Ticket, block_if};
+use model::Share;
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Semaphore, watch};
+
+/// Maximum time between looks at the wall clock, which may jump.
+const SLEEP_MAX_MS: i64 = 10_000;
+/// Delay before the next run while the clock is doubted, or after a panic.
+const RETRY: Duration = Duration::from_secs(5);
+
+pub(super) struct Task {
+    pub ruler: Arc<Ruler>,
+    pub namespace: NamespaceId,
+    pub assigned: watch::Receiver<(Arc<Group>, Option<Role>)>,
+    /// The namespace's limit on concurrent turns.
+    pub turns: Arc<Semaphore>,
+    pub report: Arc<Mutex<Option<GroupReport>>>,
+}
+
+impl Task {
+    /// Runs until the group or its namespace is deleted, or the node stops.
+    pub async fn run(self: Arc<Self>) {
+        let Ruler { parts, env, .. } = &*self.ruler;
+        let mut assigned = self.assigned.clone();
+        let mut runner = None::<Runner>;
+        let mut memory = self.ruler.ledger().charge(Share::Caches, 0);
+        let mut known = assigned.borrow().0.clone();
+        // The runner remembers nothing that was deleted before this ticket.
+        let mut ticket = self.ruler.ticket(&self.namespace.name);
+        while assigned.has_changed().is_ok() && !*parts.stopped.borrow() {
+            let previous = std::mem::replace(&mut ticket, self.ruler.ticket(&self.namespace.name));
+            if !parts.database.catalog.exists(&self.namespace) {
+                return;
+            }
+            if let Some(runner) = runner.as_mut().filter(|_| previous.is_outdated()) {
+                block_if(true, || runner.forget(|labels, time_ms| previous.is_deleted(labels, time_ms)));
+            }
+            let (group, role) = assigned.borrow_and_update().clone();
+            if let Some(runner) = runner.as_mut().filter(|_| !Arc::ptr_eq(&group, &known)) {
+                self.end(&ticket, &group, runner.update(group.clone()));
+            }
+            known = group.clone();
+            let Some(role) = role else {
+                (runner, *self.report.lock()) = (None, None);
+                memory.set(0);
+                // A ticket keeps later deletions in memory, so it is renewed regularly.
+                env.within(Duration::from_millis(SLEEP_MAX_MS as u64), assigned.changed()).await;
+                continue;
+            };
+            let now_ms = env.clock().now().0;
+            let mut current =
+                runner.take().unwrap_or_else(|| Runner::new(group.clone(), self.ruler.started_ms, now_ms));
+            let wait_ms = current.due_ms(role).saturating_sub(now_ms).min(SLEEP_MAX_MS);
+            if wait_ms > 0 {
+                runner = Some(current);
+                env.within(Duration::from_millis(wait_ms as u64), assigned.changed()).await;
+            } else if env.clock().doubt().is_some() {
+                let problem = Some("the node's clock is doubted; see `sarsen status`".to_owned());
+                *self.report.lock() = Some(GroupReport { problem, ..current.report().unwrap_or_default() });
+                runner = Some(current);
+                env.sleep(RETRY).await;
+            } else {
+                let permits = (self.turns.acquire().await, self.ruler.turns.acquire().await);
+                let turn = self.ruler.with_host(ticket.clone(), &group, async move |host: &NodeHost| {
+                    let counts = current.run(host, role).await;
+                    (counts, current.report(), current.memory(), current)
+                });
+                let Some((counts, report, bytes, current)) = turn.await else {
+                    drop(permits);
+                    env.sleep(RETRY).await;
+                    continue;
+                };
+                parts.metrics.count(counts);
+                memory.set(bytes);
+                self.publish(&group, report);
+                runner = Some(current);
+            }
+        }
+        if let Some(runner) = runner.filter(|_| !*parts.stopped.borrow()) {
+            self.end(&ticket, &known, runner.finish());
+        }
+    }
+
+    /// Makes a report visible, and logs the errors that are new.
+    fn publish(&self, group: &Group, report: Option<GroupReport>) {
+        let mut last = self.report.lock();
+        let namespace = &*self.namespace.name;
+        let problem = |report: &Option<GroupReport>| report.as_ref()?.problem.clone();
+        if let (None, Some(error)) = (problem(&last), problem(&report)) {
+            tracing::warn!(
+                namespace,
+                file = group.file,
+                group = group.name,
+                error,
+                "a rule group is impaired"
+            );
+        }
+        for rule in &group.rules {
+            let error = |report: &Option<GroupReport>| report.as_ref()?.rules.get(&rule.key)?.error.clone();
+            if let (None, Some(error)) = (error(&last), error(&report)) {
+                tracing::warn!(
+                    namespace,
+                    file = group.file,
+                    group = group.name,
+                    rule = rule.name,
+                    error,
+                    "a rule failed"
+                );
+            }
+        }
+        *last = report;
+    }
+
+    fn end(&self, ticket: &Ticket, group: &Arc<Group>, ending: Ending) {
+        let Some(delay_ms) = ending.delay_ms() else { return };
+        let ruler = self.ruler.clone();
+        let namespace = self.namespace.clone();
+        let ticket = ticket.clone();
+        let group = group.clone();
+        self.ruler.parts.cluster.performer().spawn(Box::pin(async move {
+            ruler.env.sleep(Duration::from_millis(delay_ms as u64)).await;
+            if !ruler.parts.database.catalog.exists(&namespace) {
+                return;
+            }
+            let _permit = ruler.turns.acquire().await;
+            let ended = ruler.with_host(ticket, &group, async move |host: &NodeHost| ending.run(host).await);
+            if let Some(Err(error)) = ended.await {
+                tracing::debug!(%error, "the series of a removed rule end without stale markers");
+            }
+        }));
+    }
+}
