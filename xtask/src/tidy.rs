@@ -2,6 +2,7 @@
 //!
 //! Formatting and lints are left to rustfmt and clippy.
 
+mod database;
 mod layers;
 mod server;
 mod text;
@@ -41,6 +42,7 @@ fn problems() -> Result<Vec<String>> {
     problems.extend(layers::test_features()?);
     problems.extend(text::check(&files, &layers::members(&metadata)));
     problems.extend(files.iter().flat_map(server::check));
+    problems.extend(files.iter().flat_map(database::check));
     problems.sort();
     Ok(problems)
 }
