@@ -4,27 +4,52 @@ use super::performer::PeerRequest;
 use super::{Error, Node};
 use cluster_control::{Answer, Call};
 use cluster_core::peer::Kind;
+use cluster_core::placement::NodeId;
 use cluster_core::state::{Command, Fault, Refusal};
+use cluster_core::view::View;
 
 /// Timeout for asking a peer for its feature version.
 const ASK_MS: u64 = 3_000;
 
 impl Node {
+    /// Asks the peers whose feature version is unknown, so that their later death does not block new features.
+    pub async fn learn_features(&self) {
+        let view = self.view();
+        for node in view.nodes.keys().filter(|node| **node != view.me && view.answers(**node)) {
+            if self.known_features(&view, *node).is_none() {
+                self.ask_features(&view, *node).await;
+            }
+        }
+    }
+
+    async fn ask_features(&self, view: &View, node: NodeId) {
+        let body = Call::Features.encode(view.cluster).into();
+        let ask = PeerRequest { to: node, kind: Kind::Control, body, timeout_ms: ASK_MS };
+        if let Ok(answer) = self.shared.performer.ask(ask).await
+            && let Ok(Answer::Features(version)) = Answer::decode(&answer)
+        {
+            self.shared.peer_features.lock().insert(node, (view.nodes[&node].starts, version));
+        }
+    }
+
+    /// Returns the version that a peer has reported since its last start.
+    fn known_features(&self, view: &View, node: NodeId) -> Option<u32> {
+        let (starts, version) = *self.shared.peer_features.lock().get(&node)?;
+        (starts == view.nodes[&node].starts).then_some(version)
+    }
+
     /// Raises the cluster's feature version to at least `version`. `feature` names its purpose in the error message.
     ///
     /// # Errors
-    /// Fails if the version must be raised and a node does not confirm that it supports it.
+    /// Fails if the version must be raised and a node has not confirmed its support since its last start.
     pub async fn require_feature(&self, version: u32, feature: &str) -> Result<(), Error> {
         if self.shared.state().await?.feature_version() >= version {
             return Ok(());
         }
         let view = self.view();
         for (node, peer) in view.nodes.iter().filter(|(node, _)| **node != view.me) {
-            let body = Call::Features.encode(view.cluster).into();
-            let ask = PeerRequest { to: *node, kind: Kind::Control, body, timeout_ms: ASK_MS };
-            let answer = self.shared.performer.ask(ask).await.ok();
-            let knows = answer.and_then(|answer| Answer::decode(&answer).ok());
-            if !matches!(knows, Some(Answer::Features(known)) if known >= version) {
+            self.ask_features(&view, *node).await;
+            if self.known_features(&view, *node) < Some(version) {
                 let text = format!(
                     "{feature} requires a release that supports it on every node, but the node at {} did not confirm its support; start it, upgrade it, or remove it from the cluster",
                     peer.address

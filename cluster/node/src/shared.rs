@@ -60,6 +60,8 @@ pub(super) struct Shared {
     pub is_behind: AtomicBool,
     /// The peers that this node's writes do not reach.
     pub unreachable: Mutex<BTreeSet<NodeId>>,
+    /// The start count of each peer when it last reported its feature version, and that version.
+    pub peer_features: Mutex<BTreeMap<NodeId, (u64, u32)>>,
     pub pending_syncs: Mutex<PendingSyncs>,
     pub usage: OnceLock<super::usage::Responder>,
     /// Sequence numbers of the last batch that was queued for the Raft log, and of the last one that was written.
@@ -158,6 +160,7 @@ impl Shared {
             is_leaving: AtomicBool::new(false),
             is_behind: AtomicBool::new(false),
             unreachable: Mutex::default(),
+            peer_features: Mutex::default(),
             pending_syncs: Mutex::default(),
             usage: OnceLock::new(),
             log_progress: watch::channel((0, 0)).0,

@@ -753,3 +753,15 @@ async fn a_node_that_joins_gets_its_copies_as_files_and_then_what_these_lack() {
     assert_eq!((progress.filled, progress.running), (u64::from(SHARDS), 0), "{progress:?}");
     assert!(progress.bytes_done >= files && progress.bytes_done == progress.bytes_total, "{progress:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dead_node_blocks_a_feature_only_if_its_version_is_unknown() {
+    let (_machines, mut running) = three().await;
+    let informed = running[0].node.clone();
+    until(|| running.iter().all(|one| informed.view().answers(one.node.me()))).await;
+    informed.learn_features().await;
+    running.pop().unwrap().kill().await;
+    let refused = running[1].node.require_feature(crate::state::DETAILS, "a test").await.unwrap_err();
+    assert!(refused.to_string().contains("did not confirm its support"), "{refused}");
+    informed.require_feature(crate::state::DETAILS, "a test").await.unwrap();
+}
