@@ -39,7 +39,7 @@ macro_rules! settings {
         impl Config {
             pub const NAMES: &[&str] = &[$(stringify!($name)),+];
 
-            /// Parses `text` and assigns it to the setting `name`. The error is a message for the user.
+            /// Parses `text` and assigns it to the named setting. The error is a message for the user.
             pub fn set(&mut self, name: &str, text: &str) -> Result<(), String> {
                 let invalid = |why: String| format!("`{name}`: {why}");
                 match name {
@@ -104,7 +104,7 @@ impl Config {
         config
     }
 
-    /// Adds the stored form of the setting `name` to `change`.
+    /// Adds the stored form of the named setting to `change`.
     pub fn store(&self, name: &str, NamespaceChange { settings, details, .. }: &mut NamespaceChange) {
         match name {
             "retention" => settings.retention_ms = Some(self.retention_ms().map_or(0, i64::unsigned_abs)),
@@ -137,7 +137,7 @@ impl Config {
         Some(Downsampling { tiers: self.downsample.clone(), horizon, dedup_ms: self.dedup_interval })
     }
 
-    /// Makes the checks that apply only to a new value of the setting `name`.
+    /// Makes the checks that apply only to a new value of the named setting.
     pub fn check_new(&self, name: &str) -> Result<(), String> {
         match name {
             "retention_rules" => retention::check(&self.retention_rules, self.retention),

@@ -58,7 +58,7 @@ const OTHERS: [(&str, &[&str]); 12] = [
 ];
 
 /// Environment variables that do not correspond to a configuration key.
-const VARIABLES: [&str; 12] = [
+const VARIABLES: [&str; 13] = [
     "SARSEN_NAMESPACE",
     "SARSEN_PROFILE",
     "SARSEN_BEARER_TOKEN",
@@ -68,6 +68,7 @@ const VARIABLES: [&str; 12] = [
     "SARSEN_CERT_FILE",
     "SARSEN_KEY_FILE",
     "SARSEN_OLD_BIN",
+    "SARSEN_EARLY_BIN",
     "SARSEN_CONFIG",
     "SARSEN_URL",
     "SARSEN_TEST_SERIES",

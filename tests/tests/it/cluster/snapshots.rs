@@ -77,7 +77,7 @@ fn a_node_on_one_snapshot_of_four_warns_until_the_loss_is_accepted() {
 
 #[test]
 #[ignore = "needs an early release"]
-fn a_node_on_one_snapshot_of_the_previous_release_warns_too() {
+fn a_node_on_one_snapshot_of_an_early_release_warns_too() {
     let dir = folder();
     take_snapshots(dir.path(), Some(early_release()));
     check_snapshots(dir.path());
