@@ -297,6 +297,7 @@ client_certificate_namespaces: {{agent: [default]}}"
     revoked.iter().for_each(|(name, client, _)| assert_eq!(status(client, QUERY), 200, "{name}"));
 
     std::fs::write(case.path("unreadable"), [0xff]).unwrap();
+    #[allow(clippy::disallowed_methods, reason = "the test acts as the administrator")]
     std::fs::remove_file(case.path("deleted")).unwrap();
     save(case.path("tokens/read-emptied").into(), "");
     let lines: Vec<_> = config.lines().filter(|line| !line.ends_with('#')).collect();

@@ -132,8 +132,8 @@ fn summarize_history(cluster: &mut Cluster, end: i64) {
     let clients = cluster.clients();
     let text: String = (1..=288).map(|n| format!("m {n} {}\n", end - 2 * DAY + 10 * MINUTE * n)).collect();
     write(&clients[0], "history", &text);
-    for number in 0..clients.len() {
-        clients[number].drain();
+    for (number, client) in clients.iter().enumerate() {
+        client.drain();
         restart(cluster, number, &[], |node| node);
     }
     send(&clients[0], "POST", NAMESPACES, r#"{"history":{"retention":"2d"}}"#);
