@@ -76,7 +76,6 @@ fn a_node_that_was_away_brings_nothing_back() {
     for name in ["first", "there", "kept"] {
         write(&cluster.nodes[0].client, name);
     }
-    // The first deletion requires all nodes to be up. Later deletions do not.
     delete(&cluster, 1, "first");
     assert!(cluster.clients().iter().all(|client| count(client, "first") == 0.0));
     cluster.nodes[2].kill();
@@ -208,7 +207,6 @@ fn a_deleted_value_leaves_the_files_of_every_node_once_all_have_deleted_it() {
     let delete = |client: &Client, selector| client.form(DELETE, &[("match[]", selector)]).unwrap().status;
     let clean = |client: &Client| client.form("/api/v1/admin/tsdb/clean_tombstones", &[]).unwrap();
     leak(&cluster.nodes[0].client);
-    // The first deletion needs all nodes.
     assert_eq!(delete(&cluster.nodes[0].client, "other"), 204);
     cluster.nodes[2].kill();
     assert_eq!(delete(&cluster.nodes[1].client, &selector), 204);
@@ -220,4 +218,24 @@ fn a_deleted_value_leaves_the_files_of_every_node_once_all_have_deleted_it() {
         assert_eq!(clean(&node.client).status, 204);
         assert_eq!(leaks(&node.dir), [""; 0]);
     }
+}
+
+#[test]
+fn burst_of_large_deletions_is_accepted() {
+    let dir = tempfile::tempdir().unwrap();
+    let settings = Settings { environment: vec![("SARSEN_HTTP_DELETE_SERIES", "yes".into())] };
+    let cluster = Cluster::start_with(dir.path(), 3, &settings);
+    let client = &cluster.nodes[0].client;
+    let selector = format!("m{{user=\"{}\"}}", "x".repeat(64_000));
+    let delete = || {
+        for _ in 0..7 {
+            let response = client.form(DELETE, &[("match[]", &selector)]).unwrap();
+            assert!(response.status < 300, "{response:?}");
+        }
+    };
+    std::thread::scope(|scope| {
+        for _ in 0..20 {
+            scope.spawn(delete);
+        }
+    });
 }
