@@ -135,6 +135,8 @@ fn serve(args: &ServerArgs) -> ExitCode {
     }
     environment::raise_files_max();
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    // The deepest accepted template needs nearly 3 MiB in a debug build. Only the used part of a stack takes memory.
+    runtime.thread_stack_size(8 << 20);
     // Keep idle threads alive. If the operating system refuses new threads, tasks then wait for an existing thread.
     let runtime = match runtime.enable_all().thread_keep_alive(Duration::MAX).build() {
         Ok(runtime) => runtime,

@@ -29,7 +29,7 @@ const MAIN: &str = "";
 /// Maximum length of a template, of its output, and of the results of functions.
 const TEXT_BYTES_MAX: usize = 64 << 10;
 /// Maximum number of `else if` and `else with` in a template. `gotmpl` limits all other nesting, but recurses for each of
-/// these. In a debug build, about 1,000 fill a stack of 2 MiB.
+/// these.
 const CHAINED_BRANCHES_MAX: usize = 500;
 /// Budget of one expansion. Each value costs its length and a constant.
 const BUDGET: usize = 2 << 20;
