@@ -50,7 +50,12 @@ fn summaries_outlive_their_samples_through_a_repair_a_move_and_a_deletion() {
         };
         (1..=288).fold(named(number), sample)
     };
-    assert_eq!(write(&client, &(0..8).map(history).collect::<Vec<_>>()), 204);
+    // A copy that received these rows after its restart would keep them in memory, where they are not summarized.
+    let request = v1::request(&(0..8).map(history).collect::<Vec<_>>()).snappy();
+    until("a write to all copies", BOUND, || {
+        let answer = client.send("POST", "/api/v1/write?consistency=all", &[], &request)?;
+        (answer.status == 204).then_some(()).ok_or(answer.body)
+    });
     client.data(NAMESPACES, &[("default.downsample", "30m:forever,2h:forever")]).unwrap();
 
     // The stopped node misses a late sample, and the replacement of all samples.
@@ -64,6 +69,8 @@ fn summaries_outlive_their_samples_through_a_repair_a_move_and_a_deletion() {
         node.start();
     }
     until("the shorter retention", BOUND, || client.data(NAMESPACES, &[("default.retention", "2d")]));
+    // A current sample flushes the old rows that repair has delivered since the restart.
+    assert_eq!(write(&client, &[Series::named("current", "a", "b").sample(now_ms(), 1.0)]), 204);
     until("the horizon", BOUND, || {
         let listed = client.get(NAMESPACES)?;
         listed.body.contains("downsampled_until").then_some(()).ok_or(listed.body)

@@ -131,7 +131,7 @@ fn recreate_reused(clients: &[Client], mark: &mut i64) {
 fn summarize_history(cluster: &mut Cluster, end: i64) {
     let clients = cluster.clients();
     let text: String = (1..=288).map(|n| format!("m {n} {}\n", end - 2 * DAY + 10 * MINUTE * n)).collect();
-    write(&clients[0], "history", &text);
+    send(&clients[0].in_namespace("history"), "POST", "/api/v1/import/prometheus?consistency=all", &text);
     for (number, client) in clients.iter().enumerate() {
         client.drain();
         restart(cluster, number, &[], |node| node);
