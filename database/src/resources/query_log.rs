@@ -59,11 +59,20 @@ impl QueryLog {
             result = evaluation => result,
             () = stop.notified() => {
                 entry.is_stopped = true;
-                Err(Error::Stopped.into())
+                Err(self.stop_reason(id).into())
             }
         };
         entry.error = result.as_ref().err().map(|error| shorten(&error.to_string()));
         result
+    }
+
+    fn stop_reason(&self, id: u64) -> Error {
+        if self.0.lock().running.contains_key(&id) {
+            return Error::Stopped;
+        }
+        // The error is temporary, because the namespace may have been created again before the query was sent.
+        let message = "the namespace was deleted during this query".to_owned();
+        Error::Overloaded { message, key: "unknown_namespace", retry_after_s: 1 }
     }
 
     fn insert(&self, record: QueryRecord, stop: Arc<Notify>) -> u64 {
@@ -183,6 +192,15 @@ mod tests {
         assert!(running.is_empty() && !log.stop(slow[0].id, None));
         let errors: Vec<_> = slow.into_iter().filter_map(|record| record.error).collect();
         assert_eq!(errors, ["the client disconnected", "query was stopped by an administrator"]);
+    }
+
+    #[tokio::test]
+    async fn query_of_a_deleted_namespace_can_be_retried() {
+        let log = QueryLog::default();
+        let record = QueryRecord { namespace: "team".into(), ..Default::default() };
+        let query = log.track::<(), Error>(record, pending());
+        let (result, ()) = tokio::join!(biased; query, async { log.forget("team") });
+        assert!(matches!(result, Err(Error::Overloaded { .. })), "{result:?}");
     }
 
     #[test]
