@@ -23,10 +23,10 @@ use std::sync::Arc;
 /// A list of namespaces.
 type Names = Vec<String>;
 
-/// The file as deserialized from YAML.
+/// The file as deserialized from YAML. `R` is the type of a list of roles.
 #[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-struct File {
+#[serde(default, deny_unknown_fields, bound = "R: Deserialize<'de> + Default")]
+struct File<R = Roles> {
     tls_server_config: Option<https::Section>,
     http_server_config: Option<HttpSection>,
     #[serde(deserialize_with = "yaml::present")]
@@ -34,15 +34,15 @@ struct File {
     rate_limit: Option<rate::Section>,
     // The remaining keys are Sarsen extensions. Each of the optional ones turns authentication on, even if it is empty.
     #[serde(deserialize_with = "yaml::present")]
-    user_roles: Option<BTreeMap<String, Spanned<Roles>>>,
+    user_roles: Option<BTreeMap<String, Spanned<R>>>,
     #[serde(deserialize_with = "yaml::present")]
-    bearer_tokens: Option<BTreeMap<String, Spanned<TokenSection>>>,
+    bearer_tokens: Option<BTreeMap<String, Spanned<TokenSection<R>>>>,
     #[serde(deserialize_with = "yaml::present")]
     bearer_tokens_dir: Option<PathBuf>,
     #[serde(deserialize_with = "yaml::present")]
-    client_certificate_roles: Option<BTreeMap<String, Roles>>,
+    client_certificate_roles: Option<BTreeMap<String, R>>,
     #[serde(deserialize_with = "yaml::present")]
-    anonymous_roles: Option<Roles>,
+    anonymous_roles: Option<R>,
     allow_plain_http: bool,
     #[serde(deserialize_with = "yaml::or_default")]
     user_namespaces: BTreeMap<String, Spanned<Names>>,
@@ -64,10 +64,10 @@ struct HttpSection {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct TokenSection {
+struct TokenSection<R = Roles> {
     token: Option<String>,
     token_file: Option<PathBuf>,
-    roles: Roles,
+    roles: R,
     #[serde(default, deserialize_with = "yaml::present")]
     namespaces: Option<Names>,
 }

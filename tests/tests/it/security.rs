@@ -301,7 +301,7 @@ client_certificate_namespaces: {{agent: [default]}}"
     std::fs::remove_file(case.path("deleted")).unwrap();
     save(case.path("tokens/read-emptied").into(), "");
     let lines: Vec<_> = config.lines().filter(|line| !line.ends_with('#')).collect();
-    save(case.path("web.yml").into(), &lines.join("\n"));
+    save(case.path("web.yml").into(), &lines.join("\n").replace("eve: [read]", "eve: [raed]"));
     revoked.iter().for_each(|(name, client, expected)| await_status(name, client, *expected));
     for kept in ["for-read", "unreadable", "tokens/read-kept", "eve:secret"] {
         assert_eq!(status(&login(kept), QUERY), 200, "{kept}");

@@ -13,7 +13,8 @@ use std::path::Path;
 
 /// The credentials that a web configuration lists, whether or not it is valid.
 pub struct Listing {
-    file: File,
+    /// Roles stay text, so that a misspelled one does not prevent a revocation.
+    file: File<Vec<String>>,
     tokens: BTreeSet<Fingerprint>,
     /// Names of the tokens whose files exist but cannot be read, which is no evidence of a removal.
     unreadable: BTreeSet<String>,
@@ -23,7 +24,7 @@ impl Listing {
     /// Returns `None` if the file is empty, unreadable or malformed, so that its credentials are unknown.
     pub fn read(path: &Path, files: &mut Files) -> Option<Listing> {
         let text = files.text(path).ok().filter(|text| !text.trim().is_empty())?;
-        let file = yaml::parse::<Option<File>>("", &text).ok()?.unwrap_or_default();
+        let file = yaml::parse::<Option<File<Vec<String>>>>("", &text).ok()?.unwrap_or_default();
         let dir = path.parent()?;
         let mut tokens = Vec::new();
         let mut token_files = Vec::new();
@@ -80,7 +81,8 @@ impl Listing {
             .retain(|name, _| client_certificate_roles.as_ref().is_some_and(|all| all.contains_key(name)));
         Authentication {
             anonymous: anonymous_roles
-                .filter(|roles| *roles != Default::default())
+                .as_ref()
+                .filter(|roles| !roles.is_empty())
                 .map(|_| rules.anonymous)
                 .unwrap_or_default(),
             certificates,
