@@ -68,11 +68,11 @@ impl Params {
     /// Like [`Params::only`], but warns instead. Refuses only a request for a dry run, which must not take effect.
     pub fn tolerate(&self, known: &[&str], warning: &Warning) -> Result<(), ApiError> {
         let mut others = self.0.iter().filter(|(name, _)| !is_among(name, known));
-        let is_dry_run = |(name, value): &(String, String)| {
+        let is_dry_run = |(name, value): &&(String, String)| {
             letters(name).contains("dryrun") && boolean(value) != Ok(false)
         };
-        if others.clone().any(is_dry_run) {
-            return Err(unknown("dry_run", known));
+        if let Some((name, _)) = others.clone().find(is_dry_run) {
+            return Err(unknown(name, known));
         }
         if let Some((name, _)) = others.next() {
             warning.set("unknown_parameter", format!("ignored {}", describe_unknown(name, known)));
