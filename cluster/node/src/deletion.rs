@@ -11,8 +11,6 @@ use model::{Deletion, Matcher, TimeRange};
 /// Timeout for all live nodes to apply a deletion. Progress is polled every [`LOOK_MS`].
 const MADE_WITHIN_MS: u64 = 10_000;
 const LOOK_MS: u64 = 50;
-/// Size of the pending deletions above which a new one waits. It is half of what the control state can hold.
-const BACKLOG_BYTES: usize = 4 << 20;
 
 impl Node {
     /// Deletes, on all nodes, the existing samples in `range` of the series that match any selector. A node that is
@@ -50,16 +48,11 @@ impl Node {
         self.catch_up().await?;
         // A node of an older release would make the deleted samples reappear.
         self.require_feature(DELETING, "deleting series").await?;
-        // Records are retired one by one, so a burst must slow down or it fills their table.
-        let has_room = self.shared.view_where(|view| {
-            view.deletions.iter().map(|pending| pending.encode().len()).sum::<usize>() <= BACKLOG_BYTES
-        });
-        let performer = &self.shared.performer;
-        performer.within(MADE_WITHIN_MS, has_room).await;
         let outcome = self.propose_as(token, Command::DeleteSeries { deletion }).await?;
         let Outcome::Record { id: number, .. } = outcome else {
             return Err(Refusal::invalid("BUG: a deletion has no number").into());
         };
+        let performer = &self.shared.performer;
         let end_ms = performer.now_ms() + MADE_WITHIN_MS;
         loop {
             let late = self.still_deleting(number as i64);

@@ -55,16 +55,23 @@ impl Deletions {
         self.catalog.resolve(&scope.namespace).await?;
         let selectors = scope.narrow(selectors)?;
         let confine = |selector: Vec<Matcher>| namespace::confine(&scope.namespace, &selector);
-        let alerts: Vec<_> = selectors.iter().map(|one| confine(reserved::alert_state_of(one))).collect();
+        let mut alerts: Vec<_> = selectors.iter().map(|one| confine(reserved::alert_state_of(one))).collect();
         let lookup = Scope {
             namespace: scope.namespace.clone(),
             account: self.catalog.account(&scope.namespace, Share::Queries),
             partial: true,
             ..Scope::default()
         };
-        let find = move |reader: &Reader| delta_helpers(reader, &selectors, range);
+        let find = move |reader: &Reader| {
+            Ok::<_, Error>((has_no_alerts(reader)?, delta_helpers(reader, &selectors, range)?))
+        };
         // The series must be deleted even if their helper series cannot be found.
-        let (helpers, is_complete) = self.queries.run(lookup, find).await.unwrap_or_default();
+        let (has_no_alerts, (helpers, is_complete)) =
+            self.queries.run(lookup, find).await.unwrap_or_default();
+        if has_no_alerts {
+            // These selectors would double the size of the deletion in the control state.
+            alerts.clear();
+        }
         let state: Vec<_> = alerts.into_iter().chain(helpers.into_iter().map(confine)).collect();
         let mut groups = vec![[&own[..], &state].concat()];
         if !fits(&groups[0], range) {
@@ -104,6 +111,13 @@ impl Deletions {
         self.env.with_engine(|engine| engine.clean(&mut || true)).await?;
         Ok(self.env.cluster.await_deletions_erased().await)
     }
+}
+
+/// Returns whether the namespace is known to have no state of alerts.
+fn has_no_alerts(reader: &Reader) -> Result<bool, Error> {
+    let lookup = reader.lookup(vec![reserved::alert_state_of(&[])], TimeRange::ALL, 1);
+    let found = reader.label_values(METRIC_NAME, &lookup)?;
+    Ok(found.items.is_empty() && found.warnings.is_empty())
 }
 
 /// Returns selectors for the helper series of the delta streams that `selectors` match, and whether these are all.

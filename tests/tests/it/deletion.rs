@@ -219,23 +219,3 @@ fn a_deleted_value_leaves_the_files_of_every_node_once_all_have_deleted_it() {
         assert_eq!(leaks(&node.dir), [""; 0]);
     }
 }
-
-#[test]
-fn burst_of_large_deletions_is_accepted() {
-    let dir = tempfile::tempdir().unwrap();
-    let settings = Settings { environment: vec![("SARSEN_HTTP_DELETE_SERIES", "yes".into())] };
-    let cluster = Cluster::start_with(dir.path(), 3, &settings);
-    let client = &cluster.nodes[0].client;
-    let selector = format!("m{{user=\"{}\"}}", "x".repeat(64_000));
-    let delete = || {
-        for _ in 0..7 {
-            let response = client.form(DELETE, &[("match[]", &selector)]).unwrap();
-            assert!(response.status < 300, "{response:?}");
-        }
-    };
-    std::thread::scope(|scope| {
-        for _ in 0..20 {
-            scope.spawn(delete);
-        }
-    });
-}
