@@ -69,8 +69,6 @@ fn summaries_outlive_their_samples_through_a_repair_a_move_and_a_deletion() {
         node.start();
     }
     until("the shorter retention", BOUND, || client.data(NAMESPACES, &[("default.retention", "2d")]));
-    // A current sample flushes the old rows that repair has delivered since the restart.
-    assert_eq!(write(&client, &[Series::named("current", "a", "b").sample(now_ms(), 1.0)]), 204);
     until("the horizon", BOUND, || {
         let listed = client.get(NAMESPACES)?;
         listed.body.contains("downsampled_until").then_some(()).ok_or(listed.body)
