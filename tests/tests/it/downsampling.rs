@@ -70,6 +70,13 @@ fn summaries_outlive_their_samples_through_a_repair_a_move_and_a_deletion() {
     }
     until("the shorter retention", BOUND, || client.data(NAMESPACES, &[("default.retention", "2d")]));
     until("the horizon", BOUND, || {
+        // Repair may bring one node the summaries of the other. They hold up the horizon until the next flush, which is
+        // hours away unless a snapshot causes it.
+        for node in &cluster.nodes[..2] {
+            if !node.client.get("/metrics")?.body.contains("sarsen_storage_head_samples 0") {
+                node.client.data("/api/v1/admin/tsdb/snapshot", &[])?;
+            }
+        }
         let listed = client.get(NAMESPACES)?;
         listed.body.contains("downsampled_until").then_some(()).ok_or(listed.body)
     });
