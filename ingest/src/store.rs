@@ -120,7 +120,12 @@ pub fn store(
     limits: &Limits,
 ) -> Result<Stored, Error> {
     let Decoded { mut problems, exemplars } = decoded;
-    let first = sink.append(batch, None)?;
+    let mut first = sink.append(batch, None)?;
+    if !first.rejected.is_empty() {
+        // The rows of unknown series are judged again below, and must count only once.
+        let unknown: std::collections::HashSet<_> = first.unknown.iter().collect();
+        first.rejected.retain(|rejection| !unknown.contains(&rejection.series));
+    }
     let mut written = first.written;
     reject(batch, &first.rejected, &mut problems);
     let mut durable = first.durable;
