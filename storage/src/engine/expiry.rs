@@ -130,16 +130,18 @@ impl Engine {
                 }
             }
             for block in blocks.iter() {
-                let (meta, span) = (block.meta(), block.meta().span);
-                let within = span.intersection(range);
-                let share = |count: u64| {
-                    let part = u128::from(within.max.0.abs_diff(within.min.0)) + 1;
-                    let whole = u128::from(span.max.0.abs_diff(span.min.0)) + 1;
-                    (u128::from(count) * part / whole) as u64
-                };
-                samples += share(meta.samples);
-                bytes += share(meta.bytes);
-                record_range(span.min.0);
+                let meta = block.meta();
+                let series = || (0..block.series_count()).map(|number| (number, range)).collect::<Vec<_>>();
+                let mut part = Amount::default();
+                // A block that cannot be read counts in full.
+                if range.hull(meta.span) == range
+                    || super::usage::add_sampled(block, &series(), range, &mut part).is_err()
+                {
+                    part = Amount { samples: meta.samples, bytes: meta.bytes, oldest: None };
+                }
+                samples += part.samples;
+                bytes += part.bytes;
+                record_range(meta.span.min.0);
             }
         }
         Amount { samples, bytes, ..all }

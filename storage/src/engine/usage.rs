@@ -62,6 +62,31 @@ fn count(samples: &Samples, range: TimeRange, oldest: &mut Option<Timestamp>) ->
     times.count() as u64
 }
 
+/// Adds the samples that each of a block's `series` has in its range and in `all`. Reads at most [`SAMPLED_MAX`] of them.
+pub(super) fn add_sampled(
+    block: &block::Reader,
+    series: &[(u32, TimeRange)],
+    all: TimeRange,
+    amount: &mut Amount,
+) -> Result<()> {
+    let meta = block.meta();
+    let mut cursor = block::SampleCursor::default();
+    let mut samples = Samples::default();
+    for group in series.chunks(series.len().div_ceil(SAMPLED_MAX).max(1)) {
+        let (series, range) = group[0];
+        for slice in cursor.slices(block, series)?.map(|slice| slice.intersection(range).intersection(all)) {
+            samples.clear();
+            if slice.min <= slice.max {
+                cursor.read(block, series, slice, &mut samples)?;
+            }
+            let estimate = count(&samples, slice, &mut amount.oldest) * group.len() as u64;
+            amount.samples += estimate;
+            amount.bytes += (estimate as f64 / meta.samples as f64 * meta.bytes as f64) as u64;
+        }
+    }
+    Ok(())
+}
+
 impl Engine {
     /// Returns the usage of each namespace in `shards`. Reads the index of every block.
     pub fn usage(&self, shards: &ShardSet) -> Result<BTreeMap<String, Usage>> {
@@ -148,22 +173,8 @@ impl Engine {
                     .sum::<u64>();
             }
             for block in blocks.iter() {
-                let (found, meta) = (newly_expired(&**block, before, after)?, block.meta());
-                let (mut cursor, mut samples) = (block::SampleCursor::default(), Samples::default());
-                for group in found.chunks(found.len().div_ceil(SAMPLED_MAX).max(1)) {
-                    let (series, range) = group[0];
-                    for slice in
-                        cursor.slices(block, series)?.map(|slice| slice.intersection(range).intersection(all))
-                    {
-                        samples.clear();
-                        if slice.min <= slice.max {
-                            cursor.read(block, series, slice, &mut samples)?;
-                        }
-                        let estimate = count(&samples, slice, &mut amount.oldest) * group.len() as u64;
-                        amount.samples += estimate;
-                        amount.bytes += (estimate as f64 / meta.samples as f64 * meta.bytes as f64) as u64;
-                    }
-                }
+                let found = newly_expired(&**block, before, after)?;
+                add_sampled(block, &found, all, &mut amount)?;
             }
         }
         Ok(amount)
