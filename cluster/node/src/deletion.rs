@@ -52,12 +52,17 @@ impl Node {
         let Outcome::Record { id: number, .. } = outcome else {
             return Err(Refusal::invalid("BUG: a deletion has no number").into());
         };
+        Ok(self.await_deletion(number as i64).await)
+    }
+
+    /// Waits a while for the live nodes to apply the deletion `number`. Returns the addresses of those that have not.
+    pub async fn await_deletion(&self, number: i64) -> Vec<String> {
         let performer = &self.shared.performer;
         let end_ms = performer.now_ms() + MADE_WITHIN_MS;
         loop {
-            let late = self.still_deleting(number as i64);
+            let late = self.still_deleting(number);
             if late.is_empty() || performer.now_ms() >= end_ms {
-                return Ok(late);
+                return late;
             }
             performer.pause(LOOK_MS).await;
         }

@@ -185,6 +185,9 @@ impl Namespaces {
             )));
         }
         self.env.cluster.propose_once(command_id, Command::DeleteNamespace { name: name.to_owned() }).await?;
+        // A node that has not applied the deletion still returns the series.
+        self.env.cluster.catch_up().await.map_err(|error| cluster_node::Error::Unconfirmed(error.into()))?;
+        self.env.cluster.await_deletion(self.env.cluster.view().deleted).await;
         self.catalog.apply_to_engine();
         tracing::info!(namespace = name, "deleted a namespace on request");
         Ok(())
