@@ -247,9 +247,13 @@ fn a_table_of_states_is_small_or_none() {
 }
 
 #[test]
-fn time_grows_with_the_length_of_an_expression() {
+fn a_long_expression_is_compiled_or_refused_in_bounded_time() {
+    // Linear work takes a small fraction of this. Quadratic work would be billions of steps.
+    const BOUND: std::time::Duration = std::time::Duration::from_secs(30);
     for text in ["[", "[[:a]", "[:", "{", "a{1", "(?i)", "|", "(?:", "\\Q", "[^é]", "(?i)[B-\\x{10FFFF}]"] {
-        let _ = Anchored::new(&text.repeat(100_000 / text.len()));
+        let (done, result) = std::sync::mpsc::channel();
+        std::thread::spawn(move || done.send(Anchored::new(&text.repeat(100_000 / text.len())).is_ok()));
+        assert!(result.recv_timeout(BOUND).is_ok(), "{text} panics or takes too long");
     }
 }
 

@@ -104,17 +104,24 @@ fn namespaces_keep_their_series_and_retentions_through_a_move_and_a_repair() {
 #[test]
 fn limits_are_for_the_whole_cluster() {
     let dir = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::start(dir.path(), 4);
+    let cluster = Cluster::start(dir.path(), 4);
     let clients = cluster.clients();
-    apply(&clients[0], json!({"few": {"series_max": "2000"}, "slow": {"samples_per_second_max": "10"}}));
+    apply(
+        &clients[0],
+        json!({"full": {"series_max": "1"}, "few": {"series_max": "2000"}, "slow": {"samples_per_second_max": "10"}}),
+    );
     let few: Vec<_> = clients.iter().map(|client| client.in_namespace("few")).collect();
     few.iter().for_each(|client| assert_eq!(count(client), Ok(0.0)));
-    // A running node applies a new limit within a second, and a starting one before it is ready.
-    for node in &mut cluster.nodes {
-        node.kill();
-        node.start();
-    }
-    cluster.await_safe();
+    // All nodes have applied the limits once none of them stores a new series of `full`.
+    let full = clients[0].in_namespace("full");
+    let stored = || full.instant_with("m", now_ms() as f64 / 1e3, "consistency=all").map(|found| found.len());
+    let mut next = 0;
+    until("the limits", BOUND, || {
+        let before = stored()?;
+        next += 100;
+        offer(&full, &series(next..next + 100, now_ms()));
+        (stored()? == before).then_some(()).ok_or(format!("more than {before} series"))
+    });
     store(&few[0], &series(0..1_700, now_ms()));
     for (number, client) in (1..).zip(&few) {
         let answer = offer(client, &series(number * 2_000..number * 2_000 + 1_000, now_ms()));

@@ -87,9 +87,14 @@ pub fn is_release_only(test: &Test) -> bool {
     is_in(RELEASE_ONLY, test)
 }
 
-/// Returns the number of commits up to `HEAD`, or 0 outside a git repository.
+/// Returns the number of commits up to `HEAD`, or 0 outside a git repository. A merge counts as one, so it skips no share.
 pub fn turn() -> usize {
-    let count = output(workspace::at_root(Command::new("git")).args(["rev-list", "--count", "HEAD"]));
+    let count = output(workspace::at_root(Command::new("git")).args([
+        "rev-list",
+        "--count",
+        "--first-parent",
+        "HEAD",
+    ]));
     count.ok().and_then(|count| count.trim().parse().ok()).unwrap_or(0)
 }
 
