@@ -2,11 +2,11 @@
 //! is stopped.
 
 use crate::{Error, Result};
+use cluster_node::Node;
 use parking_lot::Mutex;
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tokio::time::Instant;
 
 /// Initial and maximum delay before a retry.
 const RETRY_MIN: Duration = Duration::from_millis(100);
@@ -20,12 +20,13 @@ const TEXT_BYTES_MAX: usize = 1000;
 pub(crate) type OnWait = Box<dyn Fn(String) + Send + Sync>;
 
 pub(crate) struct Control {
-    runtime: Handle,
+    /// Provides time, tasks, files and randomness.
+    pub node: Arc<Node>,
     stopped: watch::Receiver<bool>,
     /// 0 means no limit.
     bytes_per_second: u64,
     /// The time at which the bytes so far are paid for.
-    paid_at: Mutex<Instant>,
+    paid_at: Mutex<Duration>,
     /// `None` for a request, which fails instead of trying again.
     on_wait: Option<OnWait>,
 }
@@ -33,12 +34,17 @@ pub(crate) struct Control {
 impl Control {
     /// Creates a control that stops when `stopped` becomes true or its sender is dropped.
     pub fn new(
-        runtime: Handle,
+        node: Arc<Node>,
         stopped: watch::Receiver<bool>,
         bytes_per_second: u64,
         on_wait: Option<OnWait>,
     ) -> Control {
-        Control { runtime, stopped, bytes_per_second, paid_at: Mutex::new(Instant::now()), on_wait }
+        Control { node, stopped, bytes_per_second, paid_at: Mutex::default(), on_wait }
+    }
+
+    /// Returns the time of a monotonic clock.
+    pub fn now(&self) -> Duration {
+        self.node.performer().now()
     }
 
     pub fn check(&self) -> Result<()> {
@@ -51,7 +57,7 @@ impl Control {
 
     pub fn wait<T>(&self, future: impl Future<Output = T>) -> Result<T> {
         let mut stopped = self.stopped.clone();
-        self.runtime.block_on(async {
+        self.node.performer().block_on(async {
             tokio::select! { biased;
                 _ = stopped.wait_for(|stopped| *stopped) => Err(Error::STOPPED),
                 output = future => Ok(output),
@@ -61,11 +67,11 @@ impl Control {
 
     /// Runs cleanup in the background, even after a stop.
     pub fn detach(&self, future: impl Future<Output = ()> + Send + 'static) {
-        self.runtime.spawn(future);
+        self.node.performer().spawn(Box::pin(future));
     }
 
     pub fn pause(&self, duration: Duration) -> Result<()> {
-        self.wait(async { tokio::time::sleep(duration).await })
+        self.wait(self.node.performer().pause(duration.as_millis() as u64))
     }
 
     /// Waits until `bytes` more may be transferred.
@@ -73,7 +79,8 @@ impl Control {
         if self.bytes_per_second == 0 {
             return self.check();
         }
-        let (mut paid_at, now) = (self.paid_at.lock(), Instant::now());
+        let mut paid_at = self.paid_at.lock();
+        let now = self.now();
         *paid_at = now.max(*paid_at) + Duration::from_secs_f64(bytes as f64 / self.bytes_per_second as f64);
         let delay = *paid_at - now;
         drop(paid_at);
@@ -83,13 +90,15 @@ impl Control {
     /// Repeats `operation` while it fails with a temporary error.
     pub fn retry<T>(&self, mut operation: impl FnMut() -> Result<T>) -> Result<T> {
         let Some(on_wait) = &self.on_wait else { return operation() };
-        let (start, mut delay, mut is_reported) = (Instant::now(), RETRY_MIN, false);
+        let start = self.now();
+        let mut delay = RETRY_MIN;
+        let mut is_reported = false;
         loop {
             match operation() {
                 Err(error) if error.is_temporary() => {
                     self.check()?;
                     // Messages vary in their timings, so a lasting failure is reported only at intervals.
-                    if start.elapsed() >= REPORT_AFTER && (!is_reported || delay == RETRY_MAX) {
+                    if self.now() - start >= REPORT_AFTER && (!is_reported || delay == RETRY_MAX) {
                         on_wait(shorten(&error));
                         is_reported = true;
                     }

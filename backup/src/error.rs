@@ -1,6 +1,6 @@
 //! The error of all backup operations.
 
-use cluster::control::ControlError;
+use cluster_control::ControlError;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -23,7 +23,7 @@ pub enum Error {
     #[error(transparent)]
     Data(#[from] model::Error),
     #[error(transparent)]
-    Control(#[from] cluster::node::Error),
+    Control(#[from] cluster_node::Error),
 }
 
 impl Error {
@@ -34,7 +34,7 @@ impl Error {
     pub(crate) fn is_temporary(&self) -> bool {
         match self {
             Error::Invalid(_) | Error::NotFound(_) | Error::Conflict(_) | Error::Damaged { .. } => false,
-            Error::Control(cluster::node::Error::Control(ControlError::Refused(_))) => false,
+            Error::Control(cluster_node::Error::Control(ControlError::Refused(_))) => false,
             Error::Store { .. } | Error::Rejected(_) | Error::Data(_) | Error::Control(_) => true,
         }
     }

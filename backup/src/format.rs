@@ -1,6 +1,6 @@
 //! The names and messages at a location. `docs/format/backup.md` describes them.
 
-use cluster::details::NamespaceDetails;
+use cluster_core::details::NamespaceDetails;
 use model::{Digest, SeriesKey, TimeRange};
 use prost::Message;
 use std::collections::BTreeMap;

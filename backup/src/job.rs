@@ -1,4 +1,4 @@
-//! This node's part in one job. [`cluster::backups`] says which part that is.
+//! This node's part in one job. [`cluster_core::backups`] says which part that is.
 
 use crate::control::{Control, shorten};
 use crate::format::{Manifest, Name, Object, Settings};
@@ -9,11 +9,14 @@ use crate::save::Save;
 use crate::service::Service;
 use crate::snapshots::Snapshots;
 use crate::{Error, Result, settings};
-use cluster::backups::{Event, Job, Restore, ShardDone, Stage, Task, Totals};
-use cluster::namespaces::NamespaceChange;
-use cluster::state::Command;
-use cluster::view::View;
+use cluster_core::backups::{Event, Job, Restore, ShardDone, Stage, Task, Totals};
+use cluster_core::faults::{Mistake, planted};
+use cluster_core::namespaces::NamespaceChange;
+use cluster_core::state::Command;
+use cluster_core::view::View;
+use cluster_node::performer::Thread;
 use database::{Consistency, Origin, Scope, Shards, Ticket};
+use futures_util::future::join_all;
 use model::{Batch, Shard};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
@@ -26,8 +29,8 @@ const THREADS: usize = 2;
 /// Interval at which an idle node checks whether work has fallen to it.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-pub(crate) struct Worker<'a> {
-    service: &'a Service,
+pub(crate) struct Worker {
+    service: Arc<Service>,
     id: u64,
     control: Arc<Control>,
     shards: Shards,
@@ -82,24 +85,24 @@ fn unless_damaged<T>(result: Result<T>, totals: &mut Totals) -> Result<Option<T>
     }
 }
 
-impl Worker<'_> {
+impl Worker {
     /// Works on job `id` until it has ended or `control` stops. Blocks.
-    pub fn run(service: &Service, id: u64, control: Arc<Control>) {
+    pub fn run(service: Arc<Service>, id: u64, control: Arc<Control>) {
         let scope = Scope { consistency: Some(Consistency::Majority), ..Scope::default() };
-        let worker = Worker {
-            service,
+        let worker = Arc::new(Worker {
             id,
             control,
             shards: service.parts.database.local.shards(),
             ticket: service.parts.database.writes.ticket(Origin::Restore, scope),
             claimed: Mutex::default(),
-        };
+            service,
+        });
         let Some(lock) = worker.current().map(|(_, job)| lock_of(&job)) else { return };
         let mut opened = None;
         worker.or_fail(|| worker.follow(&mut opened));
         // A job outlives a node that stops, and so must its lock.
         if let Some(repository) =
-            opened.as_ref().and_then(Opened::repository).filter(|_| worker.current().is_none())
+            opened.as_deref().and_then(Opened::repository).filter(|_| worker.current().is_none())
         {
             repository.unlock(&lock);
         }
@@ -138,7 +141,7 @@ impl Worker<'_> {
         self.control.retry(|| Ok(self.control.wait(self.service.parts.cluster.catch_up())??))
     }
 
-    fn follow(&self, opened: &mut Option<Opened>) -> Result<()> {
+    fn follow(self: &Arc<Self>, opened: &mut Option<Arc<Opened>>) -> Result<()> {
         while let Some((view, job)) = self.current() {
             let is_between = job.stage() == Stage::Preparing || job.done.len() == job.shards.len();
             let has_work = match is_between {
@@ -150,10 +153,10 @@ impl Worker<'_> {
                 continue;
             }
             if opened.is_none() {
-                *opened = self.open(&job)?;
+                *opened = self.open(&job)?.map(Arc::new);
             }
             // The coordinator may have changed while the job was prepared.
-            let is_same = |opened: &&Opened| {
+            let is_same = |opened: &&Arc<Opened>| {
                 job.stage() == Stage::Preparing
                     || opened.repository().is_none_or(|found| found.id == job.repository)
             };
@@ -174,12 +177,7 @@ impl Worker<'_> {
                     )?;
                 }
                 Some(opened) if is_between => self.finish(opened, &view, &job)?,
-                Some(opened) => std::thread::scope(|scope| {
-                    for _ in 1..THREADS {
-                        scope.spawn(|| self.or_fail(|| self.process_shards(opened)));
-                    }
-                    self.or_fail(|| self.process_shards(opened));
-                }),
+                Some(opened) => self.process_in_parallel(opened),
             }
             self.control.check()?;
         }
@@ -273,6 +271,16 @@ impl Worker<'_> {
         job.shards.iter().copied().filter(is_open).find(|shard| job.worker(view, *shard) == Some(view.me))
     }
 
+    fn process_in_parallel(self: &Arc<Self>, opened: &Arc<Opened>) {
+        let performer = self.service.parts.cluster.performer();
+        let start = |_| {
+            let worker = self.clone();
+            let opened = opened.clone();
+            performer.run(Thread::Any, move || worker.or_fail(|| worker.process_shards(&opened)))
+        };
+        performer.block_on(join_all((0..THREADS).map(start)));
+    }
+
     fn process_shards(&self, opened: &Opened) -> Result<()> {
         while let Some((view, job)) = self.current() {
             let mut claimed = self.claimed.lock();
@@ -347,7 +355,9 @@ impl Worker<'_> {
             }
             _ => self.read(opened, shard, Some((&filter, &mut writer)))?,
         };
-        writer.flush()?;
+        if !planted(Mistake::DropLastBatch) {
+            writer.flush()?;
+        }
         Ok(Totals { samples: writer.samples, expired_samples: writer.expired_samples, ..totals })
     }
 

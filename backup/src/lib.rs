@@ -34,7 +34,7 @@ mod store;
 mod tests;
 
 pub use error::Error;
-pub use location::Access;
+pub use location::{Access, Connect};
 pub use service::{Parts, Service};
 
 type Result<T, E = Error> = std::result::Result<T, E>;

@@ -4,27 +4,22 @@
 //! cannot direct a node to another host, and the control plane holds no secrets.
 
 use crate::{Error, Result};
-use object_store::aws::AmazonS3Builder;
-use object_store::azure::MicrosoftAzureBuilder;
-use object_store::gcp::GoogleCloudStorageBuilder;
+use object_store::ObjectStore;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
-use object_store::{ClientOptions, ObjectStore, RetryConfig};
 use std::sync::Arc;
-use std::time::Duration;
 
 const LOCATION_BYTES_MAX: usize = 1000;
 /// Minimum length of the secret. It is used without stretching, so it must be random.
 const SECRET_BYTES_MIN: usize = 32;
-/// Timeout for a response to make progress.
-const READ_TIMEOUT: Duration = Duration::from_secs(120);
+/// Callback that returns the client for a scheme (`s3`, `gs` or `az`) and a bucket.
+pub type Connect = Arc<dyn Fn(&str, &str) -> object_store::Result<Arc<dyn ObjectStore>> + Send + Sync>;
 
 /// The credentials and the key of a node.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub struct Access {
-    /// Environment variables. Those that begin with `AWS_`, `GOOGLE_` and `AZURE_` configure the stores.
-    pub environment: Vec<(String, String)>,
+    pub connect: Connect,
     /// The file with the secret that encrypts backups.
     pub key_file: Option<std::path::PathBuf>,
 }
@@ -69,34 +64,7 @@ pub(crate) fn connect(location: &str, access: &Access) -> object_store::Result<A
         return Ok(Arc::new(PrefixStore::new(files, Path::parse(location)?)));
     };
     let (bucket, path) = rest.split_once('/').unwrap_or((rest, ""));
-    // reqwest uses the process's default provider. An error means that it is already set.
-    let _ = rustls::crypto::ring::default_provider().install_default();
-    // Jobs try again by themselves, and a request should fail soon.
-    let retry =
-        RetryConfig { max_retries: 3, retry_timeout: Duration::from_secs(10), ..RetryConfig::default() };
-    // A throttled download has no time limit. Plain HTTP is used only for an endpoint that asks for it.
-    let client =
-        ClientOptions::new().with_timeout_disabled().with_read_timeout(READ_TIMEOUT).with_allow_http(true);
-    // Otherwise a system without certificate authorities gets no client, not even for plain HTTP.
-    let client =
-        client.with_no_system_certificates(rustls_native_certs::load_native_certs().certs.is_empty());
-    macro_rules! build {
-        ($builder:ty, $prefix:literal) => {{
-            let mut builder = <$builder>::new().with_retry(retry).with_client_options(client);
-            for (name, value) in access.environment.iter().filter(|(name, _)| name.starts_with($prefix)) {
-                if let Ok(key) = name.to_ascii_lowercase().parse() {
-                    builder = builder.with_config(key, value);
-                }
-            }
-            let store = builder.with_url(format!("{scheme}://{bucket}")).build()?;
-            Ok(Arc::new(PrefixStore::new(store, Path::parse(path)?)))
-        }};
-    }
-    match scheme {
-        "s3" => build!(AmazonS3Builder, "AWS_"),
-        "gs" => build!(GoogleCloudStorageBuilder, "GOOGLE_"),
-        _ => build!(MicrosoftAzureBuilder, "AZURE_"),
-    }
+    Ok(Arc::new(PrefixStore::new((access.connect)(scheme, bucket)?, Path::parse(path)?)))
 }
 
 #[cfg(test)]

@@ -4,7 +4,8 @@ use crate::control::shorten;
 use crate::format::{Manifest, Name, Object};
 use crate::repository::{Lock, Repository};
 use crate::{Error, Result};
-use cluster::backups::Totals;
+use cluster_core::backups::Totals;
+use cluster_core::faults::{Mistake, planted};
 use object_store::ObjectMeta;
 use std::collections::{BTreeSet, HashSet};
 
@@ -39,7 +40,9 @@ impl Policy<'_> {
         let mut good = 0;
         let is_chosen = |(name, manifest): &&Listed| match (self, manifest) {
             (Policy::Named(wanted), _) => name.to_string() == *wanted,
-            (Policy::Keep { cluster, count, last }, Ok(Some(manifest))) if manifest.cluster == *cluster => {
+            (Policy::Keep { cluster, count, last }, Ok(Some(manifest)))
+                if manifest.cluster == *cluster || planted(Mistake::PruneForeignBackups) =>
+            {
                 let is_old = good >= *count;
                 good += u32::from(manifest.problems.is_empty());
                 is_old && *last != Some(&name.to_string())
@@ -109,6 +112,9 @@ pub(crate) fn run(
                         Ok(Some(manifest)) => manifest,
                         _ => return Err(store.damage(&name.file("manifest"), "is damaged")),
                     };
+                    if planted(Mistake::PruneSharedBlocks) {
+                        needed.clear();
+                    }
                     needed.extend(repository.index(name, manifest, shard)?.iter().map(Object::digest));
                     Ok(())
                 });

@@ -11,7 +11,7 @@ use crate::scratch::Scratch;
 use crate::store::{Store, TRANSFER_BYTES};
 use crate::{Error, Result};
 use database::Shards;
-use disk::RealVfs;
+
 use model::{Digest, Reservation, SeriesKey, Share};
 use object_store::ObjectStoreExt;
 use parking_lot::Mutex;
@@ -21,7 +21,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::block::{Files, Reader};
-use tokio::time::Instant;
 
 /// Interval at which a job writes its lock again.
 const RENEW_AFTER: Duration = Duration::from_secs(60);
@@ -35,12 +34,12 @@ pub(crate) struct Repository {
     pub store: Store,
     pub id: u64,
     /// The lock that this job holds, and when it was last written.
-    lock: Mutex<Option<(Lock, Instant)>>,
+    lock: Mutex<Option<(Lock, Duration)>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Lock {
-    /// See [`cluster::backups::Job::token`].
+    /// See [`cluster_core::backups::Job::token`].
     pub token: u64,
     /// The backup that the job writes or reads, or `None` for a prune.
     pub backup: Option<Name>,
@@ -101,7 +100,7 @@ impl Repository {
                 let key_check = secret.as_ref().map(|secret| Cipher::new(secret, MARKER).seal(None));
                 let marker = Marker {
                     format: FORMAT,
-                    id: database::random() as u64,
+                    id: store.control.node.random() as u64,
                     key_check: key_check.unwrap_or_default(),
                 };
                 store.put_message(MARKER, &marker)?;
@@ -135,7 +134,7 @@ impl Repository {
 
     /// Writes a lock, and returns the other locks, each with whether it is still in force.
     pub fn lock(&self, lock: &Lock) -> Result<Vec<(Lock, bool)>> {
-        let written_at = Instant::now();
+        let written_at = self.store.control.now();
         self.store.put(&lock.name(), std::iter::empty())?;
         *self.lock.lock() = Some((lock.clone(), written_at));
         let listed = self.store.list("locks")?;
@@ -171,20 +170,15 @@ impl Repository {
     /// meanwhile, so the prune must [lock](Repository::lock) again.
     pub fn renew(&self) -> Result<()> {
         let Some((lock, written_at)) = self.lock.lock().clone() else { return Ok(()) };
-        let now = Instant::now();
+        let now = self.store.control.now();
         if now - written_at >= RENEW_AFTER {
             self.store.put(&lock.name(), std::iter::empty())?;
-            if lock.backup.is_none() && written_at.elapsed() > PRUNE_LOCK_AGE_MAX / 2 {
+            if lock.backup.is_none() && self.store.control.now() - written_at > PRUNE_LOCK_AGE_MAX / 2 {
                 return Err(self.store.failure("the lock was not renewed in time"));
             }
             *self.lock.lock() = Some((lock, now));
         }
         Ok(())
-    }
-
-    #[cfg(test)]
-    pub fn backdate_lock(&self, age: Duration) {
-        self.lock.lock().iter_mut().for_each(|(_, written_at)| *written_at -= age);
     }
 
     /// Removes a lock in the background. If that fails, the lock expires.
@@ -238,7 +232,9 @@ impl Repository {
         self.renew()?;
         let ledger = node.ledger();
         let mut memory = ledger.charge(Share::Maintenance, object.bytes.min(TRANSFER_BYTES));
-        let ((scratch, file), mut at) = (Scratch::create(dir, object.bytes, node.disk_reserve_bytes())?, 0);
+        let (scratch, file) =
+            Scratch::create(&self.store.control.node, dir, object.bytes, node.disk_reserve_bytes())?;
+        let mut at = 0;
         let append = |chunk: &[u8]| {
             file.write_all_at(chunk, at)?;
             at += chunk.len() as u64;
@@ -248,8 +244,8 @@ impl Repository {
             self.store.get(name, append)?.ok_or_else(|| self.store.damage(name, "is missing"))?;
         let mut verify = || {
             let reader = Reader::open_as(
-                &Files::with_ledger(Arc::new(RealVfs), CACHE_BYTES, ledger.clone()),
-                &scratch.0,
+                &Files::with_ledger(scratch.vfs.clone(), CACHE_BYTES, ledger.clone()),
+                &scratch.path,
             )?;
             // Verification rebuilds the index.
             memory.set(reader.cursor_bytes() as u64 + 128 * reader.meta().series);

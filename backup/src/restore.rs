@@ -3,7 +3,7 @@
 
 use crate::ranges;
 use crate::{Error, Result};
-use cluster::view::View;
+use cluster_core::view::View;
 use model::downsample::held_from;
 use model::{
     Batch, BatchSeries, Clock, Deletion, HistogramRow, Labels, Lane, Ledger, Reservation, Samples, SeriesKey,

@@ -14,9 +14,9 @@ use crate::repository::Repository;
 use crate::scratch::Scratch;
 use crate::store::{CHUNK_BYTES, TRANSFER_BYTES};
 use crate::{Error, Result};
-use cluster::backups::Totals;
+use cluster_core::backups::Totals;
 use database::Shards;
-use disk::{OpenMode, RealVfs, Vfs};
+use disk::OpenMode;
 use model::{Busy, Digest, Lane, Samples, SealedBlock, Shard, Share, TimeRange};
 use std::collections::HashMap;
 use std::path::Path;
@@ -82,7 +82,8 @@ impl Save<'_> {
             totals.samples += object.samples;
         }
         objects.sort_unstable_by_key(|object| (object.first, object.last));
-        let (id, index) = (database::random() as u64, Index { objects });
+        let id = control.node.random() as u64;
+        let index = Index { objects };
         control.retry(|| repository.store.put_message(&name.index(number, id), &index))?;
         Ok((id, totals))
     }
@@ -158,8 +159,8 @@ impl Saver<'_> {
             meta => meta?,
         };
         let Some(Meta { path, span, samples, digest, bytes, .. }) = meta else { return Ok(true) };
-        let scratch = Scratch(path);
-        let file = RealVfs.open(&scratch.0, OpenMode::Read)?;
+        let scratch = Scratch { vfs: self.save.repository.store.control.node.vfs().clone(), path };
+        let file = scratch.vfs.open(&scratch.path, OpenMode::Read)?;
         let object = Object::new(span, samples, digest.expect("BUG: a new block has no digest"));
         let object = self.upload(object, &[bytes], |at, chunk| Ok(file.read_exact_at(chunk, at)?))?;
         self.objects.push(object);
@@ -217,9 +218,10 @@ impl Saver<'_> {
         let mut order: Vec<_> = (0..set.len()).map(|index| (set.labels(index), index)).collect();
         order.sort_unstable_by(|a, b| block::order(&a.0, &b.0));
         let _order = account.reserve(size_of_val(&order[..]) as u64)?;
-        RealVfs.create_dir_all(scratch)?;
-        let header = Header { shard: self.shard, range, level: 0, id: database::random() };
-        let mut builder = Builder::new(&RealVfs, scratch, header, WINDOW_MS)?;
+        let node = &repository.store.control.node;
+        node.vfs().create_dir_all(scratch)?;
+        let header = Header { shard: self.shard, range, level: 0, id: node.random() };
+        let mut builder = Builder::new(&**node.vfs(), scratch, header, WINDOW_MS)?;
         builder.keep_free(shards.disk_reserve_bytes());
         let (mut samples, mut memory) = (Samples::default(), account.charge(0));
         for (labels, index) in &order {

@@ -9,18 +9,17 @@ use crate::repository::Repository;
 use crate::scratch::Scratch;
 use crate::snapshots::Snapshots;
 use crate::{Error, Result};
-use cluster::backups::{Change, Event, Job, Restore, Schedule, Task, Totals};
-use cluster::node::Node;
-use cluster::state::{Command, DETAILS, Outcome};
+use cluster_core::backups::{Change, Event, Job, Restore, Schedule, Task, Totals};
+use cluster_core::state::{Command, DETAILS, Outcome};
+use cluster_node::Node;
+use cluster_node::performer::Thread;
 use database::Database;
 use model::{Clock, Deletion, TimeRange, namespace};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
 
 /// Interval at which the control state is checked for new jobs.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -44,7 +43,6 @@ pub struct Parts {
 /// The methods for requests block. One that takes a `command_id` applies only once for each id.
 pub struct Service {
     pub(crate) parts: Parts,
-    runtime: Handle,
 }
 
 fn rate(bytes_per_second: Option<u64>) -> Result<u64> {
@@ -133,16 +131,17 @@ fn shards(list: Option<&str>, count: u32) -> Result<Vec<u32>> {
 
 impl Service {
     pub fn new(parts: Parts) -> Arc<Service> {
-        Scratch::clear(&parts.scratch);
-        Arc::new(Service { parts, runtime: Handle::current() })
+        Scratch::clear(&**parts.cluster.vfs(), &parts.scratch);
+        Arc::new(Service { parts })
     }
 
     /// Works on the jobs until the node stops.
     pub async fn run(self: Arc<Self>) {
-        let mut running: BTreeMap<u64, (watch::Sender<bool>, JoinHandle<()>)> = BTreeMap::new();
+        let env = &self.parts.database.env;
+        let mut running = BTreeMap::new();
         let follow = async {
             loop {
-                tokio::time::sleep(POLL_INTERVAL).await;
+                env.sleep(POLL_INTERVAL).await;
                 let view = self.parts.cluster.view();
                 let Some(backups) = &view.details.backups else { continue };
                 for (id, _) in
@@ -163,17 +162,21 @@ impl Service {
             }
         };
         let mut stopped = self.parts.stopped.clone();
-        tokio::select! {
-            () = follow => {}
+        tokio::select! { biased;
             _ = stopped.wait_for(|stopped| *stopped) => {}
+            () = follow => {}
         }
         let workers: Vec<_> = running.into_values().map(|(_, worker)| worker).collect();
         // A worker that is still reading from other nodes changes nothing that matters.
-        let _ = tokio::time::timeout(STOP_TIMEOUT, futures_util::future::join_all(workers)).await;
+        let _ = env.within(STOP_TIMEOUT, futures_util::future::join_all(workers)).await;
     }
 
     /// Starts a thread for a job. Dropping the sender stops it.
-    fn spawn(self: &Arc<Self>, id: u64, job: &Job) -> (watch::Sender<bool>, JoinHandle<()>) {
+    fn spawn(
+        self: &Arc<Self>,
+        id: u64,
+        job: &Job,
+    ) -> (watch::Sender<bool>, impl Future<Output = Result<(), cluster_node::Error>> + use<>) {
         let (service, (stop, stopped)) = (self.clone(), watch::channel(false));
         let on_wait = move |why: String| {
             if !why.is_empty() {
@@ -181,12 +184,22 @@ impl Service {
             }
             let (cluster, change) =
                 (service.parts.cluster.clone(), service.change(id, 0, Event::Waiting(why), None));
-            service.runtime.spawn(async move { cluster.propose(change).await });
+            service
+                .parts
+                .cluster
+                .performer()
+                .spawn(Box::pin(async move { drop(cluster.propose(change).await) }));
         };
         let control =
-            Control::new(self.runtime.clone(), stopped, job.bytes_per_second, Some(Box::new(on_wait)));
+            Control::new(self.parts.cluster.clone(), stopped, job.bytes_per_second, Some(Box::new(on_wait)));
         let service = self.clone();
-        (stop, tokio::task::spawn_blocking(move || Worker::run(&service, id, Arc::new(control))))
+        (
+            stop,
+            self.parts
+                .cluster
+                .performer()
+                .run(Thread::Any, move || Worker::run(service, id, Arc::new(control))),
+        )
     }
 
     fn log_end(&self, id: u64) {
@@ -220,7 +233,7 @@ impl Service {
 
     /// Returns a job that this node begins now.
     fn job(&self, task: Task) -> Job {
-        let (node, token) = (self.parts.cluster.me().to_string(), database::random() as u64);
+        let (node, token) = (self.parts.cluster.me().to_string(), self.parts.cluster.random() as u64);
         Job { task: task.into(), node, token, started_ms: self.now_ms(), ..Job::default() }
     }
 
@@ -231,7 +244,7 @@ impl Service {
     }
 
     fn control(&self) -> Arc<Control> {
-        Arc::new(Control::new(self.runtime.clone(), self.parts.stopped.clone(), 0, None))
+        Arc::new(Control::new(self.parts.cluster.clone(), self.parts.stopped.clone(), 0, None))
     }
 
     fn catch_up(&self) -> Result<()> {
@@ -259,7 +272,7 @@ impl Service {
         let outcome = self.control().wait(async {
             cluster.require_feature(DETAILS, "backing up and restoring").await?;
             let outcome = cluster.propose_once(command_id, self.change(job, 0, event, None)).await?;
-            let unconfirmed = |error: cluster::node::Error| cluster::node::Error::Unconfirmed(error.into());
+            let unconfirmed = |error: cluster_node::Error| cluster_node::Error::Unconfirmed(error.into());
             cluster.catch_up().await.map(|()| outcome).map_err(unconfirmed)
         });
         Ok(outcome??)

@@ -1,11 +1,11 @@
 //! Saves and restores namespaces with their settings, rules and horizons, and the metadata of metrics.
 
 use crate::format::{Family, Namespace, Settings};
-use cluster::backups::Restore;
-use cluster::details::{CLUSTER, NamespaceDetails};
-use cluster::namespaces::NamespaceChange;
-use cluster::rules::RulesPatch;
-use cluster::view::{self, NamespacePatch, View};
+use cluster_core::backups::Restore;
+use cluster_core::details::{CLUSTER, NamespaceDetails};
+use cluster_core::namespaces::NamespaceChange;
+use cluster_core::rules::RulesPatch;
+use cluster_core::view::{self, NamespacePatch, View};
 use model::{Metadata, MetricType, namespace};
 use std::collections::HashSet;
 

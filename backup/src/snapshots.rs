@@ -4,7 +4,7 @@ use crate::control::{Control, shorten};
 use crate::ranges::{self, WINDOW_MS};
 use crate::restore::{Filter, Writer};
 use crate::{Error, Result};
-use cluster::backups::Totals;
+use cluster_core::backups::Totals;
 use database::Shards;
 use disk::RealVfs;
 use model::{

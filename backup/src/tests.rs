@@ -28,7 +28,8 @@ const SECRET: &str = "0123456789abcdef0123456789abcdef";
 struct World {
     dir: tempfile::TempDir,
     control: Arc<Control>,
-    _alive: (tokio::runtime::Runtime, watch::Sender<bool>),
+    runtime: tokio::runtime::Runtime,
+    _running: watch::Sender<bool>,
 }
 
 fn everything() -> Deletion {
@@ -95,11 +96,26 @@ fn files(dir: &Path) -> Vec<PathBuf> {
     paths.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect()
 }
 
+/// Starts the node that gives the jobs their time and files.
+async fn start_node(dir: &Path) -> Arc<cluster::node::Node> {
+    let vfs = Arc::new(disk::RealVfs);
+    let options = cluster::node::Options::new(dir, database::random, || Timestamp(NOW));
+    let options = cluster::node::Options { listen: "127.0.0.1:0".into(), ..options };
+    let boot =
+        cluster::runtime::start(options, None, vfs.clone(), None).await.unwrap().joined().await.unwrap();
+    let cluster::node::Directory { cluster, node, disk, shards } = boot.directory();
+    let identity = Some(storage::Identity { cluster, node, disk, shards });
+    let options = storage::Options { identity, ..storage::Options::new(dir, database::random) };
+    boot.serve(Engine::open(vfs, options, Arc::new(|| Timestamp(NOW)), &|_| ()).unwrap()).await.unwrap()
+}
+
 impl World {
     fn new() -> World {
-        let (runtime, (stop, stopped)) = (tokio::runtime::Runtime::new().unwrap(), watch::channel(false));
-        let control = Arc::new(Control::new(runtime.handle().clone(), stopped, 0, None));
-        World { dir: tempfile::tempdir().unwrap(), control, _alive: (runtime, stop) }
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let (stop, stopped) = watch::channel(false);
+        let node = runtime.block_on(start_node(&dir.path().join("node")));
+        World { dir, control: Arc::new(Control::new(node, stopped, 0, None)), runtime, _running: stop }
     }
 
     fn engine(&self, shards: u32) -> Arc<Engine> {
@@ -117,7 +133,7 @@ impl World {
             std::fs::write(self.dir.path().join("key"), secret).unwrap();
             self.dir.path().join("key")
         });
-        let access = Access { environment: Vec::new(), key_file };
+        let access = Access { connect: Arc::new(|_, _| unreachable!("the location is a folder")), key_file };
         Repository::open(dir.to_str().unwrap(), &access, self.control.clone(), to_write).map(Option::unwrap)
     }
 
@@ -261,7 +277,9 @@ fn a_prune_whose_lock_may_have_expired_must_lock_again() {
     let world = World::new();
     let (repository, lock) = (world.open(None).unwrap(), Lock { token: 1, backup: None });
     repository.lock(&lock).unwrap();
-    repository.backdate_lock(std::time::Duration::from_secs(600));
+    let _context = world.runtime.enter();
+    tokio::time::pause();
+    world.runtime.block_on(tokio::time::advance(std::time::Duration::from_secs(600)));
     assert!(repository.renew().is_err());
     assert!(repository.renew().is_err(), "the failure must last");
     repository.lock(&lock).unwrap();

@@ -2,7 +2,7 @@
 
 use crate::admin::{Cluster, Deletions, LocalNode, Namespaces};
 use crate::conditions::{self, Condition, Conditions};
-use crate::lifecycle::{Retention, Workers};
+use crate::lifecycle::{Chore, Retention, Workers};
 use crate::namespace::Catalog;
 use crate::read::Queries;
 use crate::resources::{Environment, Resources};
@@ -54,7 +54,12 @@ impl Database {
 
     /// Starts the engine's threads. Writes become durable only while they run.
     pub fn start_workers(&self) -> Workers {
-        Workers::start(self.retention.clone(), self.queries.clone())
+        Workers::start(&self.env, self.chores())
+    }
+
+    /// Returns the periodic work of the engine's threads.
+    pub fn chores(&self) -> [Chore; 4] {
+        Chore::all(self.retention.clone(), self.queries.clone())
     }
 
     /// Applies the namespaces' settings to the engine, and starts the loops. Awaiting the result stops them.

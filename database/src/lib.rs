@@ -22,10 +22,10 @@ pub use admin::{LocalNode, Shards, Wanted};
 pub use cluster_core::quorum::Consistency;
 pub use database::Database;
 pub use error::Error;
-pub use lifecycle::Workers;
+pub use lifecycle::{Chore, Workers};
 pub use namespace::selector::parse as parse_selector;
 pub use namespace::{NamespaceId, Tenancy};
-pub use read::{Export, Reader, Scan, Summaries, fragment_runner};
+pub use read::{CACHED_SAMPLES_MIN, Export, Reader, Scan, Summaries, fragment_runner};
 pub use resources::{
     Environment, Gate, Purpose, Resources, Scope, Settings, Supervisor, block_if, query_log, random,
     retry_delay,

@@ -116,7 +116,7 @@ impl<H: Host> Run<'_, H> {
             }
             self.group.check_limit(series.len(), "series")?;
             self.report.samples += series.len() as u64;
-            samples.extend(self.series.difference(&series).map(|labels| Sample::stale(labels, at_ms)));
+            samples.extend(Sample::stale(self.series.difference(&series), at_ms));
             samples.extend(results.into_iter().map(|(labels, point)| Sample { labels, at_ms, point }));
             self.series = series;
         }

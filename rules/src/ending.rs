@@ -30,8 +30,7 @@ impl Ending {
                     series.remove(&continued);
                 }
             }
-            let markers: Vec<_> =
-                series.iter().map(|one| Sample::stale(one, at_ms + self.interval_ms)).collect();
+            let markers: Vec<_> = Sample::stale(series.iter(), at_ms + self.interval_ms);
             host.write(&markers).await?;
         }
         Ok(())

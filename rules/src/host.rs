@@ -70,8 +70,11 @@ impl Sample {
         Sample { labels, at_ms, point: Point::Float(value) }
     }
 
-    pub(crate) fn stale(labels: &Labels, at_ms: i64) -> Sample {
-        Sample::float(labels.clone(), at_ms, model::value::stale())
+    /// Returns stale markers. They are sorted, so that a write does not depend on the order of a hash set.
+    pub(crate) fn stale<'a>(series: impl IntoIterator<Item = &'a Labels>, at_ms: i64) -> Vec<Sample> {
+        let mut series = Vec::from_iter(series);
+        series.sort_unstable();
+        series.into_iter().map(|labels| Sample::float(labels.clone(), at_ms, model::value::stale())).collect()
     }
 
     pub(crate) fn memory(&self) -> u64 {

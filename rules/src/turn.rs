@@ -159,11 +159,10 @@ impl<'a, H: Host> Turn<'a, H> {
         let is_complete = known.is_some_and(|known| known.at_ms + self.group.interval_ms >= at_ms);
         let stored = if is_complete { HashSet::new() } else { self.stored_series(rule).await? };
         let before = known.map_or(&stored, |known| &known.series).union(&stored);
-        let mut samples: Vec<Sample> =
-            before.filter(|one| !series.contains(one)).map(|one| Sample::stale(one, at_ms)).collect();
+        let mut samples: Vec<Sample> = Sample::stale(before.filter(|one| !series.contains(one)), at_ms);
         if self.kind == (Kind::Missed { is_overtaken: true }) {
             // The next turn did not know these series. If it has them too, its values win over the markers.
-            samples.extend(series.iter().map(|one| Sample::stale(one, at_ms + self.group.interval_ms)));
+            samples.extend(Sample::stale(&series, at_ms + self.group.interval_ms));
         }
         samples.extend(points.into_iter().map(|(labels, point)| Sample { labels, at_ms, point }));
         self.memory.grow(samples.iter().map(Sample::memory).sum())?;

@@ -128,6 +128,7 @@ impl App {
                 "limits.write_concurrency_max",
             ),
             ledger: ledger.clone(),
+            cached_samples_min: database::CACHED_SAMPLES_MIN,
             query_log: Default::default(),
             metrics: Default::default(),
         };

@@ -13,26 +13,39 @@ const SIMULATOR: [&str; 4] = ["--package", "sim", "--example", "sim"];
 const TRAINING_SEEDS: &str = "100";
 /// Number of random seeds that `cargo xtask test --full` runs.
 const FRESH_SEEDS: &str = "2000";
+/// The first seed of the histories, and the number that `cargo xtask test --full` runs.
+const FIRST_HISTORY: u64 = 30_000_000_000;
+const FULL_HISTORIES: &str = "1000";
+const KNOWN_FAILURES: &str = "tests/sim/scripts/known-failures.txt";
 
 #[derive(clap::Args)]
 pub struct Options {
     /// Run this seed only, as often as you like: it is the same every time
-    #[arg(long)]
+    #[arg(long, group = "one")]
     seed: Option<u64>,
-    /// With --seed: print everything that happens
-    #[arg(long, requires = "seed")]
+    /// Run the history in this file
+    #[arg(long, group = "one", value_name = "FILE")]
+    script: Option<PathBuf>,
+    /// With --seed or --script: print everything that happens
+    #[arg(long, requires = "one")]
     trace: bool,
+    /// With a history: print a short script that shows its failure, or the named problem
+    #[arg(long, requires = "one", conflicts_with = "trace", value_name = "PROBLEM")]
+    shrink: Option<Option<String>>,
+    /// Run histories of the whole database; --first counts from the first of their seeds
+    #[arg(long, conflicts_with = "one")]
+    histories: bool,
     /// How many seeds to run
-    #[arg(long, default_value_t = 1_000, conflicts_with = "seed")]
+    #[arg(long, default_value_t = 1_000, conflicts_with = "one")]
     seeds: u64,
     /// The first of them
-    #[arg(long, default_value_t = 0, conflicts_with = "seed")]
+    #[arg(long, default_value_t = 0, conflicts_with = "one")]
     first: u64,
     /// How many at a time
     #[arg(long, default_value_t = 2)]
     threads: u64,
     /// Build twice, the second time guided by a profile of the first build; for tens of thousands of seeds
-    #[arg(long, conflicts_with = "seed")]
+    #[arg(long, conflicts_with = "one")]
     tuned: bool,
 }
 
@@ -40,18 +53,28 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     let mut command = if options.tuned {
         Command::new(build_tuned()?)
     } else {
-        // A single seed runs in the tests' profile, with debug assertions.
-        simulator(if options.seed.is_some() { "dev" } else { "sim" })
+        // Single seeds and histories run in the tests' profile, with debug assertions.
+        simulator(if options.seed.is_some() || options.script.is_some() || options.histories {
+            "dev"
+        } else {
+            "sim"
+        })
     };
-    match options.seed {
-        Some(seed) => command.arg("--seed").arg(seed.to_string()),
-        None => command
-            .args(["--first", &options.first.to_string()])
+    let first =
+        if options.histories && options.first < FIRST_HISTORY { FIRST_HISTORY } else { 0 } + options.first;
+    match (options.seed, &options.script) {
+        (_, Some(script)) => command.arg("--script").arg(std::path::absolute(script)?),
+        (Some(seed), _) => command.arg("--seed").arg(seed.to_string()),
+        (None, None) => command
+            .args(["--first", &first.to_string()])
             .args(["--seeds", &options.seeds.to_string()])
             .args(["--threads", &options.threads.to_string()]),
     };
     if options.trace {
         command.arg("--trace");
+    }
+    if let Some(problem) = &options.shrink {
+        command.arg("--shrink").args(problem);
     }
     forward(&mut command)
 }
@@ -62,6 +85,21 @@ pub fn run_fresh_seeds() -> Result<()> {
     let range = ["--first", &first, "--seeds", FRESH_SEEDS];
     println!("cargo xtask sim {}", range.join(" "));
     must(simulator("sim").args(range))
+}
+
+/// Runs a random range of histories in the tests' build.
+pub fn run_histories() -> Result<()> {
+    let first = (FIRST_HISTORY + (RandomState::new().hash_one(0) >> 32)).to_string();
+    let range = ["--first", &first, "--seeds", FULL_HISTORIES];
+    println!("cargo xtask sim --histories {}", range.join(" "));
+    must(simulator("dev").args(range))
+}
+
+/// Describes the problems that histories tolerate.
+pub fn known_failures() -> Result<Vec<String>> {
+    let text = fs::read_to_string(workspace::root().join(KNOWN_FAILURES)).context(KNOWN_FAILURES)?;
+    let names = text.lines().filter_map(|line| line.strip_prefix("## "));
+    Ok(names.map(|name| format!("sim::history::{name}: a known failure, see {KNOWN_FAILURES}")).collect())
 }
 
 /// Returns a `cargo run` command to which the simulator's arguments can be appended.

@@ -160,6 +160,26 @@ mistakes! {
     AgreeAlone,
     /// A horizon moves without waiting for a round after a change of the retention.
     SkipHorizonGrace,
+    /// A read uses the local summaries of a series although another replica has other samples of it.
+    TrustOwnSummaries,
+    /// Summaries replace samples although the replicas that made them have different samples.
+    AgreeOnAnySamples,
+    /// The database acknowledges a write that has failed to become durable.
+    IgnoreFailedWrite,
+    /// The result cache reuses steps whose samples have changed.
+    ReuseChangedSteps,
+    /// The preview of a deletion counts only one series.
+    PreviewOneSeries,
+    /// A restore does not write its last batch.
+    DropLastBatch,
+    /// The samples of all namespaces count towards each namespace's rate.
+    ShareRateLimit,
+    /// Held and derived rows are written although they were deleted.
+    KeepDeletedRows,
+    /// A prune removes the backups of other clusters.
+    PruneForeignBackups,
+    /// A prune keeps only the blocks of the newest backup.
+    PruneSharedBlocks,
 }
 
 #[cfg(feature = "planted-bugs")]

@@ -6,7 +6,7 @@ use cluster_core::faults::{Mistake, planted};
 use cluster_core::quorum::Consistency;
 use cluster_core::state::Command;
 use cluster_core::view::View;
-use cluster_replication::read::{self, Executor};
+use cluster_replication::read;
 use model::TimeRange;
 use std::collections::BTreeMap;
 
@@ -23,19 +23,14 @@ pub struct HorizonMove {
 
 impl Node {
     /// Returns whether the horizon may pass `days`: a majority of every shard's replicas has the same samples in them,
-    /// and has summarized these under the downsampling settings with the hash `settings`.
-    pub async fn is_summarized_on(&self, executor: impl Executor, days: TimeRange, settings: u64) -> bool {
+    /// and has summarized these under the downsampling settings with the hash `settings`. Blocks.
+    pub fn is_summarized(&self, days: TimeRange, settings: u64) -> bool {
         let consistency = if planted(Mistake::AgreeAlone) { Consistency::One } else { Consistency::Majority };
         let options = ReadOptions { consistency: Some(consistency), ..ReadOptions::default() };
         match self.cluster_source(options) {
-            Some(source) => source.is_summarized_on(executor, days, settings).await,
+            Some(source) => source.is_summarized(days, settings),
             None => read::is_summarized_locally(&*self.data().replica, days, settings),
         }
-    }
-
-    /// Like [`Node::is_summarized_on`], but blocks.
-    pub fn is_summarized(&self, days: TimeRange, settings: u64) -> bool {
-        read::block_on(async |executor| self.is_summarized_on(executor, days, settings).await)
     }
 
     /// Moves the horizon of each namespace in `view` to the time that `due` returns for its name and retention, if the

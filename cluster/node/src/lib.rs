@@ -150,6 +150,16 @@ impl Node {
         &*self.shared.performer
     }
 
+    /// Returns the file system of the data directory.
+    pub fn vfs(&self) -> &Arc<dyn disk::Vfs> {
+        &self.shared.vfs
+    }
+
+    /// Returns 128 bits from [`Options::random`].
+    pub fn random(&self) -> u128 {
+        (self.shared.options.random)()
+    }
+
     /// Returns a cursor that is before every deletion which the current view lacks.
     pub fn deletions(&self) -> DeletionCursor {
         self.shared.announcements.cursor()

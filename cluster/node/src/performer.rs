@@ -6,6 +6,7 @@ use cluster_control::Controller;
 use cluster_core::peer::{Error, Kind, PeerAddress, ProcessId, Queues, Snapshot};
 use cluster_core::placement::NodeId;
 use cluster_core::view::View;
+use cluster_replication::read;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::pin::Pin;
@@ -65,6 +66,14 @@ pub trait Performer: Send + Sync {
 
     /// Queues blocking work on `thread`.
     fn work(&self, thread: Thread, work: Work);
+
+    /// Blocks the calling work until `future` completes.
+    fn complete(&self, future: Pin<&mut dyn Future<Output = ()>>);
+
+    /// Returns the executor for one read from peers.
+    fn read_executor(&self) -> Box<dyn read::Executor> {
+        Box::<read::Blocking>::default()
+    }
 
     /// Returns the `host:port` on which this node listens for peers.
     fn address(&self) -> String;

@@ -174,12 +174,11 @@ impl Serving {
         let _ = read::fragment::respond(result, emit);
     }
 
-    /// Runs the first half of [`Serving::fragment`], and returns the source to read. The split lets the simulator wait
-    /// for peers without blocking.
+    /// Decodes a fragment, and returns it with the source to read.
     ///
     /// # Errors
     /// Fails if the request is invalid, or if this node's view is not the sender's.
-    pub fn accept_fragment(
+    fn accept_fragment(
         &self,
         body: &[u8],
         account: &Account,

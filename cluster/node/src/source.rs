@@ -95,6 +95,10 @@ impl Asker for Shared {
         self.performer.now_ms()
     }
 
+    fn executor(&self) -> Box<dyn read::Executor> {
+        self.performer.read_executor()
+    }
+
     fn differed(&self, shards: &ShardSet, range: TimeRange) {
         for shard in shards.iter() {
             // If the queue is full, a scheduled repair round finds the difference later.

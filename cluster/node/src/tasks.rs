@@ -35,6 +35,13 @@ impl dyn Performer {
         }
     }
 
+    /// Blocks the calling work until `future` completes, and returns its output.
+    pub fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
+        let mut output = None;
+        self.complete(std::pin::pin!(async { output = Some(future.await) }));
+        output.expect("BUG: a future was not completed")
+    }
+
     /// Queues blocking work immediately, and returns a future for its result.
     ///
     /// # Errors

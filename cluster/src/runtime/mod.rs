@@ -128,6 +128,10 @@ impl Performer for Runtime {
         }
     }
 
+    fn complete(&self, future: std::pin::Pin<&mut dyn Future<Output = ()>>) {
+        self.tokio.block_on(future);
+    }
+
     fn address(&self) -> String {
         self.address.clone()
     }

@@ -5,6 +5,7 @@ use crate::lifecycle::rules::pack;
 use crate::namespace::{Catalog, check_single};
 use crate::read::{Queries, Reader, Scan, cardinality};
 use crate::resources::{Environment, Scope};
+use cluster_core::faults::{Mistake, planted};
 use cluster_core::state::RECORD_BYTES_MAX;
 use ingest::otlp::deltas;
 use model::labels::METRIC_NAME;
@@ -30,6 +31,9 @@ impl Reader {
         while scan.next(self, &mut samples)?.is_some() {
             found.series += 1;
             found.samples += (samples.timestamps.len() + samples.histograms.len()) as u64;
+            if planted(Mistake::PreviewOneSeries) {
+                break;
+            }
         }
         self.forget_reads();
         Ok(found)

@@ -1,5 +1,6 @@
 //! The ageing of stored data: flushes, compaction, horizons and expiry.
 
+mod chores;
 mod horizon;
 mod purge;
 mod retention;
@@ -8,6 +9,7 @@ mod shortened;
 mod tiers;
 mod workers;
 
+pub use chores::Chore;
 pub use retention::Retention;
 pub use workers::Workers;
 pub(crate) use workers::flush_for_stop;

@@ -1,20 +1,13 @@
-//! The engine's background threads: WAL commit, maintenance (flushes and retention), memory relief, compaction and scrubbing.
+//! The engine's background threads: one commits the WAL, and one runs each [`Chore`].
 //!
 //! They run until the node stops. A panic during a commit or flush aborts the process ([`storage::critical`]). After
 //! any other panic, the work is retried.
 
-use super::Retention;
-use crate::read::Queries;
-use crate::resources::Supervisor;
+use super::Chore;
+use crate::resources::{Environment, Supervisor};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
-
-/// Interval between runs of each background task.
-const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(5);
-
-/// Interval between checks for a shortage of memory.
-const RELIEF_INTERVAL: Duration = Duration::from_millis(100);
 
 pub struct Workers {
     engine: Arc<storage::Engine>,
@@ -25,12 +18,11 @@ pub struct Workers {
     is_stopping: Arc<AtomicBool>,
 }
 
-/// Nice value of the compaction thread, which gives it about a tenth of a contended core.
+/// Nice value of a low-priority thread, which gives it about a tenth of a contended core.
 const NICE: i32 = 10;
 
 impl Workers {
-    pub(crate) fn start(retention: Arc<Retention>, queries: Arc<Queries>) -> Workers {
-        let env = retention.env.clone();
+    pub(crate) fn start(env: &Environment, chores: [Chore; 4]) -> Workers {
         let engine = &env.engine;
         let supervisor = &env.resources.supervisor;
         let committing = engine.clone();
@@ -39,55 +31,19 @@ impl Workers {
                 tracing::error!(%error, "the write-ahead log failed: writes are refused, reads continue; restart on a healthy disk");
             }
         });
-        let maintain = every(supervisor, MAINTENANCE_INTERVAL, "maintain", move || {
-            retention.apply_size_limit();
-            let storage::Maintained { flushed, expired, .. } = retention.env.engine.maintain()?;
-            if flushed > 0 {
-                tracing::info!(blocks = flushed, "flushed samples from memory to blocks");
-            }
-            if expired > 0 {
-                tracing::info!(blocks = expired, "removed expired blocks");
-            }
-            Ok(())
+        let is_stopping = Arc::new(AtomicBool::new(false));
+        let background = chores.map(|chore| {
+            let engine = engine.clone();
+            let is_stopping = is_stopping.clone();
+            every(supervisor, chore.interval, chore.name, move || {
+                if chore.is_low_priority {
+                    // On Linux this affects only the calling thread. If it is not permitted, work at normal priority.
+                    let _ = rustix::process::setpriority_process(None, NICE);
+                }
+                (chore.work)(&engine, &mut || !is_stopping.load(Relaxed))
+            })
         });
-        let relieving = engine.clone();
-        let relieve = every(supervisor, RELIEF_INTERVAL, "relieve", move || {
-            queries.relieve();
-            let done = relieving.relieve()?;
-            if done != storage::Maintained::default() {
-                tracing::info!(blocks = done.flushed, "flushed early to release memory");
-            }
-            Ok(())
-        });
-        let (compacting, is_stopping) = (engine.clone(), Arc::new(AtomicBool::new(false)));
-        let ends = is_stopping.clone();
-        let compact = every(supervisor, MAINTENANCE_INTERVAL, "compact", move || {
-            // On Linux this affects only the calling thread. If it is not permitted, compact at normal priority.
-            let _ = rustix::process::setpriority_process(None, NICE);
-            let done = compacting.compact(&mut || !ends.load(Relaxed))?;
-            if done != storage::Compacted::default() {
-                tracing::info!(from = done.merged, into = done.written, bytes = done.bytes, "merged blocks");
-            }
-            Ok(())
-        });
-        let scrubbing = engine.clone();
-        let period_ms = common::time::millis(env.settings().scrub_period);
-        let scrub = every(supervisor, MAINTENANCE_INTERVAL, "scrub", move || {
-            let before = scrubbing.scrub_progress();
-            let budget = storage::pace(scrubbing.clock().now(), period_ms, &before);
-            if budget > 0 && scrubbing.scrub_step(budget)?.damaged > before.damaged {
-                tracing::error!(
-                    "damaged blocks were found on the disk; `sarsen status` lists them, and repair fetches the data from other replicas"
-                );
-            }
-            Ok(())
-        });
-        Workers {
-            engine: engine.clone(),
-            commit,
-            background: [maintain, relieve, compact, scrub],
-            is_stopping,
-        }
+        Workers { engine: engine.clone(), commit, background, is_stopping }
     }
 
     /// Optionally flushes the head, stops the background threads, and then commits and closes the WAL. Blocks.

@@ -2,10 +2,9 @@
 
 use super::limits::series_on_node;
 use super::{Catalog, SETTINGS, Snapshot};
+use crate::resources::Settings;
 use cluster_core::view::{Namespace, View};
 use common::setting::Durability;
-use model::downsample::Downsampling;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::NamespaceOptions;
@@ -60,9 +59,15 @@ pub fn storage_settings(namespace: &Namespace) -> (Option<i64>, storage::Durabil
     (namespace.retention(), if namespace.fsync { storage::Durability::Fsync } else { interval })
 }
 
-/// Returns the settings of the namespaces that are downsampled.
-pub fn downsampling(view: &View) -> BTreeMap<String, Downsampling> {
-    Snapshot::new(Default::default(), Arc::new(view.clone())).downsampling()
+/// Sets the options of an engine that depend on the cluster. They must be right before it opens, because a replica with
+/// a shorter retention than its peers would drop samples.
+pub fn configure_engine(options: &mut storage::Options, view: &Arc<View>, settings: &Settings) {
+    (options.retention_ms, options.durability) = storage_settings(&view.shared_settings());
+    options.retention_grace_ms = u64::try_from(settings.retention_grace.as_millis()).unwrap_or(u64::MAX);
+    options.retention_bytes = settings.size_limit(view);
+    options.is_replicated = is_replicated(view);
+    options.alone = !options.is_replicated;
+    options.downsampling = Snapshot::new(Default::default(), view.clone()).downsampling();
 }
 
 /// Returns whether other nodes have copies of this node's data.

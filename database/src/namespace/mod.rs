@@ -15,7 +15,7 @@ pub use catalog::{Catalog, Tenancy};
 pub(crate) use catalog::{TENANCY, check_single};
 pub(crate) use config::Config;
 pub use config::{SETTINGS, get};
-pub use engine::{downsampling, is_replicated, storage_settings};
+pub use engine::{configure_engine, is_replicated, storage_settings};
 pub use model::namespace::DEFAULT;
 pub use snapshot::NamespaceId;
 pub(crate) use snapshot::{Namespace, Snapshot};

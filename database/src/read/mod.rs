@@ -18,4 +18,5 @@ pub(crate) use plan::ReadPlan;
 pub use plan::fragment_runner;
 pub use queries::Queries;
 pub use reader::Reader;
+pub use result_cache::CACHED_SAMPLES_MIN;
 pub use scan::{Scan, Summaries};

@@ -21,8 +21,11 @@ pub struct Queries {
 
 impl Queries {
     pub(crate) fn new(env: Arc<Environment>, catalog: Arc<Catalog>) -> Arc<Queries> {
-        let results =
-            ResultCache::new(env.resources.ledger.clone(), env.resources.metrics.query_cache_hits.clone());
+        let results = ResultCache::new(
+            env.resources.ledger.clone(),
+            env.resources.metrics.query_cache_hits.clone(),
+            env.resources.cached_samples_min,
+        );
         Arc::new(Queries { env, catalog, results: Arc::new(results) })
     }
 

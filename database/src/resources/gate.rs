@@ -96,7 +96,7 @@ impl Gate {
     }
 
     /// Takes a place for a request to `namespace`. `sleep` provides the timeout.
-    pub(crate) async fn enter<S: Future>(
+    pub async fn enter<S: Future>(
         &self,
         namespace: &str,
         sleep: impl FnOnce(Duration) -> S,

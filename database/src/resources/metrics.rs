@@ -20,7 +20,7 @@ pub struct Metrics {
     exemplars_dropped: Counter,
     query_samples: Counter,
     query_queue_seconds: Counter<f64, AtomicU64>,
-    pub(crate) query_cache_hits: Counter,
+    pub query_cache_hits: Counter,
     pub(crate) query_panics: Counter,
 }
 

@@ -46,6 +46,8 @@ pub struct Resources {
     pub writes: Gate,
     /// The node's memory budget.
     pub ledger: Ledger,
+    /// Number of samples that a range query must read for its result to be cached.
+    pub cached_samples_min: u64,
     pub query_log: QueryLog,
     pub metrics: Metrics,
     pub supervisor: Arc<Supervisor>,

@@ -48,7 +48,8 @@ impl Usage {
                 "the usage is of one whole namespace; name one, without `extra_label`".into(),
             ));
         };
-        let (answers, mut warnings) = pollster::block_on(self.ask_all(Topic::Metrics, namespace));
+        let (answers, mut warnings) =
+            self.env.cluster.performer().block_on(self.ask_all(Topic::Metrics, namespace));
         let now_ms = self.env.clock().now().0;
         let is_complete = warnings.is_empty();
         let census = count_hour(reader, &[], now_ms, &mut warnings)?;

@@ -12,6 +12,7 @@ use crate::namespace::limits::RATE;
 use crate::namespace::{Catalog, Namespace};
 use crate::read::Queries;
 use crate::resources::{Environment, Scope, Settings, block_if, retry_delay};
+use cluster_core::faults::{Mistake, planted};
 use ingest::store::Decoded;
 use ingest::{Counted, Limits, Refusal, Stored};
 use model::{Batch, Busy, SeriesKey, Timestamp};
@@ -177,7 +178,9 @@ impl Pipeline {
         if ticket.origin.passes(Stage::Charge) {
             self.latencies.record(self.env.now() - start);
         }
-        durable?;
+        if !planted(Mistake::IgnoreFailedWrite) {
+            durable?;
+        }
         if !matches!(ticket.origin, Origin::Own | Origin::Restore) {
             self.env.resources.metrics.stored(&appended.stored);
         }

@@ -5,6 +5,7 @@ use super::pairs::Senders;
 use super::{Origin, Pipeline, Rows, Ticket};
 use crate::Error;
 use crate::namespace::{Namespace, tiers};
+use cluster_core::faults::{Mistake, planted};
 use cluster_core::pairs::Elections;
 use cluster_node::{Accepted, Fence, SinkOptions};
 use ingest::{Counted, Limits, Problems, Stored, filter};
@@ -75,8 +76,12 @@ impl Pipeline {
                 }
                 Stage::ProtectState => self.protect_state(namespace, batch, &limits, &mut decoded.problems),
                 Stage::SplitPairs => senders = self.pairs.split(namespace, batch, key, &limits)?,
+                Stage::Charge if planted(Mistake::ShareRateLimit) => {
+                    self.catalog.snapshot().namespaces.iter().for_each(|one| self.charge(one, batch))
+                }
                 Stage::Charge => self.charge(namespace, batch),
                 Stage::Assign => ingest::assign_namespace(batch, namespace.name(), key),
+                Stage::DropDeleted if planted(Mistake::KeepDeletedRows) => {}
                 Stage::DropDeleted | Stage::RefuseDeleted => {
                     fence = Fence::Any(cursor.clone());
                     if filter::remove_deleted(batch, &deletions, &limits) && *stage == Stage::RefuseDeleted {
@@ -98,11 +103,19 @@ impl Pipeline {
             Origin::Summaries | Origin::Restore => Accepted::Any,
             _ => Accepted::Samples {
                 retention_ms: namespace.config.retention_ms(),
-                horizon: namespace.horizon,
+                horizon: namespace.horizon.max(self.due_horizon(namespace)),
             },
         };
         let consistency = ticket.scope.consistency.or(Some(namespace.config.write_consistency));
         self.env.cluster.sink_with(SinkOptions { consistency, accepted, fence })
+    }
+
+    /// Returns the time to which the horizon may move at any moment. An unconfirmed clock would admit earlier samples,
+    /// and they could miss their summary.
+    fn due_horizon(&self, namespace: &Namespace) -> Option<i64> {
+        let retention_ms =
+            namespace.config.retention_ms().filter(|_| !namespace.config.downsample.is_empty())?;
+        self.env.cluster.view().details.round.as_ref()?.horizon_due(namespace.name(), retention_ms)
     }
 
     fn protect_state(

@@ -102,6 +102,7 @@ impl Node {
             queries: Gate::new(4, LONG, "queries", "queries"),
             writes: Gate::new(4, LONG, "writes", "writes"),
             ledger: Ledger::unlimited(),
+            cached_samples_min: database::CACHED_SAMPLES_MIN,
             query_log: Default::default(),
             metrics: Default::default(),
             supervisor: Supervisor::new(clock),

@@ -46,7 +46,7 @@ impl Ruler {
         let host = NodeHost { ruler: self.clone(), ticket, client, options };
         let (_waiting, abandoned) = oneshot::channel::<()>();
         let thread = self.env.blocking("rules", move || {
-            pollster::block_on(async {
+            host.ruler.parts.cluster.performer().block_on(async {
                 tokio::select! { biased;
                     () = host.ruler.stopped() => None,
                     _ = abandoned => None,

@@ -63,7 +63,7 @@ impl Ruler {
             (*node, answer.ok().and_then(|answer| Response::decode(answer).ok()))
         };
         let peers = view.nodes.keys().filter(|node| **node != view.me && view.answers(**node));
-        let answers = pollster::block_on(join_all(peers.map(ask))).into_iter();
+        let answers = self.parts.cluster.performer().block_on(join_all(peers.map(ask))).into_iter();
         let (mut newest, mut warnings) = (BTreeMap::<_, (String, GroupReport)>::new(), Vec::new());
         for (node, answer) in answers.chain([(view.me, Some(self.own_reports(&request)))]) {
             let address = view.nodes.get(&node).map(|peer| peer.http_address.clone()).unwrap_or_default();

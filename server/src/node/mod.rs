@@ -14,6 +14,7 @@
 //! commits and closes the WAL.
 
 mod banner;
+mod buckets;
 mod graphite;
 mod listeners;
 mod open;
@@ -91,7 +92,10 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
         database: database.clone(),
         cluster: cluster.clone(),
         clock: app.clock.clone(),
-        access: backup::Access { environment, key_file: app.config.backup_key_file.0.clone() },
+        access: backup::Access {
+            connect: Arc::new(move |scheme, bucket| buckets::connect(&environment, scheme, bucket)),
+            key_file: app.config.backup_key_file.0.clone(),
+        },
         scratch: app.config.data_dir.join("backup.tmp"),
         stopped: stopped.clone(),
     });

@@ -254,13 +254,10 @@ fn open_engine(
     app: &App,
     vfs: Arc<dyn Vfs>,
     identity: storage::Identity,
-    view: &View,
+    view: &Arc<View>,
 ) -> anyhow::Result<Arc<storage::Engine>> {
     let mut options = storage_options(&app.config, &view.shared_settings(), &*vfs)?;
-    options.is_replicated = namespace::is_replicated(view);
-    options.alone = !options.is_replicated;
-    options.downsampling = namespace::downsampling(view);
-    options.retention_bytes = (app.resources.settings)().size_limit(view);
+    namespace::configure_engine(&mut options, view, &(app.resources.settings)());
     options.identity = Some(identity);
     options.ledger = app.resources.ledger.clone();
     let logged = Mutex::new(Instant::now());

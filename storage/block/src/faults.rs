@@ -37,10 +37,12 @@ pub enum Mistake {
     KeepStaleSummaries,
     /// Summaries count as up to date although the head has late samples of their day.
     SummariesIgnoreHead,
+    /// Samples expire by the clock alone, whether or not they are summarized.
+    ExpireUnsummarized,
 }
 
 impl Mistake {
-    pub const ALL: [Mistake; 16] = [
+    pub const ALL: [Mistake; 17] = [
         Mistake::TrustSender,
         Mistake::ShowUnsynced,
         Mistake::DropByOwnClock,
@@ -57,6 +59,7 @@ impl Mistake {
         Mistake::WaitForOldestRow,
         Mistake::KeepStaleSummaries,
         Mistake::SummariesIgnoreHead,
+        Mistake::ExpireUnsummarized,
     ];
 }
 

@@ -15,6 +15,7 @@ use super::read::{Cursors, Selected};
 use super::summarized::{FILE, Saved, Summarized};
 use super::writer::BlockWriter;
 use super::{Engine, Options};
+use crate::faults::{Mistake, planted};
 use crate::shard::{Change, ShardStore};
 use crate::{Error, Result, block};
 use model::downsample::{self, DAY_MS, Downsampling, Resolution, Summary, TIMES, floor_day};
@@ -97,7 +98,8 @@ impl Summaries {
 
 /// Returns the timestamp from which samples are kept whatever their age.
 pub(super) fn held_from(namespaces: &BTreeMap<String, Downsampling>) -> i64 {
-    namespaces.values().map(|one| downsample::held_from(one.horizon)).min().unwrap_or(i64::MAX)
+    let held = namespaces.values().map(|one| downsample::held_from(one.horizon)).min();
+    held.filter(|_| !planted(Mistake::ExpireUnsummarized)).unwrap_or(i64::MAX)
 }
 
 impl Engine {

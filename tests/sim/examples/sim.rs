@@ -1,9 +1,11 @@
 //! `cargo xtask sim`: runs seeds of the simulator.
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
+use sim::Report;
+use sim::history::{self, Script};
 #[cfg(feature = "planted-bugs")]
 use sim::suite::Mistake;
-use sim::suite::{describe, run_all};
+use sim::suite::run_all;
 use std::io::Write;
 use std::process::ExitCode;
 
@@ -11,9 +13,21 @@ use std::process::ExitCode;
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-fn main() -> Result<ExitCode> {
+fn main() -> ExitCode {
+    run().unwrap_or_else(|error| {
+        eprintln!("error: {error:#}");
+        ExitCode::from(2)
+    })
+}
+
+fn run() -> Result<ExitCode> {
     let mut seed = None;
-    let (mut first, mut seeds, mut threads, mut trace) = (0, 1_000, 2, false);
+    let mut script = None;
+    let mut shrink = None;
+    let mut first = 0;
+    let mut seeds = 1_000;
+    let mut threads = 2;
+    let mut trace = false;
     #[cfg(feature = "planted-bugs")]
     let mut mistake = None;
     let mut args = std::env::args().skip(1);
@@ -30,27 +44,60 @@ fn main() -> Result<ExitCode> {
             "--seeds" => seeds = number()?,
             "--threads" => threads = number()? as usize,
             "--trace" => trace = true,
+            "--script" => script = Some(read_script(&args.next().context("--script takes a file")?)?),
+            "--shrink" => shrink = Some(args.next().unwrap_or_default()),
             #[cfg(feature = "planted-bugs")]
             "--planted" => return Ok(planted(args.next().as_deref(), seeds)),
             #[cfg(feature = "planted-bugs")]
             "--plant" => {
                 let name = args.next().unwrap_or_default();
-                mistake = Mistake::all().find(|mistake| format!("{mistake:?}") == name);
+                mistake = Some(
+                    Mistake::all()
+                        .find(|mistake| format!("{mistake:?}") == name)
+                        .context("there is no such planted bug")?,
+                );
             }
-            _ => bail!("{arg} is unknown; there are --seed N, --trace, --first N, --seeds N and --threads N"),
+            _ => bail!(
+                "{arg} is unknown; there are --seed N, --script FILE, --trace, --shrink [PROBLEM], --first N, --seeds N and --threads N"
+            ),
         }
     }
     let prepare = || {
         #[cfg(feature = "planted-bugs")]
         Mistake::plant(mistake);
     };
-    if let Some(seed) = seed {
-        prepare();
-        return one(seed, trace);
+    prepare();
+    if trace {
+        sim::trace::capture_log();
+    }
+    let script = script.or(seed.filter(|seed| *seed >= history::FIRST_SEED).map(history::generate));
+    if let Some(problem) = shrink {
+        return print_shrunk(script.context("--shrink needs a script, or the seed of a history")?, &problem);
+    } else if let Some(script) = script {
+        return print(&history::run(&script, trace));
+    } else if let Some(seed) = seed {
+        return print(&sim::run(seed, trace));
     }
     let tally = run_all(first..first + seeds, threads, false, prepare);
     println!("{tally}");
-    Ok(if tally.failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    let idle =
+        if first >= history::FIRST_SEED { history::missing_effects(&tally.effects) } else { Vec::new() };
+    if !idle.is_empty() {
+        println!("never took effect, which is a failure unless the run is too short: {idle:?}");
+    }
+    Ok(if tally.failures.is_empty() && idle.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+fn read_script(path: &str) -> Result<Script> {
+    std::fs::read_to_string(path).map_err(Into::into).and_then(|text| text.parse()).context(path.to_owned())
+}
+
+/// Prints a short script that shows `problem`, or else the failure of `script`.
+fn print_shrunk(script: Script, problem: &str) -> Result<ExitCode> {
+    let (script, message) = history::shrink(script, Some(problem).filter(|name| !name.is_empty()))
+        .context("the history does not fail in this way")?;
+    print!("# {message}\n{script}");
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Prints the first seed and check that catch each planted bug.
@@ -65,7 +112,7 @@ fn planted(only: Option<&str>, seeds_max: u64) -> ExitCode {
         match sim::suite::first_catch(mistake, mistake.first_seed()..mistake.first_seed() + seeds_max, |_| {
             true
         }) {
-            Some(report) => println!("{name}: {}", describe(&report)),
+            Some(report) => println!("{name}: {}", sim::suite::describe(&report)),
             None => {
                 println!("{name}: NOT CAUGHT in {seeds_max} seeds");
                 code = ExitCode::FAILURE;
@@ -75,21 +122,21 @@ fn planted(only: Option<&str>, seeds_max: u64) -> ExitCode {
     code
 }
 
-fn one(seed: u64, trace: bool) -> Result<ExitCode> {
-    sim::trace::capture_log();
-    let report = sim::run(seed, trace);
+fn print(report: &Report) -> Result<ExitCode> {
     if let Some(text) = &report.trace {
         std::io::stdout().write_all(text.as_bytes())?;
     }
-    println!(
-        "seed {seed}: {} events, {} faults, {} rows acknowledged, {:?} requests answered and failed, {} ms",
-        report.events, report.faults, report.acknowledged, report.answered, report.simulated_ms
-    );
-    match report.violation {
-        None => Ok(ExitCode::SUCCESS),
-        Some(_) => {
-            println!("{}", describe(&report));
-            Ok(ExitCode::FAILURE)
-        }
+    let Report { seed, events, faults, acknowledged, answered, simulated_ms, effects, .. } = report;
+    if effects.is_empty() {
+        println!(
+            "seed {seed}: {events} events, {faults} faults, {acknowledged} rows acknowledged, {answered:?} requests answered and failed, {simulated_ms} ms"
+        );
+    } else {
+        println!("{events} events: {effects:?}");
     }
+    for known in report.findings.iter().filter(|finding| history::is_known(finding.problem)) {
+        println!("known failure {:?}: {}", known.problem, known.message);
+    }
+    report.violation.iter().for_each(|violation| println!("FAILED {violation}"));
+    Ok(if report.violation.is_none() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

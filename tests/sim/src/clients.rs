@@ -51,11 +51,6 @@ pub enum ClientRequest {
     },
     /// Evaluates an aggregation in fragments.
     Query(Query),
-    /// Reads all series, unless the digest of an earlier read shows that it is still valid.
-    Refresh {
-        /// Inclusive time range in milliseconds: a minute or a window of two hours.
-        range: (i64, i64),
-    },
     /// Deletes the stored samples of matching series.
     Delete {
         /// Selector number for [`Values::matchers`].
@@ -63,8 +58,6 @@ pub enum ClientRequest {
         /// Inclusive time range in milliseconds. The checks identify the deletion by this range.
         range: (i64, i64),
     },
-    /// Changes or reads the downsampled namespace.
-    History(crate::history::Step),
     /// Starts a cluster operation.
     Operate(Order),
     /// Continues without nodes that are permanently lost.
@@ -290,11 +283,6 @@ impl Clients {
             _ => None,
         };
         let which = self.selector();
-        if self.work.refreshes > 0 && self.rng.percent(self.work.refreshes) {
-            let (size, count): (i64, u64) = *self.rng.pick(&[(60_000, 2), (7_200_000, 6)]);
-            let from = now - now % size - size * self.rng.below(count) as i64;
-            return ClientRequest::Refresh { range: (from, from + size - 1) };
-        }
         if self.work.queries > 0 && self.rng.percent(self.work.queries) {
             return ClientRequest::Query(Query::random(&mut self.rng, which, range.1.min(now)));
         }

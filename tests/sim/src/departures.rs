@@ -168,7 +168,7 @@ impl World {
     }
 
     /// Returns whether the nodes are up and can safely depart now.
-    fn can_spare(&self, nodes: &[NodeId], how: How) -> bool {
+    pub(crate) fn can_spare(&self, nodes: &[NodeId], how: How) -> bool {
         let Some((_, view)) = &self.env.newest else { return false };
         let is_member = |node: &NodeId| view.nodes.get(node).is_some_and(|peer| peer.state == NodeState::Up);
         let may = nodes.iter().all(is_member) && self.spares(nodes, how);

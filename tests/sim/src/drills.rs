@@ -91,12 +91,14 @@ impl World {
             .map_err(|why| format!("{claimant} reported SAFE, {stopped} stopped, and {why}"))
     }
 
-    /// Writes all series at `time_ms`. Retries once, because a node that joins late may just be changing the placement.
+    /// Writes all series at `time_ms`. Retries once if a node that joins late was just changing the placement.
     fn write_with_retry(&mut self, machine: Machine, time_ms: i64) -> Result<(), String> {
         let request = vec![(machine, self.write_of_all_series(time_ms))];
-        self.demand(request.clone()).or_else(|_| {
+        let epoch = self.slots[machine].process.as_ref().and_then(|process| Some(process.view()?.epoch()));
+        self.demand(request.clone()).or_else(|why| {
             self.run_for(1_000);
-            self.demand(request)
+            let has_changed = self.env.newest.as_ref().map(|(_, view)| view.epoch()) > epoch;
+            if has_changed && why.contains("placement") { self.demand(request) } else { Err(why) }
         })
     }
 

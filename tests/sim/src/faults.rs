@@ -83,9 +83,19 @@ impl Faults {
 
     /// Returns the actions that start and end a fault, each with its delay in milliseconds.
     pub fn draw(&mut self, kind: FaultKind) -> Vec<(u64, Action)> {
+        let one = self.rng.below(self.nodes as u64) as Machine;
+        self.draw_at(kind, one)
+    }
+
+    /// Like [`Faults::draw`], but independent of earlier faults, so that a script can omit those.
+    pub fn draw_from(&mut self, seed: u64, kind: FaultKind, one: Machine) -> Vec<(u64, Action)> {
+        self.rng = Random::new(seed);
+        self.draw_at(kind, one)
+    }
+
+    fn draw_at(&mut self, kind: FaultKind, one: Machine) -> Vec<(u64, Action)> {
         let rng = &mut self.rng;
-        let one = rng.below(self.nodes as u64) as Machine;
-        let other = (one + rng.between(1, self.nodes as u64 - 1) as usize) % self.nodes;
+        let other = (one + rng.between(1, self.nodes.max(2) as u64 - 1) as usize) % self.nodes;
         let short = rng.between(50, 3_000);
         let long = rng.between(500, 12_000);
         match kind {
@@ -99,6 +109,7 @@ impl Faults {
                 actions
             }
             FaultKind::Pause => vec![(0, Action::Pause(one)), (long, Action::Resume(one))],
+            FaultKind::Partition if self.nodes == 1 => Vec::new(),
             FaultKind::Partition => {
                 let (name, cuts) = partition(rng, self.nodes);
                 vec![(0, Action::Cut(name, cuts.clone())), (long, Action::Join(cuts))]

@@ -86,7 +86,7 @@ impl Ghosted {
         Ghosted { engine, ghost, host, pending: Mutex::default(), series }
     }
 
-    /// Returns `false` for the series of [`crate::history`], which has its own checks.
+    /// Returns `false` for the series of other scenarios, which have their own checks.
     fn is_watched(&self, id: SeriesId) -> bool {
         self.series.iter().any(|(known, _)| *known == id)
     }

@@ -14,7 +14,7 @@
 //!
 //! A run first injects faults and checks safety. It then ends all faults and checks liveness: within a time limit,
 //! clients must get responses, and replicas and views must converge. Some runs end with one of the [`drills`].
-//! The highest seeds run the scenario for [`rules`](mod@crate::rules) instead.
+//! The highest seeds run other scenarios: [`rules`](mod@crate::rules), a [`loss`], or a [`history`] of the whole database.
 //! `docs/design/simulation.md` lists the checks and
 //! explains how to replay a run.
 //!
@@ -35,6 +35,7 @@ pub mod machine;
 pub mod network;
 pub mod node;
 pub mod operator;
+pub mod outside;
 pub mod program;
 pub mod random;
 pub mod regressions;
@@ -82,8 +83,10 @@ pub struct Report {
     pub imported: u64,
     /// Number of results of fragments that went into an answer.
     pub delegated: u64,
-    /// Number of earlier reads with rows that were reused because of their digest.
-    pub reused: u64,
+    /// How often each operation and check of a [`history`] took effect.
+    pub effects: history::Effects,
+    /// The problems that a [`history`] has found, including known ones.
+    pub findings: Vec<history::Finding>,
     /// Number of nodes removed by departures.
     pub removed: u64,
     /// Number of acknowledged rows that were lost with an [accepted loss](loss).
@@ -99,6 +102,7 @@ pub struct Report {
 /// Runs one seed. Keeps the trace text if `with_text` is set.
 pub fn run(seed: u64, with_text: bool) -> Report {
     let (swarm, scenario): (Swarm, fn(&mut World)) = match seed {
+        history::FIRST_SEED.. => return history::run(&history::generate(seed), with_text),
         loss::FIRST_SEED.. => (loss::swarm(Swarm::of(seed)), loss::act),
         rules::FIRST_SEED.. => (rules::swarm(seed), rules::act),
         _ => (Swarm::of(seed), act),
@@ -116,7 +120,7 @@ pub fn run(seed: u64, with_text: bool) -> Report {
         faults,
         imported: env.imported,
         delegated: env.delegated,
-        reused: env.reused,
+
         removed,
         excused: env.excused,
         operated: env.operated,
@@ -124,17 +128,13 @@ pub fn run(seed: u64, with_text: bool) -> Report {
         simulated_ms: env.schedule.now_ms(),
         violation: env.violation,
         trace: env.trace.into_text(),
+        ..Report::default()
     }
 }
 
 /// Runs the fault phase, which checks safety, and then the recovery phase, which checks liveness.
 fn act(world: &mut World) {
-    let Swarm { seed, faults_ms, has_history, .. } = world.env().swarm;
-    let mut history = has_history.then(|| history::History::new(seed));
-    if let Some(history) = &mut history {
-        history.change(world, faults_ms);
-    }
-    let faults_ms = faults_ms.max(world.env().schedule.now_ms());
+    let faults_ms = world.env.swarm.faults_ms.max(world.env.schedule.now_ms());
     world.run_until(faults_ms);
     if world.env().violation.is_some() {
         return;
@@ -161,9 +161,6 @@ fn act(world: &mut World) {
     if let Err(what) = checks::content(world) {
         world.env().violated(Check::Content, what);
         return;
-    }
-    if let Some(history) = history {
-        history.finish(world);
     }
     let read =
         ClientRequest::Read { which: 0, range: (i64::MIN, i64::MAX), consistency: None, partial: false };

@@ -42,7 +42,7 @@ pub fn swarm(mut swarm: Swarm) -> Swarm {
         skew_ms: 0,
         retention_ms: None,
         drill: None,
-        has_history: false,
+
         ..swarm
     }
 }

@@ -201,6 +201,7 @@ fn collect(vfs: &CrashVfs, dir: &Path, suffix: &str, into: &mut Vec<PathBuf>) {
 /// A wall clock with an offset from the true time. [`WallClock::reader`] shows the time that was last set.
 pub struct WallClock {
     off_ms: i64,
+    skipped_ms: u64,
     shown: Arc<AtomicI64>,
     /// The monotonic clock.
     running: Arc<AtomicU64>,
@@ -209,18 +210,24 @@ pub struct WallClock {
 impl WallClock {
     /// Creates a clock that is `off_ms` ahead of the true time (behind, if negative).
     pub fn new(off_ms: i64) -> WallClock {
-        WallClock { off_ms, shown: Arc::new(AtomicI64::new(EPOCH_MS + off_ms)), running: Arc::default() }
+        WallClock {
+            off_ms,
+            skipped_ms: 0,
+            shown: Arc::new(AtomicI64::new(EPOCH_MS + off_ms)),
+            running: Arc::default(),
+        }
     }
 
     /// Advances the clock to the simulated time `now_ms`.
     pub fn set(&self, now_ms: u64) {
+        let now_ms = now_ms + self.skipped_ms;
         self.shown.store(EPOCH_MS + now_ms as i64 + self.off_ms, Relaxed);
         self.running.store(now_ms, Relaxed);
     }
 
     /// Runs `look` while the clock shows the true time.
     pub fn by_true_time<T>(&self, now_ms: u64, look: impl FnOnce() -> T) -> T {
-        self.shown.store(EPOCH_MS + now_ms as i64, Relaxed);
+        self.shown.store(EPOCH_MS + (now_ms + self.skipped_ms) as i64, Relaxed);
         let found = look();
         self.set(now_ms);
         found
@@ -237,6 +244,10 @@ impl WallClock {
     /// Returns whether the clock is off by more than a day, in which case retention may hide samples.
     pub fn is_far_off(&self) -> bool {
         self.off_ms.abs() > 86_400_000
+    }
+
+    pub fn skip(&mut self, ms: u64) {
+        self.skipped_ms += ms;
     }
 
     pub fn jump(&mut self, by_ms: i64) {

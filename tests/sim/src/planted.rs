@@ -1,6 +1,10 @@
 //! Injects each planted bug, and tests that the check listed for it in `docs/design/simulation.md` catches it.
 
 use crate::checks::Check;
+use crate::history::{
+    self,
+    tests::{saved, variants},
+};
 use crate::suite::Mistake::{self, Cluster, Rules, Storage};
 use crate::suite::{describe, first_catch};
 use cluster_core::faults::Mistake::*;
@@ -10,17 +14,18 @@ use storage::faults::Mistake::*;
 const SEEDS_MAX: u64 = 200;
 
 /// Returns the name of the check and the seed that catch a bug, from the manual's table.
-fn documented(mistake: Mistake) -> (&'static str, u64) {
+fn documented(mistake: Mistake) -> (&'static str, Option<u64>) {
     let page = include_str!("../../../docs/design/simulation.md");
     let row = page.lines().find(|line| line.starts_with(&format!("| `{mistake:?}` |")));
     let row = row.expect("docs/design/simulation.md has a row for every planted bug");
     let cells: Vec<&str> = row.split('|').map(str::trim).collect();
-    (cells[3], cells[4].parse().expect("the last column is a seed"))
+    (cells[3], cells[4].parse().ok())
 }
 
 /// The search begins at the documented seed, which saves most of its time. Any change of timing may shift that seed.
 fn is_caught(mistake: Mistake) {
     let (check, first) = documented(mistake);
+    let Some(first) = first else { return is_caught_by_script(mistake, check) };
     let mut others = Vec::new();
     let seeds = (first..SEEDS_MAX).chain(0..first).map(|seed| mistake.first_seed() + seed);
     let caught = first_catch(mistake, seeds, |violation| {
@@ -31,6 +36,17 @@ fn is_caught(mistake: Mistake) {
         Some(report) => println!("{mistake:?} is caught by {}", describe(&report)),
         None => panic!("{check} does not catch {mistake:?} in {SEEDS_MAX} seeds; other failures: {others:?}"),
     }
+}
+
+/// A bug of the database has a script, because a search through histories would take minutes.
+fn is_caught_by_script(mistake: Mistake, check: &str) {
+    Mistake::plant(Some(mistake));
+    let mut violations = variants(saved(format!("{mistake:?}.txt")))
+        .filter_map(|script| history::run(&script, false).violation);
+    assert!(
+        violations.any(|violation| format!("{:?}", violation.check) == check),
+        "{check} does not catch {mistake:?}"
+    );
 }
 
 macro_rules! planted {
@@ -118,6 +134,16 @@ planted! {
     a_repeated_command_applies_once: Cluster(IgnoreCommandId);
     a_horizon_needs_the_summaries_of_a_majority: Cluster(AgreeAlone);
     a_horizon_waits_for_the_grace_period: Cluster(SkipHorizonGrace);
+    summaries_of_other_samples_are_not_read: Cluster(TrustOwnSummaries);
+    a_horizon_waits_for_equal_samples: Cluster(AgreeOnAnySamples);
+    a_failed_write_is_not_acknowledged: Cluster(IgnoreFailedWrite);
+    the_cache_notices_late_samples: Cluster(ReuseChangedSteps);
+    a_preview_counts_all_series: Cluster(PreviewOneSeries);
+    a_restore_writes_all_batches: Cluster(DropLastBatch);
+    each_namespace_has_its_own_rate: Cluster(ShareRateLimit);
+    held_rows_undo_no_deletion: Cluster(KeepDeletedRows);
+    a_prune_spares_other_clusters: Cluster(PruneForeignBackups);
+    a_prune_keeps_the_blocks_of_all_backups: Cluster(PruneSharedBlocks);
     a_block_of_others_is_checked_page_by_page: Storage(TrustSender);
     a_block_of_others_is_durable_before_it_is_visible: Storage(ShowUnsynced);
     a_replica_keeps_what_it_acknowledges: Storage(DropByOwnClock);
@@ -134,6 +160,7 @@ planted! {
     an_old_clock_does_not_stop_merging: Storage(WaitForOldestRow);
     a_new_block_outdates_summaries: Storage(KeepStaleSummaries);
     rows_in_memory_outdate_summaries: Storage(SummariesIgnoreHead);
+    samples_stay_until_they_are_summarized: Storage(ExpireUnsummarized);
     a_new_owner_restores_the_alerts: Rules(SkipRestore);
     a_former_owner_drops_its_alerts: Rules(KeepOldState);
     a_failed_query_resolves_no_alert: Rules(FailureIsEmpty);

@@ -3,8 +3,10 @@
 use super::operator::Operated;
 use super::{Report, run};
 use crate::checks::{Check, Violation};
+use crate::history::{self, Problem};
 use crate::random::now;
 use crate::swarm::Swarm;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
 use std::sync::Mutex;
@@ -34,8 +36,9 @@ pub struct Tally {
     pub imported: (u64, u64),
     /// Number of results of fragments that went into an answer.
     pub delegated: u64,
-    /// Number of earlier reads with rows that were reused because of their digest.
-    pub reused: u64,
+    pub effects: history::Effects,
+    /// The seeds of the histories that have found each problem, including known ones.
+    pub findings: BTreeMap<Problem, BTreeSet<u64>>,
     /// Number of runs with several namespaces and retentions in which a node left, or blocks were copied.
     pub moved_namespaces: u64,
     pub simulated_ms: u64,
@@ -60,7 +63,12 @@ impl Tally {
         self.imported.0 += u64::from(report.imported > 0);
         self.imported.1 += report.imported;
         self.delegated += report.delegated;
-        self.reused += report.reused;
+        for (effect, count) in &report.effects {
+            *self.effects.entry(effect.clone()).or_default() += count;
+        }
+        for finding in &report.findings {
+            self.findings.entry(finding.problem).or_default().insert(report.seed);
+        }
         let has_moved = report.removed + report.imported > 0;
         self.moved_namespaces += u64::from(has_moved && Swarm::of(report.seed).work.namespaces > 1);
         self.simulated_ms += report.simulated_ms;
@@ -72,7 +80,26 @@ impl Tally {
 
 impl fmt::Display for Tally {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Tally { seeds, events, faults, removed, epochs, acknowledged, delegated, reused, .. } = self;
+        let Tally { seeds, events, faults, removed, epochs, acknowledged, delegated, .. } = self;
+        if !self.effects.is_empty() {
+            for (problem, seeds) in &self.findings {
+                let state = if history::is_known(*problem) { "known" } else { "NEW" };
+                writeln!(
+                    f,
+                    "{state} {problem:?} in {} histories: {:?}",
+                    seeds.len(),
+                    Vec::from_iter(seeds.iter().take(3))
+                )?;
+            }
+            let days = self.simulated_ms / 86_400_000;
+            return write!(
+                f,
+                "{:?}\n{seeds} histories, {} failed: {days} simulated days in {} s",
+                self.effects,
+                self.failures.len(),
+                self.real_ms / 1000
+            );
+        }
         let (importing, imported) = self.imported;
         let Operated { granted, heals, lost_under_way, replaced_again, stale, repeated } = self.operated;
         let ((answered, not), failed) = (self.answered, self.failures.len());
@@ -84,8 +111,8 @@ impl fmt::Display for Tally {
              changes of the placement, {imported} blocks copied in {importing} of them, {granted} operator requests \
              accepted ({heals} heal an absent node, {lost_under_way} declare a leaving node lost, {replaced_again} \
              replace an incoming node), {stale} refused for their epoch, {repeated} asked again, {acknowledged} rows \
-             acknowledged, {answered} requests answered, {not} tries failed, {delegated} fragments delegated, \
-             {reused} reads reused; {hours:.1} simulated hours, {times} times as fast as real ones"
+             acknowledged, {answered} requests answered, {not} tries failed, {delegated} fragments delegated; \
+             {hours:.1} simulated hours, {times} times as fast as real ones"
         )
     }
 }
@@ -158,7 +185,17 @@ impl Mistake {
 
     /// Returns the first seed of the scenario that can detect the bug.
     pub fn first_seed(self) -> u64 {
-        if let Mistake::Rules(_) = self { crate::rules::FIRST_SEED } else { 0 }
+        use storage::faults::Mistake::{ExpireUnsummarized, KeepStaleSummaries, SummariesIgnoreHead};
+        match self {
+            Mistake::Rules(_) => crate::rules::FIRST_SEED,
+            Mistake::Cluster(mistake) if mistake >= cluster_core::faults::Mistake::AgreeAlone => {
+                history::FIRST_SEED
+            }
+            Mistake::Storage(ExpireUnsummarized | KeepStaleSummaries | SummariesIgnoreHead) => {
+                history::FIRST_SEED
+            }
+            Mistake::Cluster(_) | Mistake::Storage(_) => 0,
+        }
     }
 
     /// Enables a planted bug for the current thread, or disables all with `None`.
@@ -191,17 +228,22 @@ pub fn first_catch(
 
 /// Runs a seed and reports a panic as a violation, so that other seeds can continue.
 pub fn guarded(seed: u64) -> Report {
+    guard(seed, || run(seed, false))
+}
+
+pub(crate) fn guard(seed: u64, run: impl FnOnce() -> Report + std::panic::UnwindSafe) -> Report {
     let panicked = |panic: Box<dyn std::any::Any + Send>| {
         let text = panic.downcast_ref::<String>().cloned();
         let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| text.to_string()));
         let violation = Violation { check: Check::Panic, message: text.unwrap_or_default() };
         Report { seed, violation: Some(violation), ..Report::default() }
     };
-    std::panic::catch_unwind(|| run(seed, false)).unwrap_or_else(panicked)
+    std::panic::catch_unwind(run).unwrap_or_else(panicked)
 }
 
 /// Formats a report's violation and the command that replays it.
 pub fn describe(report: &Report) -> String {
     let what = report.violation.as_ref().map_or("no violation".into(), Violation::to_string);
-    format!("seed {}: {what}\n    replay: cargo xtask sim --seed {} --trace", report.seed, report.seed)
+    let option = if report.seed >= history::FIRST_SEED { "--shrink" } else { "--trace" };
+    format!("seed {0}: {what}\n    replay: cargo xtask sim --seed {0} {option}", report.seed)
 }

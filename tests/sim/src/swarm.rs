@@ -42,8 +42,6 @@ pub struct Swarm {
     pub retention_ms: Option<i64>,
     pub work: Work,
     pub drill: Option<Drill>,
-    /// Whether there is a [downsampled namespace](crate::history).
-    pub has_history: bool,
 }
 
 /// Baseline behaviour of the network, apart from injected faults.
@@ -74,7 +72,7 @@ pub struct DiskWeather {
     pub stalls: u64,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Deserialize, serde::Serialize)]
 pub enum FaultKind {
     /// A process is killed. Its files are kept.
     Kill,
@@ -125,7 +123,7 @@ pub struct Departure {
 }
 
 /// The kind of a departure.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize, serde::Serialize)]
 pub enum How {
     /// The node loses its disk and is then removed.
     Lost,
@@ -183,8 +181,6 @@ pub struct Work {
     pub lookups: u64,
     /// Percentage of reader requests that are aggregations.
     pub queries: u64,
-    /// Percentage of reader requests that reuse an earlier read if its digest is unchanged.
-    pub refreshes: u64,
     /// Percentage of sample reads that accept a partial response.
     pub partial: u64,
 }
@@ -213,6 +209,27 @@ impl Swarm {
     pub fn is_fetched(&self, machine: Machine) -> bool {
         let mut steps = self.errands.iter().flatten();
         steps.any(|(_, step)| matches!(step, Step::Fetch(fetched) if *fetched == machine))
+    }
+
+    /// Returns a cluster without clients, operations or scheduled faults. The seed chooses its network and disks.
+    pub fn idle(seed: u64, nodes: usize) -> Swarm {
+        let random = Swarm::of(seed);
+        Swarm {
+            nodes,
+            zones: (0..nodes).map(|machine| machine % ZONES).collect(),
+            starts_ms: vec![Some(0); nodes],
+            replication_factor: 3,
+            faults: Vec::new(),
+            departures: Vec::new(),
+            errands: Vec::new(),
+            replication: Vec::new(),
+            loss_grace_ms: NEVER_MS,
+            skew_ms: random.skew_ms.min(1_000),
+            retention_ms: None,
+            drill: None,
+            work: Work { writers: 0, readers: 0, ..random.work },
+            ..random
+        }
     }
 
     /// Derives the configuration from a seed.
@@ -345,7 +362,6 @@ impl Swarm {
             skew_ms: *rng.pick(&[0, 50, 5_000]),
             retention_ms,
             drill,
-            has_history: mix(seed ^ mix(12_715)).is_multiple_of(7) && drill != Some(Drill::OldClock),
             work: Work {
                 series: rng.between(8, 40) as u16,
                 writers: rng.between(1, 3) as usize,
@@ -361,7 +377,6 @@ impl Swarm {
                 histograms: *rng.pick(&[0, 0, 10, 50]),
                 lookups: *rng.pick(&[0, 20, 50]),
                 queries: if mix(seed ^ mix(853_788)).is_multiple_of(4) { 40 } else { 0 },
-                refreshes: if mix(seed ^ mix(8_804)).is_multiple_of(8) { 50 } else { 0 },
                 partial: *rng.pick(&[0, 10, 40]),
             },
         }

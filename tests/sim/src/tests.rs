@@ -8,7 +8,7 @@ use crate::{loss, regressions, rules, run};
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// Reads a number from an environment variable, which allows longer manual runs.
-fn setting(name: &str, default: u64) -> u64 {
+pub fn setting(name: &str, default: u64) -> u64 {
     match std::env::var(name) {
         Ok(text) => text.parse().unwrap_or_else(|_| panic!("{name} is not a number")),
         Err(_) => default,
@@ -36,7 +36,7 @@ fn nothing_acknowledged_is_lost_whatever_fails_and_everything_heals() {
     let Operated { granted, heals, lost_under_way, replaced_again, stale, repeated } = tally.operated;
     let hard = heals.min(lost_under_way).min(replaced_again) > seeds / 200;
     let operated = granted > seeds / 4 && hard && stale.min(repeated) > seeds / 20;
-    assert!(work && trouble && copied && operated && tally.reused > 0, "the seeds do too little");
+    assert!(work && trouble && copied && operated, "the seeds do too little");
 }
 
 #[test]

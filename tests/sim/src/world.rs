@@ -8,7 +8,7 @@ use super::machine::{Disk, WallClock};
 use super::network::{Machine, Network};
 use super::node::{Packet, Process, Timer};
 use super::operator::{OPERATOR, Operated, Operator, Order};
-use super::rules::Scene;
+use super::outside::Outside;
 use super::safe::Signs;
 use super::schedule::Schedule;
 use super::swarm::{Streams, Swarm};
@@ -19,11 +19,11 @@ use crate::random::{Random, mix};
 use cluster_core::placement::{NodeId, Placement};
 use cluster_core::view::View;
 use parking_lot::Mutex;
-use std::cell::RefCell;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Arguments;
-use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 pub enum Event {
     Arrive {
@@ -82,10 +82,6 @@ pub struct Env {
     pub fragments: Vec<crate::checks::queries::Rows>,
     /// Number of results of fragments that went into an answer.
     pub delegated: u64,
-    /// The rows of earlier reads, by their time range, the number of the latest deletion, and their digest.
-    pub cached: BTreeMap<((i64, i64), i64, u64), crate::checks::queries::Rows>,
-    /// Number of earlier reads with rows that were reused because of their digest.
-    pub reused: u64,
     /// The node stored on each machine's disk.
     pub tenants: Vec<Option<NodeId>>,
     /// Nodes that lost their disk, with the rows that were on it.
@@ -109,8 +105,8 @@ pub struct Env {
     /// The leader of each term.
     pub leaders: BTreeMap<u64, NodeId>,
     pub swarm: Swarm,
-    /// The state of the scenario for rules, if this run is one.
-    pub scene: Option<Rc<RefCell<Scene>>>,
+    /// The services around the database, in the scenarios that run one on each node.
+    pub outside: Option<Arc<Outside>>,
     /// The first failed check.
     pub violation: Option<Violation>,
 }
@@ -267,7 +263,7 @@ pub struct World {
     pub(crate) env: Env,
     pub(crate) slots: Vec<Slot>,
     clients: Clients,
-    faults: Faults,
+    pub(crate) faults: Faults,
     pub(crate) rng: Random,
     /// Machines whose replacement nodes have not started yet.
     pub(crate) coming: BTreeSet<Machine>,
@@ -313,8 +309,7 @@ impl World {
             imported: 0,
             fragments: Vec::new(),
             delegated: 0,
-            cached: BTreeMap::new(),
-            reused: 0,
+
             tenants: vec![None; swarm.nodes],
             lost: BTreeMap::new(),
             abandoned: BTreeSet::new(),
@@ -327,7 +322,7 @@ impl World {
             informed: BTreeMap::new(),
             signs: Signs::default(),
             leaders: BTreeMap::new(),
-            scene: None,
+            outside: None,
             violation: None,
             swarm,
         };
@@ -388,6 +383,19 @@ impl World {
         {
             self.happen(*event);
         }
+    }
+
+    /// Advances the wall clock and the uptime of all machines at once. Timers and messages keep their remaining time.
+    pub fn skip(&mut self, ms: u64) {
+        self.env.outside.iter().for_each(|outside| _ = outside.skipped_ms.fetch_add(ms, Relaxed));
+        for slot in &mut self.slots {
+            slot.clock.skip(ms);
+            slot.clock.set(self.env.schedule.now_ms());
+        }
+    }
+
+    pub fn is_paused(&self, machine: Machine) -> bool {
+        self.slots[machine].paused.is_some()
     }
 
     pub fn run_for(&mut self, ms: u64) {

@@ -64,34 +64,6 @@ fn deleting_is_refused_unless_it_is_allowed_and_says_what_it_needs() {
     assert_eq!(refused(&[("match[]", "up"), ("start", "9"), ("end", "5")]).0, 400);
 }
 
-#[test]
-fn a_node_that_was_away_brings_nothing_back() {
-    let dir = tempfile::tempdir().expect("a temporary folder can be made");
-    let settings = Settings { environment: vec![("SARSEN_HTTP_DELETE_SERIES", "yes".into())] };
-    let mut cluster = Cluster::start_with(dir.path(), 3, &settings);
-    let delete = |cluster: &Cluster, at: usize, name: &str| {
-        let answer = cluster.nodes[at].client.form(DELETE, &[("match[]", name)]).expect("an answer");
-        assert_eq!(answer.status, 204, "{:?}", answer.json());
-    };
-    for name in ["first", "there", "kept"] {
-        write(&cluster.nodes[0].client, name);
-    }
-    delete(&cluster, 1, "first");
-    assert!(cluster.clients().iter().all(|client| count(client, "first") == 0.0));
-    cluster.nodes[2].kill();
-    // The other nodes store this write as a hint for the dead node.
-    write(&cluster.nodes[0].client, "missed");
-    delete(&cluster, 0, "there");
-    delete(&cluster, 1, "missed");
-    cluster.nodes[2].start();
-    cluster.await_safe();
-    cluster.await_equal_digests(0, i64::MAX / 2, BOUND);
-    for client in cluster.clients() {
-        let counts = ["first", "there", "missed", "kept"].map(|name| count(&client, name));
-        assert_eq!(counts, [0.0, 0.0, 0.0, 200.0], "{}", client.url());
-    }
-}
-
 /// A label value to search files for. It shares no prefix with another value, so prefix compression leaves it whole. No
 /// file is otherwise compressed.
 const SECRET: &str = "zq-hunter2";

@@ -175,19 +175,6 @@ fn an_export_and_an_import_keep_the_answers_behind_the_horizon() {
 }
 
 #[test]
-fn a_purge_keeps_a_shortened_tier_until_a_new_one_has_its_history() {
-    let dir = tempfile::tempdir().unwrap();
-    let (mut cluster, [client, _], end) = with_history(dir.path());
-    let expected = answers(&client, end, "").unwrap();
-    expire(&mut cluster, "default");
-    for tiers in ["30m:forever", "30m:forever,1d:forever", "30m:2d,1d:forever", "1d:forever"] {
-        until("the change", BOUND, || client.data(NAMESPACES, &[("default.downsample", tiers)]));
-        client.data("/api/v1/admin/purge", &[]).unwrap();
-    }
-    assert_eq!(answers(&client, end, ""), Ok(expected));
-}
-
-#[test]
 fn sums_over_namespaces_of_different_resolutions_are_those_of_the_samples() {
     let dir = tempfile::tempdir().unwrap();
     let (mut cluster, [client, copy], end) = with_history(dir.path());

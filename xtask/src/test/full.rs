@@ -34,6 +34,7 @@ pub fn run(
     tally.follow(&mut histories(), Some(1))?;
     tally.count("the build of the fuzz targets", build_fuzz_targets());
     tally.count("fresh seeds of the simulator", sim::run_fresh_seeds());
+    tally.count("histories of the whole database", sim::run_histories());
     Ok(())
 }
 

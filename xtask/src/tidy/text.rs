@@ -6,8 +6,10 @@ use std::path::{Component, Path, PathBuf};
 /// Maximum number of lines in a Rust file.
 const LINES_MAX: usize = 1000;
 
-/// The tokio features that `cluster::node` may use, because they need no runtime and are deterministic.
-const DETERMINISTIC: [&str; 2] = ["tokio::sync::", "tokio::select! { biased;"];
+/// Code that the simulator runs.
+const SIMULATED: [&str; 3] = ["cluster/node/", "rules/src/", "backup/src/"];
+/// The tokio features that it may use, because they need no runtime and are deterministic.
+const DETERMINISTIC: [&str; 3] = ["tokio::sync::", "tokio::io::", "tokio::select! { biased;"];
 
 /// The page on which every guarantee must be backed by a test.
 const GUARANTEES: &str = "docs/design/guarantees.md";
@@ -57,7 +59,8 @@ fn rust(file: &File) -> Vec<String> {
         if line.contains("thread::sleep") || line.contains("time::sleep(") && in_tests(&file.path) {
             problems.push(format!("{at}: sleeps; wait for a condition, within a bound"));
         }
-        if file.path.starts_with("cluster/node/")
+        if SIMULATED.iter().any(|folder| file.path.starts_with(folder))
+            && !in_tests(&file.path)
             && line.contains("tokio::")
             && !DETERMINISTIC.iter().any(|part| line.contains(part))
         {

@@ -4,11 +4,11 @@ use super::helper::Jobs;
 use super::request::{Event, Token};
 use super::serve::Stop;
 use std::any::Any;
-use std::pin::pin;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, channel};
-use std::task::{Context, Poll, Waker};
+
 use std::time::Duration;
 
 /// Appends an event to a read's queue. Fails if the read has ended.
@@ -19,20 +19,20 @@ pub trait Executor {
     /// Returns the sending end of the event queue.
     fn sender(&self) -> Post;
 
-    /// Returns the next event, or `None` if none arrives within `timeout_ms`.
-    fn receive(&mut self, timeout_ms: u64) -> impl Future<Output = Option<Event>> + Send;
+    /// Waits for the next event. Returns `None` if none arrives within `timeout_ms`.
+    fn receive(&mut self, timeout_ms: u64) -> Option<Event>;
 
     /// Returns the next event if one is queued.
     fn try_receive(&mut self) -> Option<Event>;
 
     /// Runs blocking reads of the local replica. `awaits_peers` is true if responses may arrive meanwhile.
-    fn read_local(&mut self, reads: Vec<impl FnOnce() + Send + 'static>, awaits_peers: bool);
+    fn read_local(&mut self, reads: Vec<Box<dyn FnOnce() + Send>>, awaits_peers: bool);
 
     /// Cancels requests to peers by dropping their guards.
     fn cancel(&mut self, _guards: Vec<Box<dyn Any + Send>>) {}
 }
 
-/// The executor that blocks the query's thread. Its futures are never pending.
+/// The executor for threads of the operating system. Dropping it waits for its local reads.
 pub struct Blocking {
     post: Post,
     events: Receiver<Event>,
@@ -40,19 +40,12 @@ pub struct Blocking {
     reads: Jobs,
 }
 
-/// Runs `read` on this thread, and waits for its local reads.
-pub fn block_on<T>(read: impl AsyncFnOnce(Blocking) -> T) -> T {
-    let (post, events) = queue();
-    let read = pin!(read(Blocking { post, events, reads: Jobs::default() }));
-    match read.poll(&mut Context::from_waker(Waker::noop())) {
-        Poll::Ready(result) => result,
-        Poll::Pending => panic!("BUG: a blocking read has yielded"),
+impl Default for Blocking {
+    fn default() -> Blocking {
+        let (sender, events) = channel();
+        let post = Arc::new(move |event| sender.send(event).map_err(|_| Stop));
+        Blocking { post, events, reads: Jobs::default() }
     }
-}
-
-pub(super) fn queue() -> (Post, Receiver<Event>) {
-    let (sender, events) = channel();
-    (Arc::new(move |event| sender.send(event).map_err(|_| Stop)), events)
 }
 
 impl Executor for Blocking {
@@ -60,15 +53,15 @@ impl Executor for Blocking {
         self.post.clone()
     }
 
-    fn receive(&mut self, timeout_ms: u64) -> impl Future<Output = Option<Event>> + Send {
-        std::future::ready(self.events.recv_timeout(Duration::from_millis(timeout_ms)).ok())
+    fn receive(&mut self, timeout_ms: u64) -> Option<Event> {
+        self.events.recv_timeout(Duration::from_millis(timeout_ms)).ok()
     }
 
     fn try_receive(&mut self) -> Option<Event> {
         self.events.try_recv().ok()
     }
 
-    fn read_local(&mut self, reads: Vec<impl FnOnce() + Send + 'static>, awaits_peers: bool) {
+    fn read_local(&mut self, reads: Vec<Box<dyn FnOnce() + Send>>, awaits_peers: bool) {
         let work = move || reads.into_iter().for_each(|read| read());
         if awaits_peers { self.reads.start(work) } else { work() }
     }

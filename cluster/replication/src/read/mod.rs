@@ -50,7 +50,7 @@ mod wire;
 mod tests;
 
 pub use coordinator::{Answer, Coordinator, Event as Heard, FailureReason, Mode, Outcome, Plan, ReplicaRead};
-pub use executor::{Executor, Inbox, Post, block_on};
+pub use executor::{Blocking, Executor, Inbox, Post};
 pub use hedge_delay::HedgeDelay;
 pub use lookup::Lookup;
 pub use own::{Own, OwnAnswer, OwnAsk, OwnWork};

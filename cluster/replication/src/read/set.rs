@@ -150,7 +150,7 @@ impl SeriesSet for Set {
         into: &mut Vec<Summary>,
     ) -> Result<(), Error> {
         let differs = self.parts.binary_search_by_key(&(index as u32), |part| part.series).is_ok();
-        match self.own(index).filter(|_| !differs) {
+        match self.own(index).filter(|_| !differs || planted(Mistake::TrustOwnSummaries)) {
             Some((own, index)) => own.read_summaries(index, resolution, range, into),
             None => Ok(()),
         }

@@ -4,7 +4,7 @@
 //! then read on a separate thread, while the calling thread processes responses as they arrive.
 
 use super::coordinator::FailureReason;
-use super::executor::{Executor, Inbox, Mailbox, Post, block_on, queue};
+use super::executor::{Blocking, Executor, Inbox, Mailbox, Post};
 use super::fragment::{self, Delegation};
 use super::lookup::Lookup;
 use super::range_digests::{self, Item, RANGES_MAX};
@@ -25,9 +25,8 @@ use model::{
 use parking_lot::Mutex;
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
+
 use std::sync::Arc;
-use std::time::Duration;
 
 /// Sends requests to other nodes.
 pub trait Asker: Send + Sync + 'static {
@@ -36,6 +35,11 @@ pub trait Asker: Send + Sync + 'static {
 
     /// Returns the time of a monotonic clock.
     fn now_ms(&self) -> u64;
+
+    /// Returns the executor for one read.
+    fn executor(&self) -> Box<dyn Executor> {
+        Box::<Blocking>::default()
+    }
 
     /// Reports that the replicas of `shards` differed within `range`, so that repair can prioritize them.
     fn differed(&self, _shards: &ShardSet, _range: TimeRange) {}
@@ -72,11 +76,7 @@ impl<A: Asker> ClusterSource<A> {
     ///
     /// # Errors
     /// Fails if too few replicas responded or a limit was exceeded.
-    pub async fn select_on(
-        &self,
-        executor: impl Executor,
-        selections: &[Selection],
-    ) -> Result<Vec<Set>, Error> {
+    fn selects(&self, selections: &[Selection]) -> Result<Vec<Set>, Error> {
         let clip = |selection: &Selection| {
             let (range, shards) = self.kept(selection.range, selection.shards.as_ref());
             Selection { range, shards, ..selection.clone() }
@@ -87,7 +87,7 @@ impl<A: Asker> ClusterSource<A> {
                 |one: &Selection| Select::new(view.clone(), one.clone(), plan.clone(), bounds.clone());
             clipped.iter().map(select).collect()
         });
-        let readers = self.run(executor, begin).await;
+        let readers = self.run(begin);
         let sets: Vec<Set> = readers.into_iter().map(Select::finish).collect::<Result<_, _>>()?;
         for (set, selection) in sets.iter().zip(selections) {
             if !set.differing().is_empty() {
@@ -98,31 +98,26 @@ impl<A: Asker> ClusterSource<A> {
     }
 
     /// Looks up series, label names or label values.
-    pub async fn lookup_on(&self, executor: impl Executor, what: LookupKind, query: &LabelQuery) -> Lookup {
+    fn lookup(&self, what: LookupKind, query: &LabelQuery) -> Lookup {
         let (range, shards) = self.kept(query.range, query.shards.as_ref());
         let query = LabelQuery { range, shards, ..query.clone() };
         let begin: Begin<Lookup> = Box::new(move |view, plan, bounds| {
             vec![Lookup::new(view.clone(), what.clone(), query.clone(), plan.clone(), bounds.clone())]
         });
-        self.run(executor, begin).await.pop().expect("BUG: a lookup has no reader")
+        self.run(begin).pop().expect("BUG: a lookup has no reader")
     }
 
     /// Returns a digest of all samples in each range, if a quorum of every shard's replicas knows it and agrees. Blocks.
     ///
     /// At consistency `one` there are none, because the next read may use a replica that has other samples.
     pub fn digests(&self, ranges: &[TimeRange]) -> Vec<Option<u64>> {
-        block_on(async |executor| self.digests_on(executor, ranges).await)
-    }
-
-    /// Implements [`ClusterSource::digests`].
-    pub async fn digests_on(&self, executor: impl Executor, ranges: &[TimeRange]) -> Vec<Option<u64>> {
         let is_usable = self.options.consistency != Consistency::One && ranges.len() <= RANGES_MAX;
         let Some(range) = ranges.iter().copied().reduce(TimeRange::hull).filter(|_| is_usable) else {
             return vec![None; ranges.len()];
         };
         let account = self.replica.ledger().account(model::Share::Queries);
         let query = LabelQuery { selectors: Vec::new(), range, limit: None, shards: None, account };
-        let found = self.lookup_on(executor, LookupKind::Digests(ranges.to_vec()), &query).await.items().ok();
+        let found = self.lookup(LookupKind::Digests(ranges.to_vec()), &query).items().ok();
         let items = found.filter(|found| found.warnings.is_empty()).unwrap_or_default().items;
         let items = items.iter().filter_map(|item| Item::parse(item, ranges.len()));
         let digests = range_digests::combine(items, self.replica.shards(), ranges.len());
@@ -137,13 +132,13 @@ impl<A: Asker> ClusterSource<A> {
     /// them under the downsampling settings with the hash `settings`.
     ///
     /// It is false while a shard moves, because a new replica copies only what the old ones had when the move began.
-    pub async fn is_summarized_on(&self, executor: impl Executor, days: TimeRange, settings: u64) -> bool {
+    pub fn is_summarized(&self, days: TimeRange, settings: u64) -> bool {
         let (view, account) = ((self.view)(), self.replica.ledger().account(model::Share::Maintenance));
         if view.placement.moving().next().is_some() {
             return false;
         }
         let query = LabelQuery { selectors: Vec::new(), range: days, limit: None, shards: None, account };
-        let found = self.lookup_on(executor, LookupKind::Summarized(settings), &query).await.items();
+        let found = self.lookup(LookupKind::Summarized(settings), &query).items();
         let items = found.ok().filter(|found| found.warnings.is_empty()).unwrap_or_default().items;
         let items = items.iter().filter_map(|item| Item::parse(item, 1));
         range_digests::combine(items, view.shards(), 1) != [None] && (self.view)().placement == view.placement
@@ -165,7 +160,7 @@ impl<A: Asker> ClusterSource<A> {
         let begin: Begin<Lookup> = Box::new(move |view, plan, bounds| {
             vec![Lookup::new(view.clone(), LookupKind::Scanned, query.clone(), plan.clone(), bounds.clone())]
         });
-        let mut lookups = block_on(async |executor| self.run(executor, begin).await);
+        let mut lookups = self.run(begin);
         let found = lookups.pop().expect("BUG: a lookup has no reader").items()?;
         match found.warnings.is_empty() {
             true => Ok(range_digests::agreed(&found.items)),
@@ -175,17 +170,121 @@ impl<A: Asker> ClusterSource<A> {
         }
     }
 
-    /// Implements [`Source::delegate`].
-    ///
-    /// # Errors
-    /// Fails if the fragment's account does.
-    pub async fn delegate_on(
-        &self,
-        mut executor: impl Executor,
-        fragment: &Fragment,
-        parts: &[Part],
-        mut each: impl FnMut(usize, Option<Reply>) -> ControlFlow<()>,
-    ) -> Result<(), Error> {
+    /// Performs a read's effects until it finishes, and returns the selects or lookups of its last attempt.
+    fn run<R: Reader>(&self, begin: Begin<R>) -> Vec<R> {
+        let mut executor = self.asker.executor();
+        let mut request =
+            ClientRead::new(begin, self.options.clone(), self.shared.clone(), self.asker.now_ms());
+        let mailbox = Mailbox::new(executor.sender(), self.options.fetch_bytes_max);
+        let (mut effects, mut asked) = (Vec::new(), Vec::new());
+        while let Some(wake_at_ms) = request.wake_at_ms() {
+            // Process queued events before a tick, so that a replica that has responded is not taken for slow.
+            let first = executor.receive(wake_at_ms.saturating_sub(self.asker.now_ms()));
+            let first = first.unwrap_or_else(|| Event::Tick((self.view)()));
+            for event in std::iter::once(first).chain(std::iter::from_fn(|| executor.try_receive())) {
+                mailbox.release(&event);
+                request.step(Now::at(self.asker.now_ms()), event, &mut effects);
+            }
+            let mut reads = Vec::new();
+            for effect in effects.drain(..) {
+                match effect {
+                    Effect::Ask { token, peer, request, timeout_ms } => {
+                        asked.push(self.asker.ask(peer, request, timeout_ms, mailbox.inbox(token)));
+                    }
+                    Effect::Work(local) => {
+                        let (replica, asker) = (self.replica.clone(), self.asker.clone());
+                        let mut inbox = mailbox.inbox(local.token);
+                        reads.push(Box::new(move || {
+                            let last = local.perform(&*replica, &|| asker.now_ms(), |chunk| inbox.put(chunk));
+                            inbox.end(last);
+                        }) as _);
+                    }
+                    Effect::Cancel => executor.cancel(std::mem::take(&mut asked)),
+                }
+            }
+            if !reads.is_empty() {
+                executor.read_local(reads, !asked.is_empty());
+            }
+        }
+        request.finish()
+    }
+
+    /// Clips `range` to the retention period. Also returns the shards to ask: none if the clipped range is empty.
+    fn kept(&self, range: TimeRange, shards: Option<&ShardSet>) -> (TimeRange, Option<ShardSet>) {
+        let range = TimeRange { min: range.min.max(Timestamp(self.options.oldest)), max: range.max };
+        match range.min <= range.max {
+            true => (range, shards.cloned()),
+            false => (range, Some(ShardSet::default())),
+        }
+    }
+
+    /// Sends a request to all other nodes regardless of placement, and passes each response chunk to `take`.
+    /// Returns the address and failure reason of each node that did not respond completely.
+    fn ask_others(&self, body: Body, mut take: impl FnMut(Chunk<'_>)) -> Vec<(String, FailureReason)> {
+        let view = (self.view)();
+        let wait = OTHERS_WAIT_MS.min(self.options.timeout_ms);
+        let deadline = self.asker.now_ms().saturating_add(wait);
+        let request = Question { epoch: view.epoch(), timeout_ms: wait, body }.encode();
+        let mut executor = self.asker.executor();
+        let mailbox = Mailbox::new(executor.sender(), self.options.fetch_bytes_max);
+        let (mut open, mut silent, mut handles) = (BTreeMap::new(), Vec::new(), Vec::new());
+        let others = view.nodes.iter().filter(|(id, _)| **id != view.me);
+        for (number, (id, peer)) in (0..).zip(others) {
+            if peer.health == Health::Down {
+                silent.push((peer.address.clone(), FailureReason::Failed("it does not answer".to_owned())));
+                continue;
+            }
+            let token = Token { number, ..Token::default() };
+            handles.push(self.asker.ask(*id, request.clone(), wait, mailbox.inbox(token)));
+            open.insert(token, &peer.address);
+        }
+
+        while !open.is_empty() {
+            let Some(event) = executor.receive(deadline.saturating_sub(self.asker.now_ms())) else { break };
+            let (token, why) = match event {
+                Event::Chunk(token, bytes) => match Chunk::decode(&bytes) {
+                    Ok(Chunk::End { .. }) => {
+                        open.remove(&token);
+                        continue;
+                    }
+                    Ok(Chunk::Refused(why)) => (token, why),
+                    Ok(chunk) => {
+                        take(chunk);
+                        continue;
+                    }
+                    Err(malformed) => (token, FailureReason::Malformed(malformed.to_string())),
+                },
+                Event::Failed(token, why) => (token, FailureReason::Failed(why)),
+                Event::Own(..) | Event::Tick(_) => continue,
+            };
+            // A connection that closes after a complete response is not a failure.
+            silent.extend(open.remove(&token).map(|address| (address.clone(), why)));
+        }
+        silent.extend(open.into_values().map(|address| (address.clone(), FailureReason::TimedOut)));
+        silent
+    }
+}
+
+impl<A: Asker> Source for ClusterSource<A> {
+    fn select(&self, selection: &Selection) -> Result<Box<dyn SeriesSet>, Error> {
+        let mut sets = self.selects(std::slice::from_ref(selection))?;
+        Ok(Box::new(sets.pop().expect("BUG: a selection without its set")))
+    }
+
+    fn select_all(&self, selections: &[Selection]) -> Result<Vec<Box<dyn SeriesSet>>, Error> {
+        let sets = self.selects(selections)?;
+        Ok(sets.into_iter().map(|set| Box::new(set) as Box<dyn SeriesSet>).collect())
+    }
+
+    fn divide(&self, selection: &Selection) -> Option<Division> {
+        let selection = Selection { range: self.kept(selection.range, None).0, ..selection.clone() };
+        let is_kept = selection.range.min <= selection.range.max;
+        is_kept
+            .then(|| fragment::divide(&(self.view)(), &*self.replica, &selection, self.options.consistency))
+    }
+
+    fn delegate(&self, fragment: &Fragment, parts: &[Part], each: EachPart<'_>) -> Result<(), Error> {
+        let mut executor = self.asker.executor();
         let view = (self.view)();
         let Options { consistency, timeout_ms, fetch_bytes_max, oldest, .. } = self.options;
         // Results arrive while this thread evaluates its own part, so they are counted as they are queued. Each is
@@ -229,135 +328,10 @@ impl<A: Asker> ClusterSource<A> {
                 continue;
             }
             let Some(wake_at_ms) = delegation.wake_at_ms() else { return Ok(()) };
-            if let Some(event) = executor.receive(CANCEL_CHECK_MS.min(wake_at_ms - now_ms)).await {
+            if let Some(event) = executor.receive(CANCEL_CHECK_MS.min(wake_at_ms - now_ms)) {
                 delegation.step(event);
             }
         }
-    }
-
-    /// Performs a read's effects until it finishes, and returns the selects or lookups of its last attempt.
-    async fn run<R: Reader>(&self, mut executor: impl Executor, begin: Begin<R>) -> Vec<R> {
-        let mut request =
-            ClientRead::new(begin, self.options.clone(), self.shared.clone(), self.asker.now_ms());
-        let mailbox = Mailbox::new(executor.sender(), self.options.fetch_bytes_max);
-        let (mut effects, mut asked) = (Vec::new(), Vec::new());
-        while let Some(wake_at_ms) = request.wake_at_ms() {
-            // Process queued events before a tick, so that a replica that has responded is not taken for slow.
-            let first = executor.receive(wake_at_ms.saturating_sub(self.asker.now_ms())).await;
-            let first = first.unwrap_or_else(|| Event::Tick((self.view)()));
-            for event in std::iter::once(first).chain(std::iter::from_fn(|| executor.try_receive())) {
-                mailbox.release(&event);
-                request.step(Now::at(self.asker.now_ms()), event, &mut effects);
-            }
-            let mut reads = Vec::new();
-            for effect in effects.drain(..) {
-                match effect {
-                    Effect::Ask { token, peer, request, timeout_ms } => {
-                        asked.push(self.asker.ask(peer, request, timeout_ms, mailbox.inbox(token)));
-                    }
-                    Effect::Work(local) => {
-                        let (replica, asker) = (self.replica.clone(), self.asker.clone());
-                        let mut inbox = mailbox.inbox(local.token);
-                        reads.push(move || {
-                            let last = local.perform(&*replica, &|| asker.now_ms(), |chunk| inbox.put(chunk));
-                            inbox.end(last);
-                        });
-                    }
-                    Effect::Cancel => executor.cancel(std::mem::take(&mut asked)),
-                }
-            }
-            if !reads.is_empty() {
-                executor.read_local(reads, !asked.is_empty());
-            }
-        }
-        request.finish()
-    }
-
-    /// Clips `range` to the retention period. Also returns the shards to ask: none if the clipped range is empty.
-    fn kept(&self, range: TimeRange, shards: Option<&ShardSet>) -> (TimeRange, Option<ShardSet>) {
-        let range = TimeRange { min: range.min.max(Timestamp(self.options.oldest)), max: range.max };
-        match range.min <= range.max {
-            true => (range, shards.cloned()),
-            false => (range, Some(ShardSet::default())),
-        }
-    }
-
-    fn lookup(&self, what: LookupKind, query: &LabelQuery) -> Lookup {
-        block_on(async |executor| self.lookup_on(executor, what, query).await)
-    }
-
-    /// Sends a request to all other nodes regardless of placement, and passes each response chunk to `take`.
-    /// Returns the address and failure reason of each node that did not respond completely.
-    fn ask_others(&self, body: Body, mut take: impl FnMut(Chunk<'_>)) -> Vec<(String, FailureReason)> {
-        let view = (self.view)();
-        let wait = OTHERS_WAIT_MS.min(self.options.timeout_ms);
-        let deadline = self.asker.now_ms().saturating_add(wait);
-        let request = Question { epoch: view.epoch(), timeout_ms: wait, body }.encode();
-        let (post, from) = queue();
-        let mailbox = Mailbox::new(post, self.options.fetch_bytes_max);
-        let (mut open, mut silent, mut handles) = (BTreeMap::new(), Vec::new(), Vec::new());
-        let others = view.nodes.iter().filter(|(id, _)| **id != view.me);
-        for (number, (id, peer)) in (0..).zip(others) {
-            if peer.health == Health::Down {
-                silent.push((peer.address.clone(), FailureReason::Failed("it does not answer".to_owned())));
-                continue;
-            }
-            let token = Token { number, ..Token::default() };
-            handles.push(self.asker.ask(*id, request.clone(), wait, mailbox.inbox(token)));
-            open.insert(token, &peer.address);
-        }
-        drop(mailbox);
-        while !open.is_empty() {
-            let left = Duration::from_millis(deadline.saturating_sub(self.asker.now_ms()));
-            let Ok(event) = from.recv_timeout(left) else { break };
-            let (token, why) = match event {
-                Event::Chunk(token, bytes) => match Chunk::decode(&bytes) {
-                    Ok(Chunk::End { .. }) => {
-                        open.remove(&token);
-                        continue;
-                    }
-                    Ok(Chunk::Refused(why)) => (token, why),
-                    Ok(chunk) => {
-                        take(chunk);
-                        continue;
-                    }
-                    Err(malformed) => (token, FailureReason::Malformed(malformed.to_string())),
-                },
-                Event::Failed(token, why) => (token, FailureReason::Failed(why)),
-                Event::Own(..) | Event::Tick(_) => continue,
-            };
-            // A connection that closes after a complete response is not a failure.
-            silent.extend(open.remove(&token).map(|address| (address.clone(), why)));
-        }
-        silent.extend(open.into_values().map(|address| (address.clone(), FailureReason::TimedOut)));
-        silent
-    }
-
-    fn selects(&self, selections: &[Selection]) -> Result<Vec<Set>, Error> {
-        block_on(async |executor| self.select_on(executor, selections).await)
-    }
-}
-
-impl<A: Asker> Source for ClusterSource<A> {
-    fn select(&self, selection: &Selection) -> Result<Box<dyn SeriesSet>, Error> {
-        let mut sets = self.selects(std::slice::from_ref(selection))?;
-        Ok(Box::new(sets.pop().expect("BUG: a selection without its set")))
-    }
-
-    fn select_all(&self, selections: &[Selection]) -> Result<Vec<Box<dyn SeriesSet>>, Error> {
-        let sets = self.selects(selections)?;
-        Ok(sets.into_iter().map(|set| Box::new(set) as Box<dyn SeriesSet>).collect())
-    }
-
-    fn divide(&self, selection: &Selection) -> Option<Division> {
-        let selection = Selection { range: self.kept(selection.range, None).0, ..selection.clone() };
-        let is_kept = selection.range.min <= selection.range.max;
-        is_kept
-            .then(|| fragment::divide(&(self.view)(), &*self.replica, &selection, self.options.consistency))
-    }
-
-    fn delegate(&self, fragment: &Fragment, parts: &[Part], each: EachPart<'_>) -> Result<(), Error> {
-        block_on(async |executor| self.delegate_on(executor, fragment, parts, each).await)
     }
 
     fn series(&self, query: &LabelQuery) -> Result<Limited<Labels>, Error> {

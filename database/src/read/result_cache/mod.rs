@@ -24,6 +24,7 @@ mod tests;
 
 use super::plan::CacheKey;
 use cells::Cell;
+use cluster_core::faults::{Mistake, planted};
 use model::{Labels, Ledger, Pressure, Reservation, Share, TimeRange};
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
@@ -32,8 +33,8 @@ use reach::{MILLIS_MAX, Reach};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// Number of samples that a query must read to be cached. Fewer are read faster than an entry is validated.
-const SAMPLES_MIN: u64 = 100_000;
+/// Default number of samples that a query must read to be cached. Fewer are read faster than an entry is validated.
+pub const CACHED_SAMPLES_MIN: u64 = 100_000;
 
 /// Maximum number of entries. A lookup searches them linearly.
 const ENTRIES_MAX: usize = 2048;
@@ -100,8 +101,8 @@ struct Entry {
 
 impl ResultCache {
     /// Creates a cache that takes at most a quarter of the caches' share. `hits` counts the queries that reuse steps.
-    pub fn new(ledger: Ledger, hits: Counter) -> ResultCache {
-        ResultCache { entries: Mutex::default(), samples_min: SAMPLES_MIN, ledger, hits }
+    pub fn new(ledger: Ledger, hits: Counter, samples_min: u64) -> ResultCache {
+        ResultCache { entries: Mutex::default(), samples_min, ledger, hits }
     }
 
     /// Drops the entries from before the deletion numbered `deleted`, or all entries if memory is short.
@@ -130,7 +131,12 @@ impl ResultCache {
         let earlier = entry.cells.iter().map(|cell| cell.0);
         let earlier = earlier.filter(|range| range.overlaps(&samples) && !covering.contains(range));
         let mut before = request.cells(covering.iter().copied().chain(earlier));
-        let unchanged: Vec<Cell> = entry.cells.iter().copied().filter(|cell| before.contains(cell)).collect();
+        let unchanged: Vec<Cell> = entry
+            .cells
+            .iter()
+            .copied()
+            .filter(|cell| before.contains(cell) || planted(Mistake::ReuseChangedSteps))
+            .collect();
         let reusable = request.reusable(entry.reach, &unchanged, entry.steps, steps);
         let joined = reusable.map(|reused| request.join(&entry, reused, steps)).transpose()?.flatten();
         let reused = reusable.filter(|_| joined.is_some());

@@ -120,10 +120,7 @@ impl World {
         let mut world = World {
             nodes: Arc::new(Nodes { engines: (1..=nodes).map(open).collect(), down: Mutex::default() }),
             now,
-            cache: ResultCache {
-                samples_min: 0,
-                ..ResultCache::new(Ledger::unlimited(), Counter::default())
-            },
+            cache: ResultCache::new(Ledger::unlimited(), Counter::default(), 0),
             scope: Scope::default(),
             consistency: Consistency::Majority,
             deleted: 0,
@@ -415,7 +412,7 @@ fn scopes_do_not_share_answers() {
 #[test]
 fn cheap_queries_are_not_cached() {
     let mut world = World::new(1, 10, 1, false);
-    world.cache.samples_min = SAMPLES_MIN;
+    world.cache.samples_min = CACHED_SAMPLES_MIN;
     world.check("g", 8, 5 * MINUTE);
     assert!(world.cache.entries.lock().is_empty());
 }
@@ -459,7 +456,7 @@ fn summaries_of_a_copy_that_missed_a_sample_are_neither_read_nor_agreed_on() {
             model::Selection { matchers, range, series_max: 1, shards: None, account: Account::default() };
         let mut summaries = Vec::new();
         cluster.select(&selection).unwrap().read_summaries(0, resolution, day, &mut summaries).unwrap();
-        let is_agreed = read::block_on(async |executor| cluster.is_summarized_on(executor, day, hash).await);
+        let is_agreed = cluster.is_summarized(day, hash);
         (summaries.first().map(|summary| summary.max), is_agreed)
     };
     assert_eq!(state(Some(0)), (None, false));

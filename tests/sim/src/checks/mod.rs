@@ -23,6 +23,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::num::{NonZeroU8, NonZeroU32};
 use std::sync::Arc;
 
+/// Time before their expiry from which samples are no longer repaired.
+const EXPIRING_MS: i64 = 4 * 3_600_000;
+
 /// Describes why the cluster has not converged, or returns `None` if all views and replica digests agree.
 pub fn unequal(world: &World) -> Option<String> {
     if world.coming() > 0 {
@@ -78,6 +81,9 @@ pub fn unequal(world: &World) -> Option<String> {
             }
         }
     }
+    // Nodes remove expired samples at different times, and do not repair those that are about to expire.
+    let expiring = view.retention_ms().map_or(i64::MIN, |ms| first.clock().now().0 - ms + EXPIRING_MS);
+    let visible = TimeRange::new(expiring.min(view.details.held_from().unwrap_or(i64::MAX)), i64::MAX);
     let copies = nodes.min(usize::from(view.replication_factor));
     for (_, process) in &processes {
         let jobs = process.view().into_iter().flat_map(|view| &view.jobs);
@@ -104,7 +110,7 @@ pub fn unequal(world: &World) -> Option<String> {
             if engine.damage().iter().any(|damage| damage.shard == shard) {
                 return Some(format!("shard {number} is damaged on {machine}"));
             }
-            match engine.digest(shard, TimeRange::ALL) {
+            match engine.digest(shard, visible) {
                 Err(e) => return Some(format!("shard {number} on {machine}: {e}")),
                 Ok(digest) => {
                     let (other, expected) = *first.get_or_insert((*machine, digest));

@@ -35,10 +35,20 @@ pub enum Check {
     ControlPlane,
     /// Blocks are merged although a sender writes old rows.
     Merging,
-    /// The summaries of a downsampled namespace are those of its acknowledged samples.
-    Summaries,
-    /// A horizon passes only days that have been expired for a whole grace period.
-    Horizon,
+    /// Acknowledged samples are stored until a deletion or their retention removes them.
+    Stored,
+    /// Answers have the acknowledged samples, and no others.
+    Answers,
+    /// A preview measures what its command removes, and its undo works.
+    Previews,
+    /// A job that reports success has left nothing out.
+    Completeness,
+    /// A namespace cannot hurt another, and nothing outlives it.
+    Isolation,
+    /// Rules, summaries and deltas wait for their inputs, and undo no deletion.
+    Derivation,
+    /// Only its owner removes a backup, and never the last copy of anything.
+    Ownership,
     /// Hints stay within their size limit.
     Hints,
     /// No alert resolves while its condition holds.

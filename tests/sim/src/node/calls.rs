@@ -1,9 +1,9 @@
 //! The simulator's transport: packets between processes, and pending calls.
 
-use super::{Process, Timer, address};
+use super::{Process, Timer, address, blocking};
 use crate::checks::served::Served;
 use crate::network::Machine;
-use crate::program::queries::serve_fragment;
+
 use crate::world::Out;
 use bytes::Bytes;
 use cluster_core::peer::{Error, Event, Kind};
@@ -16,6 +16,9 @@ use tokio::sync::oneshot;
 
 /// Silence after which a connection counts as broken. Models the pings of the real transport.
 const BROKEN_MS: u64 = 7_000;
+
+/// Maximum duration of a call. A real connection loses no message without breaking, which fails its calls.
+const CALL_MS_MAX: u64 = 15_000;
 
 /// The chunks of a response, in order.
 pub type Chunks = Vec<Bytes>;
@@ -114,7 +117,7 @@ impl Process {
             return drop(caller.send(Err(to.error("its address is not known"))));
         }
         self.calls.open.insert(call, (to, caller));
-        out.timer(timeout_ms, Timer::Expire(call));
+        out.timer(timeout_ms.min(CALL_MS_MAX), Timer::Expire(call));
     }
 
     /// Handles a packet from the process on `machine`.
@@ -183,8 +186,12 @@ impl Process {
         };
         if kind == Kind::Read && Question::is_fragment(&body) {
             let host = self.host.clone();
-            return self.executor.spawn(Box::pin(async move {
-                let chunks = serve_fragment(&host, &serving, &body).await;
+            return self.spawn(blocking(move || {
+                let mut chunks = Vec::new();
+                serving.fragment(&body, &Default::default(), &mut |chunk| {
+                    chunks.push(chunk.into());
+                    Ok(())
+                });
                 host.later(move |process, out| reply(process, out, Ok(chunks)));
             }));
         }

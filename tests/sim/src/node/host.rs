@@ -35,6 +35,10 @@ impl Host {
         self.0.machine
     }
 
+    pub fn performer(&self) -> &(dyn Performer + 'static) {
+        self
+    }
+
     /// Queues `act` to run after the current task yields.
     pub fn later(&self, act: impl FnOnce(&mut Process, &mut Out<'_>) + Send + 'static) {
         self.0.acts.lock().push_back(Box::new(act));
@@ -86,6 +90,14 @@ impl Performer for Host {
 
     fn work(&self, thread: Thread, work: Work) {
         self.later(move |process, out| process.work(out, thread, work));
+    }
+
+    fn complete(&self, future: std::pin::Pin<&mut dyn Future<Output = ()>>) {
+        super::thread::complete(future);
+    }
+
+    fn read_executor(&self) -> Box<dyn cluster_replication::read::Executor> {
+        Box::new(super::read::ReadExecutor::new(self))
     }
 
     fn address(&self) -> String {

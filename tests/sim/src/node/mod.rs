@@ -5,10 +5,11 @@ mod calls;
 mod executor;
 mod host;
 mod read;
+mod thread;
 
 pub use calls::Packet;
 pub use host::Host;
-pub use read::ReadExecutor;
+pub use thread::blocking;
 
 use super::network::Machine;
 use super::program::Program;
@@ -133,7 +134,7 @@ impl Process {
     fn work(&mut self, out: &mut Out<'_>, thread: Thread, work: Work) {
         let delay_ms = if thread == Thread::RaftLog { out.disk.sync_ms() } else { self.stall_ms() };
         if thread == Thread::Any {
-            return self.after(out, delay_ms, |_, _| work());
+            return self.after(out, delay_ms, |process, _| process.spawn(blocking(work)));
         }
         self.queues.entry(thread).or_default().push_back(work);
         self.after(out, delay_ms, move |process, _| {
@@ -161,6 +162,9 @@ impl Process {
 impl Drop for Process {
     /// Breaks a reference cycle: queued actions hold the node, which holds the host, which holds the actions.
     fn drop(&mut self) {
-        self.host.0.acts.lock().clear();
+        // Unwinding the threads may queue more actions.
+        self.executor = Executor::default();
+        let acts = std::mem::take(&mut *self.host.0.acts.lock());
+        drop(acts);
     }
 }

@@ -1,7 +1,7 @@
-//! Runs the cluster's read loop in an async task instead of on a blocking thread.
+//! Lets the cluster's read loop wait in simulated time.
 
 use super::Host;
-use cluster_node::performer::{Performer, Thread};
+use cluster_node::performer::{Performer, Thread, Work};
 use cluster_replication::read::request::Event;
 use cluster_replication::read::{Executor, Post, Stop};
 use std::any::Any;
@@ -29,16 +29,17 @@ impl Executor for ReadExecutor {
         self.post.clone()
     }
 
-    async fn receive(&mut self, timeout_ms: u64) -> Option<Event> {
-        <dyn Performer>::within(&self.host, timeout_ms, self.events.recv()).await.flatten()
+    fn receive(&mut self, timeout_ms: u64) -> Option<Event> {
+        let performer = self.host.performer();
+        performer.block_on(performer.within(timeout_ms, self.events.recv())).flatten()
     }
 
     fn try_receive(&mut self) -> Option<Event> {
         self.events.try_recv().ok()
     }
 
-    fn read_local(&mut self, reads: Vec<impl FnOnce() + Send + 'static>, _: bool) {
-        reads.into_iter().for_each(|read| self.host.work(Thread::Any, Box::new(read)));
+    fn read_local(&mut self, reads: Vec<Work>, _: bool) {
+        reads.into_iter().for_each(|read| self.host.work(Thread::Any, read));
     }
 
     fn cancel(&mut self, guards: Vec<Box<dyn Any + Send>>) {

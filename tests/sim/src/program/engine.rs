@@ -4,12 +4,12 @@ use super::{DATA, Program, SHORT_WINDOW_MS};
 use crate::checks::Check;
 use crate::drills::Drill;
 use crate::ghost::Ghosted;
-use crate::history;
 use crate::node::Process;
 use crate::random::mix;
 use crate::swarm::FaultKind;
 use crate::values::rows;
 use crate::world::Out;
+use cluster_core::view::View;
 use cluster_node::Directory;
 use model::value::Value;
 use model::{Replica, Samples, SeriesId, SeriesKey, Sink, TimeRange};
@@ -77,6 +77,7 @@ impl Process {
         &mut self,
         out: &mut Out<'_>,
         directory: Directory,
+        view: &Arc<View>,
     ) -> Result<Arc<Ghosted>, storage::Error> {
         let Directory { cluster, node, disk, shards } = directory;
         let mut options = Options::new(DATA, out.random_bits(2));
@@ -85,8 +86,8 @@ impl Process {
         options.replay_threads = Some(1);
         // Small segments force frequent rotation and flushes. With 2 KiB, even an early joiner has blocks to copy.
         let small = mix(out.env.swarm.seed ^ mix(8)).is_multiple_of(2);
-        let segment_bytes = match out.env.scene {
-            // Runs with rules are long, and many blocks would make them slow.
+        let segment_bytes = match out.env.outside {
+            // Runs of the whole database are long, and many blocks would make them slow.
             Some(_) => 64 << 10,
             None if small => 2 << 10,
             None => 8 << 10,
@@ -96,11 +97,11 @@ impl Process {
             options.block_window_ms = SHORT_WINDOW_MS;
             options.compaction_quiet_ms = 3_000;
         }
-        if out.env.swarm.has_history {
-            options.downsampling = history::downsampling(self.view());
-            options.compaction_quiet_ms = 1_000;
-        }
         options.retention_ms = out.env.swarm.retention_ms;
+        if out.env.outside.is_some() {
+            database::namespace::configure_engine(&mut options, view, &super::server::settings());
+            options.compaction_quiet_ms = 3_000;
+        }
         // Disable the cache in runs with bit rot, so that every read sees the corruption.
         let may_rot = out.env.swarm.faults.iter().any(|(kind, _)| *kind == FaultKind::BitFlip);
         options.block_cache_bytes = if may_rot { 1 } else { 1 << 20 };
@@ -134,7 +135,10 @@ impl Process {
             stats.head_samples, stats.block_samples, stats.blocks
         ));
         self.program.engine = Some(Engine { replica, ghosted: ghosted.clone(), syncing: false });
-        self.after(out, MAINTAIN_MS, Process::maintain);
+        // A database has chores of its own.
+        if out.env.outside.is_none() {
+            self.after(out, MAINTAIN_MS, Process::maintain);
+        }
         Ok(ghosted)
     }
 
@@ -164,20 +168,11 @@ impl Process {
         if out.env.rots == Some(out.me) {
             engine.look(out);
         }
-        if out.env.swarm.has_history {
-            engine.replica.set_downsampling(history::downsampling(self.view()));
-            // Only days without rows in memory are summarized, and a run is too short for them to be flushed by age.
-            if out.dice(out.now_ms()).percent(40) {
-                let flushed = engine.replica.flush_all();
-                out.note(format_args!("flush: {flushed:?}"));
-            }
-        }
         match engine.replica.maintain() {
             Ok(done) => out.note(format_args!("maintain: {done:?}")),
             Err(e) => out.note(format_args!("maintain: {e}")),
         }
-        let lags = out.env.swarm.has_history && self.view().is_some_and(|view| history::lags(view));
-        match engine.replica.compact(&mut || !lags) {
+        match engine.replica.compact(&mut || true) {
             Ok(done) => out.note(format_args!("compact: {done:?}")),
             Err(e) => out.note(format_args!("compact: {e}")),
         }

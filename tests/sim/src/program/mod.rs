@@ -1,17 +1,18 @@
 //! A stand-in for `sarsen server` without HTTP and configuration. It starts the node, opens the engine and forwards
 //! requests.
 
-mod cache;
 mod engine;
 mod operations;
-pub mod queries;
+mod queries;
 mod requests;
+pub mod server;
 
 use super::clients::PATIENCE_MS;
 use super::node::{Host, Process, address};
 use super::safe::Claim;
 use super::world::Out;
 use crate::checks::Check;
+use crate::outside::Connection;
 use crate::random::mix;
 use cluster_core::placement::NodeId;
 use cluster_core::state::Command;
@@ -20,8 +21,11 @@ use cluster_node::performer::Performer;
 use cluster_node::{self as node, Directory, Node, Options};
 use disk::Vfs;
 use model::{Clock, Timestamp};
+use server::Server;
 use std::path::Path;
+use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use storage::identity::{Identity, peek};
 
@@ -31,6 +35,7 @@ pub const DATA: &str = "/data";
 pub const FUTURE_MS: u64 = 600_000;
 /// Time span of a new block in runs that test compaction. Five such spans make up the two hours that repair compares.
 pub const SHORT_WINDOW_MS: i64 = 1_440_000;
+const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 const READ_TIMEOUT: Duration = Duration::from_secs(8);
 /// Maximum total size of a node's hints for all its peers.
 const HINT_BYTES_MAX: u64 = 64 << 10;
@@ -47,6 +52,9 @@ pub struct Program {
     clock: Clock,
     engine: Option<engine::Engine>,
     node: Option<Arc<Node>>,
+    resources: Arc<database::Resources>,
+    /// The database, in the scenarios that have one.
+    server: Option<Rc<Server>>,
     stopped: Option<String>,
 }
 
@@ -62,7 +70,7 @@ fn options(out: &Out<'_>, clock: Clock) -> Options {
         standby: swarm.is_fetched(out.me),
         replication_factor: swarm.replication_factor,
         shards: swarm.shards,
-        write_timeout: Duration::from_secs(5),
+        write_timeout: WRITE_TIMEOUT,
         read_timeout: READ_TIMEOUT,
         read_threads: 1,
         reserve_bytes: 0,
@@ -78,7 +86,8 @@ fn options(out: &Out<'_>, clock: Clock) -> Options {
     (repair.timeout_ms, bootstrap.timeout_ms) = (5_000, 5_000);
     (bootstrap.piece_bytes, bootstrap.forget_after_ms) = (model::BLOCK_PAGE, PATIENCE_MS);
     if mix(swarm.seed ^ mix(11)).is_multiple_of(4) {
-        bounds.frame_bytes_max = 512;
+        // The parts of a write are sent in turn, and a restore must fit its batches into the write timeout.
+        bounds.frame_bytes_max = if out.env.outside.is_some() { 4 << 10 } else { 512 };
     }
     options
 }
@@ -109,7 +118,8 @@ async fn main(
         return Err(stop.into());
     }
     let directory = boot.directory();
-    let replica = host.with(move |process, out| process.open_engine(out, directory)).await?;
+    let view = boot.view();
+    let replica = host.with(move |process, out| process.open_engine(out, directory, &view)).await?;
     let node = boot.serve(replica).await?;
     let serving = node.clone();
     host.later(|process, out| process.begin_serving(out, serving));
@@ -123,12 +133,16 @@ impl Process {
     /// Returns the node's error message if it fails to start.
     pub fn start(out: &mut Out<'_>) -> Result<Process, String> {
         let clock = out.clock.reader(FUTURE_MS as i64 / 2);
-        let (options, vfs, mut rng) = (options(out, clock.clone()), out.disk.vfs(), out.dice(5));
+        let mut options = options(out, clock.clone());
+        let vfs = out.disk.vfs();
+        let mut rng = out.dice(5);
         let opening_ms = if rng.percent(30) { rng.below(3_000) } else { 0 };
         let program = Program {
             me: None,
             view: None,
             claim: Claim::default(),
+            resources: server::resources(clock.clone()),
+            server: None,
             clock,
             engine: None,
             node: None,
@@ -136,6 +150,14 @@ impl Process {
         };
         let mut process = Process::new(out, program);
         let host = process.host.clone();
+        let run_fragment = database::fragment_runner(process.program.resources.clone());
+        options.run_fragment = match out.env.outside.clone() {
+            Some(outside) => Arc::new(move |source, fragment, shards| {
+                run_fragment(source, fragment, shards)
+                    .inspect(|_| _ = outside.fragments.fetch_add(1, Relaxed))
+            }),
+            None => queries::fragment_runner(host.clone()),
+        };
         process.host.spawn(Box::pin(async move {
             let Err(why) = main(&host, options, vfs, opening_ms).await;
             host.later(move |process, _| process.program.stopped = Some(why.to_string()));
@@ -148,13 +170,9 @@ impl Process {
     fn begin_serving(&mut self, out: &mut Out<'_>, node: Arc<Node>) {
         let (wanted, known) = (out.env.swarm.retention_ms, node.view().retention_ms());
         out.env.served.insert(node.me());
-        if out.env.swarm.has_history {
-            let (host, clock) = (self.host.clone(), self.program.clock.clone());
-            self.host.spawn(Box::pin(crate::history::move_horizons(host, node.clone(), clock)));
-        }
-        self.program.node = Some(node);
-        if let Some(scene) = &out.env.scene {
-            self.start_rules(scene.clone());
+        self.program.node = Some(node.clone());
+        if let Some(outside) = out.env.outside.clone() {
+            self.start_server(node, Connection { host: self.host.clone(), outside });
         }
         if let (Some(retention_ms), None) = (wanted, known) {
             let namespace = Namespace { retention_ms: retention_ms as u64, ..Namespace::default() };
@@ -165,6 +183,9 @@ impl Process {
     fn check_claim(&mut self, out: &mut Out<'_>) {
         if let Some(why) = self.view().and_then(|view| self.program.claim.is_wrong(out, view)) {
             out.violated(Check::Safe, format_args!("{why}"));
+        }
+        if let Some(why) = self.program.resources.supervisor.message() {
+            out.violated(Check::Panic, format_args!("{why}"));
         }
         self.after(out, CLAIM_MS, Process::check_claim);
     }
@@ -193,15 +214,19 @@ impl Process {
     /// Begins a graceful shutdown, as for an upgrade.
     pub fn terminate(&mut self) {
         let (host, Some(node)) = (self.host.clone(), self.program.node.clone()) else { return };
-        self.host.spawn(Box::pin(async move {
+        let server = self.program.server.take();
+        self.spawn(async move {
             node.leave().await;
+            if let Some(server) = server {
+                server.stop().await;
+            }
             node.stop().await;
             host.later(|process, _| {
                 let closed = process.replica().map(|engine| engine.close());
                 process.program.stopped =
                     Some(format!("stopped on request, and closed its data: {closed:?}"));
             });
-        }));
+        });
     }
 
     /// Returns the reason if the process has stopped.
@@ -220,6 +245,10 @@ impl Process {
 
     pub fn clock(&self) -> &Clock {
         &self.program.clock
+    }
+
+    pub fn server(&self) -> Option<&Server> {
+        self.program.server.as_deref()
     }
 
     /// Returns the node once it is serving.

@@ -7,7 +7,7 @@ use crate::checks::reads::{self, Found, Wanted};
 use crate::checks::writes::{self, Accepted};
 use crate::clients::{Answer, ClientRequest, Operation};
 use crate::drills::NAMESPACE;
-use crate::node::{Host, Process, ReadExecutor};
+use crate::node::{Host, Process, blocking};
 use crate::values::Row;
 use crate::world::Out;
 use cluster_core::quorum::Consistency;
@@ -39,8 +39,9 @@ impl Process {
             replica: engine.ghosted.clone(),
             clock: self.program.clock.clone(),
         };
-        self.host.spawn(Box::pin(async move {
-            let answer = api.serve(operation.request.clone(), operation.since_ms).await;
+        self.spawn(blocking(move || {
+            let answer =
+                api.host.performer().block_on(api.serve(operation.request.clone(), operation.since_ms));
             api.host.later(move |_, out| out.answer(&operation, answer));
         }));
     }
@@ -60,15 +61,9 @@ impl Api {
                 self.read(Wanted { what: Some(what), which, range, consistency, partial: false }).await
             }
             ClientRequest::Query(query) => super::queries::ask(&self.host, &self.node, query).await,
-            ClientRequest::Refresh { range } => super::cache::refresh(&self.host, &self.node, range).await,
             ClientRequest::Delete { which, range: (min, max) } => answer(
                 self.node.delete(None, vec![self.matchers(which).await], TimeRange::new(min, max)).await,
             ),
-            ClientRequest::History(step) => {
-                let served =
-                    crate::history::serve(&self.host, &self.node, &*self.replica, step, since_ms).await;
-                served.map_or_else(|error| Answer::Failed(error.to_string()), |()| Answer::Administered)
-            }
             ClientRequest::Operate(order) => operate(&self.host, &self.node, order).await,
             ClientRequest::AcceptLoss { nodes, dry_run } => {
                 let plan = if dry_run {
@@ -151,7 +146,7 @@ impl Api {
     }
 
     async fn find(&self, wanted: &Wanted) -> Result<Found, Error> {
-        let Api { host, node, replica, .. } = self;
+        let Api { host, node, .. } = self;
         let (matchers, range) =
             (self.matchers(wanted.which).await, TimeRange::new(wanted.range.0, wanted.range.1));
         let has_data =
@@ -162,22 +157,15 @@ impl Api {
                 out.violated(Check::Reads, format_args!("reads without knowing that its cluster has data"))
             });
         }
-        let source = node.cluster_source(ReadOptions {
+        let source = node.source(ReadOptions {
             consistency: wanted.consistency,
             partial: wanted.partial,
             timeout: None,
         });
         let Some(what) = &wanted.what else {
-            let selections = [Selection {
-                matchers,
-                range,
-                series_max: 100_000,
-                shards: None,
-                account: Default::default(),
-            }];
-            let Some(source) = source else { return replica.select(&selections[0]).map(Found::Samples) };
-            let mut sets = source.select_on(ReadExecutor::new(host), &selections).await?;
-            return Ok(Found::Samples(Box::new(sets.remove(0))));
+            let selection =
+                Selection { matchers, range, series_max: 100_000, shards: None, account: Default::default() };
+            return source.select(&selection).map(Found::Samples);
         };
         let query = LabelQuery {
             selectors: vec![matchers],
@@ -186,18 +174,12 @@ impl Api {
             shards: None,
             account: Default::default(),
         };
-        let lookup = match source {
-            Some(source) => Some(source.lookup_on(ReadExecutor::new(host), what.clone(), &query).await),
-            None => None,
-        };
         let texts = |series: Limited<Labels>| series.items.iter().map(ToString::to_string).collect();
-        Ok(Found::Texts(match (lookup, what) {
-            (Some(lookup), LookupKind::Series) => texts(lookup.series()?),
-            (Some(lookup), _) => lookup.texts()?.items,
-            (None, LookupKind::Series) => texts(replica.series(&query)?),
-            (None, LookupKind::Names) => replica.label_names(&query)?.items,
-            (None, LookupKind::Values(name)) => replica.label_values(name, &query)?.items,
-            (None, LookupKind::Digests(_) | LookupKind::Summarized(_) | LookupKind::Scanned) => {
+        Ok(Found::Texts(match what {
+            LookupKind::Series => texts(source.series(&query)?),
+            LookupKind::Names => source.label_names(&query)?.items,
+            LookupKind::Values(name) => source.label_values(name, &query)?.items,
+            LookupKind::Digests(_) | LookupKind::Summarized(_) | LookupKind::Scanned => {
                 unreachable!("BUG: only nodes look up digests and summarized days")
             }
         }))

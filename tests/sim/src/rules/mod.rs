@@ -1,22 +1,25 @@
 //! The scenario for rules: three nodes evaluate two groups, while the owner of the alerts or the whole cluster fails.
 //!
-//! The runners, the choice of owners, the failure detector, and the cluster's writes and reads are real. The senders and
-//! the Alertmanager are models. Each seed has one [`Fault`], and its inputs change at the worst times for that fault.
+//! The nodes run the whole database. Each seed has one [`Fault`], and its inputs change at the worst times for that fault.
 
-mod host;
 mod scene;
-
-pub use scene::Scene;
 
 use crate::checks::Check;
 use crate::faults::Action;
 use crate::network::Machine;
+use crate::outside::Outside;
+use crate::program::server::{GATE_SIZE, Server};
 use crate::random::{Random, mix};
-use crate::swarm::{DiskWeather, NEVER_MS, NetworkWeather, Swarm, Work};
+use crate::swarm::{DiskWeather, NetworkWeather, Swarm};
 use crate::world::World;
-use rules::Role;
-use std::cell::RefCell;
-use std::rc::Rc;
+use database::{Gate, Origin};
+use futures_util::future::join_all;
+use model::namespace::DEFAULT;
+use rules::report::GroupReport;
+use rules::{Read, Role};
+use scene::{GROUPS, Scene, Wrong, unix};
+use std::sync::Arc;
+use tokio::sync::oneshot::{Receiver, error::TryRecvError};
 
 /// The seeds from this one on run this scenario.
 pub const FIRST_SEED: u64 = 10_000_000_000;
@@ -30,6 +33,11 @@ const FAULT_MS: u64 = 80_000;
 const STALL_MS_MAX: u64 = 45_000;
 /// Maximum time for which groups pause and catch up after a fault.
 const RECOVERY_MS_MAX: u64 = 300_000;
+
+/// Interval at which the senders try the next node.
+const SEND_MS: u64 = 700;
+/// Percentage of the time for which each gate of an overloaded node is full.
+const OVERLOAD_PERCENT: u64 = 40;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
@@ -63,44 +71,45 @@ const FAULTS: [(Fault, u64, u64); 8] = [
 
 /// Returns a cluster without clients and without faults of its own.
 pub fn swarm(seed: u64) -> Swarm {
-    let random = Swarm::of(seed);
+    let idle = Swarm::idle(seed, NODES);
     Swarm {
-        nodes: NODES,
-        zones: (0..NODES).collect(),
-        starts_ms: vec![Some(0); NODES],
-        replication_factor: NODES as u8,
-        network: NetworkWeather { lost: random.network.lost.min(20), late: 0, ..random.network },
-        disk: DiskWeather { stalls: 0, ..random.disk },
-        faults: Vec::new(),
-        departures: Vec::new(),
-        errands: Vec::new(),
-        replication: Vec::new(),
-        loss_grace_ms: NEVER_MS,
-        skew_ms: random.skew_ms.min(1_000),
-        retention_ms: None,
-        drill: None,
-        has_history: false,
-        work: Work { writers: 0, readers: 0, ..random.work },
-        ..random
+        network: NetworkWeather { lost: idle.network.lost.min(20), late: 0, ..idle.network },
+        disk: DiskWeather { stalls: 0, ..idle.disk },
+        ..idle
     }
 }
 
 struct Run<'a> {
     world: &'a mut World,
-    scene: Rc<RefCell<Scene>>,
+    outside: Arc<Outside>,
+    scene: Scene,
+    /// The writes in flight. Each returns the time of the last scrape that it has delivered.
+    writes: Vec<Receiver<u64>>,
     rng: Random,
+}
+
+/// Fills a gate at random times.
+async fn overload(server: &Server, gate: &Gate, mut rng: Random) {
+    loop {
+        let places = if rng.percent(OVERLOAD_PERCENT) { GATE_SIZE } else { 0 };
+        let _permits =
+            join_all((0..places).map(|_| gate.enter(DEFAULT, |_| std::future::pending::<()>()))).await;
+        server.node.performer().pause(rng.between(1, if places > 0 { 300 } else { 100 })).await;
+    }
 }
 
 /// Runs the scenario in a world whose nodes have not started yet.
 pub fn act(world: &mut World) {
     let seed = world.env.swarm.seed;
     let mut rng = Random::new(mix(seed ^ mix(45)));
-    let scene = Rc::new(RefCell::new(Scene::new(seed, Random::new(rng.number()))));
-    world.env.scene = Some(scene.clone());
+    let scene = Scene::new(seed, Random::new(rng.number()));
+    let outside = world.env.outside.insert(Arc::default()).clone();
     let (fault, least_s, most_s) = FAULTS[seed as usize % FAULTS.len()];
     let lasts_ms = rng.between(least_s * 1_000, most_s * 1_000);
-    let mut run = Run { world, scene, rng };
-    run.pass(FAULT_MS);
+    let mut run = Run { world, outside, scene, writes: Vec::new(), rng };
+    run.world.run_for(START_MS);
+    run.load_rules();
+    run.pass(FAULT_MS.saturating_sub(run.now_ms()));
     run.fail(fault, lasts_ms);
     run.check_history();
 }
@@ -110,24 +119,77 @@ impl Run<'_> {
         self.world.env.schedule.now_ms()
     }
 
-    /// Runs the world for `ms`, and checks the Alertmanager every second.
+    /// Runs the world and the senders for `ms`, and checks the Alertmanager.
     fn pass(&mut self, ms: u64) {
-        for step_ms in (0..ms).step_by(1_000).map(|done_ms| (ms - done_ms).min(1_000)) {
-            self.world.run_for(step_ms);
-            let checked = self.scene.borrow().check_alerts(self.now_ms());
-            self.report(checked);
-        }
-    }
-
-    /// Like [`Run::pass`], but stops when the condition `is` holds.
-    fn pass_until(&mut self, ms: u64, is: impl Fn(&Scene) -> bool) {
         let end_ms = self.now_ms() + ms;
-        while self.world.env.violation.is_none() && self.now_ms() < end_ms && !is(&self.scene.borrow()) {
-            self.pass(500);
+        while self.world.env.violation.is_none() && self.now_ms() < end_ms {
+            self.world.run_until(end_ms.min((self.now_ms() + 1).next_multiple_of(SEND_MS)));
+            let now_ms = self.now_ms();
+            self.writes.retain_mut(|write| {
+                write.try_recv().map(|until_ms| self.scene.note_delivered(until_ms))
+                    == Err(TryRecvError::Empty)
+            });
+            if let Some((until_ms, samples)) =
+                self.scene.backlog(now_ms).filter(|_| now_ms.is_multiple_of(SEND_MS))
+            {
+                let write = async move |server: &Server| {
+                    server.write(DEFAULT, Origin::Client, &samples).await.map_or(0, |_| until_ms)
+                };
+                self.writes.push(self.world.request((now_ms / SEND_MS) as usize % NODES, write));
+            }
+            let received = std::mem::take(&mut self.outside.alerts.lock().received);
+            let checked = received.into_iter().try_for_each(|sent| self.scene.receive(sent, now_ms));
+            self.report(checked.and(self.scene.check_alerts(now_ms)));
         }
     }
 
-    fn report(&mut self, checked: Result<(), scene::Wrong>) {
+    /// Runs `work` on a node, and waits for it.
+    fn call<T: 'static>(
+        &mut self,
+        machine: Machine,
+        work: impl AsyncFnOnce(&Server) -> T + 'static,
+    ) -> Option<T> {
+        let mut result = self.world.request(machine, work);
+        loop {
+            match result.try_recv() {
+                Err(TryRecvError::Empty) if self.world.env.violation.is_none() => self.pass(20),
+                result => return result.ok(),
+            }
+        }
+    }
+
+    fn load_rules(&mut self) {
+        for text in GROUPS {
+            let file = self.scene.groups[0].file.clone();
+            let group = rules::spec::parse_group(&file, text).expect("BUG: the rules are invalid");
+            let load = async move |server: &Server| {
+                while server.ruler.put_group(DEFAULT, &file, group.clone()).await.is_err() {
+                    server.node.performer().pause(SEND_MS).await;
+                }
+            };
+            self.call(0, load);
+        }
+    }
+
+    /// Like [`Run::pass`], but stops when the reports of the groups satisfy the condition `is`.
+    fn pass_until(&mut self, ms: u64, machine: Machine, is: fn(&[GroupReport]) -> bool) {
+        let end_ms = self.now_ms() + ms;
+        let holds = async move |server: &Server| {
+            let groups = server.ruler.status(DEFAULT, true).groups.into_iter();
+            groups
+                .map(|group| Some(group.evaluated?.1))
+                .collect::<Option<Vec<_>>>()
+                .is_some_and(|all| is(&all))
+        };
+        while self.world.env.violation.is_none()
+            && self.now_ms() < end_ms
+            && self.call(machine, holds) != Some(true)
+        {
+            self.pass(1_000);
+        }
+    }
+
+    fn report(&mut self, checked: Result<(), Wrong>) {
         if let (Err((check, why)), None) = (checked, &self.world.env.violation) {
             self.world.env.violated(check, why);
         }
@@ -139,22 +201,36 @@ impl Run<'_> {
 
     /// Runs the world until the owner of the alerts is at a random point of a turn. Returns its machine.
     fn await_turn(&mut self) -> Option<Machine> {
-        let (end_ms, calls) = (self.now_ms() + 60_000, self.rng.between(1, 9));
-        while self.world.env.violation.is_none() && self.now_ms() < end_ms {
-            self.world.run_for(1);
-            let scene = self.scene.borrow();
-            let is_there = |node: &scene::Node| node.role == Some(Role::Owner) && node.calls == Some(calls);
-            if let Some(owner) = scene.nodes.iter().position(is_there) {
-                return Some(owner);
-            }
+        let group = self.scene.groups[0].clone();
+        let (owner, process) = self.world.processes().find(|(_, process)| {
+            process.view().and_then(|view| Role::of(&group, view.me.0, &cluster_core::rules::peers(view)))
+                == Some(Role::Owner)
+        })?;
+        let shown_ms = process.clock().now().0;
+        // A turn has about nine reads and writes.
+        let turn_ms = 9 * (self.world.env.swarm.network.delay_most_ms + 20);
+        let wait_ms = (group.next_turn(shown_ms) - shown_ms) as u64 + self.rng.below(turn_ms);
+        self.pass(wait_ms);
+        Some(owner)
+    }
+
+    /// Checks through `machine` that the first group has recorded a recent turn.
+    fn check_takeover(&mut self, machine: Machine) {
+        let now_ms = unix(self.now_ms());
+        let read =
+            async move |server: &Server| scene::samples(server, "second[1h]", Read::Instant(now_ms)).await;
+        let recorded = (0..3).find_map(|_| self.call(machine, read)?.ok()).unwrap_or_default();
+        let age_ms = now_ms - recorded.keys().map(|(_, at_ms)| *at_ms).max().unwrap_or(0);
+        if age_ms > STALL_MS_MAX as i64 {
+            self.report(Err((Check::Takeover, format!("the last recorded turn is {age_ms} ms old"))));
         }
-        self.report(Err((Check::Liveness, "no owner evaluates the rules".to_owned())));
-        None
     }
 
     /// Injects the fault, ends it, and lets the rules recover.
     fn fail(&mut self, fault: Fault, lasts_ms: u64) {
-        let Some(owner) = self.await_turn() else { return };
+        let Some(owner) = self.await_turn() else {
+            return self.report(Err((Check::Liveness, "the rules have no owner".to_owned())));
+        };
         self.world.env.note(format_args!("-- {fault:?} of {owner} for {lasts_ms} ms"));
         let (all, peers) = (0..NODES, [1, 2].map(|next| (owner + next) % NODES));
         let links: Vec<_> = peers.into_iter().flat_map(|peer| [(owner, peer), (peer, owner)]).collect();
@@ -163,34 +239,44 @@ impl Run<'_> {
             Fault::Freeze => self.act([Action::Pause(owner)]),
             Fault::CutOff => self.act([Action::Cut("owner", links.clone())]),
             Fault::Mute => self.act(peers.map(|peer| Action::BlockRequests(owner, peer))),
-            Fault::Overload => self.scene.borrow_mut().nodes[owner].is_overloaded = true,
+            Fault::Overload => {
+                let [reads, writes] = [(); 2].map(|()| Random::new(self.rng.number()));
+                drop(self.world.request(owner, async |server| {
+                    let resources = &server.db.env.resources;
+                    tokio::join!(
+                        overload(server, &resources.queries, reads),
+                        overload(server, &resources.writes, writes)
+                    )
+                }));
+            }
             Fault::LoseMajority => self.act(peers.map(Action::Kill)),
             Fault::PowerOffAll => self.act(all.clone().map(Action::PowerOff)),
             Fault::RestartAll => self.act(all.clone().map(Action::Kill)),
         }
         self.pass(lasts_ms);
-        let (now_ms, is_outage) = (self.now_ms(), matches!(fault, Fault::LoseMajority | Fault::PowerOffAll));
-        let age_ms = now_ms - self.scene.borrow().recorded_ms.min(now_ms);
-        if is_outage {
-            self.scene.borrow_mut().senders_from_ms = now_ms + lasts_ms / 4;
-        } else if fault != Fault::Overload && age_ms > STALL_MS_MAX {
-            self.report(Err((Check::Takeover, format!("the last recorded turn is {age_ms} ms old"))));
-        }
-        if fault == Fault::Overload {
-            // Kill the owner after a turn whose state is incomplete.
-            self.pass_until(120_000, |scene| {
-                scene.nodes[owner].has_lost_state && scene.nodes[owner].role.is_none()
-            });
-            self.scene.borrow_mut().nodes[owner].is_overloaded = false;
-            self.act([Action::Kill(owner)]);
-            self.pass(10_000);
+        match fault {
+            Fault::LoseMajority | Fault::PowerOffAll => {
+                self.scene.senders_from_ms = self.now_ms() + lasts_ms / 4
+            }
+            Fault::RestartAll => {}
+            Fault::Overload => {
+                // Kill the owner after a turn whose state is incomplete.
+                self.pass_until(120_000, owner, |all| {
+                    all[0].problem.as_ref().is_some_and(|why| why.contains("cannot be stored"))
+                });
+                self.act([Action::Kill(owner)]);
+                self.pass(10_000);
+            }
+            Fault::Kill | Fault::Freeze | Fault::CutOff | Fault::Mute => self.check_takeover(peers[0]),
         }
         self.act([Action::Resume(owner)]);
         self.act(peers.map(|peer| Action::AllowRequests(owner, peer)));
         self.act([Action::Join(links)]);
         self.act(all.map(Action::Start));
         self.pass(20_000);
-        self.pass_until(RECOVERY_MS_MAX, |scene| scene.behind.is_empty());
+        self.pass_until(RECOVERY_MS_MAX, owner, |all| {
+            all.iter().all(|one| one.problem.is_none() && one.turns_missed == 0)
+        });
         // Pending alerts fire meanwhile.
         self.pass(60_000);
     }
@@ -198,10 +284,8 @@ impl Run<'_> {
     /// Reads the recorded series through the cluster, and checks them.
     fn check_history(&mut self) {
         self.world.heal();
-        let (scene, now_ms) = (self.scene.clone(), self.now_ms());
-        self.world.with(0, |process, _| process.check_rules(scene));
-        self.world.run_until_it(now_ms + 60_000, |_| self.scene.borrow().verdict.is_some());
-        let verdict = self.scene.borrow_mut().verdict.take();
+        let scene = self.scene.clone();
+        let verdict = self.call(0, async move |server| scene::check_history(&scene, server).await);
         self.report(
             verdict.unwrap_or(Err((Check::Liveness, "the recorded series cannot be read".to_owned()))),
         );

@@ -2,20 +2,21 @@
 //!
 //! Times of type `u64` count from the start of the run, and those of type `i64` are Unix times.
 
-use super::{FAULT_MS, NODES, START_MS};
+use super::{FAULT_MS, START_MS};
 use crate::checks::Check;
 use crate::machine::EPOCH_MS;
-use crate::network::Machine;
+use crate::program::server::Server;
 use crate::random::Random;
-use model::{Labels, TimeRange};
-use query::{Point, Value};
-use rules::{Group, Host, Notification, Read, Role, Sample};
-use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use model::namespace::DEFAULT;
+use model::{Labels, TimeRange, Timestamp};
+use query::Value;
+use rules::{Group, Notification, Read};
+
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The first group has the alerts, and the second reads its series.
-const GROUPS: [&str; 2] = [
+pub(super) const GROUPS: [&str; 2] = [
     "name: alerts
 interval: 10s
 rules:
@@ -37,53 +38,26 @@ const CHECKED_FROM_MS: u64 = START_MS + 30_000;
 const INPUT_AGE_MAX_MS: i64 = 60_000;
 /// Time after a resolution in which a late notification may reopen the alert: twice the lifetime of a notification.
 const REOPEN_MS_MAX: i64 = 60_000;
-/// Percentage of an overloaded node's reads and writes that it refuses.
-const REFUSALS: u64 = 25;
 
 /// A failed check, and its description.
 pub(super) type Wrong = (Check, String);
 
-#[derive(Default)]
-pub(super) struct Node {
-    /// The role in which the node is running the group with the alerts, and the reads and writes of that run so far.
-    pub role: Option<Role>,
-    pub calls: Option<u64>,
-    pub is_overloaded: bool,
-    /// Whether the last write of the alerts' state has failed.
-    pub has_lost_state: bool,
-    pub outbox: Vec<Notification>,
-}
+type Sample = (Labels, i64, f64);
 
-impl Node {
-    /// Records the start or the end of a run.
-    pub fn note_run(&mut self, has_alerts: bool, role: Option<Role>) {
-        if has_alerts {
-            (self.role, self.calls) = (role, role.map(|_| 0));
-        }
-    }
-}
-
+#[derive(Clone)]
 pub struct Scene {
     pub(super) groups: [Arc<Group>; 2],
-    pub(super) nodes: [Node; NODES],
-    rng: Random,
     /// The times at which each input appears and disappears, alternately.
     flips: Vec<Vec<u64>>,
     /// The time of the last scrape that the senders have delivered.
     delivered_ms: u64,
     /// The time before which the senders deliver nothing.
     pub(super) senders_from_ms: u64,
-    /// The last turn that the first group has recorded.
-    pub(super) recorded_ms: u64,
-    /// The names of the groups whose owners report a problem or missed turns.
-    pub(super) behind: BTreeSet<String>,
     /// The last notification of each alert at the Alertmanager, by its input.
     alertmanager: BTreeMap<usize, Notification>,
-    /// The result of [`check_history`].
-    pub(super) verdict: Option<Result<(), Wrong>>,
 }
 
-fn unix(ms: u64) -> i64 {
+pub(super) fn unix(ms: u64) -> i64 {
     EPOCH_MS + ms as i64
 }
 
@@ -96,7 +70,8 @@ impl Scene {
         // The name of the file determines the owners and the times of the turns.
         let file = seed.to_string();
         let groups = GROUPS.map(|text| {
-            let group = rules::spec::parse_group(&file, text).and_then(|spec| Group::new("", &file, &spec));
+            let group =
+                rules::spec::parse_group(&file, text).and_then(|spec| Group::new(DEFAULT, &file, &spec));
             Arc::new(group.expect("BUG: the rules are invalid"))
         });
         let mut scrapes = |least, most| rng.between(least, most) * SCRAPE_MS;
@@ -112,19 +87,7 @@ impl Scene {
         ];
         // These alerts begin during the fault.
         flips.extend((0..2).map(|number| vec![FAULT_MS + 30_000 * number + scrapes(2, 5)]));
-        let (nodes, behind, alertmanager) = Default::default();
-        Scene {
-            groups,
-            nodes,
-            rng,
-            flips,
-            delivered_ms: 0,
-            senders_from_ms: 0,
-            recorded_ms: 0,
-            behind,
-            alertmanager,
-            verdict: None,
-        }
+        Scene { groups, flips, delivered_ms: 0, senders_from_ms: 0, alertmanager: BTreeMap::new() }
     }
 
     fn is_present(&self, id: usize, at_ms: i64) -> bool {
@@ -143,8 +106,8 @@ impl Scene {
         for at_ms in (self.delivered_ms + SCRAPE_MS..=until_ms).step_by(SCRAPE_MS as usize).map(unix) {
             for id in 0..self.flips.len() {
                 let labels = Labels::from_pairs([("__name__", "input"), ("id", &id.to_string())]);
-                let point = Point::Float(self.input(id, at_ms).unwrap_or(model::value::stale()));
-                samples.push(Sample { labels: labels.expect("BUG: invalid labels"), at_ms, point });
+                let value = self.input(id, at_ms).unwrap_or(model::value::stale());
+                samples.push((labels.expect("BUG: invalid labels"), at_ms, value));
             }
         }
         (!samples.is_empty() && now_ms >= self.senders_from_ms).then_some((until_ms, samples))
@@ -154,26 +117,10 @@ impl Scene {
         self.delivered_ms = self.delivered_ms.max(until_ms);
     }
 
-    /// Counts a read or a write. Returns whether the node refuses it.
-    pub(super) fn note_call(&mut self, machine: Machine, has_alerts: bool) -> bool {
-        let node = &mut self.nodes[machine];
-        node.calls = node.calls.map(|calls| calls + u64::from(has_alerts));
-        node.is_overloaded && self.rng.percent(REFUSALS)
-    }
-
-    pub(super) fn note_stored(&mut self, samples: &[Sample]) {
-        for sample in samples.iter().filter(|sample| sample.labels.metric_name() == Some("second")) {
-            self.recorded_ms = self.recorded_ms.max((sample.at_ms - EPOCH_MS) as u64);
-        }
-    }
-
-    /// Passes a notification to the Alertmanager, under the conditions on which `rules::ruler` sends it.
+    /// Checks a notification that the Alertmanager has received.
     pub(super) fn receive(&mut self, sent: Notification, now_ms: u64) -> Result<(), Wrong> {
         let (id, now_ms) = (id_of(&sent.labels), unix(now_ms));
         let ends_ms = self.alertmanager.get(&id).map(|known| known.ends_ms);
-        if sent.expires_ms < now_ms || sent.is_renewal && ends_ms.is_none_or(|ends_ms| ends_ms <= now_ms) {
-            return Ok(());
-        }
         if sent.annotations.get("text") != Some(&format!("of {id}")) {
             return Err((Check::Notifications, "the annotation is wrong".to_owned()));
         }
@@ -199,8 +146,18 @@ impl Scene {
 }
 
 /// Returns the samples of a query's result, by the id of their series and their time.
-async fn samples(host: &impl Host, expr: &str, read: Read) -> Result<BTreeMap<(usize, i64), f64>, Wrong> {
-    let answer = host.query(expr, read).await.map_err(|failure| (Check::Liveness, failure.to_string()))?;
+pub(super) async fn samples(
+    server: &Server,
+    expr: &'static str,
+    read: Read,
+) -> Result<BTreeMap<(usize, i64), f64>, Wrong> {
+    let answer = server.read(DEFAULT, move |reader| match read {
+        Read::Instant(at_ms) | Read::Stored(at_ms) => {
+            reader.instant(expr, Timestamp(at_ms), Default::default())
+        }
+        Read::Steps { range, step_ms } => reader.range(expr, range, step_ms, Default::default()),
+    });
+    let answer = answer.await.map_err(|error| (Check::Liveness, error.to_string()))?;
     let Value::Matrix(matrix) = answer.value else { unreachable!("BUG: {expr} returns no matrix") };
     let mut all = BTreeMap::new();
     for (labels, points) in matrix {
@@ -211,18 +168,18 @@ async fn samples(host: &impl Host, expr: &str, read: Read) -> Result<BTreeMap<(u
 }
 
 /// Checks the stored series and the Alertmanager after the fault has ended.
-pub(super) async fn check_history(scene: &RefCell<Scene>, host: &impl Host) -> Result<(), Wrong> {
-    let (groups, now_ms) = (host.groups(), host.now_ms());
+pub(super) async fn check_history(scene: &Scene, server: &Server) -> Result<(), Wrong> {
+    let groups = &scene.groups;
+    let now_ms = server.db.env.clock().now().0;
     let turns = |group: &Group| TimeRange::new(group.next_turn(unix(CHECKED_FROM_MS)), now_ms - INTERVAL_MS);
     let times = |range: TimeRange| (range.min.0..=range.max.0).step_by(INTERVAL_MS as usize);
     let steps = |group: &Group| Read::Steps { range: turns(group), step_ms: INTERVAL_MS };
-    let first = samples(host, "first", steps(&groups[0])).await?;
-    let second = samples(host, "second / 2", steps(&groups[0])).await?;
-    let seen = samples(host, "seen", steps(&groups[1])).await?;
-    let active = samples(host, "ALERTS_FOR_STATE[1h]", Read::Instant(now_ms)).await?;
+    let first = samples(server, "first", steps(&groups[0])).await?;
+    let second = samples(server, "second / 2", steps(&groups[0])).await?;
+    let seen = samples(server, "seen", steps(&groups[1])).await?;
+    let active = samples(server, "ALERTS_FOR_STATE[1h]", Read::Instant(now_ms)).await?;
     let checkpoints = r#"sarsen_rule_group_recorded_timestamp_seconds{rule_group="alerts"}[1h]"#;
-    let checkpoints = samples(host, checkpoints, Read::Instant(now_ms)).await?;
-    let scene = scene.borrow();
+    let checkpoints = samples(server, checkpoints, Read::Instant(now_ms)).await?;
 
     // A turn without a checkpoint may have been lost with its node.
     let mut begun = BTreeMap::new();

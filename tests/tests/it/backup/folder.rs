@@ -69,20 +69,6 @@ fn a_restore_that_would_miss_the_wanted_data_is_refused() {
 }
 
 #[test]
-fn a_deletion_during_a_backup_applies_to_the_shards_that_were_already_saved() {
-    let dir = tempfile::tempdir().unwrap();
-    let (cluster, end) = (start(dir.path(), 1, &settings(vec![])), now_ms());
-    let client = &cluster.nodes[0].client;
-    fill(client, "m", end - 5 * HOUR..end);
-    let started =
-        backup(client, &format!("create {}/backups --rate 32KiB --detach", dir.path().display())).unwrap();
-    await_job(client, &started, "some progress", is_midway);
-    delete(client, &[("match[]", "m{number!~'1.'}")]);
-    backup(client, &format!("watch {}", started["id"])).unwrap();
-    assert_eq!(backup(client, "verify").unwrap()["samples"], 10 * 300);
-}
-
-#[test]
 fn a_restore_that_keeps_deletions_also_keeps_one_that_is_made_meanwhile() {
     let dir = tempfile::tempdir().unwrap();
     let (cluster, end) = (start(dir.path(), 1, &settings(vec![])), now_ms());

@@ -1,0 +1,355 @@
+//! The steps that change namespaces or remove data, with the checks of their previews.
+
+use super::Problem;
+use super::driver::{Driver, Effect, Failure};
+use super::reference::{Fate, HOUR, Key, MINUTE, Namespace, Promise, RAW, SECOND, Series, Settings};
+use super::script::Step;
+use crate::program::server::{GRACE_MS, Server};
+use cluster_core::view::View;
+use model::{Share, TimeRange};
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+/// Time within which a node's engine follows its view.
+const ENGINE_LAG: i64 = 1_200;
+
+type Changes = BTreeMap<String, String>;
+
+/// The model of a namespace, and the past events that some checks need.
+#[derive(Clone, Default)]
+pub(super) struct Tenant {
+    pub model: Namespace,
+    pub changed_at: i64,
+    /// Writes up to this time are rejected, even after downsampling is turned off.
+    pub horizon_max: i64,
+    pub samples_sent: usize,
+    /// Each retention, by the time at which it was set.
+    retentions: BTreeMap<i64, i64>,
+    elected: Option<String>,
+}
+
+pub(super) struct Undo {
+    ns: String,
+    changes: Changes,
+    /// The time at which the change began.
+    began: i64,
+}
+
+fn settings_in(view: &View, ns: &str) -> Option<Settings> {
+    let details = view.details.of(ns);
+    Some(
+        Settings::new(view.namespace_named(ns)?.retention(), details.horizon, !details.rules.is_empty())
+            .with(&details.settings),
+    )
+}
+
+impl Driver {
+    pub fn tenant(&mut self, ns: &str) -> &mut Tenant {
+        self.tenants.entry(ns.to_owned()).or_default()
+    }
+
+    pub fn model(&mut self, ns: &str) -> &mut Namespace {
+        &mut self.tenant(ns).model
+    }
+
+    pub fn existing(&self) -> Vec<String> {
+        self.view.namespaces_in_use().map(|(name, _)| name.to_owned()).collect()
+    }
+
+    /// Passes the committed settings to the model. The steps check that these are the requested ones.
+    pub fn follow_settings(&mut self) {
+        let now = self.now();
+        let is_restoring = matches!(self.step, Some(Step::Restore { .. }));
+        for ns in [self.existing(), self.tenants.keys().cloned().collect()].concat() {
+            let elected = self.view.details.of(&ns).elections.values().next().map(|one| one.replica.clone());
+            let former = std::mem::replace(&mut self.tenant(&ns).elected, elected.clone());
+            self.count_if(former.zip(elected).is_some_and(|(a, b)| a != b), Effect::Failover);
+            let old = self.model(&ns).settings.last().cloned();
+            let new = settings_in(&self.view, &ns);
+            if old == new {
+                continue;
+            }
+            let may_change = match &self.step {
+                Some(Step::Set { ns: own, .. } | Step::Drop { ns: own }) => *own == ns,
+                step => {
+                    matches!(step, Some(Step::Undo {})) || is_restoring || old.is_none() && ns == "default"
+                }
+            };
+            let is_same = old.as_ref().zip(new.as_ref()).is_some_and(|(old, new)| old.is_like(new));
+            self.expect(is_same || may_change, Problem::SettingLost, || {
+                format!("`{ns}` changes from {old:?} to {new:?}")
+            });
+            self.tenant(&ns).changed_at = now;
+            let Some(new) = new else {
+                self.model(&ns).remove(now);
+                self.tenant(&ns).horizon_max = 0;
+                continue;
+            };
+            if new.horizon > self.tenant(&ns).horizon_max && !is_restoring {
+                self.check_horizon(&ns, new.horizon);
+            }
+            let tenant = self.tenant(&ns);
+            tenant.retentions.insert(now, new.retention);
+            tenant.horizon_max = tenant.horizon_max.max(new.horizon);
+            tenant.model.change(
+                new,
+                if is_restoring { Problem::RestoreHidesOwnSamples } else { Problem::WrongSummary },
+                now,
+            );
+        }
+    }
+
+    /// Checks that a new horizon passes only samples whose grace period is over.
+    fn check_horizon(&mut self, ns: &str, horizon: i64) {
+        let now = self.now();
+        let (grace, problem) = match &self.step {
+            Some(Step::Purge { ns: own }) if own == ns => (0, Problem::HorizonTooEarly),
+            Some(Step::Purge { .. }) => (GRACE_MS, Problem::PurgeTouchesOtherNamespaces),
+            _ => (GRACE_MS, Problem::HorizonTooEarly),
+        };
+        let retentions = &self.tenant(ns).retentions;
+        let recent =
+            retentions.range(now - MINUTE..=now - grace).chain(retentions.range(..now - MINUTE).next_back());
+        let retention = recent.map(|(_, retention)| *retention).min();
+        let is_due = retention.is_some_and(|retention| horizon <= now - retention + 2 * HOUR);
+        self.expect(is_due, problem, || {
+            format!("at {now}, the horizon of `{ns}` moves to {horizon}; its retention was {retention:?}")
+        });
+        self.count_if(true, Effect::HorizonMove);
+    }
+
+    /// Forgets the earlier settings if all nodes use the newest.
+    pub fn settle(&mut self) {
+        let is_settled = |driver: &Driver, ns: &String| {
+            let nodes = 0..driver.cluster.nodes;
+            let mut views = nodes.map(|node| {
+                driver.world.slots[node]
+                    .process
+                    .as_ref()
+                    .filter(|_| !driver.world.is_paused(node))
+                    .and_then(|process| process.view())
+            });
+            views.all(|view| view.is_some_and(|view| settings_in(view, ns) == settings_in(&driver.view, ns)))
+        };
+        let began = self.now();
+        let mut settled = self.existing();
+        settled.retain(|ns| self.tenants[ns].model.settings.len() > 1 && is_settled(self, ns));
+        self.pass(if settled.is_empty() { 0 } else { ENGINE_LAG });
+        for ns in settled {
+            if self.tenant(&ns).changed_at <= began && is_settled(self, &ns) {
+                let settings = &mut self.model(&ns).settings;
+                settings.drain(..settings.len() - 1);
+            }
+        }
+    }
+
+    pub fn set(&mut self, ns: &str, changes: Changes) -> Result<(), Failure> {
+        let began = self.now();
+        let old = self.model(ns).settings.last().cloned();
+        let template = settings_in(&self.view, "default").expect("BUG: there is no default namespace");
+        let new = old.clone().unwrap_or(template).with(&changes);
+        let wanted = database::Wanted::from([(ns.to_owned(), changes)]);
+        let apply = |dry_run| {
+            let wanted = wanted.clone();
+            async move |server: &Server, id: Option<&[u8]>| {
+                server.db.namespaces.apply(id, &wanted, dry_run).await
+            }
+        };
+        let preview = self.insist(apply(true))?;
+        if self.model(ns).settings.len() == 1 && !self.circumstances(began).may_show_expired {
+            self.check_change_preview(ns, &new, &preview, began);
+        }
+        self.undo = None;
+        let answer = self.insist(apply(false))?;
+        let found = settings_in(&self.view, ns);
+        self.expect(found.as_ref().is_some_and(|found| found.is_like(&new)), Problem::SettingLost, || {
+            format!("{found:?} is not {new:?}")
+        });
+        let was_used = !self.model(ns).samples.is_empty();
+        self.count_if(old.is_none(), if was_used { Effect::Recreation } else { Effect::Creation });
+        if answer.hides.is_some() {
+            let changes = answer.changes.into_iter().map(|change| (change.setting, change.from)).collect();
+            self.undo = Some(Undo { ns: ns.to_owned(), changes, began });
+        }
+        self.pass(SECOND / 2);
+        Ok(())
+    }
+
+    fn check_change_preview(
+        &mut self,
+        ns: &str,
+        new: &Settings,
+        preview: &api::NamespaceChanges,
+        began: i64,
+    ) {
+        let read = self.circumstances(began);
+        let before = self.model(ns).clone();
+        let is_lost = |key| before.owed(key, read).is_some() && new.hides(key, began);
+        let amount = self.model(ns).measure(is_lost, began, read.ended);
+        if amount.visible + amount.summarized == 0 {
+            return;
+        }
+        let counted = preview.hides.as_ref().map(|hides| hides.amount.samples);
+        let problem = match counted {
+            Some(counted) if counted >= amount.visible => Problem::ChangePreviewOmitsSummaries,
+            _ if !before.settings[0].tiers.is_empty() => Problem::ChangePreviewOmitsHeldSamples,
+            Some(_) if self.cluster.nodes > 1 => Problem::ChangePreviewOmitsOtherNodes,
+            _ => Problem::WrongPreview,
+        };
+        self.expect(counted >= Some(amount.visible + amount.summarized), problem, || {
+            format!("a change of `{ns}` previews {counted:?} of {amount:?}")
+        });
+        self.count_if(true, Effect::Shortening);
+    }
+
+    pub fn undo(&mut self) {
+        let Some(Undo { ns, changes, began }) = self.undo.take() else { return };
+        let outcome = self.set(&ns, changes);
+        if self.now() < began + GRACE_MS && self.is_calm_for(GRACE_MS) {
+            self.expect(outcome.is_ok(), Problem::UndoRefused, || format!("{outcome:?}"));
+            self.count_if(outcome.is_ok(), Effect::Undo);
+        }
+    }
+
+    pub fn drop_namespace(&mut self, ns: &str) {
+        let began = self.now();
+        let mut before = self.model(ns).clone();
+        let delete = |with_series| {
+            let ns = ns.to_owned();
+            async move |server: &Server, id: Option<&[u8]>| {
+                server.db.namespaces.delete(id, &ns, with_series).await
+            }
+        };
+        self.undo = None;
+        if self.insist(delete(false)).is_ok() {
+            let amount = before.measure(|_| true, began, self.now());
+            let has_rules = before.settings.last().is_some_and(|settings| settings.has_rules);
+            let is_visible = before.samples.keys().any(|key| {
+                before
+                    .owed(*key, self.circumstances(began))
+                    .is_some_and(|promise| !super::is_known(promise.problem))
+            });
+            let problem = if is_visible { Problem::WrongPreview } else { Problem::DropSkipsConfirmation };
+            self.expect(
+                !has_rules && amount.visible + amount.hidden + amount.summarized == 0,
+                problem,
+                || format!("`{ns}` had {amount:?}; rules: {has_rules}"),
+            );
+        } else if self.insist(delete(true)).is_ok() {
+            self.expect(settings_in(&self.view, ns).is_none(), Problem::SettingLost, || {
+                format!("`{ns}` still exists")
+            });
+            self.count_if(true, Effect::Drop);
+        }
+    }
+
+    pub fn delete(&mut self, ns: &str, metric: Option<String>, id: Option<u8>, range: RangeInclusive<i64>) {
+        let text = format!(
+            "{{__name__=~'{}',id=~'{}'}}",
+            metric.as_deref().unwrap_or(".+"),
+            id.map_or(".+".into(), |id| id.to_string())
+        );
+        let Ok(selector) = database::parse_selector(&text) else { return };
+        let matches = |series: Series| {
+            metric.as_ref().is_none_or(|name| name == series.metric) && id.is_none_or(|id| id == series.id)
+        };
+        let times = TimeRange::new(*range.start(), *range.end());
+        let request = (ns.to_owned(), [selector]);
+        let (name, selectors) = request.clone();
+        let began = self.now();
+        let preview = self.insist(async move |server, _| {
+            server.read(&name, move |reader| reader.count_deletion(&selectors, times)).await
+        });
+        let Ok(api::Matched { samples: counted, .. }) = preview else { return };
+        let read = self.circumstances(began);
+        let amount = self.model(ns).measure(
+            |(series, time)| matches(series) && range.contains(&time),
+            began,
+            read.ended,
+        );
+        // Without a name, the selector also matches the series of rules.
+        let is_wrong =
+            counted < amount.visible && !read.may_hide || counted > amount.most && metric.is_some();
+        let problem = match amount.summarized {
+            _ if is_wrong => Problem::WrongPreview,
+            0 => Problem::DeletionPreviewOmitsHidden,
+            _ => Problem::DeletionPreviewOmitsSummaries,
+        };
+        let least = amount.visible + amount.hidden + amount.summarized;
+        self.expect(!is_wrong && counted >= least, problem, || {
+            format!("a deletion in `{ns}` previews {counted} of {amount:?}")
+        });
+
+        let (name, selectors) = request;
+        let outcome = self.insist(async move |server, id| {
+            server.db.deletions.delete(id, &server.scope(&name, Share::Queries), &selectors, times).await
+        });
+        if outcome.as_ref().is_ok_and(|warnings| !warnings.is_empty()) {
+            // The answer has warned that some nodes have not applied the deletion yet.
+            let number = self.view.deleted;
+            self.await_that(|driver| {
+                driver
+                    .world
+                    .processes()
+                    .all(|(_, process)| process.view().is_none_or(|view| view.deleted >= number))
+            });
+        }
+        // Samples that were sent after the start of a deletion may survive it.
+        let start = match outcome {
+            Ok(_) => read.ended,
+            Err(Failure::Unknown(_)) => i64::MIN,
+            Err(Failure::Refused(_)) => return,
+        };
+        let now = self.now();
+        self.model(ns).delete(matches, range.clone(), start..=now);
+        self.backups
+            .saved_since(ns, began)
+            .for_each(|saved| saved.delete(matches, range.clone(), i64::MIN..=now));
+        self.count_if(least > 0, Effect::Deletion);
+    }
+
+    /// Purges as the command line does: a dry run on every node, and then the purge on every node.
+    pub fn purge(&mut self, ns: &str) {
+        let ask = |driver: &mut Driver, dry_run| {
+            let purge = async move |server: &Server| {
+                server.db.retention.purge(api::PurgeRequest { dry_run, trust_clock: false }).await
+            };
+            (0..driver.cluster.nodes)
+                .map(|node| Ok(driver.call(node, purge)?.samples))
+                .sum::<Result<u64, Failure>>()
+        };
+        let began = self.now();
+        let Ok(counted) = ask(self, true) else { return };
+        let now = self.now();
+        let all = self.model(ns).settings.clone();
+        let is_hidden = |key: Key| all.iter().all(|settings| settings.hides(key, began));
+        let amount = self.model(ns).measure(is_hidden, began, now);
+        let is_held = self.view.details.held_from().is_some();
+        let problem = if is_held { Problem::PurgeSkipsHiddenSamples } else { Problem::WrongPreview };
+        self.expect(counted >= amount.hidden || self.circumstances(began).may_show_expired, problem, || {
+            format!("a purge of `{ns}` previews {counted} of {amount:?}")
+        });
+        let removed = ask(self, false);
+        self.count_if(removed.is_ok_and(|removed| removed > 0), Effect::Purge);
+        let now = self.now();
+        for (name, Tenant { model, .. }) in &mut self.tenants {
+            // The data that the user has not agreed to remove must stay.
+            let problem = match name == ns {
+                true if amount.summarized == 0 || counted >= amount.hidden + amount.summarized => None,
+                true => Some(Problem::PurgePreviewOmitsSummaries),
+                false => Some(Problem::PurgeTouchesOtherNamespaces),
+            };
+            let before = model.clone();
+            model.purge(now);
+            for (key, sample) in &mut model.samples {
+                if let (Fate::May, Some(promise), Some(problem)) =
+                    (&sample.fate, before.promise(*key), problem)
+                    && !promise.is_of_pair()
+                    && (name != ns || !promise.forms.contains_key(&RAW))
+                {
+                    sample.fate = Fate::Must(Promise { problem, ..promise.clone() });
+                }
+            }
+        }
+    }
+}

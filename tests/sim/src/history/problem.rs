@@ -1,0 +1,117 @@
+//! The ways in which a history can fail, grouped by the promise that each breaks.
+
+use crate::checks::Check;
+
+/// Each section has the name of a problem that is not fixed yet, and a script that shows it.
+pub(super) const KNOWN_FAILURES: &str = include_str!("../../scripts/known-failures.txt");
+
+macro_rules! problems {
+    ($($check:ident { $($(#[$doc:meta])* $name:ident,)+ })+) => {
+        /// A class of failures. The classes are narrow, so that a known one hides no other.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Problem { $($($(#[$doc])* $name,)+)+ }
+
+        impl Problem {
+            pub const ALL: &[Problem] = &[$($(Problem::$name,)+)+];
+
+            pub fn check(self) -> Check {
+                match self { $($(Problem::$name)|+ => Check::$check,)+ }
+            }
+        }
+    };
+}
+
+problems! {
+    Stored {
+        /// An acknowledged sample is still missing after the cluster has recovered.
+        SampleLost,
+        ValidSampleRejected,
+        SettingLost,
+        /// Neither replica's sample of a scrape is stored, although both send on time.
+        PairLeavesGap,
+        /// A replica's backlog or import is dropped, although the other replica did not send it.
+        PairDropsBacklog,
+    }
+    Answers {
+        /// An answer lacks an acknowledged sample that is stored.
+        SampleMissed,
+        /// An answer has a sample or a value that nobody sent.
+        SampleInvented,
+        ExpiredSampleReturned,
+        WrongAggregate,
+    }
+    Previews {
+        /// A dry run miscounts visible samples, or describes another action.
+        WrongPreview,
+        DeletionPreviewOmitsHidden,
+        DeletionPreviewOmitsSummaries,
+        ChangePreviewOmitsSummaries,
+        /// Samples past the retention that are still visible, because the horizon has not passed them.
+        ChangePreviewOmitsHeldSamples,
+        ChangePreviewOmitsOtherNodes,
+        PurgePreviewOmitsSummaries,
+        /// A namespace with hidden samples or rules is deleted without confirmation.
+        DropSkipsConfirmation,
+        UndoRefused,
+        UndoLosesSamples,
+    }
+    Completeness {
+        /// A job fails or hangs although its objects are intact.
+        JobFailed,
+        /// The lock of a prune that has ended blocks other jobs.
+        StaleLockBlocksJobs,
+        /// A purge neither counts nor removes hidden samples while some namespace is downsampled.
+        PurgeSkipsHiddenSamples,
+        LostSettingsStopRestore,
+        RestoreHangsAtSeriesLimit,
+        RestoreOmitsSamples,
+        RestoreOmitsSettings,
+        RestoreOmitsExpired,
+        RestoreOmitsSamplesBehindHorizon,
+        /// The target has other tiers or an earlier horizon than the backup.
+        RestoreOmitsSummaries,
+        /// The horizon of the backup hides the target's own samples.
+        RestoreHidesOwnSamples,
+    }
+    Isolation {
+        /// A write to a healthy cluster fails, and not for a reason of its own namespace.
+        WriteDisturbed,
+        DeletionFailsOtherWrites,
+        PurgeTouchesOtherNamespaces,
+        SampleOutlivesNamespace,
+        SeriesLimitIgnored,
+        SeriesLimitIgnoresLateSamples,
+    }
+    Derivation {
+        DeletionUndone,
+        HorizonTooEarly,
+        WrongSummary,
+        FinerTierLosesHistory,
+        WrongDeltaTotal,
+        DeltaOmitsFirstPoint,
+        DeltaRestartsAfterPause,
+        /// A rule has recorded or resolved without samples that were acknowledged before its turn.
+        RuleMissesSamples,
+        /// The same, for samples that a sender delivered up to a minute late.
+        RecordingIgnoresLateSender,
+        AlertResolvesForLateSender,
+        PageMissing,
+    }
+    Ownership {
+        PruneRemovesForeignBackup,
+        PruneDamagesKeptBackup,
+        /// No other backup has samples that were lost with their nodes.
+        PruneRemovesLastCopy,
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct Finding {
+    pub problem: Problem,
+    pub message: String,
+}
+
+/// Returns whether the problem is in the list of known failures. A history continues after such a finding.
+pub fn is_known(problem: Problem) -> bool {
+    KNOWN_FAILURES.contains(&format!("\n## {problem:?}\n"))
+}

@@ -1,0 +1,270 @@
+//! The steps that read, and the checks of rules.
+
+use super::Problem;
+use super::driver::{Driver, Effect, Failure};
+use super::reference::{Aggregate, Found, Key, MINUTE, RAW, Read, SECOND, Series, Settings, WINDOW};
+use crate::network::Machine;
+use database::{Reader, Scan};
+use model::{Labels, Samples, TimeRange};
+use query::Value;
+
+const METRICS: [&str; 4] = ["m", "up", "d_total", "seen"];
+
+const RULES: &str = "name: g
+interval: 10s
+query_offset: 10s
+rules:
+- {record: seen, expr: 'count_over_time(up[30s])'}
+- {alert: Up, expr: 'count_over_time(up[30s])'}";
+const RULE_WINDOW: i64 = 30 * SECOND;
+const RULE_OFFSET: i64 = 10 * SECOND;
+/// Delay of a sender for which rules must wait.
+const LATE_MAX: i64 = MINUTE;
+/// Maximum time for which rules pause after a disturbance.
+const RULE_RECOVERY: i64 = 3 * MINUTE;
+
+fn series_of(labels: &Labels, unnamed: &'static str) -> Series {
+    Series {
+        metric: METRICS.into_iter().find(|name| labels.metric_name() == Some(name)).unwrap_or(unnamed),
+        id: labels.get("id").and_then(|id| id.parse().ok()).unwrap_or(0),
+        replica: labels.get("replica").and_then(|name| name.chars().next()),
+    }
+}
+
+fn scan(reader: &Reader) -> Result<Found, database::Error> {
+    let selector = database::parse_selector(&format!("{{__name__=~'{}'}}", METRICS.join("|")));
+    let mut scan = Scan::new(&[selector.expect("BUG: invalid selector")], TimeRange::ALL, usize::MAX, None);
+    let mut samples = Samples::default();
+    let mut found = Found::new();
+    while let Some(labels) = scan.next(reader, &mut samples)? {
+        let series = series_of(&labels, "");
+        found.extend(
+            samples.timestamps.iter().zip(&samples.values).map(|(time, value)| ((series, *time), *value)),
+        );
+    }
+    complete(found, scan.warnings())
+}
+
+/// Treats an answer that warns of missing data as a failure.
+fn complete(found: Found, warnings: &[String]) -> Result<Found, database::Error> {
+    warnings.first().map_or(Ok(found), |warning| Err(database::Error::Conflict(warning.clone())))
+}
+
+/// A range query with one step for each [`WINDOW`].
+#[derive(Clone, Copy)]
+struct Query {
+    aggregate: Aggregate,
+    metric: &'static str,
+    from: i64,
+    /// Whether the series are added up. The nodes may do that in fragments.
+    is_summed: bool,
+    is_cached: bool,
+}
+
+impl Driver {
+    /// Returns all samples of a namespace.
+    pub fn scan(&mut self, ns: &str, node: Machine) -> Result<(Found, Read), Failure> {
+        let began = self.now();
+        let name = ns.to_owned();
+        let found = self.call(node, async move |server| server.read(&name, scan).await)?;
+        Ok((found, self.circumstances(began)))
+    }
+
+    /// Checks the samples, the summaries and the rules of a namespace.
+    pub fn read(&mut self, ns: &str) -> Result<(), Failure> {
+        let (mut found, read) = self.scan(ns, self.node)?;
+        let recorded = found.extract_if(.., |(series, _), _| series.metric == "seen").collect();
+        let model = self.model(ns);
+        model.age(read.ended);
+        let mut before = model.clone();
+        let has_expired =
+            model.samples.keys().any(|key| model.settings.iter().any(|one| one.hides(*key, read.began)));
+        for mut finding in model.check_samples(&found, read) {
+            if finding.problem == Problem::SampleMissed && self.is_running() {
+                self.recover();
+                let again = self.scan(ns, self.node).map(|(found, _)| before.check_samples(&found, read));
+                if again.is_ok_and(|all| all.iter().any(|one| one.message == finding.message)) {
+                    finding.problem = Problem::SampleLost;
+                }
+            }
+            self.report(finding);
+        }
+        if before.samples.keys().any(|key| before.owed(*key, read).is_some()) {
+            self.count(format!("check {:?}", Problem::SampleMissed.check()));
+        }
+        self.count_if(!found.is_empty(), Effect::Read);
+        self.count_if(has_expired, Effect::Expiry);
+        self.check_rules(ns, &recorded);
+        if self.model(ns).settings.iter().any(|settings| !settings.tiers.is_empty()) {
+            self.read_summaries(ns)?;
+        }
+        Ok(())
+    }
+
+    fn read_summaries(&mut self, ns: &str) -> Result<(), Failure> {
+        let began = self.now();
+        for metric in METRICS {
+            let times = self
+                .model(ns)
+                .samples
+                .keys()
+                .filter(|(series, _)| series.metric == metric)
+                .map(|(_, time)| *time);
+            let Some(from) = times.min() else { continue };
+            let all = [Aggregate::Count, Aggregate::Sum, Aggregate::Max, Aggregate::Min];
+            for &aggregate in if metric == "m" { &all[..] } else { &all[..1] } {
+                self.evaluate(ns, Query { aggregate, metric, from, is_summed: false, is_cached: false })?;
+            }
+        }
+        let read = self.circumstances(began);
+        let model = self.model(ns);
+        let checked = model.clone();
+        let mut has_summaries = false;
+        model.revise(|key, promise| {
+            if checked.owed(key, read).is_some()
+                && !promise.forms.contains_key(&RAW)
+                && checked.settings.len() == 1
+            {
+                has_summaries = true;
+                promise.problem = Problem::WrongSummary;
+            }
+            true
+        });
+        self.count_if(has_summaries, Effect::SummaryRead);
+        Ok(())
+    }
+
+    pub fn query(&mut self, ns: &str, range: i64) -> Result<(), Failure> {
+        let hits = |driver: &Driver| {
+            let servers = driver.world.processes().filter_map(|(_, process)| process.server());
+            servers.map(|server| server.db.env.resources.metrics.query_cache_hits.get()).sum::<u64>()
+        };
+        let before = hits(self);
+        // A result is cached in its second run, and reused in its third.
+        for is_cached in [true, true, true, false] {
+            self.evaluate(
+                ns,
+                Query {
+                    aggregate: Aggregate::Sum,
+                    metric: "m",
+                    from: self.now() - range,
+                    is_summed: true,
+                    is_cached,
+                },
+            )?;
+        }
+        self.count_if(hits(self) > before, Effect::CacheHit);
+        Ok(())
+    }
+
+    fn evaluate(
+        &mut self,
+        ns: &str,
+        Query { aggregate, metric, from, is_summed, is_cached }: Query,
+    ) -> Result<(), Failure> {
+        let began = self.now();
+        let steps = TimeRange::new(from / WINDOW * WINDOW, began / WINDOW * WINDOW + WINDOW);
+        let outer = if is_summed { "sum" } else { "" };
+        let text = format!("{outer}({aggregate:?}_over_time({metric}[{WINDOW}ms]))").to_lowercase();
+        let work = move |reader: &Reader| {
+            let range = if is_cached { Reader::cached_range } else { Reader::range };
+            let answer = range(reader, &text, steps, WINDOW, Default::default())?;
+            let Value::Matrix(matrix) = answer.value else { unreachable!("BUG: {text} returns no matrix") };
+            let points = matrix.iter().flat_map(|(labels, points)| {
+                points.floats().map(|(time, value)| ((series_of(labels, metric), time), value))
+            });
+            complete(points.collect(), &answer.warnings)
+        };
+        let name = ns.to_owned();
+        let found = self.call(self.node, async move |server| server.read(&name, work).await)?;
+        let group = |(series, time): Key| {
+            let point = if is_summed { Series { metric, id: 0, replica: None } } else { series };
+            (series.metric == metric && steps.contains(time)).then_some((point, time))
+        };
+        let read = self.circumstances(began);
+        self.model(ns).age(read.ended);
+        for finding in self.model(ns).check_windows(aggregate, group, &found, read) {
+            self.report(finding);
+        }
+        self.count_if(is_summed && !found.is_empty(), Effect::Query);
+        Ok(())
+    }
+
+    pub fn toggle_rules(&mut self, ns: String) {
+        let is_loaded = self.model(&ns).settings.last().is_some_and(|settings| settings.has_rules);
+        let group = rules::spec::parse_group("f", RULES).expect("BUG: the rules are invalid");
+        let _ = self.insist(async move |server, _| match is_loaded {
+            true => server.ruler.delete(&ns, "f", None, false).await.map(drop),
+            false => server.ruler.put_group(&ns, "f", group).await,
+        });
+    }
+
+    /// Checks that rules have counted the samples of `up`, and that their alerts fire while there are any.
+    fn check_rules(&mut self, ns: &str, recorded: &Found) {
+        for (&(series, time), count) in recorded {
+            // Removing the rules writes stale markers too.
+            if !count.is_nan() {
+                self.check_count(
+                    ns,
+                    series,
+                    time - RULE_WINDOW..time,
+                    *count as usize,
+                    Problem::RecordingIgnoresLateSender,
+                );
+            }
+        }
+        self.count_if(!recorded.is_empty(), Effect::Recording);
+        let outside = self.outside.clone();
+        let alerts = outside.alerts.lock();
+        let is_own = |labels: &Labels| labels.get("sarsen_namespace").unwrap_or("default") == ns;
+        for resolved in
+            alerts.received.iter().filter(|one| is_own(&one.labels) && one.ends_ms < one.expires_ms)
+        {
+            let window = resolved.ends_ms - RULE_WINDOW..resolved.ends_ms - RULE_OFFSET;
+            self.check_count(
+                ns,
+                series_of(&resolved.labels, "up"),
+                window,
+                0,
+                Problem::AlertResolvesForLateSender,
+            );
+            self.count_if(true, Effect::Resolution);
+        }
+        let now = self.now();
+        let series = Series { metric: "up", id: 0, replica: None };
+        let tenant = self.tenant(ns);
+        let is_unlimited = |one: &Settings| one.has_rules && one.series_max.or(one.rate_max).is_none();
+        let is_on_time = |until: i64| {
+            tenant.model.count_acknowledged(series, until - RULE_OFFSET, until, until + SECOND) > 0
+        };
+        let must_fire = tenant.model.settings.last().is_some_and(is_unlimited)
+            && tenant.changed_at < now - MINUTE
+            && (0..6).all(|back| is_on_time(now - back * RULE_OFFSET));
+        if must_fire && self.is_calm_for(RULE_RECOVERY) {
+            let fires = alerts.ends_ms.iter().any(|(labels, ends_ms)| {
+                is_own(labels) && series_of(labels, "up") == series && *ends_ms > now
+            });
+            self.expect(fires, Problem::PageMissing, || format!("the alert of `{ns}` does not fire"));
+        }
+        self.count_if(alerts.ends_ms.keys().any(is_own), Effect::Page);
+    }
+
+    /// Checks that a rule has counted the samples of `up` after the start of `window` and up to its end.
+    fn check_count(
+        &mut self,
+        ns: &str,
+        series: Series,
+        window: std::ops::Range<i64>,
+        count: usize,
+        if_late: Problem,
+    ) {
+        let series = Series { metric: "up", ..series };
+        for (delay, problem) in [(RULE_OFFSET / 2, Problem::RuleMissesSamples), (LATE_MAX, if_late)] {
+            let least =
+                self.model(ns).count_acknowledged(series, window.start, window.end, window.end + delay);
+            self.expect(count >= least, problem, || {
+                format!("a rule of `{ns}` counts {count} of {least} samples of {series:?} in {window:?}")
+            });
+        }
+    }
+}

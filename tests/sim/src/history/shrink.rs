@@ -1,0 +1,60 @@
+//! Reduces a failing script to the steps that matter.
+
+use super::script::{Cluster, Script, Step};
+use crate::Report;
+use crate::suite::guard;
+
+/// Returns the names and messages of the problems that a script shows. The one that ends it comes last.
+pub(super) fn failures(script: &Script) -> Vec<(String, String)> {
+    let Report { findings, violation, .. } = guard(0, || super::run(script, false));
+    let other = violation.filter(|_| findings.iter().all(|one| super::is_known(one.problem)));
+    let findings = findings.into_iter().map(|one| (format!("{:?}", one.problem), one.message));
+    findings.chain(other.map(|one| (format!("{:?}", one.check), one.message))).collect()
+}
+
+/// Shrinks a script that shows the named problem, or else its last one. Also returns the description of the failure.
+pub fn shrink(script: Script, problem: Option<&str>) -> Option<(Script, String)> {
+    let (name, _) =
+        failures(&script).into_iter().rfind(|(name, _)| problem.is_none_or(|problem| problem == name))?;
+    let message = |script: &Script| Some(failures(script).into_iter().find(|(other, _)| *other == name)?.1);
+    let script = reduce(script, |script| message(script).is_some());
+    let message = format!("{name}: {}", message(&script)?);
+    Some((script, message))
+}
+
+/// Returns a script that still `fails`, and from which no single step can be removed.
+fn reduce(mut script: Script, fails: impl Fn(&Script) -> bool) -> Script {
+    let adopt = |script: &mut Script, smaller: Script| {
+        let is_better = smaller != *script && fails(&smaller);
+        if is_better {
+            *script = smaller;
+        }
+        is_better
+    };
+    let mut size = script.steps.len();
+    loop {
+        let before = script.clone();
+        for nodes in [1, 3, usize::MAX] {
+            let cluster = Cluster { nodes: nodes.min(script.cluster.nodes), rough: false, ..script.cluster };
+            let steps = script.steps.clone();
+            adopt(&mut script, Script { cluster, steps });
+        }
+        size = (size / 2).max(1);
+        for start in (0..script.steps.len()).step_by(size).rev() {
+            let mut smaller = script.clone();
+            smaller.steps.drain(start..script.steps.len().min(start + size));
+            adopt(&mut script, smaller);
+        }
+        for index in (0..script.steps.len()).filter(|_| size == 1) {
+            let mut smaller = script.clone();
+            if let Step::Write { series, import, .. } = &mut smaller.steps[index] {
+                *series = 1;
+                *import = false;
+                adopt(&mut script, smaller);
+            }
+        }
+        if size == 1 && script == before {
+            return script;
+        }
+    }
+}

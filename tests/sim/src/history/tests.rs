@@ -1,0 +1,97 @@
+//! Runs generated histories, saved scripts and the known failures.
+
+use super::problem::KNOWN_FAILURES;
+use super::shrink::failures;
+use super::*;
+use crate::suite::{describe, run_all};
+use crate::tests::setting;
+use std::path::{Path, PathBuf};
+
+/// Default number of generated histories.
+const HISTORIES: u64 = 100;
+/// Number of seeds with which a script may try to show its failure. Any change of timing can shift a race.
+const ATTEMPTS: u64 = 20;
+
+fn folder() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts")
+}
+
+pub fn saved(file: impl AsRef<Path>) -> Script {
+    let text = std::fs::read_to_string(folder().join(&file)).unwrap();
+    text.parse().unwrap_or_else(|error| panic!("{}: {error:#}", file.as_ref().display()))
+}
+
+/// Returns the script with its own seed, and then with others.
+pub fn variants(script: Script) -> impl Iterator<Item = Script> {
+    (0..ATTEMPTS).map(move |offset| {
+        let mut variant = script.clone();
+        variant.cluster.seed += offset;
+        variant
+    })
+}
+
+#[test]
+fn histories_keep_the_promises_and_use_every_operation() {
+    let first = FIRST_SEED + setting("SIM_FIRST", 0);
+    let seeds = first..first + setting("SIM_HISTORIES", HISTORIES);
+    println!("seeds {seeds:?}");
+    let tally = run_all(seeds, 2, false, || ());
+    if let Some(failure) = tally.failures.first() {
+        let (script, message) = shrink(generate(failure.seed), None).expect("the failure is not repeatable");
+        panic!("{}\n# {message}\n{script}\n{tally}", describe(failure));
+    }
+    println!("{tally}");
+    assert_eq!(missing_effects(&tally.effects), [""; 0], "these never took effect");
+}
+
+#[test]
+fn a_seed_and_its_printed_script_give_the_same_trace() {
+    for seed in FIRST_SEED..FIRST_SEED + setting("SIM_HISTORIES", HISTORIES) / 20 {
+        let printed = generate(seed).to_string().parse().unwrap();
+        let [first, second] = [generate(seed), printed].map(|script| run(&script, true).trace.unwrap());
+        assert_eq!(first.lines().zip(second.lines()).find(|(a, b)| a != b), None, "seed {seed}");
+        assert_eq!(first.len(), second.len(), "seed {seed}");
+    }
+}
+
+#[test]
+fn saved_scripts_pass() {
+    let files = folder().read_dir().unwrap().map(|entry| entry.unwrap().file_name());
+    for file in files.filter(|file| file != "known-failures.txt") {
+        if let Some(violation) = run(&saved(&file), false).violation {
+            panic!("{}: {violation}", file.display());
+        }
+    }
+}
+
+#[test]
+fn known_failures_still_fail() {
+    for section in KNOWN_FAILURES.split("\n## ").skip(1) {
+        let (name, script) = section.split_once('\n').unwrap();
+        let shows = |script| failures(&script).iter().any(|(problem, _)| problem == name);
+        assert!(
+            variants(script.parse().unwrap()).any(shows),
+            "{name} is fixed: move its script to a file of its own"
+        );
+    }
+}
+
+#[cfg(feature = "planted-bugs")]
+#[test]
+fn shrinking_keeps_only_the_steps_that_cause_the_failure() {
+    let write = "Write ns=default ago=0s count=1 every=1m series=2 value=1\n";
+    let delete = "Delete ns=default\n";
+    let script =
+        format!("Cluster nodes=3 seed=1\nSet ns=a to=\n{write}Flush\nSkip time=1d\n{delete}Backup\n");
+    cluster_core::faults::plant(Some(cluster_core::faults::Mistake::PreviewOneSeries));
+    let (shrunk, _) = shrink(script.parse().unwrap(), None).unwrap();
+    assert_eq!(shrunk.to_string(), format!("Cluster nodes=1 seed=1\n{write}{delete}"));
+}
+
+#[test]
+fn a_run_without_steps_reports_its_missing_effects() {
+    let missing = missing_effects(&run(&"Cluster nodes=1 seed=1".parse().unwrap(), false).effects);
+    assert!(
+        ["Write", "check Ownership", "fault Kill"].iter().all(|name| missing.contains(&name.to_string()))
+    );
+}

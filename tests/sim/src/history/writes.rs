@@ -1,0 +1,327 @@
+//! The steps that write, and the senders that scrape beside all steps.
+
+use super::Problem;
+use super::driver::{Driver, Effect, Failure};
+use super::reference::{Fate, HOUR, Key, MINUTE, Promise, SCRAPE, SECOND, Series, Settings};
+use super::script::Step;
+use crate::program::server::Server;
+use database::{Error, Origin};
+use ingest::Stored;
+use model::Labels;
+use serde_json::json;
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+use tokio::sync::oneshot::{Receiver, error::TryRecvError};
+
+/// Time after which the samples of a standby have filled the gaps of the elected replica.
+const FAILOVER: i64 = MINUTE;
+/// Time after a disturbance from which writes must succeed.
+const RECOVERY: i64 = 30 * SECOND;
+/// Time for which a namespace can save up its rate, in seconds.
+const BURST_S: usize = 10;
+
+/// Scrapes `up`, and retries its writes until they succeed.
+pub(super) struct Sender {
+    ns: String,
+    replica: Option<char>,
+    is_scraping: bool,
+    scraped_at: i64,
+    queue: Vec<i64>,
+    paused_until: i64,
+    attempts: usize,
+    in_flight: Option<(Request, Receiver<Result<Stored, Error>>)>,
+}
+
+impl Sender {
+    pub fn is_idle(&self) -> bool {
+        self.in_flight.is_none()
+    }
+}
+
+#[derive(Clone)]
+struct Request {
+    ns: String,
+    /// The samples as they are sent. One that is acknowledged has at least the first of its values.
+    rows: Vec<(Key, RangeInclusive<u32>)>,
+    began: i64,
+    /// The settings that nodes used when the request began.
+    settings: Vec<Settings>,
+}
+
+impl Request {
+    fn send(&self, origin: Origin) -> impl AsyncFnOnce(&Server) -> Result<Stored, Error> + use<> {
+        let sample = |((Series { metric, id, replica }, time), values): &(Key, RangeInclusive<u32>)| {
+            let labels =
+                Labels::from_pairs([("__name__", *metric), ("cluster", "c"), ("id", &id.to_string())]);
+            let labels = labels.expect("BUG: invalid labels").with("replica", &String::from_iter(*replica));
+            (labels, *time, f64::from(*values.start()))
+        };
+        let samples: Vec<_> = self.rows.iter().map(sample).collect();
+        let ns = self.ns.clone();
+        async move |server: &Server| server.write(&ns, origin, &samples).await
+    }
+}
+
+fn rejected(stored: Stored) -> usize {
+    stored.problems.tallies().map(|(_, tally)| tally.rows as usize).sum()
+}
+
+impl Driver {
+    fn begin_write(&mut self, ns: &str, rows: Vec<(Key, RangeInclusive<u32>)>) -> Request {
+        self.tenant(ns).samples_sent += rows.len();
+        let request =
+            Request { ns: ns.to_owned(), rows, began: self.now(), settings: self.model(ns).settings.clone() };
+        self.note_running(&request);
+        request
+    }
+
+    fn note_running(&mut self, request: &Request) {
+        let now = self.now();
+        let model = self.model(&request.ns);
+        for settings in model.settings.clone() {
+            for ((series, time), values) in &request.rows {
+                settings
+                    .route(*series)
+                    .into_iter()
+                    .for_each(|series| model.send((series, *time), values.clone(), now));
+            }
+        }
+    }
+
+    /// Records the outcome of a write: the number of rejected samples, or a failure.
+    fn end_write(&mut self, request: &Request, outcome: &Result<usize, Failure>) {
+        self.note_running(request);
+        let Request { ns, rows, began, .. } = request;
+        let now = self.now();
+        let all = [&request.settings[..], &self.model(ns).settings].concat();
+        let Some(settings) = self.model(ns).settings.last().cloned().filter(|_| !request.settings.is_empty())
+        else {
+            return;
+        };
+        let is_calm = self.is_calm_for(RECOVERY);
+        if is_calm && self.tenant(ns).changed_at < began - RECOVERY / 10 {
+            self.check_isolation(ns, &settings, outcome);
+        }
+        let Ok(rejected) = *outcome else { return self.count_if(true, Effect::FailedWrite) };
+        let horizon = self.tenant(ns).horizon_max;
+        let may_reject = |time: i64| time <= horizon || all.iter().any(|one| one.may_reject(now - time));
+        let most = rows.iter().filter(|((_, time), _)| may_reject(*time)).count();
+        self.expect(rejected <= most, Problem::ValidSampleRejected, || {
+            format!("{rejected} samples in `{ns}`, at most {most} may be")
+        });
+        self.count_if(rejected > 0, Effect::Rejection);
+        self.count_if(rejected < rows.len(), Effect::Write);
+        for &((sent, time), ref values) in rows {
+            let route = settings.route(sent);
+            self.count_if(route.map(|series| series.id) != Some(sent.id), Effect::Relabeling);
+            let Some(series) = route.filter(|_| all.iter().all(|one| one.route(sent) == route)) else {
+                continue;
+            };
+            let is_of_pair = series.replica != sent.replica;
+            if may_reject(time) && (rejected > 0 || is_of_pair) || is_of_pair && !is_calm {
+                continue;
+            }
+            let (since, problem) = match (is_of_pair, sent.metric) {
+                (true, "up") if now - time < 2 * SCRAPE => (now + FAILOVER, Problem::PairLeavesGap),
+                (true, _) => (now + FAILOVER, Problem::PairDropsBacklog),
+                (false, _) => (now, Problem::SampleMissed),
+            };
+            let key = (series, time);
+            let is_repeated = self.model(ns).promise(key).is_some();
+            self.count_if(is_repeated, Effect::RepeatedWrite);
+            self.count_if(is_of_pair, Effect::PairWrite);
+            self.count_if(now - time > HOUR, Effect::LateWrite);
+            let promise = Promise { value: *values.start(), since, forms: settings.forms(key, now), problem };
+            self.model(ns).acknowledge(key, promise, *began);
+        }
+    }
+
+    /// Checks that a write to a healthy cluster fails only for a reason of its own namespace.
+    fn check_isolation(&mut self, ns: &str, settings: &Settings, outcome: &Result<usize, Failure>) {
+        let text = format!("a write to `{ns}` gets {outcome:?}");
+        let sent = self.tenant(ns).samples_sent;
+        if text.contains("samples_per_second_max")
+            && settings.rate_max.is_some_and(|rate| sent > rate * BURST_S || settings.has_rules)
+        {
+            return self.count_if(true, Effect::Throttling);
+        }
+        let is_deletion = text.contains("deleted") || text.contains("changing its placement");
+        match &self.step {
+            Some(Step::Delete { ns: other, .. } | Step::Drop { ns: other }) if is_deletion && other != ns => {
+                self.expect(false, Problem::DeletionFailsOtherWrites, || text)
+            }
+            // The deletion may be of the namespace's own samples.
+            _ if is_deletion => {}
+            _ => self.expect(outcome.is_ok(), Problem::WriteDisturbed, || text),
+        }
+    }
+
+    pub fn write(
+        &mut self,
+        ns: &str,
+        series: u8,
+        replica: Option<char>,
+        times: &[i64],
+        value: u32,
+        import: bool,
+    ) {
+        let row = |id: u8, time: i64| {
+            let value = value + u32::from(id) + (time / MINUTE).rem_euclid(11) as u32;
+            ((Series { metric: "m", id, replica }, time), value..=value)
+        };
+        let known: BTreeSet<u8> = self.model(ns).samples.keys().map(|(series, _)| series.id).collect();
+        let request = self.begin_write(
+            ns,
+            (0..series).flat_map(|id| times.iter().map(move |time| row(id, *time))).collect(),
+        );
+        let outcome = self
+            .call(self.node, request.send(if import { Origin::Import } else { Origin::Client }))
+            .map(rejected);
+        self.end_write(&request, &outcome);
+        self.count_if(import && outcome.is_ok(), Effect::Import);
+        // A node that holds only some shards has a wide margin, and a standby's series are not stored.
+        if let ([settings], Ok(rejected), None) = (&request.settings[..], outcome, replica)
+            && self.cluster.nodes == 1
+        {
+            let routed = request.rows.iter().filter_map(|((series, _), _)| settings.route(*series));
+            let new = routed.map(|series| series.id).collect::<BTreeSet<_>>().difference(&known).count();
+            if settings.series_max.is_some_and(|max| new > max) {
+                let is_late = times.iter().all(|time| *time < request.began - 5 * MINUTE);
+                let problem = if is_late {
+                    Problem::SeriesLimitIgnoresLateSamples
+                } else {
+                    Problem::SeriesLimitIgnored
+                };
+                self.expect(rejected > 0, problem, || {
+                    format!("{new} new series pass the limit of {:?}", settings.series_max)
+                });
+            }
+        }
+    }
+
+    /// Sends the deltas 1, 2, 3 and so on, and checks the increase of their series.
+    pub fn send_deltas(&mut self, ns: &str, id: u8, count: u32, every: i64, repeat: u32, reverse: bool) {
+        let series = Series { metric: "d_total", id, replica: None };
+        let now = self.now();
+        let earlier = self.model(ns).samples.range((series, i64::MIN)..=(series, i64::MAX));
+        let last = earlier.clone().next_back().map(|((_, time), _)| *time);
+        let base = earlier
+            .filter(|(_, one)| !matches!(one.fate, Fate::Gone(_)))
+            .map(|(_, one)| *one.values.end())
+            .max();
+        let points = (1..=count).map(|delta| (now - every * i64::from(count - delta), delta));
+        let mut points: Vec<_> = points.filter(|(time, _)| Some(*time) > last).collect();
+        let Some(&(first_time, first)) = points.first() else { return };
+        let sum: u32 = points.iter().map(|(_, delta)| delta).sum();
+        let totals = points.iter().map(|(time, delta)| ((series, *time), *delta..=base.unwrap_or(0) + sum));
+        let request = self.begin_write(ns, totals.collect());
+        self.tenant(ns).samples_sent += points.len().pow(2) * repeat as usize;
+        if reverse {
+            points.reverse();
+        }
+        let mut is_complete = repeat > 0;
+        for (node, (time, delta)) in points.repeat(repeat as usize).into_iter().enumerate() {
+            let attribute = json!({"key": "id", "value": {"stringValue": id.to_string()}});
+            let point = json!({"attributes": [attribute], "startTimeUnixNano": format!("{}000000", time - every), "timeUnixNano": format!("{time}000000"), "asDouble": delta});
+            let metric = json!({"name": "d", "sum": {"aggregationTemporality": 1, "isMonotonic": true, "dataPoints": [point]}});
+            let body = json!({"resourceMetrics": [{"scopeMetrics": [{"metrics": [metric]}]}]}).to_string();
+            let name = ns.to_owned();
+            self.node = node % self.cluster.nodes;
+            let stored = self.insist(async move |server, _| server.write_deltas(&name, &body).await);
+            is_complete &= stored.is_ok_and(|stored| stored.problems.is_empty());
+        }
+        if !is_complete {
+            return self.note_running(&request);
+        }
+        self.end_write(&request, &Ok(0));
+        self.pass(1);
+        let Ok((found, read)) = self.scan(ns, self.node) else { return };
+        if request.rows.iter().all(|(key, _)| self.model(ns).owed(*key, read).is_some()) {
+            let totals = |from| {
+                found
+                    .range((series, from)..=(series, now))
+                    .map(|(_, total)| *total as u32)
+                    .collect::<Vec<_>>()
+            };
+            let increase = |from| {
+                totals(from).array_windows().map(|[a, b]| b.checked_sub(*a).unwrap_or(*b)).sum::<u32>()
+            };
+            let message = || format!("the deltas {points:?} give the totals {:?}", totals(i64::MIN));
+            let problem =
+                if every > HOUR { Problem::DeltaRestartsAfterPause } else { Problem::WrongDeltaTotal };
+            self.expect(increase(first_time) == sum - first, problem, message);
+            self.expect(
+                last.is_some() || every > HOUR || increase(i64::MIN) == sum,
+                Problem::DeltaOmitsFirstPoint,
+                message,
+            );
+            self.count_if(true, Effect::Deltas);
+        }
+    }
+
+    fn sender(&mut self, ns: &str, replica: Option<char>) -> Option<&mut Sender> {
+        self.senders.iter_mut().find(|sender| sender.ns == ns && sender.replica == replica)
+    }
+
+    pub fn toggle_sender(&mut self, ns: String, replica: Option<char>) {
+        match self.sender(&ns, replica) {
+            Some(sender) => sender.is_scraping ^= true,
+            None => self.senders.push(Sender {
+                ns,
+                replica,
+                is_scraping: true,
+                scraped_at: 0,
+                queue: Vec::new(),
+                paused_until: 0,
+                attempts: 0,
+                in_flight: None,
+            }),
+        }
+    }
+
+    pub fn stall(&mut self, ns: &str, replica: Option<char>, ms: i64) {
+        let until = self.now() + ms;
+        self.sender(ns, replica).into_iter().for_each(|sender| sender.paused_until = until);
+    }
+
+    pub fn run_senders(&mut self) {
+        let mut senders = std::mem::take(&mut self.senders);
+        senders.iter_mut().for_each(|sender| self.run_sender(sender));
+        self.senders = senders;
+    }
+
+    fn run_sender(&mut self, sender: &mut Sender) {
+        let now = self.now();
+        let offset = if sender.replica == Some('y') { 2 * SECOND } else { 0 };
+        let scrape = now - (now - offset) % SCRAPE;
+        // A deletion is over too soon to meet a scrape by chance, so the senders repeat their last one meanwhile.
+        let repeats =
+            sender.queue.is_empty() && matches!(self.step, Some(Step::Delete { .. } | Step::Drop { .. }));
+        if sender.is_scraping && (std::mem::replace(&mut sender.scraped_at, scrape) < scrape || repeats) {
+            sender.queue.push(scrape);
+        }
+        if let Some((request, answer)) = &mut sender.in_flight {
+            let outcome = match answer.try_recv() {
+                Ok(stored) => stored.map(rejected).map_err(Failure::from),
+                Err(TryRecvError::Empty) => return self.note_running(request),
+                Err(TryRecvError::Closed) => Err(Failure::Unknown("no answer".to_owned())),
+            };
+            self.end_write(request, &outcome);
+            match outcome {
+                Err(Failure::Unknown(_)) => sender.paused_until = sender.paused_until.max(now + SECOND),
+                _ => sender.queue.retain(|time| *time > request.began),
+            }
+            sender.in_flight = None;
+        } else if !sender.queue.is_empty() && now >= sender.paused_until {
+            let row = |id, time: &i64| ((Series { metric: "up", id, replica: sender.replica }, *time), 1..=1);
+            let request = self.begin_write(
+                &sender.ns,
+                [0, 1].iter().flat_map(|id| sender.queue.iter().map(|time| row(*id, time))).collect(),
+            );
+            sender.attempts += 1;
+            let answer =
+                self.world.request(sender.attempts % self.cluster.nodes, request.send(Origin::Client));
+            sender.in_flight = Some((request, answer));
+        }
+    }
+}
