@@ -134,6 +134,7 @@ fn print(report: &Report) -> Result<ExitCode> {
     } else {
         println!("{events} events: {effects:?}");
     }
+    report.remarks.iter().for_each(|remark| println!("note: {remark}"));
     for known in report.findings.iter().filter(|finding| history::is_known(finding.problem)) {
         println!("known failure {:?}: {}", known.problem, known.message);
     }

@@ -87,6 +87,8 @@ pub struct Report {
     pub effects: history::Effects,
     /// The problems that a [`history`] has found, including known ones.
     pub findings: Vec<history::Finding>,
+    /// The steps of a history that were refused or had no effect.
+    pub remarks: Vec<String>,
     /// Number of nodes removed by departures.
     pub removed: u64,
     /// Number of acknowledged rows that were lost with an [accepted loss](loss).

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 use tests::client::Client;
 use tests::cluster::{Cluster, Settings};
-use tests::process::{BOUND, Sarsen, binary, free_port};
+use tests::process::{Sarsen, binary, free_port};
 use tests::random::now;
 use tests::wire::v1;
 

@@ -61,6 +61,7 @@ fn rust(file: &File) -> Vec<String> {
         }
         if SIMULATED.iter().any(|folder| file.path.starts_with(folder))
             && !in_tests(&file.path)
+            && !file.path.ends_with("/tests.rs")
             && line.contains("tokio::")
             && !DETERMINISTIC.iter().any(|part| line.contains(part))
         {

@@ -3,7 +3,7 @@
 use super::backups::Backups;
 use super::namespaces::{Tenant, Undo};
 use super::reference::{MINUTE, Read, SECOND};
-use super::script::{Cluster, Script, Step};
+use super::script::{Cluster, Script, Step, settings};
 use super::writes::Sender;
 use super::{Effects, Finding, Problem, is_known};
 use crate::Report;
@@ -45,6 +45,23 @@ effects! {
     Creation, Recreation, Shortening, Undo, Drop, Deletion, Purge, HorizonMove, Expiry,
     Read, SummaryRead, Query, CacheHit, Fragment, Recording, Page, Resolution,
     Backup, ScheduledBackup, Prune, Restore, BucketFault, LostObject, Replacement, Replication, AcceptedLoss, Rebuild
+}
+
+impl Effect {
+    /// Returns the effect of a step that can do nothing without being refused.
+    fn of(step: &Step) -> Option<Effect> {
+        match step {
+            Step::Deltas { .. } => Some(Effect::Deltas),
+            Step::Undo {} => Some(Effect::Undo),
+            Step::Delete { .. } => Some(Effect::Deletion),
+            Step::Restore { .. } => Some(Effect::Restore),
+            Step::LoseObject { .. } => Some(Effect::LostObject),
+            Step::Replace { .. } => Some(Effect::Replacement),
+            Step::Replicate { .. } => Some(Effect::Replication),
+            Step::AcceptLoss { .. } => Some(Effect::AcceptedLoss),
+            _ => None,
+        }
+    }
 }
 
 /// The reason why a call did not succeed.
@@ -109,6 +126,7 @@ pub(super) struct Driver {
     doubted_at: i64,
     effects: Effects,
     findings: Vec<Finding>,
+    remarks: Vec<String>,
 }
 
 /// Runs a script until its end, or until a failure that is not known.
@@ -131,6 +149,7 @@ pub fn run(script: &Script, with_text: bool) -> Report {
         doubted_at: 0,
         effects: Effects::new(),
         findings: Vec::new(),
+        remarks: Vec::new(),
     };
     driver.follow_settings();
     for step in &script.steps {
@@ -140,7 +159,7 @@ pub fn run(script: &Script, with_text: bool) -> Report {
     }
     driver.finish();
     let simulated_ms = (driver.now() - EPOCH_MS) as u64;
-    let Driver { world, effects, findings, .. } = driver;
+    let Driver { world, effects, findings, remarks, .. } = driver;
     let env = world.into_env();
     Report {
         seed: script.cluster.seed,
@@ -150,6 +169,7 @@ pub fn run(script: &Script, with_text: bool) -> Report {
         simulated_ms,
         effects,
         findings,
+        remarks,
         ..Report::default()
     }
 }
@@ -186,9 +206,9 @@ impl Driver {
         let now = self.now();
         self.world.env.note(format_args!("== {step} (at {now})"));
         self.step = Some(step.clone());
-        let nodes = self.cluster.nodes;
+        let before = self.effects.clone();
         match step.clone() {
-            Step::Use { node } => self.node = node % nodes,
+            Step::Use { node } => self.node = node,
             Step::Wait { time } => self.pass(time.0),
             Step::Skip { time } => self.skip(time.0),
             Step::Write { ns, series, count, every, ago, value, replica, import } => {
@@ -202,10 +222,7 @@ impl Driver {
             }
             Step::Scrape { ns, replica } => self.toggle_sender(ns, replica),
             Step::Stall { ns, replica, time } => self.stall(&ns, replica, time.0),
-            Step::Set { ns, to } => {
-                let pairs = to.split_terminator(';').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
-                let _ = self.set(&ns, pairs.map(|(name, text)| (name.into(), text.into())).collect());
-            }
+            Step::Set { ns, to } => drop(self.set(&ns, settings(&to))),
             Step::Undo {} => self.undo(),
             Step::Drop { ns } => self.drop_namespace(&ns),
             Step::Delete { ns, metric, id, from, to } => self.delete(
@@ -224,21 +241,28 @@ impl Driver {
             Step::Restore { ns, newer, settings } => self.restore(ns, newer, settings),
             Step::Bucket { fault, time } => *self.outside.bucket.fault.lock() = Some((fault, now + time.0)),
             Step::LoseObject { part } => self.lose_object(&part),
-            Step::Fault { kind, node, variant } => self.fault(kind, node % nodes, variant),
-            Step::Outage { node, time } => self
-                .inject(vec![(0, Action::Kill(node % nodes)), (time.0 as u64, Action::Start(node % nodes))]),
+            Step::Fault { kind, node, variant } => self.fault(kind, node, variant),
+            Step::Outage { node, time } => {
+                self.inject(vec![(0, Action::Kill(node)), (time.0 as u64, Action::Start(node))])
+            }
             Step::Flush { node } => self.flush(node),
             Step::Cut { node, peer, time } => {
-                let links = vec![(node % nodes, peer % nodes), (peer % nodes, node % nodes)];
+                let links = vec![(node, peer), (peer, node)];
                 self.inject(vec![
                     (0, Action::Cut("link", links.clone())),
                     (time.0 as u64, Action::Join(links)),
                 ]);
             }
-            Step::Replace { node, how } => self.replace(node % nodes, how),
+            Step::Replace { node, how } => self.replace(node, how),
             Step::Replicate { factor } => self.replicate(factor),
             Step::AcceptLoss { keep, restore } => self.accept_loss(keep, restore),
             Step::Rebuild {} => self.rebuild(),
+        }
+        if Effect::of(step)
+            .map(|effect| format!("{effect:?}"))
+            .is_some_and(|name| self.effects.get(&name) == before.get(&name))
+        {
+            self.remarks.push(format!("{step}: found nothing to do, or did not succeed"));
         }
         self.step = None;
         self.pass(10);
@@ -348,7 +372,13 @@ impl Driver {
                 Err(_) => break Err(Failure::Unknown("no answer".to_owned())),
             }
         };
-        self.world.env.note(format_args!("== {node} answers {:?}", result.as_ref().map(|_| ())));
+        if self.is_running() {
+            self.world.env.note(format_args!("== {node} answers {:?}", result.as_ref().map(|_| ())));
+        }
+        if let (Some(step), Err(Failure::Refused(why))) = (&self.step, &result) {
+            self.remarks.push(format!("{step}: {why}"));
+            self.remarks.dedup();
+        }
         result
     }
 

@@ -35,7 +35,7 @@ problems! {
     Answers {
         /// An answer lacks an acknowledged sample that is stored.
         SampleMissed,
-        /// An answer has a sample or a value that nobody sent.
+        /// An answer has a sample or a value that was never sent.
         SampleInvented,
         ExpiredSampleReturned,
         WrongAggregate,

@@ -2,12 +2,14 @@
 //!
 //! Any subset of a script's steps is a valid script. Times are relative to the moment of their step.
 
+use super::reference::{Settings, WINDOW};
 use crate::outside::BucketFault;
 use crate::swarm::{FaultKind, How};
 use anyhow::Context;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
@@ -177,6 +179,53 @@ pub enum Step {
     Rebuild {},
 }
 
+impl Step {
+    /// Returns the nodes that the step names.
+    pub fn nodes_mut(&mut self) -> Vec<&mut usize> {
+        match self {
+            Step::Use { node }
+            | Step::Fault { node, .. }
+            | Step::Outage { node, .. }
+            | Step::Flush { node: Some(node) }
+            | Step::Replace { node, .. } => vec![node],
+            Step::Cut { node, peer, .. } => vec![node, peer],
+            _ => Vec::new(),
+        }
+    }
+
+    /// Refuses a step that the cluster cannot take, or that the model cannot check.
+    fn checked(mut self, Cluster { nodes, .. }: Cluster) -> anyhow::Result<Step> {
+        anyhow::ensure!(
+            self.nodes_mut().iter().all(|node| **node < nodes),
+            "the nodes are 0 to {}",
+            nodes - 1
+        );
+        match &self {
+            Step::Write { replica, .. } | Step::Scrape { replica, .. } | Step::Stall { replica, .. } => {
+                anyhow::ensure!(matches!(replica, None | Some('x' | 'y')), "the replicas are x and y");
+            }
+            Step::Set { to, .. } => {
+                let changes = settings(to);
+                let is_known = changes.keys().all(|name| Settings::NAMES.contains(&name.as_str()));
+                anyhow::ensure!(is_known, "the model knows only {}", Settings::NAMES.join(", "));
+                let tiers = Settings::new(None, None, false).with(&changes).tiers;
+                anyhow::ensure!(
+                    tiers.keys().all(|step| WINDOW.checked_rem(*step) == Some(0)),
+                    "the model needs resolutions that divide 6h"
+                );
+            }
+            _ => {}
+        }
+        Ok(self)
+    }
+}
+
+/// Parses the settings of a [`Step::Set`].
+pub fn settings(text: &str) -> BTreeMap<String, String> {
+    let pairs = text.split_terminator(';').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
+    pairs.map(|(name, text)| (name.into(), text.into())).collect()
+}
+
 /// A duration in milliseconds, written as `90s` or `3d`.
 #[derive(Clone, Copy, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(try_from = "String", into = "String")]
@@ -217,7 +266,7 @@ fn print(variant: &impl Serialize) -> String {
 }
 
 fn parse<T: DeserializeOwned>(line: &str) -> anyhow::Result<T> {
-    let mut words = line.split_whitespace();
+    let mut words = line.split_whitespace().take_while(|word| !word.starts_with('#'));
     let name = words.next().unwrap_or_default();
     let mut fields = Map::new();
     for word in words {
@@ -245,14 +294,18 @@ impl fmt::Display for Script {
 impl FromStr for Script {
     type Err = anyhow::Error;
 
-    /// Parses a script. Empty lines and those that begin with `#` are ignored.
+    /// Parses a script. A word that begins with `#` starts a comment.
     fn from_str(text: &str) -> anyhow::Result<Script> {
         let lines = (1..).zip(text.trim_start_matches('\u{feff}').lines().map(str::trim));
         let mut lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
         let example = "a script begins with a line such as `Cluster nodes=3 seed=1`";
         let Header::Cluster(cluster) = parse(lines.next().context(example)?.1).context(example)?;
         anyhow::ensure!((1..=9).contains(&cluster.nodes), "a cluster has 1 to 9 nodes");
-        let steps = lines.map(|(number, line)| parse(line).with_context(|| format!("line {number}: {line}")));
+        let steps = lines.map(|(number, line)| {
+            parse(line)
+                .and_then(|step: Step| step.checked(cluster))
+                .with_context(|| format!("line {number}: {line}"))
+        });
         Ok(Script { cluster, steps: steps.collect::<Result<_, _>>()? })
     }
 }

@@ -36,7 +36,8 @@ fn reduce(mut script: Script, fails: impl Fn(&Script) -> bool) -> Script {
         let before = script.clone();
         for nodes in [1, 3, usize::MAX] {
             let cluster = Cluster { nodes: nodes.min(script.cluster.nodes), rough: false, ..script.cluster };
-            let steps = script.steps.clone();
+            let mut steps = script.steps.clone();
+            steps.iter_mut().flat_map(Step::nodes_mut).for_each(|node| *node %= cluster.nodes);
             adopt(&mut script, Script { cluster, steps });
         }
         size = (size / 2).max(1);

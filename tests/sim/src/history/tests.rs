@@ -95,3 +95,16 @@ fn a_run_without_steps_reports_its_missing_effects() {
         ["Write", "check Ownership", "fault Kill"].iter().all(|name| missing.contains(&name.to_string()))
     );
 }
+
+#[test]
+fn steps_that_test_nothing_are_refused_or_reported() {
+    let parse = |step: &str| format!("Cluster nodes=1 seed=1\n{step} # comment").parse::<Script>();
+    for step in
+        ["Use node=1", "Scrape ns=a replica=z", "Set ns=a to=retension=2d", "Set ns=a to=downsample=1d:60d"]
+    {
+        assert!(parse(step).is_err(), "{step}");
+    }
+    for step in ["Undo", "Read ns=typo", "Restore newer=0"] {
+        assert!(run(&parse(step).unwrap(), false).remarks[0].starts_with(step));
+    }
+}

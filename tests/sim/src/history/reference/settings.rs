@@ -36,6 +36,18 @@ fn duration(text: &str) -> i64 {
 }
 
 impl Settings {
+    /// The settings that the model knows.
+    pub const NAMES: [&str; 8] = [
+        "retention",
+        "retention_rules",
+        "downsample",
+        "ha_replica_label",
+        "write_relabel_configs",
+        "series_max",
+        "samples_per_second_max",
+        "query_concurrency_max",
+    ];
+
     pub fn new(retention: Option<i64>, horizon: Option<i64>, has_rules: bool) -> Settings {
         Settings {
             retention: retention.unwrap_or(FOREVER),
