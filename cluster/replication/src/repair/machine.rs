@@ -831,6 +831,8 @@ impl Repair {
         let retention_ms = view.retention_ms().map_or(self.options.retention_ms, i64::unsigned_abs);
         let settled = now.wall.0.saturating_sub(self.options.settle_ms);
         let held_from = view.details.held_from();
+        // Summaries that are hidden come back if their tiers do.
+        let has_summaries = view.details.namespaces.values().any(|one| one.horizon.is_some());
         let floor = windows::floor(now.wall.0, retention_ms).min(held_from.unwrap_or(i64::MAX));
         let kept = |range: TimeRange, until: i64| {
             // Summaries are stored after all samples, and expire by deletions.
@@ -880,8 +882,9 @@ impl Repair {
             }
             PullCandidate::Old(shard, peer) => {
                 let before = windows::recent_start(settled, self.options.recent_ms).saturating_sub(1);
-                let old =
-                    kept(TimeRange::ALL, before).into_iter().chain(held_from.map(|_| Lane::Summaries.rows()));
+                let old = kept(TimeRange::ALL, before)
+                    .into_iter()
+                    .chain(has_summaries.then_some(Lane::Summaries.rows()));
                 (shard, peer, Cause::Old, old.flat_map(windows::split).collect())
             }
         };
