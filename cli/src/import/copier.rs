@@ -1,17 +1,17 @@
-//! Copies windows of time, and compares the number of samples of each series.
+//! Copies windows of time, and compares the samples of each series.
 
 use super::Options;
 use super::part::Part;
 use super::progress::{self, Progress};
-use super::prompb::{Label, Matcher, TimeSeries, series_name};
+use super::prompb::{Label, Matcher, series_name};
 use super::server::{Backoff, Failure, Kind};
-use super::source::Source;
+use super::source::{Consumer, Source};
 use super::target::Target;
+use super::values::{Seams, digest, hash, is_close, points};
 use anyhow::{Context, Result};
 use common::time::print_rfc3339;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
-use std::hash::BuildHasher;
 use std::ops::{AddAssign, Range};
 
 /// Length of a window. Windows are aligned like the blocks of Prometheus and Sarsen.
@@ -20,10 +20,13 @@ pub const WINDOW_MS: i64 = 2 * 3_600_000;
 /// Maximum time that one search for samples covers, about three weeks. The source may load all samples in it.
 const SEARCH_MS_MAX: i64 = 256 * WINDOW_MS;
 
+/// Maximum interval between the samples of a series.
+const SCRAPE_MS_MAX: i64 = 5 * 60_000;
+
 /// The start of 2015. Earlier samples are so rare that a search may cover any time up to it.
 const RARE_BEFORE_MS: i64 = 1_420_070_400_000;
 
-/// Maximum number of series in one read, whose counts take 70 MB.
+/// Maximum number of series in one read, whose digests take 70 MB.
 const SERIES_MAX: usize = 3_500_000;
 
 /// Consecutive temporary failures before a read is split. Servers also report their limits as timeouts and cut streams.
@@ -34,7 +37,7 @@ pub struct Counts {
     /// Number of samples in the source, including histograms.
     pub samples: u64,
     pub histograms: u64,
-    /// Number of those samples that the target does not return.
+    /// Number of those samples that the target does not return with their values.
     pub missing: u64,
 }
 
@@ -54,6 +57,7 @@ pub struct Copier<'a> {
     /// The selector for the same series in the target, where they have the labels of `--label`.
     target_selector: Vec<Matcher>,
     parts: Vec<Part>,
+    seams: Seams,
     has_shown_missing: bool,
     /// Whether samples are written to the target, or only counted and compared.
     writes: bool,
@@ -73,7 +77,17 @@ impl<'a> Copier<'a> {
             target_selector.push(Matcher::new(&name, "=", &value));
         }
         let (parts, writes) = (vec![Part::WHOLE], !options.dry_run);
-        Copier { options, source, target, selector, target_selector, parts, has_shown_missing: false, writes }
+        Copier {
+            options,
+            source,
+            target,
+            selector,
+            target_selector,
+            parts,
+            seams: Seams::default(),
+            has_shown_missing: false,
+            writes,
+        }
     }
 
     /// Returns whether the target still has the source's samples in the last copied window. Since then, the target may
@@ -93,6 +107,28 @@ impl<'a> Copier<'a> {
     /// Returns the start of the first window in `range` that may have samples, or the end of the range.
     pub fn skip_gap(&self, range: Range<i64>) -> i64 {
         first_window(range, |range| self.source.may_have(&self.selector, range))
+    }
+
+    /// Reads the target's own samples at both ends of their time within `range`, if the source rounds values.
+    pub fn find_seams(&mut self, range: Range<i64>) {
+        if !self.source.is_export() || !self.options.compares() {
+            return;
+        }
+        let reader = &self.target.reader;
+        let first = first_window(range.clone(), |range| reader.may_have(&self.target_selector, range));
+        let ends = [
+            first..range.end.min(first + 2 * WINDOW_MS),
+            first.max(range.end - WINDOW_MS)..range.end + SCRAPE_MS_MAX,
+        ];
+        if let Err(Failure { error, .. }) = ends
+            .into_iter()
+            .filter(|end| !end.is_empty())
+            .try_for_each(|end| self.seams.learn(reader, &self.target_selector, end))
+        {
+            progress::warn(format_args!(
+                "the source rounds values, so idle counters may show a reset where the target's own samples begin: {error:#}"
+            ));
+        }
     }
 
     /// Copies one window, in as many reads as the limits of both servers require.
@@ -143,22 +179,22 @@ impl<'a> Copier<'a> {
         let [selector, target_selector] = [&self.selector, &self.target_selector]
             .map(|selector| selector.iter().cloned().chain(part.matchers()).collect::<Vec<_>>());
         let (mut counts, mut request) = (Counts::default(), Vec::new());
-        // Number of samples that were not yet seen in the target, by the hash of their labels.
-        let mut unseen = HashMap::<u64, u64>::new();
-        let hasher = unseen.hasher().clone();
-        self.source.read(&selector, range.clone(), &mut |mut series| {
-            relabel(&mut series.labels, &self.options.labels);
+        // The digest of the source's samples minus that of the target's, by the hash of their labels.
+        let mut balances = HashMap::<u64, u64>::new();
+        self.read_source(&selector, range.clone(), &mut |series| {
             self.target.admit(&series)?;
-            let samples = distinct_timestamps(&series);
-            counts += Counts { samples, histograms: series.histograms.len() as u64, missing: 0 };
-            progress.add(samples);
+            let points = points(&series);
+            counts.samples += points.len() as u64;
+            counts.histograms += series.histograms.len() as u64;
+            progress.add(points.len() as u64);
             if self.options.compares() {
-                if unseen.len() == SERIES_MAX {
+                if balances.len() == SERIES_MAX {
                     return Err(
                         Kind::Refused.because(format_args!("a read has more than {SERIES_MAX} series"))
                     );
                 }
-                *unseen.entry(hasher.hash_one(&series.labels)).or_default() += samples;
+                let balance = balances.entry(hash(&series.labels)).or_default();
+                *balance = balance.wrapping_add(digest(&points));
             }
             if self.writes {
                 self.target.write(&series, &mut request)?;
@@ -166,32 +202,77 @@ impl<'a> Copier<'a> {
             Ok(())
         })?;
         self.target.flush(&mut request)?;
-        if unseen.is_empty() {
+        if balances.is_empty() {
             return Ok(counts);
         }
-
         self.target.reader.read(&target_selector, range.clone(), &mut |series| {
-            if let Some(unseen) = unseen.get_mut(&hasher.hash_one(&series.labels)) {
-                *unseen = unseen.saturating_sub(distinct_timestamps(&series));
-            }
+            balances
+                .entry(hash(&series.labels))
+                .and_modify(|balance| *balance = balance.wrapping_sub(digest(&points(&series))));
             Ok(())
         })?;
-        counts.missing = unseen.values().sum();
-        if counts.missing > 0 && !self.has_shown_missing {
-            // Labels are not kept, so an example needs another read. Its failure only costs the example.
-            let _ = self.source.read(&selector, range.clone(), &mut |mut series| {
-                relabel(&mut series.labels, &self.options.labels);
-                let Some(missing @ 1..) = unseen.get(&hasher.hash_one(&series.labels)) else { return Ok(()) };
-                let [start, end] = [range.start, range.end].map(print_rfc3339);
-                let name = series_name(&series.labels);
-                progress::warn(format_args!(
-                    "the target lacks {missing} samples of {name} between {start} and {end}"
-                ));
-                self.has_shown_missing = true;
-                Err(Kind::Fatal.because("found an example"))
-            });
+        balances.retain(|_, balance| *balance != 0);
+        if !balances.is_empty() {
+            counts.missing = self
+                .count_missing([&selector, &target_selector], range, |key| balances.contains_key(&key))?
+                .min(counts.samples);
         }
         Ok(counts)
+    }
+
+    /// Reads series in the form in which they are written.
+    fn read_source(
+        &self,
+        selector: &[Matcher],
+        range: Range<i64>,
+        consume: &mut Consumer,
+    ) -> Result<(), Failure> {
+        self.source.read(selector, range, &mut |mut series| {
+            relabel(&mut series.labels, &self.options.labels);
+            self.seams.join(&mut series);
+            consume(series)
+        })
+    }
+
+    /// Reads the series that differ again, and counts the samples that the target lacks or has with another value.
+    fn count_missing(
+        &mut self,
+        [selector, target_selector]: [&[Matcher]; 2],
+        range: Range<i64>,
+        differs: impl Fn(u64) -> bool,
+    ) -> Result<u64, Failure> {
+        let mut stored = HashMap::new();
+        self.target.reader.read(target_selector, range.clone(), &mut |series| {
+            let key = hash(&series.labels);
+            if differs(key) {
+                stored.extend(points(&series).into_iter().map(|(time, value)| (hash((key, time)), value)));
+            }
+            match stored.len() > SERIES_MAX {
+                true => Err(Kind::Refused
+                    .because(format_args!("a read has more than {SERIES_MAX} samples to compare"))),
+                false => Ok(()),
+            }
+        })?;
+        let mut total = 0;
+        let mut example = None;
+        self.read_source(selector, range.clone(), &mut |series| {
+let key = hash(&series.labels);
+let found = |time: i64| stored.get(&hash((key, time)));
+let mut missing = if differs(key) { points(&series) } else { Vec::new() };
+missing.retain(|(time, value)| !found(*time).is_some_and(|other| is_close(*value, *other)));
+total += missing.len() as u64;
+if let Some((time, value)) = missing.first().filter(|_| example.is_none()) {
+let [start, end, at] = [range.start, range.end, *time].map(print_rfc3339);
+let conflict = found(*time).map(|other| format!("; the values differ: at {at} it has {other} instead of {value}. Delete the series there, or separate them with --label"));
+example = Some(format!("the target lacks {} samples of {} between {start} and {end}{}", missing.len(), series_name(&series.labels), conflict.unwrap_or_default()));
+}
+Ok(())
+})?;
+        if let Some(example) = example.filter(|_| !self.has_shown_missing) {
+            progress::warn(format_args!("{example}"));
+            self.has_shown_missing = true;
+        }
+        Ok(total)
     }
 }
 
@@ -203,14 +284,6 @@ fn relabel(labels: &mut Vec<Label>, changes: &[Label]) {
     }
     labels.retain(|label| !label.value.is_empty());
     labels.sort_unstable();
-}
-
-/// Counts samples as the target stores them. VictoriaMetrics can hold several for one timestamp.
-fn distinct_timestamps(series: &TimeSeries) -> u64 {
-    let mut timestamps: Vec<i64> = series.timestamps().collect();
-    timestamps.sort_unstable();
-    timestamps.dedup();
-    timestamps.len() as u64
 }
 
 /// Skips the empty windows at the start of `range`, in steps that double until one finds samples, and then halve.

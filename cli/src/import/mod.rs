@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! Source ─ remote read or export ─► Copier ─ remote write ─► Target
-//!                                      ▲───── remote read ──────┘     to compare the counts of each series
+//!                                      ▲───── remote read ──────┘     to compare the samples of each series
 //! ```
 //!
 //! The history is copied oldest first, one window of time after the other. Writes are idempotent, so a retry or a resumed
@@ -19,6 +19,7 @@ mod remote_read;
 mod server;
 mod source;
 mod target;
+mod values;
 
 use crate::args::{InNamespace, Remote, TimeRangeArgs};
 use crate::profile::Profile;
@@ -29,7 +30,7 @@ use clap::Args;
 use common::time::{now_ms, parse_duration_ms, print_rfc3339};
 use copier::{Copier, Counts, WINDOW_MS};
 use progress::Progress;
-use prompb::Label;
+use prompb::{Label, Matcher};
 use serde_json::json;
 use source::Source;
 use std::io::{self, Write};
@@ -66,7 +67,7 @@ pub struct Options {
     /// Continue when the target rejects samples
     #[arg(long)]
     skip_rejected: bool,
-    /// Do not read the samples back from the target to compare their counts
+    /// Do not read the samples back from the target to compare them
     #[arg(long)]
     no_compare: bool,
     /// Time for which a failing request is retried
@@ -135,12 +136,27 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         }
     };
 
+    // An interrupted import has written rounded values to its next window.
+    copier.find_seams(if state.next > state.start { state.next + WINDOW_MS } else { state.next }..end);
+    if source.is_m3()
+        && options.selector.is_none()
+        && source.may_have(&[Matcher::new("__g0__", "!=", "")], state.start.min(end - WINDOW_MS)..end)
+    {
+        progress::warn(format_args!(
+            "M3 may have Graphite series, with `__g0__` and without a metric name, which are not copied; read them through its Graphite API, and send them as Graphite lines"
+        ));
+    }
     let mut progress = Progress::new(state.start..end, state.next, state.counts.samples);
     while state.next < end {
         let window = state.next..end.min(state.next - state.next.rem_euclid(WINDOW_MS) + WINDOW_MS);
         let counts = copier.copy(window.clone(), &mut progress).with_context(|| {
             let at = print_rfc3339(window.start);
-            format!("stopped at {at}, where the same command will resume")
+            let advice = if state.counts.samples == 0 && options.between.start.is_none() {
+                " (if the source refuses times outside its retention, give --start)"
+            } else {
+                ""
+            };
+            format!("stopped at {at}, where the same command will resume{advice}")
         })?;
         state.counts += counts;
         state.next = window.end;

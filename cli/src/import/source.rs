@@ -76,6 +76,14 @@ impl<'a> Source<'a> {
         format!("{}{}", self.server.base, self.route)
     }
 
+    pub fn is_export(&self) -> bool {
+        self.route.ends_with("/export")
+    }
+
+    pub fn is_m3(&self) -> bool {
+        self.route.ends_with("/prom/remote/read")
+    }
+
     /// Checks the route and the credentials with a read that selects nothing.
     pub fn check(&self) -> Result<(), Failure> {
         let now = common::time::now_ms();
@@ -102,7 +110,7 @@ impl<'a> Source<'a> {
             series.histograms.retain(|histogram| range.contains(&histogram.timestamp));
             if series.samples.is_empty() && series.histograms.is_empty() { Ok(()) } else { consume(series) }
         };
-        let is_export = self.route.ends_with("/export");
+        let is_export = self.is_export();
         let response = if is_export {
             let form = form_urlencoded::Serializer::new(String::new())
                 .extend_pairs(lookup(matchers, start_ms..end_ms))

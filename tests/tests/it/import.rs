@@ -302,6 +302,21 @@ fn an_import_starts_over_if_the_target_has_only_other_samples_in_the_copied_time
 }
 
 #[test]
+fn another_value_in_the_target_counts_as_missing_but_another_sample_does_not() {
+    let dir = temporary();
+    let [source, target] = ["source", "target"].map(|name| start(&dir, name, &[]));
+    let series = |offset, value| [Series::named("m", "job", "a").sample(recent_window() + offset, value)];
+    write(&source.client, &series(0, 7.0));
+    write(&target.client, &series(1, 9.0));
+    succeeds(dir.path(), source.client.url(), target.client.url(), &[]);
+    write(&target.client, &series(0, 9.0));
+    assert_contains(
+        &fails(dir.path(), source.client.url(), target.client.url(), &[]),
+        &["has 9 instead of 7", "1 of 1 samples"],
+    );
+}
+
+#[test]
 fn a_closed_or_full_output_hides_no_failure() {
     let dir = temporary();
     let (source, target) =
