@@ -170,8 +170,32 @@ pub struct RestoreBackup {
     pub keep_deleted: bool,
     /// Accept snapshots that lack some shards.
     pub partial: bool,
+    /// Return a [`RestorePlan`] instead of a job.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub dry_run: bool,
     /// Limit for each node.
     pub bytes_per_second: Option<u64>,
+}
+
+/// The effects that a restore will have.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RestorePlan {
+    /// `None` for snapshots.
+    pub backup: Option<Backup>,
+    /// By namespace, a description of what happens to it.
+    pub namespaces: std::collections::BTreeMap<String, String>,
+    pub warnings: Vec<String>,
+}
+
+/// The result of `POST /api/v1/admin/backups/schedule`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ScheduledBackups {
+    #[serde(flatten)]
+    pub backups: Backups,
+    /// The problems that nodes have with the location.
+    pub warnings: Vec<String>,
 }
 
 /// The body of `POST /api/v1/admin/backups/schedule`.

@@ -13,6 +13,9 @@ const RETRY_MIN: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(10);
 /// Time for which an operation must have failed before that is reported.
 const REPORT_AFTER: Duration = Duration::from_secs(3);
+/// Maximum number of retries after access is denied, and the delay before each.
+const DENIALS_MAX: u32 = 3;
+const DENIAL_DELAY: Duration = Duration::from_secs(1);
 /// Maximum length of a reported error, in bytes.
 const TEXT_BYTES_MAX: usize = 1000;
 
@@ -93,8 +96,14 @@ impl Control {
         let start = self.now();
         let mut delay = RETRY_MIN;
         let mut is_reported = false;
+        let mut denials = 0;
         loop {
             match operation() {
+                // Credentials are refused for a moment while they are renewed.
+                Err(Error::Denied { .. }) if denials < DENIALS_MAX => {
+                    denials += 1;
+                    self.pause(DENIAL_DELAY)?;
+                }
                 Err(error) if error.is_temporary() => {
                     self.check()?;
                     // Messages vary in their timings, so a lasting failure is reported only at intervals.

@@ -14,12 +14,12 @@ pub enum Error {
     /// An object is missing, or fails its checksum or digest.
     #[error("{object} {why}")]
     Damaged { object: String, why: String },
-    /// The location is unreachable or busy, or this node lacks the credentials or the key for it.
+    /// The location is unreachable or busy.
     #[error("cannot use {location}: {why}")]
     Store { location: String, why: String },
-    /// Restored series were rejected, for example at a limit that the user can raise.
-    #[error("{0}")]
-    Rejected(String),
+    /// This node lacks the credentials, the rights or the key for the location.
+    #[error("cannot use {location}: {why}")]
+    Denied { location: String, why: String },
     #[error(transparent)]
     Data(#[from] model::Error),
     #[error(transparent)]
@@ -33,9 +33,13 @@ impl Error {
     /// Returns whether the same operation can succeed later.
     pub(crate) fn is_temporary(&self) -> bool {
         match self {
-            Error::Invalid(_) | Error::NotFound(_) | Error::Conflict(_) | Error::Damaged { .. } => false,
+            Error::Invalid(_)
+            | Error::NotFound(_)
+            | Error::Conflict(_)
+            | Error::Damaged { .. }
+            | Error::Denied { .. } => false,
             Error::Control(cluster_node::Error::Control(ControlError::Refused(_))) => false,
-            Error::Store { .. } | Error::Rejected(_) | Error::Data(_) | Error::Control(_) => true,
+            Error::Store { .. } | Error::Data(_) | Error::Control(_) => true,
         }
     }
 }

@@ -39,6 +39,18 @@ pub(crate) struct Manifest {
     /// The reasons why samples may be missing.
     #[prost(string, repeated, tag = "7")]
     pub problems: Vec<String>,
+    /// See [`crate::lineage`].
+    #[prost(fixed64, tag = "8")]
+    pub lineage: u64,
+    /// The addresses of the cluster's nodes, by their ids.
+    #[prost(btree_map = "string, string", tag = "9")]
+    pub nodes: BTreeMap<String, String>,
+    /// The value of [`cluster_core::backups::LOSS`].
+    #[prost(string, tag = "10")]
+    pub loss: String,
+    /// The encoded deletions that a restore must apply.
+    #[prost(bytes = "vec", repeated, tag = "11")]
+    pub deletions: Vec<Vec<u8>>,
 }
 
 /// The objects of one shard.
@@ -68,7 +80,7 @@ pub(crate) struct Object {
     pub tag: u32,
 }
 
-#[derive(Message)]
+#[derive(Clone, Message)]
 pub(crate) struct Settings {
     /// By name. The empty name has the settings of the cluster.
     #[prost(btree_map = "string, message", tag = "1")]
@@ -158,6 +170,13 @@ impl Name {
         let fits =
             |(byte, shape): (u8, &u8)| if *shape == b'0' { byte.is_ascii_hexdigit() } else { byte == *shape };
         (text.len() == shape.len() && text.bytes().zip(shape).all(fits)).then(|| Name(text.to_owned()))
+    }
+
+    /// Returns the time in the name, in Unix milliseconds.
+    pub fn time_ms(&self) -> Option<u64> {
+        let [year, month, day_hour, minute, second] =
+            [0..4, 4..6, 6..11, 11..13, 13..20].map(|part| &self.0[part]);
+        common::time::parse_time(&format!("{year}-{month}-{day_hour}:{minute}:{second}"))?.try_into().ok()
     }
 
     pub fn source(&self) -> &str {

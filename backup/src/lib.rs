@@ -17,8 +17,10 @@
 mod cipher;
 mod control;
 mod error;
+mod fit;
 mod format;
 mod job;
+mod lineage;
 mod location;
 mod prune;
 mod ranges;
@@ -30,11 +32,12 @@ mod service;
 mod settings;
 mod snapshots;
 mod store;
+mod summarize;
 #[cfg(test)]
 mod tests;
 
 pub use error::Error;
-pub use location::{Access, Connect};
+pub use location::{Access, Bucket, Connect};
 pub use service::{Parts, Service};
 
 type Result<T, E = Error> = std::result::Result<T, E>;

@@ -13,8 +13,18 @@ use std::sync::Arc;
 const LOCATION_BYTES_MAX: usize = 1000;
 /// Minimum length of the secret. It is used without stretching, so it must be random.
 const SECRET_BYTES_MIN: usize = 32;
-/// Callback that returns the client for a scheme (`s3`, `gs` or `az`) and a bucket.
-pub type Connect = Arc<dyn Fn(&str, &str) -> object_store::Result<Arc<dyn ObjectStore>> + Send + Sync>;
+
+/// Callback that returns the client for a bucket.
+pub type Connect = Arc<dyn Fn(Bucket) -> object_store::Result<Arc<dyn ObjectStore>> + Send + Sync>;
+
+#[derive(Clone, Copy)]
+pub struct Bucket<'a> {
+    /// `s3`, `gs` or `az`.
+    pub scheme: &'a str,
+    pub name: &'a str,
+    /// Whether uploads need a checksum header, as with S3's object lock. Some other servers refuse it.
+    pub needs_checksums: bool,
+}
 
 /// The credentials and the key of a node.
 #[derive(Clone)]
@@ -58,13 +68,20 @@ pub(crate) fn normalize(text: &str) -> Result<String> {
 }
 
 /// Connects to a [normalized](normalize) location. Sends no request, and creates no folder.
-pub(crate) fn connect(location: &str, access: &Access) -> object_store::Result<Arc<dyn ObjectStore>> {
+pub(crate) fn connect(
+    location: &str,
+    access: &Access,
+    needs_checksums: bool,
+) -> object_store::Result<Arc<dyn ObjectStore>> {
     let Some((scheme, rest)) = location.split_once("://") else {
         let files = LocalFileSystem::new().with_fsync(true);
         return Ok(Arc::new(PrefixStore::new(files, Path::parse(location)?)));
     };
     let (bucket, path) = rest.split_once('/').unwrap_or((rest, ""));
-    Ok(Arc::new(PrefixStore::new((access.connect)(scheme, bucket)?, Path::parse(path)?)))
+    Ok(Arc::new(PrefixStore::new(
+        (access.connect)(Bucket { scheme, name: bucket, needs_checksums })?,
+        Path::parse(path)?,
+    )))
 }
 
 #[cfg(test)]

@@ -2,10 +2,11 @@
 
 use crate::control::shorten;
 use crate::format::{Manifest, Name, Object};
-use crate::repository::{Lock, Repository};
-use crate::{Error, Result};
-use cluster_core::backups::Totals;
+use crate::repository::{DAMAGED, Lock, Repository};
+use crate::{Error, Result, lineage};
+use cluster_core::backups::{Job, Totals};
 use cluster_core::faults::{Mistake, planted};
+use cluster_core::view::View;
 use object_store::ObjectMeta;
 use std::collections::{BTreeSet, HashSet};
 
@@ -16,13 +17,12 @@ const REMOVED_AT_ONCE: usize = 500;
 pub(crate) type Listed = (Name, Result<Option<Manifest>>);
 
 /// The backups to remove.
-pub(crate) enum Policy<'a> {
-    Named(&'a str),
-    /// The backups of `cluster` that are older than its `count` newest good ones, except for its `last`.
+pub(crate) enum Policy {
+    Named(String),
+    /// The ancestors of `newest`, except for `count` good ones with it, and the last good one before each loss of samples.
     Keep {
-        cluster: &'a str,
+        newest: Option<(Name, Manifest)>,
         count: u32,
-        last: Option<&'a str>,
     },
 }
 
@@ -35,17 +35,38 @@ pub(crate) fn list(repository: &Repository) -> Result<Vec<Listed>> {
     repository.names()?.into_iter().map(read).collect()
 }
 
-impl Policy<'_> {
+impl Policy {
+    pub fn of(job: &Job, repository: &Repository, view: &View) -> Result<Policy> {
+        if !job.backup.is_empty() {
+            return Ok(Policy::Named(job.backup.clone()));
+        }
+        // A cancelled job may have left a newer backup than the last good one, which must stay.
+        let last = view
+            .details
+            .backups
+            .as_ref()
+            .and_then(|backups| backups.last.as_ref())
+            .filter(|last| last.location == job.location)
+            .and_then(|last| Name::parse(&last.backup));
+        let newest = lineage::parent(repository, view)?
+            .map(|(name, manifest)| (last.into_iter().fold(name, Name::min), manifest));
+        Ok(Policy::Keep { newest, count: job.keep })
+    }
+
     pub fn choose<'a>(&self, all: &'a [Listed]) -> Vec<&'a Listed> {
         let mut good = 0;
+        let mut losses = BTreeSet::new();
         let is_chosen = |(name, manifest): &&Listed| match (self, manifest) {
             (Policy::Named(wanted), _) => name.to_string() == *wanted,
-            (Policy::Keep { cluster, count, last }, Ok(Some(manifest)))
-                if manifest.cluster == *cluster || planted(Mistake::PruneForeignBackups) =>
+            (Policy::Keep { newest: Some((newest, own)), count }, Ok(Some(manifest)))
+                if name <= newest && manifest.cluster == own.cluster && manifest.lineage == own.lineage
+                    || planted(Mistake::PruneForeignBackups) =>
             {
                 let is_old = good >= *count;
-                good += u32::from(manifest.problems.is_empty());
-                is_old && *last != Some(&name.to_string())
+                let is_good = manifest.problems.is_empty();
+                good += u32::from(is_good);
+                let is_last_copy = is_good && losses.insert(manifest.loss.clone());
+                is_old && !is_last_copy
             }
             _ => false,
         };
@@ -62,12 +83,15 @@ pub(crate) fn run(
     totals: &mut Totals,
 ) -> Result<()> {
     let (store, mut locked) = (&repository.store, BTreeSet::new());
+    let mut stale = Vec::new();
     for (lock, in_force) in repository.lock(&Lock { token, backup: None })? {
         match in_force && !ended.contains(&lock.token) {
             true => locked.extend(lock.backup),
-            false => store.remove(vec![lock.name().into()])?,
+            false => stale.push(lock.name().into()),
         }
     }
+    // They do no harm if they must stay.
+    let _ = store.remove(stale);
     let remove = |objects: Vec<ObjectMeta>, totals: &mut Totals| {
         objects.chunks(REMOVED_AT_ONCE).try_for_each(|objects| {
             repository.renew()?;
@@ -79,6 +103,16 @@ pub(crate) fn run(
 
     let all = list(repository)?;
     let chosen: BTreeSet<&Name> = policy.choose(&all).into_iter().map(|(name, _)| name).collect();
+    if let Policy::Keep { newest: Some((newest, _)), .. } = policy
+        && !chosen.is_empty()
+    {
+        repository.check_presence(newest).map_err(|error| match error {
+            Error::Damaged { .. } => Error::Conflict(format!(
+                "{error}, so the earlier backups are needed; make a new backup first"
+            )),
+            error => error,
+        })?;
+    }
     let mut kept = Vec::new();
     for listed @ (name, manifest) in &all {
         if locked.contains(name) && matches!(policy, Policy::Named(_)) && chosen.contains(name) {
@@ -126,8 +160,13 @@ pub(crate) fn run(
             }
             read?;
             let mut unused = store.list(&format!("blocks/{source}/{shard}"))?;
-            unused
-                .retain(|meta| Object::listed(meta).is_some_and(|object| !needed.contains(&object.digest())));
+            unused.retain(|meta| {
+                let block = ObjectMeta {
+                    location: meta.location.as_ref().trim_end_matches(DAMAGED).into(),
+                    ..meta.clone()
+                };
+                Object::listed(&block).is_some_and(|object| !needed.contains(&object.digest()))
+            });
             remove(unused, totals)?;
         }
     }

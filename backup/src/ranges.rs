@@ -53,6 +53,14 @@ pub(crate) fn gaps(ranges: impl IntoIterator<Item = TimeRange>) -> Vec<TimeRange
     gaps
 }
 
+/// Returns the parts of `ranges` that are in none of the `others`, in order.
+pub(crate) fn without(
+    ranges: impl IntoIterator<Item = TimeRange>,
+    others: impl IntoIterator<Item = TimeRange>,
+) -> Vec<TimeRange> {
+    gaps(gaps(ranges).into_iter().chain(others))
+}
+
 /// Splits a range so that a part begins at each of the sorted, distinct `cuts` within it.
 pub(crate) fn cut(range: TimeRange, cuts: &[i64]) -> impl Iterator<Item = TimeRange> {
     let within = &cuts[cuts.partition_point(|cut| *cut <= range.min.0)..];

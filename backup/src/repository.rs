@@ -5,15 +5,15 @@
 
 use crate::cipher::Cipher;
 use crate::control::Control;
-use crate::format::{FORMAT, Index, MARKER, Manifest, Marker, Name, Object};
-use crate::location::{self, Access};
+use crate::format::{FORMAT, Index, MARKER, Manifest, Marker, Name, Object, Settings};
+use crate::location::Access;
 use crate::scratch::Scratch;
-use crate::store::{Store, TRANSFER_BYTES};
+use crate::store::{self, Store, TRANSFER_BYTES};
 use crate::{Error, Result};
 use database::Shards;
 
 use model::{Digest, Reservation, SeriesKey, Share};
-use object_store::ObjectStoreExt;
+use object_store::{ObjectStoreExt, PutMode};
 use parking_lot::Mutex;
 use prost::Message;
 use std::collections::HashMap;
@@ -29,6 +29,20 @@ const PRUNE_LOCK_AGE_MAX: Duration = Duration::from_secs(600);
 const LOCK_AGE_MAX: Duration = Duration::from_secs(24 * 3600);
 /// Memory for the index of a block that is read.
 const CACHE_BYTES: u64 = 4 << 20;
+
+/// The content of a lock that its job has given up, but was not allowed to remove.
+const RELEASED: &[u8] = b"released";
+/// The suffix of an empty object that marks the block with the rest of its name as damaged.
+pub(crate) const DAMAGED: &str = ".damaged";
+
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Mode {
+    Read,
+    /// The repository must be encrypted if the node has a key.
+    Write,
+    /// Like `Write`, but a missing repository is created.
+    Create,
+}
 
 pub(crate) struct Repository {
     pub store: Store,
@@ -69,18 +83,15 @@ pub(crate) struct Fetched {
 }
 
 impl Repository {
-    /// Opens the repository at a location, if there is one. With `to_write` it is created if necessary, and must be
-    /// encrypted if the node has a key.
+    /// Opens the repository at a location, if there is one.
     pub fn open(
         location: &str,
         access: &Access,
         control: Arc<Control>,
-        to_write: bool,
+        mode: Mode,
     ) -> Result<Option<Repository>> {
-        let failure = |why: String| Error::Store { location: location.to_owned(), why };
-        let objects = location::connect(location, access).map_err(|error| failure(error.to_string()))?;
-        let secret = access.secret().map_err(failure)?;
-        let store = Store { location: location.to_owned(), objects, secret: None, control };
+        let mut store = Store::connect(location, access, control)?;
+        let secret = access.secret().map_err(|why| store.denial(why))?;
         let is_source = |name: &str| name.len() == 8 && name.bytes().all(|byte| byte.is_ascii_hexdigit());
         let marker = match store.get_message::<Marker>(MARKER)? {
             Some(marker) => marker,
@@ -90,7 +101,7 @@ impl Repository {
                     "is missing; copy it from a location that uses the same key, or choose a new location";
                 return Err(store.damage(MARKER, why));
             }
-            None if !to_write => return Ok(None),
+            None if mode != Mode::Create => return Ok(None),
             None if store.get("identity", |_| Ok(()))?.is_some() => {
                 return Err(Error::Invalid(format!(
                     "{location} is a data directory or a snapshot; choose a separate folder, preferably on another disk"
@@ -103,8 +114,12 @@ impl Repository {
                     id: store.control.node.random() as u64,
                     key_check: key_check.unwrap_or_default(),
                 };
-                store.put_message(MARKER, &marker)?;
-                marker
+                let put = |mode| store.put_plain(MARKER, &store::encode(MARKER, &marker), mode);
+                // If this fails, another cluster came first, or the store has no conditional writes.
+                if put(PutMode::Create).is_err() && store.get_message::<Marker>(MARKER)?.is_none() {
+                    put(PutMode::Overwrite)?;
+                }
+                store.get_message(MARKER)?.ok_or_else(|| store.failure("a new object cannot be read"))?
             }
         };
         if marker.format != FORMAT {
@@ -118,7 +133,7 @@ impl Repository {
             cipher.open(Some(&marker.key_check)).and_then(|_| cipher.open(None)).is_some()
         };
         let secret = match (marker.key_check.is_empty(), secret) {
-            (true, Some(_)) if to_write => {
+            (true, Some(_)) if mode != Mode::Read => {
                 Err("it is not encrypted, but `backup_key_file` is set; choose a new location")
             }
             (true, _) => Ok(None),
@@ -128,23 +143,28 @@ impl Repository {
                 .map(Some)
                 .ok_or("it is encrypted with another key than that in `backup_key_file`"),
         };
-        let secret = secret.map_err(|why| store.failure(why))?;
-        Ok(Some(Repository { store: Store { secret, ..store }, id: marker.id, lock: Mutex::default() }))
+        store.secret = secret.map_err(|why| store.denial(why))?;
+        Ok(Some(Repository { store, id: marker.id, lock: Mutex::default() }))
     }
 
     /// Writes a lock, and returns the other locks, each with whether it is still in force.
     pub fn lock(&self, lock: &Lock) -> Result<Vec<(Lock, bool)>> {
         let written_at = self.store.control.now();
-        self.store.put(&lock.name(), std::iter::empty())?;
+        self.store.put_plain(&lock.name(), &[], PutMode::Overwrite)?;
         *self.lock.lock() = Some((lock.clone(), written_at));
         let listed = self.store.list("locks")?;
         let mut all: Vec<(Lock, i64)> = (listed.iter())
             .filter_map(|meta| {
-                Some((Lock::parse(meta.location.filename()?)?, meta.last_modified.timestamp()))
+                let is_released = meta.size == RELEASED.len() as u64;
+                Some((
+                    Lock::parse(meta.location.filename()?)?,
+                    if is_released { 0 } else { meta.last_modified.timestamp() },
+                ))
             })
             .collect();
-        let own = all.iter().position(|(other, _)| other == lock);
+        let own = all.iter().position(|(other, at_s)| other == lock && *at_s > 0);
         let (_, now_s) = all.remove(own.ok_or_else(|| self.store.failure("a new lock is not listed"))?);
+
         let judge = |(lock, at_s): (Lock, i64)| {
             let age_max = if lock.backup.is_some() { LOCK_AGE_MAX } else { PRUNE_LOCK_AGE_MAX };
             (lock, now_s - at_s < age_max.as_secs() as i64)
@@ -158,7 +178,9 @@ impl Repository {
             Ok(others) if others.iter().any(|(other, in_force)| *in_force && other.backup.is_none()) => {
                 Err(self.store.failure("it is being pruned; try again"))
             }
-            Err(error @ Error::Store { .. }) if !is_required && self.store.list("locks").is_ok() => {
+            Err(error @ (Error::Store { .. } | Error::Denied { .. }))
+                if !is_required && self.store.list("locks").is_ok() =>
+            {
                 tracing::warn!(%error, "cannot lock the backup; do not prune it while it is read");
                 Ok(())
             }
@@ -172,7 +194,7 @@ impl Repository {
         let Some((lock, written_at)) = self.lock.lock().clone() else { return Ok(()) };
         let now = self.store.control.now();
         if now - written_at >= RENEW_AFTER {
-            self.store.put(&lock.name(), std::iter::empty())?;
+            self.store.put_plain(&lock.name(), &[], PutMode::Overwrite)?;
             if lock.backup.is_none() && self.store.control.now() - written_at > PRUNE_LOCK_AGE_MAX / 2 {
                 return Err(self.store.failure("the lock was not renewed in time"));
             }
@@ -181,10 +203,32 @@ impl Repository {
         Ok(())
     }
 
-    /// Removes a lock in the background. If that fails, the lock expires.
-    pub fn unlock(&self, lock: &Lock) {
-        let (objects, path) = (self.store.objects.clone(), lock.name().into());
-        self.store.control.detach(async move { drop(objects.delete(&path).await) });
+    /// Removes a lock, or else marks it as released.
+    fn release(&self, lock: &Lock) -> impl Future<Output = object_store::Result<()>> + use<> {
+        let objects = self.store.objects();
+        let path = lock.name().into();
+        async move {
+            match objects.delete(&path).await {
+                Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
+                Err(_) => objects.put(&path, RELEASED.into()).await.map(drop),
+            }
+        }
+    }
+
+    /// Writes a lock that is already released, and removes it.
+    pub fn touch(&self, lock: &Lock) -> Result<()> {
+        self.store.put_plain(&lock.name(), RELEASED, PutMode::Overwrite)?;
+        self.unlock(lock)
+    }
+
+    pub fn unlock(&self, lock: &Lock) -> Result<()> {
+        self.store.wait(self.release(lock))
+    }
+
+    /// Unlocks in the background, even after the job has stopped. If that fails, the lock expires.
+    pub fn abandon(&self, lock: &Lock) {
+        let release = self.release(lock);
+        self.store.control.detach(async move { drop(release.await) });
     }
 
     /// Returns the names of the backups, including unfinished ones, oldest first.
@@ -194,7 +238,8 @@ impl Repository {
 
     /// Returns `None` if the backup is not finished.
     pub fn manifest(&self, name: &Name) -> Result<Option<Manifest>> {
-        self.store.get_message(&name.file("manifest"))
+        let file = name.file("manifest");
+        self.store.get_message(&file).map_err(|error| self.isolate(&file, error))
     }
 
     pub fn finished(&self, name: &Name) -> Result<Manifest> {
@@ -206,7 +251,18 @@ impl Repository {
 
     /// Reads a message that must exist.
     pub fn message<T: Message + Default>(&self, name: &str) -> Result<T> {
-        self.store.get_message(name)?.ok_or_else(|| self.store.damage(name, "is missing"))
+        self.store
+            .get_message(name)
+            .map_err(|error| self.isolate(name, error))?
+            .ok_or_else(|| self.store.damage(name, "is missing"))
+    }
+
+    /// Reads the settings of a backup. The inner result is an error if they are damaged.
+    pub fn settings(&self, name: &Name) -> Result<Result<Settings>> {
+        match self.message(&name.file("settings")) {
+            Err(error) if !matches!(error, Error::Damaged { .. }) => Err(error),
+            settings => Ok(settings),
+        }
     }
 
     pub fn index(&self, name: &Name, manifest: &Manifest, shard: u32) -> Result<Vec<Object>> {
@@ -220,7 +276,48 @@ impl Repository {
         Ok(listed.iter().filter_map(Object::listed).map(|object| (object.digest(), object)).collect())
     }
 
-    /// Downloads a block to a file in `dir`, and checks that its samples are those that its name states.
+    /// Like [`Repository::blocks`], without those that were found damaged since their upload.
+    pub fn sound_blocks(&self, name: &Name, shard: u32) -> Result<HashMap<Digest, Object>> {
+        let listed = self.store.list(&name.blocks(shard))?;
+        let marked: HashMap<_, _> = listed
+            .iter()
+            .filter_map(|meta| Some((meta.location.as_ref().strip_suffix(DAMAGED)?, meta.last_modified)))
+            .collect();
+        let sound =
+            listed.iter().filter(|meta| marked.get(meta.location.as_ref()) < Some(&meta.last_modified));
+        Ok(sound.filter_map(Object::listed).map(|object| (object.digest(), object)).collect())
+    }
+
+    /// Fails if an object of a backup is missing, or known to be damaged. Reads no block.
+    pub fn check_presence(&self, name: &Name) -> Result<()> {
+        let manifest = self.finished(name)?;
+        self.settings(name)??;
+        for shard in 0..manifest.indexes.len() as u32 {
+            self.renew()?;
+            let sound = self.sound_blocks(name, shard)?;
+            if let Some(object) =
+                self.index(name, &manifest, shard)?.iter().find(|one| !sound.contains_key(&one.digest()))
+            {
+                return Err(self.store.damage(&name.block(shard, object), "is missing or damaged"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Treats an object that is refused as damaged, unless the whole repository is. It may be archived.
+    fn isolate(&self, name: &str, error: Error) -> Error {
+        let is_readable =
+            || matches!(self.store.control.wait(self.store.objects().get(&MARKER.into())), Ok(Ok(_)));
+        match error {
+            Error::Denied { why, .. } if is_readable() => {
+                self.store.damage(name, format!("cannot be read: {why}"))
+            }
+            error => error,
+        }
+    }
+
+    /// Downloads a block to a file in `dir`, and checks that its samples are those that its name states. Otherwise
+    /// marks it, so that the next backup uploads it again.
     pub fn fetch(
         &self,
         name: &str,
@@ -229,6 +326,23 @@ impl Repository {
         dir: &Path,
         node: &Shards,
     ) -> Result<Fetched> {
+        let result = self.download(name, object, key, dir, node);
+        if let Err(Error::Damaged { .. }) = result
+            && let Err(error) = self.store.put_plain(&format!("{name}{DAMAGED}"), &[], PutMode::Overwrite)
+        {
+            tracing::warn!(%error, object = name, "cannot mark a damaged object; remove it, so that it is uploaded again");
+        }
+        result?.ok_or_else(|| self.store.damage(name, "is missing"))
+    }
+
+    fn download(
+        &self,
+        name: &str,
+        object: &Object,
+        key: SeriesKey,
+        dir: &Path,
+        node: &Shards,
+    ) -> Result<Option<Fetched>> {
         self.renew()?;
         let ledger = node.ledger();
         let mut memory = ledger.charge(Share::Maintenance, object.bytes.min(TRANSFER_BYTES));
@@ -240,8 +354,11 @@ impl Repository {
             at += chunk.len() as u64;
             Ok(())
         };
-        let transferred_bytes =
-            self.store.get(name, append)?.ok_or_else(|| self.store.damage(name, "is missing"))?;
+        let Some(transferred_bytes) =
+            self.store.get(name, append).map_err(|error| self.isolate(name, error))?
+        else {
+            return Ok(None);
+        };
         let mut verify = || {
             let reader = Reader::open_as(
                 &Files::with_ledger(scratch.vfs.clone(), CACHE_BYTES, ledger.clone()),
@@ -260,6 +377,6 @@ impl Repository {
         if reader.meta().digest != Some(object.digest()) {
             return Err(self.store.damage(name, "is damaged: its samples have another digest"));
         }
-        Ok(Fetched { reader, transferred_bytes, _held: (scratch, memory) })
+        Ok(Some(Fetched { reader, transferred_bytes, _held: (scratch, memory) }))
     }
 }

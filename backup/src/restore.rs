@@ -1,14 +1,16 @@
 //! Selects the rows to restore, and writes them in batches. They take the usual write path, so the cluster may have
 //! other series ids, shards and nodes than the original.
 
+use crate::fit::{Fit, Sides};
 use crate::ranges;
 use crate::{Error, Result};
-use cluster_core::view::View;
-use model::downsample::held_from;
+use model::downsample::Resolution;
 use model::{
-    Batch, BatchSeries, Clock, Deletion, HistogramRow, Labels, Lane, Ledger, Reservation, Samples, SeriesKey,
-    Share, TimeRange, namespace,
+    Batch, BatchSeries, Deletion, HistogramRow, Labels, Lane, Ledger, Reservation, Samples, SeriesKey, Share,
+    TimeRange, namespace,
 };
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 use std::sync::Arc;
 use storage::block::{Reader, SampleCursor};
 
@@ -42,60 +44,83 @@ impl Filter {
         self.selection.overlaps(&rows)
     }
 
-    /// Removes the rows that are not selected from those of a selected series, which lie within `span`.
-    fn apply(&self, labels: &Labels, span: TimeRange, samples: &mut Samples) {
+    /// Removes the rows outside the selected time from `samples`, which lie within `span`.
+    pub fn keep_selected(&self, span: TimeRange, samples: &mut Samples) {
         let outside = &self.outside[self.outside.partition_point(|range| range.max < span.min)..];
+        outside
+            .iter()
+            .take_while(|range| range.min <= span.max)
+            .for_each(|range| samples.cut_out(0, 0, *range));
+    }
+
+    pub fn remove_deleted(&self, labels: &Labels, span: TimeRange, samples: &mut Samples) {
         let deleted = self
             .deletions
             .iter()
             .filter(|(deletion, _)| deletion.concerns(labels))
             .flat_map(|(_, rows)| rows);
-        for range in outside.iter().take_while(|range| range.min <= span.max).chain(deleted) {
-            if range.overlaps(&span) {
-                samples.cut_out(0, 0, *range);
-            }
-        }
+        deleted.filter(|range| range.overlaps(&span)).for_each(|range| samples.cut_out(0, 0, *range));
     }
-}
-
-/// Returns the rows that a namespace does not keep, or `None` if it does not exist.
-pub(crate) fn expired(view: &View, clock: &Clock, name: &str) -> Option<Vec<TimeRange>> {
-    let (namespace, horizon) = (view.namespace_named(name)?, view.details.of(name).current_horizon());
-    let oldest = horizon.map(held_from).or_else(|| clock.cut_off(namespace.retention()));
-    let samples = oldest.and_then(|oldest| oldest.checked_sub(1)).map(|last| TimeRange::new(i64::MIN, last));
-    Some(samples.into_iter().chain(horizon.is_none().then_some(Lane::Summaries.rows())).collect())
 }
 
 /// The cluster that rows are restored to.
 pub(crate) struct Target<'a> {
     pub key: SeriesKey,
     pub ledger: Ledger,
-    /// See [`expired`].
-    pub expired: &'a dyn Fn(&str) -> Option<Vec<TimeRange>>,
+    /// The namespaces that exist.
+    pub namespaces: BTreeMap<String, Sides>,
     /// Writes a batch durably.
     pub write: &'a dyn Fn(&Arc<Batch>) -> Result<()>,
 }
 
+/// The reason why rows of a namespace are missing after a restore.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Gap {
+    Namespace,
+    Samples,
+    Summaries,
+}
+
 pub(crate) struct Writer<'a> {
-    target: &'a Target<'a>,
-    filter: &'a Filter,
+    pub target: &'a Target<'a>,
+    pub filter: &'a Filter,
+    /// By namespace, and by the expiries that concern a series.
+    fits: BTreeMap<(&'a str, Vec<bool>), Rc<Fit>>,
     batch: Batch,
     /// Approximate size of `batch`.
     bytes: usize,
     _memory: Reservation,
     pub samples: u64,
     pub expired_samples: u64,
+    pub gaps: BTreeSet<(String, Gap)>,
+    /// The days that are left to [`crate::summarize`].
+    pub unsummarized: Vec<TimeRange>,
 }
 
-fn count(samples: &Samples) -> u64 {
-    (samples.timestamps.len() + samples.histograms.len()) as u64
+fn count(samples: &Samples, range: &TimeRange) -> u64 {
+    let rows = |is_before: &dyn Fn(i64) -> bool| {
+        samples.timestamps.partition_point(|time| is_before(*time))
+            + samples.histograms.partition_point(|(time, ..)| is_before(*time))
+    };
+    (rows(&|time| time <= range.max.0) - rows(&|time| time < range.min.0)) as u64
 }
 
 impl<'a> Writer<'a> {
     pub fn new(target: &'a Target<'a>, filter: &'a Filter) -> Writer<'a> {
         // A slice of a series, the batch, its copy, and its frames.
         let _memory = target.ledger.charge(Share::Maintenance, 7 * BATCH_BYTES as u64);
-        Writer { target, filter, batch: Batch::default(), bytes: 0, _memory, samples: 0, expired_samples: 0 }
+        Writer {
+            target,
+            filter,
+            batch: Batch::default(),
+            bytes: 0,
+            _memory,
+            samples: 0,
+            expired_samples: 0,
+            fits: BTreeMap::new(),
+            gaps: BTreeSet::new(),
+            unsummarized: Vec::new(),
+        }
     }
 
     pub fn selects(&self, labels: &Labels) -> bool {
@@ -122,14 +147,45 @@ impl<'a> Writer<'a> {
 
     /// Restores the selected ones of a selected series' `samples`, which lie within `span`.
     pub fn series(&mut self, labels: &Labels, span: TimeRange, samples: &mut Samples) -> Result<()> {
-        // The namespace was deleted after the backup.
-        let Some(expired) = (self.target.expired)(namespace::of(labels.as_bytes())) else { return Ok(()) };
-        self.filter.apply(labels, span, samples);
-        let selected = count(samples);
-        expired.into_iter().for_each(|range| samples.cut_out(0, 0, range));
-        self.samples += count(samples);
-        self.expired_samples += selected - count(samples);
+        self.filter.keep_selected(span, samples);
+        self.filter.remove_deleted(labels, span, samples);
+        let name = namespace::of(labels.as_bytes());
+        let Some(fit) = self.fit(labels) else {
+            self.gaps.extend((!samples.is_empty()).then(|| (name.to_owned(), Gap::Namespace)));
+            return Ok(());
+        };
+        for range in fit.missing.iter().filter(|range| count(samples, range) > 0) {
+            self.gaps.insert((
+                name.to_owned(),
+                if Lane::of(*range) == Lane::Summaries { Gap::Summaries } else { Gap::Samples },
+            ));
+        }
+        self.expired_samples += fit.left_out.iter().map(|range| count(samples, range)).sum::<u64>();
+        for range in &fit.summarized {
+            if let number @ 1.. = count(samples, range) {
+                self.samples += number;
+                self.unsummarized = ranges::union(
+                    self.unsummarized.drain(..).chain([Resolution::DAY.align(range.intersection(span))]),
+                );
+                samples.cut_out(0, 0, *range);
+            }
+        }
+        fit.dropped.iter().for_each(|range| samples.cut_out(0, 0, *range));
+        self.samples += count(samples, &TimeRange::ALL)
+            - fit.left_out.iter().map(|range| count(samples, range)).sum::<u64>();
+        self.append(labels, samples)
+    }
 
+    /// Returns `None` if the series' namespace does not exist.
+    pub fn fit(&mut self, labels: &Labels) -> Option<Rc<Fit>> {
+        let (name, sides) = self.target.namespaces.get_key_value(namespace::of(labels.as_bytes()))?;
+        let applies = |expiry: &Deletion| expiry.concerns(labels);
+        let key = sides.saved.expiries.iter().chain(&sides.target.expiries).map(applies).collect();
+        Some(self.fits.entry((name, key)).or_insert_with(|| sides.fit(applies).into()).clone())
+    }
+
+    /// Writes rows as they are.
+    pub fn append(&mut self, labels: &Labels, samples: &Samples) -> Result<()> {
         let (id, labels) = (self.target.key.id(labels.as_bytes()), labels.as_bytes());
         let (mut floats, mut histograms) = (0..0, samples.histograms.chunks(HISTOGRAMS_MAX));
         loop {

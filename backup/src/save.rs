@@ -52,7 +52,7 @@ impl Save<'_> {
     pub fn shard(&self, number: u32, mut previous: Vec<Object>) -> Result<(u64, Totals)> {
         let (Save { repository, name, .. }, shard) = (self, Shard(number as u16));
         let control = &repository.store.control;
-        let mut stored = control.retry(|| repository.blocks(name, number))?;
+        let mut stored = control.retry(|| repository.sound_blocks(name, number))?;
         // An object that was overwritten since may be damaged.
         for object in
             previous.extract_if(.., |object| stored.get(&object.digest()) != Some(object)).collect::<Vec<_>>()

@@ -1,23 +1,58 @@
 //! Saves and restores namespaces with their settings, rules and horizons, and the metadata of metrics.
 
 use crate::format::{Family, Namespace, Settings};
-use cluster_core::backups::Restore;
+use cluster_core::backups::{LOSS, Restore};
 use cluster_core::details::{CLUSTER, NamespaceDetails};
 use cluster_core::namespaces::NamespaceChange;
 use cluster_core::rules::RulesPatch;
 use cluster_core::view::{self, NamespacePatch, View};
+use database::namespace::Lifetimes;
 use model::{Metadata, MetricType, namespace};
-use std::collections::HashSet;
+use prost::Message;
+use std::collections::{BTreeMap, HashSet};
 
 /// A setting that marks a namespace while it is created in several steps, so that a resumed restore completes it. A
 /// cluster with atomic changes needs none.
 const INCOMPLETE: &str = "restoring";
+
+impl Namespace {
+    /// Returns the rows that these settings keep at the time `now`, if the horizon is at least `horizon`.
+    pub fn lifetimes(&self, name: &str, horizon: Option<i64>, now: Option<i64>) -> Lifetimes {
+        let fields = view::Namespace { retention_ms: self.retention_ms, ..Default::default() };
+        let details = NamespaceDetails {
+            settings: self.details.settings.clone(),
+            horizon: self.details.horizon.max(horizon),
+            ..Default::default()
+        };
+        Lifetimes::new(name, &fields, &details, now)
+    }
+
+    /// Returns the stored text of each setting that does not have its default, and a checksum of each rule file.
+    pub fn entries(&self) -> BTreeMap<String, String> {
+        let usual = view::Namespace::default();
+        let fields = [
+            ("retention", self.retention_ms.to_string(), usual.retention_ms.to_string()),
+            ("durability", self.fsync.to_string(), usual.fsync.to_string()),
+            ("write_consistency", self.write_consistency.clone(), usual.write.to_string()),
+            ("read_consistency", self.read_consistency.clone(), usual.read.to_string()),
+        ];
+        let fields = fields
+            .into_iter()
+            .filter(|(_, text, usual)| text != usual)
+            .map(|(name, text, _)| (name.to_owned(), text));
+        let rules = self.details.rules.iter().map(|(name, file)| {
+            (format!("rule file {name}"), crc32fast::hash(&file.encode_to_vec()).to_string())
+        });
+        fields.chain(self.details.settings.clone()).chain(rules).collect()
+    }
+}
 
 pub(crate) fn save(view: &View, metadata: Vec<Metadata>) -> Settings {
     let describe = |(name, namespace): (&str, &view::Namespace)| {
         let mut details = NamespaceDetails { elections: Default::default(), ..view.details.of(name).clone() };
         // Other files follow the configuration or the operator of each cluster.
         details.rules.retain(|_, file| file.owner.is_empty());
+        details.settings.remove(LOSS);
         let view::Namespace { retention_ms, fsync, write, read } = *namespace;
         let (write_consistency, read_consistency) = (write.to_string(), read.to_string());
         (name.to_owned(), Namespace { retention_ms, fsync, write_consistency, read_consistency, details })
@@ -101,7 +136,7 @@ pub(crate) fn change(
     }
     // A new namespace begins with the settings of `default`.
     let current = &view.details.of(if is_new { namespace::DEFAULT } else { name }).settings;
-    change.details.reset = current.keys().cloned().collect();
+    change.details.reset = current.keys().filter(|name| *name != LOSS).cloned().collect();
     change.details.set = saved.details.settings.clone();
     change.details.horizon = saved.details.horizon.filter(|horizon| *horizon > i64::MIN);
     Some(change)

@@ -7,10 +7,7 @@ use crate::{Error, Result};
 use cluster_core::backups::Totals;
 use database::Shards;
 use disk::RealVfs;
-use model::{
-    Digest, LabelQuery, Ledger, Metadata, Samples, Shard, ShardSet, Share, Source, TimeRange, Timestamp,
-    namespace,
-};
+use model::{Digest, Lane, Ledger, Metadata, Samples, Shard, ShardSet, Share, Source, TimeRange, Timestamp};
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
@@ -81,21 +78,17 @@ impl Snapshots {
 
     /// Returns the namespaces other than `default` that have series.
     pub fn namespaces(&self) -> Result<BTreeSet<String>> {
-        let selectors = vec![vec![namespace::any()]];
-        let query = LabelQuery {
-            selectors,
-            range: TimeRange::ALL,
-            limit: None,
-            shards: None,
-            account: Default::default(),
-        };
         let mut names = BTreeSet::new();
         for one in &self.0 {
             names.extend(
-                one.engine.label_values(namespace::LABEL, &query).map_err(|error| one.damage(error))?.items,
+                Shards::of_engine(one.engine.clone()).namespaces().map_err(|error| one.damage(error))?,
             );
         }
         Ok(names)
+    }
+
+    pub fn have_summaries(&self) -> bool {
+        self.0.iter().flat_map(|one| one.engine.blocks()).any(|block| Lane::of(block.span) == Lane::Summaries)
     }
 
     pub fn metadata(&self) -> Vec<Metadata> {

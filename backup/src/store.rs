@@ -2,12 +2,14 @@
 
 use crate::cipher::Cipher;
 use crate::control::Control;
+use crate::location::{self, Access};
 use crate::{Error, Result};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt};
 use object_store::buffered::BufWriter;
 use object_store::path::Path;
-use object_store::{GetResultPayload, ObjectMeta, ObjectStore, ObjectStoreExt};
+use object_store::{GetResultPayload, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode};
+use parking_lot::Mutex;
 use prost::Message;
 use std::io::Read;
 use std::sync::Arc;
@@ -21,16 +23,78 @@ const PART_BYTES: usize = 5 << 20;
 pub(crate) const TRANSFER_BYTES: u64 = (2 * PART_BYTES + 3 * CHUNK_BYTES) as u64;
 /// Maximum size of an object that is not a block.
 const MESSAGE_BYTES_MAX: usize = 256 << 20;
+/// Parts of the messages of permanent errors. The library has no type for them in listings and deletions.
+const DENIALS: [&str; 6] = [
+    "401 Unauthorized",
+    "403 Forbidden",
+    "AccessDenied",
+    "NoSuchBucket",
+    "ContainerNotFound",
+    "incorrectly configured region",
+];
+/// The error codes with which S3 servers refuse an upload without a checksum.
+const NEEDS_CHECKSUM: [&str; 2] = ["InvalidRequest", "MissingContentMD5"];
 
-#[derive(Clone)]
 pub(crate) struct Store {
     pub location: String,
-    pub objects: Arc<dyn ObjectStore>,
+    objects: Mutex<Arc<dyn ObjectStore>>,
+    access: Access,
     pub secret: Option<Vec<u8>>,
     pub control: Arc<Control>,
 }
 
 impl Store {
+    /// Connects without encryption. Sends no request.
+    pub fn connect(location: &str, access: &Access, control: Arc<Control>) -> Result<Store> {
+        let objects = location::connect(location, access, false)
+            .map_err(|error| Error::Denied { location: location.to_owned(), why: error.to_string() })?;
+        Ok(Store {
+            location: location.to_owned(),
+            objects: objects.into(),
+            access: access.clone(),
+            secret: None,
+            control,
+        })
+    }
+
+    pub fn objects(&self) -> Arc<dyn ObjectStore> {
+        self.objects.lock().clone()
+    }
+
+    pub fn denial(&self, why: impl ToString) -> Error {
+        Error::Denied { location: self.location.clone(), why: why.to_string() }
+    }
+
+    /// Separates the errors that need the user from those that pass.
+    fn classify(&self, error: &(dyn std::error::Error + 'static)) -> Error {
+        use std::io::ErrorKind::{NotADirectory, PermissionDenied, ReadOnlyFilesystem};
+        let text = with_cause(error);
+        let mut causes = std::iter::successors(Some(error), |cause| cause.source())
+            .filter_map(|cause| cause.downcast_ref::<std::io::Error>());
+        let is_folder = self.location.starts_with('/');
+        let is_denied = if is_folder {
+            causes.any(|cause| matches!(cause.kind(), NotADirectory | PermissionDenied | ReadOnlyFilesystem))
+        } else {
+            DENIALS.iter().any(|words| text.contains(words))
+        };
+        if is_denied { self.denial(text) } else { self.failure(text) }
+    }
+
+    /// Writes a small object without encryption. Every job does that first, so it also finds out whether the bucket
+    /// needs checksums.
+    pub fn put_plain(&self, name: &str, bytes: &[u8], mode: PutMode) -> Result<()> {
+        let put = |objects: &dyn ObjectStore| {
+            self.wait(objects.put_opts(&name.into(), bytes.to_vec().into(), mode.clone().into())).map(drop)
+        };
+        match put(&*self.objects()) {
+            Err(error) if NEEDS_CHECKSUM.iter().any(|code| error.to_string().contains(code)) => {
+                let objects = location::connect(&self.location, &self.access, true).map_err(|_| error)?;
+                put(&*objects).map(|()| *self.objects.lock() = objects)
+            }
+            result => result,
+        }
+    }
+
     pub fn failure(&self, why: impl ToString) -> Error {
         Error::Store { location: self.location.clone(), why: why.to_string() }
     }
@@ -39,8 +103,11 @@ impl Store {
         Error::Damaged { object: format!("{}/{name}", self.location), why: why.to_string() }
     }
 
-    fn wait<T, E: std::error::Error>(&self, future: impl Future<Output = Result<T, E>>) -> Result<T> {
-        self.control.wait(future)?.map_err(|error| self.failure(with_cause(&error)))
+    pub fn wait<T, E: std::error::Error + 'static>(
+        &self,
+        future: impl Future<Output = Result<T, E>>,
+    ) -> Result<T> {
+        self.control.wait(future)?.map_err(|error| self.classify(&error))
     }
 
     fn cipher<'a>(&'a self, name: &'a str) -> Option<Cipher<'a>> {
@@ -50,7 +117,7 @@ impl Store {
     /// Writes an object atomically and durably. Returns its size.
     pub fn put(&self, name: &str, chunks: impl Iterator<Item = Result<Vec<u8>>>) -> Result<u64> {
         let mut writer =
-            BufWriter::with_capacity(self.objects.clone(), name.into(), PART_BYTES).with_max_concurrency(1);
+            BufWriter::with_capacity(self.objects(), name.into(), PART_BYTES).with_max_concurrency(1);
         let (mut cipher, mut size) = (self.cipher(name), 0);
         let written = chunks.map(|chunk| chunk.map(Some)).chain([Ok(None)]).try_for_each(|chunk| {
             let bytes = match &mut cipher {
@@ -70,9 +137,9 @@ impl Store {
 
     /// Passes an object to `each`, in pieces. Returns its size, or `None` if it does not exist.
     pub fn get(&self, name: &str, mut each: impl FnMut(&[u8]) -> Result<()>) -> Result<Option<u64>> {
-        let found = match self.control.wait(self.objects.get(&name.into()))? {
+        let found = match self.control.wait(self.objects().get(&name.into()))? {
             Err(object_store::Error::NotFound { .. }) => return Ok(None),
-            found => found.map_err(|error| self.failure(with_cause(&error)))?,
+            found => found.map_err(|error| self.classify(&error))?,
         };
         let (mut payload, mut cipher) = (found.payload, self.cipher(name));
         loop {
@@ -102,9 +169,7 @@ impl Store {
 
     /// Writes a message, followed by its checksum.
     pub fn put_message(&self, name: &str, message: &impl Message) -> Result<u64> {
-        let mut bytes = message.encode_to_vec();
-        bytes.extend(crc32fast::hash(&[name.as_bytes(), &bytes].concat()).to_le_bytes());
-        self.put(name, [Ok(bytes)].into_iter())
+        self.put(name, [Ok(encode(name, message))].into_iter())
     }
 
     pub fn get_message<T: Message + Default>(&self, name: &str) -> Result<Option<T>> {
@@ -124,12 +189,12 @@ impl Store {
 
     /// Returns all objects below a folder.
     pub fn list(&self, folder: &str) -> Result<Vec<ObjectMeta>> {
-        self.wait(self.objects.list(Some(&folder.into())).try_collect())
+        self.wait(self.objects().list(Some(&folder.into())).try_collect())
     }
 
     /// Returns the names of the folders in a folder, sorted.
     pub fn folders(&self, folder: &str) -> Result<Vec<String>> {
-        let found = self.wait(self.objects.list_with_delimiter(Some(&folder.into())))?.common_prefixes;
+        let found = self.wait(self.objects().list_with_delimiter(Some(&folder.into())))?.common_prefixes;
         let mut names: Vec<String> =
             found.iter().filter_map(|path| Some(path.filename()?.to_owned())).collect();
         names.sort_unstable();
@@ -138,7 +203,7 @@ impl Store {
 
     /// Removes the objects that exist.
     pub fn remove(&self, paths: Vec<Path>) -> Result<()> {
-        let results = self.objects.delete_stream(futures_util::stream::iter(paths).map(Ok).boxed());
+        let results = self.objects().delete_stream(futures_util::stream::iter(paths).map(Ok).boxed());
         let mut errors = results.filter_map(|result| {
             std::future::ready(
                 result.err().filter(|error| !matches!(error, object_store::Error::NotFound { .. })),
@@ -146,6 +211,13 @@ impl Store {
         });
         self.wait(async { errors.next().await.map_or(Ok(()), Err) })
     }
+}
+
+/// Encodes the message for the object `name`, followed by its checksum.
+pub(crate) fn encode(name: &str, message: &impl Message) -> Vec<u8> {
+    let mut bytes = message.encode_to_vec();
+    bytes.extend(crc32fast::hash(&[name.as_bytes(), &bytes].concat()).to_le_bytes());
+    bytes
 }
 
 /// Returns the message of an error with its innermost cause, such as a refused connection.

@@ -1,15 +1,17 @@
 //! Saves real engines to a folder, and restores them.
 
 use crate::control::Control;
+use crate::fit::Sides;
 use crate::format::{Manifest, Name, Settings};
 use crate::prune::{self, Policy};
-use crate::repository::{Lock, Repository};
+use crate::repository::{Lock, Mode, Repository};
 use crate::restore::{Filter, Target, Writer};
 use crate::save::Save;
 use crate::{Access, Error, Result};
 use cluster::backups::Totals;
 use database::Shards;
-use model::downsample::Resolution;
+use database::namespace::Lifetimes;
+use model::downsample::{Resolution, Tiers};
 use model::{
     Batch, Deletion, Digest, Labels, Lane, Matcher, Replica, Samples, SeriesKey, Shard, Sink, TimeRange,
     Timestamp, namespace,
@@ -44,8 +46,12 @@ fn labels(namespace: &str, number: i64) -> Labels {
 /// Runs `fill` with a writer to `engine`.
 fn write(engine: &Engine, filter: &Filter, fill: impl FnOnce(&mut Writer) -> Result<()>) -> Result<()> {
     let write = |batch: &Arc<Batch>| Ok(engine.append_replicated(batch, None, engine.deleted()).map(drop)?);
-    let target =
-        Target { key: engine.key(), ledger: engine.ledger(), expired: &|_| Some(Vec::new()), write: &write };
+    let tiers = Tiers { horizon: i64::MIN, resolutions: vec![(Resolution::DAY, i64::MIN)] };
+    let all = Lifetimes { oldest: i64::MIN, tiers, expiries: Vec::new(), dedup_ms: None };
+    let namespaces = ["default", "team"]
+        .map(|name| (name.to_owned(), Sides { saved: all.clone(), target: all.clone() }))
+        .into();
+    let target = Target { key: engine.key(), ledger: engine.ledger(), namespaces, write: &write };
     let mut writer = Writer::new(&target, filter);
     fill(&mut writer)?;
     writer.flush()
@@ -133,8 +139,14 @@ impl World {
             std::fs::write(self.dir.path().join("key"), secret).unwrap();
             self.dir.path().join("key")
         });
-        let access = Access { connect: Arc::new(|_, _| unreachable!("the location is a folder")), key_file };
-        Repository::open(dir.to_str().unwrap(), &access, self.control.clone(), to_write).map(Option::unwrap)
+        let access = Access { connect: Arc::new(|_| unreachable!("the location is a folder")), key_file };
+        Repository::open(
+            dir.to_str().unwrap(),
+            &access,
+            self.control.clone(),
+            if to_write { Mode::Create } else { Mode::Read },
+        )
+        .map(Option::unwrap)
     }
 
     fn open(&self, secret: Option<&str>) -> Result<Repository> {
@@ -341,7 +353,10 @@ fn a_prune_spares_locked_backups_and_the_blocks_of_unreadable_ones() {
         prune::run(&world.open(None).unwrap(), 9, ended, &policy, &mut totals).unwrap();
         (totals.removed, files(&world.dir.path().join("backups/blocks")).len(), totals.problems.len())
     };
-    let keep = |cluster, count| Policy::Keep { cluster, count, last: None };
+    let keep = |cluster: &str, count| Policy::Keep {
+        newest: Some((names[2].clone(), Manifest { cluster: cluster.into(), ..Manifest::default() })),
+        count,
+    };
     let lock = Lock { token: 1, backup: Some(names[1].clone()) };
     repository.protect(&lock, true).unwrap();
     assert_eq!(prune(&[], keep("another cluster", 1)), (0, 3, 0));
@@ -349,8 +364,18 @@ fn a_prune_spares_locked_backups_and_the_blocks_of_unreadable_ones() {
     assert!(repository.protect(&lock, true).unwrap_err().to_string().contains("being pruned"));
     std::fs::write(world.dir.path().join("backups").join(names[1].file("manifest")), "?").unwrap();
     assert_eq!(prune(&[1], keep("c", 1)), (0, 3, 1));
-    assert_eq!(prune(&[], Policy::Named(&names[1].to_string())), (1, 1, 0));
+    assert_eq!(prune(&[], Policy::Named(names[1].to_string())), (1, 1, 0));
     assert_eq!(world.restored(&repository, &names[2]).unwrap(), digest(&engine));
+}
+
+#[test]
+fn names_increase_although_the_clock_goes_back() {
+    let placement = cluster::placement::Placement::empty(1).unwrap();
+    let mut view = cluster::view::View::at_rest(1, cluster::placement::NodeId(1), &[], 1, placement);
+    let early = Name::new(NOW as u64 + 999, view.key);
+    let last = Some(cluster::backups::Job { backup: early.to_string(), ..Default::default() });
+    Arc::make_mut(&mut view.details).backups = Some(cluster::backups::Backups { last, ..Default::default() });
+    assert_eq!(crate::lineage::next_name(&view, START as u64), Name::new(NOW as u64 + 1000, view.key));
 }
 
 /// The files in `testdata` were written by [`World::save`] from [`sample`]. They must never change.

@@ -141,12 +141,15 @@ pub struct Restore {
     /// Leave out the samples that were deleted since this cluster's last good backup
     #[arg(long)]
     keep_deleted: bool,
-    /// Replace the settings and rules of existing namespaces, including their retention [default: only in a cluster without data]
+    /// Replace the settings and rules of existing namespaces, including their retention [default: only in a new cluster]
     #[arg(long, conflicts_with = "keep_deleted")]
     settings: bool,
     /// Accept snapshots that lack some shards
     #[arg(long, requires = "snapshots")]
     partial: bool,
+    /// Show what would happen
+    #[arg(long)]
+    dry_run: bool,
     /// Confirm that the samples are added to a cluster that has data
     #[arg(long)]
     yes: bool,
@@ -168,7 +171,7 @@ pub fn run(command: Command) -> anyhow::Result<()> {
         Command::Verify { at: Location { location }, backup, rate, job } => {
             start("verify", json!(api::VerifyBackup { location, backup, bytes_per_second: rate.rate }), &job)
         }
-        Command::Restore(restore) => start("restore", json!(restore.request()?), &restore.job),
+        Command::Restore(restore) => restore.run(),
         Command::Prune { at: Location { location }, keep, backup, dry_run, job } => {
             let body = json!(api::PruneBackups { location, keep, backup, dry_run });
             if dry_run {
@@ -181,13 +184,14 @@ pub fn run(command: Command) -> anyhow::Result<()> {
             let body =
                 json!(api::ScheduleBackups { location, every, keep, bytes_per_second: rate.rate, by: None });
             let data = post("schedule", body, &remote)?;
+            warn(&read::<api::ScheduledBackups>(&data)?.warnings);
             match remote.output {
                 Output::Json => print_json(&data),
                 Output::Table => Ok(writeln!(std::io::stdout(), "{}", schedule(&read(&data)?))?),
             }
         }
         Command::Status(remote) => print_status(&remote),
-        Command::Watch(JobArgs { id, remote }) => watch(id, &remote),
+        Command::Watch(JobArgs { id, remote }) => watch(id, &remote, &[]),
         Command::Cancel(JobArgs { id, remote }) => {
             let data = post("cancel", json!({ "job": id }), &remote)?;
             match remote.output {
@@ -202,7 +206,52 @@ pub fn run(command: Command) -> anyhow::Result<()> {
     }
 }
 
+fn warn(warnings: &[String]) {
+    warnings.iter().for_each(|why| eprintln!("warning: {why}"));
+}
+
+fn age(backup: &Backup) -> String {
+    table::seconds(time::now_ms().unsigned_abs().saturating_sub(backup.started_ms) / 1000)
+}
+
+fn describe(plan: &api::RestorePlan) -> String {
+    let source = plan.backup.as_ref().map_or("the snapshots can be restored".to_owned(), |backup| {
+        format!(
+            "backup {} of cluster {:.8}, {} old, with {} samples in all",
+            backup.name,
+            backup.cluster,
+            age(backup),
+            backup.samples
+        )
+    });
+    plan.namespaces.iter().fold(source, |text, (name, action)| {
+        format!("{text}\n  {} {action}", if name.is_empty() { "the cluster" } else { name })
+    })
+}
+
 impl Restore {
+    fn run(&self) -> anyhow::Result<()> {
+        let request = self.request()?;
+        let remote = &self.job.remote;
+        let preview =
+            || post("restore", json!(api::RestoreBackup { dry_run: true, ..request.clone() }), remote);
+        match (self.dry_run, remote.output) {
+            (true, Output::Json) => return print_json(&preview()?),
+            (true, Output::Table) => {
+                let plan = read(&preview()?)?;
+                writeln!(std::io::stdout(), "{}", describe(&plan))?;
+                warn(&plan.warnings);
+                return Ok(());
+            }
+            // Earlier releases have no plans, and the request itself reports any other error.
+            (false, Output::Table) if self.snapshots.is_empty() => {
+                preview().and_then(|data| read(&data)).iter().for_each(|plan| eprintln!("{}", describe(plan)))
+            }
+            (false, _) => {}
+        }
+        start("restore", json!(request), &self.job)
+    }
+
     fn request(&self) -> anyhow::Result<api::RestoreBackup> {
         let (start, end) = query::range(&self.between, time::now_ms())?;
         let path = |dir: &PathBuf| {
@@ -223,6 +272,7 @@ impl Restore {
             settings: self.settings,
             keep_deleted: self.keep_deleted,
             partial: self.partial,
+            dry_run: false,
             bytes_per_second: self.rate.rate,
         })
     }
@@ -241,9 +291,10 @@ fn status(remote: &Remote) -> anyhow::Result<Value> {
 
 fn start(route: &str, body: Value, JobOptions { detach, remote }: &JobOptions) -> anyhow::Result<()> {
     let data = post(route, body, remote)?;
-    let id = read::<BackupJob>(&data)?.id;
+    let BackupJob { id, warnings, .. } = read(&data)?;
+    warn(&warnings);
     match (detach, remote.output) {
-        (false, _) => watch(id, remote),
+        (false, _) => watch(id, remote, &warnings),
         (true, Output::Json) => print_json(&data),
         (true, Output::Table) => Ok(writeln!(std::io::stdout(), "{}", continues(id))?),
     }
@@ -254,8 +305,8 @@ pub(crate) fn continues(id: u64) -> String {
 }
 
 /// Polls a job until it ends, and prints its result. Progress goes to standard error: all of it to a terminal, and
-/// otherwise only the errors that the job waits for.
-fn watch(id: u64, remote: &Remote) -> anyhow::Result<()> {
+/// otherwise only the errors that the job waits for. The warnings in `shown` are not repeated.
+fn watch(id: u64, remote: &Remote, shown: &[String]) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("waiting")?;
     let (terminal, mut waits) = (std::io::stderr().is_terminal(), Vec::new());
     loop {
@@ -263,7 +314,7 @@ fn watch(id: u64, remote: &Remote) -> anyhow::Result<()> {
         let data = all["jobs"].as_array().into_iter().flatten().find(|job| job["id"] == id);
         let data =
             data.with_context(|| format!("there is no backup job {id}; see `sarsen backup status`"))?;
-        let job: BackupJob = read(data)?;
+        let mut job: BackupJob = read(data)?;
         if terminal {
             eprint!("\r\x1b[K");
         }
@@ -273,10 +324,12 @@ fn watch(id: u64, remote: &Remote) -> anyhow::Result<()> {
                 Output::Table if job.state == JobState::Done => println!("{}", result(&job)),
                 Output::Table => eprintln!("{}", progress(&job)),
             }
-            job.warnings.iter().for_each(|why| eprintln!("warning: {why}"));
+            job.warnings.retain(|why| !shown.contains(why));
+            warn(&job.warnings);
+            job.problems.iter().for_each(|why| eprintln!("error: {why}"));
             return match job.state {
                 JobState::Done => Ok(()),
-                JobState::Failed => bail!("backup job {id} failed:\n  {}", job.problems.join("\n  ")),
+                JobState::Failed => bail!("backup job {id} failed"),
                 other => bail!("backup job {id} was {}", other.word()),
             };
         }
@@ -295,7 +348,8 @@ fn watch(id: u64, remote: &Remote) -> anyhow::Result<()> {
         let is_interrupted = runtime
             .block_on(async { tokio::time::timeout(POLL_INTERVAL, tokio::signal::ctrl_c()).await.is_ok() });
         if is_interrupted {
-            bail!("\n{}", continues(id));
+            eprintln!();
+            bail!("{}", continues(id));
         }
     }
 }
@@ -303,6 +357,10 @@ fn watch(id: u64, remote: &Remote) -> anyhow::Result<()> {
 fn progress(job: &BackupJob) -> String {
     match job.task {
         BackupTask::Prune => format!("{} removed", table::counted(job.removed, "backup", "backups")),
+        BackupTask::Restore if job.expired_samples > 0 => format!(
+            "{} of {} shards, {} samples, {} left out",
+            job.shards_done, job.shards, job.samples, job.expired_samples
+        ),
         _ => format!("{} of {} shards, {} samples", job.shards_done, job.shards, job.samples),
     }
 }
@@ -345,9 +403,10 @@ fn schedule(backups: &Backups) -> String {
 
 /// Describes the last good backup.
 pub fn last(backups: &Backups) -> String {
-    let Some(Backup { name, location, started_ms, .. }) = &backups.last else { return "none".to_owned() };
-    let age_s = time::now_ms().unsigned_abs().saturating_sub(*started_ms) / 1000;
-    format!("{} old ({name} at {location})", table::seconds(age_s))
+    let Some(last) = &backups.last else { return "none".to_owned() };
+    let damage =
+        if last.problems.is_empty() { "" } else { ", but it has failed its verification; make a new one" };
+    format!("{} old ({} at {}){damage}", age(last), last.name, last.location)
 }
 
 fn print_status(remote: &Remote) -> anyhow::Result<()> {

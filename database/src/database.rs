@@ -44,7 +44,7 @@ impl Database {
             },
             deletions: Deletions { env: env.clone(), catalog: catalog.clone(), queries: queries.clone() },
             cluster: Cluster::new(env.clone()),
-            local: LocalNode { env: env.clone() },
+            local: LocalNode { env: env.clone(), unclaimed: Default::default() },
             env,
             catalog,
             queries,
@@ -99,6 +99,7 @@ impl Database {
             (Condition::SeriesLimit, self.writes.series.condition()),
             (Condition::WorkRestarted, self.env.resources.supervisor.message()),
             (Condition::BackupOverdue, self.cluster.overdue_backup()),
+            (Condition::SettingsMissing, self.local.missing_settings()),
             (Condition::OpenNode, conditions::open_nodes(&self.env.cluster.view())),
         ];
         all.into_iter().filter_map(|(condition, text)| Some((condition, text?))).collect()

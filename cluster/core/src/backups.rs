@@ -7,8 +7,8 @@
 //! Nodes do not talk to each other about a job. Each derives its own share from its view, so that two nodes may do the
 //! same work while they disagree about a third. All work is idempotent, and the first report counts.
 //!
-//! Invariant: no deletion is committed and no horizon moves between the first shard of a backup and its end. Either
-//! begins another attempt, which reuses the objects of the previous one.
+//! Invariant: no horizon moves between the first shard of a backup and its end, and every deletion in that time is in
+//! [`Job::deletions`]. Otherwise another attempt begins, which reuses the objects of the previous one.
 
 use crate::layout;
 use crate::placement::NodeId;
@@ -25,6 +25,12 @@ const ENDED_MAX: usize = 4;
 pub const PROBLEMS_MAX: usize = 10;
 /// Maximum total size of [`Backups::deletions`].
 const DELETIONS_BYTES_MAX: usize = 256 << 10;
+/// Number of restarts after which a backup records deletions, so that they cannot delay it forever.
+pub const RESTARTS_MAX: u32 = 2;
+/// Maximum delay before a scheduled backup that has failed is retried.
+const RETRY_MS: u64 = 15 * 60_000;
+/// The setting of the cluster that changes whenever a loss of samples is accepted.
+pub const LOSS: &str = "loss";
 /// Maximum size of a [`Change`].
 const CHANGE_BYTES_MAX: usize = 256 << 10;
 
@@ -143,6 +149,9 @@ pub struct Job {
     /// Unix time, or 0.
     #[prost(uint64, tag = "18")]
     pub ended_ms: u64,
+    /// The encoded deletions that the finished shards of a backup may not reflect.
+    #[prost(bytes = "vec", repeated, tag = "19")]
+    pub deletions: Vec<Vec<u8>>,
 }
 
 /// The options of a restore.
@@ -283,6 +292,11 @@ impl Job {
         matches!(self.stage(), Stage::Preparing | Stage::Copying)
     }
 
+    /// Returns the number that [`Event::Finished`] gives as its attempt, which tells the deletions in the manifest.
+    pub fn revision(&self) -> u32 {
+        self.attempt.wrapping_add(self.deletions.len() as u32)
+    }
+
     /// Returns the node that prepares and finishes the job.
     pub fn coordinator(&self, view: &View) -> Option<NodeId> {
         preferred(view, &self.node, |node| self.admits(node))
@@ -314,6 +328,7 @@ impl Job {
         self.set_stage(stage);
         (self.ended_ms, self.waiting, self.excused) = (at_ms, BTreeMap::new(), Vec::new());
         // Selectors may contain secrets.
+        self.deletions.clear();
         self.restore
             .iter_mut()
             .for_each(|restore| (restore.selection, restore.deletions) = Default::default());
@@ -324,6 +339,14 @@ impl Job {
 fn preferred(view: &View, first: &str, is_able: impl Fn(NodeId) -> bool) -> Option<NodeId> {
     let able = view.nodes.keys().copied().filter(|node| view.answers(*node) && is_able(*node));
     able.min_by_key(|node| node.to_string() != first)
+}
+
+impl View {
+    /// Returns the options of the restore that is running, if it covers `namespace`.
+    pub fn restore_of(&self, namespace: &str) -> Option<&Restore> {
+        let (_, job) = self.details.backups.as_ref()?.running(Task::Restore)?;
+        job.restore.as_ref().filter(|restore| restore.namespace.is_empty() || restore.namespace == namespace)
+    }
 }
 
 impl Backups {
@@ -355,10 +378,17 @@ impl Backups {
         let mut here = self.jobs.values().rev().filter(|job| job.location == *location);
         let latest = here.find(|job| matches!(job.task(), Task::Create | Task::Prune));
         let is_new = latest.zip(self.last.as_ref()).is_some_and(|(a, b)| a.token == b.token);
+        let has_failed = latest.is_some_and(|job| {
+            job.task() == Task::Create
+                && job.done.len() < job.shards.len()
+                && job.stage() == Stage::Finished
+                && !job.totals.problems.is_empty()
+        });
+        let interval_ms = if has_failed { RETRY_MS.min(*interval_ms) } else { *interval_ms };
         let job = if *keep > 0 && is_new && !self.has_failed_recovery(location) {
             Job { keep: *keep, ..new(Task::Prune) }
         // A start in the future came from a wrong clock.
-        } else if now_ms.abs_diff(*started_ms) >= *interval_ms {
+        } else if now_ms.abs_diff(*started_ms) >= interval_ms {
             Job {
                 shards: (0..view.shards()).collect(),
                 bytes_per_second: *bytes_per_second,
@@ -437,6 +467,7 @@ impl Backups {
     fn report(&mut self, change: &Change, event: &Event) {
         let Some(job) = self.jobs.get_mut(&change.job).filter(|job| job.is_running()) else { return };
         let is_current = job.attempt == change.attempt;
+        let mut unrecorded = Vec::new();
         job.waiting.remove(&change.node);
         match event {
             Event::Prepared(repository) if job.stage() == Stage::Preparing => {
@@ -448,7 +479,11 @@ impl Backups {
             {
                 job.done.insert(*shard, *index);
             }
-            Event::Finished(()) if is_current => job.end(Stage::Finished, change.at_ms),
+            Event::Finished(()) if (job.attempt..=job.revision()).contains(&change.attempt) => {
+                // These came while the manifest was written, and count as after the backup.
+                unrecorded = job.deletions.split_off((change.attempt - job.attempt) as usize);
+                job.end(Stage::Finished, change.at_ms);
+            }
             Event::Failed(why) => {
                 job.totals.problems.insert(0, why.clone());
                 job.end(Stage::Finished, change.at_ms);
@@ -465,13 +500,22 @@ impl Backups {
         change.totals.iter().for_each(|totals| job.totals.add(totals));
         if job.task() == Task::Create && job.stage() == Stage::Finished && job.totals.problems.is_empty() {
             self.last = Some(Job { shards: Vec::new(), done: BTreeMap::new(), ..job.clone() });
-            (self.deletions, self.lacks_deletions) = (Vec::new(), false);
+            (self.deletions, self.lacks_deletions) = (unrecorded, false);
         }
     }
 
-    /// Records a deletion that a user asked for.
-    pub(crate) fn note_deletion(&mut self, deletion: &[u8]) {
-        self.begin_again();
+    /// Records a deletion that a user asked for. `may_defer` is whether all nodes know [`Job::deletions`].
+    pub(crate) fn note_deletion(&mut self, deletion: &[u8], may_defer: bool) {
+        let defers = |job: &&mut Job| {
+            may_defer
+                && job.attempt >= RESTARTS_MAX
+                && job.encoded_len() + deletion.len() <= DELETIONS_BYTES_MAX
+        };
+        match self.jobs.values_mut().find(|job| job.task() == Task::Create && job.is_running()).filter(defers)
+        {
+            Some(job) => job.deletions.push(deletion.to_vec()),
+            None => self.begin_again(),
+        }
         let restores = self.jobs.values_mut().filter(|job| job.is_running()).flat_map(|job| &mut job.restore);
         restores
             .filter(|restore| restore.keeps_deleted)
@@ -486,7 +530,8 @@ impl Backups {
     /// Discards the finished shards of the running backup, because they no longer match the cluster.
     pub(crate) fn begin_again(&mut self) {
         for job in self.jobs.values_mut().filter(|job| job.task() == Task::Create && job.is_running()) {
-            job.attempt = job.attempt.wrapping_add(1);
+            job.attempt = job.revision().wrapping_add(1);
+            job.deletions.clear();
             job.done.clear();
             job.totals = Totals { transferred_bytes: job.totals.transferred_bytes, ..Totals::default() };
         }

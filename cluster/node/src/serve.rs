@@ -2,7 +2,7 @@
 
 use super::control::Input;
 use super::shared::{Data, Shared};
-use super::{probes, usage};
+use super::{probes, questions};
 use bytes::Bytes;
 use cluster_control::Event;
 use cluster_core::faults::{Mistake, planted};
@@ -93,8 +93,8 @@ impl Serving {
                 Err(_) => respond(Err(Declined::Busy)),
             },
             (Kind::Write, Some(from), Some(respond)) => self.write(from, body, respond),
-            (Kind::Describe, Some(_), Some(respond)) if body.starts_with(usage::MARK) => {
-                usage::answer(&self.shared, body[usage::MARK.len()..].to_vec(), respond);
+            (Kind::Describe, Some(_), Some(respond)) if body.starts_with(questions::MARK) => {
+                questions::answer(&self.shared, body[questions::MARK.len()..].to_vec(), respond);
             }
             (Kind::Describe, Some(from), respond) => {
                 self.describe(from, body);

@@ -63,7 +63,8 @@ pub(super) struct Shared {
     /// The start count of each peer when it last reported its feature version, and that version.
     pub peer_features: Mutex<BTreeMap<NodeId, (u64, u32)>>,
     pub pending_syncs: Mutex<PendingSyncs>,
-    pub usage: OnceLock<super::usage::Responder>,
+    /// The callbacks for the questions of peers, by subject.
+    pub responders: Mutex<std::collections::BTreeMap<u8, super::questions::Responder>>,
     /// Sequence numbers of the last batch that was queued for the Raft log, and of the last one that was written.
     pub log_progress: watch::Sender<(u64, u64)>,
     data: OnceLock<Data>,
@@ -162,7 +163,7 @@ impl Shared {
             unreachable: Mutex::default(),
             peer_features: Mutex::default(),
             pending_syncs: Mutex::default(),
-            usage: OnceLock::new(),
+            responders: Mutex::default(),
             log_progress: watch::channel((0, 0)).0,
             data: OnceLock::new(),
             rules: OnceLock::new(),

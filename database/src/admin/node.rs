@@ -12,11 +12,41 @@ use storage::{ScrubProgress, Stats, block};
 
 pub struct LocalNode {
     pub(crate) env: Arc<Environment>,
+    pub(crate) unclaimed: parking_lot::Mutex<Unclaimed>,
+}
+
+/// The data of a snapshot that queries cannot see until the settings for it exist.
+#[derive(Default)]
+pub(crate) struct Unclaimed {
+    namespaces: Vec<String>,
+    has_summaries: bool,
 }
 
 impl LocalNode {
     pub fn shards(&self) -> Shards {
         Shards { engine: self.env.engine.clone(), cluster: Some(self.env.cluster.clone()) }
+    }
+
+    /// Looks for data that lacks its settings, on a node that was started on a snapshot.
+    pub async fn check_snapshot(&self) -> Result<(), Error> {
+        let shards = self.shards();
+        let namespaces = self.env.blocking("snapshot", move || shards.namespaces()).await??;
+        let has_summaries =
+            self.blocks().iter().any(|block| model::Lane::of(block.span) == model::Lane::Summaries);
+        *self.unclaimed.lock() = Unclaimed { namespaces, has_summaries };
+        Ok(())
+    }
+
+    /// Warns while the data that [`LocalNode::check_snapshot`] has found is hidden. Clients without credentials can read
+    /// the warning, so it names no namespace.
+    pub(crate) fn missing_settings(&self) -> Option<String> {
+        let view = self.env.cluster.view();
+        let Unclaimed { namespaces, has_summaries } = &mut *self.unclaimed.lock();
+        namespaces.retain(|name| view.namespace_named(name).is_none());
+        *has_summaries &= view.details.namespaces.values().all(|one| one.horizon.is_none());
+        let hidden = [(!namespaces.is_empty()).then_some("namespaces"), has_summaries.then_some("summaries")];
+        let hidden = hidden.into_iter().flatten().collect::<Vec<_>>().join(" and ");
+        (!hidden.is_empty()).then(|| format!("this node was started on a snapshot, which has no settings, so its {hidden} are hidden; repeat the original's `sarsen ns apply` commands"))
     }
 
     /// Returns the error after which this node's disk accepts no more writes.

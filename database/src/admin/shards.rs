@@ -3,8 +3,8 @@
 use cluster_core::quorum::Consistency;
 use cluster_node::{Node, ReadOptions};
 use model::{
-    Account, Digest, Error, Ledger, Metadata, Replica, SealedBlocks, Selection, SeriesKey, SeriesSet, Shard,
-    ShardSet, Sink, Source, TimeRange, namespace,
+    Account, Digest, Error, LabelQuery, Ledger, Matcher, Metadata, Replica, SealedBlocks, Selection,
+    SeriesKey, SeriesSet, Shard, ShardSet, Sink, Source, TimeRange, namespace,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,10 +60,21 @@ impl Shards {
         range: TimeRange,
         account: &Account,
     ) -> Result<Box<dyn SeriesSet>, Error> {
+        self.select_matching(shard, vec![namespace::any()], range, account)
+    }
+
+    /// Like [`Shards::select`], for the series that match.
+    pub fn select_matching(
+        &self,
+        shard: Shard,
+        matchers: Vec<Matcher>,
+        range: TimeRange,
+        account: &Account,
+    ) -> Result<Box<dyn SeriesSet>, Error> {
         let source =
             self.cluster.as_ref().map_or(self.engine.clone() as _, |cluster| cluster.source(MAJORITY));
         source.select(&Selection {
-            matchers: vec![namespace::any()],
+            matchers,
             range,
             series_max: usize::MAX,
             shards: Some(ShardSet::from_iter([shard])),
@@ -78,6 +89,19 @@ impl Shards {
         damage.map(|damage| damage.what).collect()
     }
 
+    /// Returns the namespaces other than `default` that have local series.
+    pub fn namespaces(&self) -> Result<Vec<String>, Error> {
+        let selectors = vec![vec![namespace::any()]];
+        let query = LabelQuery {
+            selectors,
+            range: TimeRange::ALL,
+            limit: None,
+            shards: None,
+            account: Default::default(),
+        };
+        Ok(self.engine.label_values(namespace::LABEL, &query)?.items)
+    }
+
     /// Returns the local block files. One may stand in for a majority only if its digest proves that.
     pub fn files(&self) -> &dyn SealedBlocks {
         &*self.engine
@@ -88,8 +112,13 @@ impl Shards {
         self.engine.head_span(shard)
     }
 
-    /// Returns the local metadata, with [qualified](namespace::qualify) names.
+    /// Returns the metadata of all nodes that respond, with [qualified](namespace::qualify) names.
     pub fn metadata(&self) -> Result<Vec<Metadata>, Error> {
-        self.engine.metadata(None)
+        let mut all = self.engine.metadata(None)?;
+        let source = self.cluster.as_ref().and_then(|cluster| cluster.cluster_source(MAJORITY));
+        all.extend(source.iter().flat_map(|source| source.metadata_of_others(None)));
+        all.sort_by(|a, b| a.family.cmp(&b.family));
+        all.dedup_by(|a, b| a.family == b.family);
+        Ok(all)
     }
 }

@@ -58,6 +58,9 @@ impl Retention {
         view: &View,
         due: impl Fn(&str, i64) -> Option<i64>,
     ) -> Result<Option<String>, Error> {
+        // The summaries of a partly restored day would replace samples that are yet to come.
+        let due =
+            |name: &str, retention_ms| due(name, retention_ms).filter(|_| view.restore_of(name).is_none());
         let moves = self.env.cluster.move_horizons(view, due, |days| self.is_summarized(days)).await?;
         let (mut ends, mut problem) = (Vec::new(), None);
         for &HorizonMove { ref namespace, retention_ms, from, to, is_done } in &moves {

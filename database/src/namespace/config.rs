@@ -5,6 +5,7 @@
 use super::retention::{self, Rule};
 use super::tiers;
 use api::RelabelRule;
+use cluster_core::details::NamespaceDetails;
 use cluster_core::namespaces::NamespaceChange;
 use cluster_core::quorum::Consistency;
 use cluster_core::view::{self, View};
@@ -94,9 +95,13 @@ impl From<&view::Namespace> for Config {
 impl Config {
     /// Parses the settings of a namespace. One that does not exist gets those with which it would be created.
     pub fn of(view: &View, name: &str) -> Config {
-        let mut config = Config::from(view.namespaces.get(name).unwrap_or(&view.namespace()));
         let origin = if view.namespace_named(name).is_some() { name } else { super::DEFAULT };
-        for (name, text) in &view.details.of(origin).settings {
+        Config::parse(view.namespaces.get(name).unwrap_or(&view.namespace()), view.details.of(origin))
+    }
+
+    pub fn parse(fields: &view::Namespace, details: &NamespaceDetails) -> Config {
+        let mut config = Config::from(fields);
+        for (name, text) in &details.settings {
             if let Err(why) = config.set(name, text) {
                 config.invalid.push((name.clone(), why));
             }

@@ -3,6 +3,7 @@
 mod catalog;
 pub(crate) mod config;
 mod engine;
+mod lifetimes;
 pub(crate) mod limits;
 pub(crate) mod reads;
 pub(crate) mod retention;
@@ -16,6 +17,7 @@ pub(crate) use catalog::{TENANCY, check_single};
 pub(crate) use config::Config;
 pub use config::{SETTINGS, get};
 pub use engine::{configure_engine, is_replicated, storage_settings};
+pub use lifetimes::Lifetimes;
 pub use model::namespace::DEFAULT;
 pub use snapshot::NamespaceId;
 pub(crate) use snapshot::{Namespace, Snapshot};

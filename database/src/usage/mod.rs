@@ -7,6 +7,7 @@ use crate::namespace::reads::Read;
 use crate::namespace::{Catalog, Counters, Namespace, Snapshot};
 use crate::resources::Environment;
 use cluster_core::placement::NodeId;
+use cluster_node::Subject;
 use futures_util::future::join_all;
 use model::{Replica, Shard, ShardSet};
 use prost::Message;
@@ -44,7 +45,7 @@ impl Usage {
     pub(crate) fn new(env: Arc<Environment>, catalog: Arc<Catalog>) -> Arc<Usage> {
         let usage = Arc::new(Usage { env, catalog });
         let weak = Arc::downgrade(&usage);
-        usage.env.cluster.answer_usage(move |question| {
+        usage.env.cluster.answer_about(Subject::Usage, move |question| {
             Some(weak.upgrade()?.answer(&Question::decode(question).ok()?)?.encode_to_vec())
         });
         usage
@@ -160,7 +161,8 @@ impl Usage {
         if node == env.cluster.me() {
             return Some((node, env.blocking("usage", move || self.answer(&question)).await.ok()??));
         }
-        let answer = env.cluster.ask_usage(node, &question.encode_to_vec(), timeout_ms).await?;
+        let answer =
+            env.cluster.ask_about(Subject::Usage, node, &question.encode_to_vec(), timeout_ms).await?;
         Some((node, Answer::decode(answer).ok()?))
     }
 

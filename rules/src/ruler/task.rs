@@ -4,6 +4,7 @@ use super::Ruler;
 use super::host::NodeHost;
 use crate::report::GroupReport;
 use crate::{Ending, Group, Role, Runner};
+use cluster_core::backups::Restore;
 use database::{NamespaceId, Ticket, block_if};
 use model::Share;
 use parking_lot::Mutex;
@@ -15,6 +16,7 @@ use tokio::sync::{Semaphore, watch};
 const SLEEP_MAX_MS: i64 = 10_000;
 /// Delay before the next run while the clock is doubted, or after a panic.
 const RETRY: Duration = Duration::from_secs(5);
+const RESTORE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) struct Task {
     pub ruler: Arc<Ruler>,
@@ -55,6 +57,17 @@ impl Task {
                 env.within(Duration::from_millis(SLEEP_MAX_MS as u64), assigned.changed()).await;
                 continue;
             };
+            // A group that already watches a live namespace goes on, or a restore of old samples would silence its alerts.
+            let waits =
+                |restore: &Restore| restore.replaces_settings || runner.is_none() && !restore.keeps_deleted;
+            if parts.cluster.view().restore_of(&self.namespace.name).is_some_and(waits) {
+                let problem = Some("the group waits for a restore; see `sarsen backup status`".to_owned());
+                *self.report.lock() = Some(GroupReport { problem, ..GroupReport::default() });
+                // The restore may bring the state of the group.
+                runner = None;
+                env.sleep(RESTORE_POLL_INTERVAL).await;
+                continue;
+            }
             let now_ms = env.clock().now().0;
             let mut current =
                 runner.take().unwrap_or_else(|| Runner::new(group.clone(), self.ruler.started_ms, now_ms));

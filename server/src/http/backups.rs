@@ -37,7 +37,10 @@ pub async fn verify(app: Shared, id: CommandId, Typed(request): Typed<api::Verif
 }
 
 pub async fn restore(app: Shared, id: CommandId, Typed(request): Typed<api::RestoreBackup>) -> Reply {
-    respond(&app, move |service| service.restore(id.bytes(), &request)).await
+    match request.dry_run {
+        true => respond(&app, move |service| service.preview_restore(&request)).await,
+        false => respond(&app, move |service| service.restore(id.bytes(), &request)).await,
+    }
 }
 
 pub async fn prune(app: Shared, id: CommandId, Typed(request): Typed<api::PruneBackups>) -> Reply {
@@ -66,10 +69,8 @@ impl From<Error> for ApiError {
         match error {
             Error::Invalid(_) => ApiError::bad_data(message),
             Error::NotFound(_) => ApiError::new(Kind::NotFound, message),
-            Error::Conflict(_) | Error::Rejected(_) | Error::Damaged { .. } => {
-                ApiError::new(Kind::Conflict, message)
-            }
-            Error::Store { .. } => ApiError::busy(message, 10),
+            Error::Conflict(_) | Error::Damaged { .. } => ApiError::new(Kind::Conflict, message),
+            Error::Store { .. } | Error::Denied { .. } => ApiError::busy(message, 10),
             Error::Data(error) => error.into(),
             Error::Control(error) => error.into(),
         }

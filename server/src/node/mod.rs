@@ -93,7 +93,7 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
         cluster: cluster.clone(),
         clock: app.clock.clone(),
         access: backup::Access {
-            connect: Arc::new(move |scheme, bucket| buckets::connect(&environment, scheme, bucket)),
+            connect: Arc::new(move |bucket| buckets::connect(&environment, bucket)),
             key_file: app.config.backup_key_file.0.clone(),
         },
         scratch: app.config.data_dir.join("backup.tmp"),
@@ -101,6 +101,11 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
     });
     let backups =
         tokio::spawn(env.supervised("backups", app.backups.get_or_init(|| backups), backup::Service::run));
+    if storage::coverage::is_recorded(cluster.vfs().clone(), &app.config.data_dir).unwrap_or(false)
+        && let Err(error) = database.local.check_snapshot().await
+    {
+        tracing::warn!(%error, "cannot list the namespaces of the snapshot");
+    }
     app.open(database);
     tracing::info!(
         seconds = app.started.elapsed().as_millis() as f64 / 1e3,

@@ -318,6 +318,31 @@ fn a_cluster_of_553c19ac_keeps_its_namespaces_summaries_and_rules() {
 }
 
 #[test]
+#[ignore = "needs root"]
+fn a_cluster_of_553c19ac_continues_and_prunes_its_backups() {
+    if !inside() {
+        return;
+    }
+    run("ip link set lo up");
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = start(dir.path(), "553c19ac-features", &Settings::default()).cluster;
+    cluster.await_safe();
+    let backup = |client: &Client, arguments: &[&str]| -> Value {
+        let mut command = Command::new(binary());
+        command.arg("backup").args(arguments).arg(dir.path().join("backup"));
+        let output = command.args(["--output", "json", "--url", client.url()]).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        serde_json::from_slice(&output.stdout).unwrap()
+    };
+    backup(&cluster.nodes[0].client, &["create"]);
+    assert_eq!(backup(&cluster.nodes[1].client, &["prune", "--keep", "1"])["removed"], 1);
+    let mut node = Member::new(&dir.path().join("restored"), &Settings::default(), &[], None);
+    node.start();
+    backup(&node.client, &["restore"]);
+    check_features(&node.client);
+}
+
+#[test]
 fn a_backup_of_553c19ac_restores_its_namespaces_summaries_and_rules() {
     let dir = tempfile::tempdir().unwrap();
     unpack(dir.path(), "553c19ac-features");

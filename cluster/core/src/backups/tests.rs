@@ -42,7 +42,7 @@ fn a_deletion_during_a_backup_discards_its_shards_and_their_late_reports() {
         apply(&mut all, 1, 0, event).unwrap();
     }
     assert_eq!((all.jobs[&1].done[&0], all.jobs[&1].totals.bytes), (1, 10));
-    all.note_deletion(b"during");
+    all.note_deletion(b"during", true);
     for event in [shard(1, 3), Event::Finished(())] {
         apply(&mut all, 1, 0, event).unwrap();
     }
@@ -60,7 +60,7 @@ fn a_restore_knows_all_deletions_since_the_last_good_backup_or_is_refused() {
     for (id, name, end) in [(1, "good", Event::Finished(())), (2, "bad", Event::Failed("why".into()))] {
         apply(&mut all, 0, 0, Event::Start(job(Task::Create, name).into())).unwrap();
         apply(&mut all, id, 0, end).unwrap();
-        all.note_deletion(name.as_bytes());
+        all.note_deletion(name.as_bytes(), true);
     }
     let restore = |name| {
         let restore = Some(Restore { keeps_deleted: true, ..Restore::default() });
@@ -68,10 +68,10 @@ fn a_restore_knows_all_deletions_since_the_last_good_backup_or_is_refused() {
     };
     assert!(apply(&mut all, 0, 0, restore("bad")).is_err());
     apply(&mut all, 0, 0, restore("good")).unwrap();
-    all.note_deletion(b"later");
+    all.note_deletion(b"later", true);
     assert_eq!(all.jobs[&3].restore.as_ref().unwrap().deletions, [&b"good"[..], b"bad", b"later"]);
     apply(&mut all, 3, 0, Event::Cancelled(())).unwrap();
-    all.note_deletion(&vec![0; DELETIONS_BYTES_MAX]);
+    all.note_deletion(&vec![0; DELETIONS_BYTES_MAX], true);
     assert!(apply(&mut all, 0, 0, restore("good")).is_err());
     apply(&mut all, 0, 0, Event::Removed("good".into())).unwrap();
     assert!(all.last.is_none() && all.deletions.is_empty());
@@ -136,4 +136,21 @@ fn the_schedule_does_not_prune_after_a_failed_restore_of_lost_samples() {
         let due = all.due(&view, 0, |task| job(task, ""));
         assert_eq!(due.map(|job| job.task()), prunes.then_some(Task::Prune), "after job {id}");
     }
+}
+
+#[test]
+fn deletions_restart_a_backup_only_twice_and_the_others_are_remembered() {
+    let mut all = Backups::default();
+    apply(&mut all, 0, 0, Event::Start(job(Task::Create, "a").into())).unwrap();
+    (0..=RESTARTS_MAX).for_each(|_| all.note_deletion(b"early", true));
+    apply(&mut all, 1, RESTARTS_MAX, shard(0, 1)).unwrap();
+    let outdated = all.jobs[&1].revision();
+    all.note_deletion(b"late", true);
+    assert_eq!((all.jobs[&1].done.len(), all.jobs[&1].deletions.len()), (1, 2));
+
+    let mut mixed = all.clone();
+    mixed.note_deletion(b"with older nodes", false);
+    assert!(mixed.jobs[&1].done.is_empty());
+    apply(&mut all, 1, outdated, Event::Finished(())).unwrap();
+    assert_eq!(all.deletions, [b"late"]);
 }

@@ -15,7 +15,11 @@ impl State {
 
     pub(super) fn note_deletion_for_backups(&mut self, bytes: &[u8]) {
         if self.details.backups.is_some() && Deletion::decode(1, bytes).is_some_and(|one| !one.is_expiry()) {
-            Arc::make_mut(&mut self.details).backups.iter_mut().for_each(|all| all.note_deletion(bytes));
+            let may_defer = self.feature_version >= super::ATOMIC_CHANGES;
+            Arc::make_mut(&mut self.details)
+                .backups
+                .iter_mut()
+                .for_each(|all| all.note_deletion(bytes, may_defer));
         }
     }
 }

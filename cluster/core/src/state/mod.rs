@@ -51,7 +51,7 @@ const FEATURES_AT_FIRST: u32 = 1;
 pub const DELETING: u32 = 2;
 /// Minimum feature version for the [`Details`] of namespaces, and for series outside `default`.
 pub const DETAILS: u32 = 3;
-/// Minimum feature version for [`Command::ApplyNamespaces`].
+/// Minimum feature version for [`Command::ApplyNamespaces`] and [`crate::backups::Job::deletions`].
 pub const ATOMIC_CHANGES: u32 = 4;
 /// The feature version to which [`Command::AcceptLoss`] raises the cluster.
 const ACCEPTING_LOSS: u32 = 3;

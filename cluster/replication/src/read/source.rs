@@ -218,6 +218,21 @@ impl<A: Asker> ClusterSource<A> {
         }
     }
 
+    /// Returns the metadata of the other nodes that respond. It is only informational.
+    pub fn metadata_of_others(&self, family: Option<&str>) -> Vec<Metadata> {
+        let mut found: BTreeMap<String, Metadata> = BTreeMap::new();
+        self.ask_others(Body::Metadata { family: family.map(str::to_owned) }, |chunk| {
+            let Chunk::Metadata(families) = chunk else { return };
+            for known in families.into_iter().filter(|m| family.is_none_or(|f| m.family == f)) {
+                let slot = found.entry(known.family.clone()).or_insert_with(|| known.clone());
+                if known > *slot {
+                    *slot = known;
+                }
+            }
+        });
+        found.into_values().collect()
+    }
+
     /// Sends a request to all other nodes regardless of placement, and passes each response chunk to `take`.
     /// Returns the address and failure reason of each node that did not respond completely.
     fn ask_others(&self, body: Body, mut take: impl FnMut(Chunk<'_>)) -> Vec<(String, FailureReason)> {
@@ -349,21 +364,7 @@ impl<A: Asker> Source for ClusterSource<A> {
     /// Returns the local metadata. Asks the other nodes only if there is none.
     fn metadata(&self, family: Option<&str>) -> Result<Vec<Metadata>, Error> {
         let own = self.replica.metadata(family)?;
-        if !own.is_empty() {
-            return Ok(own);
-        }
-        let mut found: BTreeMap<String, Metadata> = BTreeMap::new();
-        // Ignore nodes that do not respond: metadata is only informational.
-        self.ask_others(Body::Metadata { family: family.map(str::to_owned) }, |chunk| {
-            let Chunk::Metadata(families) = chunk else { return };
-            for known in families.into_iter().filter(|m| family.is_none_or(|f| m.family == f)) {
-                let slot = found.entry(known.family.clone()).or_insert_with(|| known.clone());
-                if known > *slot {
-                    *slot = known;
-                }
-            }
-        });
-        Ok(found.into_values().collect())
+        Ok(if own.is_empty() { self.metadata_of_others(family) } else { own })
     }
 
     /// Returns the union of all nodes' exemplars. Every node is asked, because replicas may have different exemplars

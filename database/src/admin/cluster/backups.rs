@@ -33,7 +33,15 @@ pub(super) fn describe(view: &View) -> api::Backups {
             started_ms: job.started_ms,
             bytes: job.totals.bytes,
             samples: job.totals.samples,
-            problems: Vec::new(),
+            problems: (backups.jobs.values())
+                .rfind(|other| {
+                    other.task() == Task::Verify
+                        && other.backup == job.backup
+                        && other.stage() == Stage::Finished
+                        && other.done.len() == other.shards.len()
+                })
+                .map(|verified| verified.totals.problems.clone())
+                .unwrap_or_default(),
         }),
         schedule: backups.schedule.as_ref().map(|schedule| api::BackupSchedule {
             location: schedule.location.clone(),
@@ -45,6 +53,18 @@ pub(super) fn describe(view: &View) -> api::Backups {
         }),
         jobs: backups.jobs.iter().map(|(id, job)| describe_job(view, *id, job)).collect(),
     }
+}
+
+/// Describes a result that is no failure, but is probably not what the user wanted.
+fn surprise(view: &View, id: u64, job: &Job) -> Option<&'static str> {
+    let mut earlier = view.details.backups.as_ref()?.jobs.range(..id).map(|(_, other)| other);
+    match job.task() {
+_ if job.stage() != Stage::Finished || !job.totals.problems.is_empty() => None,
+Task::Restore if job.totals.expired_samples > 0 => Some("expired samples were left out; to get them, raise the retention with `sarsen ns apply`, and restore again"),
+Task::Restore if job.totals.samples == 0 => Some("there are no such samples; check the selection, or choose an earlier backup with --backup"),
+Task::Create => (earlier.rfind(|other| other.location == job.location && other.repository != 0)?.repository != job.repository).then_some("the earlier backups are no longer at this location; if it is a folder, check that it is mounted and shared"),
+_ => None,
+}
 }
 
 fn describe_job(view: &View, id: u64, job: &Job) -> api::BackupJob {
@@ -83,6 +103,11 @@ fn describe_job(view: &View, id: u64, job: &Job) -> api::BackupJob {
         removed: job.totals.removed,
         waits_for,
         problems: job.totals.problems.clone(),
-        warnings: job.restore.iter().flat_map(|restore| restore.warnings.clone()).collect(),
+        warnings: job
+            .restore
+            .iter()
+            .flat_map(|restore| restore.warnings.clone())
+            .chain(surprise(view, id, job).map(str::to_owned))
+            .collect(),
     }
 }

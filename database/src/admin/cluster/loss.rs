@@ -3,8 +3,11 @@
 use super::Cluster;
 use super::jobs::find;
 use crate::Error;
+use cluster_core::backups::LOSS;
+use cluster_core::details::{CLUSTER, DetailsPatch};
 use cluster_core::loss::{AffectedShard, Plan};
 use cluster_core::placement::NodeId;
+use cluster_core::state::Command;
 use cluster_core::view::View;
 use common::time::print_rfc3339;
 use std::collections::BTreeSet;
@@ -22,6 +25,15 @@ impl Cluster {
             tracing::warn!(loss = %serde_json::json!(planned), "accepting the loss of nodes");
         }
         let plan = self.env.cluster.accept_loss(&lost).await?;
+        // An empty plan may be that of a request which is repeated because this step failed.
+        let may_lack = planned.is_empty() && !lost.is_empty()
+            || plan.shards.iter().any(|shard| shard.missing_from.is_some());
+        let view = self.env.cluster.view();
+        if may_lack && view.details.backups.is_some() {
+            let set = [(LOSS.to_owned(), view.epoch().to_string())].into();
+            let patch = DetailsPatch { namespace: CLUSTER.to_owned(), set, ..DetailsPatch::default() };
+            self.env.cluster.propose(Command::PatchDetails { patch }).await?;
+        }
         Ok(describe(&plan, self.backups().last))
     }
 }

@@ -61,7 +61,7 @@ impl Served {
         }
     }
 
-    /// Returns the request's epoch, or `None` if the request was refused.
+    /// Returns the request's epoch, or `None` if the request was refused or does not depend on the placement.
     fn epoch_if_served(&self, chunks: &[Bytes]) -> Option<u64> {
         let (body, first) = (&self.body, chunks.first()?);
         let (epoch, is_served) = match self.kind {
@@ -77,7 +77,11 @@ impl Served {
                 (repair::RepairRequest::decode(body).ok()?.epoch, !is_refused)
             }
             // A refusal is one chunk; a response has at least a header and an end marker.
-            Kind::Read => (Question::decode(body).ok()?.epoch, chunks.len() > 1),
+            Kind::Read => match Question::decode(body).ok()? {
+                // Metadata belongs to no shard.
+                Question { body: Body::Metadata { .. }, .. } => return None,
+                question => (question.epoch, chunks.len() > 1),
+            },
             _ => return None,
         };
         is_served.then_some(epoch)

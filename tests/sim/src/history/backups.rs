@@ -74,7 +74,10 @@ impl Driver {
             if job.is_running() || !self.backups.ended.insert(job.token) {
                 continue;
             }
-            let is_excused = job.stage() == Stage::Cancelled || self.backups.may_be_damaged(job);
+            // The step that restores knows whether the backup fits.
+            let is_excused = job.stage() == Stage::Cancelled
+                || job.task() == Task::Restore && job.done.len() == job.shards.len()
+                || self.backups.may_be_damaged(job);
             let problem =
                 if job.task() == Task::Verify { Problem::PruneDamagesKeptBackup } else { Problem::JobFailed };
             self.expect(has_succeeded(job) || is_excused, problem, || {
@@ -132,13 +135,6 @@ impl Driver {
             });
             self.count_if(true, Effect::Prune);
         }
-    }
-
-    pub fn has_stale_lock(&self) -> bool {
-        self.backups
-            .ended
-            .iter()
-            .any(|token| !self.outside.bucket.find(&format!("{token:016x}-prune")).is_empty())
     }
 
     /// Waits until no job runs, and cancels those that hang.
@@ -240,12 +236,19 @@ impl Driver {
         }
         let job = self.await_job(started);
         let now = self.now();
-        for (ns, saved) in &saved.namespaces {
+        for (ns, saved) in &mut saved.namespaces {
+            self.model(ns).settle_conflicts(saved);
+            self.tenant(ns).changed_at = now;
             self.model(ns).send_backup(saved, now);
             self.backups.saved_since(ns, began).for_each(|later| later.send_backup(saved, now));
         }
         let Some(job) = job else { return };
         if !has_succeeded(&job) {
+            let fits = saved.namespaces.iter().all(|(ns, saved)| self.model(ns).fits(saved));
+            let has_reason = !fits
+                || job.totals.samples == 0 && job.totals.expired_samples > 0
+                || self.backups.may_be_damaged(&job);
+            self.expect(has_reason, Problem::JobFailed, || format!("{:?}", job.totals.problems));
             let is_stopped =
                 job.done.is_empty() && job.totals.problems.iter().any(|why| why.contains("/settings"));
             return self.expect(!is_stopped, Problem::LostSettingsStopRestore, || {
@@ -263,9 +266,11 @@ impl Driver {
                 || format!("`{ns}` has {found:?}, not {:?}", saved.settings),
             );
             let hidden = self.model(ns).restore(saved, now);
-            self.expect(hidden == 0 || job.totals.expired_samples == 0, Problem::RestoreOmitsExpired, || {
-                format!("success without {hidden} samples of `{ns}`")
-            });
+            self.expect(
+                hidden == 0 || self.circumstances(began).may_show_expired,
+                Problem::RestoreOmitsExpired,
+                || format!("success without {hidden} samples of `{ns}`"),
+            );
         }
         self.count_if(job.totals.samples > 0, Effect::Restore);
     }

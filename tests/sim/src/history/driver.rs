@@ -449,11 +449,7 @@ impl Driver {
 
     /// Reports that something has not completed long after the faults.
     pub fn stalls(&mut self, message: String) {
-        if self.has_stale_lock() && message.contains("being pruned") {
-            self.report(Finding { problem: Problem::StaleLockBlocksJobs, message });
-        } else if message.starts_with("Restore") && message.contains("too many series") {
-            self.report(Finding { problem: Problem::RestoreHangsAtSeriesLimit, message });
-        } else if self.is_running() {
+        if self.is_running() {
             self.world.env.violated(Check::Liveness, format!("{:?}: {message}", self.step));
         }
     }

@@ -2,6 +2,7 @@
 
 use super::Problem;
 use super::driver::{Driver, Effect, Failure};
+use super::is_known;
 use super::reference::{Fate, HOUR, Key, MINUTE, Namespace, Promise, RAW, SECOND, Series, Settings};
 use super::script::Step;
 use crate::program::server::{GRACE_MS, Server};
@@ -87,6 +88,20 @@ impl Driver {
             };
             if new.horizon > self.tenant(&ns).horizon_max && !is_restoring {
                 self.check_horizon(&ns, new.horizon);
+            }
+            if let Some(old) = old.filter(|_| is_restoring) {
+                let model = self.model(&ns);
+                let is_hidden = |key: &Key| {
+                    new.hides(*key, now)
+                        && old.keeps(*key, now)
+                        && model
+                            .promise(*key)
+                            .is_some_and(|one| one.is_visible(*key, &old, now) && !is_known(one.problem))
+                };
+                let hidden = model.samples.keys().copied().find(is_hidden);
+                self.expect(hidden.is_none(), Problem::RestoreHidesOwnSamples, || {
+                    format!("{new:?} hides {hidden:?}")
+                });
             }
             let tenant = self.tenant(&ns);
             tenant.retentions.insert(now, new.retention);

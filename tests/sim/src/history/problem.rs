@@ -58,12 +58,9 @@ problems! {
     Completeness {
         /// A job fails or hangs although its objects are intact.
         JobFailed,
-        /// The lock of a prune that has ended blocks other jobs.
-        StaleLockBlocksJobs,
         /// A purge neither counts nor removes hidden samples while some namespace is downsampled.
         PurgeSkipsHiddenSamples,
         LostSettingsStopRestore,
-        RestoreHangsAtSeriesLimit,
         RestoreOmitsSamples,
         RestoreOmitsSettings,
         RestoreOmitsExpired,
@@ -72,6 +69,8 @@ problems! {
         RestoreOmitsSummaries,
         /// The horizon of the backup hides the target's own samples.
         RestoreHidesOwnSamples,
+        /// The backup and the target have different samples in one interval behind the horizon.
+        RestoreReplacesSummary,
     }
     Isolation {
         /// A write to a healthy cluster fails, and not for a reason of its own namespace.

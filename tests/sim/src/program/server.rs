@@ -101,7 +101,7 @@ impl Process {
             database: db.clone(),
             cluster: node.clone(),
             clock: self.clock().clone(),
-            access: backup::Access { connect: Arc::new(move |_, _| Ok(connection.clone())), key_file: None },
+            access: backup::Access { connect: Arc::new(move |_| Ok(connection.clone())), key_file: None },
             scratch: Path::new(DATA).join("backup.tmp"),
             stopped,
         });

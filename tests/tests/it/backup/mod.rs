@@ -2,6 +2,7 @@
 
 mod folder;
 mod history;
+mod mishaps;
 mod s3;
 mod snapshots;
 

@@ -1,4 +1,4 @@
-//! Runs the manual page on backups.
+//! Runs the manual pages on backups.
 
 use super::*;
 use tests::cluster::Cluster;
@@ -18,7 +18,7 @@ fn backups_and_snapshots_restore_a_node_and_a_cluster() {
     terminal.run(page.through("sarsen snapshot"));
     write(&terminal.client(HTTP), "later");
     terminal.run(page.through("sarsen server --data-dir /srv/monday"));
-    for (port, expected) in [(7420, "{} 39800 …"), (7430, "{} 19900 …"), (7440, "{} 19900 …")] {
+    for (port, expected) in [(7420, "{} 39800 …"), (7440, "{} 19900 …")] {
         terminal.check(&sum(port), expected);
     }
     terminal.nodes.clear();
@@ -39,4 +39,22 @@ fn backups_and_snapshots_restore_a_node_and_a_cluster() {
 
     terminal.run(page.rest());
     terminal.check("sarsen query instant 'sum(kept)' --url http://127.0.0.1:7470", "{} 19900 …");
+}
+
+#[test]
+fn a_lost_cluster_is_recovered_although_a_sender_comes_first() {
+    let mut terminal = Terminal::new();
+    let mut page = Page::open("docs/operate/recovery.md");
+    terminal.fill("/srv", terminal.path("srv").display());
+    terminal.check("sarsen server", "");
+    terminal.check("sarsen ns apply default retention=30d --yes", "");
+    write(&terminal.client(HTTP), "before");
+    terminal.check("sarsen backup create /srv/backups", "");
+    terminal.nodes.clear();
+
+    terminal.run(page.through("sarsen server"));
+    write(&terminal.client(HTTP), "queued");
+    terminal.run(page.rest());
+    terminal.check("sarsen query instant 'sum(before) + sum(queued)'", "{} 39800 …");
+    assert!(terminal.check("sarsen ns list", "").contains("30d"));
 }

@@ -3,7 +3,7 @@
 use super::{Key, SCRAPE, Series, Settings, WINDOW};
 use crate::history::{Problem, is_known};
 use crate::program::server::GRACE_MS;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 /// The resolution of a sample that is stored as it was sent.
@@ -221,22 +221,62 @@ impl Namespace {
         }
     }
 
-    /// Records the success of a restore. Returns the number of saved samples that the settings hide.
+    /// Returns whether the settings are sure to take all of a backup.
+    pub fn fits(&self, saved: &Namespace) -> bool {
+        self.settings.last().is_some_and(|own| {
+            own.series_max.is_none()
+                && saved.settings.iter().all(|one| one.is_like(own) && one.horizon <= own.horizon)
+        })
+    }
+
+    /// Two summaries of one interval cannot be merged, so one wins. Blames that for the samples of both sides, unless one of
+    /// them has all samples of the other.
+    pub fn settle_conflicts(&mut self, saved: &mut Namespace) {
+        let horizon = self.settings.last().map_or(i64::MIN, |settings| settings.horizon);
+        let window = |(series, time): Key| (series, (time - 1) / WINDOW);
+        let surplus = |one: &Namespace, other: &Namespace| -> BTreeSet<Key> {
+            let stored = one
+                .samples
+                .iter()
+                .filter(|(key, sample)| key.1 <= horizon && !matches!(sample.fate, Fate::Gone(_)));
+            stored
+                .filter(|(key, sample)| {
+                    other.promise(**key).is_none() || other.samples[*key].values != sample.values
+                })
+                .map(|(key, _)| window(*key))
+                .collect()
+        };
+        let conflicts = &surplus(self, saved) & &surplus(saved, self);
+        for side in [self, saved] {
+            side.revise(|key, promise| {
+                if conflicts.contains(&window(key)) {
+                    promise.blame(Problem::RestoreReplacesSummary);
+                }
+                true
+            });
+        }
+    }
+
+    /// Records the success of a restore. Returns the number of samples that the settings hide, unlike the backup's own.
     pub fn restore(&mut self, saved: &Namespace, now: i64) -> usize {
         let Some(settings) = self.settings.last().cloned() else { return 0 };
         let mut hidden = 0;
         for (&key, mut promise) in
             saved.samples.keys().filter_map(|key| Some((key, saved.promise(*key)?.clone())))
         {
-            hidden += usize::from(settings.hides(key, now));
+            let is_owed =
+                saved.settings.iter().all(|own| promise.is_visible(key, own, now) && own.keeps(key, now));
+            hidden += usize::from(is_owed && settings.hides(key, now));
             let mut forms = settings.forms(key, now);
             if promise.is_visible(key, &settings, now) {
                 forms.retain(|resolution, _| promise.forms.contains_key(resolution));
                 promise.blame(Problem::RestoreOmitsSamples);
             } else if promise.forms.contains_key(&RAW) {
-                promise.problem = Problem::RestoreOmitsSamplesBehindHorizon;
+                promise.blame(Problem::RestoreOmitsSamplesBehindHorizon);
+            } else if is_owed {
+                promise.blame(Problem::RestoreOmitsSummaries);
             } else {
-                promise.problem = Problem::RestoreOmitsSummaries;
+                continue;
             }
             self.acknowledge(key, Promise { forms, since: now, ..promise }, now);
         }

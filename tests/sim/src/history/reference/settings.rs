@@ -127,6 +127,11 @@ impl Settings {
         self.lifetime(key, resolution).is_some_and(|lifetime| now - key.1 < lifetime - MARGIN - resolution)
     }
 
+    /// Returns whether a sample stays visible when the horizon catches up.
+    pub fn keeps(&self, key: Key, now: i64) -> bool {
+        self.tiers.is_empty() || !Settings { horizon: now, ..self.clone() }.forms(key, now).is_empty()
+    }
+
     /// Returns whether a sample is certainly hidden. Summaries expire by whole days.
     pub fn hides(&self, key: Key, now: i64) -> bool {
         let margin = MARGIN + if key.1 > self.horizon { 0 } else { DAY };

@@ -1,20 +1,22 @@
 //! Takes requests, and runs this node's part of the jobs and of the schedule.
 
+mod plan;
+mod probe;
+
 use crate::control::Control;
-use crate::format::{Name, Settings};
+use crate::format::Name;
 use crate::job::{self, Worker};
 use crate::location::{self, Access};
-use crate::prune::{self, Listed};
-use crate::repository::Repository;
+use crate::prune::{self, Listed, Policy};
+use crate::repository::{Mode, Repository};
 use crate::scratch::Scratch;
-use crate::snapshots::Snapshots;
-use crate::{Error, Result};
-use cluster_core::backups::{Change, Event, Job, Restore, Schedule, Task, Totals};
+use crate::{Error, Result, lineage};
+use cluster_core::backups::{Backups, Change, Event, Job, Schedule, Task, Totals};
 use cluster_core::state::{Command, DETAILS, Outcome};
-use cluster_node::Node;
 use cluster_node::performer::Thread;
+use cluster_node::{Node, Subject};
 use database::Database;
-use model::{Clock, Deletion, TimeRange, namespace};
+use model::Clock;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -34,7 +36,7 @@ pub struct Parts {
     pub cluster: Arc<Node>,
     pub clock: Clock,
     pub access: Access,
-    /// A folder for temporary files.
+    /// A folder for temporary files, directly in the data directory.
     pub scratch: PathBuf,
     /// Becomes true when the node stops.
     pub stopped: watch::Receiver<bool>,
@@ -85,54 +87,23 @@ fn describe(location: &str, (name, manifest): &Listed) -> Option<api::Backup> {
     }
 }
 
-/// Returns the deletion that would remove the rows that a request restores.
-fn selection(request: &api::RestoreBackup) -> Result<Deletion> {
-    let time = |text: &Option<String>, default: i64| match text {
-        None => Ok(default),
-        Some(text) => common::time::parse_time(text)
-            .ok_or_else(|| Error::Invalid(format!("{text:?} is not a time in RFC 3339 or Unix seconds"))),
-    };
-    let range = TimeRange::new(time(&request.start, i64::MIN)?, time(&request.end, i64::MAX)?);
-    if range.max < range.min {
-        return Err(Error::Invalid("the end must not be before the start".to_owned()));
-    }
-    request.namespace.as_deref().map_or(Ok(()), namespace::check_name).map_err(Error::Invalid)?;
-    let selector =
-        request.selector.as_deref().map(database::parse_selector).transpose().map_err(Error::Invalid)?;
-    let selector = match (request.namespace.as_deref(), selector) {
-        (None, None) => vec![namespace::any()],
-        (name, selector) => {
-            let name = name.unwrap_or(namespace::DEFAULT);
-            [namespace::confine(name, &selector.unwrap_or_default()), vec![namespace::matcher(name)]].concat()
-        }
-    };
-    if selector.len() > Deletion::MATCHERS_MAX {
-        return Err(Error::Invalid(format!(
-            "the selector may have at most {} matchers",
-            Deletion::MATCHERS_MAX
-        )));
-    }
-    Ok(Deletion { number: 0, selectors: vec![selector], range })
-}
-
-/// Parses a list of shards, of which there are `count`.
-fn shards(list: Option<&str>, count: u32) -> Result<Vec<u32>> {
-    let Some(list) = list else { return Ok((0..count).collect()) };
-    let parse = |text: &str| {
-        let shard = text.trim().parse().ok().filter(|shard| *shard < count);
-        shard.ok_or_else(|| {
-            Error::Invalid(format!(
-                "{text:?} is not a shard; give numbers below {count}, separated by commas"
-            ))
-        })
-    };
-    Ok(list.split(',').map(parse).collect::<Result<std::collections::BTreeSet<u32>>>()?.into_iter().collect())
+/// Returns a job that keeps failing at another location, while a scheduled backup waits for it.
+fn obstacle(backups: &Backups, now_ms: u64) -> Option<u64> {
+    let due = backups.schedule.as_ref().filter(|one| now_ms.abs_diff(one.started_ms) >= one.interval_ms)?;
+    let mut running = [Task::Create, Task::Prune].into_iter().filter_map(|task| backups.running(task));
+    Some(running.find(|(_, job)| job.location != due.location && !job.waiting.is_empty())?.0)
 }
 
 impl Service {
     pub fn new(parts: Parts) -> Arc<Service> {
         Scratch::clear(&**parts.cluster.vfs(), &parts.scratch);
-        Arc::new(Service { parts })
+        let service = Arc::new(Service { parts });
+        let weak = Arc::downgrade(&service);
+        service
+            .parts
+            .cluster
+            .answer_about(Subject::Backups, move |location| weak.upgrade()?.answer_probe(location));
+        service
     }
 
     /// Works on the jobs until the node stops.
@@ -151,6 +122,11 @@ impl Service {
                 }
                 for (id, job) in backups.jobs.iter().filter(|(_, job)| job.is_running()) {
                     running.entry(*id).or_insert_with(|| self.spawn(*id, job));
+                }
+                if let Some(id) = obstacle(backups, self.now_ms()).filter(|_| view.leader == Some(view.me)) {
+                    let why = "it was stuck, and has made way for a scheduled backup to another location"
+                        .to_owned();
+                    let _ = self.parts.cluster.propose(self.change(id, 0, Event::Failed(why), None)).await;
                 }
                 if let Some(job) = backups.due(&view, self.now_ms(), |task| self.job(task)) {
                     let job = Job { backup: self.name_of(&job), ..job };
@@ -239,7 +215,7 @@ impl Service {
 
     /// Returns the name of the backup that a job makes, if it makes one.
     fn name_of(&self, job: &Job) -> String {
-        let name = Name::new(job.started_ms, self.parts.cluster.view().key);
+        let name = lineage::next_name(&self.parts.cluster.view(), job.started_ms);
         if job.task() == Task::Create { name.to_string() } else { String::new() }
     }
 
@@ -259,9 +235,9 @@ impl Service {
         location::normalize(&given.clone().or(usual).ok_or_else(missing)?)
     }
 
-    fn open(&self, location: &Option<String>, to_write: bool) -> Result<Repository> {
+    fn open(&self, location: &Option<String>) -> Result<Repository> {
         let location = self.location(location)?;
-        Repository::open(&location, &self.parts.access, self.control(), to_write)?.ok_or_else(|| {
+        Repository::open(&location, &self.parts.access, self.control(), Mode::Read)?.ok_or_else(|| {
             let address = self.parts.cluster.address();
             Error::NotFound(format!("the node at {address} finds no backups at {location}"))
         })
@@ -290,30 +266,18 @@ impl Service {
         job.ok_or_else(|| Error::NotFound(format!("there is no backup job {id}; see `sarsen backup status`")))
     }
 
-    /// Starts a job that reads a backup, or the shards of it in `shard_list`.
+    /// Starts a job that reads a backup, and protects that from the moment at which the request is accepted.
     fn start_reading(
         &self,
         command_id: Option<&[u8]>,
-        (location, backup): (&Option<String>, &Option<String>),
+        repository: &Repository,
         job: Job,
-        shard_list: Option<&str>,
     ) -> Result<api::BackupJob> {
-        let repository = self.open(location, false)?;
-        let backup = backup.as_deref().map_or_else(|| self.newest(&repository), name)?;
-        let job = Job { location: repository.store.location.clone(), backup: backup.to_string(), ..job };
-        // The backup must be safe from the moment that the request is accepted.
         let lock = job::lock_of(&job);
-        let started = repository.protect(&lock, false).and_then(|()| {
-            let count = repository.finished(&backup)?.indexes.len() as u32;
-            if let Some(wanted) = job.restore.as_ref().map(|it| &it.namespace).filter(|it| !it.is_empty())
-                && !repository.message::<Settings>(&backup.file("settings"))?.namespaces.contains_key(wanted)
-            {
-                return Err(Error::NotFound(format!(
-                    "{backup} has no namespace {wanted:?}; if it was deleted, choose an earlier backup with --backup"
-                )));
-            }
-            self.start(command_id, Job { shards: shards(shard_list, count)?, ..job })
-        });
+        let started = repository
+            .protect(&lock, false)
+            .and_then(|()| repository.finished(&name(&job.backup)?))
+            .and_then(|_| self.start(command_id, job));
         let view = self.parts.cluster.view();
         if !view
             .details
@@ -322,16 +286,28 @@ impl Service {
             .flat_map(|all| all.jobs.values())
             .any(|job| job.token == lock.token && job.is_running())
         {
-            repository.unlock(&lock);
+            repository.abandon(&lock);
         }
         started
     }
 
     /// Returns the newest good backup of this cluster, or else of the only cluster that has any at the location.
-    fn newest(&self, repository: &Repository) -> Result<Name> {
+    /// Also returns the newest backup of another cluster or lineage.
+    fn newest(&self, repository: &Repository) -> Result<(Name, Option<Name>)> {
         let (location, own) =
             (&repository.store.location, format!("{:032x}", self.parts.cluster.view().cluster));
-        let all: Vec<_> = prune::list(repository)?.iter().filter_map(|one| describe(location, one)).collect();
+        let mut listed = prune::list(repository)?;
+        let origin = |(_, manifest): &Listed| {
+            manifest.as_ref().ok()?.as_ref().map(|one| (one.cluster.clone(), one.lineage))
+        };
+        let origins: BTreeMap<_, _> =
+            listed.iter().filter_map(|one| Some((one.0.clone(), origin(one)?))).collect();
+        if let Some((_, parent)) = lineage::parent(repository, &self.parts.cluster.view())? {
+            listed.retain(|one| {
+                origin(one).is_none_or(|(cluster, lineage)| cluster != own || lineage == parent.lineage)
+            });
+        }
+        let all: Vec<_> = listed.iter().filter_map(|one| describe(location, one)).collect();
         // A backup of a new, empty cluster must not hide those that it is to be restored from.
         let has_own = self.parts.cluster.view().has_data && all.iter().any(|one| one.cluster == own);
         let mut all = all.iter().filter(|one| !has_own || one.cluster == own || one.cluster.is_empty());
@@ -342,90 +318,52 @@ impl Service {
             None if all.any(|one| one.cluster != newest.cluster && !one.cluster.is_empty()) => {
                 format!("{location} has backups of several clusters")
             }
-            None => return name(&newest.name),
+            None => {
+                let newest = name(&newest.name)?;
+                let other = origins.iter().rfind(|(_, origin)| Some(*origin) != origins.get(&newest));
+                return Ok((newest, other.map(|(other, _)| other.clone())));
+            }
         };
         Err(Error::Conflict(format!("{why}; choose one from `sarsen backup list` with --backup")))
     }
 
+    fn last_in(&self, repository: &Repository) -> Option<api::Backup> {
+        self.parts.database.cluster.backups().last.filter(|last| last.location == repository.store.location)
+    }
+
     /// Returns the finished backups at a location, oldest first.
     pub fn list(&self, request: &api::ListBackups) -> Result<Vec<api::Backup>> {
-        let repository = self.open(&request.location, false)?;
+        let repository = self.open(&request.location)?;
+        // Only the control plane knows of a failed verification.
+        let failed = self.last_in(&repository).filter(|last| !last.problems.is_empty());
         Ok(prune::list(&repository)?
             .iter()
             .filter_map(|one| describe(&repository.store.location, one))
+            .map(|one| failed.clone().filter(|last| last.name == one.name).unwrap_or(one))
             .collect())
     }
 
     pub fn create(&self, command_id: Option<&[u8]>, request: &api::CreateBackup) -> Result<api::BackupJob> {
         let job = Job { bytes_per_second: rate(request.bytes_per_second)?, ..self.job(Task::Create) };
-        let location = self.open(&request.location, true)?.store.location;
+        let (location, warnings) = self.prepare_location(&request.location)?;
         let shards = (0..self.parts.cluster.view().shards()).collect();
-        self.start(command_id, Job { location, backup: self.name_of(&job), shards, ..job })
+        Ok(api::BackupJob {
+            warnings,
+            ..self.start(command_id, Job { location, backup: self.name_of(&job), shards, ..job })?
+        })
     }
 
     pub fn verify(&self, command_id: Option<&[u8]>, request: &api::VerifyBackup) -> Result<api::BackupJob> {
         let job = Job { bytes_per_second: rate(request.bytes_per_second)?, ..self.job(Task::Verify) };
-        self.start_reading(command_id, (&request.location, &request.backup), job, None)
-    }
-
-    pub fn restore(&self, command_id: Option<&[u8]>, request: &api::RestoreBackup) -> Result<api::BackupJob> {
-        let (selection, bytes_per_second) = (selection(request)?.encode(), rate(request.bytes_per_second)?);
-        self.catch_up()?;
-        let has_data = self.parts.cluster.view().has_data;
-        if has_data && !request.merge {
-            return Err(Error::Conflict(
-                "the cluster has data, and the restored samples would be permanently added to it; confirm with --yes, or in the API with `merge=true`".to_owned(),
-            ));
-        }
-        let restore = Restore {
-            snapshots: request.snapshots.iter().flat_map(|list| list.split(',')).map(str::to_owned).collect(),
-            selection,
-            namespace: (request.namespace.clone())
-                .or_else(|| request.selector.as_ref().map(|_| namespace::DEFAULT.to_owned()))
-                .unwrap_or_default(),
-            replaces_settings: request.settings || !has_data,
-            keeps_deleted: request.keep_deleted,
-            ..Restore::default()
-        };
-        let (dirs, list) = (restore.snapshots.clone(), request.shards.as_deref());
-        let mut job = Job { bytes_per_second, restore: Some(restore), ..self.job(Task::Restore) };
-        let of_backups = request.location.is_some()
-            || request.backup.is_some()
-            || request.settings
-            || request.keep_deleted;
-        if if dirs.is_empty() { request.partial } else { of_backups }
-            || request.settings && request.keep_deleted
-        {
-            return Err(Error::Invalid(
-                "`partial` is only for `snapshots`; `location`, `backup`, and either `settings` or `keep_deleted` are only for backups".to_owned(),
-            ));
-        }
-        if dirs.is_empty() {
-            let last = self.parts.database.cluster.backups().last.filter(|_| request.keep_deleted);
-            let (location, backup) = last.map(|last| (last.location, last.name)).unzip();
-            let (location, backup) =
-                (request.location.clone().or(location), request.backup.clone().or(backup));
-            return self.start_reading(command_id, (&location, &backup), job, list);
-        }
-        let snapshots = Snapshots::open(&dirs, &self.parts.database.local.shards().ledger())?;
-        let shards = shards(list, snapshots.shards())?;
-        let covered = shards.iter().filter(|shard| snapshots.covers(**shard)).count();
-        let warnings = &mut job.restore.get_or_insert_default().warnings;
-        if covered < shards.len() {
-            let gaps = format!("the snapshots cover only {covered} of {} shards", shards.len());
-            if !request.partial {
-                return Err(Error::Conflict(format!(
-                    "{gaps}; give the snapshots of all nodes, or accept the gaps with --partial"
-                )));
-            }
-            warnings.push(gaps);
-        }
-        if !snapshots.record_coverage() {
-            warnings.push(
-                "completeness could not be verified, because snapshots of earlier releases do not record their shards; the snapshots of all nodes are needed, so restore any that you left out".to_owned(),
-            );
-        }
-        self.start(command_id, Job { shards, ..job })
+        let repository = self.open(&request.location)?;
+        // If the last good backup is gone, an earlier one must not pass in its place.
+        let last = self.last_in(&repository).and_then(|last| Name::parse(&last.name));
+        let newest = || Ok(last.into_iter().fold(self.newest(&repository)?.0, Name::max));
+        let backup = request.backup.as_deref().map_or_else(newest, name)?;
+        let shards = (0..repository.finished(&backup)?.indexes.len() as u32).collect();
+        let job =
+            Job { location: repository.store.location.clone(), backup: backup.to_string(), shards, ..job };
+        self.start_reading(command_id, &repository, job)
     }
 
     /// Returns the job that a request to prune would start, and the backups that it would remove.
@@ -436,11 +374,12 @@ impl Service {
             ));
         }
         let (keep, backup) = (keep(request.keep)?, request.backup.as_deref().map(name).transpose()?);
-        let (repository, view) = (self.open(&request.location, false)?, self.parts.cluster.view());
+        self.catch_up()?;
+        let (repository, view) = (self.open(&request.location)?, self.parts.cluster.view());
         let (location, backup) = (repository.store.location.clone(), backup.map(|name| name.to_string()));
         let job = Job { location, keep, backup: backup.unwrap_or_default(), ..self.job(Task::Prune) };
-        let (all, cluster) = (prune::list(&repository)?, format!("{:032x}", view.cluster));
-        let chosen = job::policy(&job, &view, &cluster).choose(&all);
+        let all = prune::list(&repository)?;
+        let chosen = Policy::of(&job, &repository, &view)?.choose(&all);
         if chosen.is_empty() && !job.backup.is_empty() {
             return Err(Error::NotFound(format!("{} has no backup {}", job.location, job.backup)));
         }
@@ -461,8 +400,9 @@ impl Service {
         &self,
         command_id: Option<&[u8]>,
         request: &api::ScheduleBackups,
-    ) -> Result<api::Backups> {
+    ) -> Result<api::ScheduledBackups> {
         let mut schedule = Schedule::default();
+        let mut warnings = Vec::new();
         if request.every != "off" {
             let interval_ms =
                 common::time::parse_duration_ms(&request.every).filter(|ms| *ms >= INTERVAL_MS_MIN);
@@ -478,14 +418,14 @@ impl Service {
                 by: request.by.clone().unwrap_or_default(),
                 bytes_per_second: rate(request.bytes_per_second)?,
                 node: self.parts.cluster.me().to_string(),
-                location: self.open(&request.location, true)?.store.location,
                 ..schedule
             };
+            (schedule.location, warnings) = self.prepare_location(&request.location)?;
         } else if *request != (api::ScheduleBackups { every: request.every.clone(), ..Default::default() }) {
             return Err(Error::Invalid("`off` ends the schedule, and takes no other parameters".to_owned()));
         }
         self.propose(command_id, 0, Event::Schedule(schedule))?;
-        Ok(self.parts.database.cluster.backups())
+        Ok(api::ScheduledBackups { backups: self.parts.database.cluster.backups(), warnings })
     }
 
     pub fn cancel(&self, command_id: Option<&[u8]>, id: u64) -> Result<api::BackupJob> {

@@ -1,23 +1,22 @@
 //! This node's part in one job. [`cluster_core::backups`] says which part that is.
 
+mod restoring;
+
 use crate::control::{Control, shorten};
 use crate::format::{Manifest, Name, Object, Settings};
 use crate::prune::{self, Policy};
-use crate::repository::{Fetched, Lock, Repository};
-use crate::restore::{self, Filter, Target, Writer};
+use crate::repository::{Fetched, Lock, Mode, Repository};
+use crate::restore::Writer;
 use crate::save::Save;
 use crate::service::Service;
 use crate::snapshots::Snapshots;
-use crate::{Error, Result, settings};
-use cluster_core::backups::{Event, Job, Restore, ShardDone, Stage, Task, Totals};
-use cluster_core::faults::{Mistake, planted};
-use cluster_core::namespaces::NamespaceChange;
+use crate::{Error, Result, lineage, settings, summarize};
+use cluster_core::backups::{Event, Job, RESTARTS_MAX, ShardDone, Stage, Task, Totals};
 use cluster_core::state::Command;
 use cluster_core::view::View;
 use cluster_node::performer::Thread;
 use database::{Consistency, Origin, Scope, Shards, Ticket};
 use futures_util::future::join_all;
-use model::{Batch, Shard};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -44,7 +43,8 @@ pub(crate) struct Worker {
 enum Opened {
     /// The backup that is made, and the one that it builds on.
     Writing(Repository, Name, Option<(Name, Manifest)>),
-    Reading(Repository, Name, Manifest),
+    /// The settings are an error if they are damaged.
+    Reading(Repository, Name, Manifest, Result<Settings>),
     Pruning(Repository),
     Snapshots(Snapshots),
 }
@@ -62,16 +62,6 @@ impl Opened {
 
 pub(crate) fn lock_of(job: &Job) -> Lock {
     Lock { token: job.token, backup: Name::parse(&job.backup).filter(|_| job.task() != Task::Prune) }
-}
-
-/// Returns the policy of a prune.
-pub(crate) fn policy<'a>(job: &'a Job, view: &'a View, cluster: &'a str) -> Policy<'a> {
-    let last = view.details.backups.as_ref().and_then(|backups| Some(backups.last.as_ref()?.backup.as_str()));
-    if job.backup.is_empty() {
-        Policy::Keep { cluster, count: job.keep, last }
-    } else {
-        Policy::Named(&job.backup)
-    }
 }
 
 /// Lists a damaged object in `totals`, so that the job goes on without it.
@@ -104,7 +94,7 @@ impl Worker {
         if let Some(repository) =
             opened.as_deref().and_then(Opened::repository).filter(|_| worker.current().is_none())
         {
-            repository.unlock(&lock);
+            repository.abandon(&lock);
         }
     }
 
@@ -112,7 +102,7 @@ impl Worker {
     fn or_fail(&self, work: impl FnOnce() -> Result<()>) {
         let why = match catch_unwind(AssertUnwindSafe(work)) {
             Ok(Ok(())) => return,
-            Ok(Err(error)) => shorten(&error),
+            Ok(Err(error)) => shorten(&format!("{}: {error}", self.service.parts.cluster.address())),
             Err(_) => database::Error::Panicked.to_string(),
         };
         // If the job or the node was stopped, that caused the error, and nothing is reported.
@@ -163,7 +153,7 @@ impl Worker {
             match opened.as_ref().filter(is_same) {
                 None if job.node == view.me.to_string() => {
                     return Err(Error::NotFound(format!(
-                        "the backups at {} are gone, or were replaced",
+                        "the backups at {} are gone, or were replaced; if it is a folder, mount it on every node, or begin anew with `sarsen backup create`",
                         job.location
                     )));
                 }
@@ -192,8 +182,13 @@ impl Worker {
         }
         let (creates, lock) = (job.task() == Task::Create, lock_of(job));
         let is_first = job.stage() == Stage::Preparing;
-        let found = control
-            .retry(|| Repository::open(&job.location, access, control.clone(), creates && is_first))?;
+        let mode = match creates {
+            false => Mode::Read,
+            // The request has created the repository. A folder without it is probably not mounted.
+            true if is_first && !job.location.starts_with('/') => Mode::Create,
+            true => Mode::Write,
+        };
+        let found = control.retry(|| Repository::open(&job.location, access, control.clone(), mode))?;
         let Some(repository) = found.filter(|found| is_first || found.id == job.repository) else {
             return Ok(None);
         };
@@ -201,7 +196,8 @@ impl Worker {
         control.retry(|| repository.protect(&lock, creates))?;
         if !creates {
             let manifest = control.retry(|| repository.finished(&name))?;
-            return Ok(Some(Opened::Reading(repository, name, manifest)));
+            let settings = control.retry(|| repository.settings(&name))?;
+            return Ok(Some(Opened::Reading(repository, name, manifest, settings)));
         }
         let mut earlier = control.retry(|| repository.names())?;
         earlier.retain(|other| other.source() == name.source() && *other != name);
@@ -213,56 +209,6 @@ impl Worker {
             }
         }
         Ok(Some(Opened::Writing(repository, name, None)))
-    }
-
-    /// Restores the namespaces and the metadata, if the job is a restore.
-    fn prepare(&self, opened: &Opened, job: &Job) -> Result<()> {
-        let (Some(restore), cluster) = (&job.restore, &self.service.parts.cluster) else { return Ok(()) };
-        let metadata = match opened {
-            Opened::Reading(repository, name, _) => {
-                let saved: Settings = self.control.retry(|| repository.message(&name.file("settings")))?;
-                for (name, namespace) in &saved.namespaces {
-                    let Some(change) = settings::change(&cluster.view(), restore, name, namespace) else {
-                        continue;
-                    };
-                    let is_atomic = self.control.wait(cluster.enable_atomic_changes())?;
-                    self.change(if is_atomic { vec![change] } else { settings::resumable(change) })?;
-                }
-                settings::metadata(saved)
-            }
-            Opened::Snapshots(snapshots) => {
-                let names =
-                    snapshots.namespaces()?.into_iter().filter(|name| settings::includes(restore, name));
-                self.change(names.map(|name| NamespaceChange::new(&name)).collect())?;
-                snapshots.metadata()
-            }
-            Opened::Writing(..) | Opened::Pruning(_) => return Ok(()),
-        };
-        let metadata = settings::missing_metadata(restore, metadata, &self.shards.metadata()?);
-        let batch = Batch { metadata, ..Batch::default() };
-        self.control.retry(|| self.write(&batch))
-    }
-
-    fn change(&self, changes: Vec<NamespaceChange>) -> Result<()> {
-        let cluster = &self.service.parts.cluster;
-        self.control
-            .retry(|| Ok(self.control.wait(cluster.change_namespaces(None, changes.clone()))??))?;
-        self.catch_up()
-    }
-
-    /// Writes restored rows durably.
-    fn write(&self, batch: &Batch) -> Result<()> {
-        let written =
-            self.control.wait(self.service.parts.database.writes.write_batch(&self.ticket, batch))?;
-        let stored = written.map_err(|error| match error {
-            database::Error::Data(error) => Error::Data(error),
-            error => Error::Invalid(error.to_string()),
-        })?;
-        stored
-            .problems
-            .messages()
-            .first()
-            .map_or(Ok(()), |problem| Err(Error::Rejected(problem.message.clone())))
     }
 
     fn next_shard(&self, view: &View, job: &Job, claimed: &BTreeSet<(u32, u32)>) -> Option<u32> {
@@ -289,6 +235,10 @@ impl Worker {
             drop(claimed);
             let (index, totals) = match (opened, &job.restore) {
                 (Opened::Writing(repository, name, previous), _) => {
+                    if job.attempt >= RESTARTS_MAX {
+                        // With this feature version, later deletions are recorded instead of causing restarts.
+                        self.control.wait(self.service.parts.cluster.enable_atomic_changes())?;
+                    }
                     self.save(repository, name, previous, &job, shard)?
                 }
                 (_, Some(restore)) => match self.restore(opened, restore, &view, shard) {
@@ -324,61 +274,28 @@ impl Worker {
         Save { shards, repository, scratch, name, started_ms }.shard(shard, previous.unwrap_or_default())
     }
 
-    /// Returns whether the job has ended, or has gained a deletion since `restore` was read from it.
-    fn is_outdated(&self, restore: &Restore) -> bool {
-        self.current().is_none_or(|(_, job)| job.restore.as_ref() != Some(restore))
-    }
-
-    fn restore(&self, opened: &Opened, restore: &Restore, view: &View, shard: u32) -> Result<Totals> {
-        let (parts, control) = (&self.service.parts, &self.control);
-        let write = |batch: &Arc<Batch>| {
-            control.retry(|| {
-                if restore.keeps_deleted {
-                    control.wait(parts.cluster.catch_up())??;
-                    if self.is_outdated(restore) {
-                        return Err(Error::Conflict("series were deleted during the restore".to_owned()));
-                    }
-                }
-                self.write(batch)
-            })
-        };
-        let expired = |name: &str| restore::expired(view, &parts.clock, name);
-        let target =
-            Target { key: self.shards.key(), ledger: self.shards.ledger(), expired: &expired, write: &write };
-        let deletions: Vec<_> =
-            restore.deletions.iter().map(|bytes| restore::decode(bytes)).collect::<Result<_>>()?;
-        let filter = Filter::new(restore::decode(&restore.selection)?, deletions);
-        let mut writer = Writer::new(&target, &filter);
-        let totals = match opened {
-            Opened::Snapshots(snapshots) => {
-                snapshots.restore(Shard(shard as u16), &filter, &mut writer, control)?
-            }
-            _ => self.read(opened, shard, Some((&filter, &mut writer)))?,
-        };
-        if !planted(Mistake::DropLastBatch) {
-            writer.flush()?;
-        }
-        Ok(Totals { samples: writer.samples, expired_samples: writer.expired_samples, ..totals })
-    }
-
     /// Downloads and verifies the objects of a shard, and restores them if there is a writer.
-    fn read(&self, opened: &Opened, shard: u32, mut to: Option<(&Filter, &mut Writer)>) -> Result<Totals> {
+    fn read(&self, opened: &Opened, shard: u32, mut to: Option<&mut Writer>) -> Result<Totals> {
         let mut totals = Totals::default();
-        let Opened::Reading(repository, name, manifest) = opened else { return Ok(totals) };
+        let Opened::Reading(repository, name, manifest, _) = opened else { return Ok(totals) };
         let index =
             unless_damaged(self.control.retry(|| repository.index(name, manifest, shard)), &mut totals)?;
-        for object in index.unwrap_or_default() {
-            if to.as_ref().is_some_and(|(filter, _)| !filter.may_select(object.span())) {
+        let index = index.unwrap_or_default();
+        let fetch = |object: &Object| self.fetch(repository, &name.block(shard, object), object, manifest);
+        for object in &index {
+            if to.as_ref().is_some_and(|writer| !writer.filter.may_select(object.span())) {
                 continue;
             }
-            let fetched = self.fetch(repository, &name.block(shard, &object), &object, manifest);
-            let Some(fetched) = unless_damaged(fetched, &mut totals)? else { continue };
-            if let Some((_, writer)) = &mut to {
+            let Some(fetched) = unless_damaged(fetch(object), &mut totals)? else { continue };
+            if let Some(writer) = &mut to {
                 writer.block(&fetched.reader)?;
             }
             totals.bytes += object.bytes;
             totals.transferred_bytes += fetched.transferred_bytes;
             totals.samples += object.samples;
+        }
+        if let Some(writer) = to {
+            summarize::shard(&index, writer, |object| unless_damaged(fetch(object), &mut totals))?;
         }
         Ok(totals)
     }
@@ -389,32 +306,56 @@ impl Worker {
     }
 
     fn finish(&self, opened: &Opened, view: &View, job: &Job) -> Result<()> {
-        let (mut totals, cluster) = (Totals::default(), format!("{:032x}", view.cluster));
+        let mut totals = Totals::default();
+        let mut revision = job.revision();
         match opened {
             Opened::Writing(repository, name, _) => {
                 let Totals { bytes, samples, .. } = job.totals;
                 let (key, indexes) = (self.shards.key().0.into(), job.done.values().copied().collect());
                 let mut manifest = Manifest {
-                    cluster,
                     key,
                     started_ms: job.started_ms,
                     indexes,
                     bytes,
                     samples,
-                    problems: Vec::new(),
+                    ..Manifest::default()
                 };
                 totals.problems = job.totals.problems.clone();
                 job.shards
                     .iter()
                     .try_for_each(|shard| self.check(repository, name, &manifest, *shard, &mut totals))?;
                 manifest.problems = totals.problems.clone();
-                let saved = settings::save(view, self.shards.metadata()?);
-                self.control.retry(|| repository.store.put_message(&name.file("settings"), &saved))?;
-                self.control.retry(|| repository.store.put_message(&name.file("manifest"), &manifest))?;
+                let Manifest { cluster, lineage, nodes, loss, .. } =
+                    self.control.retry(|| lineage::descend(repository, view, job))?;
+                let metadata = self.shards.metadata()?;
+                let manifest = Manifest { cluster, lineage, nodes, loss, ..manifest };
+                self.control.retry(|| {
+                    // The checks and retries take long, so there may be more deletions by now.
+                    let Some((view, now)) = self.current().filter(|(_, now)| now.attempt == job.attempt)
+                    else {
+                        return Ok(0);
+                    };
+                    revision = now.revision();
+                    repository
+                        .store
+                        .put_message(&name.file("settings"), &settings::save(&view, metadata.clone()))?;
+                    repository.store.put_message(
+                        &name.file("manifest"),
+                        &Manifest { deletions: now.deletions, ..manifest.clone() },
+                    )
+                })?;
             }
-            Opened::Reading(repository, name, manifest) => {
-                let read = self.control.retry(|| repository.message::<Settings>(&name.file("settings")));
-                unless_damaged(read, &mut totals)?;
+            Opened::Reading(.., manifest, settings) => {
+                if let Err(error) = settings {
+                    totals.note(&shorten(&format!("{error}, so settings, rules and metadata are lost; restore another backup first, or apply them by hand")));
+                }
+                if job.totals.samples == 0
+                    && job.totals.expired_samples > 0
+                    && job.totals.problems.is_empty()
+                    && job.restore.as_ref().is_some_and(|restore| !restore.keeps_deleted)
+                {
+                    totals.note("all samples have expired; raise the retention with `sarsen ns apply`, and restore again");
+                }
                 manifest
                     .problems
                     .iter()
@@ -424,15 +365,18 @@ impl Worker {
                 let others = view.details.backups.iter().flat_map(|backups| backups.jobs.values());
                 let ended: Vec<u64> =
                     others.filter(|other| !other.is_running()).map(|other| other.token).collect();
-                let policy = policy(job, view, &cluster);
-                self.control.retry(|| prune::run(repository, job.token, &ended, &policy, &mut totals))?;
+                let policy = self.control.retry(|| Policy::of(job, repository, view))?;
+                let pruned =
+                    self.control.retry(|| prune::run(repository, job.token, &ended, &policy, &mut totals));
+                // All other jobs wait for this lock, so it must not outlive the job.
+                pruned.and(self.control.retry(|| repository.unlock(&lock_of(job))))?;
                 if !job.backup.is_empty() && totals.removed > 0 {
                     self.report(job.attempt, Event::Removed(job.backup.clone()), None)?;
                 }
             }
             Opened::Snapshots(_) => {}
         }
-        self.report(job.attempt, Event::Finished(()), Some(totals))
+        self.report(revision, Event::Finished(()), Some(totals))
     }
 
     /// Checks that the objects of a shard are still as they were when its index was written.

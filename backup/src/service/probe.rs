@@ -1,0 +1,108 @@
+//! Tries a location from every node, before backups are written to it.
+
+use super::Service;
+use crate::repository::{Lock, Mode, Repository};
+use crate::{Error, Result, lineage, location};
+use cluster_node::Subject;
+use futures_util::future::join_all;
+use prost::Message;
+use std::path::{Path, PathBuf};
+
+/// Timeout for a node to try a location.
+const TIMEOUT_MS: u64 = 5_000;
+
+/// A node's answer. The question is a location, or empty.
+#[derive(Message)]
+struct Probe {
+    #[prost(bool, tag = "1")]
+    has_key: bool,
+    /// The id of the repository that the node finds, or 0.
+    #[prost(fixed64, tag = "2")]
+    repository: u64,
+    #[prost(string, optional, tag = "3")]
+    error: Option<String>,
+}
+
+/// Resolves the links in the part of `path` that exists.
+fn resolve(path: &Path) -> PathBuf {
+    let resolved =
+        path.ancestors().find_map(|part| Some(part.canonicalize().ok()?.join(path.strip_prefix(part).ok()?)));
+    resolved.unwrap_or(path.to_owned())
+}
+
+impl Service {
+    pub(super) fn answer_probe(&self, question: &[u8]) -> Option<Vec<u8>> {
+        let mut probe = Probe { has_key: self.parts.access.key_file.is_some(), ..Probe::default() };
+        if let Ok(location) = location::normalize(str::from_utf8(question).ok()?) {
+            let found = Repository::open(&location, &self.parts.access, self.control(), Mode::Write);
+            match found.and_then(|found| found.map_or(Ok(0), |found| self.try_write(&found))) {
+                Ok(id) => probe.repository = id,
+                Err(error) => probe.error = Some(error.to_string()),
+            }
+        }
+        Some(probe.encode_to_vec())
+    }
+
+    /// Writes a released lock, which has no effect on other jobs. Returns the id of the repository.
+    fn try_write(&self, repository: &Repository) -> Result<u64> {
+        let backup = Some(lineage::next_name(&self.parts.cluster.view(), self.now_ms()));
+        repository.touch(&Lock { token: self.parts.cluster.random() as u64, backup }).map(|()| repository.id)
+    }
+
+    /// Returns the address of each other node, and its answer.
+    fn ask_others(&self, location: &str) -> Result<Vec<(String, Option<Probe>)>> {
+        let view = &self.parts.cluster.view();
+        let ask = |node| async move {
+            let answer = match view.answers(node) {
+                true => {
+                    self.parts
+                        .cluster
+                        .ask_about(Subject::Backups, node, location.as_bytes(), TIMEOUT_MS)
+                        .await
+                }
+                false => None,
+            };
+            (view.address_of(node).to_string(), answer.and_then(|answer| Probe::decode(answer).ok()))
+        };
+        self.control().wait(join_all(view.nodes.keys().copied().filter(|node| *node != view.me).map(ask)))
+    }
+
+    /// Creates the repository at a location if necessary. Returns the location, and warnings.
+    pub(super) fn prepare_location(&self, given: &Option<String>) -> Result<(String, Vec<String>)> {
+        let location = self.location(given)?;
+        let own = self.parts.cluster.address();
+        let mut warnings = Vec::new();
+        if location.starts_with('/') {
+            let [folder, scratch] = [Path::new(&location), &self.parts.scratch].map(resolve);
+            let advice = format!(
+                "{location} is in the data directory, and would be lost with it; choose a folder on another disk"
+            );
+            if folder.starts_with(&scratch) {
+                return Err(Error::Invalid(advice));
+            }
+            warnings.extend(scratch.parent().is_some_and(|data| folder.starts_with(data)).then_some(advice));
+        }
+        if self.parts.access.key_file.is_none()
+            && let Some((other, _)) = self
+                .ask_others("")?
+                .iter()
+                .find(|(_, probe)| probe.as_ref().is_some_and(|probe| probe.has_key))
+        {
+            return Err(Error::Conflict(format!(
+                "the backup would not be encrypted, because {own} lacks the `backup_key_file` that {other} has; set it on every node"
+            )));
+        }
+        let repository = Repository::open(&location, &self.parts.access, self.control(), Mode::Create)?
+            .expect("BUG: no repository was created");
+        warnings.extend(self.try_write(&repository).err().map(|error| format!("{own}: {error}")));
+        for (other, probe) in self.ask_others(&location)? {
+            warnings.push(match probe {
+None => format!("{other} has not tried the location: it is down, slow, or of an earlier release"),
+Some(Probe { error: Some(error), .. }) => format!("{other}: {error}"),
+Some(probe) if probe.repository == repository.id => continue,
+Some(_) => format!("{location} is not shared with {other}, so the backups are on the machine of {own}, and stop while it is down"),
+});
+        }
+        Ok((location, warnings))
+    }
+}

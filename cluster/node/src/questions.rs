@@ -1,0 +1,62 @@
+//! Carries the questions of one node to a component of another. Their content is opaque here.
+//!
+//! They are `Describe` frames that begin with [`MARK`] and their subject. An older release cannot decode one, and answers as to a probe.
+
+use super::performer::{PeerRequest, Thread};
+use super::shared::Shared;
+use super::{Node, Respond};
+use bytes::Bytes;
+use cluster_core::peer::Kind;
+use cluster_core::placement::NodeId;
+use std::sync::Arc;
+
+/// Begins a question and its answer. It is neither a valid count of metadata nor a plausible time.
+pub(super) const MARK: &[u8] = &[0x81, 0, 0xff, 0xff, 0xff, 0xff, 0xff];
+
+/// The component that a question is for.
+#[derive(Clone, Copy)]
+pub enum Subject {
+    Usage = 0xff,
+    Backups = 0xfe,
+}
+
+/// Callback that answers a question, or returns `None` if it cannot. Blocks.
+pub(super) type Responder = Arc<dyn Fn(&[u8]) -> Option<Vec<u8>> + Send + Sync>;
+
+impl Node {
+    /// Sets the callback that answers [`Node::ask_about`] on this node.
+    pub fn answer_about(
+        &self,
+        subject: Subject,
+        responder: impl Fn(&[u8]) -> Option<Vec<u8>> + Send + Sync + 'static,
+    ) {
+        self.shared.responders.lock().insert(subject as u8, Arc::new(responder));
+    }
+
+    /// Sends a question to a peer. Returns `None` if it does not answer in time, or is of an older release.
+    pub async fn ask_about(
+        &self,
+        subject: Subject,
+        to: NodeId,
+        question: &[u8],
+        timeout_ms: u64,
+    ) -> Option<Bytes> {
+        let mark = [MARK, &[subject as u8]].concat();
+        let ask =
+            PeerRequest { to, kind: Kind::Describe, body: [&mark, question].concat().into(), timeout_ms };
+        let answer = self.shared.performer.ask(ask).await.ok()?;
+        answer.starts_with(&mark).then(|| answer.slice(mark.len()..))
+    }
+}
+
+pub(super) fn answer(shared: &Arc<Shared>, question: Vec<u8>, respond: Respond) {
+    let own = shared.clone();
+    let work = move || {
+        let answer = question.split_first().and_then(|(subject, question)| {
+            let responder = own.responders.lock().get(subject)?.clone();
+            Some([MARK, &[*subject], &responder(question)?].concat())
+        });
+        respond(Ok(answer.unwrap_or_default().into()));
+    };
+    shared.performer.work(Thread::Any, Box::new(work));
+}
