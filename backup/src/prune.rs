@@ -21,7 +21,7 @@ pub(crate) enum Policy {
     Named(String),
     /// The ancestors of `newest`, except for `count` good ones with it, and the last good one before each loss of samples.
     Keep {
-        newest: Option<(Name, Manifest)>,
+        newest: Option<(Name, Box<Manifest>)>,
         count: u32,
     },
 }
@@ -49,7 +49,7 @@ impl Policy {
             .filter(|last| last.location == job.location)
             .and_then(|last| Name::parse(&last.backup));
         let newest = lineage::parent(repository, view)?
-            .map(|(name, manifest)| (last.into_iter().fold(name, Name::min), manifest));
+            .map(|(name, manifest)| (last.into_iter().fold(name, Name::min), manifest.into()));
         Ok(Policy::Keep { newest, count: job.keep })
     }
 

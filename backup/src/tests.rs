@@ -354,7 +354,7 @@ fn a_prune_spares_locked_backups_and_the_blocks_of_unreadable_ones() {
         (totals.removed, files(&world.dir.path().join("backups/blocks")).len(), totals.problems.len())
     };
     let keep = |cluster: &str, count| Policy::Keep {
-        newest: Some((names[2].clone(), Manifest { cluster: cluster.into(), ..Manifest::default() })),
+        newest: Some((names[2].clone(), Manifest { cluster: cluster.into(), ..Manifest::default() }.into())),
         count,
     };
     let lock = Lock { token: 1, backup: Some(names[1].clone()) };

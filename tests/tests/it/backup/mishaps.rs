@@ -52,6 +52,7 @@ fn damage_stops_prunes_until_it_is_uploaded_again() {
     let block = std::iter::successors(Some(dir.path().join("backups/blocks")), below).last().unwrap();
     let before = block.metadata().unwrap();
     std::fs::write(&block, vec![0; before.len() as usize]).unwrap();
+    #[expect(clippy::disallowed_methods, reason = "the damage must not change the entity tag")]
     std::fs::File::open(&block).unwrap().set_modified(before.modified().unwrap()).unwrap();
     refuses(&client, "verify", &["is damaged"]);
     assert!(backup(&client, "status").unwrap()["last"]["problems"][0].is_string());
