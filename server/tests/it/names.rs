@@ -36,7 +36,10 @@ const OTHERS: [(&str, &[&str]); 12] = [
     ("systemctl", &["no-block"]),
     ("zstd", &["long", "ultra"]),
     ("unshare", &["mount", "net"]),
-    ("the simulation", &["seed", "seeds", "first", "planted", "plant", "trace"]),
+    (
+        "the simulation",
+        &["seed", "seeds", "first", "planted", "plant", "trace", "histories", "script", "shrink"],
+    ),
     (
         "the benchmarks and the tests' Kubernetes",
         &[

@@ -56,7 +56,7 @@ pub fn with(target: &str, query: &str) -> String {
 fn example(path: &str) -> (String, bool) {
     let (query, has_dry_run) = match path.trim_start_matches("/api/v1/admin/") {
         "namespaces" => ("?default.durability=interval", true),
-        "purge" => ("", true),
+        "purge" | "backups/restore" => ("", true),
         "backups/prune" => ("?keep=1", true),
         "tenancy" => ("?mode=auto", false),
         "tsdb/delete_series" => ("?match[]=kept", true),
@@ -196,7 +196,7 @@ fn admin_routes_change_nothing_in_a_dry_run_and_destructive_ones_refuse_unknown_
         previewed.extend((has_dry_run && !path.ends_with("accept-loss")).then_some(target));
     }
     // Without `dry_run`, the same requests do change the state.
-    assert_eq!(previewed.len(), 7);
+    assert_eq!(previewed.len(), 8);
     for target in previewed {
         let before = state(&node);
         let answer = node.post(&target, &[], b"");
