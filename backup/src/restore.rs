@@ -2,8 +2,8 @@
 //! other series ids, shards and nodes than the original.
 
 use crate::fit::{Fit, Sides};
-use crate::ranges;
 use crate::{Error, Result};
+use crate::{conflicts, ranges};
 use model::downsample::Resolution;
 use model::{
     Batch, BatchSeries, Deletion, HistogramRow, Labels, Lane, Ledger, Reservation, Samples, SeriesKey, Share,
@@ -69,6 +69,8 @@ pub(crate) struct Target<'a> {
     pub ledger: Ledger,
     /// The namespaces that exist.
     pub namespaces: BTreeMap<String, Sides>,
+    /// Reads the stored rows of a series.
+    pub read: &'a dyn Fn(&Labels, TimeRange) -> Result<Samples>,
     /// Writes a batch durably.
     pub write: &'a dyn Fn(&Arc<Batch>) -> Result<()>,
 }
@@ -79,6 +81,8 @@ pub(crate) enum Gap {
     Namespace,
     Samples,
     Summaries,
+    /// The target has summarized other samples of the same interval.
+    Conflict,
 }
 
 pub(crate) struct Writer<'a> {
@@ -136,7 +140,12 @@ impl<'a> Writer<'a> {
             if !self.selects(&labels) {
                 continue;
             }
-            for slice in cursor.slices(block, number)? {
+            // The rows of a summary must stay together.
+            let slices = match Lane::of(block.meta().span) {
+                Lane::Summaries => vec![block.meta().span],
+                Lane::Samples => cursor.slices(block, number)?.collect(),
+            };
+            for slice in slices {
                 samples.clear();
                 cursor.read(block, number, slice, &mut samples)?;
                 self.series(&labels, slice.intersection(block.meta().span), &mut samples)?;
@@ -171,9 +180,30 @@ impl<'a> Writer<'a> {
             }
         }
         fit.dropped.iter().for_each(|range| samples.cut_out(0, 0, *range));
+        self.remove_conflicts(labels, samples)?;
         self.samples += count(samples, &TimeRange::ALL)
             - fit.left_out.iter().map(|range| count(samples, range)).sum::<u64>();
         self.append(labels, samples)
+    }
+
+    /// Removes from `rows` the summaries that would replace other samples of the target.
+    pub fn remove_conflicts(&mut self, labels: &Labels, rows: &mut Samples) -> Result<()> {
+        let Some((&first, &last)) = rows.timestamps.first().zip(rows.timestamps.last()) else {
+            return Ok(());
+        };
+        let name = namespace::of(labels.as_bytes());
+        let tiers = &self.target.namespaces[name].target.tiers;
+        for &(resolution, expired_until) in &tiers.resolutions {
+            let visible = TimeRange::new(expired_until + 1, tiers.horizon);
+            let times =
+                resolution.times(TimeRange::new(first, last)).map(|times| times.intersection(visible));
+            let Some(times) = times.filter(|times| times.min <= times.max) else { continue };
+            let own = (self.target.read)(labels, resolution.rows(times))?;
+            if !own.is_empty() && conflicts::remove(resolution, times, rows, &own) {
+                self.gaps.insert((name.to_owned(), Gap::Conflict));
+            }
+        }
+        Ok(())
     }
 
     /// Returns `None` if the series' namespace does not exist.

@@ -72,6 +72,7 @@ fn day<'a>(range: TimeRange, blocks: impl Iterator<Item = &'a Reader>, writer: &
             if range.max.0 > expired_until {
                 resolution.encode(&summaries, &mut rows);
                 writer.filter.keep_selected(resolution.rows(range), &mut rows);
+                writer.remove_conflicts(&labels, &mut rows)?;
                 writer.append(&labels, &rows)?;
             }
         }

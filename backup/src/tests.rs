@@ -51,7 +51,13 @@ fn write(engine: &Engine, filter: &Filter, fill: impl FnOnce(&mut Writer) -> Res
     let namespaces = ["default", "team"]
         .map(|name| (name.to_owned(), Sides { saved: all.clone(), target: all.clone() }))
         .into();
-    let target = Target { key: engine.key(), ledger: engine.ledger(), namespaces, write: &write };
+    let target = Target {
+        key: engine.key(),
+        ledger: engine.ledger(),
+        namespaces,
+        read: &|_, _| Ok(Samples::default()),
+        write: &write,
+    };
     let mut writer = Writer::new(&target, filter);
     fill(&mut writer)?;
     writer.flush()

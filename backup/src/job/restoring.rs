@@ -10,7 +10,7 @@ use cluster_core::faults::{Mistake, planted};
 use cluster_core::namespaces::NamespaceChange;
 use cluster_core::view::View;
 use database::namespace::Lifetimes;
-use model::{Batch, Shard};
+use model::{Batch, Labels, Samples, Shard};
 use std::cell::RefCell;
 use std::sync::Arc;
 
@@ -89,6 +89,11 @@ impl Worker {
                 Ok(())
             })
         };
+        // A restore that fills gaps has the cluster's own samples, so the summary of more of them is the right one.
+        let read = |labels: &Labels, rows| match restore.keeps_deleted {
+            true => Ok(Samples::default()),
+            false => control.retry(|| Ok(self.shards.read_series(labels, rows)?)),
+        };
         let (saved, deferred) = match opened {
             Opened::Reading(.., manifest, saved) => (saved.as_ref().ok(), &manifest.deletions[..]),
             _ => (None, &[][..]),
@@ -102,8 +107,13 @@ impl Worker {
             (name.to_owned(), Sides { saved, target })
         };
         let namespaces = view.namespaces_in_use().map(sides).collect();
-        let target =
-            Target { key: self.shards.key(), ledger: self.shards.ledger(), namespaces, write: &write };
+        let target = Target {
+            key: self.shards.key(),
+            ledger: self.shards.ledger(),
+            namespaces,
+            read: &read,
+            write: &write,
+        };
         let deletions: Vec<_> = restore
             .deletions
             .iter()
@@ -123,12 +133,9 @@ impl Worker {
         }
         // A restore that fills gaps follows the changes of the settings since the backup.
         for (name, gap) in writer.gaps.iter().filter(|_| !restore.keeps_deleted) {
-            totals.note(&match gap {
-Gap::Namespace if !matches!(opened, Opened::Reading(.., Err(_))) => continue,
-Gap::Namespace => format!("`{name}` is missing; create it with `sarsen ns apply {name}`, and restore again"),
-Gap::Samples => format!("samples of `{name}` are missing, because its `retention`, `retention_rules` or `downsample` keep less than the backup's; extend them and restore again, or use --settings, or leave them out with --start"),
-Gap::Summaries => format!("summaries of `{name}` are missing, because it is not downsampled like the backup; restore again with --settings, or leave them out with --start"),
-});
+            if *gap != Gap::Namespace || matches!(opened, Opened::Reading(.., Err(_))) {
+                totals.note(&describe(name, *gap));
+            }
         }
         let (rejected, why) = rejected.take();
         why.iter().for_each(|why| {
@@ -141,5 +148,23 @@ Gap::Summaries => format!("summaries of `{name}` are missing, because it is not 
             expired_samples: writer.expired_samples,
             ..totals
         })
+    }
+}
+
+/// Returns the reason why data of a namespace is missing, and the remedy.
+fn describe(name: &str, gap: Gap) -> String {
+    match gap {
+        Gap::Namespace => {
+            format!("`{name}` is missing; create it with `sarsen ns apply {name}`, and restore again")
+        }
+        Gap::Samples => format!(
+            "samples of `{name}` are missing, because its `retention`, `retention_rules` or `downsample` keep less than the backup's; extend them and restore again, or use --settings, or leave them out with --start"
+        ),
+        Gap::Summaries => format!(
+            "summaries of `{name}` are missing, because it is not downsampled like the backup; restore again with --settings, or leave them out with --start"
+        ),
+        Gap::Conflict => format!(
+            "summaries of `{name}` are missing, because it has summarized other samples of the same series and intervals; delete those and restore again, or restore into a new cluster"
+        ),
     }
 }

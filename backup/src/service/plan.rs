@@ -301,9 +301,6 @@ fn compare(view: &View, saved: &Settings, restore: &mut Restore) -> BTreeMap<Str
                 format!("keeps its own {keys}")
             }
         };
-        if view.has_data && view.details.of(name).current_horizon() > Some(i64::MIN) {
-            restore.warnings.push(format!("{subject} has summaries; where a series has other samples in the same interval of the backup, the side with more of them wins"));
-        }
         let dedup = entries.each_ref().map(|side| side.get("dedup_interval"));
         if view.has_data
             && restore.replaces_settings

@@ -3,8 +3,8 @@
 use cluster_core::quorum::Consistency;
 use cluster_node::{Node, ReadOptions};
 use model::{
-    Account, Digest, Error, LabelQuery, Ledger, Matcher, Metadata, Replica, SealedBlocks, Selection,
-    SeriesKey, SeriesSet, Shard, ShardSet, Sink, Source, TimeRange, namespace,
+    Account, Digest, Error, LabelQuery, Labels, Ledger, Matcher, Metadata, Replica, Samples, SealedBlocks,
+    Selection, SeriesKey, SeriesSet, Shard, ShardSet, Share, Sink, Source, TimeRange, namespace,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -80,6 +80,19 @@ impl Shards {
             shards: Some(ShardSet::from_iter([shard])),
             account: account.clone(),
         })
+    }
+
+    /// Returns the stored `rows` of one series.
+    pub fn read_series(&self, labels: &Labels, rows: TimeRange) -> Result<Samples, Error> {
+        let id = self.key().id(labels.as_bytes());
+        let matchers = labels.iter().map(|(name, value)| Matcher::equal(name, value)).collect();
+        let account = self.ledger().account(Share::Maintenance);
+        let set = self.select_matching(id.shard(self.count()), matchers, rows, &account)?;
+        let mut samples = Samples::default();
+        if let Some(index) = (0..set.len()).find(|index| set.id(*index) == id) {
+            set.read(index, rows, &mut samples)?;
+        }
+        Ok(samples)
     }
 
     /// Returns the damage of a shard that no other replica can make up for.

@@ -236,8 +236,9 @@ impl Driver {
         }
         let job = self.await_job(started);
         let now = self.now();
+        let mut may_conflict = false;
         for (ns, saved) in &mut saved.namespaces {
-            self.model(ns).settle_conflicts(saved);
+            may_conflict |= self.model(ns).settle_conflicts(saved);
             self.tenant(ns).changed_at = now;
             self.model(ns).send_backup(saved, now);
             self.backups.saved_since(ns, began).for_each(|later| later.send_backup(saved, now));
@@ -246,6 +247,7 @@ impl Driver {
         if !has_succeeded(&job) {
             let fits = saved.namespaces.iter().all(|(ns, saved)| self.model(ns).fits(saved));
             let has_reason = !fits
+                || may_conflict
                 || job.totals.samples == 0 && job.totals.expired_samples > 0
                 || self.backups.may_be_damaged(&job);
             self.expect(has_reason, Problem::JobFailed, || format!("{:?}", job.totals.problems));

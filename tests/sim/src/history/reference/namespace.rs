@@ -229,9 +229,9 @@ impl Namespace {
         })
     }
 
-    /// Two summaries of one interval cannot be merged, so one wins. Blames that for the samples of both sides, unless one of
-    /// them has all samples of the other.
-    pub fn settle_conflicts(&mut self, saved: &mut Namespace) {
+    /// Two summaries of one interval cannot be merged. Returns whether a restore may meet such a pair. If they share a
+    /// sample, it cannot tell whether one includes the other.
+    pub fn settle_conflicts(&mut self, saved: &mut Namespace) -> bool {
         let horizon = self.settings.last().map_or(i64::MIN, |settings| settings.horizon);
         let window = |(series, time): Key| (series, (time - 1) / WINDOW);
         let surplus = |one: &Namespace, other: &Namespace| -> BTreeSet<Key> {
@@ -246,15 +246,29 @@ impl Namespace {
                 .map(|(key, _)| window(*key))
                 .collect()
         };
-        let conflicts = &surplus(self, saved) & &surplus(saved, self);
+        let [own, others] = [surplus(self, saved), surplus(saved, self)];
+        let shared: BTreeSet<Key> = self.stored().filter(|key| saved.may_have(*key)).map(window).collect();
+        let undecidable = &(&own & &others) & &shared;
+        let may_conflict = self.stored().any(|key| others.contains(&window(key)))
+            || saved.stored().any(|key| own.contains(&window(key)));
         for side in [self, saved] {
             side.revise(|key, promise| {
-                if conflicts.contains(&window(key)) {
+                if own.contains(&window(key)) && others.contains(&window(key)) {
                     promise.blame(Problem::RestoreReplacesSummary);
                 }
-                true
+                !undecidable.contains(&window(key))
             });
         }
+        may_conflict
+    }
+
+    fn may_have(&self, key: Key) -> bool {
+        self.samples.get(&key).is_some_and(|sample| !matches!(sample.fate, Fate::Gone(_)))
+    }
+
+    /// Returns the samples that may be stored.
+    pub fn stored(&self) -> impl Iterator<Item = Key> {
+        self.samples.keys().copied().filter(|key| self.may_have(*key))
     }
 
     /// Records the success of a restore. Returns the number of samples that the settings hide, unlike the backup's own.
