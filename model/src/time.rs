@@ -50,3 +50,36 @@ impl TimeRange {
         TimeRange { min: self.min.max(other.min), max: self.max.min(other.max) }
     }
 }
+
+/// Joins overlapping ranges, and sorts them.
+pub fn union(ranges: impl IntoIterator<Item = TimeRange>) -> Vec<TimeRange> {
+    let mut ranges: Vec<TimeRange> = ranges.into_iter().collect();
+    ranges.sort_unstable_by_key(|range| range.min);
+    ranges.dedup_by(|next, joined| {
+        let overlaps = next.min <= joined.max;
+        joined.max = joined.max.max(if overlaps { next.max } else { joined.max });
+        overlaps
+    });
+    ranges
+}
+
+/// Returns the parts of all time that are in none of the `ranges`, in order.
+pub fn gaps(ranges: impl IntoIterator<Item = TimeRange>) -> Vec<TimeRange> {
+    let (mut gaps, mut from) = (Vec::new(), Some(i64::MIN));
+    for range in union(ranges) {
+        gaps.extend(
+            from.filter(|from| *from < range.min.0).map(|from| TimeRange::new(from, range.min.0 - 1)),
+        );
+        from = range.max.0.checked_add(1);
+    }
+    gaps.extend(from.map(|from| TimeRange::new(from, i64::MAX)));
+    gaps
+}
+
+/// Returns the parts of `ranges` that are in none of the `others`, in order.
+pub fn without(
+    ranges: impl IntoIterator<Item = TimeRange>,
+    others: impl IntoIterator<Item = TimeRange>,
+) -> Vec<TimeRange> {
+    gaps(gaps(ranges).into_iter().chain(others))
+}

@@ -4,12 +4,16 @@ use crate::ast::Span;
 use crate::eval::fragment::wire::{Annotation, EncodedAnnotations};
 use crate::number;
 use model::TimeRange;
+use model::downsample::Resolution;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
 /// Maximum number of [`Corrections`] that are kept apart, which bounds their memory to about 2 MiB.
 const CORRECTIONS_MAX: usize = 16_384;
+
+/// The start of the info about estimated samples.
+pub const APPROXIMATE: &str = "the result is approximate";
 
 /// The deduplicated annotations of one query.
 #[derive(Debug, Default)]
@@ -149,6 +153,22 @@ impl Annotations {
     /// Adds an info about the expression at `span`.
     pub fn info(&mut self, span: Span, text: impl Into<String>) {
         self.infos.insert((text.into(), span));
+    }
+
+    /// Records that the selector at `span` has used estimated samples.
+    pub fn approximate(&mut self, span: Span, resolution: Resolution, horizon: i64) {
+        let horizon = rfc3339(horizon);
+        self.info(span, format!("{APPROXIMATE}: it uses summaries of {resolution}, because the samples up to {horizon} have expired"));
+    }
+
+    /// Returns whether the expression at `span` has used estimated samples, and `time` is one of theirs.
+    pub fn is_approximate(&self, span: Span, time: i64) -> bool {
+        let time = rfc3339(time);
+        // Fragments send only the text, whose times sort like strings.
+        let horizon = |text: &str| Some(text.strip_prefix(APPROXIMATE)?.split_once(" up to ")?.1 >= &*time);
+        self.infos
+            .iter()
+            .any(|(text, at)| span.start <= at.start && at.end <= span.end && horizon(text) == Some(true))
     }
 
     /// Adds a warning or info for each condition found in the samples of `metric`, in the expression at `span`.

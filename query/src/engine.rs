@@ -26,6 +26,9 @@ pub struct Options {
     pub steps_max: u64,
     /// Maximum number of inner steps in a subquery. Default: 100,000.
     pub subquery_steps_max: u64,
+    /// Number of floats in an interval from which its summary is read in their place. A function that skips most samples
+    /// needs twice as many. Default: 40, by the benchmark `downsampling`.
+    pub summary_samples_min: usize,
     /// Maximum number of threads per query.
     pub threads: usize,
     /// Use start timestamps in `rate`, `increase`, `irate`, `resets` (Prometheus's flag `use-start-timestamps`).
@@ -43,6 +46,7 @@ impl Default for Options {
             series_max: 500_000,
             steps_max: 11_000,
             subquery_steps_max: 100_000,
+            summary_samples_min: 40,
             threads: 1,
             start_timestamps: false,
             delayed_name_removal: false,

@@ -16,7 +16,7 @@ mod points;
 mod pretty;
 mod print;
 
-pub use annotations::Corrections;
+pub use annotations::{APPROXIMATE, Corrections};
 pub use engine::{Answer, Engine, Error, Options, Params, Point, Value};
 pub use eval::PlanNode;
 pub use eval::fragment::run_fragment;

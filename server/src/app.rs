@@ -277,7 +277,7 @@ fn settings(config: &Config, ledger: &Ledger) -> Settings {
             lookback_ms: 5 * 60_000,
             subquery_step_ms: 60_000,
             start_timestamps: config.query_start_timestamps,
-            delayed_name_removal: false,
+            ..query::Options::default()
         },
         write_bytes_in_flight_max: limits
             .write_bytes_in_flight_max

@@ -8,7 +8,7 @@ use crate::namespace::{Config, Namespace};
 use crate::resources::{Environment, Purpose, Scope, Settings};
 use cluster_node::ReadOptions;
 use model::{
-    Account, Exemplar, LabelQuery, Labels, Limited, Matcher, Metadata, Source, TimeRange, Timestamp,
+    Account, Exemplar, LabelQuery, Labels, Lane, Limited, Matcher, Metadata, Source, TimeRange, Timestamp,
 };
 use query::{Answer, Params};
 use std::sync::Arc;
@@ -110,8 +110,19 @@ impl Reader {
         let reading = ReadOptions { consistency: plan.consistency(), partial: false, timeout };
         // Samples that a namespace's retention hides are still in the digests.
         let digests = |ranges: &[TimeRange]| {
-            let digests = cluster.digests(reading, ranges).into_iter().zip(ranges);
-            digests.map(|(digest, range)| digest.filter(|_| range.min >= readable.min)).collect()
+            let mut rows: Vec<TimeRange> = ranges.iter().flat_map(|range| plan.rows(*range)).collect();
+            rows.sort_by_key(|rows| (rows.min, rows.max));
+            rows.dedup();
+            // A replica knows the digests of the newest minutes only in a request without summaries.
+            let lanes = rows.chunk_by(|a, b| Lane::of(*a) == Lane::of(*b));
+            let digests: Vec<_> = lanes.flat_map(|rows| cluster.digests(reading, rows)).collect();
+            let add = |sum: u64, part: &TimeRange| {
+                Some(sum.rotate_left(7).wrapping_add(digests[rows.iter().position(|rows| rows == part)?]?))
+            };
+            let digest = |range: &TimeRange| {
+                plan.rows(*range).iter().try_fold(0, add).filter(|_| range.min >= readable.min)
+            };
+            ranges.iter().map(digest).collect()
         };
         self.evaluate(params, |engine, params| {
             self.results.answer(&result_cache::Request {

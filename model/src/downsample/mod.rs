@@ -10,6 +10,9 @@
 //! series in a [lane](crate::Lane) of timestamps, so storage and replication treat it like samples.
 //! `docs/format/summaries.md` has the layout, and `docs/decisions/0013-summaries.md` the reasons.
 
+mod estimate;
+mod lookup;
+mod pauses;
 mod resolution;
 mod rows;
 mod source;
@@ -17,10 +20,12 @@ mod summary;
 #[cfg(test)]
 mod tests;
 
+pub use estimate::{Curve, Times};
+pub use pauses::{Pause, Pauses};
 pub use resolution::{DAY_MS, Resolution, TIMES, floor_day};
 pub(crate) use resolution::{ROWS, SAMPLES};
 pub use source::{Downsampled, Tiers};
-pub use summary::{Stamp, Summary, Values, coarsen, summarize};
+pub use summary::{Stamp, Summary, Values, coarsen, summarize, summarized_rows};
 
 /// A resolution at which summaries are kept, and for how long.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

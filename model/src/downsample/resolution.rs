@@ -125,6 +125,21 @@ impl Resolution {
         Some(TimeRange::new(first * self.ms() + 1, (last + GROUP) * self.ms()))
     }
 
+    /// Returns the rows of the groups inside the time `range`, and those of its counts in the first and the last group.
+    pub(super) fn count_rows(self, range: TimeRange) -> (Option<TimeRange>, Vec<TimeRange>) {
+        let is_count = |rows: &TimeRange| self.counted_until(rows.min.0).is_some();
+        let all = self.exact_rows(range).into_iter().filter(is_count);
+        let (mut inner, outer): (Vec<_>, _) = all.partition(|rows| rows.max.0 - rows.min.0 >= GROUP);
+        (inner.pop(), outer)
+    }
+
+    /// Returns the end of the interval whose number of samples is stored at the timestamp `row`, if that is a count.
+    pub fn counted_until(self, row: i64) -> Option<i64> {
+        let (first, group) = self.group(row);
+        let slot = row - group.min.0;
+        (slot < GROUP).then(|| (first + slot + 1) * self.ms())
+    }
+
     /// Returns the rows of exactly those intervals that overlap the time `range`.
     pub fn exact_rows(self, range: TimeRange) -> Vec<TimeRange> {
         if !range.overlaps(&TIMES) {

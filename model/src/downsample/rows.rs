@@ -4,12 +4,12 @@
 //! count may therefore remain, and is ignored.
 
 use super::resolution::GROUP;
-use super::{Resolution, Summary, Values};
+use super::{Pause, Resolution, Summary, Values};
 use crate::histogram::FloatHistogram;
 use crate::{Samples, TimeRange, merge};
 use std::sync::Arc;
 
-/// The float fields, in the order of their numbers.
+/// The fields, in the order of their numbers.
 #[derive(Clone, Copy, PartialEq)]
 enum Field {
     Count,
@@ -26,9 +26,13 @@ enum Field {
     LastStart,
     Stale,
     Irregular,
+    /// First, last, sum, and the two kinds of lost values.
+    Histogram(usize),
+    Changes,
+    Pause(usize),
 }
 
-const FIELDS: [Field; 16] = {
+const FIELDS: [Field; 24] = {
     use Field::*;
     [
         Count,
@@ -47,11 +51,19 @@ const FIELDS: [Field; 16] = {
         LastStart,
         Stale,
         Irregular,
+        Histogram(0),
+        Histogram(1),
+        Histogram(2),
+        Histogram(3),
+        Histogram(4),
+        Changes,
+        Pause(0),
+        Pause(1),
     ]
 };
 
-/// Number of histogram fields, which follow the float fields: first, last, sum, and the two kinds of lost values.
-const HISTOGRAM_FIELDS: usize = 5;
+/// Maximum number of samples for which [`Field::Changes`] fits into a float.
+const CHANGES_COUNT_MAX: u32 = 1 << 18;
 
 impl Summary {
     /// Returns a field, or `None` if it has its default. Times are distances from the end of the interval.
@@ -68,6 +80,21 @@ impl Summary {
             Field::Resets(kind) => unless(self.resets[kind].into(), 0.0),
             Field::FirstStart => unless(self.first.start as f64, 0.0),
             Field::LastStart => unless(self.last.start as f64, self.first.start as f64),
+            Field::Histogram(_) => None,
+            Field::Changes => {
+                let is_default =
+                    (self.changes, self.lead) == self.default_changes() && self.pauses.other_seconds == 0;
+                (!is_default && self.count <= CHANGES_COUNT_MAX).then(|| {
+                    let digits = [self.pauses.other_seconds, self.lead - 1, self.changes];
+                    digits
+                        .into_iter()
+                        .fold(0.0, |number, digit| number * f64::from(self.count) + f64::from(digit))
+                })
+            }
+            Field::Pause(number) => self.pauses.known[number].map(|Pause { from, to, is_marked }| {
+                let number = ((self.end - from) * (self.end - self.after) + self.end - to) as f64;
+                if is_marked { number } else { -number }
+            }),
             _ if self.histograms.is_some() => None,
             Field::First => Some(first),
             Field::Last => unless(last, first),
@@ -104,10 +131,34 @@ impl Summary {
             Field::LastStart => self.last.start = value as i64,
             Field::Stale => self.stale = Some(time(self.after + 1)),
             Field::Irregular => self.is_irregular = true,
+            Field::Histogram(_) => {}
+            Field::Changes => {
+                let base = u64::from(self.count.max(1));
+                self.changes = (value as u64 % base) as u32;
+                self.lead = (value as u64 / base % base) as u32 + 1;
+                self.pauses.other_seconds =
+                    (value as u64 / base / base).min((self.end - self.after) as u64 / 1000) as u32;
+            }
+            Field::Pause(number) => {
+                let base = self.end - self.after;
+                let [from, to] = [base, 1].map(|place| self.end - value.abs() as i64 / place % base);
+                self.pauses.known[number] = (from < to).then_some(Pause { from, to, is_marked: value > 0.0 });
+            }
         }
     }
 
-    fn histogram(&self, field: usize) -> Option<&Arc<FloatHistogram>> {
+    /// Returns the default `changes` and `lead`: either no sample differs from the previous one, or each.
+    #[inline]
+    fn default_changes(&self) -> (u32, u32) {
+        if self.histograms.is_none() && self.min < self.max {
+            (self.count.saturating_sub(1), 1)
+        } else {
+            (0, self.count)
+        }
+    }
+
+    fn histogram(&self, field: Field) -> Option<&Arc<FloatHistogram>> {
+        let Field::Histogram(field) = field else { return None };
         let Values { first, last, sum, lost } = &**self.histograms.as_ref()?;
         [Some(first), Some(last), Some(sum), lost[0].as_ref(), lost[1].as_ref()][field]
     }
@@ -136,7 +187,7 @@ impl Summary {
             (a, b) => a.is_none() && b.is_none(),
         };
         FIELDS.iter().all(|&field| self.get(field).map(f64::to_bits) == other.get(field).map(f64::to_bits))
-            && (0..HISTOGRAM_FIELDS).all(is_same)
+            && FIELDS.into_iter().all(is_same)
     }
 }
 
@@ -148,15 +199,12 @@ impl Resolution {
         for summaries in summaries.chunk_by(|a, b| group(a) == group(b)) {
             let rows: Vec<i64> =
                 summaries.iter().map(|summary| self.row(self.interval(summary.end), 0)).collect();
-            for number in 0..FIELDS.len() + HISTOGRAM_FIELDS {
+            for (number, field) in FIELDS.into_iter().enumerate() {
                 for (summary, row) in summaries.iter().zip(&rows) {
                     let row = row + number as i64 * GROUP;
-                    if let Some(&field) = FIELDS.get(number) {
-                        summary
-                            .get(field)
-                            .into_iter()
-                            .for_each(|v| merge::push_float(into, row, v, summary.version));
-                    } else if let Some(histogram) = summary.histogram(number - FIELDS.len()) {
+                    if let Some(value) = summary.get(field) {
+                        merge::push_float(into, row, value, summary.version);
+                    } else if let Some(histogram) = summary.histogram(field) {
                         into.histograms.push((row, summary.version, Arc::new(histogram.to_sample())));
                     }
                 }
@@ -194,8 +242,8 @@ impl Resolution {
             }
             while let Some((row, version, histogram)) = histograms.next_if(|row| row.0 <= group.max.0) {
                 let (number, slot) = place(*row.max(&group.min.0));
-                if let (Some(summary), Some(field)) =
-                    (into.get_mut(indexes[slot]), number.checked_sub(FIELDS.len()))
+                if let (Some(summary), Some(&Field::Histogram(field))) =
+                    (into.get_mut(indexes[slot]), FIELDS.get(number))
                     && summary.version == *version
                 {
                     let like = summary.histograms.as_ref().map(|values| &*values.first);
@@ -203,9 +251,13 @@ impl Resolution {
                 }
             }
             // Whatever the rows are, each sample has its own timestamp, and a stale marker follows the last.
-            for Summary { count, first, last, stale, .. } in &mut into[earlier..] {
+            for summary in &mut into[earlier..] {
+                let Summary { count, first, last, stale, .. } = summary;
                 *count = (*count).min((last.time - first.time + 1) as u32);
                 stale.take_if(|stale| *count > 0 && *stale <= last.time);
+                if summary.lead == 0 || summary.changes >= summary.count {
+                    (summary.changes, summary.lead) = summary.default_changes();
+                }
             }
             from = to;
         }

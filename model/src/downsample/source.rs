@@ -49,7 +49,7 @@ impl Tiers {
     }
 
     /// Returns the stored ranges that a read of `range` needs: that of samples, and then that of each resolution.
-    fn stored(&self, range: TimeRange) -> impl Iterator<Item = Option<TimeRange>> {
+    pub fn stored(&self, range: TimeRange) -> impl Iterator<Item = Option<TimeRange>> {
         let summarized = self.summarized(range);
         let rows = self.resolutions.iter().map(move |&(resolution, after)| {
             let kept = summarized?.intersection(TimeRange::new(after.saturating_add(1), i64::MAX));
@@ -116,34 +116,6 @@ pub struct Downsampled {
     pub tiers: Tiers,
 }
 
-impl Downsampled {
-    /// Returns the union of a lookup in the samples and in the summaries.
-    fn lookup<T: Ord>(
-        &self,
-        query: &LabelQuery,
-        lookup: impl Fn(&LabelQuery) -> Result<Limited<T>, Error>,
-    ) -> Result<Limited<T>, Error> {
-        let mut all = Limited { items: Vec::new(), truncated: false, warnings: Vec::new() };
-        for range in self.tiers.stored(query.range).flatten() {
-            let found = lookup(&LabelQuery { range, ..query.clone() })?;
-            if self.tiers.resolutions.is_empty() {
-                return Ok(found);
-            }
-            all.items.extend(found.items);
-            all.truncated |= found.truncated;
-            all.warnings.extend(found.warnings);
-        }
-        all.items.sort();
-        all.items.dedup();
-        all.warnings.sort();
-        all.warnings.dedup();
-        let limit = query.limit.unwrap_or(usize::MAX);
-        all.truncated |= all.items.len() > limit;
-        all.items.truncate(limit);
-        Ok(all)
-    }
-}
-
 impl Source for Downsampled {
     fn select(&self, selection: &Selection) -> Result<Box<dyn SeriesSet>, Error> {
         if self.tiers.resolutions.is_empty() && selection.range.max <= SAMPLES.max {
@@ -185,15 +157,17 @@ impl Source for Downsampled {
     }
 
     fn series(&self, query: &LabelQuery) -> Result<Limited<Labels>, Error> {
-        self.lookup(query, |query| self.stored.series(query))
+        self.lookup(query, |query| self.stored.series(query), |labels| vec![labels])
     }
 
     fn label_names(&self, query: &LabelQuery) -> Result<Limited<String>, Error> {
-        self.lookup(query, |query| self.stored.label_names(query))
+        let names = |labels: Labels| labels.iter().map(|(name, _)| name.to_owned()).collect();
+        self.lookup(query, |query| self.stored.label_names(query), names)
     }
 
     fn label_values(&self, name: &str, query: &LabelQuery) -> Result<Limited<String>, Error> {
-        self.lookup(query, |query| self.stored.label_values(name, query))
+        let value = |labels: Labels| Vec::from_iter(labels.get(name).map(str::to_owned));
+        self.lookup(query, |query| self.stored.label_values(name, query), value)
     }
 
     fn metadata(&self, family: Option<&str>) -> Result<Vec<Metadata>, Error> {

@@ -3,7 +3,8 @@
 //! A sample is a summary of one, and appending summaries gives the summary of their samples. The first tier is made
 //! from samples, and each other tier from the previous one.
 
-use super::Resolution;
+use super::pauses::SILENCE_MS;
+use super::{Pause, Pauses, Resolution};
 use crate::histogram::{FloatHistogram, ResetHint};
 use crate::value::{is_restart, is_stale};
 use crate::{Samples, TimeRange, dedup};
@@ -11,6 +12,11 @@ use std::sync::Arc;
 
 /// Number of low bits of a version that count corrections. The other bits count samples.
 const CORRECTION_BITS: u32 = 24;
+
+/// Returns the number of rows that a summary of this version stands for, with stale markers and duplicates.
+pub fn summarized_rows(version: i64) -> u64 {
+    version.max(0) as u64 >> CORRECTION_BITS
+}
 
 /// The timestamp and the start timestamp of a sample.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -49,6 +55,11 @@ pub struct Summary {
     pub max: f64,
     /// Numbers of counter resets: those at which the value fell, and those that only a start timestamp shows.
     pub resets: [u32; 2],
+    /// Number of floats that differ from the previous one. It is an upper bound if an earlier release made the summary.
+    pub changes: u32,
+    /// Number of samples before the first change.
+    pub lead: u32,
+    pub pauses: Pauses,
     /// Timestamp of the first stale marker after the last sample.
     pub stale: Option<i64>,
     /// Whether functions may give other results or annotations than for the samples: their type or bucket layout
@@ -126,12 +137,17 @@ impl Summary {
             return Summary { stale: Some(stamp.time), ..Summary::default() };
         }
         let (first, last, min, max) = (stamp, stamp, value, value);
-        Summary { count: 1, first, last, floats: values_of(value), min, max, ..Summary::default() }
+        Summary { count: 1, lead: 1, first, last, floats: values_of(value), min, max, ..Summary::default() }
     }
 
     /// Returns the interval as an inclusive range.
     pub fn range(&self) -> TimeRange {
         TimeRange::new(self.after + 1, self.end)
+    }
+
+    /// Returns whether some sample is known to repeat the previous value.
+    pub(super) fn has_repeats(&self) -> bool {
+        self.changes + 1 < self.count
     }
 
     /// Returns the memory in bytes.
@@ -148,11 +164,28 @@ impl Summary {
             return;
         }
         if self.count == 0 || self.histograms.is_some() != next.histograms.is_some() {
-            let Summary { after, end, version, .. } = *self;
+            let Summary { after, end, version, stale, .. } = *self;
             let is_irregular = self.is_irregular || self.count > 0;
             *self = Summary { after, end, version, is_irregular, ..next.clone() };
+            if stale.is_some() {
+                self.pauses = Pauses::default();
+                self.append_pauses(stale, next.first.time, next.pauses);
+            }
             return;
         }
+        if self.stale.is_some()
+            || next.pauses.known[0].is_some()
+            || next.first.time - self.last.time > SILENCE_MS
+        {
+            self.append_pauses(self.stale, next.first.time, next.pauses);
+        }
+        let [previous, value] = [self.floats.last, next.floats.first];
+        let is_change =
+            self.histograms.is_none() && previous != value && !(previous.is_nan() && value.is_nan());
+        if self.changes == 0 && !is_change {
+            self.lead += next.lead;
+        }
+        self.changes += u32::from(is_change) + next.changes;
         let (before, now) = (self.last, next.first);
         let restarted = is_restart(before.time, before.start, now.time, now.start);
         self.is_irregular |= now.start != 0 && now.start < before.time && now.start != before.start;
@@ -180,6 +213,19 @@ impl Summary {
         (self.count, self.last, self.stale) = (self.count + next.count, next.last, next.stale);
     }
 
+    /// Adds the pause before the sample at the time `to`, if there is one, and the `later` ones.
+    #[cold]
+    fn append_pauses(&mut self, marker: Option<i64>, to: i64, later: Pauses) {
+        let marker = marker.or(later.opening(to));
+        let pause = Pause { from: marker.unwrap_or(self.last.time), to, is_marked: marker.is_some() };
+        let pause = Some(pause).filter(|pause| pause.is_marked || to - pause.from > SILENCE_MS);
+        for pause in pause.into_iter().chain(later.known.into_iter().flatten().filter(|pause| pause.to != to))
+        {
+            self.pauses.push(pause, self.first.time);
+        }
+        self.pauses.other_seconds += later.other_seconds;
+    }
+
     /// Completes a summary to which samples were added, and returns whether it must be stored in place of `stored`.
     ///
     /// The summary of more samples wins. If the numbers are equal and the summaries are not, a value was overwritten or
@@ -202,7 +248,8 @@ impl Summary {
 
 /// Returns the summary of the interval that contains `t`, and inserts it if it is missing from the sorted `list`.
 fn entry(list: &mut Vec<Summary>, resolution: Resolution, t: i64) -> &mut Summary {
-    let at = list.partition_point(|summary| summary.end < t);
+    let is_new = list.last().is_none_or(|last| last.end < t);
+    let at = if is_new { list.len() } else { list.partition_point(|summary| summary.end < t) };
     if list.get(at).is_none_or(|summary| summary.after >= t) {
         list.insert(at, Summary::empty(resolution, resolution.interval(t)));
     }

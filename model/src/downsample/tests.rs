@@ -44,7 +44,42 @@ fn series() -> impl Strategy<Value = Vec<(i64, f64)>> {
     prop::collection::vec((time, prop_oneof![20 => (-9..9).prop_map(f64::from), 1 => special]), 0..200)
 }
 
+fn marked_seconds(summary: &Summary) -> i64 {
+    let marked = summary.pauses.known.into_iter().flatten().filter(|pause| pause.is_marked);
+    marked.map(|pause| (pause.to - pause.from) / 1000).sum::<i64>() + i64::from(summary.pauses.other_seconds)
+}
+
+/// Returns the estimated samples, and their sum.
+fn estimate(summary: &Summary) -> (Vec<(i64, f64)>, f64) {
+    let mut times = Times::default();
+    let mut curve = Curve::default();
+    times.set(summary);
+    curve.set(summary, &times);
+    let numbers = 0..i64::from(summary.count.min(1000));
+    assert!(numbers.clone().all(|number| times.last_until(times.of(number)) == number), "{times:?}");
+    let sum = numbers.clone().map(|number| curve.sum(number, number)).sum();
+    (numbers.map(|number| (times.of(number), curve.value(number))).collect(), sum)
+}
+
 proptest! {
+    #[test]
+    fn an_estimate_agrees_with_its_summary(mut rows in series(), levels in 1..20i32, rises: bool) {
+        rows.sort_by_key(|row| row.0);
+        let mut total = 0.0;
+        for (_, value) in rows.iter_mut().filter(|row| row.1.is_finite()) {
+            total = value.rem_euclid(levels.into()) + if rises && *value > -9.0 { total } else { 0.0 };
+            *value = total;
+        }
+        for one in [5, 60].into_iter().flat_map(|minutes| summaries(resolution(minutes), &rows)).filter(|one| one.count > 0) {
+            let (rows, sum) = estimate(&one);
+            let facts = |one: &Summary| {
+                format!("{:?}", (one.count, one.first, one.last, one.floats.first, one.floats.last, one.min + 0.0, one.max + 0.0))
+            };
+            prop_assert_eq!(facts(&summaries(resolution(60), &rows)[0]), facts(&one));
+            prop_assert!(!one.floats.sum.is_finite() || (sum - one.floats.sum).abs() < 1e-6, "{} of {:?}", sum, one);
+        }
+    }
+
     #[test]
     fn summaries_survive_their_rows(rows in series()) {
         let (five, made) = (resolution(5), summaries(resolution(5), &rows));
@@ -67,6 +102,9 @@ proptest! {
         prop_assert_eq!(coarse.len(), direct.len());
         for (coarse, direct) in coarse.iter_mut().zip(&direct) {
             prop_assert_eq!(coarse.version, direct.version);
+            // A finer summary may have kept the place of another pause.
+            prop_assert_eq!(marked_seconds(coarse), marked_seconds(direct));
+            coarse.pauses = direct.pauses;
             prop_assert!(!coarse.supersedes(Some(direct)), "{:?} and {:?}", coarse, direct);
         }
     }
@@ -87,7 +125,7 @@ proptest! {
 
     #[test]
     fn a_deletion_takes_exactly_the_intervals_that_it_touches(
-        min in -2_000i64..2_000, length in 0i64..2_000, inside in 0..MINUTE_MS, interval in -2_100i64..4_100, field in 0i64..21
+        min in -2_000i64..2_000, length in 0i64..2_000, inside in 0..MINUTE_MS, interval in -2_100i64..4_100, field in 0i64..24
     ) {
         let range = TimeRange::new(min * MINUTE_MS + inside, (min + length) * MINUTE_MS + inside);
         let deletion = Deletion { number: 1, selectors: Vec::new(), range };
@@ -105,6 +143,7 @@ proptest! {
         rows.iter().for_each(|&(field, slot, value, version)| merge::push_float(&mut stored, hour.row(slot, field), value, version));
         merge::normalize(&mut stored);
         for one in decode(hour, &stored).iter().filter(|one| one.count > 0) {
+            prop_assert!(estimate(one).0.is_sorted_by(|a, b| a.0 < b.0));
             prop_assert!(one.after < one.first.time && one.last.time <= one.end);
             prop_assert!(i64::from(one.count) <= one.last.time - one.first.time + 1, "{:?}", one);
             prop_assert!(one.stale.is_none_or(|stale| one.last.time < stale && stale <= one.end), "{:?}", one);

@@ -265,6 +265,7 @@ impl Evaluator<'_> {
             one,
             fill_many,
             fill_one,
+            steps,
             active: active_steps(many, one, fill_many.is_some() || fill_one.is_some(), steps.count),
             output: Output::new(steps.count, &self.budget),
             sources: Vec::new(),
@@ -327,6 +328,7 @@ struct Matcher<'a> {
     one: &'a [Series],
     fill_many: Option<f64>,
     fill_one: Option<f64>,
+    steps: Steps,
     active: Vec<bool>,
     output: Output,
     /// For each output series, the index of the first "many" series that produced it. `usize::MAX` for a fill value.
@@ -352,7 +354,12 @@ impl Matcher<'_> {
             let mut ones = group.one.iter().copied().filter(|i| self.one[*i].column.has(step));
             let one = ones.next();
             if ones.next().is_some() {
-                return self.duplicate(group, step);
+                let mut annotations = self.evaluator.annotations.lock();
+                if !annotations.is_approximate(self.span, self.steps.at(step)) {
+                    return self.duplicate(group, step);
+                }
+                annotations.warn(self.span, "some steps are left out: in the summaries, several series of a match group appear to exist at the same time");
+                continue;
             }
             let mut met = false;
             for &i in group.many.iter().filter(|i| self.many[**i].column.has(step)) {
@@ -468,12 +475,14 @@ impl Matcher<'_> {
         let mut labels: Vec<&Labels> = present.map(|series| &series.labels).collect();
         labels.select_nth_unstable(1);
         let group = self.choice.labels(labels[0]);
+        let mut texts = [labels[0], labels[1]].map(|labels| Braced(labels).to_string());
+        texts.sort();
         fail(format!(
             "found duplicate series for the match group {} on the {side} hand-side of the operation: [{}, {}];\
              many-to-many matching not allowed: matching labels must be unique on one side",
             Braced(&group),
-            Braced(labels[1]),
-            Braced(labels[0]),
+            texts[0],
+            texts[1],
         ))
     }
 }

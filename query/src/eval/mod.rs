@@ -24,6 +24,7 @@ mod histograms;
 mod info;
 mod matching;
 pub mod order;
+mod outline;
 pub mod output;
 mod ratio;
 pub mod rollup;

@@ -4,9 +4,10 @@
 //! itself. See [`crate::functions::range`].
 
 use super::column::Filler;
+use super::outline::Outline;
 use super::scan::{Collect, Collector};
 use super::select::{estimated_samples, has_metric_name};
-use super::summaries::{Outline, Reading};
+use super::summaries::Reading;
 use super::{
     Arguments, Column, Detail, Evaluator, Samples, Series, Steps, column, fail, is_absent, output,
     strip_parens,
@@ -282,16 +283,7 @@ impl<'a> Evaluator<'a> {
                     held.push(self.read(&*set, index, range, &mut read)?);
                     held.push(self.budget.hold_with(0, size_of::<(Labels, Samples)>() + read.memory())?);
                     samples.take(&mut read, Detail::Whole);
-                    let first = samples
-                        .floats
-                        .times
-                        .first()
-                        .into_iter()
-                        .chain(samples.histograms.times.first())
-                        .min();
-                    if let Some(tiers) =
-                        set.tiers(index).filter(|tiers| first.is_some_and(|t| *t <= tiers.horizon))
-                    {
+                    if let Some(tiers) = set.tiers(index).filter(|tiers| range.min.0 <= tiers.horizon) {
                         let text = format!(
                             "the samples up to {} have expired, except for the first and the last of each summary",
                             rfc3339(tiers.horizon)

@@ -23,8 +23,8 @@ pub struct Track<V> {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Gap {
     pub samples: u64,
-    /// Number of counter resets since the previous sample, or `None` if comparing the two tells.
-    pub resets: Option<u32>,
+    /// Number of counter resets since the previous sample, or of changes for `changes`, or `None` if comparing the two tells.
+    pub events: Option<u32>,
 }
 
 impl<V> Track<V> {
@@ -36,10 +36,10 @@ impl<V> Track<V> {
         range.len() + (left_out(range.end) - left_out(range.start)) as usize
     }
 
-    /// Returns [`Gap::resets`] for sample `i`.
+    /// Returns [`Gap::events`] for sample `i`.
     #[inline]
-    pub fn resets_in_gap(&self, i: usize) -> Option<u32> {
-        self.gaps.get(i)?.resets
+    pub fn events_in_gap(&self, i: usize) -> Option<u32> {
+        self.gaps.get(i)?.events
     }
 
     /// Returns the amount that was lost to counter resets in the gap before sample `i`.

@@ -1,9 +1,10 @@
 //! Instant selectors, and the fetching of series.
 
 use super::column::Filler;
+use super::outline::Outline;
 use super::samples::histogram_at;
 use super::scan::{Collect, Collector};
-use super::summaries::{Needs, Outline, Reading};
+use super::summaries::{Needs, Reading};
 use super::{ABSENT, Column, Detail, Evaluator, Samples, Series, Steps, Track, is_absent, metric_name};
 use crate::annotations::{Note, Notes};
 use crate::ast::{Extension, Span, VectorSelector};

@@ -6,22 +6,18 @@
 //!             cut   whole whole whole  cut  whole whole whole whole  cut
 //! ```
 //!
-//! A whole interval gives its first and last sample, or one that carries its sum or extreme. A [`Gap`] tells the
+//! A whole interval gives its first and last sample, or one that carries its sum or extreme. A gap tells the
 //! function what lies in between. An interval that the edge of a window cuts is read from samples. Behind the horizon
-//! there are none, so they are assumed to be evenly spaced, the summary is divided at the edge, and the answer is marked
+//! there are none, so they are estimated, the summary is divided at the edge, and the answer is marked
 //! as approximate.
 
 use super::budget::Held;
-use super::samples::{Gap, Track};
-use super::{Evaluator, PlanNode, Samples, Steps};
-use crate::annotations::rfc3339;
+use super::outline::Outline;
+use super::{Evaluator, PlanNode, Steps};
 use crate::ast::Span;
 use crate::engine::Error;
-use crate::functions::{Level, between};
-use model::downsample::{Resolution, Stamp, Summary, Tiers, Values};
-use model::histogram::FloatHistogram;
-use model::{SeriesSet, TimeRange, merge};
-use std::sync::Arc;
+use model::downsample::{Resolution, Summary, Tiers};
+use model::{SeriesSet, TimeRange};
 
 /// Assumed time between samples, for estimating costs.
 const INTERVAL_MS: i64 = 15_000;
@@ -43,6 +39,17 @@ pub enum Needs {
     Sum,
     Min,
     Max,
+    /// The last two samples.
+    Slope,
+    /// The number of changes.
+    Changes,
+}
+
+impl Needs {
+    /// Returns whether every summary has these properties exactly.
+    pub(super) fn is_summarized(self) -> bool {
+        !matches!(self, Needs::Samples | Needs::Slope | Needs::Changes)
+    }
 }
 
 /// The way in which a selector uses its samples.
@@ -60,27 +67,21 @@ pub struct Reading {
     pub span: Span,
 }
 
-/// The samples of one series, and the gaps among them. The buffers are reused.
-#[derive(Default)]
-pub struct Outline {
-    pub read: model::Samples,
-    /// The gaps, by the timestamp of the sample that follows each.
-    gaps: Vec<(i64, Gap)>,
-    lost_floats: Vec<(i64, f64)>,
-    lost_histograms: Vec<(i64, Arc<FloatHistogram>)>,
-    piece: model::Samples,
-    summaries: Vec<Summary>,
-}
-
 impl Reading {
     /// Returns the earliest edge of a window at or after `t`. A sample at an edge is before it.
     #[inline]
-    fn next_edge(&self, t: i64) -> i64 {
+    pub(super) fn next_edge(&self, t: i64) -> i64 {
         let next = |shift: i64| match self.ends.before(t.saturating_add(shift)) {
             step if step < self.ends.count => self.ends.at(step).saturating_sub(shift),
             _ => i64::MAX,
         };
         next(0).min(next(self.width))
+    }
+
+    /// Returns whether a sample at `t` is in a window.
+    pub(super) fn covers(&self, t: i64) -> bool {
+        let step = self.ends.before(t);
+        step < self.ends.count && self.ends.at(step).saturating_sub(self.width) < t
     }
 
     /// Returns whether no window has an edge inside the interval. `edge` caches the next edge for ascending intervals.
@@ -114,21 +115,15 @@ impl Reading {
                 + cuts as i64 * (READ_COST + resolution.ms() / INTERVAL_MS)
         };
         let best = tiers.resolutions.iter().map(|tier| tier.0).min_by_key(|resolution| cost(*resolution));
-        best.filter(|best| {
-            self.may_skip && self.needs != Needs::Samples && cost(*best) < length / INTERVAL_MS
-        })
+        best.filter(|best| self.may_skip && self.needs.is_summarized() && cost(*best) < length / INTERVAL_MS)
     }
 
-    /// Returns the resolutions in the order in which they are tried behind the horizon: finest first, except that a
-    /// coarser one goes first if it fits into the window, and no boundary of the finest lies between its own and an
-    /// edge.
+    /// Returns the resolutions in the order in which they are tried behind the horizon: finest first, unless a coarser one
+    /// gives the same result.
     fn preferred(&self, tiers: &Tiers) -> Vec<Resolution> {
         let mut all: Vec<Resolution> = tiers.resolutions.iter().map(|tier| tier.0).collect();
-        let fits = |resolution: &Resolution| {
-            let tolerance_ms = if self.width >= resolution.ms() { all[0].ms() } else { 1 };
-            self.misalignment(*resolution).iter().all(|ms| *ms < tolerance_ms)
-        };
-        let fitting = all.iter().rposition(fits).filter(|_| self.needs != Needs::Samples);
+        let fitting =
+            all.iter().rposition(|one| self.needs.is_summarized() && self.misalignment(*one) == [0, 0]);
         all[..=fitting.unwrap_or(0)].reverse();
         all
     }
@@ -143,25 +138,36 @@ impl Evaluator<'_> {
         reading: &Reading,
         outline: &mut Outline,
     ) -> Result<Held, Error> {
-        outline.gaps.clear();
+        outline.clear();
         let Some(tiers) = set.tiers(index) else {
             return self.read(set, index, reading.range, &mut outline.read);
         };
         let sampled = tiers.sampled(reading.range);
-        let cheapest = sampled.and_then(|range| reading.cheapest(tiers, range));
+        let mut cheapest = sampled.and_then(|range| reading.cheapest(tiers, range));
+        if let Some((resolution, range)) = cheapest.zip(sampled) {
+            // The estimate has assumed a scrape interval.
+            let middle = range.min.0.midpoint(range.max.0);
+            set.read(
+                index,
+                TimeRange::new(middle + 1, middle.saturating_add(resolution.ms())),
+                &mut outline.read,
+            )?;
+            let samples_min =
+                self.options.summary_samples_min * if reading.needs == Needs::Ends { 2 } else { 1 };
+            cheapest.take_if(|_| (1..samples_min).contains(&outline.read.timestamps.len()));
+            outline.read.clear();
+        }
         if cheapest.is_none() && sampled == Some(reading.range) {
             return self.read(set, index, reading.range, &mut outline.read);
         }
-        outline.read.clear();
-        outline.lost_floats.clear();
-        outline.lost_histograms.clear();
+
         let mut used = Usage::default();
         let mut edge = i64::MIN;
         tiers.read((set, index), reading.range, &reading.preferred(tiers), |summaries| {
             let _held = self.hold_outline(outline, summaries)?;
             for summary in summaries {
                 let is_whole = reading.is_whole(summary, &mut edge);
-                let is_exact = is_whole && !summary.is_irregular && reading.needs != Needs::Samples;
+                let is_exact = is_whole && !summary.is_irregular && reading.needs.is_summarized();
                 // The first millisecond of the range is outside of every window.
                 used.add(summary, !is_exact && summary.end > reading.range.min.0);
                 outline.push(summary, reading, is_whole);
@@ -210,11 +216,7 @@ impl Evaluator<'_> {
         for &(resolution_ms, count, is_approximate) in &used.0 {
             let resolution = Resolution::from_ms(resolution_ms).expect("BUG: a summary without a resolution");
             if is_approximate {
-                let horizon = rfc3339(horizon);
-                let text = format!(
-                    "the result is approximate: it uses summaries of {resolution}, because the samples up to {horizon} have expired"
-                );
-                self.annotations.lock().info(span, text);
+                self.annotations.lock().approximate(span, resolution, horizon);
             }
             if self.trace.is_some() {
                 let text = format!("summaries of {resolution}");
@@ -237,157 +239,4 @@ impl Usage {
             None => self.0.push((ms, 1, is_approximate)),
         }
     }
-}
-
-/// A type of sample that an [`Outline`] can take.
-trait Value: Level {
-    fn push(self, stamp: Stamp, outline: &mut Outline);
-
-    fn lost(outline: &mut Outline) -> &mut Vec<(i64, Self)>;
-}
-
-impl Value for f64 {
-    #[inline]
-    fn push(self, stamp: Stamp, outline: &mut Outline) {
-        merge::push_float(&mut outline.read, stamp.time, self, stamp.start);
-    }
-
-    fn lost(outline: &mut Outline) -> &mut Vec<(i64, f64)> {
-        &mut outline.lost_floats
-    }
-}
-
-impl Value for Arc<FloatHistogram> {
-    fn push(self, stamp: Stamp, outline: &mut Outline) {
-        outline.read.histograms.push((stamp.time, stamp.start, Arc::new(self.to_sample())));
-    }
-
-    fn lost(outline: &mut Outline) -> &mut Vec<(i64, Self)> {
-        &mut outline.lost_histograms
-    }
-}
-
-/// Returns the fraction `part / whole` of `value`.
-#[inline]
-fn share<V: Level>(value: &V, part: i64, whole: i64) -> V {
-    let mut value = value.clone();
-    if part != whole {
-        value.scale(part as f64 / whole as f64);
-    }
-    value
-}
-
-impl Outline {
-    /// Appends the samples in `range`, which may be empty.
-    fn read_samples(&mut self, set: &dyn SeriesSet, index: usize, range: TimeRange) -> Result<(), Error> {
-        if range.min <= range.max {
-            set.read(index, range, &mut self.piece)?;
-            merge::append(&mut self.read, &self.piece);
-        }
-        Ok(())
-    }
-
-    #[inline]
-    fn push(&mut self, summary: &Summary, reading: &Reading, is_whole: bool) {
-        let extreme = match reading.needs {
-            Needs::Min => Some(&summary.min),
-            Needs::Max => Some(&summary.max),
-            _ => None,
-        };
-        match &summary.histograms {
-            _ if summary.count == 0 => {}
-            Some(values) => self.push_pieces(summary, values, None, reading, is_whole),
-            None => self.push_pieces(summary, &summary.floats, extreme, reading, is_whole),
-        }
-        summary.stale.into_iter().for_each(|time| model::value::stale().push(Stamp { time, start: 0 }, self));
-    }
-
-    /// Divides the samples of a summary at the edges of windows, and appends the ends of each piece.
-    #[inline]
-    fn push_pieces<V: Value>(
-        &mut self,
-        summary: &Summary,
-        values: &Values<V>,
-        extreme: Option<&V>,
-        reading: &Reading,
-        is_whole: bool,
-    ) {
-        // Samples are numbered from 0 to `last`.
-        let (last, origin) = (i64::from(summary.count) - 1, summary.first.time);
-        let length = summary.last.time - origin;
-        let stamp = |number: i64| match number {
-            0 => summary.first,
-            _ if number == last => summary.last,
-            _ => Stamp { time: origin + number * length / last, start: 0 },
-        };
-        let value = |number: i64| match number {
-            _ if number == last => values.last.clone(),
-            // An instant selector returns only values that the series had.
-            _ if number == 0 || reading.needs == Needs::Ends => values.first.clone(),
-            _ => between(&values.first, &values.last, number as f64 / last as f64, false)
-                .unwrap_or_else(|_| values.first.clone()),
-        };
-        let kinds = 1 + usize::from(reading.use_starts);
-        let resets = i64::from(summary.resets[0]) + if kinds > 1 { summary.resets[1].into() } else { 0 };
-        let lost = values.lost[..kinds].iter().flatten().cloned().reduce(|mut total, more| {
-            // Incompatible histograms have made the summary irregular.
-            let _ = total.add(&more);
-            total
-        });
-        let push = |outline: &mut Outline, previous: Option<i64>, number: i64| {
-            let stamp = stamp(number);
-            if let Some(previous) = previous {
-                let resets = if resets == 0 { 0 } else { resets * number / last - resets * previous / last };
-                outline.gaps.push((
-                    stamp.time,
-                    Gap { samples: (number - previous - 1) as u64, resets: Some(resets as u32) },
-                ));
-                V::lost(outline)
-                    .extend(lost.as_ref().map(|lost| (stamp.time, share(lost, number - previous, last))));
-            }
-            value(number).push(stamp, outline);
-        };
-        let mut from = 0;
-        while from <= last {
-            let to = match if is_whole { i64::MAX } else { reading.next_edge(stamp(from).time) } {
-                edge if edge >= summary.last.time || last == 0 => last,
-                edge => ((edge - origin + 1) * last - 1) / length,
-            };
-            if let Some(extreme) = extreme {
-                extreme.clone().push(stamp(to), self);
-            } else if reading.needs == Needs::Sum {
-                self.gaps.push((stamp(to).time, Gap { samples: (to - from) as u64, resets: None }));
-                share(&values.sum, to - from + 1, last + 1).push(stamp(to), self);
-            } else {
-                push(self, (from > 0).then(|| from - 1), from);
-                if to > from {
-                    push(self, Some(from), to);
-                }
-            }
-            from = to + 1;
-        }
-    }
-
-    /// Adds the gaps to `samples`, which were taken from [`Outline::read`].
-    pub fn mark_gaps(&mut self, samples: &mut Samples) {
-        if !self.gaps.is_empty() {
-            mark_gaps(&mut samples.floats, &self.gaps, &mut self.lost_floats);
-            mark_gaps(&mut samples.histograms, &self.gaps, &mut self.lost_histograms);
-        }
-    }
-}
-
-fn mark_gaps<V>(track: &mut Track<V>, mut gaps: &[(i64, Gap)], lost: &mut Vec<(i64, V)>) {
-    let mut samples = 0;
-    for &time in &track.times {
-        while let [(earlier, _), rest @ ..] = gaps
-            && *earlier < time
-        {
-            gaps = rest;
-        }
-        let gap = gaps.first().filter(|gap| gap.0 == time).map(|gap| gap.1).unwrap_or_default();
-        samples += gap.samples;
-        track.gaps.push(Gap { samples, ..gap });
-    }
-    std::mem::swap(&mut track.lost, lost);
 }

@@ -33,7 +33,6 @@ pub fn changes(args: &Arguments) -> Prepared {
     sliding(move || ChangeCounter {
         is_anchored,
         use_starts: false,
-        counts_resets: false,
         floats: |before, after| before != after && !(before.is_nan() && after.is_nan()),
         histograms: |samples, i| {
             let histograms = &samples.histograms.values;
@@ -49,7 +48,6 @@ pub fn resets(args: &Arguments) -> Prepared {
     sliding(move || ChangeCounter {
         is_anchored,
         use_starts,
-        counts_resets: true,
         floats: |before, after| after < before,
         histograms: |samples, i| samples.resets[i],
         counts: Vec::new(),
@@ -81,7 +79,7 @@ impl Resets {
             return self.resets.extend((1..track.times.len()).filter(|&i| is_counter && fell(i)));
         }
         for i in 1..track.times.len() {
-            if track.resets_in_gap(i).is_some() {
+            if track.events_in_gap(i).is_some() {
                 self.resets.extend(track.lost_in_gap(i).filter(|_| is_counter).map(|_| i));
                 continue;
             }
@@ -172,7 +170,7 @@ impl Rate {
         let mut resets = restarts.within(first + 1..inside.end);
         // A reset right after the first histogram makes it irrelevant. Subtracting it and adding it again would leave
         // its schema, its zero threshold or a sum of NaN in the result.
-        let is_first_lost = resets.first() == Some(&(first + 1)) && track.resets_in_gap(first + 1).is_none();
+        let is_first_lost = resets.first() == Some(&(first + 1)) && track.events_in_gap(first + 1).is_none();
         let origin = if is_first_lost { levels[first + 1].empty_like() } else { None };
         if origin.is_some() {
             resets = &resets[1..];
@@ -324,7 +322,7 @@ impl Instant {
     ) -> Option<Point> {
         let levels = &track.values[last - 1..=last];
         let was_reset = fell(last) || self.use_starts && !track.starts.is_empty() && restarted(track, last);
-        let is_lost = self.counter && was_reset && track.resets_in_gap(last).is_none();
+        let is_lost = self.counter && was_reset && track.events_in_gap(last).is_none();
         if !L::are_comparable(levels, self.counter, is_lost, notes) {
             return None;
         }
@@ -373,8 +371,6 @@ struct ChangeCounter {
     is_anchored: bool,
     /// Whether a restart indicated by start timestamps also counts.
     use_starts: bool,
-    /// True for `resets`, whose number a summary knows.
-    counts_resets: bool,
     /// Returns whether two adjacent floats count as a change or reset.
     floats: fn(f64, f64) -> bool,
     /// Returns whether the histogram at an index counts as a change or reset from its predecessor.
@@ -410,8 +406,7 @@ impl Slide for ChangeCounter {
                 false => (self.histograms)(samples, histogram) || self.restarted(histograms, histogram),
             };
             let known =
-                if is_float { floats.resets_in_gap(float) } else { histograms.resets_in_gap(histogram) };
-            let known = known.filter(|_| self.counts_resets);
+                if is_float { floats.events_in_gap(float) } else { histograms.events_in_gap(histogram) };
             count += known.unwrap_or_else(|| u32::from(!self.counts.is_empty() && differs()));
             self.counts.push(count);
             was_float = is_float;

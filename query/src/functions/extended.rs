@@ -64,7 +64,7 @@ impl ExtendedRate {
                 &levels[i],
                 &levels[i + 1],
                 part,
-                resets.contains(&(i + 1)) && track.resets_in_gap(i + 1).is_none(),
+                resets.contains(&(i + 1)) && track.events_in_gap(i + 1).is_none(),
             )
             .ok()
         };

@@ -7,7 +7,7 @@ use super::function::Function;
 use super::range::{floats, plain};
 use super::{absence, counter, distribution, labels, math, order, range, scalar, time, vector};
 use crate::ast::Extension::{Anchored, Smoothed};
-use crate::eval::Needs::{Ends, Growth, Max, Min, Sum};
+use crate::eval::Needs::{Changes, Ends, Growth, Max, Min, Slope, Sum};
 use model::histogram::FloatHistogram;
 
 /// All functions, sorted by name.
@@ -23,7 +23,7 @@ pub static FUNCTIONS: &[Function] = &[
     Function::value("atanh", f64::atanh),
     Function::range("avg_over_time", |_| plain(range::avg)).needs(Sum).passes_histograms(),
     Function::value("ceil", f64::ceil),
-    Function::range("changes", counter::changes).extensions(&[Anchored]),
+    Function::range("changes", counter::changes).needs(Changes).extensions(&[Anchored]),
     Function::vector("clamp", &[Vector, Scalar, Scalar], vector::clamp).per_series(),
     Function::vector("clamp_max", &[Vector, Scalar], vector::clamp_max).per_series(),
     Function::vector("clamp_min", &[Vector, Scalar], vector::clamp_min).per_series(),
@@ -72,7 +72,7 @@ pub static FUNCTIONS: &[Function] = &[
         .keeps_name()
         .keeps_order()
         .experimental(),
-    Function::range("irate", |args| counter::instant(args, true)).passes_histograms(),
+    Function::range("irate", |args| counter::instant(args, true)).needs(Slope).passes_histograms(),
     Function::vector("label_join", &[Vector, String, String, String], labels::join)
         .last(0, usize::MAX)
         .keeps_name()

@@ -190,3 +190,28 @@ fn sums_over_namespaces_of_different_resolutions_are_those_of_the_samples() {
     ["default", "copy"].into_iter().for_each(|name| expire(&mut cluster, name));
     assert_eq!(of_all(), expected);
 }
+
+#[test]
+fn a_cached_panel_across_the_horizon_follows_the_tiers() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut cluster, [client, _], end) = with_history(dir.path());
+    expire(&mut cluster, "default");
+    // Only an expensive query is cached.
+    let text = vec!["stddev_over_time(m[2h])"; 20].join(" + ");
+    let text = vec![format!("({text})"); 10].join(" + ");
+    let [start, end] = [end - 2 * DAY, now_ms() - DAY].map(|ms| (ms / 1000).to_string());
+    let ask = |nocache: &str| {
+        let parameters =
+            [("query", &*text), ("start", &start), ("end", &end), ("step", "7000"), ("nocache", nocache)];
+        client.form("/api/v1/query_range", &parameters).unwrap().json()
+    };
+    let fine = ask("1");
+    until("a hit", BOUND, || {
+        assert_eq!(ask("0"), fine);
+        (!client.get("/metrics")?.body.contains("sarsen_query_cache_hits_total 0"))
+            .then_some(())
+            .ok_or(String::new())
+    });
+    client.data(NAMESPACES, &[("default.downsample", "2h:forever")]).unwrap();
+    assert!(ask("0") == ask("1") && ask("0") != fine);
+}

@@ -69,7 +69,6 @@ impl ReadPlan {
             expired: Expired { oldest, rules, tiers },
             dedup_ms: None,
             consistency: Consistency::Majority,
-            horizon: Some(horizon),
         };
         let scope = Scope {
             filters: fragment.filters.clone(),

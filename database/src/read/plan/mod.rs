@@ -21,6 +21,7 @@ use cluster_core::quorum::Consistency;
 use cluster_node::{Node, ReadOptions};
 use confined::{Confined, Expired};
 use federated::Federated;
+use model::downsample::{DAY_MS, Tiers};
 use model::{Clock, Matcher, Source, TimeRange};
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,8 +37,6 @@ struct Part {
     expired: Expired,
     dedup_ms: Option<i64>,
     consistency: Consistency,
-    /// [`Namespace::horizon`].
-    horizon: Option<i64>,
 }
 
 /// Plans with equal keys read the same samples within [`ReadPlan::cacheable`].
@@ -47,6 +46,7 @@ pub(super) struct CacheKey {
     pub labels: Vec<(String, String)>,
     /// The filters as text. A compiled regular expression is large.
     pub filters: Vec<String>,
+    pub tiers: Vec<Tiers>,
 }
 
 impl CacheKey {
@@ -56,12 +56,20 @@ impl CacheKey {
             namespaces,
             labels: scope.labels.clone(),
             filters: scope.filters.iter().map(print).collect(),
+            tiers: Vec::new(),
         }
+    }
+
+    /// Returns the latest time up to which summaries stand in for samples.
+    pub fn horizon(&self) -> i64 {
+        self.tiers.iter().map(|tiers| tiers.horizon).fold(i64::MIN, i64::max)
     }
 
     pub fn memory(&self) -> usize {
         let texts = self.labels.iter().flat_map(|(name, value)| [name, value]).chain(&self.filters);
-        size_of_val(&self.namespaces[..]) + texts.map(|text| size_of::<String>() + text.len()).sum::<usize>()
+        size_of_val(&self.namespaces[..])
+            + size_of_val(&self.tiers[..])
+            + texts.map(|text| size_of::<String>() + text.len()).sum::<usize>()
     }
 }
 
@@ -72,7 +80,6 @@ impl ReadPlan {
             expired: Expired::of(namespace, !all.has_several(), clock),
             dedup_ms: namespace.config.dedup_interval.filter(|_| scope.purpose == Purpose::Query),
             consistency: scope.consistency.unwrap_or(namespace.config.read_consistency),
-            horizon: namespace.horizon,
         };
         ReadPlan { parts: namespaces.iter().map(part).collect(), scope }
     }
@@ -103,15 +110,34 @@ impl ReadPlan {
     pub(super) fn cache_key(&self) -> Option<CacheKey> {
         let namespaces =
             self.parts.iter().map(|part| part.dedup_ms.is_none().then(|| part.namespace.clone()));
-        Some(CacheKey::new(namespaces.collect::<Option<_>>()?, &self.scope))
+        let tiers = self.parts.iter().map(|part| part.expired.tiers.clone()).collect();
+        Some(CacheKey { tiers, ..CacheKey::new(namespaces.collect::<Option<_>>()?, &self.scope) })
     }
 
-    /// Returns the part of `range` that digests describe. They include expired samples, and no summaries.
-    pub(super) fn cacheable(&self, range: TimeRange) -> TimeRange {
-        self.parts.iter().fold(range, |range, part| {
-            let first = part.horizon.map_or(i64::MIN, |horizon| horizon.saturating_add(1));
-            part.expired.clip_for_all(range).intersection(TimeRange::new(first, i64::MAX))
-        })
+    /// Returns the time in which nothing has expired, given the samples that storage shows. Digests include expired rows.
+    pub(super) fn cacheable(&self, stored: TimeRange) -> TimeRange {
+        let first = |Part { expired, .. }: &Part| match expired.clip_for_all(TimeRange::ALL).min.0 {
+            // A summary expires with its first sample.
+            first if first < expired.tiers.horizon => first + DAY_MS,
+            first => first.max(stored.min.0),
+        };
+        TimeRange::new(self.parts.iter().map(first).fold(i64::MIN, i64::max), stored.max.0)
+    }
+
+    /// Returns the stored rows that a read of `range` depends on, in whole windows of digests.
+    pub(super) fn rows(&self, range: TimeRange) -> Vec<TimeRange> {
+        let mut all = Vec::new();
+        for tiers in self.parts.iter().map(|part| &part.expired.tiers) {
+            all.extend(
+                (range.max.0 > tiers.horizon)
+                    .then(|| TimeRange::new(range.min.0.max(tiers.horizon), range.max.0)),
+            );
+            if range.min.0 <= tiers.horizon {
+                // Old summaries rarely change, so all old ranges share their digests.
+                all.extend(tiers.stored(TimeRange::new(i64::MIN, tiers.horizon)).flatten());
+            }
+        }
+        all
     }
 
     /// Returns the strictest consistency level of all parts.

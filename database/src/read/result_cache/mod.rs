@@ -15,7 +15,7 @@
 //! * The last step is always evaluated, and each evaluated part includes the adjacent reused step. So no part is
 //!   evaluated like an instant query, and no inner step of a subquery is skipped.
 //! * Parts are joined only if all have the same annotations, because those do not say which steps caused them.
-//!   [`Corrections`] do, so they are joined like points.
+//!   [`Corrections`] do, so they are joined like points. A note about summaries stays while a reused step reads any.
 
 mod cells;
 mod reach;
@@ -265,11 +265,19 @@ impl Request<'_> {
     /// annotations or the error of the whole query cannot be derived from the parts.
     fn join(&self, entry: &Entry, reused: TimeRange, steps: TimeRange) -> Result<Option<Answer>, Error> {
         let params = Params { account: self.params.account.nested(), ..self.params.clone() };
+        let is_exact = |info: &&String| !info.contains(query::APPROXIMATE);
         let mut parts = Vec::new();
         for range in [TimeRange { max: reused.min, ..steps }, TimeRange { min: reused.max, ..steps }] {
             match (range.min < range.max).then(|| (self.evaluate)(range, &params)) {
                 None => {}
-                Some(Ok(part)) if part.warnings.is_empty() && self.constant_infos(&part) == entry.infos => {
+                Some(Ok(part))
+                    if part.warnings.is_empty()
+                        && self
+                            .constant_infos(&part)
+                            .iter()
+                            .filter(is_exact)
+                            .eq(entry.infos.iter().filter(is_exact)) =>
+                {
                     parts.push((part, range))
                 }
                 Some(Ok(_) | Err(Error::Execution(_))) => return Ok(None),
@@ -295,8 +303,12 @@ impl Request<'_> {
         let mut corrections = Corrections::default();
         corrections.copy_from(&entry.corrections, inner);
         parts.iter().for_each(|(part, range)| corrections.copy_from(&part.corrections, *range));
-        let mut infos = [entry.infos.clone(), corrections.infos(self.text)].concat();
+        let reads_summaries = entry.reach.samples(reused).min.0 <= self.plan.horizon();
+        let mut infos = corrections.infos(self.text);
+        infos.extend(entry.infos.iter().filter(|info| reads_summaries || is_exact(info)).cloned());
+        infos.extend(parts.iter().flat_map(|(part, _)| self.constant_infos(part)));
         infos.sort();
+        infos.dedup();
         let value = Value::Matrix(matrix);
         Ok(parts.pop().map(|(last, _)| Answer { value, infos, corrections, samples_read, ..last }))
     }

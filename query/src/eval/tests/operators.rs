@@ -34,7 +34,7 @@ fn what_does_not_match_one_to_one_is_explained() {
     assert_eq!(
         error("cap * on(host) req"),
         "found duplicate series for the match group {host=\"a\"} on the right hand-side of the operation: \
-         [{__name__=\"req\", code=\"500\", host=\"a\"}, {__name__=\"req\", code=\"200\", host=\"a\"}];\
+         [{__name__=\"req\", code=\"200\", host=\"a\"}, {__name__=\"req\", code=\"500\", host=\"a\"}];\
          many-to-many matching not allowed: matching labels must be unique on one side"
     );
     assert_eq!(

@@ -132,7 +132,7 @@ fn a_many_to_many_error_names_the_first_two_series_by_labels() {
     let lines = [r#"f{i="9"} 1"#, r#"f{i="11"} 1"#, r#"f{i="10"} 1"#];
     let source = lines.into_iter().fold(Memory::default(), Memory::load);
     let error = instant(&source, "f + on () f", 0).unwrap_err().to_string();
-    assert!(error.contains(r#"[{__name__="f", i="11"}, {__name__="f", i="10"}]"#), "{error}");
+    assert!(error.contains(r#"[{__name__="f", i="10"}, {__name__="f", i="11"}]"#), "{error}");
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Compares the answers of a downsampled engine with those of an engine that has the same samples and keeps them.
 
+mod bounds;
 mod random;
 mod symptoms;
 

@@ -26,22 +26,22 @@ const EXACT: [&str; 14] = [
 ];
 const OTHERS: [&str; 5] = ["irate", "changes", "deriv", "stddev_over_time", "ts_of_max_over_time"];
 
-struct Random(u64);
+pub(super) struct Random(u64);
 
 impl Random {
-    fn new() -> Random {
+    pub fn new() -> Random {
         let random = || std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), 0);
         let seed = std::env::var("SEED").map_or_else(|_| random(), |seed| seed.parse().unwrap());
         println!("SEED={seed}");
         Random(seed)
     }
 
-    fn below(&mut self, end: i64) -> i64 {
+    pub fn below(&mut self, end: i64) -> i64 {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 24) as i64 % end
     }
 
-    fn pick<T: Copy>(&mut self, all: &[T]) -> T {
+    pub fn pick<T: Copy>(&mut self, all: &[T]) -> T {
         all[self.below(all.len() as i64) as usize]
     }
 }
@@ -94,7 +94,8 @@ fn series(random: &mut Random, name: &str) -> Samples {
 }
 
 fn twins(random: &mut Random, names: &[&str]) -> Twins {
-    let twins = Twins::new(random.pick(&[&[5, 60][..], &[60], &[10, 30, 120]]));
+    let mut twins = Twins::new(random.pick(&[&[5, 60][..], &[60], &[10, 30, 120]]));
+    twins.query.summary_samples_min = 0;
     for (number, name) in names.iter().flat_map(|name| [(0, name), (1, name)]) {
         twins.write(&format!("{name}{{i=\"{number}\"}}"), &series(random, name));
     }

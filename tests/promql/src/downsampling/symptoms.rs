@@ -195,6 +195,8 @@ fn series_that_have_only_summaries_are_listed() {
     assert_eq!(names(TimeRange::ALL, None), ("new old".into(), false));
     assert_eq!(names(TimeRange::ALL, Some(1)), ("new".into(), true));
     assert_eq!(names(TimeRange::new(HORIZON + 1, i64::MAX), None), ("new".into(), false));
+    assert_eq!(names(TimeRange::new(START + HOUR + 1, i64::MAX), None), ("new".into(), false));
+    assert_eq!(names(TimeRange::new(START, START + HOUR), None), ("old".into(), false));
 }
 
 #[test]

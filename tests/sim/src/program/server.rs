@@ -38,7 +38,7 @@ pub struct Server {
 pub(super) fn settings() -> Settings {
     Settings {
         ingest: Limits::default(),
-        query: query::Options { threads: 1, ..Default::default() },
+        query: query::Options { threads: 1, summary_samples_min: 0, ..Default::default() },
         write_bytes_in_flight_max: 1 << 30,
         write_queue_timeout: WRITE_TIMEOUT,
 
