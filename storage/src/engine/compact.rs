@@ -171,14 +171,19 @@ impl Engine {
         let resolution = |block: &Arc<block::Reader>| Resolution::of_row(block.meta().range.min.0);
         blocks.sort_by_key(resolution);
         let mut chosen = blocks.chunk_by(|a, b| resolution(a) == resolution(b)).find_map(|blocks| {
-            let of_summaries = resolution(&blocks[0])
-                .map(|resolution| resolution.cells(self.summaries.retention_ms(resolution).unwrap_or(0)));
             let candidates: Vec<Candidate> = blocks.iter().map(candidate).collect();
-            let chosen = levels::choose(
-                &candidates,
-                of_summaries.as_ref().map_or(&cells[..], |cells| &cells[..]),
-                waits,
-            )?;
+            let chosen = match resolution(&blocks[0]) {
+                None => levels::choose(&candidates, &cells, waits),
+                Some(resolution) => {
+                    let cells = resolution.cells(self.summaries.retention_ms(resolution).unwrap_or(0));
+                    // The days of one group interleave, and are merged at once. Several groups wait for their last day.
+                    let open =
+                        resolution.rows(TimeRange::new(now.saturating_sub(model::downsample::DAY_MS), now));
+                    let is_open =
+                        |cell: TimeRange| cell.max.0 - cell.min.0 >= cells[0] && cell.overlaps(&open);
+                    levels::choose(&candidates, &cells, |cell| waits(cell) || is_open(cell))
+                }
+            }?;
             Some(chosen.into_iter().map(|number| blocks[number].clone()).collect::<Vec<_>>())
         })?;
         // The largest come first. They wait for the next merge if the cursors of all would not fit.
