@@ -1,6 +1,6 @@
 //! Namespaces and their settings. Values use the syntax of the configuration file.
 
-use crate::Amount;
+use crate::{Amount, Removal};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -122,6 +122,12 @@ pub struct NamespaceChanges {
     /// The samples on this node that a shorter retention hides.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hides: Option<Hidden>,
+    /// The data that the changes hide in the whole cluster.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub removes: Vec<Removal>,
+    /// Reasons why the numbers may be incomplete.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     /// The space that the tiers of a changed `downsample` will take.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub summaries: Vec<TierEstimate>,

@@ -1,6 +1,7 @@
 //! Arithmetic on time ranges. No I/O.
 
 use model::TimeRange;
+pub(crate) use model::time::{gaps, union, without};
 
 /// The time for which blocks store a digest. A range of whole windows needs no scan.
 pub(crate) const WINDOW_MS: i64 = 2 * 3_600_000;
@@ -26,39 +27,6 @@ pub(crate) fn halves(range: TimeRange) -> [TimeRange; 2] {
         differing => (last >> differing.ilog2() << differing.ilog2()) * WINDOW_MS,
     };
     [TimeRange::new(min, second - 1), TimeRange::new(second, max)]
-}
-
-/// Joins overlapping ranges, and sorts them.
-pub(crate) fn union(ranges: impl IntoIterator<Item = TimeRange>) -> Vec<TimeRange> {
-    let mut ranges: Vec<TimeRange> = ranges.into_iter().collect();
-    ranges.sort_unstable_by_key(|range| range.min);
-    ranges.dedup_by(|next, joined| {
-        let overlaps = next.min <= joined.max;
-        joined.max = joined.max.max(if overlaps { next.max } else { joined.max });
-        overlaps
-    });
-    ranges
-}
-
-/// Returns the parts of all time that are in none of the `ranges`, in order.
-pub(crate) fn gaps(ranges: impl IntoIterator<Item = TimeRange>) -> Vec<TimeRange> {
-    let (mut gaps, mut from) = (Vec::new(), Some(i64::MIN));
-    for range in union(ranges) {
-        gaps.extend(
-            from.filter(|from| *from < range.min.0).map(|from| TimeRange::new(from, range.min.0 - 1)),
-        );
-        from = range.max.0.checked_add(1);
-    }
-    gaps.extend(from.map(|from| TimeRange::new(from, i64::MAX)));
-    gaps
-}
-
-/// Returns the parts of `ranges` that are in none of the `others`, in order.
-pub(crate) fn without(
-    ranges: impl IntoIterator<Item = TimeRange>,
-    others: impl IntoIterator<Item = TimeRange>,
-) -> Vec<TimeRange> {
-    gaps(gaps(ranges).into_iter().chain(others))
 }
 
 /// Splits a range so that a part begins at each of the sorted, distinct `cuts` within it.

@@ -227,7 +227,7 @@ pub enum NsCommand {
     List(Remote),
     /// Change the given settings, keep the others, and show the changes. A new namespace starts as a copy of `default`, without series.
     Apply {
-        /// The namespace [default: default]
+        /// The namespace [default: SARSEN_NAMESPACE, or default]
         #[arg(required_unless_present = "file")]
         name: Option<String>,
         /// Settings to change, such as retention=30d or write_consistency=all
@@ -239,14 +239,20 @@ pub enum NsCommand {
         /// Show the changes without applying them
         #[arg(long)]
         dry_run: bool,
-        /// Confirm a shorter retention, which hides samples
+        /// Confirm a change that hides samples or summaries
         #[arg(long)]
         yes: bool,
         #[command(flatten)]
         remote: Remote,
     },
-    /// Delete expired samples from all nodes now, instead of after `retention_grace`.
+    /// Delete expired samples and summaries from all nodes now, instead of after `retention_grace`.
     Purge {
+        /// The namespace [default: all]
+        #[arg(short, long, value_name = "NAME", env = "SARSEN_NAMESPACE")]
+        namespace: Option<String>,
+        /// Show the data without deleting it
+        #[arg(long)]
+        dry_run: bool,
         /// Confirm the deletion
         #[arg(long)]
         yes: bool,
@@ -278,7 +284,7 @@ pub enum NsCommand {
     Delete {
         /// The namespace
         name: String,
-        /// Confirm the deletion of a namespace that has series
+        /// Confirm the deletion of a namespace that has data or rules
         #[arg(long)]
         yes: bool,
         #[command(flatten)]

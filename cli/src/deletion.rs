@@ -19,8 +19,12 @@ pub fn run(
     let path = namespace.path(DELETE);
     let counted = [&params[..], &[("dry_run", "true".to_owned())]].concat();
     let found = http::send("POST", &remote.url, &path, &counted, None)?;
-    let api::Matched { series, samples } = read(&found)?;
-    let told = format!("{samples} samples of {series} series");
+    let api::Matched { series, samples, removes, warnings } = read(&found)?;
+    warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+    let mut told = format!("{samples} samples of {series} series");
+    if let Some(removal) = removes.filter(|one| one.summaries > 0 || one.is_estimate) {
+        told += &format!("\nwith hidden data and whole intervals of summaries, that is {removal}");
+    }
     let is_done = yes && !dry_run;
     if is_done {
         http::send("POST", &remote.url, &path, &params, None)?;

@@ -1,15 +1,15 @@
 //! `sarsen ns …`: namespaces.
 
 use crate::args::{NsCommand, Remote};
-use crate::{Output, cluster, http, print_json, read, table, usage};
+use crate::{Output, http, print_json, read, table, usage};
 use anyhow::{Context, bail};
 use common::yaml;
-use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::Path;
 
 const PATH: &str = "/api/v1/admin/namespaces";
 const TENANCY: &str = "/api/v1/admin/tenancy";
+const NAMESPACE: &str = "SARSEN_NAMESPACE";
 const PURGE: &str = "/api/v1/admin/purge";
 
 /// The setting that takes a list of rules.
@@ -29,7 +29,20 @@ pub fn run(command: NsCommand) -> anyhow::Result<()> {
             };
             apply(&remote, &wanted, dry_run, yes)
         }
-        NsCommand::Purge { yes, trust_clock, remote } => purge(&remote, yes, trust_clock),
+        NsCommand::Purge { namespace, dry_run, yes, trust_clock, remote } => {
+            // An empty variable has always meant all namespaces, but an empty flag is a mistake that the server names.
+            let namespace =
+                namespace.filter(|name| !name.is_empty() || std::env::var_os(NAMESPACE) != Some("".into()));
+            purge(
+                &remote,
+                api::PurgeRequest { dry_run: dry_run || !yes, trust_clock, namespace, cluster: true },
+            )?;
+            anyhow::ensure!(
+                yes || dry_run,
+                "these expired samples would be permanently deleted; confirm with --yes"
+            );
+            Ok(())
+        }
         NsCommand::Usage { name: None, remote, .. } => usage::namespaces(&remote),
         NsCommand::Usage { name: Some(name), limit, remote } => usage::metrics(&remote, name, limit),
         NsCommand::Tenancy { mode, remote } => tenancy(&remote, mode),
@@ -95,7 +108,9 @@ fn ls(remote: &Remote) -> anyhow::Result<()> {
 /// Parses `[NAME] SETTING=VALUE…`. The argument parser passes the first argument as `name`, even if it is a setting.
 fn from_arguments(name: String, settings: &[String]) -> anyhow::Result<Wanted> {
     if name.contains('=') {
-        return from_arguments("default".to_owned(), &[&[name], settings].concat());
+        let chosen = std::env::var(NAMESPACE).ok().filter(|name| !name.is_empty());
+        let chosen = chosen.map_or("default".to_owned(), |name| name.replace('=', "%3D"));
+        return from_arguments(chosen, &[&[name], settings].concat());
     }
     if settings.is_empty() && name == "default" {
         bail!("no setting given; try `sarsen ns apply {name} retention=90d`");
@@ -146,9 +161,11 @@ fn apply(remote: &Remote, wanted: &Wanted, dry_run: bool, yes: bool) -> anyhow::
         http::send("POST", &remote.url, PATH, &params, Some(&body))
     };
     let plan = post(true)?;
-    let api::NamespaceChanges { changes, created, hides, summaries, relabeling, .. } = read(&plan)?;
-    let shorter = changes.iter().find(|change| change.removes);
-    let told = shorter.map(|change| hidden(change, &hides.unwrap_or_default()));
+    let api::NamespaceChanges { changes, created, hides, removes, warnings, summaries, relabeling, .. } =
+        read(&plan)?;
+    warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+    let told =
+        changes.iter().any(|change| change.removes).then(|| hidden(&removes, &hides.unwrap_or_default()));
     if let Some(told) = told.as_ref().filter(|_| !dry_run && !yes) {
         bail!("{told}. Preview with --dry-run, and confirm with --yes");
     }
@@ -202,76 +219,44 @@ fn print_preview(api::RelabelPreview { series, is_sample, rules, merged, unnamed
     }
 }
 
-/// Describes which samples a shorter retention hides, when they are deleted, and how to undo the change.
-fn hidden(change: &api::SettingChange, hides: &api::Hidden) -> String {
-    let api::SettingChange { namespace, setting, from, to, .. } = change;
-    let api::Hidden { removed_after, .. } = hides;
-    let (which, from) = match setting.as_str() {
-        "downsample" => {
-            return format!(
-                "summaries that `downsample={to}` does not keep are hidden. They are removed for good after {removed_after} of running time; until then `sarsen ns apply {namespace} downsample={from}` brings them back"
-            );
-        }
-        "retention" if hides.is_downsampled => {
-            return format!(
-                "summaries will replace the samples older than {to}: {}. That begins after {removed_after} of running time; until then `sarsen ns apply {namespace} retention={from}` keeps the samples",
-                amount(&hides.amount)
-            );
-        }
-        "retention" => (format!("older than {to}"), from.clone()),
-        _ => ("that the rules expire".to_owned(), format!("'{}'", from.replace('\'', r"'\''"))),
+/// Describes the data that changes hide, when it is deleted, and how to undo them.
+fn hidden(
+    removes: &[api::Removal],
+    api::Hidden { amount, removed_after, is_downsampled }: &api::Hidden,
+) -> String {
+    let action = if *is_downsampled { "summaries will replace" } else { "this hides" };
+    let end = format!("They are removed for good after {removed_after} of running time");
+    let describe = |one: &api::Removal| {
+        let undo = one.undo.as_deref().unwrap_or_default();
+        format!("{}: {action} {one}. {end}; until then `{undo}` brings them back", one.namespace)
     };
-    format!(
-        "samples {which} are hidden: {}. They are removed for good after {removed_after} of running time; until then `sarsen ns apply {namespace} {setting}={from}` brings them back",
-        amount(&hides.amount),
-    )
-}
-
-/// Formats the amount of affected data on the queried node.
-fn amount(of: &api::Amount) -> String {
-    let bytes = table::bytes(of.bytes);
-    match &of.oldest {
-        Some(oldest) => {
-            format!("on this node {} ({bytes} of blocks), the oldest from {oldest}", of.samples)
-        }
-        None => "on this node none".to_owned(),
+    match removes {
+        // An earlier release counts only its own node.
+        [] => format!("{action} {} samples on this node. {end}", amount.samples),
+        _ => Vec::from_iter(removes.iter().map(describe)).join("\n"),
     }
 }
 
-/// Purges expired samples on every node. Does a dry run on all nodes before any of them deletes data.
-fn purge(remote: &Remote, yes: bool, trust_clock: bool) -> anyhow::Result<()> {
+fn purge(remote: &Remote, request: api::PurgeRequest) -> anyhow::Result<()> {
+    let answer = http::send("POST", &remote.url, PURGE, &[], Some(&serde_json::json!(request)))?;
+    let api::Purged { nodes, removes, kept, warnings, .. } = read(&answer)?;
     let scheme = if remote.url.starts_with("https:") { "https" } else { "http" };
-    let nodes = cluster::fetch(remote)?.nodes;
-    // The given URL may belong to a load balancer, which sends each request to another node.
-    let url = |node: &api::Member| match nodes.len() == 1 {
-        true => remote.url.clone(),
-        false => format!("{scheme}://{}", node.http_address),
-    };
-    let ask = |dry_run: bool| {
-        let body = serde_json::json!(api::PurgeRequest { dry_run, trust_clock });
-        let one = |node: &api::Member| {
-            let url = url(node);
-            let answer = http::send("POST", &url, PURGE, &[], Some(&body));
-            answer.map(|answer| (url.clone(), answer)).with_context(|| url)
-        };
-        nodes.iter().map(one).collect::<anyhow::Result<Vec<_>>>()
-    };
-    let found = ask(true)?;
-    let removed = if yes { ask(false)? } else { found };
+    let url = |address| if nodes.len() == 1 { remote.url.clone() } else { format!("{scheme}://{address}") };
+    let nodes: BTreeMap<String, &api::Amount> =
+        nodes.iter().map(|(address, amount)| (url(address), amount)).collect();
     if remote.output == Output::Json {
-        print_json(&removed.iter().cloned().collect::<serde_json::Map<_, _>>().into())?;
+        print_json(&serde_json::json!(nodes))?;
     } else {
-        let row = |(url, data): &(String, Value)| {
-            let api::Amount { samples, bytes, oldest } = read(data)?;
-            Ok(vec![url.clone(), samples.to_string(), table::bytes(bytes), oldest.unwrap_or("-".to_owned())])
+        let row = |(url, api::Amount { samples, bytes, oldest }): (String, &api::Amount)| {
+            vec![url, samples.to_string(), table::bytes(*bytes), oldest.clone().unwrap_or("-".to_owned())]
         };
-        let rows = removed.iter().map(row).collect::<anyhow::Result<Vec<_>>>()?;
-        table::print(&["NODE", "SAMPLES", "BLOCKS", "OLDEST"], &rows)?;
+        table::print(&["NODE", "SAMPLES", "BLOCKS", "OLDEST"], &Vec::from_iter(nodes.into_iter().map(row)))?;
+        removes.iter().for_each(|one| println!("{}: {one}", one.namespace));
+        if !request.dry_run {
+            println!("{}", if kept.is_empty() { "removed" } else { "removed only in part" });
+        }
     }
-    match yes {
-        true => println!("removed"),
-        false => bail!("these expired samples would be permanently deleted; confirm with --yes"),
-    }
+    warnings.iter().chain(&kept).for_each(|warning| eprintln!("warning: {warning}"));
     Ok(())
 }
 

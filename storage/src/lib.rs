@@ -24,9 +24,9 @@ mod wal;
 
 pub use ::block::{self, Error, Result, codec, faults};
 pub use engine::{
-    Amount, Cardinality, Compacted, Durability, Engine, Explosion, Lowered, LoweredLimits, Maintained,
-    NamespaceOptions, NamespaceRefusal, Options, Progress, ScrubProgress, SeriesLimit, Snapshot, Stats,
-    Usage, pace,
+    Amount, Cardinality, Compacted, Durability, Engine, Explosion, Loss, Lowered, LoweredLimits, Maintained,
+    NamespaceOptions, NamespaceRefusal, Options, Progress, Removal, ScrubProgress, SeriesLimit, Snapshot,
+    Stats, Usage, pace,
 };
 pub use identity::Identity;
 

@@ -86,10 +86,15 @@ impl Round {
     /// Returns the horizon that a namespace may have once its samples are summarized: the end of the last day that was
     /// expired throughout the previous round.
     pub fn horizon_due(&self, namespace: &str, retention_ms: i64) -> Option<i64> {
-        let is_unchanged = self.changed.iter().chain(&self.skipped).all(|name| name != namespace);
         let time_ms = self.previous_ms?.min(self.earliest_ms);
-        (is_unchanged || planted(Mistake::SkipHorizonGrace))
+        (!self.is_waiting(namespace) || planted(Mistake::SkipHorizonGrace))
             .then(|| floor_day(time_ms.saturating_sub(retention_ms)))
+    }
+
+    /// Returns whether data of `namespace` may be waiting for the grace period of a change.
+    pub fn is_waiting(&self, namespace: &str) -> bool {
+        let lists = |names: &[String]| names.binary_search_by(|name| name.as_str().cmp(namespace)).is_ok();
+        self.previous_ms.is_none() || lists(&self.changed) || lists(&self.skipped)
     }
 
     /// Records that the retention of `namespace` has changed.

@@ -18,6 +18,7 @@ pub(super) const MARK: &[u8] = &[0x81, 0, 0xff, 0xff, 0xff, 0xff, 0xff];
 pub enum Subject {
     Usage = 0xff,
     Backups = 0xfe,
+    Removals = 0xfd,
 }
 
 /// Callback that answers a question, or returns `None` if it cannot. Blocks.

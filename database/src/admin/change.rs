@@ -1,7 +1,7 @@
 //! Computes the effect of an update of a namespace. An update names only the settings to change. No I/O.
 
-use crate::namespace::config::RELABEL;
-use crate::namespace::{Config, retention, tiers};
+use crate::namespace::config::{LIFETIMES, RELABEL};
+use crate::namespace::{Config, Lifetimes, retention, tiers};
 use api::SettingChange;
 use cluster_core::namespaces::NamespaceChange;
 use cluster_core::view::View;
@@ -41,7 +41,6 @@ impl<'a> Update<'a> {
         settings.keys().try_for_each(|setting| after.check_new(setting)).map_err(invalid)?;
         after.check().map_err(invalid)?;
         let details = view.details.of(name);
-        tiers::check_change(&before.downsample, details.horizon, &after.downsample).map_err(invalid)?;
 
         let is_new = view.namespace_named(name).is_none();
         let mut change = NamespaceChange::new(name);
@@ -63,6 +62,16 @@ impl<'a> Update<'a> {
             }
         }
         Ok(Update { name, is_new, before, after, change, differences })
+    }
+
+    /// Returns the lifetimes before and after, if the update changes those of existing data.
+    pub fn lifetimes(&self, view: &View, now_ms: i64) -> Option<[Lifetimes; 2]> {
+        let is_changed =
+            !self.is_new && self.differences.iter().any(|one| LIFETIMES.contains(&&*one.setting));
+        let horizon = view.details.of(self.name).horizon;
+        is_changed.then(|| {
+            [&self.before, &self.after].map(|config| Lifetimes::at(self.name, config, horizon, Some(now_ms)))
+        })
     }
 
     /// Returns the settings whose change expires data.

@@ -1,7 +1,8 @@
 //! Deletion of series, together with the state that alerts and deltas keep about them.
 
 use crate::Error;
-use crate::lifecycle::rules::pack;
+use crate::lifecycle::expiry::pack;
+use crate::lifecycle::{Retention, survey};
 use crate::namespace::{Catalog, check_single};
 use crate::read::{Queries, Reader, Scan, cardinality};
 use crate::resources::{Environment, Scope};
@@ -12,6 +13,7 @@ use model::labels::METRIC_NAME;
 use model::reserved::{self, METRIC};
 use model::{Deletion, Matcher, Samples, Share, Sink, TimeRange, namespace};
 use std::sync::Arc;
+use storage::Removal;
 
 /// Maximum number of deletions for one request. Each begins an epoch, and is kept until the next backup.
 const DELETIONS_MAX: usize = 6;
@@ -19,21 +21,14 @@ const HELPERS_REMAIN: &str = "the series are deleted, but some helper series of 
     delete `{__name__=~\"sarsen_delta_.+\",metric=\"NAME\"}`, which restarts the totals of that metric";
 
 impl Reader {
-    /// Counts the series and samples that [`Deletions::delete`] would delete.
-    pub fn count_deletion(
-        &self,
-        selectors: &[Vec<Matcher>],
-        range: TimeRange,
-    ) -> Result<api::Matched, Error> {
-        narrow(self.scope(), selectors, range)?;
+    /// Counts the matching series and samples that queries see.
+    pub fn count_visible(&self, selectors: &[Vec<Matcher>], range: TimeRange) -> Result<api::Matched, Error> {
         let mut scan = Scan::new(selectors, range, usize::MAX, None);
-        let (mut found, mut samples) = (api::Matched { series: 0, samples: 0 }, Samples::default());
+        let mut found = api::Matched::default();
+        let mut samples = Samples::default();
         while scan.next(self, &mut samples)?.is_some() {
             found.series += 1;
             found.samples += (samples.timestamps.len() + samples.histograms.len()) as u64;
-            if planted(Mistake::PreviewOneSeries) {
-                break;
-            }
         }
         self.forget_reads();
         Ok(found)
@@ -44,9 +39,38 @@ pub struct Deletions {
     pub(crate) env: Arc<Environment>,
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) queries: Arc<Queries>,
+    pub(crate) retention: Arc<Retention>,
 }
 
 impl Deletions {
+    /// Measures the data that [`Deletions::delete`] would delete, including hidden data. A query has `found` a part
+    /// of it: that count is exact at any size, and merges copies that differ.
+    pub async fn preview(
+        &self,
+        scope: &Scope,
+        selectors: &[Vec<Matcher>],
+        range: TimeRange,
+        mut found: api::Matched,
+    ) -> Result<api::Matched, Error> {
+        let deletion = Deletion { number: 0, selectors: narrow(scope, selectors, range)?, range };
+        let name = scope.namespace.to_string();
+        let namespace = self.catalog.resolve_all(&name).await?.remove(0);
+        let before = Vec::from_iter(namespace.lifetimes(None).replaced_samples());
+        let after = [&before[..], &[deletion]].concat();
+        let removal =
+            Removal { before, after, horizon: namespace.horizon.unwrap_or(i64::MIN), replaced: None };
+        let survey = self.retention.measure(&[(name.clone(), removal)], false).await;
+        let loss = &survey.losses[0];
+        if !loss.is_estimate {
+            found.series = found.series.max(loss.series as usize);
+            found.samples = found.samples.max(loss.lost);
+        }
+        if planted(Mistake::PreviewOneSeries) {
+            found.samples /= found.series.max(1) as u64;
+        }
+        Ok(api::Matched { removes: Some(survey::describe(&name, loss)), warnings: survey.warnings, ..found })
+    }
+
     /// Deletes the existing samples of the matching series on all nodes. Returns warnings if the deletion is incomplete.
     pub async fn delete(
         &self,

@@ -3,18 +3,20 @@
 use super::change::{Update, Wanted};
 use super::relabeling;
 use crate::Error;
-use crate::lifecycle::Retention;
-use crate::namespace::config::RELABEL;
+use crate::lifecycle::{Retention, survey};
+use crate::namespace::config::{LIFETIMES, RELABEL};
 use crate::namespace::{Catalog, Config, DEFAULT, SETTINGS, TENANCY, Tenancy, tiers};
 use crate::read::{Queries, Reader};
 use crate::resources::{Environment, Scope};
 use cluster_core::details::{CLUSTER, DOWNSAMPLE, DetailsPatch};
 use cluster_core::state::{Command, DETAILS};
-use cluster_core::view::Namespace;
+use cluster_core::view::{Namespace, View};
+use common::setting::Setting;
 use common::time::print_rfc3339;
-use model::{Share, TimeRange};
+use model::{Deletion, Share, TimeRange};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use storage::Removal;
 
 pub struct Namespaces {
     pub(crate) env: Arc<Environment>,
@@ -84,13 +86,14 @@ impl Namespaces {
                 answer.relabeling =
                     Some(self.read(name, move |reader| relabeling::preview(reader, &rules)).await?);
             }
-            answer.changes.extend_from_slice(&update.differences);
+
             updates.push(update);
         }
-        answer.hides = self.hidden_by(&updates).await;
+        self.measure(&view, &mut updates, &mut answer).await?;
+        answer.changes = updates.iter().flat_map(|one| one.differences.clone()).collect();
         // A command with an id is recorded even if it changes nothing now, so that its repetition changes nothing either.
         if !dry_run && (!answer.changes.is_empty() || !answer.created.is_empty() || command_id.is_some()) {
-            self.check_readiness(&updates, &answer).await?;
+            self.check_readiness(&answer).await?;
             let changes = updates.into_iter().map(|update| update.change).collect();
             self.env.cluster.change_namespaces(command_id, changes).await?;
             self.catalog.apply_to_engine();
@@ -99,11 +102,7 @@ impl Namespaces {
     }
 
     /// Fails if the cluster is not ready for the updates yet.
-    async fn check_readiness(
-        &self,
-        updates: &[Update<'_>],
-        answer: &api::NamespaceChanges,
-    ) -> Result<(), Error> {
+    async fn check_readiness(&self, answer: &api::NamespaceChanges) -> Result<(), Error> {
         if !answer.created.is_empty() {
             self.env.cluster.require_feature(DETAILS, "a second namespace").await?;
         } else if let Some(change) =
@@ -111,34 +110,85 @@ impl Namespaces {
         {
             self.env.cluster.require_feature(DETAILS, &format!("`{}`", change.setting)).await?;
         }
-        let removes_source = |one: &&Update| {
-            !one.is_new && tiers::removes_source(&one.before.downsample, &one.after.downsample)
-        };
-        if let Some(Update { name, .. }) = updates.iter().find(removes_source)
-            && !self.retention.are_tiers_complete().await?
-        {
-            return Err(Error::Conflict(format!(
-                "namespace `{name}`: the coarser tier may still need the one that this change removes; try again later, or shorten it instead"
-            )));
-        }
         Ok(())
     }
 
-    /// Measures the data that `updates` hide, if they expire any.
-    async fn hidden_by(&self, updates: &[Update<'_>]) -> Option<api::Hidden> {
-        let removing: Vec<_> = updates.iter().filter(|one| one.removing().next().is_some()).collect();
-        if removing.is_empty() {
-            return None;
-        }
-        let mut before = Vec::new();
-        let mut after = Vec::new();
+    /// Adds the data that `updates` hide to the answer. Fails if another order of steps would keep it.
+    async fn measure(
+        &self,
+        view: &View,
+        updates: &mut [Update<'_>],
+        answer: &mut api::NamespaceChanges,
+    ) -> Result<(), Error> {
+        let now_ms = self.env.clock().now().0;
+        let changed: Vec<_> =
+            updates.iter_mut().filter_map(|one| Some((one.lifetimes(view, now_ms)?, one))).collect();
+        let plan: Vec<_> =
+            changed.iter().map(|([old, new], _)| (new.name.clone(), old.change_to(new))).collect();
+        let survey = self.retention.measure(&plan, false).await;
         let mut is_downsampled = true;
-        for one in removing {
-            before.extend(one.before.retentions().into_iter().map(|rule| (one.name, rule)));
-            after.extend(one.after.retentions().into_iter().map(|rule| (one.name, rule)));
-            is_downsampled &= one.removing().eq(["retention"]) && !one.after.downsample.is_empty();
+        for (([_, new], update), loss) in changed.into_iter().zip(&survey.losses) {
+            let Update { name, before, after, .. } = &*update;
+            let is_undo = || {
+                self.catalog.apply_to_engine();
+                let is_former = |(config, _): &(Config, u64)| config.downsample == after.downsample;
+                self.catalog
+                    .find(name)
+                    .is_some_and(|one| one.tenant.former.lock().last().is_some_and(is_former))
+            };
+            if loss.lost_to >= Some(new.oldest) && loss.summaries > 0 && !is_undo() {
+                let explain = |why: &str| {
+                    format!("namespace `{name}`: {why}. It would lose {}", survey::describe(name, loss))
+                };
+                tiers::check_change(&before.downsample, &after.downsample)
+                    .map_err(|why| Error::Invalid(explain(&why)))?;
+                if answer.applied
+                    && tiers::removes_source(&before.downsample, &after.downsample)
+                    && !self.retention.are_tiers_complete().await?
+                {
+                    return Err(Error::Conflict(explain(
+                        "the coarser tier may still need the one that this change removes; try again later, or shorten it instead",
+                    )));
+                }
+            }
+            let undo = Some(before.command_from(name, after));
+            if loss.lost > 0 && update.removing().next().is_none() {
+                update
+                    .differences
+                    .iter_mut()
+                    .for_each(|one| one.removes = LIFETIMES.contains(&&*one.setting));
+            }
+            if update.removing().next().is_some() {
+                is_downsampled &= update.removing().eq(["retention"]) && new.is_downsampled();
+                answer.removes.push(api::Removal { undo, ..survey::describe(update.name, loss) });
+            }
         }
-        Some(api::Hidden { is_downsampled, ..self.retention.hidden_by(before, after).await })
+        let removed_after = self.env.settings().retention_grace.print();
+        answer.hides = (!answer.removes.is_empty()).then_some(api::Hidden {
+            amount: survey.local,
+            removed_after,
+            is_downsampled,
+        });
+        answer.warnings = survey.warnings;
+        Ok(())
+    }
+
+    /// Lists the contents of a namespace, including hidden data.
+    async fn contents(&self, name: &str) -> Result<Vec<String>, Error> {
+        let removal =
+            Removal { after: vec![Deletion::of_namespace(name)], horizon: i64::MAX, ..Removal::default() };
+        let loss = self.retention.measure(&[(name.to_owned(), removal)], false).await.losses[0];
+        // A node that does not answer may have the only samples.
+        let has_series = |reader: &Reader| {
+            Ok(!reader.label_names(&reader.lookup(Vec::new(), TimeRange::ALL, 1))?.items.is_empty())
+        };
+        let series = match loss.series {
+            0 => self.read(name, has_series).await?.then(|| "series".to_owned()),
+            _ => Some(format!("series ({})", survey::describe(name, &loss))),
+        };
+        let groups: usize =
+            self.env.cluster.view().details.of(name).rules.values().map(|file| file.groups.len()).sum();
+        Ok(series.into_iter().chain((groups > 0).then(|| format!("{groups} groups of rules"))).collect())
     }
 
     async fn read<T: Send + 'static>(
@@ -165,7 +215,7 @@ impl Namespaces {
         Ok(())
     }
 
-    /// Deletes a namespace. Fails with [`Error::Conflict`] if it has series, unless they are to be deleted too.
+    /// Deletes a namespace. Fails with [`Error::Conflict`] if it has data or rules, unless they are to be deleted too.
     pub async fn delete(
         &self,
         command_id: Option<&[u8]>,
@@ -176,12 +226,12 @@ impl Namespaces {
         if let Some(why) = refuse_deletion(&self.env.cluster.view().namespaces, name) {
             return Err(Error::Invalid(why));
         }
-        let has_series = |reader: &Reader| {
-            Ok(!reader.label_names(&reader.lookup(Vec::new(), TimeRange::ALL, 1))?.items.is_empty())
-        };
-        if !with_series && self.read(name, has_series).await? {
+        if !with_series
+            && let contents = self.contents(name).await?.join(" and ")
+            && !contents.is_empty()
+        {
             return Err(Error::Conflict(format!(
-                "the namespace `{name}` has series, which would be permanently deleted; confirm with --yes, or in the API with `delete_series=true`"
+                "the namespace `{name}` has {contents}, which would be permanently deleted; confirm with --yes, or in the API with `delete_series=true`"
             )));
         }
         self.env.cluster.propose_once(command_id, Command::DeleteNamespace { name: name.to_owned() }).await?;

@@ -1,9 +1,10 @@
-//! The deletions that follow from the retentions of namespaces and selectors. No I/O.
+//! The deletions that remove hidden data at the end of a round of the grace period. No I/O.
 
-use crate::namespace::retention::Rule;
+use crate::namespace::{Lifetimes, Namespace};
 use cluster_core::expiry::Round;
 use cluster_core::state::RECORD_BYTES_MAX;
-use model::{Deletion, Matcher, namespace};
+use model::downsample::{TIMES, Tier};
+use model::{Deletion, Lane, Matcher, TimeRange};
 use std::collections::BTreeMap;
 
 /// The time range of a flushed block.
@@ -11,53 +12,63 @@ const WINDOW_MS: i64 = 2 * 3_600_000;
 /// Number of deletions per retention period. Each rewrites some blocks, and expired samples take space in between.
 const STEPS: i64 = 8;
 
-/// Returns the time before which the end of `round` deletes the samples of a rule of `namespace`, if it does.
-pub(crate) fn due(round: &Round, now_ms: i64, namespace: &str, retention_ms: i64) -> Option<i64> {
-    due_by(round, now_ms, namespace, |time_ms| last_step(time_ms.saturating_sub(retention_ms), retention_ms))
-}
-
 /// Rounds the end of expired samples down to that of a deletion.
 pub(super) fn last_step(end: i64, retention_ms: i64) -> i64 {
     let step_ms = WINDOW_MS << (retention_ms / STEPS / WINDOW_MS).max(1).ilog2();
     end.div_euclid(step_ms).saturating_mul(step_ms)
 }
 
-/// Like [`due`], for any data. `expired` returns the data that has expired at a time.
-pub(super) fn due_by<T: PartialOrd>(
-    round: &Round,
-    now_ms: i64,
-    namespace: &str,
-    expired: impl Fn(i64) -> T,
-) -> Option<T> {
-    let now = expired(round.earliest_ms.min(now_ms));
-    let is_new =
-        lists(&round.skipped, namespace) || round.previous_ms.is_none_or(|previous| expired(previous) < now);
-    (is_new && !lists(&round.changed, namespace)).then_some(now)
+/// Returns the deletions of the hidden summaries. They end where blocks do.
+pub(super) fn summaries(lifetimes: &Lifetimes, tiers: &[Tier]) -> Vec<Deletion> {
+    lifetimes.summaries_except(lifetimes.tiers.resolutions.iter().zip(tiers).map(
+        |(&(resolution, after), tier)| {
+            let kept = resolution.rows(TimeRange::new(after + 1, TIMES.max.0));
+            let [_, cell] = resolution.cells(tier.retention_ms);
+            TimeRange::new(kept.min.0 - kept.min.0 % cell, kept.max.0)
+        },
+    ))
 }
 
-/// Returns whether the sorted `names` have `namespace`.
-fn lists(names: &[String], namespace: &str) -> bool {
-    names.binary_search_by(|name| name.as_str().cmp(namespace)).is_ok()
+/// Returns the deletions of the data that is hidden at a time, in whole steps. The storage removes the samples of the
+/// `longest_ms` retention itself, and replaced samples go when the horizon moves.
+pub(super) fn at(namespace: &Namespace, longest_ms: i64, time_ms: i64) -> Vec<Deletion> {
+    let lifetimes = namespace.lifetimes(Some(time_ms));
+    let in_steps = |Deletion { selectors, range, .. }| {
+        let end = range.max.0 + 1;
+        let retention_ms = time_ms.saturating_sub(end);
+        (lifetimes.is_downsampled() || retention_ms < longest_ms)
+            .then(|| Deletion::expiry(selectors, last_step(end, retention_ms)))
+    };
+    let samples = lifetimes.expired_samples().into_iter().filter_map(in_steps);
+    samples.chain(summaries(&lifetimes, &namespace.config.downsample)).collect()
 }
 
-/// Combines the rules of namespaces into deletions. `end` returns the time before which a retention has expired samples.
-pub(crate) fn expiries<'a>(
-    rules: impl IntoIterator<Item = (&'a str, Rule)>,
-    end: impl Fn(&str, i64) -> Option<i64>,
-) -> Vec<Deletion> {
-    let mut by_end = BTreeMap::<i64, Vec<Vec<Matcher>>>::new();
-    for (name, Rule { selector, retention_ms }) in rules {
-        let Some(end) = end(name, retention_ms) else { continue };
-        let selector = if selector.is_empty() {
-            vec![namespace::matcher(name)]
-        } else {
-            namespace::confine(name, &selector)
-        };
-        by_end.entry(end).or_default().push(selector);
+/// Returns the deletions of the data that was hidden throughout `round`, unless the previous round has made them.
+pub(super) fn due(namespace: &Namespace, longest_ms: i64, round: &Round, now_ms: i64) -> Vec<Deletion> {
+    if round.changed.binary_search_by(|name| name.as_str().cmp(namespace.name())).is_ok() {
+        return Vec::new();
     }
-    let of_end =
-        |(end, selectors)| pack(selectors).into_iter().map(move |group| Deletion::expiry(group, end));
-    by_end.into_iter().flat_map(of_end).collect()
+    let previous_ms = round.previous_ms.filter(|_| !round.is_waiting(namespace.name()));
+    let done = previous_ms.map(|time_ms| at(namespace, longest_ms, time_ms)).unwrap_or_default();
+    let mut due = at(namespace, longest_ms, round.earliest_ms.min(now_ms));
+    due.retain(|one| !done.contains(one) || round.is_postponed && Lane::of(one.range) == Lane::Summaries);
+    due
+}
+
+/// Combines deletions of the same rows into as few as possible.
+pub(super) fn combine(deletions: Vec<Deletion>) -> Vec<Deletion> {
+    let mut by_range = BTreeMap::<_, Vec<Vec<Matcher>>>::new();
+    deletions
+        .into_iter()
+        .for_each(|one| by_range.entry((one.range.min, one.range.max)).or_default().extend(one.selectors));
+    let of_range = |((min, max), selectors)| {
+        pack(selectors).into_iter().map(move |selectors| Deletion {
+            number: 0,
+            selectors,
+            range: TimeRange { min, max },
+        })
+    };
+    by_range.into_iter().flat_map(of_range).collect()
 }
 
 /// Divides selectors into groups that each fit into a deletion.
@@ -82,16 +93,75 @@ pub(crate) fn pack(selectors: impl IntoIterator<Item = Vec<Matcher>>) -> Vec<Vec
 mod tests {
     use super::*;
     use cluster_core::expiry::Step;
+    use cluster_core::placement::{NodeId, Placement};
+    use cluster_core::view::View;
+    use model::downsample::{DAY_MS, Resolution};
     use proptest::prelude::*;
 
-    const DAY_MS: i64 = 86_400_000;
+    fn namespace(name: &str, setting: &str, text: &str) -> Namespace {
+        let view = View::at_rest(1, NodeId(1), &[], 1, Placement::empty(1).unwrap());
+        let mut namespace = std::sync::Arc::into_inner(Namespace::new(&view, name, None)).unwrap();
+        namespace.config.set(setting, text).unwrap();
+        namespace.horizon = (setting == "downsample").then_some(0);
+        namespace
+    }
+
+    #[test]
+    fn a_change_stops_the_horizon_and_the_deletions_for_a_whole_round() {
+        let (mut round, now_ms) = (None::<Round>, 20_000 * DAY_MS + 5);
+        let one = namespace("a", "downsample", "1h:1y");
+        let mut next = |changes: bool| {
+            let after = round.as_ref().map_or(0, |round| round.steps);
+            Round::advance(&mut round, &Step { after, now_ms, ends: true, ..Step::default() });
+            let round = round.as_mut().unwrap();
+            if changes {
+                round.mark("a");
+            }
+            (round.horizon_due("a", DAY_MS), due(&one, i64::MAX, round, now_ms).len())
+        };
+        let horizon = Some(19_999 * DAY_MS);
+        let expected = [(None, 2), (horizon, 0), (None, 0), (None, 2), (horizon, 0)];
+        assert_eq!([false, false, true, false, false].map(&mut next), expected);
+    }
+
+    #[test]
+    fn postponed_deletions_are_due_in_the_next_round() {
+        let one = namespace("a", "downsample", "1h:1y");
+        let now_ms = 20_000 * DAY_MS;
+        let counts = [false, true].map(|postpones| {
+            let mut round = Some(Round { earliest_ms: now_ms, ..Round::default() });
+            Round::advance(&mut round, &Step { now_ms, ends: true, postpones, ..Step::default() });
+            due(&one, i64::MAX, &round.unwrap(), now_ms).len()
+        });
+        assert_eq!(counts, [0, 2]);
+    }
+
+    proptest! {
+        #[test]
+        fn summaries_are_deleted_only_after_they_have_expired_and_not_much_later(
+            days in 1i64..4_000, age_days in 0i64..6_000, now_ms in 0i64..1 << 42
+        ) {
+            let one = namespace("a", "downsample", &format!("5m:{days}d,1h:forever"));
+            let is_deleted = |minutes: i64| {
+                let time = now_ms - age_days * DAY_MS;
+                let rows = Resolution::from_ms(minutes * 60_000).unwrap().rows(TimeRange::new(time, time));
+                at(&one, i64::MAX, now_ms).iter().any(|deletion| rows.overlaps(&deletion.range))
+            };
+            prop_assert!(!is_deleted(60) && is_deleted(1) && is_deleted(10) && is_deleted(1440));
+            let is_in_time = if is_deleted(5) { age_days > days } else { age_days <= days + days / 8 + 3 };
+            prop_assert!(is_in_time);
+        }
+    }
 
     #[test]
     fn the_deletions_of_many_namespaces_are_valid() {
         let names: Vec<String> = (0..5_000).map(|n| format!("{n:0150}")).chain(["default".into()]).collect();
-        let rules =
-            names.iter().map(|name| (name.as_str(), Rule { selector: Vec::new(), retention_ms: DAY_MS }));
-        let all = expiries(rules, |_, retention_ms| Some(10 * DAY_MS - retention_ms));
+        let all = combine(
+            names
+                .iter()
+                .flat_map(|name| at(&namespace(name, "retention", "1d"), i64::MAX, 10 * DAY_MS))
+                .collect(),
+        );
         assert_eq!(all.iter().map(|one| one.selectors.len()).sum::<usize>(), names.len());
         for bytes in all.iter().map(Deletion::encode) {
             assert!(
@@ -118,7 +188,8 @@ mod tests {
                 let now_ms = 1000 * DAY_MS + hour * DAY_MS / 24 + if jumps { 365 * DAY_MS } else { 0 };
                 hidden.push(now_ms - retention_ms);
                 let ended = round.as_ref().filter(|round| round.ran_ms >= DAY_MS as u64);
-                if let Some(end) = ended.and_then(|round| due(round, now_ms, "a", retention_ms)) {
+                let one = namespace("a", "retention", &format!("{retention_ms}ms"));
+                if let Some(end) = ended.and_then(|round| Some(due(&one, i64::MAX, round, now_ms).pop()?.range.max.0 + 1)) {
                     prop_assert!(hidden.len() > 24 && hidden.iter().rev().take(25).all(|hidden| end <= *hidden));
                     deleted = deleted.max(end);
                 }

@@ -1,15 +1,14 @@
 //! Replaces the expired samples of downsampled namespaces with their summaries, by moving their horizons.
 
-use super::rules::last_step;
-use super::{Retention, tiers};
+use super::Retention;
+use super::expiry::last_step;
 use crate::Error;
 use crate::namespace::tiers::print_retention;
 use cluster_core::view::View;
 use cluster_node::HorizonMove;
 use common::time::print_rfc3339;
-use model::downsample::{DAY_MS, Tier, floor_day, held_from};
+use model::downsample::{DAY_MS, Tier, held_from};
 use model::{Deletion, Lane, TimeRange};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,17 +16,7 @@ use std::time::Duration;
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 const INTERVAL_MAX: Duration = Duration::from_secs(60);
 /// Size of a summary, in multiples of the size of a sample in a block.
-const SUMMARY_SAMPLES: f64 = 14.0;
-
-/// Returns the deletions of the samples of each namespace before a time.
-fn expiries<'a>(ends: impl Iterator<Item = (&'a str, i64)>) -> Vec<Deletion> {
-    let mut names = BTreeMap::<i64, Vec<&str>>::new();
-    ends.for_each(|(name, end)| names.entry(end).or_default().push(name));
-    let of_end = |(end, names): (i64, Vec<&str>)| {
-        tiers::selectors(names).into_iter().map(move |selectors| Deletion::expiry_of_samples(selectors, end))
-    };
-    names.into_iter().flat_map(of_end).collect()
-}
+const SUMMARY_SAMPLES: f64 = 15.0;
 
 impl Retention {
     /// Moves the horizons that are due, while this node leads.
@@ -53,7 +42,7 @@ impl Retention {
 
     /// Moves the horizon of each namespace to the time that `due` returns for its name and retention, if the days up to
     /// it are summarized. Describes a namespace that is more than a day behind.
-    async fn move_horizons_to(
+    pub(super) async fn move_horizons_to(
         &self,
         view: &View,
         due: impl Fn(&str, i64) -> Option<i64>,
@@ -62,7 +51,8 @@ impl Retention {
         let due =
             |name: &str, retention_ms| due(name, retention_ms).filter(|_| view.restore_of(name).is_none());
         let moves = self.env.cluster.move_horizons(view, due, |days| self.is_summarized(days)).await?;
-        let (mut ends, mut problem) = (Vec::new(), None);
+        let mut expiries = Vec::new();
+        let mut problem = None;
         for &HorizonMove { ref namespace, retention_ms, from, to, is_done } in &moves {
             let (name, until) = (namespace.as_str(), print_rfc3339(to));
             if is_done {
@@ -71,14 +61,15 @@ impl Retention {
                 let is_left = view.retention_ms() != Some(retention_ms)
                     || view.details.held_from() < Some(held_from(from));
                 let [before, end] = [from, to].map(|horizon| last_step(held_from(horizon), retention_ms));
-                ends.extend((before < end && is_left).then_some((name, end)));
+                let expiry = Deletion::expiry_of_samples(vec![vec![model::namespace::matcher(name)]], end);
+                expiries.extend((before < end && is_left).then_some(expiry));
             } else if to.saturating_sub(from) > DAY_MS {
                 problem = Some(format!(
                     "no majority of copies has summarized the same samples of `{name}` up to {until}; this takes a while after a change, and waits for moves, repair and damage"
                 ));
             }
         }
-        self.expire(expiries(ends.into_iter())).await?;
+        self.expire(expiries).await?;
         Ok(problem)
     }
 
@@ -99,45 +90,6 @@ impl Retention {
             Some(horizon) => self.is_summarized(TimeRange::new(i64::MIN + 1, horizon)).await,
             None => Ok(true),
         }
-    }
-
-    /// Deletes expired summaries, unless a coarser tier may still need them. Returns whether none are left.
-    pub(super) async fn expire_summaries(
-        &self,
-        expiries: Vec<Deletion>,
-        are_tiers_complete: bool,
-    ) -> Result<bool, Error> {
-        if !expiries.is_empty() && !are_tiers_complete {
-            tracing::warn!(
-                "expired summaries are kept for now: no majority of copies has made the coarser tiers from them"
-            );
-            return Ok(false);
-        }
-        for Deletion { selectors, range, .. } in expiries {
-            self.env.cluster.delete(None, selectors, range).await?;
-        }
-        Ok(true)
-    }
-
-    /// Moves the horizons and deletes the expired summaries without the grace period, unless `dry_run` is set. Returns
-    /// the deletions of the samples behind the horizons.
-    pub(crate) async fn purge_downsampled(&self, dry_run: bool) -> Result<Vec<Deletion>, Error> {
-        let now_ms = self.env.clock().now().0;
-        let due = |retention_ms: i64| floor_day(now_ms.saturating_sub(retention_ms));
-        if !dry_run && !self.catalog.snapshot().summarized().is_empty() {
-            self.env.cluster.catch_up().await?;
-            let snapshot = self.catalog.snapshot();
-            self.move_horizons_to(&snapshot.view, |_, retention_ms| Some(due(retention_ms))).await?;
-            let are_tiers_complete = self.are_tiers_complete().await?;
-            self.expire_summaries(tiers::expired(&snapshot.summarized(), now_ms), are_tiers_complete).await?;
-            self.env.cluster.catch_up().await?;
-            self.catalog.apply_to_engine();
-        }
-        let view = self.env.cluster.view();
-        let ends = view.expiring_horizons().into_iter().map(|(name, horizon, retention_ms)| {
-            (name, if dry_run { horizon.max(due(retention_ms)) } else { horizon } + 1)
-        });
-        Ok(expiries(ends.filter(|(_, end)| *end > i64::MIN + 1)))
     }
 
     /// Estimates the size of a namespace's `tiers`, from this node's active series and the size of its samples.

@@ -1,12 +1,12 @@
 //! The ageing of stored data: flushes, compaction, horizons and expiry.
 
 mod chores;
+pub(crate) mod expiry;
 mod horizon;
 mod purge;
 mod retention;
-pub(crate) mod rules;
 mod shortened;
-mod tiers;
+pub(crate) mod survey;
 mod workers;
 
 pub use chores::Chore;

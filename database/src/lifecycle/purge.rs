@@ -1,100 +1,202 @@
-//! Reports and deletes the samples that the retention hides.
+//! Removes hidden data without waiting for the grace period: plan, measure, run.
 
-use super::retention::shorter_than_storage;
-use super::{Retention, rules};
+use super::survey::{self, Question, Survey};
+use super::{Retention, expiry};
 use crate::Error;
-use crate::namespace::retention::Rule;
-use common::setting::Setting;
-use common::time::print_rfc3339;
-use model::Deletion;
-use storage::Amount;
+use crate::namespace::Namespace;
+use model::downsample::floor_day;
+use model::{Deletion, Replica, TimeRange};
+use std::sync::Arc;
+use std::time::Duration;
+use storage::Removal;
+
+/// Timeout for the control plane. A node must be able to free a full disk without it.
+const CONTROL_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for another node to free the space.
+const RECLAIM_TIMEOUT_MS: u64 = 60_000;
+
+/// The part of a purge that each node does itself.
+#[derive(Clone, Copy, prost::Message)]
+pub(super) struct Reclaim {
+    /// If set, the storage ends its grace period for all namespaces, provided that it has this retention.
+    #[prost(uint64, optional, tag = "1")]
+    retention_ms: Option<u64>,
+    #[prost(bool, tag = "2")]
+    trusts_clock: bool,
+    /// Whether blocks with deleted rows are rewritten.
+    #[prost(bool, tag = "3")]
+    cleans: bool,
+}
 
 impl Retention {
-    /// Deletes the expired samples without waiting for the grace period, and returns their amount on this node.
-    pub async fn purge(
-        &self,
-        api::PurgeRequest { dry_run, trust_clock }: api::PurgeRequest,
-    ) -> Result<api::Amount, Error> {
-        let clock = self.env.clock();
-        if !dry_run && shorter_than_storage(&self.catalog.snapshot()).next().is_some() {
-            // The deletions reach all nodes, so this one must know of a retention that was raised again.
-            self.env.cluster.catch_up().await?;
+    /// Removes the hidden data of one namespace or of all, unless it is a dry run.
+    pub async fn purge(self: &Arc<Self>, request: api::PurgeRequest) -> Result<api::Purged, Error> {
+        let api::PurgeRequest { dry_run, trust_clock, namespace, cluster } = request;
+        // A retention may just have been raised again.
+        let caught_up = self.env.within(CONTROL_TIMEOUT, self.env.cluster.catch_up()).await;
+        let is_current = matches!(caught_up, Some(Ok(_)));
+        if let Some(name) = &namespace {
+            self.catalog.resolve(name).await?;
         }
+        let is_chosen = |name: &str| namespace.as_ref().is_none_or(|chosen| chosen == name);
         let snapshot = self.catalog.snapshot();
-        let mut expiries = self.expiries_now(shorter_than_storage(&snapshot));
-        if dry_run && trust_clock && clock.doubt().is_some() {
-            // Nothing is hidden while the clock is distrusted, so count what would expire once it is confirmed.
-            let mut all = expiries;
-            let end = |retention_ms| clock.now().0.saturating_sub(retention_ms);
-            all.extend(
-                snapshot
-                    .view
-                    .retention_ms()
-                    .map(|ms| Deletion::expiry(vec![vec![model::namespace::any()]], end(ms))),
-            );
-            return Ok(describe(self.env.with_engine(move |engine| engine.amount_expired(&[], &all)).await?));
-        }
-        if trust_clock && !dry_run {
-            clock.confirm();
-        }
-        if let Some(doubt) = clock.doubt() {
+        let is_whole = snapshot.namespaces.iter().all(|one| is_chosen(one.name()));
+        let now_ms = self.env.clock().now().0;
+        let mut plan = self.plan(is_chosen, now_ms, None);
+        let mut survey = self.measure(&plan, is_whole).await;
+        let doubt = self
+            .env
+            .clock()
+            .doubt()
+            .map(|doubt| doubt.to_string())
+            .or(survey.doubt.take().filter(|_| cluster));
+        if let Some(doubt) = doubt.filter(|_| !trust_clock) {
             return Err(Error::Conflict(format!(
                 "{doubt}, so it is uncertain which samples have expired; correct the clock, or confirm it with `--trust-clock`"
             )));
         }
-        expiries.extend(self.purge_downsampled(dry_run).await?);
-        let counted = expiries.clone();
-        let (whole, finer) = self
-            .env
-            .with_engine(move |engine| {
-                let finer = engine.amount_expired(&[], &counted)?;
-                Ok((if dry_run { engine.hidden() } else { engine.purge()? }, finer))
-            })
-            .await?;
-        let amount = Amount {
-            samples: whole.samples + finer.samples,
-            bytes: whole.bytes + finer.bytes,
-            oldest: whole.oldest.into_iter().chain(finer.oldest).min(),
+        if dry_run {
+            return Ok(self.report(&plan, survey));
+        }
+        if trust_clock {
+            self.env.clock().confirm();
+        }
+        let require_leader = || match is_current {
+            true => Ok(()),
+            false => Err(Error::Overloaded {
+                message: "this purge needs a leader, and none answers".into(),
+                key: "busy",
+                retry_after_s: 5,
+            }),
         };
-        if !dry_run {
-            let by_size = self.size_expiry();
-            // The purge of another node may have deleted the samples, which still take space here.
-            if !expiries.is_empty() || by_size.is_some() {
-                let by_time = expiries.into_iter().filter(|_| finer.samples > 0);
-                self.expire(by_time.chain(by_size).collect()).await?;
-                self.env.with_engine(|engine| engine.clean(&mut || true)).await?;
+        let mut kept = Vec::new();
+        if snapshot.namespaces.iter().any(|one| is_chosen(one.name()) && one.horizon.is_some()) {
+            require_leader()?;
+            let due = |name: &str, retention_ms| {
+                is_chosen(name).then(|| floor_day(now_ms.saturating_sub(retention_ms)))
+            };
+            self.move_horizons_to(&snapshot.view, due).await?;
+            let are_tiers_complete = self.are_tiers_complete().await?;
+            self.env.cluster.catch_up().await?;
+            let previewed =
+                std::mem::replace(&mut plan, self.plan(is_chosen, now_ms, Some(are_tiers_complete)));
+            let remaining = self.plan(is_chosen, now_ms, None);
+            kept.extend(plan.iter().zip(&remaining).filter(|(now, later)| now != later).map(|((name, _), _)| {
+                format!("some expired data of `{name}` is kept, because no majority of copies has summarized it yet; purge again later")
+            }));
+            if !kept.is_empty() || previewed.len() != plan.len() {
+                survey = self.measure(&plan, is_whole).await;
             }
-            let Amount { samples, bytes, .. } = amount;
-            tracing::info!(samples, bytes, "purged expired samples on request");
         }
-        Ok(describe(amount))
+
+        self.catalog.apply_to_engine();
+        // Each storage removes the samples before its own cut-off, but only a deletion reaches a node that is away.
+        let is_direct = is_whole && (!cluster || survey.warnings.is_empty());
+        let cut_off = self.env.engine.visible(TimeRange::ALL).min;
+        let is_needed = |deletion: &&Deletion| !is_direct || deletion.range.max >= cut_off;
+        let cleans = plan.iter().flat_map(|(_, removal)| &removal.after).any(|one| is_needed(&one));
+        let affected =
+            plan.iter().zip(&survey.losses).filter(|(_, loss)| loss.series > 0 || loss.is_estimate);
+        let deletions: Vec<_> =
+            affected.flat_map(|((_, removal), _)| &removal.after).filter(is_needed).cloned().collect();
+        let retention_ms = is_whole.then(|| snapshot.view.shared_settings().retention_ms);
+        let reclaim = Reclaim { retention_ms, trusts_clock: trust_clock, cleans: false };
+        // Whole blocks go first, because that needs no free space.
+        self.reclaim_on(&survey, cluster, reclaim, &mut kept).await?;
+        let by_size = self.size_expiry().filter(|_| is_whole);
+        if cleans || by_size.is_some() {
+            deletions.first().map_or(Ok(()), |_| require_leader())?;
+            self.expire(deletions.into_iter().chain(by_size).collect()).await?;
+            self.reclaim_on(&survey, cluster, Reclaim { cleans: true, ..Reclaim::default() }, &mut kept)
+                .await?;
+        }
+        let api::Amount { samples, bytes, .. } = survey.local;
+        tracing::info!(namespace, samples, bytes, "purged expired samples on request");
+        Ok(api::Purged { kept, ..self.report(&plan, survey) })
     }
 
-    fn expiries_now<'a>(&self, rules: impl IntoIterator<Item = (&'a str, Rule)>) -> Vec<Deletion> {
-        let now = self.env.clock().now().0;
-        rules::expiries(rules, |_, retention_ms| Some(now.saturating_sub(retention_ms)))
-    }
-
-    /// Returns how much of this node's data the rules `after` would hide that the rules `before` do not, and the grace
-    /// period before its deletion.
-    pub(crate) async fn hidden_by(&self, before: Vec<(&str, Rule)>, after: Vec<(&str, Rule)>) -> api::Hidden {
-        let is_whole = !self.catalog.snapshot().has_several()
-            && before.iter().chain(&after).all(|(_, rule)| rule.selector.is_empty());
-        let retention_ms = after.first().map(|(_, rule)| rule.retention_ms);
-        let (before, after) = (self.expiries_now(before), self.expiries_now(after));
-        let count = move |engine: &storage::Engine| match is_whole {
-            true => Ok(engine.hidden_by(retention_ms)),
-            false => engine.amount_expired(&before, &after),
+    /// Returns the removal of each chosen namespace. Until it is known whether the tiers are complete, it assumes that
+    /// everything that has expired is summarized.
+    fn plan(
+        &self,
+        is_chosen: impl Fn(&str) -> bool,
+        now_ms: i64,
+        are_tiers_complete: Option<bool>,
+    ) -> Vec<(String, Removal)> {
+        let plan = |namespace: &Arc<Namespace>| {
+            let lifetimes = namespace.lifetimes(Some(now_ms));
+            let mut removal =
+                Removal { after: lifetimes.expired_samples(), horizon: i64::MAX, ..Removal::default() };
+            removal.after.extend(lifetimes.replaced_samples());
+            if are_tiers_complete != Some(false) {
+                removal.after.extend(expiry::summaries(&lifetimes, &namespace.config.downsample));
+            }
+            let removal =
+                if are_tiers_complete.is_none() { lifetimes.with_due_horizon(removal) } else { removal };
+            (lifetimes.name, removal)
         };
-        let hidden = self.env.with_engine(count).await;
-        api::Hidden {
-            amount: describe(hidden.unwrap_or_default()),
-            removed_after: self.env.settings().retention_grace.print(),
-            is_downsampled: false,
+        self.catalog.snapshot().namespaces.iter().filter(|one| is_chosen(one.name())).map(plan).collect()
+    }
+
+    fn report(&self, plan: &[(String, Removal)], survey: Survey) -> api::Purged {
+        let view = self.env.cluster.view();
+        let affected = plan.iter().zip(&survey.losses).filter(|(_, loss)| loss.series > 0);
+        let of_node = |(node, loss)| Some((view.nodes.get(node)?.http_address.clone(), survey::amount(loss)));
+        api::Purged {
+            removes: affected.map(|((name, _), loss)| survey::describe(name, loss)).collect(),
+            nodes: survey.nodes.iter().filter_map(of_node).collect(),
+            amount: survey.local,
+            warnings: survey.warnings,
+            kept: Vec::new(),
         }
     }
-}
 
-fn describe(Amount { samples, bytes, oldest }: Amount) -> api::Amount {
-    api::Amount { samples, bytes, oldest: oldest.map(|oldest| print_rfc3339(oldest.0)) }
+    /// Frees the space on this node, and on the others of `survey` if `cluster` is set.
+    async fn reclaim_on(
+        self: &Arc<Self>,
+        survey: &Survey,
+        cluster: bool,
+        reclaim: Reclaim,
+        kept: &mut Vec<String>,
+    ) -> Result<(), Error> {
+        let view = self.env.cluster.view();
+        let others: Vec<_> =
+            survey.nodes.keys().copied().filter(|node| cluster && *node != view.me).collect();
+        let question =
+            Question { deleted: self.env.engine.deleted(), reclaim: Some(reclaim), ..Question::default() };
+        let retention = self.clone();
+        let own = self.env.blocking("purge", move || retention.reclaim(reclaim));
+        let (own, answers) =
+            futures_util::future::join(own, self.ask(others.clone(), &question, RECLAIM_TIMEOUT_MS)).await;
+        for node in others {
+            let failure = answers
+                .get(&node)
+                .map_or(Some("it has not answered in time"), |answer| answer.failure.as_deref());
+            kept.extend(failure.map(|why| {
+                format!("node {} may not have freed the space yet: {why}", view.address_of(node))
+            }));
+        }
+        own?
+    }
+
+    /// Blocks.
+    pub(super) fn reclaim(
+        &self,
+        Reclaim { retention_ms, trusts_clock, cleans }: Reclaim,
+    ) -> Result<(), Error> {
+        if trusts_clock {
+            self.env.clock().confirm();
+        }
+        if let Some(retention_ms) = retention_ms {
+            if retention_ms != self.env.cluster.view().shared_settings().retention_ms {
+                return Err(Error::Conflict("the retention has changed meanwhile; purge again".to_owned()));
+            }
+            self.catalog.apply_to_engine();
+            self.env.engine.purge().map_err(model::Error::from)?;
+        }
+        if cleans {
+            self.env.engine.clean(&mut || true).map_err(model::Error::from)?;
+        }
+        Ok(())
+    }
 }

@@ -3,60 +3,32 @@
 //! Reads hide the expired samples at once. Deletions remove them later, so that all replicas stay equal.
 //! [`cluster_core::expiry`] has the grace period.
 
-use super::shortened::Shortening;
-use super::{rules, tiers};
+use super::expiry;
 use crate::Error;
-use crate::namespace::retention::Rule;
-use crate::namespace::{Catalog, Snapshot, is_replicated};
+use crate::namespace::{Catalog, is_replicated};
 use crate::resources::Environment;
 use cluster_core::expiry::Pacer;
 use cluster_core::state::Command;
-use model::{Deletion, namespace};
+use cluster_core::view::View;
+use model::{Deletion, Lane, namespace};
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Returns the rules that are shorter than the retention of the storage.
-pub(super) fn shorter_than_storage(snapshot: &Snapshot) -> impl Iterator<Item = (&str, Rule)> {
-    let longest = snapshot.view.retention_ms().unwrap_or(i64::MAX);
-    snapshot.namespaces.iter().flat_map(move |namespace| {
-        // The samples of a downsampled namespace expire with its horizon. Storage expires none of its summaries.
-        let applies = move |rule: &Rule| match snapshot.view.details.of(namespace.name()).current_horizon() {
-            Some(_) => !rule.selector.is_empty(),
-            None => rule.retention_ms < longest,
-        };
-        namespace.config.retentions().into_iter().filter(applies).map(|rule| (namespace.name(), rule))
-    })
-}
-
 pub struct Retention {
     pub(super) env: Arc<Environment>,
     pub(super) catalog: Arc<Catalog>,
-    shortening: Shortening,
+    /// The warning about hidden data, after a hash of its causes.
+    pub(super) warning: Mutex<Option<(u64, String)>>,
 }
 
 impl Retention {
     pub(crate) fn new(env: Arc<Environment>, catalog: Arc<Catalog>) -> Arc<Retention> {
-        Arc::new(Retention { env, catalog, shortening: Shortening::default() })
-    }
-
-    /// Returns the warning about a lowered retention or size limit.
-    pub(crate) fn condition(&self) -> Option<String> {
-        self.shortening.message(&self.env.engine)
-    }
-
-    /// Counts the samples that a lowered retention or size limit hides.
-    pub(crate) async fn count_hidden_samples(self: Arc<Self>) {
-        loop {
-            if self.env.engine.shortened().is_some() {
-                let name = if self.catalog.snapshot().has_several() { "NAME" } else { namespace::DEFAULT };
-                let retention = self.clone();
-                let count = move || retention.shortening.count(&retention.env.engine, name);
-                let _ = self.env.blocking("hidden samples", count).await;
-            }
-            self.env.sleep(POLL_INTERVAL).await;
-        }
+        let retention = Arc::new(Retention { env, catalog, warning: Mutex::default() });
+        retention.answer_peers();
+        retention
     }
 
     pub(crate) fn apply_size_limit(&self) {
@@ -65,13 +37,15 @@ impl Retention {
         self.env.engine.set_size_limit(self.env.settings().size_limit(&view));
     }
 
-    /// Deletes expired samples on all nodes.
+    /// Deletes expired rows on all nodes.
     pub(crate) async fn expire(&self, expiries: Vec<Deletion>) -> Result<(), Error> {
-        for Deletion { selectors, range, .. } in expiries {
-            let (rules, before) =
-                (selectors.len(), common::time::print_rfc3339(range.max.0.saturating_add(1)));
+        for Deletion { selectors, range, .. } in expiry::combine(expiries) {
+            let rules = selectors.len();
             self.env.cluster.delete(None, selectors, range).await?;
-            tracing::info!(rules, before, "deleted expired samples");
+            if Lane::of(range) == Lane::Samples {
+                let before = common::time::print_rfc3339(range.max.0.saturating_add(1));
+                tracing::info!(rules, before, "deleted expired samples");
+            }
         }
         Ok(())
     }
@@ -103,9 +77,10 @@ impl Retention {
         let snapshot = self.catalog.snapshot();
         let view = &snapshot.view;
         let clock = self.env.clock();
-        let has_summaries = || !snapshot.summarized().is_empty();
+        let longest_ms = |view: &View| view.retention_ms().unwrap_or(i64::MAX);
+        let longest = longest_ms(view);
         let leads = view.leader == Some(view.me)
-            && (shorter_than_storage(&snapshot).next().is_some() || has_summaries());
+            && snapshot.namespaces.iter().any(|one| !expiry::at(one, longest, 0).is_empty());
         let grace_ms = common::time::millis(self.env.settings().retention_grace).unsigned_abs();
         let round = view.details.round.as_ref();
         let now_ms = clock.cut_off(Some(0)).filter(|_| leads);
@@ -119,11 +94,21 @@ impl Retention {
             else {
                 return Ok(());
             };
-            let due = |name: &str, retention_ms| rules::due(round, step.now_ms, name, retention_ms);
-            let due = rules::expiries(shorter_than_storage(&snapshot), due);
+            let longest = longest_ms(&snapshot.view);
+            let mut due: Vec<_> = snapshot
+                .namespaces
+                .iter()
+                .flat_map(|one| expiry::due(one, longest, round, step.now_ms))
+                .collect();
+            let must_wait =
+                |one: &mut Deletion| !are_tiers_complete && Lane::of(one.range) == Lane::Summaries;
+            step.postpones = due.extract_if(.., must_wait).count() > 0;
+            if step.postpones {
+                tracing::warn!(
+                    "expired summaries are kept for now: no majority of copies has made the coarser tiers from them"
+                );
+            }
             self.expire(due).await?;
-            let due = tiers::due(&snapshot.summarized(), round, step.now_ms);
-            step.postpones = !self.expire_summaries(due, are_tiers_complete).await?;
         }
         self.env.cluster.propose(Command::AdvanceExpiry { step }).await?;
         Ok(())

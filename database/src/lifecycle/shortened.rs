@@ -1,85 +1,156 @@
-//! Warns about a lowered retention or size limit while the change can still be undone.
+//! Warns about data that a change of the settings hides, while the change can still be undone.
 
-use common::setting::{Bytes, Setting};
+use super::{Retention, expiry, survey};
+use crate::namespace::{Config, Lifetimes, Namespace, Snapshot};
+use common::setting::{self, Bytes, Setting};
+use common::time::{millis, print_duration_ms, print_rfc3339};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
+use std::time::Duration;
+use storage::{Amount, Loss, LoweredLimits, Removal};
 
-use common::time::{print_duration_ms, print_rfc3339};
-use parking_lot::Mutex;
-use storage::{Amount, Engine, Lowered, LoweredLimits};
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between counts of the hidden data, which read the disk.
+const RECOUNT: Duration = Duration::from_secs(60);
+/// Maximum number of namespaces that the warning describes.
+const NAMESPACES_MAX: usize = 3;
 
-/// Interval between counts of the samples that a lowered limit will remove.
-const RECOUNT_MS: u64 = 60_000;
-
-/// Caches the warning about a lowered limit, because counting the affected samples reads the disk. An entry is used
-/// only while the engine still has the limits that it describes.
-#[derive(Default)]
-pub struct Shortening(Mutex<Option<(LoweredLimits, String)>>);
-
-impl Shortening {
-    /// Returns the cached warning about a lowered limit, if it is still current.
-    pub fn message(&self, engine: &Engine) -> Option<String> {
-        self.cached(&engine.shortened()?, 2 * RECOUNT_MS)
+impl Retention {
+    /// Returns the warning, unless it is outdated.
+    pub(crate) fn condition(&self) -> Option<String> {
+        let (causes, text) = self.warning.lock().clone()?;
+        (Some(causes) == self.causes()).then_some(text)
     }
 
-    /// Recomputes the warning about a lowered limit if it is outdated, and logs it the first time. Blocks.
-    pub fn count(&self, engine: &Engine, namespace: &str) {
-        let Some(now) = engine.shortened().filter(|now| self.cached(now, RECOUNT_MS).is_none()) else {
-            return;
+    /// Returns a hash of everything that the warning depends on, apart from time, or `None` if nothing has changed lately.
+    fn causes(&self) -> Option<u64> {
+        let snapshot = self.catalog.snapshot();
+        let lowered = self.env.engine.shortened();
+        let mut hasher = DefaultHasher::new();
+        let changed =
+            snapshot.namespaces.iter().filter(|one| !self.former(&snapshot, one, lowered).is_empty());
+        let count = changed.inspect(|one| Arc::as_ptr(one).hash(&mut hasher)).count();
+        let limits = lowered.map(|one| {
+            (one.retention_ms.map(|limit| limit.was), one.bytes.map(|limit| (limit.was, limit.before.0)))
+        });
+        (limits, self.env.engine.cleaned()).hash(&mut hasher);
+        (count > 0 || lowered.is_some()).then(|| hasher.finish())
+    }
+
+    pub(crate) async fn count_hidden_samples(self: Arc<Self>) {
+        let mut counted = (None, Duration::ZERO);
+        loop {
+            let causes = self.causes();
+            if causes.is_some() && (causes != counted.0 || self.env.now() >= counted.1 + RECOUNT) {
+                counted = (causes, self.env.now());
+                let retention = self.clone();
+                let text = self
+                    .env
+                    .blocking("hidden samples", move || retention.describe_hidden())
+                    .await
+                    .ok()
+                    .flatten();
+                if let Some(text) = text.as_ref().filter(|_| self.condition().is_none()) {
+                    tracing::warn!("{text}");
+                }
+                *self.warning.lock() = causes.zip(text);
+            }
+            self.env.sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Returns the settings of a namespace during the grace period, oldest first, each with the running time that is left
+    /// to return to it. After a restart, they may be unknown.
+    fn former(
+        &self,
+        snapshot: &Snapshot,
+        namespace: &Namespace,
+        lowered: Option<LoweredLimits>,
+    ) -> Vec<(Option<Config>, u64)> {
+        let grace_ms = millis(self.env.settings().retention_grace).unsigned_abs();
+        let running_ms = self.env.clock().running_ms();
+        let mut former = namespace.tenant.former.lock();
+        former.retain(|(_, until_ms)| until_ms.saturating_add(grace_ms) > running_ms);
+        if !snapshot.has_several()
+            && namespace.horizon.is_none()
+            && namespace.config.retention_rules.is_empty()
+        {
+            // The storage keeps this history itself.
+            let Some(lowered) = lowered.and_then(|all| all.retention_ms) else { return Vec::new() };
+            let retention = lowered.was.map_or(setting::Retention::Forever, setting::Retention::Millis);
+            return vec![(Some(Config { retention, ..namespace.config.clone() }), lowered.left_ms)];
+        }
+        let known = former
+            .iter()
+            .map(|(config, until_ms)| (Some(config.clone()), until_ms.saturating_add(grace_ms) - running_ms));
+        let round = snapshot.view.details.round.as_ref().filter(|round| round.is_waiting(namespace.name()));
+        let left_ms = round
+            .map(|round| grace_ms.saturating_sub(round.ran_ms))
+            .or_else(|| Some(lowered?.retention_ms?.left_ms));
+        known.chain(left_ms.filter(|_| former.is_empty()).map(|left_ms| (None, left_ms))).collect()
+    }
+
+    /// Blocks.
+    fn describe_hidden(&self) -> Option<String> {
+        let snapshot = self.catalog.snapshot();
+        let lowered = self.env.engine.shortened();
+        let describe = |one: &Arc<Namespace>| {
+            self.former(&snapshot, one, lowered)
+                .into_iter()
+                .find_map(|(config, left_ms)| self.describe_change(one, config, left_ms))
         };
-        let message = describe(engine, namespace, now);
-        if let Some(message) = message.as_ref().filter(|_| self.message(engine).is_none()) {
-            tracing::warn!("{message}");
+        let mut causes: Vec<String> =
+            snapshot.namespaces.iter().filter_map(describe).take(NAMESPACES_MAX + 1).collect();
+        if let Some(last) = causes.get_mut(NAMESPACES_MAX) {
+            "more namespaces have hidden data".clone_into(last);
         }
-        *self.0.lock() = message.map(|message| (now, message));
+        causes.extend(lowered.and_then(|all| {
+            let lowered = all.bytes?;
+            let Amount { samples, oldest, .. } = self.env.engine.amount_before(lowered.before);
+            Some(format!(
+                "`retention_bytes` was lowered: {samples} samples from {} on exceed it, and are removed for good after {} of running time. Setting it back to {} keeps them",
+                print_rfc3339(oldest?.0),
+                print_minutes(lowered.left_ms),
+                lowered.was.map_or("0".to_owned(), |was| Bytes(was).print()),
+            ))
+        }));
+        (!causes.is_empty()).then(|| causes.join("; ") + "; `sarsen ns purge` frees the space now")
     }
 
-    fn cached(&self, now: &LoweredLimits, age_ms_max: u64) -> Option<String> {
-        let (then, message) = self.0.lock().clone()?;
-        let is_current = is_alike(then.retention_ms, now.retention_ms, age_ms_max)
-            && is_alike(then.bytes, now.bytes, age_ms_max);
-        is_current.then_some(message)
-    }
-}
-
-/// Returns whether `then` and `now` describe the same change of a limit, observed less than `age_ms_max` apart.
-fn is_alike<T: PartialEq>(then: Option<Lowered<T>>, now: Option<Lowered<T>>, age_ms_max: u64) -> bool {
-    match (then, now) {
-        (Some(then), Some(now)) => {
-            let moved_ms = then.before.0.abs_diff(now.before.0).max(then.left_ms.abs_diff(now.left_ms));
-            then.was == now.was && moved_ms < age_ms_max
-        }
-        (then, now) => then.is_none() && now.is_none(),
-    }
-}
-
-/// Describes the samples that a lowered limit will remove and how to keep them. Returns `None` if there are none.
-fn describe(
-    engine: &Engine,
-    namespace: &str,
-    LoweredLimits { retention_ms, bytes }: LoweredLimits,
-) -> Option<String> {
-    let by_time = retention_ms.and_then(|lowered| {
-        let (samples, left) = describe_affected(engine, &lowered)?;
-        let was = lowered.was.map_or("forever".to_owned(), print_duration_ms);
+    fn describe_change(&self, namespace: &Namespace, former: Option<Config>, left_ms: u64) -> Option<String> {
+        let name = namespace.name();
+        let now_ms = self.env.clock().cut_off(Some(0))?;
+        let lifetimes = namespace.lifetimes(Some(now_ms));
+        let removal = match &former {
+            Some(config) => {
+                Lifetimes::at(name, config, namespace.horizon, Some(now_ms)).change_to(&lifetimes)
+            }
+            // Without a change, this data would be gone by now.
+            None => Removal {
+                after: expiry::at(
+                    namespace,
+                    i64::MAX,
+                    now_ms.saturating_sub(millis(self.env.settings().retention_grace).saturating_mul(2)),
+                ),
+                horizon: namespace.horizon.unwrap_or(i64::MIN),
+                ..Removal::default()
+            },
+        };
+        let shards = self.shards_of(self.env.cluster.me());
+        let losses = self.env.engine.measure(&removal, &shards, survey::ROWS_MAX / 10);
+        let loss = Some(Loss::of_parts(losses.into_values(), shards.len()))
+            .filter(|loss| loss.lost + loss.summaries > 0)?;
+        let undo = former.map_or("The previous setting".to_owned(), |config| {
+            format!("`{}`", config.command_from(name, &namespace.config))
+        });
         Some(format!(
-            "the retention was shortened: {samples} are hidden, and removed for good after {left} of running time. \
-             `sarsen ns apply {namespace} retention={was}` brings them back; "
+            "the retention was shortened: `{name}` loses, on this node, {}. They are removed for good after {} of running time. {undo} brings them back",
+            survey::describe(name, &loss),
+            print_minutes(left_ms)
         ))
-    });
-    let by_size = bytes.and_then(|lowered| {
-        let (samples, left) = describe_affected(engine, &lowered)?;
-        let was = lowered.was.map_or("0".to_owned(), |was| Bytes(was).print());
-        Some(format!(
-            "`retention_bytes` was lowered: {samples} exceed it, and are removed for good after {left} of running time. \
-             Setting it back to {was} keeps them; "
-        ))
-    });
-    let causes: String = by_time.into_iter().chain(by_size).collect();
-    (!causes.is_empty()).then(|| causes + "`sarsen ns purge` frees the space now")
+    }
 }
 
-/// Formats the samples beyond a lowered limit, and the time until they are removed.
-fn describe_affected<T>(engine: &Engine, lowered: &Lowered<T>) -> Option<(String, String)> {
-    let Amount { samples, oldest, .. } = engine.amount_before(lowered.before);
-    let left_ms = i64::try_from(lowered.left_ms / 60_000 * 60_000).unwrap_or(i64::MAX).max(60_000);
-    Some((format!("{samples} samples from {} on", print_rfc3339(oldest?.0)), print_duration_ms(left_ms)))
+fn print_minutes(ms: u64) -> String {
+    print_duration_ms(i64::try_from(ms / 60_000 * 60_000).unwrap_or(i64::MAX).max(60_000))
 }

@@ -51,8 +51,8 @@ impl Tenancy {
 pub struct Catalog {
     pub(super) env: Arc<Environment>,
     current: RwLock<Arc<Snapshot>>,
-    /// The view whose settings the engine has.
-    pub(super) applied: Mutex<Option<Arc<View>>>,
+    /// The namespaces whose settings the engine has.
+    pub(super) applied: Mutex<Option<Arc<Snapshot>>>,
     reads: Mutex<(Reads, Reservation)>,
 }
 

@@ -18,6 +18,8 @@ use std::time::Duration;
 /// The value that turns a setting off.
 pub(crate) const OFF: &str = "off";
 pub(crate) const RELABEL: &str = "write_relabel_configs";
+/// The settings that decide how long data is kept.
+pub(crate) const LIFETIMES: [&str; 3] = ["retention", "retention_rules", "downsample"];
 /// Names of the settings in a [`view::Namespace`].
 pub const SETTINGS: [&str; 4] = ["retention", "durability", "write_consistency", "read_consistency"];
 
@@ -132,6 +134,30 @@ impl Config {
         self.retention_rules.iter().cloned().chain(own).collect()
     }
 
+    /// Returns the longest time for which data is kept at any resolution.
+    fn longest_ms(&self) -> i64 {
+        self.downsample.last().map(|tier| tier.retention_ms).or(self.retention_ms()).unwrap_or(i64::MAX)
+    }
+
+    /// Returns the names of the settings that differ.
+    pub fn differences(&self, other: &Config) -> impl Iterator<Item = &'static str> {
+        Config::NAMES.iter().copied().filter(|name| self.get(name) != other.get(name))
+    }
+
+    /// Returns the command that gives these lifetimes to a namespace with the `current` settings.
+    pub fn command_from(&self, namespace: &str, current: &Config) -> String {
+        let mut wanted = self.clone();
+        // A rule without effect would be refused.
+        wanted.retention_rules.retain(|rule| rule.retention_ms <= self.longest_ms());
+        let argument = |name: &str| match wanted.get(name) {
+            text if text.contains('{') => format!(" {name}='{}'", text.replace('\'', r"'\''")),
+            text => format!(" {name}={text}"),
+        };
+        let arguments: String =
+            self.differences(current).filter(|name| LIFETIMES.contains(name)).map(argument).collect();
+        format!("sarsen ns apply {namespace}{arguments}")
+    }
+
     pub fn pair_labels(&self) -> Option<PairLabels> {
         Some(PairLabels { replica: self.ha_replica_label.clone()?, group: self.ha_group_labels.clone() })
     }
@@ -145,7 +171,7 @@ impl Config {
     /// Makes the checks that apply only to a new value of the named setting.
     pub fn check_new(&self, name: &str) -> Result<(), String> {
         match name {
-            "retention_rules" => retention::check(&self.retention_rules, self.retention),
+            "retention_rules" => retention::check(&self.retention_rules, self.longest_ms()),
             RELABEL => Program::new(&self.write_relabel_configs, &model::Account::default())
                 .map(drop)
                 .map_err(|why| format!("`{name}`: {why}")),

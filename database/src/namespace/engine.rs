@@ -1,7 +1,8 @@
 //! Passes the settings of the namespaces to the storage engine.
 
+use super::config::LIFETIMES;
 use super::limits::series_on_node;
-use super::{Catalog, SETTINGS, Snapshot};
+use super::{Catalog, Config, Snapshot};
 use crate::resources::Settings;
 use cluster_core::view::{Namespace, View};
 use common::setting::Durability;
@@ -12,12 +13,12 @@ use storage::NamespaceOptions;
 const INTERVAL: Duration = Duration::from_secs(1);
 
 impl Catalog {
-    /// Brings the engine's settings up to date, and logs the changes of `default`.
+    /// Brings the engine's settings up to date, and logs the changes.
     pub(crate) fn apply_to_engine(&self) {
         let mut applied = self.applied.lock();
         let snapshot = self.snapshot();
         let view = &snapshot.view;
-        if applied.as_ref().is_some_and(|applied| Arc::ptr_eq(applied, view)) {
+        if applied.as_ref().is_some_and(|applied| Arc::ptr_eq(applied, &snapshot)) {
             return;
         }
         let held = view.held_by(view.me).len() as f64 / f64::from(view.shards());
@@ -32,17 +33,26 @@ impl Catalog {
         self.env.engine.set_downsampling(snapshot.downsampling());
         let (retention_ms, durability) = storage_settings(&view.shared_settings());
         self.env.engine.set_retention_and_durability(retention_ms, durability);
-        if let Some(before) =
-            applied.replace(view.clone()).filter(|before| before.namespace() != view.namespace())
-        {
-            let text = |view: &View| {
-                SETTINGS.map(|name| format!("{name}={}", super::get(&view.namespace(), name))).join(" ")
+        let Some(before) = applied.replace(snapshot.clone()) else { return };
+        for (old, new) in snapshot.namespaces.iter().filter_map(|new| Some((before.get(new.name())?, new))) {
+            if Arc::ptr_eq(old, new) || old.id != new.id {
+                continue;
+            }
+            let changed = Vec::from_iter(old.config.differences(&new.config));
+            let text = |config: &Config| {
+                Vec::from_iter(changed.iter().map(|name| format!("{name}={}", config.get(name)))).join(" ")
             };
-            tracing::info!(
-                was = text(&before),
-                is = text(view),
-                "the settings of the namespace `default` changed"
-            );
+            if !changed.is_empty() {
+                tracing::info!(
+                    was = text(&old.config),
+                    is = text(&new.config),
+                    "the settings of the namespace `{}` changed",
+                    new.name()
+                );
+            }
+            if changed.iter().any(|name| LIFETIMES.contains(name)) {
+                new.tenant.former.lock().push((old.config.clone(), self.env.clock().running_ms()));
+            }
         }
     }
 

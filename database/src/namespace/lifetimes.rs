@@ -1,18 +1,37 @@
-//! The stored rows that the settings of a namespace keep at one moment.
+//! The resolution at which a namespace shows each time. Reads, expiry, previews and messages all derive from it.
+//!
+//! ```text
+//!   hidden or gone │ coarse summaries │ fine summaries │ samples
+//! ─────────────────┴──────────────────┴────────────────┴───────────────┴──────▶
+//!               oldest                              horizon ─────▶ due horizon
+//! ```
+//!
+//! Stored rows that it does not show are hidden, until the grace period or a purge removes them.
 
 use super::config::Config;
 use super::retention::Rule;
 use cluster_core::details::NamespaceDetails;
 use cluster_core::view::{self, View};
-use model::downsample::Tiers;
-use model::{Deletion, Lane, TimeRange, namespace};
+use common::time::print_rfc3339;
+use model::downsample::{TIMES, Tiers, floor_day};
+use model::time::without;
+use model::{Deletion, Lane, Matcher, TimeRange, namespace};
+use std::fmt;
+use storage::Removal;
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Lifetimes {
+    pub name: String,
     /// The oldest timestamp that is kept at any resolution.
     pub oldest: i64,
+    /// The oldest timestamp within the `retention`, unless that is unlimited.
+    pub cut_off: Option<i64>,
     pub tiers: Tiers,
-    /// The rows that `retention_rules` have expired.
+    /// The horizon, while the namespace may have summaries, even hidden ones.
+    pub summarized_until: Option<i64>,
+    /// The rows that `retention_rules` have expired, with a client's selectors.
+    pub rules: Vec<Deletion>,
+    /// The same for stored series.
     pub expiries: Vec<Deletion>,
     /// The interval by which samples are deduplicated before they are summarized.
     pub dedup_ms: Option<i64>,
@@ -20,40 +39,51 @@ pub struct Lifetimes {
 
 impl Lifetimes {
     /// Evaluates settings at the time `now`. Without a time that can be trusted, nothing has expired.
+    pub(crate) fn at(name: &str, config: &Config, horizon: Option<i64>, now: Option<i64>) -> Lifetimes {
+        let downsampling = config.downsampling(horizon.or(Some(i64::MIN)));
+        let tiers = downsampling.map(|one| one.visible(now)).unwrap_or_default();
+        let cut_off = now.zip(config.retention_ms()).map(|(now, ms)| now.saturating_sub(ms));
+        let expiry = |rule: &Rule| {
+            Some(Deletion::expiry(vec![rule.selector.clone()], now?.saturating_sub(rule.retention_ms)))
+        };
+        let rules: Vec<Deletion> = config.retention_rules.iter().filter_map(expiry).collect();
+        let confine = |rule: &Deletion| Deletion {
+            selectors: vec![namespace::confine(name, &rule.selectors[0])],
+            ..*rule
+        };
+        Lifetimes {
+            name: name.to_owned(),
+            oldest: tiers
+                .resolutions
+                .iter()
+                .map(|(_, after)| after + 1)
+                .fold(cut_off.unwrap_or(i64::MIN), i64::min),
+            expiries: rules.iter().map(confine).collect(),
+            summarized_until: horizon,
+            dedup_ms: config.dedup_interval,
+            cut_off,
+            rules,
+            tiers,
+        }
+    }
+
+    /// Like [`Lifetimes::of`], for stored settings.
     pub fn new(
         name: &str,
         fields: &view::Namespace,
         details: &NamespaceDetails,
         now: Option<i64>,
     ) -> Lifetimes {
-        let config = Config::parse(fields, details);
-        let downsampling = config.downsampling(details.horizon.or(Some(i64::MIN)));
-        let tiers = downsampling.map(|one| one.visible(now)).unwrap_or_default();
-        let cut_off = now.zip(config.retention_ms()).map_or(i64::MIN, |(now, ms)| now.saturating_sub(ms));
-        let expiry = |rule: &Rule| {
-            let selector =
-                [namespace::confine(name, &rule.selector), vec![namespace::matcher(name)]].concat();
-            Some(Deletion::expiry(vec![selector], now?.saturating_sub(rule.retention_ms)))
-        };
-        let summarized = tiers
-            .resolutions
-            .iter()
-            .map(|(_, after)| after + 1)
-            .filter(|first| *first <= tiers.horizon)
-            .min();
-        let longest = tiers.resolutions.iter().map(|(_, after)| after + 1).fold(cut_off, i64::min);
-        let sampled = tiers.sampled(TimeRange::new(longest, i64::MAX)).map_or(longest, |range| range.min.0);
-        Lifetimes {
-            oldest: summarized.unwrap_or(sampled),
-            expiries: config.retention_rules.iter().filter_map(expiry).collect(),
-            dedup_ms: config.dedup_interval,
-            tiers,
-        }
+        Lifetimes::at(name, &Config::parse(fields, details), details.horizon, now)
     }
 
     /// Returns `None` if the namespace does not exist.
     pub fn of(view: &View, name: &str, now: Option<i64>) -> Option<Lifetimes> {
         Some(Lifetimes::new(name, &view.namespace_named(name)?, view.details.of(name), now))
+    }
+
+    pub(crate) fn is_downsampled(&self) -> bool {
+        !self.tiers.resolutions.is_empty()
     }
 
     /// Returns the time that is kept at any resolution.
@@ -68,9 +98,81 @@ impl Lifetimes {
 
     /// Returns the rows of the summaries that have replaced samples.
     pub fn summaries(&self) -> Vec<TimeRange> {
-        let Tiers { horizon, resolutions } = &self.tiers;
-        let kept = resolutions.iter().filter(|(_, after)| after < horizon);
-        kept.flat_map(|(resolution, after)| resolution.exact_rows(TimeRange::new(after + 1, *horizon)))
-            .collect()
+        self.summaries_until(self.tiers.horizon)
+    }
+
+    fn summaries_until(&self, end: i64) -> Vec<TimeRange> {
+        let kept = self.tiers.resolutions.iter().filter(|(_, after)| *after < end);
+        kept.flat_map(|(resolution, after)| resolution.exact_rows(TimeRange::new(after + 1, end))).collect()
+    }
+
+    fn all_series(&self) -> Vec<Vec<Matcher>> {
+        vec![vec![namespace::matcher(&self.name)]]
+    }
+
+    /// Returns the deletion of the samples that summaries have replaced.
+    pub(crate) fn replaced_samples(&self) -> Option<Deletion> {
+        (self.tiers.horizon > i64::MIN)
+            .then(|| Deletion::expiry_of_samples(self.all_series(), self.tiers.horizon + 1))
+    }
+
+    /// Returns the deletions of the samples that have expired without a replacement.
+    pub(crate) fn expired_samples(&self) -> Vec<Deletion> {
+        let own = self
+            .cut_off
+            .filter(|_| !self.is_downsampled())
+            .map(|end| Deletion::expiry(self.all_series(), end));
+        self.expiries.iter().cloned().chain(own).collect()
+    }
+
+    /// Returns the deletions of all summaries but the rows that are `kept`.
+    pub(crate) fn summaries_except(&self, kept: impl IntoIterator<Item = TimeRange>) -> Vec<Deletion> {
+        let rows = without(self.summarized_until.map(|_| Lane::Summaries.rows()), kept);
+        rows.into_iter().map(|range| Deletion { number: 0, selectors: self.all_series(), range }).collect()
+    }
+
+    /// Returns the deletions of all rows that are not shown.
+    pub(crate) fn hidden(&self) -> Vec<Deletion> {
+        let summaries = self.summaries_except(self.summaries_until(TIMES.max.0));
+        [self.expired_samples(), Vec::from_iter(self.replaced_samples()), summaries].concat()
+    }
+
+    /// Adds the samples that go when the horizon catches up with the retention.
+    pub(crate) fn with_due_horizon(&self, mut removal: Removal) -> Removal {
+        if let Some(due) =
+            self.cut_off.map(floor_day).filter(|due| self.is_downsampled() && *due > self.tiers.horizon)
+        {
+            let is_partly_lost = self.oldest > self.tiers.horizon + 1;
+            removal
+                .after
+                .extend(is_partly_lost.then(|| Deletion::expiry_of_samples(self.all_series(), self.oldest)));
+            removal.replaced = Some(Deletion::expiry_of_samples(self.all_series(), due + 1));
+        }
+        removal
+    }
+
+    /// Returns the effect of other settings, which are evaluated at the same time.
+    pub(crate) fn change_to(&self, new: &Lifetimes) -> Removal {
+        let horizon = self.summarized_until.unwrap_or(i64::MIN);
+        let removal = Removal { before: self.hidden(), after: new.hidden(), horizon, replaced: None };
+        if new.cut_off > self.cut_off || new.oldest > self.oldest {
+            new.with_due_horizon(removal)
+        } else {
+            removal
+        }
+    }
+}
+
+/// Lists the resolutions with their times, newest first.
+impl fmt::Display for Lifetimes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let after = |time: i64| {
+            if time == i64::MIN { "of any age".to_owned() } else { format!("after {}", print_rfc3339(time)) }
+        };
+        write!(f, "samples {}", after(self.cut_off.unwrap_or(i64::MIN).max(self.tiers.horizon)))?;
+        self.tiers
+            .resolutions
+            .iter()
+            .try_for_each(|(resolution, time)| write!(f, ", summaries of {resolution} {}", after(*time)))
     }
 }

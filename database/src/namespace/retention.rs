@@ -63,14 +63,14 @@ pub(super) fn print(rules: &[Rule]) -> String {
     or_off(&rules.iter().map(print).reduce(|all, rule| format!("{all}, {rule}")))
 }
 
-/// Fails if one of the rules could have no effect under the namespace's own `retention`.
-pub(crate) fn check(rules: &[Rule], retention: Retention) -> Result<(), String> {
-    match retention {
-        Retention::Millis(own) if rules.iter().any(|rule| rule.retention_ms > own) => Err(format!(
+/// Fails if one of the rules could have no effect, because the namespace keeps nothing for more than `longest_ms`.
+pub(crate) fn check(rules: &[Rule], longest_ms: i64) -> Result<(), String> {
+    match rules.iter().any(|rule| rule.retention_ms > longest_ms) {
+        true => Err(format!(
             "`retention_rules` can only shorten the retention of {}; to keep some series longer, raise `retention`, and give the others a rule with `!=`",
-            retention.print()
+            Retention::Millis(longest_ms).print()
         )),
-        _ => Ok(()),
+        false => Ok(()),
     }
 }
 

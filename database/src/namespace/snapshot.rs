@@ -1,13 +1,13 @@
 //! The namespaces of one view. Their settings are parsed once per change.
 
 use super::config::RELABEL;
-use super::{Config, Tenant};
+use super::{Config, Lifetimes, Tenant};
 use crate::Error;
 use cluster_core::view::View;
 use cluster_node::DeletionCursor;
 use ingest::relabel::Relabeler;
 use model::Ledger;
-use model::downsample::{Downsampling, Tier};
+use model::downsample::Downsampling;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
@@ -31,7 +31,7 @@ pub(crate) struct Namespace {
 
 impl Namespace {
     /// Parses the namespace `name`. It keeps the id and the counters that it had `before`.
-    pub(super) fn new(view: &View, name: &str, before: Option<&Arc<Namespace>>) -> Arc<Namespace> {
+    pub fn new(view: &View, name: &str, before: Option<&Arc<Namespace>>) -> Arc<Namespace> {
         let new_id = || NamespaceId { name: name.into(), generation: view.deleted };
         Arc::new(Namespace {
             id: before.map_or_else(new_id, |before| before.id.clone()),
@@ -44,6 +44,10 @@ impl Namespace {
 
     pub fn name(&self) -> &str {
         &self.id.name
+    }
+
+    pub fn lifetimes(&self, now: Option<i64>) -> Lifetimes {
+        Lifetimes::at(self.name(), &self.config, self.horizon, now)
     }
 
     pub fn downsampling(&self) -> Option<Downsampling> {
@@ -105,12 +109,6 @@ impl Snapshot {
     /// Returns whether a namespace other than `default` can hold series.
     pub fn has_several(&self) -> bool {
         self.namespaces.len() > 1
-    }
-
-    /// Returns the namespaces that may have summaries, each with the tiers that it keeps.
-    pub fn summarized(&self) -> Vec<(&str, &[Tier])> {
-        let summarized = self.namespaces.iter().filter(|one| one.horizon.is_some());
-        summarized.map(|one| (one.name(), &one.config.downsample[..])).collect()
     }
 
     /// Returns the settings of the namespaces that are downsampled.

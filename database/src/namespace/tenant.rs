@@ -13,6 +13,8 @@ pub(crate) struct Tenant {
     /// Number of the namespace's queries that run or wait on other nodes.
     pub queries_elsewhere: AtomicU64,
     pub counters: Mutex<Counters>,
+    /// Recent settings with other lifetimes, each with the running time at which it ended.
+    pub former: Mutex<Vec<(super::Config, u64)>>,
 }
 
 /// One node's part of an [`api::NamespaceUsage`].

@@ -66,10 +66,7 @@ pub(crate) fn check(tiers: &[Tier], retention_ms: Option<i64>) -> Result<(), Str
 }
 
 /// Fails if `after` adds a tier, and also expires the summaries that it would be made from.
-pub(crate) fn check_change(before: &[Tier], horizon: Option<i64>, after: &[Tier]) -> Result<(), String> {
-    if horizon <= Some(i64::MIN) {
-        return Ok(());
-    }
+pub(crate) fn check_change(before: &[Tier], after: &[Tier]) -> Result<(), String> {
     for new in after.iter().map(|tier| tier.resolution) {
         let source = before.iter().rfind(|old| new.ms() % old.resolution.ms() == 0);
         if let Some(old) = source.filter(|old| old.resolution != new && !keeps(after, old)) {
@@ -159,13 +156,12 @@ mod tests {
 
     #[test]
     fn a_tier_cannot_be_added_together_with_the_expiry_of_its_source() {
-        let change = |horizon: i64, to: &str| check_change(&tiers("5m:1y,1h:5y"), Some(horizon), &tiers(to));
+        let change = |to: &str| check_change(&tiers("5m:1y,1h:5y"), &tiers(to));
         for to in ["10m:1y,1h:5y", "5m:1y,1d:5y", "5m:1y,1h:2y,1d:5y"] {
-            assert!(change(0, to).unwrap_err().contains("which this change would expire"), "{to}");
-            assert_eq!(change(i64::MIN, to), Ok(()), "all samples still exist");
+            assert!(change(to).unwrap_err().contains("which this change would expire"), "{to}");
         }
         for to in [OFF, "1h:2y", "1m:1y", "5m:90d,1h:5y,1d:forever"] {
-            assert_eq!(change(0, to), Ok(()), "{to}");
+            assert_eq!(change(to), Ok(()), "{to}");
         }
     }
 

@@ -51,11 +51,25 @@ impl SeriesLimiter {
         ))
     }
 
-    /// Completes a durable write: names the cause of refused series, and delays a backfill while flushes are behind.
+    /// Completes a durable write: names the cause of refused rows, and delays a backfill while flushes are behind.
     pub(crate) async fn finish_write(&self, namespace: &Namespace, stored: &mut Stored, batch: &Batch) {
         if !stored.problems.is_empty() {
             let rejected: u64 = stored.problems.tallies().map(|(_, tally)| tally.rows).sum();
             namespace.tenant.counters.lock().rejected_samples += rejected;
+        }
+        if let Some(horizon) = namespace.horizon.filter(|horizon| *horizon > i64::MIN)
+            && stored.problems.tally(Reason::Rejected(RejectReason::TooOld)).problems > 0
+        {
+            stored.problems.cause = Some(format!(
+                "out of bounds: summaries have replaced the samples of `{}` up to {}, whatever its `retention` is now. It keeps {}; write older samples to another namespace",
+                namespace.name(),
+                common::time::print_rfc3339(horizon),
+                namespace.lifetimes(self.env.clock().cut_off(Some(0)))
+            ));
+            stored.problems.reword(
+                RejectReason::TooOld,
+                "out of bounds: timestamp is older than the retention or the horizon",
+            );
         }
         if stored.problems.tally(Reason::Rejected(RejectReason::SeriesLimit)).problems > 0 {
             let own = self.env.engine.namespace_refusal(namespace.name());

@@ -11,6 +11,8 @@ use crate::app::App;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use common::time::{parse_time, print_rfc3339};
+use model::TimeRange;
 use std::sync::Arc;
 
 /// Deletes the existing samples of the matching series on all nodes. With `dry_run=true` it only counts them.
@@ -37,21 +39,29 @@ pub async fn delete_series(
         return Err(ApiError::bad_data("no match[] parameter provided"));
     }
     let range = params.lookup_range()?;
+    let harmless = check_units(range, db.env.clock().now().0)?;
     if range.max < range.min {
         return Err(ApiError::bad_data("end timestamp must not be before start time"));
     }
     let is_dry_run = params.flag("dry_run")?;
     // The series may be being deleted because a label contains a secret.
-    let prepared = read.evaluate_privately(move |context, params| {
-        let selectors = params.selectors(context.account())?;
-        let matched = is_dry_run.then(|| context.reader.count_deletion(&selectors, range)).transpose()?;
-        Ok((selectors, matched))
-    });
-    let (scope, (selectors, matched)) = prepared.await.map_err(|error| match error.kind {
+    let not_committed = |error: ApiError| match error.kind {
         Kind::Unavailable | Kind::Timeout => ApiError { outcome: Some("not_committed"), ..error },
         _ => error,
-    })?;
-    if let Some(matched) = matched {
+    };
+    let prepared = read.evaluate_privately(move |context, params| {
+        let selectors = params.selectors(context.account())?;
+        let found = is_dry_run.then(|| context.reader.count_visible(&selectors, range)).transpose()?;
+        Ok((selectors, found))
+    });
+    let (scope, (selectors, found)) = prepared.await.map_err(not_committed)?;
+    if let Some(found) = found {
+        let mut matched = db
+            .deletions
+            .preview(&scope, &selectors, range, found)
+            .await
+            .map_err(|error| not_committed(error.into()))?;
+        matched.warnings.extend(harmless);
         return Ok(answer(&matched));
     }
     refuse_unless_allowed(&app)?;
@@ -60,6 +70,32 @@ pub async fn delete_series(
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
     accepted(warnings.join("; "))
+}
+
+/// Returns the time that was meant, if `ms` was plainly not given in seconds.
+fn intended(ms: i64, now_ms: i64) -> Option<i64> {
+    const YEAR_MS: i64 = 365 * 86_400_000;
+    let plausible = now_ms - 20 * YEAR_MS..now_ms + 2 * YEAR_MS;
+    let number = ms / 1000;
+    let date =
+        parse_time(&format!("{}-{:02}-{:02}T00:00:00Z", number / 10_000, number / 100 % 100, number % 100));
+    [number, number / 1000]
+        .into_iter()
+        .chain(date)
+        .find(|time| plausible.contains(time) && !plausible.contains(&ms))
+}
+
+/// Fails if a time in the wrong unit widens the range. Returns a warning if it only makes the range empty.
+fn check_units(range: TimeRange, now_ms: i64) -> Result<Option<String>, ApiError> {
+    let [start, end] = [range.min.0, range.max.0].map(|ms| intended(ms, now_ms));
+    let explain = |meant| {
+        format!("a number is read as seconds since 1970; if you mean {}, give that", print_rfc3339(meant))
+    };
+    match (start, end) {
+        (Some(meant), _) if range.min.0 < meant => Err(ApiError::parameter("start", explain(meant))),
+        (None, Some(meant)) if range.max.0 > meant => Err(ApiError::parameter("end", explain(meant))),
+        _ => Ok(start.or(end).map(explain)),
+    }
 }
 
 /// Reclaims the disk space of deleted samples on this node now. Otherwise that happens once no new blocks have been
@@ -86,4 +122,22 @@ fn accepted(warning: String) -> Result<Response, ApiError> {
 fn refuse_unless_allowed(app: &App) -> Result<(), ApiError> {
     let text = "admin APIs disabled: series cannot be deleted on this node unless it is started with --http-delete-series yes";
     if app.config.http_delete_series { Ok(()) } else { Err(ApiError::new(Kind::Unavailable, text)) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wrong_unit_is_refused_only_if_it_widens_the_range() {
+        let now = 1_798_000_000;
+        let check = |[start, end]: [i64; 2]| {
+            check_units(TimeRange::new(start * 1000, end * 1000), now * 1000)
+                .ok()
+                .map(|warning| warning.is_some())
+        };
+        assert_eq!([[0, now * 1000], [now, now * 1_000_000], [20_261_201, now]].map(check), [None; 3]);
+        assert_eq!([[now * 1000, now * 1000], [0, 20_261_201]].map(check), [Some(true); 2]);
+        assert_eq!([[0, now], [1, 9_999_999_999], [0, 9_999_999_999_999]].map(check), [Some(false); 3]);
+    }
 }

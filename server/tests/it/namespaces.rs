@@ -329,8 +329,8 @@ fn a_shorter_retention_hides_only_its_own_samples_until_they_are_purged() {
     let node = with_history("1d");
     let rule = "ns apply team-b retention_rules={env=\"dev\"}:3d";
     let refusal = run(&node, rule).unwrap_err();
-    assert!(refusal.contains("on this node 17 ") && refusal.contains("retention_rules='off'"), "{refusal}");
-    assert!(run(&node, "ns apply team-a retention=7d --dry-run").unwrap().contains("on this node 26 "));
+    assert!(refusal.contains("hides 17 samples") && refusal.contains("retention_rules=off"), "{refusal}");
+    assert!(run(&node, "ns apply team-a retention=7d --dry-run").unwrap().contains("hides 26 samples"));
     assert_eq!(days(&node), [["20", "20"]; 3]);
     let shorten = || {
         [&format!("{rule} --yes"), "ns apply team-a retention=7d --yes"]
@@ -354,6 +354,26 @@ fn a_shorter_retention_hides_only_its_own_samples_until_they_are_purged() {
     restore();
     assert_eq!(days(&node), shortened);
     assert!(node.get("/ns/team-a/api/v1/metadata").text().contains("hazel"));
+}
+
+#[test]
+fn a_purge_of_one_namespace_leaves_the_grace_of_another() {
+    let node = with_history("1d");
+    for name in ["team-a", "team-b"] {
+        run(&node, &format!("ns apply {name} retention=7d --yes")).unwrap();
+    }
+    let purged = run(&node, "ns purge --namespace team-a --yes").unwrap();
+    assert!(purged.contains("team-a: 26 samples") && !purged.contains("team-b"), "{purged}");
+    until("the status names the undo", || {
+        let status = node.get("/api/v1/status/node").text();
+        (status.contains("ns apply team-b retention=forever") && !status.contains("ns apply team-a"))
+            .then_some(())
+    });
+    assert!(run(&node, "ns delete team-b").unwrap_err().contains("42 samples"));
+    for name in ["team-a", "team-b"] {
+        run(&node, &format!("ns apply {name} retention=forever")).unwrap();
+    }
+    assert_eq!(days(&node), [["20", "20"], ["7", "7"], ["20", "20"]]);
 }
 
 #[test]

@@ -56,7 +56,8 @@ pub fn with(target: &str, query: &str) -> String {
 fn example(path: &str) -> (String, bool) {
     let (query, has_dry_run) = match path.trim_start_matches("/api/v1/admin/") {
         "namespaces" => ("?default.durability=interval", true),
-        "purge" | "backups/restore" => ("", true),
+        "purge" => ("", true),
+        "backups/restore" => ("?merge=true", true),
         "backups/prune" => ("?keep=1", true),
         "tenancy" => ("?mode=auto", false),
         "tsdb/delete_series" => ("?match[]=kept", true),
@@ -199,7 +200,10 @@ fn admin_routes_change_nothing_in_a_dry_run_and_destructive_ones_refuse_unknown_
     assert_eq!(previewed.len(), 8);
     for target in previewed {
         let before = state(&node);
-        let answer = node.post(&target, &[], b"");
+        // Jobs on backups run one at a time.
+        let answer = crate::node::until("no conflict", || {
+            Some(node.post(&target, &[], b"")).filter(|answer| answer.status != 409)
+        });
         assert!(answer.status < 300, "{target}: {}", answer.text());
         assert_ne!(state(&node), before, "{target}");
     }

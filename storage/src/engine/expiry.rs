@@ -147,15 +147,6 @@ impl Engine {
         Amount { samples, bytes, ..all }
     }
 
-    /// Returns the amount of visible data that the given retention would hide.
-    pub fn hidden_by(&self, retention_ms: Option<i64>) -> Amount {
-        let cut_off =
-            retention_ms.map_or(i64::MIN, |retention_ms| self.clock.now().0.saturating_sub(retention_ms));
-        let range =
-            self.visible(TimeRange { min: Timestamp::MIN, max: Timestamp(cut_off.saturating_sub(1)) });
-        if range.min <= range.max && cut_off > i64::MIN { self.amount(range) } else { Amount::default() }
-    }
-
     /// Returns the amount of data before `end`, including hidden data.
     pub fn amount_before(&self, end: Timestamp) -> Amount {
         end.0.checked_sub(1).map_or_else(Amount::default, |last| self.amount(TimeRange::new(i64::MIN, last)))

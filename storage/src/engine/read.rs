@@ -36,6 +36,13 @@ impl Selected {
         size_of::<Selected>() + self.labels.memory() + blocks + self.head.as_ref().map_or(0, Snapshot::memory)
     }
 
+    /// Returns the average size of a row in the series' blocks, or 0 if it has none.
+    pub fn bytes_per_row(&self) -> f64 {
+        let blocks = self.blocks.iter().map(|(block, _)| block.meta());
+        blocks.clone().map(|meta| meta.bytes).sum::<u64>() as f64
+            / blocks.map(|meta| meta.samples).sum::<u64>().max(1) as f64
+    }
+
     /// Estimates the largest possible decoded size from the totals of the blocks, without reading them.
     fn decoded_bytes_max(&self) -> u64 {
         let blocks = self.blocks.iter().map(|(block, _)| block.meta());
@@ -267,11 +274,21 @@ impl Collector<'_> {
         block: &Arc<block::Reader>,
         wanted: impl Fn(SeriesId) -> bool,
     ) -> crate::Result<()> {
+        self.block_series(block, 0..block.series_count(), wanted)
+    }
+
+    /// Like [`Collector::block`], for the series with these ascending numbers.
+    pub fn block_series(
+        &mut self,
+        block: &Arc<block::Reader>,
+        numbers: impl IntoIterator<Item = u32>,
+        wanted: impl Fn(SeriesId) -> bool,
+    ) -> crate::Result<()> {
         let span = block.meta().span;
         let inside = self.range.min <= span.min && span.max <= self.range.max;
         let (mut cursor, mut reading, mut bytes) =
             (block.cursor(), block::SampleCursor::default(), Vec::new());
-        for number in 0..block.series_count() {
+        for number in numbers {
             if !inside && !reading.span(block, number)?.overlaps(&self.range) {
                 continue;
             }

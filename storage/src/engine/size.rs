@@ -36,6 +36,11 @@ impl Engine {
         is_left.contains(&true).then_some(end)
     }
 
+    /// Returns the oldest timestamp that the configured size limit keeps, if the blocks exceed it.
+    pub fn oldest_within_size(&self) -> Option<i64> {
+        Some(self.size_cut_off(self.retention.bytes_max())).filter(|time| *time > i64::MIN)
+    }
+
     /// Returns the time span and the size in bytes of every block.
     fn block_sizes(&self) -> Vec<(TimeRange, u64)> {
         self.map_blocks(|block| (time_span(block), block.meta().bytes))

@@ -1,13 +1,13 @@
-//! Estimates how much of the stored data belongs to a namespace, a metric or a selector.
+//! Estimates how much of the stored data belongs to a namespace or a metric.
 
 use super::namespaces::each_active;
 use super::{Amount, Engine};
 use crate::head::Head;
-use crate::postings::{self, Index};
+use crate::postings;
 use crate::{Result, block};
 use model::labels::METRIC_NAME;
 use model::namespace::{self, DEFAULT, LABEL};
-use model::{Deletion, Samples, ShardSet, TimeRange, Timestamp};
+use model::{Samples, ShardSet, TimeRange, Timestamp};
 use std::collections::BTreeMap;
 
 /// The state file with the times at which metrics were last read: `docs/format/reads.md`.
@@ -26,32 +26,6 @@ pub struct Usage {
 fn head_bytes(head: &Head, slots: &[u32]) -> u64 {
     let series = slots.iter().map(|&slot| &head.series[slot as usize]);
     series.filter(|one| !one.is_empty()).map(|one| (one.bytes() + block::FLOAT_BYTES) as u64).sum()
-}
-
-/// Returns, by series, the time range that `after` deletes and `before` does not. Both lists have only expiries.
-fn newly_expired(
-    index: &impl Index,
-    before: &[Deletion],
-    after: &[Deletion],
-) -> Result<Vec<(u32, TimeRange)>> {
-    let last_expired = |expiries: &[Deletion]| {
-        let mut last = BTreeMap::new();
-        for expiry in expiries {
-            for selector in &expiry.selectors {
-                for series in postings::resolve(index, selector)? {
-                    let last = last.entry(series).or_insert(i64::MIN);
-                    *last = expiry.range.max.0.max(*last);
-                }
-            }
-        }
-        Result::<_>::Ok(last)
-    };
-    let before = last_expired(before)?;
-    let range = |(series, last): (u32, i64)| {
-        let first = before.get(&series).map_or(i64::MIN, |last| last.saturating_add(1));
-        (first <= last).then(|| (series, TimeRange::new(first, last)))
-    };
-    Ok(last_expired(after)?.into_iter().filter_map(range).collect())
 }
 
 /// Returns the number of `samples` in `range`, and lowers `oldest` to the first of them.
@@ -145,39 +119,6 @@ impl Engine {
             }
         }
         Ok(all)
-    }
-
-    /// Estimates the data within the engine's retention that the [expiries](Deletion::expiry) `after` cover, and those in
-    /// `before` do not.
-    pub fn amount_expired(&self, before: &[Deletion], after: &[Deletion]) -> Result<Amount> {
-        let mut amount = Amount::default();
-        let Some(all) = after.iter().map(|expiry| expiry.range).reduce(TimeRange::hull) else {
-            return Ok(amount);
-        };
-        let all = self.visible(all);
-        for shard in self.shards.iter().filter(|_| all.min <= all.max) {
-            let (snapshots, blocks) = self.view_shard(shard, all, |head| {
-                let snapshot = |(slot, range): (u32, TimeRange)| {
-                    Some((head.series[slot as usize].snapshot(range)?, range.intersection(all)))
-                };
-                newly_expired(&head.index, before, after)
-                    .map(|found| found.into_iter().filter_map(snapshot).collect::<Vec<_>>())
-            });
-            for (snapshot, range) in snapshots? {
-                let (mut straight, mut side) = (Samples::default(), Vec::new());
-                snapshot.runs(range, &mut straight, &mut side);
-                amount.samples += side
-                    .iter()
-                    .chain([&straight])
-                    .map(|run| count(run, range, &mut amount.oldest))
-                    .sum::<u64>();
-            }
-            for block in blocks.iter() {
-                let found = newly_expired(&**block, before, after)?;
-                add_sampled(block, &found, all, &mut amount)?;
-            }
-        }
-        Ok(amount)
     }
 
     /// Returns the text that [`Engine::save_reads`] has stored, unless it is missing or damaged.

@@ -277,7 +277,7 @@ fn a_shorter_retention_hides_at_once_and_can_be_taken_back_for_the_grace() {
     let engine = world.open();
     let rows = hourly(&engine, 21 * 24);
     run(&world, &engine, 2 * DAY, HOUR / 2);
-    let would = engine.hidden_by(Some(3 * DAY));
+    let would = engine.amount_before(Timestamp(engine.clock().now().0 - 3 * DAY));
     assert_eq!((would.samples, would.oldest), (20 * 24, Some(Timestamp(rows[0].0))));
     assert!(would.bytes > 0);
     let shorten =

@@ -2,7 +2,6 @@
 
 use crate::namespace::Namespace;
 use crate::namespace::reads::ReadKey;
-use crate::namespace::retention::Rule;
 use model::downsample::{Downsampled, Resolution, Summary, Tiers};
 use model::fragment::{Division, EachPart, Fragment, Part};
 use model::namespace::{self, DEFAULT, LABEL};
@@ -29,16 +28,9 @@ impl Expired {
     /// Returns the samples that reads must hide now. While the clock is in doubt, there are none. Storage hides those of a
     /// namespace that `is_alone`.
     pub fn of(namespace: &Namespace, is_alone: bool, clock: &Clock) -> Expired {
-        let downsampling = namespace.downsampling();
-        let own = namespace.config.retention_ms().filter(|_| !is_alone && downsampling.is_none());
-        let expiry = |rule: &Rule| {
-            Some(Deletion::expiry(vec![rule.selector.clone()], clock.cut_off(Some(rule.retention_ms))?))
-        };
-        Expired {
-            oldest: own.and_then(|retention_ms| clock.cut_off(Some(retention_ms))),
-            rules: namespace.config.retention_rules.iter().filter_map(expiry).collect(),
-            tiers: downsampling.map(|one| one.visible(clock.cut_off(Some(0)))).unwrap_or_default(),
-        }
+        let lifetimes = namespace.lifetimes(clock.cut_off(Some(0)));
+        let oldest = lifetimes.cut_off.filter(|_| !is_alone && !lifetimes.is_downsampled());
+        Expired { oldest, rules: lifetimes.rules.into(), tiers: lifetimes.tiers }
     }
 
     fn clip(&self, range: TimeRange) -> TimeRange {

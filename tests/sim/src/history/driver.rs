@@ -218,6 +218,7 @@ impl Driver {
                 self.write(&ns, series, replica, &times, value, import);
             }
             Step::Deltas { ns, id, count, every, repeat, reverse } => {
+                self.tenant(&ns).has_own_series = true;
                 self.send_deltas(&ns, id, count, every.0.max(1), repeat, reverse)
             }
             Step::Scrape { ns, replica } => self.toggle_sender(ns, replica),

@@ -3,7 +3,7 @@
 use super::Problem;
 use super::driver::{Driver, Effect, Failure};
 use super::is_known;
-use super::reference::{Fate, HOUR, Key, MINUTE, Namespace, Promise, RAW, SECOND, Series, Settings};
+use super::reference::{HOUR, Key, MINUTE, Namespace, SECOND, Series, Settings};
 use super::script::Step;
 use crate::program::server::{GRACE_MS, Server};
 use cluster_core::view::View;
@@ -24,6 +24,8 @@ pub(super) struct Tenant {
     /// Writes up to this time are rejected, even after downsampling is turned off.
     pub horizon_max: i64,
     pub samples_sent: usize,
+    /// Whether rules or deltas may have stored series that the model lacks.
+    pub has_own_series: bool,
     /// Each retention, by the time at which it was set.
     retentions: BTreeMap<i64, i64>,
     elected: Option<String>,
@@ -42,6 +44,13 @@ fn settings_in(view: &View, ns: &str) -> Option<Settings> {
         Settings::new(view.namespace_named(ns)?.retention(), details.horizon, !details.rules.is_empty())
             .with(&details.settings),
     )
+}
+
+/// Returns the time of the samples of which a preview says that nothing remains. It names whole seconds.
+fn lost_times(removal: &api::Removal) -> Option<RangeInclusive<i64>> {
+    let [from, to] =
+        [&removal.lost_from, &removal.lost_to].map(|text| common::time::parse_time(text.as_ref()?));
+    Some(from?..=to? + SECOND)
 }
 
 impl Driver {
@@ -105,6 +114,7 @@ impl Driver {
             }
             let tenant = self.tenant(&ns);
             tenant.retentions.insert(now, new.retention);
+            tenant.has_own_series |= new.has_rules;
             tenant.horizon_max = tenant.horizon_max.max(new.horizon);
             tenant.model.change(
                 new,
@@ -175,6 +185,8 @@ impl Driver {
             self.check_change_preview(ns, &new, &preview, began);
         }
         self.undo = None;
+        let times = preview.removes.first().and_then(lost_times);
+        self.model(ns).announced = if preview.warnings.is_empty() { times } else { Some(0..=i64::MAX) };
         let answer = self.insist(apply(false))?;
         let found = settings_in(&self.view, ns);
         self.expect(found.as_ref().is_some_and(|found| found.is_like(&new)), Problem::SettingLost, || {
@@ -182,8 +194,10 @@ impl Driver {
         });
         let was_used = !self.model(ns).samples.is_empty();
         self.count_if(old.is_none(), if was_used { Effect::Recreation } else { Effect::Creation });
-        if answer.hides.is_some() {
-            let changes = answer.changes.into_iter().map(|change| (change.setting, change.from)).collect();
+        if let Some(command) = answer.removes.first().and_then(|one| one.undo.as_ref()) {
+            let arguments = command.split(' ').filter_map(|word| word.split_once('='));
+            let changes =
+                arguments.map(|(name, text)| (name.into(), text.trim_matches('\'').into())).collect();
             self.undo = Some(Undo { ns: ns.to_owned(), changes, began });
         }
         self.pass(SECOND / 2);
@@ -201,10 +215,22 @@ impl Driver {
         let before = self.model(ns).clone();
         let is_lost = |key| before.owed(key, read).is_some() && new.hides(key, began);
         let amount = self.model(ns).measure(is_lost, began, read.ended);
-        if amount.visible + amount.summarized == 0 {
+        let counted = preview.removes.first().map(|one| one.lost_samples);
+        let stays = |key| {
+            before
+                .promise(key)
+                .is_some_and(|one| one.is_visible(key, new, read.ended) && new.keeps(key, read.ended))
+        };
+        let may_go = |key| !stays(key) && !before.settings[0].hides(key, began);
+        let most = self.model(ns).measure(may_go, began, read.ended).most;
+        let is_plausible =
+            counted <= Some(most) || !preview.warnings.is_empty() || self.tenant(ns).has_own_series;
+        self.expect(is_plausible, Problem::WrongPreview, || {
+            format!("a change of `{ns}` previews {counted:?} of at most {most}")
+        });
+        if amount.visible + amount.summarized == 0 || !preview.warnings.is_empty() {
             return;
         }
-        let counted = preview.hides.as_ref().map(|hides| hides.amount.samples);
         let problem = match counted {
             Some(counted) if counted >= amount.visible => Problem::ChangePreviewOmitsSummaries,
             _ if !before.settings[0].tiers.is_empty() => Problem::ChangePreviewOmitsHeldSamples,
@@ -273,25 +299,32 @@ impl Driver {
         let (name, selectors) = request.clone();
         let began = self.now();
         let preview = self.insist(async move |server, _| {
-            server.read(&name, move |reader| reader.count_deletion(&selectors, times)).await
+            let own = selectors.clone();
+            let found = server.read(&name, move |reader| reader.count_visible(&own, times)).await?;
+            server.db.deletions.preview(&server.scope(&name, Share::Queries), &selectors, times, found).await
         });
-        let Ok(api::Matched { samples: counted, .. }) = preview else { return };
+        let Ok(api::Matched { samples: counted, removes, warnings, .. }) = preview else { return };
         let read = self.circumstances(began);
         let amount = self.model(ns).measure(
             |(series, time)| matches(series) && range.contains(&time),
             began,
             read.ended,
         );
+        // A deletion takes whole intervals of summaries, and says so.
+        let named =
+            removes.filter(|one| one.summaries > 0).as_ref().and_then(lost_times).unwrap_or(range.clone());
+        let is_named =
+            |(series, time): Key| matches(series) && (range.contains(&time) || named.contains(&time));
+        let most = self.model(ns).measure(is_named, began, read.ended).most;
         // Without a name, the selector also matches the series of rules.
-        let is_wrong =
-            counted < amount.visible && !read.may_hide || counted > amount.most && metric.is_some();
+        let is_wrong = counted < amount.visible && !read.may_hide || counted > most && metric.is_some();
         let problem = match amount.summarized {
             _ if is_wrong => Problem::WrongPreview,
             0 => Problem::DeletionPreviewOmitsHidden,
             _ => Problem::DeletionPreviewOmitsSummaries,
         };
         let least = amount.visible + amount.hidden + amount.summarized;
-        self.expect(!is_wrong && counted >= least, problem, || {
+        self.expect(!is_wrong && (counted >= least || !warnings.is_empty()), problem, || {
             format!("a deletion in `{ns}` previews {counted} of {amount:?}")
         });
 
@@ -323,48 +356,53 @@ impl Driver {
         self.count_if(least > 0, Effect::Deletion);
     }
 
-    /// Purges as the command line does: a dry run on every node, and then the purge on every node.
     pub fn purge(&mut self, ns: &str) {
         let ask = |driver: &mut Driver, dry_run| {
-            let purge = async move |server: &Server| {
-                server.db.retention.purge(api::PurgeRequest { dry_run, trust_clock: false }).await
+            let request = api::PurgeRequest {
+                dry_run,
+                trust_clock: false,
+                namespace: Some(ns.to_owned()),
+                cluster: true,
             };
-            (0..driver.cluster.nodes)
-                .map(|node| Ok(driver.call(node, purge)?.samples))
-                .sum::<Result<u64, Failure>>()
+            driver.insist(async move |server, _| server.db.retention.purge(request).await)
         };
         let began = self.now();
-        let Ok(counted) = ask(self, true) else { return };
+        let Ok(preview) = ask(self, true) else { return };
+        let counted: u64 = preview.removes.iter().map(|one| one.lost_samples).sum();
         let now = self.now();
         let all = self.model(ns).settings.clone();
         let is_hidden = |key: Key| all.iter().all(|settings| settings.hides(key, began));
         let amount = self.model(ns).measure(is_hidden, began, now);
-        let is_held = self.view.details.held_from().is_some();
-        let problem = if is_held { Problem::PurgeSkipsHiddenSamples } else { Problem::WrongPreview };
-        self.expect(counted >= amount.hidden || self.circumstances(began).may_show_expired, problem, || {
+        let is_unsure = self.circumstances(began).may_show_expired || !preview.warnings.is_empty();
+        self.expect(counted >= amount.hidden || is_unsure, Problem::PurgeSkipsHiddenSamples, || {
             format!("a purge of `{ns}` previews {counted} of {amount:?}")
         });
         let removed = ask(self, false);
-        self.count_if(removed.is_ok_and(|removed| removed > 0), Effect::Purge);
+        self.count_if(removed.is_ok_and(|done| !done.removes.is_empty()), Effect::Purge);
         let now = self.now();
+        // The hidden data that the preview has not named must stay.
+        let named = preview
+            .removes
+            .first()
+            .and_then(|one| lost_times(one).or(Some(0..=0)).filter(|_| one.summaries == 0));
+        let is_named = |time| {
+            is_unsure
+                || !preview.removes.is_empty() && named.as_ref().is_none_or(|named| named.contains(&time))
+        };
         for (name, Tenant { model, .. }) in &mut self.tenants {
-            // The data that the user has not agreed to remove must stay.
-            let problem = match name == ns {
-                true if amount.summarized == 0 || counted >= amount.hidden + amount.summarized => None,
-                true => Some(Problem::PurgePreviewOmitsSummaries),
-                false => Some(Problem::PurgeTouchesOtherNamespaces),
+            let problem = if name == ns {
+                Problem::PurgePreviewOmitsSummaries
+            } else {
+                Problem::PurgeTouchesOtherNamespaces
             };
-            let before = model.clone();
-            model.purge(now);
-            for (key, sample) in &mut model.samples {
-                if let (Fate::May, Some(promise), Some(problem)) =
-                    (&sample.fate, before.promise(*key), problem)
-                    && !promise.is_of_pair()
-                    && (name != ns || !promise.forms.contains_key(&RAW))
-                {
-                    sample.fate = Fate::Must(Promise { problem, ..promise.clone() });
+            model.purge(now, |key| name == ns && (is_named(key.1) || !is_hidden(key)));
+            let Some(settings) = model.settings.last().cloned() else { continue };
+            model.revise(|key, promise| {
+                if settings.hides(key, now) {
+                    promise.blame(problem);
                 }
-            }
+                true
+            });
         }
     }
 }

@@ -101,7 +101,7 @@ export function Review(props: {
   const { name, edits } = props;
   const preview = useLoad(() => api.applyNamespace(name, edits, true), [name, edits]);
   const action = useAction(props.onApplied);
-  const { changes, created, hides, summaries, relabeling } = preview.data ?? {};
+  const { changes, created, hides, removes, summaries, relabeling } = preview.data ?? {};
   const apply = (
     <button
       class="primary"
@@ -132,18 +132,19 @@ export function Review(props: {
           {tier.period} of {tier.resolution} summaries will take about {bytes(tier.bytes)} on this node.
         </small>
       ))}
-      {hides?.is_downsampled && (
-        <Notice tone="warn" title="Summaries will replace older samples.">
-          This node has {plural(hides.samples, "such sample")}. That begins after {hides.removed_after} of
-          running time. Until then, a longer retention keeps them.
-        </Notice>
-      )}
-      {hides && !hides.is_downsampled && (
-        <Notice tone="warn" title="Older samples are hidden immediately.">
-          This node has {plural(hides.samples, "such sample")}. They are permanently removed after{" "}
-          {hides.removed_after} of running time. Until then, a longer retention brings them back.
-        </Notice>
-      )}
+      {hides &&
+        removes?.map((one) => (
+          <Notice
+            tone="warn"
+            title={hides.is_downsampled ? "Summaries will replace older samples." : "Older samples are hidden immediately."}
+          >
+            The cluster has {one.is_estimate && "about "}
+            {plural(one.samples, "such sample")}
+            {one.summaries > 0 && ` and ${count(one.summaries)} such summaries`}.{" "}
+            {one.lost_from && `Nothing remains of ${plural(one.lost_samples, "sample")} from ${one.lost_from} to ${one.lost_to}. `}
+            They are permanently removed after {hides.removed_after} of running time. Until then, <code>{one.undo}</code> brings them back.
+          </Notice>
+        ))}
       <Failure error={action.error} />
     </Dialog>
   );

@@ -14,6 +14,8 @@ pub struct Namespace {
     /// The settings that some node may be using, newest last. Empty if the namespace does not exist.
     pub settings: Vec<Settings>,
     pub samples: BTreeMap<Key, Sample>,
+    /// The time that the preview of the last change has named as lost.
+    pub announced: Option<RangeInclusive<i64>>,
 }
 
 #[derive(Clone, Debug)]
@@ -133,6 +135,7 @@ impl Namespace {
     pub fn change(&mut self, new: Settings, summarizer: Problem, now: i64) {
         self.age(now);
         let old = self.settings.last().unwrap_or(&new).clone();
+        let announced = self.announced.clone().filter(|_| summarizer == Problem::WrongSummary);
         self.revise(|key, promise| {
             let was_visible = promise.is_visible(key, &old, now);
             let forms = new.forms(key, now);
@@ -143,7 +146,11 @@ impl Namespace {
                 if !was_visible {
                     promise.blame(Problem::UndoLosesSamples);
                 }
-            } else if was_visible && key.1 <= new.horizon && !forms.is_empty() {
+            } else if was_visible
+                && key.1 <= new.horizon
+                && !forms.is_empty()
+                && announced.as_ref().is_none_or(|times| !times.contains(&key.1))
+            {
                 // Other tiers claim to cover the sample's time.
                 let is_finer = forms.keys().last() < promise.forms.keys().last();
                 promise.blame(if is_finer && summarizer == Problem::WrongSummary {
@@ -195,12 +202,14 @@ impl Namespace {
     }
 
     /// Ends the grace period of the forms that any node hides.
-    pub fn purge(&mut self, now: i64) {
+    pub fn purge(&mut self, now: i64, matches: impl Fn(Key) -> bool) {
         let mut all = self.settings.clone();
         let horizon = all.last().map_or(i64::MIN, |newest| newest.horizon);
         all.iter_mut().filter(|one| !one.tiers.is_empty()).for_each(|one| one.horizon = horizon);
         self.revise(|key, promise| {
-            promise.forms.retain(|resolution, _| all.iter().all(|one| one.shows(key, *resolution, now)));
+            promise.forms.retain(|resolution, _| {
+                !matches(key) || all.iter().all(|one| one.shows(key, *resolution, now))
+            });
             true
         });
     }
@@ -208,7 +217,7 @@ impl Namespace {
     /// Returns the content of a backup that `began` at some time and ends now.
     pub fn backup(&self, began: i64, now: i64) -> Namespace {
         let mut saved = self.clone();
-        saved.purge(now);
+        saved.purge(now, |_| true);
         saved.revise(|_, promise| promise.since < began && !promise.is_of_pair());
         saved
     }
