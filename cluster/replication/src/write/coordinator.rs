@@ -209,6 +209,9 @@ impl Coordinator {
     pub fn on_local(&mut self, result: Result<AppendSummary, Error>) -> (AppendSummary, Vec<Outgoing>) {
         let me = self.view.me;
         let appended = result.is_ok();
+        if matches!(result, Err(Error::Busy(model::Busy::ConcurrentDeletion))) {
+            self.newer_epoch = Some(self.view.epoch() + 1);
+        }
         let mut summary =
             result.inspect_err(|error| self.on_failed(me, &error.to_string())).unwrap_or_default();
         // The series limit differs between nodes, so the local replica has only one vote.

@@ -107,7 +107,7 @@ impl Receiver {
         let mut batch = BATCH.take();
         let received = match fresh(&mut batch) {
             Some(into) => match self.decode(view, from, &header, sections, into) {
-                Ok(missing) => append(header.round, replica, &batch, missing, view.deleted),
+                Ok(missing) => append(header.round, replica, &batch, missing, view),
                 Err(error) => reply(Reply::Never { why: error.to_string() }),
             },
             None => reply(Reply::Failed { why: "BUG: a batch is in use".to_owned() }),
@@ -173,13 +173,17 @@ fn fresh(batch: &mut Arc<Batch>) -> Option<&mut Batch> {
     Some(batch)
 }
 
-fn append(round: u8, replica: &dyn Replica, batch: &Arc<Batch>, missing: Vec<u32>, deleted: i64) -> Received {
+fn append(round: u8, replica: &dyn Replica, batch: &Arc<Batch>, missing: Vec<u32>, view: &View) -> Received {
     let only = known(batch.series.len() as u32, &missing);
     if only.as_ref().is_some_and(Vec::is_empty) || batch.series.is_empty() {
         let reply = Reply::Appended { missing, unknown: Vec::new(), refused: Vec::new() };
         return Received::now(round, reply);
     }
-    match replica.append_replicated(batch, only.as_deref(), deleted) {
+    match replica.append_replicated(batch, only.as_deref(), view.deleted) {
+        // Storage applies a deletion before the node publishes the epoch that it begins.
+        Err(Error::Busy(model::Busy::ConcurrentDeletion)) => {
+            Received::now(round, Reply::StaleEpoch { epoch: view.epoch() + 1 })
+        }
         Err(error) => Received::now(round, Received::failed(&error)),
         Ok(appended) => {
             let mut unknown = appended.unknown;

@@ -19,9 +19,6 @@ use model::{Appended, Batch, Busy, Error, Replica, Written};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Maximum number of retries when replicas report a newer placement.
-const RETRIES_MAX: u8 = 2;
-
 /// The inputs shared by all pieces into which a client's batch was split.
 pub(super) struct Conditions {
     pub options: WriteOptions,
@@ -50,7 +47,7 @@ pub(super) struct PieceWrite {
     /// Frames for the peers, held back until [`PieceWrite::release`] is called.
     held: Vec<Outgoing>,
     stage: Stage,
-    retries: u8,
+
     /// Whether a frame failed because of overload.
     is_busy: bool,
 }
@@ -112,7 +109,7 @@ impl PieceWrite {
             stores_rows: false,
             held: Vec::new(),
             stage: Stage::Appending,
-            retries: 0,
+
             is_busy: false,
         }
     }
@@ -241,8 +238,7 @@ impl PieceWrite {
                 }
                 match (coordinator.outcome()?, coordinator.newer_epoch()) {
                     // The same rows may be accepted under the newer placement.
-                    (Err(_), Some(epoch)) if self.retries < RETRIES_MAX && !conditions.is_late => {
-                        self.retries += 1;
+                    (Err(_), Some(epoch)) if !conditions.is_late => {
                         self.stage = Stage::Awaiting(epoch);
                         self.on_view(conditions, effects);
                         return None;
