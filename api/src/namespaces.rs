@@ -192,4 +192,7 @@ pub struct NamespaceDeleted {
 pub struct Tenancy {
     /// The meaning of the header `X-Scope-OrgID`: `off`, `known` or `auto`.
     pub mode: String,
+    /// Confirms that `off` sends the requests of all tenants to `default`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub merge: bool,
 }

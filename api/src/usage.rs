@@ -12,6 +12,8 @@ pub struct NamespaceUsage {
     pub active_series: u64,
     /// The namespace's limit of active series.
     pub series_max: Option<u64>,
+    /// All limits that are set, by their names.
+    pub limits: std::collections::BTreeMap<String, u64>,
     pub bytes: u64,
     /// Number of samples received.
     pub samples: u64,

@@ -77,11 +77,32 @@ pub struct Remote {
 #[derive(Debug, Args)]
 pub struct InNamespace {
     /// The namespace [default: the only one of the credentials, or `default`]
-    #[arg(short, long, value_name = "NAME", env = "SARSEN_NAMESPACE")]
+    #[arg(short, long, value_name = "NAME", env = NAMESPACE_VARIABLE)]
     pub namespace: Option<String>,
 }
 
+const NAMESPACE_VARIABLE: &str = "SARSEN_NAMESPACE";
+
 impl InNamespace {
+    pub(crate) fn from_environment() -> InNamespace {
+        InNamespace { namespace: std::env::var(NAMESPACE_VARIABLE).ok() }
+    }
+
+    /// Returns the namespace of a command that removes something. An empty variable chooses none, and an empty flag fails.
+    pub(crate) fn chosen(&self) -> anyhow::Result<Option<&str>> {
+        let is_empty = |one: &InNamespace| one.namespace.as_deref() == Some("");
+        anyhow::ensure!(
+            !is_empty(self) || is_empty(&InNamespace::from_environment()),
+            "--namespace is empty; name one, such as `default`"
+        );
+        Ok(self.namespace.as_deref().filter(|name| !name.is_empty()))
+    }
+
+    /// Like [`InNamespace::path`], for a route that removes something.
+    pub(crate) fn checked_path(&self, route: &str) -> anyhow::Result<String> {
+        self.chosen().map(|_| self.path(route))
+    }
+
     /// Returns the path of `route` in the namespace.
     pub(crate) fn path(&self, route: &str) -> String {
         match self.namespace.as_deref() {
@@ -248,7 +269,7 @@ pub enum NsCommand {
     /// Delete expired samples and summaries from all nodes now, instead of after `retention_grace`.
     Purge {
         /// The namespace [default: all]
-        #[arg(short, long, value_name = "NAME", env = "SARSEN_NAMESPACE")]
+        #[arg(short, long, value_name = "NAME", env = NAMESPACE_VARIABLE)]
         namespace: Option<String>,
         /// Show the data without deleting it
         #[arg(long)]
@@ -277,6 +298,9 @@ pub enum NsCommand {
         /// `off` ignores it. With `known`, it names an existing namespace. With `auto`, a write creates the namespace
         #[arg(value_parser = ["off", "known", "auto"])]
         mode: Option<String>,
+        /// Confirm that `off` merges the tenants into `default`
+        #[arg(long)]
+        yes: bool,
         #[command(flatten)]
         remote: Remote,
     },

@@ -16,7 +16,7 @@ pub fn run(
     remote: &Remote,
 ) -> anyhow::Result<()> {
     let params = query::lookup(selectors, between, None, time::now_ms())?;
-    let path = namespace.path(DELETE);
+    let path = namespace.checked_path(DELETE)?;
     let counted = [&params[..], &[("dry_run", "true".to_owned())]].concat();
     let found = http::send("POST", &remote.url, &path, &counted, None)?;
     let api::Matched { series, samples, removes, warnings } = read(&found)?;

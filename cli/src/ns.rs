@@ -1,6 +1,6 @@
 //! `sarsen ns …`: namespaces.
 
-use crate::args::{NsCommand, Remote};
+use crate::args::{InNamespace, NsCommand, Remote};
 use crate::{Output, http, print_json, read, table, usage};
 use anyhow::{Context, bail};
 use common::yaml;
@@ -9,7 +9,6 @@ use std::path::Path;
 
 const PATH: &str = "/api/v1/admin/namespaces";
 const TENANCY: &str = "/api/v1/admin/tenancy";
-const NAMESPACE: &str = "SARSEN_NAMESPACE";
 const PURGE: &str = "/api/v1/admin/purge";
 
 /// The setting that takes a list of rules.
@@ -30,9 +29,7 @@ pub fn run(command: NsCommand) -> anyhow::Result<()> {
             apply(&remote, &wanted, dry_run, yes)
         }
         NsCommand::Purge { namespace, dry_run, yes, trust_clock, remote } => {
-            // An empty variable has always meant all namespaces, but an empty flag is a mistake that the server names.
-            let namespace =
-                namespace.filter(|name| !name.is_empty() || std::env::var_os(NAMESPACE) != Some("".into()));
+            let namespace = InNamespace { namespace }.chosen()?.map(str::to_owned);
             purge(
                 &remote,
                 api::PurgeRequest { dry_run: dry_run || !yes, trust_clock, namespace, cluster: true },
@@ -45,7 +42,7 @@ pub fn run(command: NsCommand) -> anyhow::Result<()> {
         }
         NsCommand::Usage { name: None, remote, .. } => usage::namespaces(&remote),
         NsCommand::Usage { name: Some(name), limit, remote } => usage::metrics(&remote, name, limit),
-        NsCommand::Tenancy { mode, remote } => tenancy(&remote, mode),
+        NsCommand::Tenancy { mode, yes, remote } => tenancy(&remote, mode, yes),
         NsCommand::Delete { name, yes, remote } => {
             // Older nodes reject the parameter.
             let params = Vec::from_iter(yes.then(|| ("delete_series", "true".to_owned())));
@@ -56,11 +53,15 @@ pub fn run(command: NsCommand) -> anyhow::Result<()> {
     }
 }
 
-fn tenancy(remote: &Remote, mode: Option<String>) -> anyhow::Result<()> {
+fn tenancy(remote: &Remote, mode: Option<String>, merge: bool) -> anyhow::Result<()> {
     let data = match mode {
-        Some(mode) => {
-            http::send("POST", &remote.url, TENANCY, &[], Some(&serde_json::json!(api::Tenancy { mode })))?
-        }
+        Some(mode) => http::send(
+            "POST",
+            &remote.url,
+            TENANCY,
+            &[],
+            Some(&serde_json::json!(api::Tenancy { mode, merge })),
+        )?,
         None => http::get(&remote.url, TENANCY, &[])?,
     };
     if remote.output == Output::Json {
@@ -108,8 +109,8 @@ fn ls(remote: &Remote) -> anyhow::Result<()> {
 /// Parses `[NAME] SETTING=VALUE…`. The argument parser passes the first argument as `name`, even if it is a setting.
 fn from_arguments(name: String, settings: &[String]) -> anyhow::Result<Wanted> {
     if name.contains('=') {
-        let chosen = std::env::var(NAMESPACE).ok().filter(|name| !name.is_empty());
-        let chosen = chosen.map_or("default".to_owned(), |name| name.replace('=', "%3D"));
+        let chosen = InNamespace::from_environment().chosen()?.unwrap_or("default").to_owned();
+        anyhow::ensure!(!chosen.contains('='), "{chosen:?} is not the name of a namespace");
         return from_arguments(chosen, &[&[name], settings].concat());
     }
     if settings.is_empty() && name == "default" {

@@ -92,7 +92,7 @@ pub fn run(command: Command) -> anyhow::Result<()> {
             http::send(
                 "DELETE",
                 &remote.url,
-                &namespace.path(&format!("/config/v1/rules/{}", path.join("/"))),
+                &namespace.checked_path(&format!("/config/v1/rules/{}", path.join("/")))?,
                 &[("force", force.to_string())],
                 None,
             )?;
@@ -143,7 +143,8 @@ fn load(
         );
     }
     let body = json!({ "files": files, "prune": prune, "dry_run": dry_run });
-    let data = http::send("POST", &remote.url, &namespace.path("/api/v1/admin/rules"), &[], Some(&body))?;
+    let data =
+        http::send("POST", &remote.url, &namespace.checked_path("/api/v1/admin/rules")?, &[], Some(&body))?;
     if remote.output == Output::Json {
         return print_json(&data);
     }

@@ -140,6 +140,8 @@ struct Evidence {
     admin_confirmed: Option<u64>,
     nodes: BTreeMap<u128, PeerReading>,
     off_clock: Option<OffClockWrites>,
+    /// The namespaces whose samples agree with the clock, each with the monotonic time of its last such write.
+    users: BTreeMap<String, u64>,
 }
 
 #[derive(Clone, Copy)]
@@ -280,18 +282,23 @@ impl Clock {
     }
 
     /// Uses the timestamps of a batch as evidence, before the batch is accepted. Timestamps equal to `stamped` were
-    /// assigned by this clock and are ignored.
+    /// assigned by this clock and do not confirm it. Future samples cast no doubt while another namespace relies on the clock.
     ///
     /// # Errors
     /// [`Error::Busy`] for future samples while it is unclear which clock is wrong. Writes from other senders will
     /// settle that.
-    pub fn compare(&self, batch: &Batch, stamped: Option<Timestamp>) -> Result<(), Error> {
+    pub fn compare(&self, namespace: &str, batch: &Batch, stamped: Option<Timestamp>) -> Result<(), Error> {
         let times = || {
             let histograms = batch.histograms.iter().map(|row| row.timestamp);
             let times = batch.timestamps.iter().copied().chain(histograms);
             times.filter(move |t| stamped.is_none_or(|stamped| stamped.0 != *t))
         };
-        let Some(newest) = times().max() else { return Ok(()) };
+        let Some(newest) = times().max() else {
+            if !batch.series.is_empty() {
+                self.with(|evidence, _, running| evidence.record_user(namespace, running));
+            }
+            return Ok(());
+        };
         let tolerance_ms = self.0.tolerance_ms;
         let look = |evidence: &mut Evidence, now: i64, running| {
             let is_present = |t: &i64| t.abs_diff(now) <= tolerance_ms.unsigned_abs();
@@ -301,10 +308,11 @@ impl Clock {
                 _ => 2 * times().filter(is_present).count() > times().count(),
             };
             if confirms {
+                evidence.record_user(namespace, running);
                 evidence.confirm(now, running);
                 return Ok(());
             }
-            evidence.record_off_clock_write(now, running, newest, tolerance_ms)
+            evidence.record_off_clock_write(namespace, now, running, newest, tolerance_ms)
         };
         self.with(look).unwrap_or(Ok(()))
     }
@@ -319,6 +327,14 @@ impl Evidence {
             self.off_clock.map(|off_clock| OffClockWrites { present: Some(running), ..off_clock });
     }
 
+    fn record_user(&mut self, namespace: &str, running: u64) {
+        if let Some(at) = self.users.get_mut(namespace) {
+            *at = running;
+        } else {
+            self.users.insert(namespace.to_owned(), running);
+        }
+    }
+
     /// Returns whether an administrator confirmed the clock within the last minute.
     fn is_admin_confirmed(&self, running: u64) -> bool {
         self.admin_confirmed.is_some_and(|at| running.saturating_sub(at) <= FUTURE_WAIT_MS)
@@ -327,6 +343,7 @@ impl Evidence {
     /// Records a write whose timestamps are all far from this machine's time. Returns [`Error::Busy`] if the sender should retry later.
     fn record_off_clock_write(
         &mut self,
+        namespace: &str,
         now: i64,
         running: u64,
         newest: i64,
@@ -346,7 +363,11 @@ impl Evidence {
             goes_on && (off_clock.ahead_ms < 0) == is_future && off_clock.present.is_none_or(lately)
         });
         let fresh = OffClockWrites { since: running, last: running, ahead_ms, present: None };
-        let off_clock = OffClockWrites { last: running, ahead_ms, ..known.unwrap_or(fresh) };
+        let mut off_clock = OffClockWrites { last: running, ahead_ms, ..known.unwrap_or(fresh) };
+        if is_future {
+            self.users.retain(|name, at| name != namespace && running.saturating_sub(*at) <= CATCH_UP_MS);
+            off_clock.present = self.users.values().next().map(|_| running).or(off_clock.present);
+        }
         self.off_clock = Some(off_clock);
         let agrees =
             |(_, ahead_ms, confirmed): (u128, i64, bool)| confirmed && ahead_ms.abs() <= tolerance_ms;
@@ -461,13 +482,30 @@ mod tests {
         fn write(&self, ago: i64) -> Option<bool> {
             let t = self.truth() - ago;
             let batch = Batch { timestamps: vec![t], values: vec![0], ..Batch::default() };
-            self.clock.compare(&batch, None).ok()?;
+            self.clock.compare("default", &batch, None).ok()?;
             let (oldest, newest) = self.clock.bounds(MONTH, 10 * MINUTE);
             Some((oldest..=newest).contains(&t))
         }
 
         fn hides(&self) -> bool {
             self.clock.cut_off(MONTH).is_some()
+        }
+    }
+
+    #[test]
+    fn future_samples_of_one_namespace_cast_no_doubt_while_another_agrees() {
+        let machine = Machine::new(0);
+        let write_other = |ahead: i64| {
+            let batch = Batch { timestamps: vec![machine.truth() + ahead], ..Batch::default() };
+            let _ = machine.clock.compare("other", &batch, None);
+        };
+        for ahead in [0, 60 * MINUTE] {
+            write_other(ahead);
+            for _ in 0..20 {
+                machine.write(-60 * MINUTE);
+                machine.wait(MINUTE / 4);
+            }
+            assert_eq!(machine.hides(), ahead == 0);
         }
     }
 

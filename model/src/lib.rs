@@ -14,6 +14,7 @@ pub mod digest;
 pub mod downsample;
 pub mod error;
 pub mod exemplar;
+pub mod fair;
 pub mod fragment;
 pub mod histogram;
 pub mod id;

@@ -72,6 +72,9 @@ pub fn matcher(namespace: &str) -> Matcher {
     Matcher::equal(LABEL, if namespace == DEFAULT { "" } else { namespace })
 }
 
+/// The label that names the namespace of a series in a read of several.
+pub const TENANT_LABEL: &str = "__tenant_id__";
+
 /// Returns the matcher for the series of all namespaces.
 pub fn any() -> Matcher {
     Matcher::new(LABEL, MatchOp::Matches, ".*").expect("BUG: the regex is invalid")

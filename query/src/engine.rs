@@ -65,6 +65,19 @@ pub struct Params {
     pub explain: bool,
     /// Whether to report per-step sample counts in [`Answer::by_step`].
     pub by_step: bool,
+    pub pacer: Pacer,
+}
+
+type Pace = dyn Fn(&Account) + Send + Sync;
+
+/// A callback that each thread of a query calls often, and that may block to pause the query.
+#[derive(Clone, Default)]
+pub struct Pacer(pub Option<std::sync::Arc<Pace>>);
+
+impl std::fmt::Debug for Pacer {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Pacer")
+    }
 }
 
 /// The PromQL query engine.

@@ -17,7 +17,7 @@ mod pretty;
 mod print;
 
 pub use annotations::{APPROXIMATE, Corrections};
-pub use engine::{Answer, Engine, Error, Options, Params, Point, Value};
+pub use engine::{Answer, Engine, Error, Options, Pacer, Params, Point, Value};
 pub use eval::PlanNode;
 pub use eval::fragment::run_fragment;
 pub use functions::{Argument, FUNCTIONS, Function};

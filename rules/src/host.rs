@@ -1,6 +1,7 @@
 //! The environment in which rules are evaluated.
 
 use crate::{Group, Notification};
+use model::fair::{Claim, Quota};
 use model::{Account, Labels, TimeRange};
 use query::{Answer, Point, Value};
 use std::sync::Arc;
@@ -17,6 +18,11 @@ pub trait Host {
 
     /// Opens an account for the memory of one piece of work.
     fn account(&self) -> Account;
+
+    /// Opens a claim on the memory for the state that rules keep between turns.
+    fn claim(&self) -> Claim {
+        Quota::new(u64::MAX).claim("")
+    }
 
     /// Evaluates PromQL on a majority of every shard. The answer is never partial.
     fn query(&self, expr: &str, read: Read) -> impl Future<Output = Result<Answer, Failure>>;

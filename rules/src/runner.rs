@@ -265,6 +265,9 @@ impl Runner {
                 rule.written =
                     Some(Written { at_ms, series: alerts.series().map(|(labels, _)| labels).collect() });
                 rule.alerts = alerts;
+                if rule.reserve(host, rule.memory()).is_err() {
+                    *rule = RuleState::default();
+                }
             }
         }
         self.state =
@@ -377,11 +380,7 @@ impl Runner {
 
     /// Returns an estimate of the memory of the state and of its report, in bytes.
     pub fn memory(&self) -> u64 {
-        let rule = |rule: &RuleState| {
-            let series = rule.written.iter().flat_map(|written| &written.series);
-            let alerts = rule.alerts.0.iter().map(|(labels, alert)| alert.memory(labels));
-            512 + alerts.chain(series.map(|labels| labels.memory() as u64)).sum::<u64>()
-        };
+        let rule = |rule: &RuleState| 512 + rule.memory();
         self.state
             .iter()
             .map(|state| 16 * state.missed.len() as u64 + state.rules.iter().map(rule).sum::<u64>())

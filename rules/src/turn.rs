@@ -8,6 +8,7 @@ use crate::group::{Alerting, Group, Rule, duplicate};
 use crate::host::{float, vector};
 use crate::template::Expander;
 use crate::{Failure, Host, Read, Sample, stored};
+use model::fair::Claim;
 use model::labels::METRIC_NAME;
 use model::{Labels, Reservation};
 use query::{Point, Points};
@@ -32,6 +33,36 @@ pub struct RuleState {
     pub written: Option<Written>,
     /// The last current turn that this node evaluated, if any.
     pub last: Option<Outcome>,
+    claim: Option<Claim>,
+}
+
+impl RuleState {
+    /// Returns an estimate of the memory of the alerts and series, in bytes.
+    pub fn memory(&self) -> u64 {
+        let series =
+            self.written.iter().flat_map(|written| &written.series).map(|labels| labels.memory() as u64);
+        self.alerts.0.iter().map(|(labels, alert)| alert.memory(labels)).chain(series).sum()
+    }
+
+    /// Fails unless the state may grow to `bytes`.
+    pub fn reserve(&mut self, host: &impl Host, bytes: u64) -> Result<(), Failure> {
+        let refusal = || {
+            Failure::Permanent(format!(
+                "the alerts and series of this namespace's rules have used up their share of the memory (`{}`); aggregate the results, or shorten the annotations",
+                model::memory::KEY
+            ))
+        };
+        self.claim.get_or_insert_with(|| host.claim()).cover(bytes).then_some(()).ok_or_else(refusal)
+    }
+
+    /// Adjusts the claim to the state. Without room, resolved alerts are sent only once.
+    fn settle(&mut self, host: &impl Host) {
+        if self.reserve(host, self.memory()).is_err() {
+            self.alerts.0.retain(|_, alert| alert.resolved_ms.and(alert.sent_ms).is_none());
+        }
+        let bytes = self.memory();
+        self.claim.iter_mut().for_each(|claim| claim.set(bytes));
+    }
 }
 
 /// The result and cost of evaluating one rule.
@@ -114,10 +145,12 @@ pub async fn evaluate(
         (outcome.is_computed, outcome.took_ms) = (result.is_ok(), host.now_ms() - began_ms);
         turn.outcomes[index] = Some(outcome);
         if let Err(failure) = result {
+            turn.states[index].settle(host);
             turn.fail(index, failure);
         }
     }
     turn.flush().await;
+    turn.states.iter_mut().for_each(|state| state.settle(host));
     turn.outcomes
 }
 
@@ -146,6 +179,8 @@ impl<'a, H: Host> Turn<'a, H> {
             Some(alerting) => self.alert(index, rule, alerting, results).await?,
             None => {
                 self.group.check_limit(results.len(), "series")?;
+                self.states[index]
+                    .reserve(self.host, results.iter().map(|(labels, _)| labels.memory() as u64).sum())?;
                 results.into_iter().map(|(labels, point)| (rule.recorded_labels(&labels), point)).collect()
             }
         };
@@ -191,6 +226,7 @@ impl<'a, H: Host> Turn<'a, H> {
                 let labels = alert.labels(rule, &mut expander).await?;
                 alert.annotate(rule, &mut expander).await;
                 memory.grow(alert.memory(&labels))?;
+                self.states[index].reserve(self.host, memory.bytes())?;
                 if found.0.insert(labels, alert).is_some() {
                     return Err(duplicate("alert"));
                 }

@@ -120,7 +120,8 @@ impl App {
                 limits.query_queue_timeout,
                 "too many concurrent queries",
                 "limits.query_concurrency_max",
-            ),
+            )
+            .with_slice(std::time::Duration::from_millis(10)),
             writes: Gate::new(
                 writers,
                 limits.write_queue_timeout,

@@ -16,6 +16,7 @@ pub mod probe;
 pub mod quorum;
 pub mod rules;
 pub mod safety;
+mod shares;
 pub mod state;
 pub mod stop;
 pub mod view;

@@ -169,6 +169,26 @@ impl Default for Namespace {
     }
 }
 
+/// Returns the keys whose values differ, in one pass over both maps.
+fn differing<'a, V>(
+    a: &'a BTreeMap<String, V>,
+    b: &'a BTreeMap<String, V>,
+    is_same: impl Fn(&V, &V) -> bool,
+) -> Vec<&'a str> {
+    let mut keys = Vec::new();
+    let mut rest = b.iter().peekable();
+    for (key, value) in a {
+        while let Some((gone, _)) = rest.next_if(|(other, _)| *other < key) {
+            keys.push(gone.as_str());
+        }
+        if rest.next_if(|(other, _)| *other == key).is_none_or(|(_, other)| !is_same(value, other)) {
+            keys.push(key);
+        }
+    }
+    keys.extend(rest.map(|(key, _)| key.as_str()));
+    keys
+}
+
 impl View {
     /// Returns the view of a healthy cluster with default settings and no jobs, for tests and benchmarks.
     pub fn at_rest(cluster: u128, me: NodeId, nodes: &[Node], replicas: u8, placement: Placement) -> View {
@@ -256,6 +276,17 @@ impl View {
     pub fn namespaces_in_use(&self) -> impl Iterator<Item = (&str, &Namespace)> {
         let all = self.namespaces.iter().map(|(name, namespace)| (name.as_str(), namespace));
         all.filter(|(name, _)| self.holds_series(name))
+    }
+
+    /// Returns the namespaces that are new or gone since `old`, or have other settings or another horizon.
+    pub fn namespaces_changed_since<'a>(&'a self, old: &'a View) -> std::collections::BTreeSet<&'a str> {
+        let mut names = differing(&self.namespaces, &old.namespaces, PartialEq::eq);
+        if !Arc::ptr_eq(&self.details, &old.details) {
+            names.extend(differing(&self.details.namespaces, &old.details.namespaces, |a, b| {
+                (&a.settings, a.horizon) == (&b.settings, b.horizon)
+            }));
+        }
+        names.into_iter().collect()
     }
 
     /// Returns the downsampled namespaces whose samples expire, each with its horizon and its retention.

@@ -200,12 +200,20 @@ impl Namespaces {
         self.queries.run(Scope { namespace: name.to_owned().into(), account, ..Scope::default() }, work).await
     }
 
-    pub async fn set_tenancy(&self, command_id: Option<&[u8]>, word: &str) -> Result<(), Error> {
+    pub async fn set_tenancy(&self, command_id: Option<&[u8]>, request: &api::Tenancy) -> Result<(), Error> {
+        let word = request.mode.as_str();
         let invalid = || Error::Invalid(format!("the tenancy is `off`, `known` or `auto`, not {word:?}"));
         let mode = Tenancy::parse(word).ok_or_else(invalid)?;
         self.env.cluster.catch_up().await?;
         if mode == Tenancy::Off && !self.env.cluster.view().details.namespaces.contains_key(CLUSTER) {
             return Ok(());
+        }
+        if mode == Tenancy::Off
+            && self.catalog.tenancy() != mode
+            && self.catalog.snapshot().has_several()
+            && !request.merge
+        {
+            return Err(Error::Conflict("all tenants that use `X-Scope-OrgID` would write to `default`, and read each other's series; confirm with --yes, or in the API with `merge=true`".to_owned()));
         }
         self.env.cluster.require_feature(DETAILS, "tenancy").await?;
         let set = [(TENANCY.to_owned(), word.to_owned())].into();

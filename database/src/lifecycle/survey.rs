@@ -170,7 +170,7 @@ impl Retention {
             };
             Some((node, answer))
         };
-        join_all(nodes.into_iter().map(|node| ask(node))).await.into_iter().flatten().collect()
+        join_all(nodes.into_iter().map(ask)).await.into_iter().flatten().collect()
     }
 
     /// Measures removals of the named namespaces. See [`Question::has_excess`].

@@ -76,7 +76,8 @@ impl Catalog {
         let view = self.env.cluster.view();
         if !Arc::ptr_eq(&current.view, &view) {
             let next = current.next(view);
-            for deleted in current.namespaces.iter().filter(|one| !next.has(&one.id)) {
+            let has_deletions = next.view.deleted != current.view.deleted;
+            for deleted in current.namespaces.iter().filter(|one| has_deletions && !next.has(&one.id)) {
                 self.env.resources.query_log.forget(deleted.name());
                 self.with_reads(|reads| reads.prune(i64::MIN, |name| name != deleted.name()));
             }
@@ -102,6 +103,11 @@ impl Catalog {
     /// Returns false once the namespace is deleted, even if another one has taken its name.
     pub fn exists(&self, id: &NamespaceId) -> bool {
         self.snapshot().has(id)
+    }
+
+    /// Returns whether this node knows the namespace.
+    pub fn has(&self, name: &str) -> bool {
+        self.find(name).is_some()
     }
 
     pub fn tenancy(&self) -> Tenancy {

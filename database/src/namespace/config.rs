@@ -139,6 +139,12 @@ impl Config {
         self.downsample.last().map(|tier| tier.retention_ms).or(self.retention_ms()).unwrap_or(i64::MAX)
     }
 
+    /// Returns the limits that are set, by their names.
+    pub fn limits(&self) -> std::collections::BTreeMap<String, u64> {
+        let names = Config::NAMES.iter().filter(|name| name.ends_with("_max"));
+        names.filter_map(|name| Some(((*name).to_owned(), self.get(name).parse().ok()?))).collect()
+    }
+
     /// Returns the names of the settings that differ.
     pub fn differences(&self, other: &Config) -> impl Iterator<Item = &'static str> {
         Config::NAMES.iter().copied().filter(|name| self.get(name) != other.get(name))

@@ -34,8 +34,12 @@ impl Catalog {
         let (retention_ms, durability) = storage_settings(&view.shared_settings());
         self.env.engine.set_retention_and_durability(retention_ms, durability);
         let Some(before) = applied.replace(snapshot.clone()) else { return };
-        for (old, new) in snapshot.namespaces.iter().filter_map(|new| Some((before.get(new.name())?, new))) {
-            if Arc::ptr_eq(old, new) || old.id != new.id {
+        for (old, new) in view
+            .namespaces_changed_since(&before.view)
+            .into_iter()
+            .filter_map(|name| before.get(name).zip(snapshot.get(name)))
+        {
+            if old.id != new.id {
                 continue;
             }
             let changed = Vec::from_iter(old.config.differences(&new.config));

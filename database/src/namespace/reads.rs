@@ -123,7 +123,8 @@ impl Reads {
         let Some(reads) = self.namespaces.get_mut(namespace) else { return };
         if !reads.contains_key(&key) {
             let selectors = || reads.range(ReadKey::Selector(String::new())..).count();
-            let is_full = self.bytes >= self.bytes_max
+            let own = || reads.keys().map(|key| (ENTRY_BYTES + key.parts().1.len()) as u64).sum();
+            let is_full = !model::fair::admits(self.bytes as u64, self.bytes_max as u64, own)
                 || reads.len() >= KEYS_MAX
                 || key.parts().1.len() > TEXT_BYTES_MAX;
             match key {
@@ -191,5 +192,14 @@ read = [9,"a","selector","{job=\"x\"}"]
         (0..100).for_each(|n| record(&mut reads, n, &[&format!("m{n}{{l{n}='x'}}")]));
         assert!(reads.bytes < 1300, "{}", reads.bytes);
         assert_eq!(reads.namespaces["a"][&ReadKey::Selector(EVERYTHING.into())].last_ms, 99);
+    }
+
+    #[test]
+    fn one_namespace_leaves_room_for_the_reads_of_another() {
+        let mut reads = Reads::new(None, 0, 100_000);
+        let key = |number: u32| ReadKey::Metric(number.to_string());
+        reads.record("noisy", (0..2_000).map(key).collect(), 1, 0.0);
+        reads.record("quiet", [key(0)].into(), 1, 0.0);
+        assert!(reads.namespaces["noisy"].len() < 1_000 && reads.namespaces["quiet"].contains_key(&key(0)));
     }
 }

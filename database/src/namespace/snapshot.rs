@@ -85,16 +85,19 @@ impl Snapshot {
     pub(super) fn next(&self, view: Arc<View>) -> Snapshot {
         let mut deletions = self.deletions.clone();
         let passed = deletions.advance(view.deleted);
-        let has_same_details = Arc::ptr_eq(&self.view.details, &view.details);
-        let namespace = |(name, _): (&str, _)| {
-            let before = self.get(name).filter(|_| !passed.iter().any(|one| one.ends_namespace(name)));
-            let [old, new] = [&self.view, &view].map(|view| {
-                let details = (!has_same_details).then(|| view.details.of(name));
-                (view.namespaces.get(name), details.map(|details| (&details.settings, details.horizon)))
-            });
-            before.filter(|_| old == new).cloned().unwrap_or_else(|| Namespace::new(&view, name, before))
-        };
-        let namespaces = view.namespaces_in_use().map(namespace).collect();
+        let has_ended = |name: &str| passed.iter().any(|one| one.ends_namespace(name));
+        let mut changed = view.namespaces_changed_since(&self.view);
+        if !passed.is_empty() {
+            changed.extend(self.namespaces.iter().map(|one| one.name()).filter(|name| has_ended(name)));
+        }
+        let mut namespaces = self.namespaces.clone();
+        for name in changed {
+            let new = view
+                .namespace_named(name)
+                .map(|_| Namespace::new(&view, name, self.get(name).filter(|_| !has_ended(name))));
+            let found = namespaces.binary_search_by(|one| one.name().cmp(name));
+            namespaces.splice(found.map_or_else(|at| at..at, |at| at..at + 1), new);
+        }
         Snapshot { view, deletions, namespaces }
     }
 
@@ -113,11 +116,16 @@ impl Snapshot {
 
     /// Returns the settings of the namespaces that are downsampled.
     pub fn downsampling(&self) -> BTreeMap<String, Downsampling> {
-        self.namespaces.iter().filter_map(|one| Some((one.name().to_owned(), one.downsampling()?))).collect()
+        self.namespaces
+            .iter()
+            .filter_map(|one| one.downsampling().map(|settings| (one.name().to_owned(), settings)))
+            .collect()
     }
 
     /// Parses all namespaces of `view`. `deletions` must not be ahead of it.
     pub(super) fn new(deletions: DeletionCursor, view: Arc<View>) -> Snapshot {
-        Snapshot { view: view.clone(), deletions, namespaces: Vec::new() }.next(view)
+        let namespaces =
+            view.namespaces_in_use().map(|(name, _)| Namespace::new(&view, name, None)).collect();
+        Snapshot { view: view.clone(), deletions, namespaces }.next(view)
     }
 }

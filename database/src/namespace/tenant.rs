@@ -1,20 +1,34 @@
 //! This node's counters for one namespace. They last through changes of its settings, and end with it.
 
 use super::limits::RateLimiter;
+use crate::write::Origin;
+use crate::write::late::LateSeries;
 use model::memory::Owner;
 use parking_lot::Mutex;
 use prost::Message;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 #[derive(Default)]
 pub(crate) struct Tenant {
     pub memory: Owner,
     pub rate: Mutex<RateLimiter>,
+    /// The part of `rate` that this node's rules have used. Only that throttles them.
+    rate_of_rules: Mutex<RateLimiter>,
+    pub late: Mutex<LateSeries>,
+    /// Whether the namespace has used up its share of this node's disk.
+    pub fills_disk: AtomicBool,
     /// Number of the namespace's queries that run or wait on other nodes.
     pub queries_elsewhere: AtomicU64,
     pub counters: Mutex<Counters>,
     /// Recent settings with other lifetimes, each with the running time at which it ended.
     pub former: Mutex<Vec<(super::Config, u64)>>,
+}
+
+impl Tenant {
+    /// Returns the limiter that admits writes of this origin.
+    pub fn rate_of(&self, origin: Origin) -> &Mutex<RateLimiter> {
+        if origin == Origin::Rule { &self.rate_of_rules } else { &self.rate }
+    }
 }
 
 /// One node's part of an [`api::NamespaceUsage`].

@@ -7,7 +7,7 @@ use crate::Error;
 use crate::namespace::limits::{self, QUERIES};
 use crate::namespace::{Catalog, Namespace};
 use crate::resources::gate::{self, Permit};
-use crate::resources::{Environment, Purpose, Scope};
+use crate::resources::{Environment, Purpose, Scope, slices};
 use cluster_node::performer::Thread;
 use model::Account;
 use std::sync::Arc;
@@ -62,12 +62,19 @@ impl Queries {
         let namespaces = self.catalog.resolve_all(&scope.namespace).await?;
         let permit = self
             .env
-            .within(self.env.remaining(deadline), self.enter(&namespaces))
+            .within(self.env.remaining(deadline), self.enter(&namespaces, scope.purpose))
             .await
             .ok_or_else(late)??;
         self.env.cluster.before_read(self.env.remaining(deadline)).await.map_err(Error::from)?;
         let plan = ReadPlan::new(scope, &namespaces, &self.catalog.snapshot(), self.env.clock());
+        let permit = Arc::new(permit);
+        let slice = self.env.resources.queries.slice;
+        let pacer = slice.map(|slice| {
+            let permit = permit.clone();
+            Arc::new(move |account: &Account| slices::pace(&permit, slice, account)) as _
+        });
         let reader = Reader {
+            pacer: query::Pacer(pacer),
             settings: self.env.settings(),
             queued: self.env.now() - deadline.start,
             source: plan.open_cluster(&self.env.cluster, self.env.remaining(deadline)),
@@ -78,9 +85,11 @@ impl Queries {
         let catalog = self.catalog.clone();
         let task = self.env.cluster.performer().run(Thread::Any, move || {
             // Abandoned work keeps its place until it actually stops.
-            let _permit = permit;
+            let permit = permit;
+            slices::take_cpu();
             let start = reader.env.now();
             let result = work(&reader);
+            permit.charge(slice.map_or_else(Default::default, |_| slices::take_cpu()));
             charge(&catalog, &reader, (reader.env.now() - start).as_secs_f64());
             result
         });
@@ -102,17 +111,24 @@ impl Queries {
     }
 
     /// Enters the query gate. A read of several namespaces counts for the one with the lowest limit.
-    async fn enter(&self, namespaces: &[Arc<Namespace>]) -> Result<Permit, Error> {
+    async fn enter(&self, namespaces: &[Arc<Namespace>], purpose: Purpose) -> Result<Permit, Error> {
         let gate = &self.env.resources.queries;
         let sleep = |timeout| self.env.sleep(timeout);
-        let Some((max, namespace)) = lowest(namespaces, |config| config.query_concurrency_max) else {
-            return gate.enter(namespaces[0].name(), sleep).await;
+        let Some((max, namespace)) =
+            lowest(namespaces, |config| config.query_concurrency_max).filter(|_| purpose != Purpose::State)
+        else {
+            return gate
+                .enter_within(namespaces[0].name(), purpose, u64::MAX, sleep)
+                .await
+                .map_err(|_| gate.full());
         };
         let elsewhere = namespace.tenant.queries_elsewhere.load(Relaxed);
         let running_max = limits::queries_on_node(max, gate.demand(namespace.name()) + 1, elsewhere);
-        gate.enter_within(namespace.name(), running_max, sleep).await.map_err(|is_at_max| match is_at_max {
-            true => QUERIES.overloaded(namespace, gate::RETRY_AFTER_S),
-            false => gate.full(),
+        gate.enter_within(namespace.name(), purpose, running_max, sleep).await.map_err(|is_at_max| {
+            match is_at_max {
+                true => QUERIES.overloaded(namespace, gate::RETRY_AFTER_S),
+                false => gate.full(),
+            }
         })
     }
 }

@@ -28,6 +28,7 @@ pub(super) fn lowest(
 
 /// Reads the series within a [`Scope`]. Its methods block.
 pub struct Reader {
+    pub(super) pacer: query::Pacer,
     /// The settings at the start of the read.
     pub settings: Settings,
     /// Time between the start of the request and that of its evaluation.
@@ -149,11 +150,11 @@ impl Reader {
     ) -> Result<Answer, Error> {
         let mut options = self.settings.query.clone();
         let own = lowest(&self.namespaces, |config| config.query_samples_max);
-        let own = own.filter(|_| self.scope().purpose == Purpose::Query);
+        let own = own.filter(|_| self.scope().purpose != Purpose::State);
         let own =
             own.filter(|(max, _)| *max < options.samples_max).inspect(|(max, _)| options.samples_max = *max);
         let engine = query::Engine::new(options);
-        let params = Params { account: self.account().clone(), ..params };
+        let params = Params { account: self.account().clone(), pacer: self.pacer.clone(), ..params };
         let answer = match (retry_after_damage(|_| Ok(attempt(&engine, &params)?)), own) {
             (
                 Err(Error::Data(model::Error::Limit { key: "limits.query_samples_max", .. })),

@@ -6,6 +6,7 @@ mod metrics;
 pub mod query_log;
 mod scope;
 mod shared;
+pub(crate) mod slices;
 mod supervisor;
 
 pub use environment::{Environment, block_if, random};

@@ -6,6 +6,7 @@ mod totals;
 
 use crate::Error;
 use api::QueryRecord;
+use model::fair;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -151,7 +152,11 @@ impl Drop for Entry<'_> {
         let record = QueryRecord { seconds: took.as_secs_f64(), error: self.error.take(), ..record };
         if took >= SLOW || self.is_stopped {
             state.slow.push_front(record.clone());
-            state.slow.truncate(SLOW_COUNT_MAX);
+            let largest = fair::largest(state.slow.iter().map(|record| (&record.namespace, 1)));
+            let oldest = state.slow.iter().rposition(|record| Some(&record.namespace) == largest);
+            if let Some(at) = oldest.filter(|_| state.slow.len() > SLOW_COUNT_MAX) {
+                state.slow.remove(at);
+            }
         }
         state.totals.add(since + took, record);
     }
@@ -164,20 +169,22 @@ mod tests {
     use tokio::time::{advance, timeout};
 
     #[tokio::test(start_paused = true)]
-    async fn only_the_last_slow_queries_are_remembered() {
+    async fn the_last_slow_queries_of_each_namespace_are_remembered() {
         let log = QueryLog::default();
         for number in 0..300 {
             let evaluation = async {
                 advance(if number % 2 == 0 { SLOW } else { SLOW / 2 }).await;
                 Ok::<_, Error>(())
             };
-            log.track(QueryRecord { query: number.to_string(), ..Default::default() }, evaluation)
+            let namespace = if number == 0 { "quiet" } else { "noisy" }.to_owned();
+            log.track(QueryRecord { namespace, query: number.to_string(), ..Default::default() }, evaluation)
                 .await
                 .unwrap();
         }
         let api::Queries { running, slow, .. } = log.list(None);
         assert_eq!((running.len(), slow.len()), (0, SLOW_COUNT_MAX));
         assert_eq!((&*slow[0].query, &*slow[1].query, &slow[0].error), ("298", "296", &None));
+        assert_eq!(slow[SLOW_COUNT_MAX - 1].namespace, "quiet");
     }
 
     #[tokio::test(start_paused = true)]

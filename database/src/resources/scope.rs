@@ -33,7 +33,9 @@ pub struct Scope {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
     Query,
-    /// The database's own state. It is not deduplicated, and the namespace's `query_samples_max` does not apply.
+    /// Like a query, but it does not wait behind the namespace's other queries.
+    Rule,
+    /// The database's own state. It is not deduplicated, and the namespace's limits for queries do not apply.
     State,
 }
 

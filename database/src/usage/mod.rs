@@ -9,7 +9,7 @@ use crate::resources::Environment;
 use cluster_core::placement::NodeId;
 use cluster_node::Subject;
 use futures_util::future::join_all;
-use model::{Replica, Shard, ShardSet};
+use model::{Replica, Shard, ShardSet, fair};
 use prost::Message;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
@@ -24,7 +24,9 @@ const LOAD_INTERVAL: Duration = Duration::from_secs(1);
 const MEASURE_TIMEOUT_MS: u64 = 60_000;
 /// Interval at which the reads are saved, and the sizes in the node's metrics are measured.
 const SAVE_INTERVAL: Duration = Duration::from_secs(15 * 60);
-/// Maximum number of namespaces in the node's metrics.
+/// Interval at which the free space is divided among the namespaces.
+const DISK_INTERVAL: Duration = Duration::from_secs(10);
+/// Maximum number of large namespaces, and of limited ones, in the node's metrics.
 const EXPORTED_MAX: usize = 100;
 /// Maximum total length of the metric names in an answer.
 const NAMES_BYTES_MAX: usize = 4 << 20;
@@ -51,7 +53,7 @@ impl Usage {
         usage
     }
 
-    /// Returns this node's part of the usage of the largest namespaces, if there are several. It is cheap.
+    /// Returns this node's part of the usage of the largest and the most refused namespaces, if there are several. It is cheap.
     pub fn local(&self) -> Vec<api::NamespaceUsage> {
         let snapshot = self.catalog.snapshot();
         if !snapshot.has_several() {
@@ -61,13 +63,25 @@ impl Usage {
         let usage = |namespace: &Arc<Namespace>| {
             let name = namespace.name().to_owned();
             let active_series = active.get(&name).copied().unwrap_or(0);
-            let mut usage = api::NamespaceUsage { name, active_series, ..Default::default() };
+            let mut usage = api::NamespaceUsage {
+                name,
+                active_series,
+                limits: namespace.config.limits(),
+                ..Default::default()
+            };
             namespace.tenant.counters.lock().add_to(&mut usage);
             usage
         };
         let mut all: Vec<_> = snapshot.namespaces.iter().map(usage).collect();
         all.sort_by_key(|usage| Reverse(usage.active_series));
-        all.truncate(EXPORTED_MAX);
+        let mut others = all.split_off(all.len().min(EXPORTED_MAX));
+        others.sort_by_key(|usage| {
+            Reverse((usage.refused_requests + usage.rejected_samples, usage.limits.len()))
+        });
+        let is_limited = |usage: &api::NamespaceUsage| {
+            usage.refused_requests + usage.rejected_samples > 0 || !usage.limits.is_empty()
+        };
+        all.extend(others.into_iter().take_while(is_limited).take(EXPORTED_MAX));
         all
     }
 
@@ -211,8 +225,27 @@ impl Usage {
                         measured.get(one.name()).map_or(0, |usage| usage.bytes);
                 }
             }
-            self.env.sleep(SAVE_INTERVAL).await;
+            for _ in 0..SAVE_INTERVAL.as_secs() / DISK_INTERVAL.as_secs() {
+                self.share_disk().await;
+                self.env.sleep(DISK_INTERVAL).await;
+            }
             self.save_reads().await;
+        }
+    }
+
+    /// Applies the fair quota to the disk. Once it is full, the storage refuses all writes itself.
+    async fn share_disk(&self) {
+        let snapshot = self.catalog.snapshot();
+        let free = match snapshot.has_several() {
+            true => self.env.with_engine(storage::Engine::usable_bytes).await.unwrap_or(0),
+            false => 0,
+        };
+        let bytes = |one: &Arc<Namespace>| one.tenant.counters.lock().bytes;
+        let total: u64 = snapshot.namespaces.iter().map(bytes).sum();
+        for one in &snapshot.namespaces {
+            one.tenant
+                .fills_disk
+                .store(free > 0 && !fair::admits(total, total.saturating_add(free), || bytes(one)), Relaxed);
         }
     }
 

@@ -25,8 +25,11 @@ impl Usage {
         let (answers, warnings) = self.ask_all(Topic::Namespaces, "").await;
         let view = self.env.cluster.view();
         let usage = |name: &String| {
-            let series_max = self.catalog.find(name).and_then(|namespace| namespace.config.series_max);
-            let mut usage = api::NamespaceUsage { name: name.clone(), series_max, ..Default::default() };
+            let limits =
+                self.catalog.find(name).map(|namespace| namespace.config.limits()).unwrap_or_default();
+            let series_max = limits.get("series_max").copied();
+            let mut usage =
+                api::NamespaceUsage { name: name.clone(), series_max, limits, ..Default::default() };
             answers
                 .values()
                 .filter_map(|answer| answer.namespaces.get(name))

@@ -15,6 +15,7 @@ impl Pipeline {
     /// Adds the delta `points` of a request that was admitted to the totals of their series, and stores the totals.
     pub async fn write_deltas(&self, ticket: &Ticket, mut points: Batch) -> Result<Stored, Error> {
         let scope = &ticket.scope;
+        self.catalog.create_on_demand(&scope.namespace).await?;
         let namespace = self.catalog.resolve(&scope.namespace).await?;
         let key = self.env.engine.key();
         let limits = Limits { account: scope.account.clone(), ..self.env.settings().ingest };

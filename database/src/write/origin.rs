@@ -47,6 +47,8 @@ pub(super) enum Stage {
     ProtectState,
     /// Takes out the samples of replicas that cannot be stored without a check.
     SplitPairs,
+    /// Applies `series_max` to old samples.
+    LimitLate,
     /// Adds the samples to the namespace's usage and rate.
     Charge,
     /// Moves the batch into its namespace.
@@ -63,18 +65,22 @@ impl Origin {
         use {Admission::*, Stage::*};
         const SENDER: &[Admission] = &[Create, Throttle, Queue];
         match self {
-            Origin::Client => {
-                (SENDER, &[AddLabels, CheckClock, Relabel, ProtectState, SplitPairs, Charge, Assign])
+            Origin::Client => (
+                SENDER,
+                &[AddLabels, CheckClock, Relabel, ProtectState, SplitPairs, LimitLate, Charge, Assign],
+            ),
+            Origin::Import => {
+                (SENDER, &[AddLabels, CheckClock, Relabel, SplitPairs, LimitLate, Charge, Assign])
             }
-            Origin::Import => (SENDER, &[AddLabels, CheckClock, Relabel, SplitPairs, Charge, Assign]),
             Origin::Summaries => (SENDER, &[AddLabels, CheckTiers, Relabel, Charge, Assign]),
-            Origin::Delta => {
-                (&[Queue], &[AddLabels, CheckClock, Relabel, SplitPairs, Charge, Assign, RefuseDeleted])
-            }
+            Origin::Delta => (
+                &[Queue],
+                &[AddLabels, CheckClock, Relabel, SplitPairs, LimitLate, Charge, Assign, RefuseDeleted],
+            ),
             Origin::DeltaState => (&[Queue], &[CheckClock, Assign, RefuseDeleted]),
             Origin::Failover => (&[], &[Assign, RefuseDeleted]),
             Origin::Standby => (&[], &[Assign, DropDeleted]),
-            Origin::Rule => (&[Throttle, Queue], &[Charge, Assign, DropDeleted]),
+            Origin::Rule => (&[Throttle, Queue], &[LimitLate, Charge, Assign, DropDeleted]),
             Origin::RuleState => (&[Queue], &[Charge, Assign, DropDeleted]),
             Origin::Restore => (&[], &[DropDeleted]),
             Origin::Own => (&[], &[]),

@@ -9,13 +9,13 @@ use super::stages::{Appended, Interruption};
 use super::{Origin, PairDetector, Pairs, SeriesLimiter, Ticket};
 use crate::Error;
 use crate::namespace::limits::RATE;
-use crate::namespace::{Catalog, Namespace};
+use crate::namespace::{Catalog, Namespace, Tenancy};
 use crate::read::Queries;
 use crate::resources::{Environment, Scope, Settings, block_if, retry_delay};
 use cluster_core::faults::{Mistake, planted};
 use ingest::store::Decoded;
 use ingest::{Counted, Limits, Refusal, Stored};
-use model::{Batch, Busy, SeriesKey, Timestamp};
+use model::{Batch, Busy, SeriesKey, Sink, Timestamp};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
@@ -82,6 +82,21 @@ impl Pipeline {
     /// Stores rows, and waits until they are durable. Samples that the namespace's settings drop count as written,
     /// because senders treat other counts as a failure.
     pub async fn write(&self, ticket: &Ticket, mut rows: Rows<'_>) -> Result<Stored, Error> {
+        if ticket.origin.needs(Admission::Create)
+            && self.catalog.find(&ticket.scope.namespace).is_none()
+            && self.catalog.tenancy() == Tenancy::Auto
+        {
+            // A request that is refused must not create its namespace.
+            let limits = Limits { account: ticket.scope.account.nested(), ..self.env.settings().ingest };
+            let mut batch = Batch::default();
+            let Decoded { problems, .. } =
+                block_if(rows.is_large, || (rows.fill)(&mut batch, self.env.engine.key(), &limits))?;
+            if batch.series.is_empty() && !problems.is_empty() {
+                let mut stored = Stored::nothing();
+                stored.problems = problems;
+                return Ok(stored);
+            }
+        }
         let namespace = self.admit(ticket).await?;
         let start = self.env.now();
         let Appended { mut stored, relabeled, senders, _limits } =
@@ -117,9 +132,20 @@ impl Pipeline {
         let namespace = self.catalog.resolve(&ticket.scope.namespace).await?;
         if ticket.origin.needs(Admission::Throttle)
             && let Some(rate) = namespace.config.samples_per_second_max
-            && let Some(wait_s) = namespace.tenant.rate.lock().wait_s(rate, self.env.clock().running_ms())
+            && let Some(wait_s) =
+                namespace.tenant.rate_of(ticket.origin).lock().wait_s(rate, self.env.clock().running_ms())
         {
             return Err(RATE.overloaded(&namespace, wait_s));
+        }
+        if ticket.origin.needs(Admission::Create)
+            && namespace.tenant.fills_disk.load(std::sync::atomic::Ordering::Relaxed)
+        {
+            namespace.tenant.counters.lock().refused_requests += 1;
+            let message = format!(
+                "the disk is nearly full, and the rest is kept for namespaces that are smaller than `{}`; add space, or shorten its retention and run `sarsen ns purge`",
+                namespace.name()
+            );
+            return Err(Error::Overloaded { message, key: "limits.disk_free_min", retry_after_s: 60 });
         }
         if ticket.origin.passes(Stage::SplitPairs) && namespace.config.ha_replica_label.is_some() {
             self.pairs.await_lease().await;
@@ -127,7 +153,7 @@ impl Pipeline {
         Ok(namespace)
     }
 
-    /// Retries after a first election, a shortage of memory or a concurrent deletion.
+    /// Retries after a first election, a shortage of memory or a new epoch.
     async fn store(
         &self,
         ticket: &Ticket,
@@ -145,7 +171,9 @@ impl Pipeline {
                 }
                 Err(Interruption::Failure(error)) => match error {
                     Error::Decode(refusal) if refusal.is_temporary() => Busy::Memory,
-                    Error::Data(model::Error::Busy(cause @ Busy::ConcurrentDeletion)) => cause,
+                    Error::Data(model::Error::Busy(
+                        cause @ (Busy::ConcurrentDeletion | Busy::PlacementChanging),
+                    )) => cause,
                     error => return Err(error),
                 },
             };

@@ -64,7 +64,7 @@ impl Pipeline {
         for stage in ticket.origin.route().1 {
             match stage {
                 Stage::AddLabels => ingest::add_labels(batch, &ticket.scope.labels, key, &limits)?,
-                Stage::CheckClock => clock.compare(batch, rows.assigned_time)?,
+                Stage::CheckClock => clock.compare(namespace.name(), batch, rows.assigned_time)?,
                 Stage::CheckTiers => {
                     tiers::check_imported(&namespace.config.downsample, batch, clock.now().0)
                         .map_err(Error::Invalid)?
@@ -76,10 +76,18 @@ impl Pipeline {
                 }
                 Stage::ProtectState => self.protect_state(namespace, batch, &limits, &mut decoded.problems),
                 Stage::SplitPairs => senders = self.pairs.split(namespace, batch, key, &limits)?,
-                Stage::Charge if planted(Mistake::ShareRateLimit) => {
-                    self.catalog.snapshot().namespaces.iter().for_each(|one| self.charge(one, batch))
+                Stage::LimitLate => {
+                    if let Some(max) = namespace.config.series_max {
+                        namespace.tenant.late.lock().limit(batch, max, clock.now().0, &mut decoded.problems);
+                    }
                 }
-                Stage::Charge => self.charge(namespace, batch),
+                Stage::Charge if planted(Mistake::ShareRateLimit) => self
+                    .catalog
+                    .snapshot()
+                    .namespaces
+                    .iter()
+                    .for_each(|one| self.charge(ticket.origin, one, batch)),
+                Stage::Charge => self.charge(ticket.origin, namespace, batch),
                 Stage::Assign => ingest::assign_namespace(batch, namespace.name(), key),
                 Stage::DropDeleted if planted(Mistake::KeepDeletedRows) => {}
                 Stage::DropDeleted | Stage::RefuseDeleted => {
@@ -137,13 +145,17 @@ impl Pipeline {
         }
     }
 
-    fn charge(&self, namespace: &Namespace, batch: &Batch) {
+    fn charge(&self, origin: Origin, namespace: &Namespace, batch: &Batch) {
         self.detector.offer(namespace, batch);
         // Earlier stages remove series, but leave their rows.
         let samples = batch.series.iter().map(|one| u64::from(one.floats_len + one.histograms_len)).sum();
         namespace.tenant.counters.lock().samples += samples;
         if let Some(rate) = namespace.config.samples_per_second_max {
-            namespace.tenant.rate.lock().add(rate, self.env.clock().running_ms(), samples);
+            let running_ms = self.env.clock().running_ms();
+            namespace.tenant.rate.lock().add(rate, running_ms, samples);
+            if origin == Origin::Rule {
+                namespace.tenant.rate_of(origin).lock().add(rate, running_ms, samples);
+            }
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Changes apply whole, and nothing outlives its namespace.
 
-use crate::node::{Node, wanted};
+use crate::node::{Node, scope, until, wanted};
 use database::{Error, Origin};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -63,4 +63,18 @@ async fn only_imports_can_overwrite_state_that_is_in_use() {
             stored.problems.messages().iter().all(|problem| problem.message.contains("sarsen_delta_totals"))
         );
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_end_of_the_disk_is_kept_for_smaller_namespaces() {
+    let node = Node::with(|| (), 1_000).await;
+    let large = node.ticket(Origin::Client);
+    let names: Vec<String> = (0..5_000).map(|number| format!("m{number}")).collect();
+    node.write(&large, &Vec::from_iter(names.iter().map(String::as_str)), &[1]).await.unwrap();
+    let _loops = node.db.start_loops();
+    until("the refusal", async || {
+        node.write(&large, &["m0"], &[2]).await.is_err_and(|error| error.to_string().contains("nearly full"))
+    })
+    .await;
+    node.write(&node.db.writes.ticket(Origin::Client, scope("default")), &["m"], &[1]).await.unwrap();
 }

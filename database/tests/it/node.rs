@@ -78,6 +78,11 @@ impl Node {
 
     /// Like [`Node::start`]. `hook` runs whenever the node's settings are read.
     pub async fn with_hook(hook: fn()) -> Node {
+        Node::with(hook, u64::MAX).await
+    }
+
+    /// Like [`Node::with_hook`], on a disk that always has at most `usable_bytes` above its reserve.
+    pub async fn with(hook: fn(), usable_bytes: u64) -> Node {
         let vfs = Arc::new(disk::CrashVfs::new());
         let options = cluster::node::Options::new("/data", database::random, || Timestamp(NOW));
         let options = cluster::node::Options { listen: "127.0.0.1:0".into(), shards: 2, ..options };
@@ -87,7 +92,10 @@ impl Node {
         let identity = Some(storage::Identity { cluster, node, disk, shards });
         let options = storage::Options {
             identity,
-            disk_reserve_bytes: 0,
+            disk_reserve_bytes: disk::Vfs::space(&*vfs, "/data".as_ref())
+                .unwrap()
+                .free
+                .saturating_sub(usable_bytes),
             ..storage::Options::new("/data", database::random)
         };
         let start = Instant::now();

@@ -292,6 +292,7 @@ impl<'a> Evaluator<'a> {
 
     /// Returns an error if the query has been canceled, or must free its memory.
     pub fn check_canceled(&self) -> Result<(), Error> {
+        self.params.pacer.0.iter().for_each(|pace| pace(&self.params.account));
         Ok(self.params.account.check()?)
     }
 

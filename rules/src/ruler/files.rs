@@ -123,11 +123,25 @@ impl Ruler {
         let slots = catalog.namespaces.values().flat_map(|namespace| namespace.slots.values());
         let got = slots.map(|slot| slot.memory.bytes()).sum::<u64>() + added - freed;
         let (what, key, max) = ("bytes of memory for rules", model::memory::KEY, self.ledger().budget() / 4);
+        let namespace = &patches[0].namespace;
+        let view = self.parts.cluster.view();
+        let slots =
+            catalog.namespaces.get(namespace).into_iter().flat_map(|namespace| namespace.slots.values());
+        let own = || {
+            u64::from(view.has_several_namespaces())
+                * (slots.map(|slot| slot.memory.bytes()).sum::<u64>() + added - freed)
+        };
         if added > freed && got > max {
-            Err(model::Error::Limit { what, key, max, got }.into())
-        } else {
-            Ok(())
+            return Err(model::Error::Limit { what, key, max, got }.into());
         }
+        if added > freed && !model::fair::admits(got, max, own)
+            || !view.has_room_for_rules(namespace, patches)
+        {
+            return Err(Error::Invalid(format!(
+                "the rules of `{namespace}` have used up their share of the room for rules; delete unused ones"
+            )));
+        }
+        Ok(())
     }
 
     async fn apply(self: &Arc<Self>, patches: Vec<RulesPatch>) -> Result<(), Error> {

@@ -5,6 +5,7 @@ use crate::{Failure, Group, Host, Notification, Options, Read, Sample};
 use database::query_log::shorten;
 use database::{Consistency, Error, Origin, Purpose, Reader, Rows, Scope, Ticket};
 use ingest::store::Decoded;
+use model::fair::Claim;
 use model::histogram::ResetHint;
 use model::namespace::DEFAULT;
 use model::{Account, Batch, BatchSeries, HistogramRow, SeriesKey, Share, TimeRange, Timestamp};
@@ -135,10 +136,14 @@ impl Host for NodeHost {
         self.ruler.parts.database.catalog.account(self.namespace(), Share::Queries)
     }
 
+    fn claim(&self) -> Claim {
+        self.ruler.state.claim(self.namespace())
+    }
+
     async fn query(&self, expr: &str, read: Read) -> Result<Answer, Failure> {
         let queries = &self.ruler.parts.database.queries;
         let is_state = matches!(read, Read::Stored(_));
-        let purpose = if is_state { Purpose::State } else { Purpose::Query };
+        let purpose = if is_state { Purpose::State } else { Purpose::Rule };
         let deadline = is_state.then(|| self.ruler.env.deadline(STATE_TIMEOUT));
         let scope = Scope { deadline, purpose, ..self.scope(Share::Queries) };
         let record = api::QueryRecord {

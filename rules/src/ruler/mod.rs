@@ -24,7 +24,8 @@ use cluster_core::details::Details;
 use cluster_core::rules::peers;
 use cluster_core::view::View;
 use cluster_node::Node;
-use database::{Database, Environment, NamespaceId};
+use database::{Database, Environment, Gate, NamespaceId};
+use model::fair::Quota;
 use model::{Ledger, Reservation, Share};
 use notifier::Notifier;
 use parking_lot::Mutex;
@@ -32,7 +33,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use task::Task;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 
 /// Interval at which the rules and the other nodes are checked for changes.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(250);
@@ -65,7 +66,9 @@ pub struct Ruler {
     env: Arc<Environment>,
     started_ms: i64,
     /// Limits the groups that are evaluated at once.
-    turns: Semaphore,
+    turns: Gate,
+    /// The memory for the alerts and series that rules remember.
+    state: Quota,
     notifier: Notifier,
     catalog: Mutex<Catalog>,
 }
@@ -101,8 +104,7 @@ struct Catalog {
 
 struct Namespace {
     id: NamespaceId,
-    /// Keeps one namespace from taking all of [`Ruler::turns`].
-    turns: Arc<Semaphore>,
+
     /// The groups by file and name.
     slots: BTreeMap<(String, String), Slot>,
 }
@@ -120,7 +122,13 @@ impl Ruler {
         let ruler = Arc::new(Ruler {
             env: parts.database.env.clone(),
             started_ms: parts.database.env.clock().now().0,
-            turns: Semaphore::new(parts.turns_max as usize),
+            turns: Gate::new(
+                (parts.turns_max / 2).into(),
+                Duration::MAX,
+                "too many groups",
+                model::error::FIXED,
+            ),
+            state: Quota::new(parts.database.env.resources.ledger.budget() / 4),
             notifier: Notifier::default(),
             catalog: Mutex::default(),
             parts,
@@ -147,7 +155,14 @@ impl Ruler {
             () = self.stopped() => {}
             () = follow => {}
         }
-        let _ = self.turns.acquire_many(self.parts.turns_max).await;
+        while self.turns.taken() > 0 {
+            self.env.sleep(REFRESH_INTERVAL / 10).await;
+        }
+    }
+
+    /// Waits for a place among the groups that are evaluated.
+    async fn turn(&self, namespace: &NamespaceId) -> impl Send + use<> {
+        self.turns.enter(&namespace.name, |_| std::future::pending::<()>()).await
     }
 
     fn ledger(&self) -> &Ledger {
@@ -179,11 +194,7 @@ impl Ruler {
         let mut owned = 0;
         for id in ids.iter().filter(|id| !details.of(&id.name).rules.is_empty()) {
             let name = &*id.name;
-            let new = || Namespace {
-                id: id.clone(),
-                turns: Semaphore::new(self.parts.turns_max as usize / 2).into(),
-                slots: BTreeMap::new(),
-            };
+            let new = || Namespace { id: id.clone(), slots: BTreeMap::new() };
             let mut namespace = before.remove(name).filter(|known| known.id == *id).unwrap_or_else(new);
             let mut old_slots = std::mem::take(&mut namespace.slots);
             for (file, content) in &details.of(name).rules {
@@ -232,7 +243,7 @@ impl Ruler {
             let task = Arc::new(Task {
                 ruler: self.clone(),
                 namespace: namespace.id.clone(),
-                turns: namespace.turns.clone(),
+
                 report: report.clone(),
                 assigned,
             });

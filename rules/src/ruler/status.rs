@@ -24,6 +24,7 @@ pub struct Status {
 }
 
 pub struct GroupStatus {
+    pub namespace: String,
     pub group: Arc<Group>,
     /// The HTTP address of the node that has the newest state, and its report.
     pub evaluated: Option<(String, GroupReport)>,
@@ -84,6 +85,7 @@ impl Ruler {
             warnings.push(format!("{omitted} alerts are not listed; the series `ALERTS` has all of them"));
         }
         let status = |group: Arc<Group>| GroupStatus {
+            namespace: namespace.to_owned(),
             evaluated: newest.remove(&(group.file.clone(), group.name.clone())),
             group,
         };

@@ -10,7 +10,7 @@ use model::Share;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 
 /// Maximum time between looks at the wall clock, which may jump.
 const SLEEP_MAX_MS: i64 = 10_000;
@@ -22,8 +22,7 @@ pub(super) struct Task {
     pub ruler: Arc<Ruler>,
     pub namespace: NamespaceId,
     pub assigned: watch::Receiver<(Arc<Group>, Option<Role>)>,
-    /// The namespace's limit on concurrent turns.
-    pub turns: Arc<Semaphore>,
+
     pub report: Arc<Mutex<Option<GroupReport>>>,
 }
 
@@ -81,13 +80,13 @@ impl Task {
                 runner = Some(current);
                 env.sleep(RETRY).await;
             } else {
-                let permits = (self.turns.acquire().await, self.ruler.turns.acquire().await);
+                let permit = self.ruler.turn(&self.namespace).await;
                 let turn = self.ruler.with_host(ticket.clone(), &group, async move |host: &NodeHost| {
                     let counts = current.run(host, role).await;
                     (counts, current.report(), current.memory(), current)
                 });
                 let Some((counts, report, bytes, current)) = turn.await else {
-                    drop(permits);
+                    drop(permit);
                     env.sleep(RETRY).await;
                     continue;
                 };
@@ -143,7 +142,7 @@ impl Task {
             if !ruler.parts.database.catalog.exists(&namespace) {
                 return;
             }
-            let _permit = ruler.turns.acquire().await;
+            let _permit = ruler.turn(&namespace).await;
             let ended = ruler.with_host(ticket, &group, async move |host: &NodeHost| ending.run(host).await);
             if let Some(Err(error)) = ended.await {
                 tracing::debug!(%error, "the series of a removed rule end without stale markers");

@@ -1,6 +1,7 @@
 //! Per-route authorization, the client's identity, and the error responses for denied requests.
 
 use super::Rejected;
+use super::audit::Author;
 use super::error::{ApiError, Kind};
 use super::json::answer;
 use super::namespace::Addressed;
@@ -29,6 +30,8 @@ pub enum Access {
     Only(Role),
     /// `GET` requires the `read` role; other methods require `admin`.
     Setting,
+    /// Like `Setting`, but `GET` is `Namespaced`.
+    ListedSetting,
     /// The roles of `Setting`, for a route that is `Namespaced`.
     NamespacedSetting,
 }
@@ -38,8 +41,8 @@ impl Access {
         match self {
             Access::Probe => None,
             Access::Namespaced(role) | Access::Only(role) => Some(role),
-            Access::Setting | Access::NamespacedSetting if method == Method::GET => Some(Role::Read),
-            Access::Setting | Access::NamespacedSetting => Some(Role::Admin),
+            _ if method == Method::GET => Some(Role::Read),
+            Access::Setting | Access::ListedSetting | Access::NamespacedSetting => Some(Role::Admin),
         }
     }
 
@@ -49,7 +52,13 @@ impl Access {
         if let Err(error) = self.admit(app, &mut parts).await {
             return challenge(error);
         }
-        next.run(Request::from_parts(parts, body)).await
+        let author = match self.role(&parts.method) == Some(Role::Admin) {
+            true => Author::of(app, &parts).await,
+            false => None,
+        };
+        let response = next.run(Request::from_parts(parts, body)).await;
+        author.iter().for_each(|author| author.log(&response));
+        response
     }
 
     /// Fails unless the request is allowed. Otherwise adds its [`Addressed`] namespaces to it.
@@ -70,7 +79,8 @@ impl Access {
             request,
             bound,
             role,
-            matches!(self, Access::Namespaced(_) | Access::NamespacedSetting),
+            matches!(self, Access::Namespaced(_) | Access::NamespacedSetting)
+                || (self, role) == (Access::ListedSetting, Role::Read),
         )?;
         request.extensions.insert(addressed);
         Ok(())

@@ -1,7 +1,9 @@
 //! Endpoints for administration. They only translate between HTTP and the database's methods.
 
+use super::audit::with_changes;
 use super::error::{ApiError, Kind};
 use super::json::answer;
+use super::namespace::Addressed;
 use super::params::{NoParams, Params, Tolerant, Typed};
 use super::warning::Warning;
 use crate::app::App;
@@ -97,8 +99,10 @@ pub async fn hold_lease(app: Shared, id: CommandId, Tolerant(lease): Tolerant<Le
 }
 
 /// `GET /api/v1/admin/namespaces`
-pub async fn namespaces(app: Shared, _: NoParams) -> Reply {
-    Ok(answer(&app.database()?.namespaces.list()))
+pub async fn namespaces(app: Shared, addressed: Addressed, _: NoParams) -> Reply {
+    let mut all = app.database()?.namespaces.list();
+    addressed.visible().iter().for_each(|names| all.retain(|one| names.contains(&one.name)));
+    Ok(answer(&all))
 }
 
 /// `POST /api/v1/admin/namespaces`: applies a partial update such as `{"default":{"retention":"30d"}}`.
@@ -113,18 +117,21 @@ pub async fn apply_namespaces(app: Shared, id: CommandId, mut params: Params) ->
         let settings = r#"settings have the form {"default":{"retention":"30d"}} or default.retention=30d"#;
         ApiError::bad_data(format!("{error} ({settings})"))
     })?;
-    Ok(answer(&db.namespaces.apply(id.bytes(), &wanted, dry_run).await?))
+    let done = db.namespaces.apply(id.bytes(), &wanted, dry_run).await?;
+    let changes = done.changes.iter().map(|one| format!("{}.{}={}", one.namespace, one.setting, one.to));
+    let created = done.created.iter().map(|name| format!("created {name}"));
+    Ok(with_changes(answer(&done), created.chain(changes).filter(|_| !dry_run)))
 }
 
 /// `GET /api/v1/admin/tenancy`
 pub async fn tenancy(app: Shared, _: NoParams) -> Reply {
-    Ok(answer(&api::Tenancy { mode: app.database()?.catalog.tenancy().word().to_owned() }))
+    Ok(answer(&api::Tenancy { mode: app.database()?.catalog.tenancy().word().to_owned(), merge: false }))
 }
 
 /// `POST /api/v1/admin/tenancy`
 pub async fn set_tenancy(app: Shared, id: CommandId, Typed(tenancy): Typed<api::Tenancy>) -> Reply {
-    app.database()?.namespaces.set_tenancy(id.bytes(), &tenancy.mode).await?;
-    Ok(answer(&tenancy))
+    app.database()?.namespaces.set_tenancy(id.bytes(), &tenancy).await?;
+    Ok(with_changes(answer(&tenancy), [tenancy.mode]))
 }
 
 #[derive(serde::Deserialize)]
@@ -152,7 +159,12 @@ pub async fn delete_namespace(
 
 /// `POST /api/v1/admin/purge`
 pub async fn purge(app: Shared, Typed(request): Typed<PurgeRequest>) -> Reply {
-    Ok(answer(&app.database()?.retention.purge(request).await?))
+    let is_done = !request.dry_run;
+    let purged = app.database()?.retention.purge(request).await?;
+    Ok(with_changes(
+        answer(&purged),
+        purged.removes.iter().filter(|_| is_done).map(|one| format!("{}: {one}", one.namespace)),
+    ))
 }
 
 #[derive(serde::Deserialize)]

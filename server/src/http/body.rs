@@ -105,7 +105,7 @@ pub async fn receive(
 fn too_slow(rate_min: u64) -> ApiError {
     let text =
         format!("the request body arrived slower than {rate_min} bytes per second (`limits.body_rate_min`)");
-    ApiError::busy(text, 1).by(Rejected::by("limits.body_rate_min"))
+    ApiError::busy(text, 1).by(Rejected("limits.body_rate_min"))
 }
 
 #[cfg(test)]

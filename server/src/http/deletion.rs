@@ -62,7 +62,7 @@ pub async fn delete_series(
             .await
             .map_err(|error| not_committed(error.into()))?;
         matched.warnings.extend(harmless);
-        return Ok(answer(&matched));
+        return Ok(super::audit::with_changes(answer(&matched), []));
     }
     refuse_unless_allowed(&app)?;
     let warnings = db.deletions.delete(id.bytes(), &scope, &selectors, range).await?;

@@ -87,8 +87,7 @@ impl ApiError {
     pub fn too_large(what: &'static str, key: &'static str, max: u64, got: u64) -> ApiError {
         ApiError {
             status: Some(StatusCode::PAYLOAD_TOO_LARGE),
-            ..ApiError::bad_data(model::Error::Limit { what, key, max, got }.to_string())
-                .by(Rejected::by(key))
+            ..ApiError::bad_data(model::Error::Limit { what, key, max, got }.to_string()).by(Rejected(key))
         }
     }
 
@@ -112,8 +111,8 @@ impl Rejected {
     pub fn of(error: &model::Error) -> Option<Rejected> {
         use model::Error::*;
         match error {
-            Limit { key, .. } => Some(Rejected::by(key)),
-            Busy(model::Busy::SeriesRate) => Some(Rejected::by("limits.series_created_rate_max")),
+            Limit { key, .. } => Some(Rejected(key)),
+            Busy(model::Busy::SeriesRate) => Some(Rejected("limits.series_created_rate_max")),
             Busy { .. } => Some(Rejected("busy")),
             ReadOnly { .. } => Some(Rejected("read_only")),
             Unavailable { .. } => Some(Rejected("unavailable")),
@@ -148,17 +147,15 @@ impl From<database::Error> for ApiError {
             Control(error) => error.into(),
             Decode(refusal) if refusal.is_temporary() => ApiError::busy(message, 1).by(Rejected("busy")),
             Decode(refusal) => {
-                ApiError { rejected: refusal.limit.map(Rejected::by), ..ApiError::bad_data(message) }
+                ApiError { rejected: refusal.limit.map(Rejected), ..ApiError::bad_data(message) }
             }
             Query(query::Error::Parse(_)) => ApiError::parameter("query", message),
             Query(query::Error::BadData(_)) | Invalid(_) => ApiError::bad_data(message),
             Query(query::Error::Canceled) | Stopped => ApiError::new(Kind::Canceled, message),
             Query(_) => ApiError::new(Kind::Execution, message),
-            Overloaded { key, retry_after_s, .. } => {
-                ApiError::busy(message, retry_after_s).by(Rejected::by(key))
-            }
-            NamespaceLimit { key, .. } => ApiError::new(Kind::Execution, message).by(Rejected::by(key)),
-            Timeout { key, .. } => ApiError::new(Kind::Timeout, message).by(Rejected::by(key)),
+            Overloaded { key, retry_after_s, .. } => ApiError::busy(message, retry_after_s).by(Rejected(key)),
+            NamespaceLimit { key, .. } => ApiError::new(Kind::Execution, message).by(Rejected(key)),
+            Timeout { key, .. } => ApiError::new(Kind::Timeout, message).by(Rejected(key)),
             NotFound(_) => ApiError::new(Kind::NotFound, message),
             Conflict(_) => ApiError::new(Kind::Conflict, message),
             Panicked => ApiError::new(Kind::Internal, message),

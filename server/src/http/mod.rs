@@ -8,6 +8,7 @@
 
 pub mod access;
 mod admin;
+mod audit;
 mod backups;
 pub mod body;
 mod cardinality;
@@ -174,8 +175,8 @@ pub fn routes() -> Vec<(&'static str, Access, MethodRouter<Arc<App>>)> {
         ("/api/v1/admin/queries/{id}/stop", post(queries::stop)),
         ("/api/v1/admin/tsdb/delete_series", post(deletion::delete_series).put(deletion::delete_series)),
     ];
+    let namespaces = vec![("/api/v1/admin/namespaces", get(admin::namespaces).post(admin::apply_namespaces))];
     let settings = vec![
-        ("/api/v1/admin/namespaces", get(admin::namespaces).post(admin::apply_namespaces)),
         ("/api/v1/admin/tenancy", get(admin::tenancy).post(admin::set_tenancy)),
         ("/api/v1/admin/cluster/autopilot", get(admin::autopilot).post(admin::pause_autopilot)),
         ("/api/v1/admin/cluster/lease", get(admin::autopilot).post(admin::hold_lease)),
@@ -220,6 +221,7 @@ pub fn routes() -> Vec<(&'static str, Access, MethodRouter<Arc<App>>)> {
         (Access::Namespaced(Role::Read), reading),
         (Access::Namespaced(Role::Admin), removing),
         (Access::Only(Role::Read), monitoring),
+        (Access::ListedSetting, namespaces),
         (Access::Setting, settings),
         (Access::NamespacedSetting, managing_rules),
         (Access::Only(Role::Admin), administration),
@@ -259,23 +261,21 @@ pub fn router(app: Arc<App>) -> Router {
     Router::new().fallback_service(routes).layer(middleware::from_fn_with_state(app, front::run))
 }
 
-/// Response extension with the reason why a whole request was rejected: a limit's name without its group prefix, or
+/// Response extension with the reason why a whole request was rejected: a limit's key, or
 /// the node's state. Used as a metric label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rejected(pub &'static str);
-
-impl Rejected {
-    /// Returns the reason for the limit with this configuration key.
-    pub fn by(key: &'static str) -> Rejected {
-        Rejected(key.split_once('.').map_or(key, |(_, name)| name))
-    }
-}
 
 /// Awaits `answer` and records the request's metrics under its route.
 async fn count(app: &App, path: &'static str, answer: impl Future<Output = Response>) -> Response {
     let started = Instant::now();
     let response = answer.await;
-    app.metrics.request(path, response.status().as_u16(), started.elapsed());
+    // Senders drop their samples after a 429, so throttling is sent as 503. It is not a failure of the node.
+    let is_throttled = matches!(
+        response.extensions().get(),
+        Some(Rejected("samples_per_second_max" | "query_concurrency_max"))
+    );
+    app.metrics.request(path, if is_throttled { 429 } else { response.status().as_u16() }, started.elapsed());
     if let Some(Rejected(reason)) = response.extensions().get() {
         app.metrics.rejected(path, reason);
     }

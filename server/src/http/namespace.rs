@@ -12,6 +12,9 @@ use std::borrow::Cow;
 use std::convert::Infallible;
 
 pub const HEADER: &str = "x-scope-orgid";
+/// Headers that name a tenant in Mimir, Thanos and VictoriaMetrics, and their values for no tenant.
+pub const TENANT_HEADERS: [&str; 4] = [HEADER, "thanos-tenant", "accountid", "projectid"];
+const DEFAULT_TENANTS: [&str; 4] = [DEFAULT, "default-tenant", "0", ""];
 
 /// Request extension with the `NAME` of a path that began with `/ns/NAME`.
 #[derive(Clone)]
@@ -36,6 +39,23 @@ pub struct Addressed {
 
 fn forbidden(text: impl Into<String>) -> ApiError {
     ApiError::new(Kind::Forbidden, text).by(Rejected("forbidden"))
+}
+
+/// Fails if a request would reach `default`, although a header shows that it is meant for a tenant.
+fn check_ignored_headers(app: &App, request: &Parts, role: Role) -> Result<(), ApiError> {
+    for (header, value) in request.headers.iter().filter(|(name, _)| TENANT_HEADERS.contains(&name.as_str()))
+    {
+        let name = String::from_utf8_lossy(value.as_bytes());
+        let catalog = &app.database()?.catalog;
+        // Without tenants, these headers are left over from another database, and mimirtool always sends one.
+        let is_meant = catalog.tenancy() != Tenancy::Off || role == Role::Admin && catalog.has(&name);
+        if is_meant && !DEFAULT_TENANTS.contains(&&*name) {
+            return Err(ApiError::bad_data(format!(
+                "the header `{header}` is ignored, so this request would reach `{DEFAULT}`; name the namespace with the path prefix /ns/NAME, or with `X-Scope-OrgID` after `sarsen ns tenancy known`"
+            )));
+        }
+    }
+    Ok(())
 }
 
 impl Addressed {
@@ -90,6 +110,9 @@ impl Addressed {
                     role.word()
                 )));
             }
+        }
+        if is_namespaced && named.is_none() && bound.is_none() {
+            check_ignored_headers(app, request, role)?;
         }
         Ok(Addressed { named: named.map(str::to_owned), is_by_header: !values.is_empty(), bound })
     }

@@ -48,7 +48,7 @@ pub fn range(context: &Context, params: &Params) -> Result<Text, ApiError> {
              (?step=XX), or raise `limits.query_steps_max`",
             thousands(steps_max)
         ))
-        .by(Rejected::by("limits.query_steps_max")));
+        .by(Rejected("limits.query_steps_max")));
     }
     let text = text(context, params)?;
     let settings = settings(params)?;
@@ -124,7 +124,7 @@ fn text<'a>(context: &Context, params: &'a Params) -> Result<&'a str, ApiError> 
         let got = text.len() as u64;
         let error =
             model::Error::Limit { what: "bytes of a query", key: "limits.query_text_bytes_max", max, got };
-        return Err(ApiError::parameter("query", error).by(Rejected::by("limits.query_text_bytes_max")));
+        return Err(ApiError::parameter("query", error).by(Rejected("limits.query_text_bytes_max")));
     }
     Ok(text)
 }

@@ -10,6 +10,7 @@ use axum::http::request::Parts;
 use axum::response::{Redirect, Response};
 use common::time::print_rfc3339;
 use database::Scope;
+use model::namespace::{TENANT_LABEL, qualify};
 use model::{Matcher, SeriesKey};
 use rules::report::{AlertReport, GroupReport, RuleReport};
 use rules::ruler::status::{GroupStatus, Status};
@@ -33,8 +34,16 @@ fn is_visible(scope: &Scope, labels: &LabelMap) -> bool {
 
 fn status(context: &Context, exclude_alerts: bool) -> Result<Status, ApiError> {
     let (ruler, mut status) = (context.app.ruler()?, Status::default());
-    for namespace in context.reader.scope().namespace.split('|').collect::<BTreeSet<_>>() {
-        let Status { groups, warnings } = ruler.status(namespace, exclude_alerts);
+    let namespaces: BTreeSet<_> = context.reader.scope().namespace.split('|').collect();
+    for &namespace in &namespaces {
+        let Status { mut groups, warnings } = ruler.status(namespace, exclude_alerts);
+        let reports = groups
+            .iter_mut()
+            .flat_map(|group| &mut group.evaluated)
+            .flat_map(|(_, report)| report.rules.values_mut());
+        for alert in reports.flat_map(|rule| &mut rule.alerts).filter(|_| namespaces.len() > 1) {
+            alert.labels.insert(TENANT_LABEL.to_owned(), namespace.to_owned());
+        }
         status.groups.extend(groups);
         status.warnings.extend(warnings);
     }
@@ -46,8 +55,9 @@ fn status(context: &Context, exclude_alerts: bool) -> Result<Status, ApiError> {
 }
 
 /// Returns the token with which a page of groups begins at `group`.
-fn token(group: &Group) -> String {
-    format!("{:032x}", SeriesKey::of_cluster(0).id(format!("{}\0{}", group.file, group.name).as_bytes()).0)
+fn token(namespace: &str, group: &Group) -> String {
+    let file = qualify(namespace, &group.file);
+    format!("{:032x}", SeriesKey::of_cluster(0).id(format!("{file}\0{}", group.name).as_bytes()).0)
 }
 
 /// `/api/v1/rules`
@@ -74,7 +84,7 @@ pub fn rules(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
         let text = format!("invalid group_next_token '{first}'. were rule groups changed?");
         groups
             .iter()
-            .position(|one| token(&one.group) == first)
+            .position(|one| token(&one.namespace, &one.group) == first)
             .ok_or(ApiError::parameter("group_next_token", text))
     })?;
     let is_listed = |name: &str, value: &str| !params.has(name) || params.all(name).any(|one| one == value);
@@ -85,7 +95,7 @@ pub fn rules(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
     json::success(&Notes { warnings, ..Notes::default() }, |json| {
         let (mut count, mut next) = (0, None);
         json.raw("{\"groups\":[");
-        for GroupStatus { group, evaluated } in groups.into_iter().skip(skipped) {
+        for GroupStatus { namespace, group, evaluated } in groups.into_iter().skip(skipped) {
             if !is_listed("rule_group[]", &group.name) || !is_listed("file[]", &group.file) {
                 continue;
             }
@@ -103,13 +113,13 @@ pub fn rules(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
                 continue;
             }
             if limit == Some(count) {
-                next = Some(token(&group));
+                next = Some(token(&namespace, &group));
                 break;
             }
             json.raw(if count > 0 { "," } else { "" }).value(&json!({
                 "name": group.name, "file": group.file, "rules": rules, "interval": seconds(group.interval_ms),
                 "limit": group.limit, "evaluationTime": seconds(report.took_ms), "lastEvaluation": time(report.turn_ms),
-                "node": node, "turnsMissed": report.turns_missed,
+                "namespace": namespace, "node": node, "turnsMissed": report.turns_missed,
             }));
             context.check_answer(json.0.len())?;
             count += 1;
@@ -188,7 +198,7 @@ fn alert_json(alert: &AlertReport) -> Value {
 /// `/api/v1/alerts`
 pub fn alerts(context: &Context, _: &Params) -> Result<Vec<u8>, ApiError> {
     let Status { groups, warnings } = status(context, false)?;
-    let reports = groups.iter().flat_map(|GroupStatus { group, evaluated }| {
+    let reports = groups.iter().flat_map(|GroupStatus { group, evaluated, .. }| {
         group.rules.iter().filter_map(move |rule| evaluated.as_ref()?.1.rules.get(&rule.key))
     });
     let alerts = reports

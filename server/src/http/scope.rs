@@ -3,7 +3,7 @@
 //! Proxies rely on these to keep users apart, so a read obeys or refuses them.
 
 use super::error::ApiError;
-use super::namespace::{self, Addressed};
+use super::namespace::{self, Addressed, TENANT_HEADERS};
 use super::params::{self, Params};
 use super::warning::Warning;
 use axum::http::request::Parts;
@@ -22,9 +22,6 @@ const RESTRICTING_HEADERS: [&str; 2] = ["x-prom-label-policy", "m3-restrict-by-t
 
 /// The header that changes the labels of a write in M3.
 const MAPPING_HEADER: &str = "m3-map-tags-json";
-
-/// Headers that name a tenant in Mimir, Thanos and VictoriaMetrics.
-const TENANT_HEADERS: [&str; 4] = [namespace::HEADER, "thanos-tenant", "accountid", "projectid"];
 
 /// Returns a header that names a tenant, and has no effect.
 pub fn ignored_tenant_header(request: &Parts) -> Option<&str> {

@@ -104,9 +104,7 @@ pub(super) enum Failure {
 impl Failure {
     fn into_reply(self, protocol: Option<Protocol>) -> (Reply, Option<Rejected>) {
         match self {
-            Failure::Refused(refusal) => {
-                (Reply::refused(protocol, &refusal), refusal.limit.map(Rejected::by))
-            }
+            Failure::Refused(refusal) => (Reply::refused(protocol, &refusal), refusal.limit.map(Rejected)),
             Failure::Store(error) => (Reply::failed(protocol, &error), Rejected::of(&error)),
             Failure::Api(error) => {
                 let refusal = Refusal::new(error.status().as_u16(), error.message);

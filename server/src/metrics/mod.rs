@@ -51,7 +51,11 @@ impl Metrics {
             rules: Default::default(),
             registry: Registry::default(),
         };
-        registry.register("http_requests", "Requests by route and status", metrics.requests.clone());
+        registry.register(
+            "http_requests",
+            "Requests by route and status. A 503 from a namespace's own limit counts as 429",
+            metrics.requests.clone(),
+        );
         registry.register_with_unit(
             "http_request_duration",
             "Time from receiving a request's headers to sending the response's headers",
@@ -89,6 +93,7 @@ impl Metrics {
     }
 
     pub fn rejected(&self, handler: &'static str, reason: &'static str) {
+        let reason = reason.split_once('.').map_or(reason, |(_, name)| name);
         self.requests_rejected.get_or_create(&[("handler", handler), ("reason", reason)]).inc();
     }
 

@@ -206,8 +206,10 @@ impl Snapshot {
         let each =
             |value: fn(&api::NamespaceUsage) -> u64| all.iter().map(move |one| ([&one.name], value(one)));
         collect! { self;
-            /// Active series on this node, for the 100 largest namespaces if there are several
+            /// Active series on this node, for the 100 largest namespaces and the 100 most refused, if there are several
             Gauge sarsen_namespace_active_series{namespace} = each(|one| one.active_series);
+            /// The limits of the namespace, for the whole cluster
+            Gauge sarsen_namespace_limit{namespace, limit} = all.iter().flat_map(|one| one.limits.iter().map(|(limit, max)| ([&one.name, limit], *max)));
             /// Approximate size of the namespace's samples on this node, measured every 15 minutes
             Gauge sarsen_namespace_bytes{namespace} = each(|one| one.bytes);
             /// Samples that clients sent to this node

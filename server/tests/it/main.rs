@@ -28,5 +28,6 @@ mod result_cache;
 mod rules;
 mod scope;
 mod search;
+mod sharing;
 mod start_timestamps;
 mod write;

@@ -12,27 +12,28 @@ use server::security::accounts::Role;
 const DAY_MS: i64 = 86_400_000;
 const HEADER: &str = "X-Scope-OrgID";
 const ALL: &str = "%7B__name__!=%22%22%7D";
-const QUIET: [(&str, &str); 2] = [("SARSEN_SELF_SCRAPE_INTERVAL", "0"), ("SARSEN_HTTP_DELETE_SERIES", "yes")];
+pub const QUIET: [(&str, &str); 2] =
+    [("SARSEN_SELF_SCRAPE_INTERVAL", "0"), ("SARSEN_HTTP_DELETE_SERIES", "yes")];
 
 /// The namespaces, each with a word that only its data contains.
 const TEAMS: [(&str, &str); 3] = [("default", "walnut"), ("team-a", "hazel"), ("team-b", "pecan")];
 
-fn now() -> i64 {
+pub fn now() -> i64 {
     server::time::now().0
 }
 
 /// Runs the command line, and returns its output, or its errors if it fails.
-fn run(node: &Node, arguments: &str) -> Result<String, String> {
+pub fn run(node: &Node, arguments: &str) -> Result<String, String> {
     let output = sarsen().args(arguments.split(' ')).args(["--url", &node.url]).output().unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();
     if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
 }
 
-fn import(node: &Node, namespace: &str, text: &str) -> Answer {
+pub fn import(node: &Node, namespace: &str, text: &str) -> Answer {
     node.post(&format!("/ns/{namespace}/api/v1/import/prometheus"), &[], text.as_bytes())
 }
 
-fn store(node: &Node, namespace: &str, text: &str) {
+pub fn store(node: &Node, namespace: &str, text: &str) {
     let answer = import(node, namespace, text);
     assert_eq!(answer.status, 204, "{}", answer.text());
 }
@@ -43,7 +44,7 @@ fn ask(node: &Node, namespace: &str, query: &str) -> Answer {
 }
 
 /// Returns the values of a query's result, sorted.
-fn values(node: &Node, namespace: &str, query: &str) -> Vec<String> {
+pub fn values(node: &Node, namespace: &str, query: &str) -> Vec<String> {
     let answer = ask(node, namespace, query).json();
     let result = answer["data"]["result"].as_array().unwrap_or_else(|| panic!("{query}: {answer}"));
     let mut values: Vec<_> = result.iter().map(|one| one["value"][1].as_str().unwrap().to_owned()).collect();
@@ -156,10 +157,12 @@ fn routes_of_the_whole_cluster_refuse_a_request_within_a_namespace() {
         for method in METHODS {
             let answers = match access {
                 Access::Probe => continue,
-                Access::Only(_) | Access::Setting => {
+                Access::Only(_) | Access::Setting | Access::ListedSetting
+                    if (access, method) != (Access::ListedSetting, "GET") =>
+                {
                     Vec::from(each_way(&node, "team-a", method, &target, b""))
                 }
-                Access::Namespaced(_) | Access::NamespacedSetting => {
+                _ => {
                     let (token, other) = (("Authorization", "Bearer team-a"), format!("/ns/team-b{target}"));
                     vec![
                         request(&node.url, method, &other, &[token], b""),

@@ -121,7 +121,8 @@ fn admin_routes_change_nothing_in_a_dry_run_and_destructive_ones_refuse_unknown_
     let before = state(&node);
     let mut previewed = Vec::new();
     for (path, access, _) in server::http::routes() {
-        if ![Access::Setting, Access::NamespacedSetting, Access::Only(Role::Admin)].contains(&access)
+        if ![Access::Setting, Access::ListedSetting, Access::NamespacedSetting, Access::Only(Role::Admin)]
+            .contains(&access)
             && !path.contains("/admin/")
         {
             continue;

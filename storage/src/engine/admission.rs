@@ -182,7 +182,12 @@ impl Admission {
             (qualified.as_bytes(), self.namespaces.counts.lock(), self.growth.lock());
         let (series, bytes) = self.free(budget);
         let free = series.min(bytes);
-        if counts.refusal(namespace, free).is_some() && !growth.refuses(metric, free) {
+        // The limit of `default` is also the template for new namespaces, and must not blind the monitoring.
+        let is_own =
+            || namespace == namespace::DEFAULT && Pairs::new(labels).any(|pair| pair == (b"job", b"sarsen"));
+        if counts.refusal(namespace, free).is_some_and(|why| why != NamespaceRefusal::Limit || !is_own())
+            && !growth.refuses(metric, free)
+        {
             return Verdict::Refuse;
         }
         // A refusal comes first, because a sender that waits also holds back its other series.

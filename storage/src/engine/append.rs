@@ -89,7 +89,8 @@ impl Sink for Engine {
 
     fn describe(&self, metadata: &[Metadata]) -> Result<(), Error> {
         let _critical = Critical::begin("an append");
-        self.metadata.update(&self.wal, metadata)
+        let is_shared = self.admission.namespaces.counts.lock().has_several();
+        self.metadata.update(&self.wal, metadata, is_shared)
     }
 
     fn append_exemplars(&self, exemplars: &[Exemplar]) -> Result<u64, Error> {

@@ -5,7 +5,7 @@
 use super::budget::Budget;
 use crate::wal::{self, Wal};
 use disk::log::Log;
-use model::{Error, Metadata, Reservation, Share};
+use model::{Error, Metadata, Reservation, Share, fair, namespace};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,8 +42,9 @@ impl MetadataStore {
         self.families.lock().keys().filter(|family| wanted(family)).cloned().collect()
     }
 
-    /// Stores and logs the entries that changed. Entries that would exceed a limit are ignored.
-    pub fn update(&self, wal: &Wal, metadata: &[Metadata]) -> Result<(), Error> {
+    /// Stores and logs the entries that changed. Entries that would exceed a limit, or their namespace's share of it, are
+    /// ignored.
+    pub fn update(&self, wal: &Wal, metadata: &[Metadata], is_shared: bool) -> Result<(), Error> {
         let mut known = self.families.lock();
         let mut changed: Vec<&Metadata> =
             metadata.iter().filter(|m| known.get(&m.family) != Some(*m)).collect();
@@ -52,12 +53,23 @@ impl MetadataStore {
         }
         let log = wal.admit()?;
         let mut reservation = self.reservation.lock();
+        // The families and bytes of each namespace are counted only when a limit is near.
+        let mut used = BTreeMap::<&str, [u64; 2]>::new();
         changed.retain(|&m| {
+            let name = namespace::unqualify(&m.family).0;
+            let count = || {
+                let own = known.values().filter(|one| namespace::unqualify(&one.family).0 == name);
+                own.fold([0, 0], |[count, total], one| [count + 1, total + bytes(one)])
+            };
+            let mut own =
+                |kind: usize| if is_shared { used.entry(name).or_insert_with(count)[kind] } else { 0 };
             let before = known.get(&m.family).map(bytes);
             let total = reservation.bytes() + bytes(m) - before.unwrap_or(0);
-            let fits = (known.len() < self.families_max || before.is_some())
-                && total <= self.bytes_max.max(reservation.bytes());
+            let fits = (before.is_some()
+                || fair::admits(known.len() as u64 + 1, self.families_max as u64, || own(0)))
+                && (total <= reservation.bytes() || fair::admits(total, self.bytes_max, || own(1)));
             if fits {
+                used.entry(name).and_modify(|own| *own = [own[0] + 1, own[1] + bytes(m)]);
                 reservation.set(total);
                 known.insert(m.family.clone(), m.clone());
             }

@@ -1,19 +1,16 @@
 //! The settings and the active series of each namespace, and the division of the node's places among them.
 //!
-//! Near the node's series limit, a namespace is refused once its share of the active series is [`FAIRNESS`] times the
-//! share of the places that are left. A namespace that fills the node therefore leaves 5 % to the others.
+//! Near the node's series limit, the [fair quota](fair) applies.
 //!
 //! Lock order: shard ▸ counts ▸ growth.
 
 use super::Engine;
 use crate::head::Head;
-use model::Shard;
 use model::namespace::{DEFAULT, LABEL};
+use model::{Shard, fair};
 use parking_lot::{Mutex, RwLock};
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
-
-const FAIRNESS: f64 = 20.0;
 
 /// The settings of one namespace on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,6 +60,10 @@ fn add<T: Default + Copy + std::ops::AddAssign>(map: &mut HashMap<String, T>, na
 }
 
 impl Counts {
+    pub fn has_several(&self) -> bool {
+        self.options.len() > 1
+    }
+
     /// Decides on a new series of `namespace` while the share `free` of the node's places is left.
     pub fn refusal(&self, namespace: &str, free: f64) -> Option<NamespaceRefusal> {
         let active = self.active.get(namespace).copied().unwrap_or(0);
@@ -70,13 +71,14 @@ impl Counts {
         {
             return Some(NamespaceRefusal::Limit);
         }
-        let is_over_share = self.options.len() > 1 && active as f64 > FAIRNESS * free * self.total as f64;
+        let is_over_share =
+            self.has_several() && !fair::admits_share(free, || active as f64 / self.total.max(1) as f64);
         is_over_share.then_some(NamespaceRefusal::Share)
     }
 
     /// Returns whether `namespace` has recently created less than half as many series as another one.
     pub fn creates_few(&self, namespace: &str) -> bool {
-        self.options.len() > 1 && 2.0 * self.created.get(namespace).copied().unwrap_or(0.0) < self.created_max
+        self.has_several() && 2.0 * self.created.get(namespace).copied().unwrap_or(0.0) < self.created_max
     }
 
     pub fn admit(&mut self, namespace: &str, shard: Shard) {

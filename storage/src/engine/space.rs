@@ -26,6 +26,11 @@ impl Engine {
         self.dir.has_room(self.shards.iter().map(of_head).sum::<u64>() + last, self.free_floor())
     }
 
+    /// Returns the free space above the reserve, in bytes.
+    pub fn usable_bytes(&self) -> Result<u64> {
+        Ok(self.dir.free_bytes()?.saturating_sub(self.options.disk_reserve_bytes))
+    }
+
     /// Returns the message for rejected writes if free space is below the reserve.
     fn shortage(&self) -> Result<Option<String>> {
         let (free, reserve) = (self.dir.free_bytes()?, self.options.disk_reserve_bytes);

@@ -29,6 +29,7 @@ impl Database {
         let clock = Arc::new(|| Timestamp(0));
         let storage = storage::Engine::open(Arc::new(disk::CrashVfs::new()), options, clock, &|_| ())?;
         let engine = query::Engine::new(query::Options {
+            summary_samples_min: 0,
             lookback_ms: 5 * 60_000,
             subquery_step_ms: 60_000,
             samples_max: 50_000_000,

@@ -296,3 +296,41 @@ fn five_thousand_namespaces_take_little_more_memory_than_one() {
     });
     assert!(costs[1] <= costs[0] / 5 * 6, "{costs:?}");
 }
+
+#[test]
+#[ignore = "needs root"]
+fn alerts_of_one_namespace_leave_memory_to_another_across_a_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    let limit = Cgroup::new(512 << 20);
+    let mut cluster = Cluster::start(dir.path(), 1);
+    let client = cluster.nodes[0].client.clone();
+    apply(&client, json!({"noisy": {"series_max": "5000"}, "quiet": {}}));
+    let [noisy, quiet] = ["noisy", "quiet"].map(|name| client.in_namespace(name));
+    let load = |client: &Client, name: u64, rules: u64| {
+        let rule = |number| json!({"alert": format!("A{name}_{number}"), "expr": "m", "annotations": {"text": "x".repeat(2_000)}});
+        let group = json!({"name": name.to_string(), "interval": "5s", "rules": Value::from_iter((0..rules).map(rule))});
+        assert_eq!(
+            client.send("POST", "/config/v1/rules/file", &[], group.to_string().as_bytes()).unwrap().status,
+            202
+        );
+    };
+    for round in 0..2 {
+        cluster.nodes[0].kill();
+        cluster.nodes[0].wrap(limit.prefix()).start();
+        if round == 0 {
+            store(&noisy, &series(0..2_000, now_ms()));
+            (0..8).for_each(|name| load(&noisy, name, 10));
+        }
+        until("the refusal of most rules", BOUND, || {
+            assert_eq!(write(&quiet, &series(0..10, now_ms())).status, 204);
+            let refused =
+                noisy.get("/api/v1/rules?exclude_alerts=true")?.body.matches("share of the memory").count();
+            (refused >= 60).then_some(()).ok_or(refused.to_string())
+        });
+        load(&quiet, round, 1);
+        until("the other alerts", BOUND, || {
+            let found = quiet.instant(&format!("ALERTS{{alertname='A{round}_0'}}"), now_ms() as f64 / 1e3)?;
+            (found.len() == 10).then_some(()).ok_or(format!("{found:?}"))
+        });
+    }
+}

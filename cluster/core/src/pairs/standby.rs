@@ -4,7 +4,7 @@
 
 use super::{Election, Progress};
 use crate::placement::NodeId;
-use model::TimeRange;
+use model::{TimeRange, fair};
 use std::collections::BTreeMap;
 
 /// Lag of the elected replica that causes a failover, both in sample time and in running time.
@@ -130,19 +130,32 @@ impl<T> Standby<T> {
         }
     }
 
-    /// Accepts a standby's piece. Returns false if there is no room, in which case the sender must retry.
-    pub fn hold(&mut self, now_ms: u64, piece: Piece<T>, elections: &Elections) -> bool {
+    /// Accepts a standby's piece. Returns false if there is no room, in which case the sender must retry. `is_own` tells
+    /// the groups that count towards its [share](fair).
+    pub fn hold(
+        &mut self,
+        now_ms: u64,
+        piece: Piece<T>,
+        elections: &Elections,
+        is_own: impl Fn(&str) -> bool,
+    ) -> bool {
+        let fits = |all: &Standby<T>| {
+            let pieces = all.held.values().flatten().map(|held| &held.piece).chain([&piece]);
+            fair::admits(all.bytes + piece.bytes, all.bytes_max, || {
+                pieces.filter(|one| is_own(&one.group)).map(|one| one.bytes).sum()
+            })
+        };
         let is_spare = |piece: &Piece<T>, progress: &Progress, keep_ms| {
             elections.get(&piece.group).is_none_or(|election| {
                 is_passed(piece, election, progress, keep_ms) && !may_predate(piece, election)
             })
         };
         for keep_ms in [KEEP_MS / 2, 0] {
-            if self.bytes + piece.bytes > self.bytes_max {
+            if !fits(self) {
                 self.release(|held, progress| is_spare(&held.piece, progress, keep_ms));
             }
         }
-        if self.bytes > 0 && self.bytes + piece.bytes > self.bytes_max {
+        if self.bytes > 0 && !fits(self) {
             return is_spare(&piece, &self.progress, 0);
         }
         self.restore(now_ms, piece);

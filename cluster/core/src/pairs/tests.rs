@@ -128,7 +128,7 @@ impl Database {
         }
         let (election, newest_ms) = (&elections[GROUP], piece.range.max.0);
         match election.unchecked_from(&piece.replica, standby.has_lease(now_ms)) {
-            None => return standby.hold(now_ms, piece, elections),
+            None => return standby.hold(now_ms, piece, elections, |_| false),
             Some(from_ms) if piece.range.min.0 >= from_ms => self.0[piece.rows.0].extend(piece.rows.1),
             Some(_) if now_ms < standby.fills_from_ms(now_ms, election) => return false,
             Some(_) => self.fill(piece, election),
@@ -238,8 +238,9 @@ fn no_history_has_a_gap_a_false_reset_or_a_doubled_scrape() {
 fn a_full_buffer_refuses_only_samples_that_may_be_needed() {
     let elections = only(Election { term: 1, ..Election::first("a") });
     let mut standby = Standby::new(2);
-    let hold =
-        |standby: &mut Standby<Rows>, time| standby.hold(0, piece("b", (0, vec![(time, 0.0)])), &elections);
+    let hold = |standby: &mut Standby<Rows>, time| {
+        standby.hold(0, piece("b", (0, vec![(time, 0.0)])), &elections, |_| false)
+    };
     standby.advance(&elections[GROUP], 1_000);
     assert_eq!([2_000, 3_000, 4_000, 500].map(|time| hold(&mut standby, time)), [true, true, false, true]);
     standby.advance(&elections[GROUP], 2_000);
@@ -250,7 +251,7 @@ fn a_full_buffer_refuses_only_samples_that_may_be_needed() {
 fn one_waiting_piece_causes_a_failover_after_a_minute_and_only_with_a_leader() {
     let elections = only(Election { term: 1, ..Election::first("a") });
     let mut standby = Standby::new(10);
-    assert!(standby.hold(0, piece("b", (0, vec![(5, 0.0)])), &elections));
+    assert!(standby.hold(0, piece("b", (0, vec![(5, 0.0)])), &elections, |_| false));
     standby.step(0, &elections);
     assert!(standby.step(60_000, &elections).is_empty());
     (0..3).for_each(|_| standby.exchanged(Some((NodeId(1), Progress::default()))));
@@ -282,4 +283,22 @@ fn a_candidate_must_name_the_current_term_and_the_oldest_groups_are_forgotten() 
     let all = elect(&mut state, (0..GROUPS_MAX).map(|n| (n.to_string(), Election::first("a"))).collect());
     assert!(all.len() == GROUPS_MAX && !all.contains_key(GROUP));
     assert_eq!(State::decode(&state.encode()), Ok(state));
+}
+
+#[test]
+fn one_namespace_leaves_room_for_the_standby_of_another() {
+    let elections = ["noisy", "quiet"].map(|group| (group.to_owned(), Election::first("a"))).into();
+    let mut standby = Standby::new(1000);
+    let mut hold = |group: &str| {
+        let piece = Piece {
+            group: group.into(),
+            replica: "b".into(),
+            range: TimeRange::new(0, 0),
+            bytes: 10,
+            rows: (),
+        };
+        standby.hold(0, piece, &elections, |other| other == group)
+    };
+    assert_eq!((0..200).filter(|_| hold("noisy")).count(), 95);
+    assert!(hold("quiet"));
 }

@@ -63,7 +63,7 @@ const NAMESPACES_MAX: usize = 256;
 /// Maximum number of namespaces that [`Command::CreateNamespace`] creates.
 const CREATED_NAMESPACES_MAX: usize = 10_000;
 /// Maximum encoded size of the [`Details`], without rules. A snapshot must fit in one message.
-const DETAILS_BYTES_MAX: usize = 5 << 20;
+pub(crate) const DETAILS_BYTES_MAX: usize = 5 << 20;
 /// Maximum length of an address or name, in bytes.
 const TEXT_BYTES_MAX: usize = 255;
 pub const RECORD_BYTES_MAX: usize = 64 << 10;

@@ -41,9 +41,8 @@ impl State {
 
 impl Details {
     /// Returns the size of the rule files of all namespaces.
-    pub(super) fn rules_bytes(&self) -> usize {
-        let files = self.namespaces.values().flat_map(|details| &details.rules);
-        files.map(|(name, file)| name.len() + file.encoded_len()).sum()
+    pub(crate) fn rules_bytes(&self) -> usize {
+        self.namespaces.values().map(|details| details.rules_bytes()).sum()
     }
 }
 

@@ -8,7 +8,7 @@ use model::{
 };
 use std::sync::Arc;
 
-const TENANT: &str = "__tenant_id__";
+const TENANT: &str = model::namespace::TENANT_LABEL;
 /// The new name of a stored label [`TENANT`].
 const ORIGINAL: &str = "original___tenant_id__";
 

@@ -78,7 +78,7 @@ impl ReadPlan {
         let part = |namespace: &Arc<Namespace>| Part {
             namespace: namespace.id.clone(),
             expired: Expired::of(namespace, !all.has_several(), clock),
-            dedup_ms: namespace.config.dedup_interval.filter(|_| scope.purpose == Purpose::Query),
+            dedup_ms: namespace.config.dedup_interval.filter(|_| scope.purpose != Purpose::State),
             consistency: scope.consistency.unwrap_or(namespace.config.read_consistency),
         };
         ReadPlan { parts: namespaces.iter().map(part).collect(), scope }

@@ -462,3 +462,28 @@ fn summaries_of_a_copy_that_missed_a_sample_are_neither_read_nor_agreed_on() {
     assert_eq!(state(Some(0)), (None, false));
     assert_eq!(state(None), (Some(1e6), true));
 }
+
+#[test]
+fn entries_of_one_namespace_do_not_evict_those_of_a_smaller_one() {
+    let cache = ResultCache::new(Ledger::unlimited(), Counter::default(), 0);
+    let insert = |name: &str, step_ms: usize| {
+        let namespace = crate::NamespaceId { name: name.into(), generation: 0 };
+        let request = Request {
+            text: "g",
+            range: TimeRange::new(0, 1),
+            step_ms: step_ms as i64,
+            options: &Default::default(),
+            params: &Default::default(),
+            plan: &CacheKey::new(vec![namespace], &Scope::default()),
+            deleted: 0,
+            readable: TimeRange::ALL,
+            evaluate: &|_, _| Err(Error::Canceled),
+            digests: &|_| Vec::new(),
+        };
+        cache.insert(request.key(), &request, request.reach().unwrap(), request.range, None);
+        request.key()
+    };
+    let oldest = ["quiet", "noisy"].map(|name| insert(name, 1));
+    (2..ENTRIES_MAX + 2).for_each(|step_ms| drop(insert("noisy", step_ms)));
+    assert_eq!(oldest.map(|key| cache.get(&key).is_some()), [true, false]);
+}

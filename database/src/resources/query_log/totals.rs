@@ -3,7 +3,8 @@
 //! Each period uses the Space-Saving algorithm (Metwally, Agrawal and El Abbadi, 2005): when the table is full, a new
 //! query replaces the entry with the lowest rank and inherits that rank. A frequent, fast query therefore climbs past
 //! queries that ran only once, and any query with more than `1 / QUERIES_MAX` of the period's time has an entry.
-//! The reported totals exclude the inherited rank, so they are never too high.
+//! The reported totals exclude the inherited rank, so they are never too high. The replaced entry is one of the namespace
+//! that has the most.
 
 use api::{QueryRecord, QueryTotal};
 use std::collections::HashMap;
@@ -51,8 +52,11 @@ impl Totals {
         self.advance(now);
         let (key, mut rank) = ((namespace, path, query), 0.0);
         if self.current.len() == QUERIES_MAX && !self.current.contains_key(&key) {
-            rank = self.current.values().map(|entry| entry.rank).fold(f64::INFINITY, f64::min);
-            self.current.extract_if(|_, entry| entry.rank == rank).next();
+            let largest =
+                model::fair::largest(self.current.keys().map(|key| (&key.0, 1))).cloned().unwrap_or_default();
+            let ranks = self.current.iter().filter(|(key, _)| key.0 == largest).map(|(_, entry)| entry.rank);
+            rank = ranks.fold(f64::INFINITY, f64::min);
+            self.current.extract_if(|key, entry| key.0 == largest && entry.rank == rank).next();
         }
         let entry = self.current.entry(key).or_default();
         entry.rank += rank + seconds;

@@ -12,7 +12,7 @@ use super::Ticket;
 use super::stages::Interruption;
 use crate::Error;
 use crate::namespace::{Catalog, Namespace, NamespaceId, Snapshot};
-use crate::resources::Environment;
+use crate::resources::{Environment, Gate};
 use cluster_core::details::DetailsPatch;
 use cluster_core::pairs::{Election, Elections, GROUPS_MAX, Piece, Standby};
 use cluster_core::state::Command;
@@ -31,7 +31,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(2);
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of candidates in one command.
-const CANDIDATES_MAX: usize = 200;
+const CANDIDATES_MAX: usize = 100;
 
 /// The senders of one request, each with the election of its group.
 pub(super) type Senders = Vec<(Part, Election)>;
@@ -47,6 +47,7 @@ pub(crate) struct Pairs {
     env: Arc<Environment>,
     catalog: Arc<Catalog>,
     held: Mutex<Standby<Held>>,
+    proposals: Gate,
     /// Caches [`Pairs::elections`] for one snapshot.
     elections: Mutex<(Weak<Snapshot>, Arc<Elections>)>,
 }
@@ -64,7 +65,8 @@ fn split_key(key: &str) -> (&str, &str) {
 impl Pairs {
     pub(super) fn new(env: Arc<Environment>, catalog: Arc<Catalog>) -> Arc<Pairs> {
         let held = Mutex::new(Standby::new(env.resources.ledger.limit(Share::Writes) / 8));
-        Arc::new(Pairs { env, catalog, held, elections: Mutex::default() })
+        let proposals = Gate::new(2, Duration::MAX, "too many elections", model::error::FIXED);
+        Arc::new(Pairs { env, catalog, held, proposals, elections: Mutex::default() })
     }
 
     fn running_ms(&self) -> u64 {
@@ -144,13 +146,20 @@ impl Pairs {
         Err(Error::Overloaded { message, key: "ha_replica_label", retry_after_s: 5 })
     }
 
-    async fn elect(&self, namespace: &str, mut candidates: Elections) -> Result<(), cluster_node::Error> {
+    async fn elect(&self, namespace: &str, mut candidates: Elections) -> Result<(), Error> {
         while !candidates.is_empty() {
             let elect = std::iter::from_fn(|| candidates.pop_first()).take(CANDIDATES_MAX).collect();
             let patch = DetailsPatch { namespace: namespace.to_owned(), elect, ..DetailsPatch::default() };
+            // Concurrent requests must not all count on the same room.
+            let _turn = self.proposals.enter(namespace, |_| std::future::pending::<()>()).await?;
+            if !self.env.cluster.view().has_room_for_elections(&patch) {
+                return Err(Error::Invalid(format!(
+                    "`{namespace}` has used up its share of the room for groups of replicas; `ha_group_labels` should name the labels of a sender, not of its targets"
+                )));
+            }
             self.env.cluster.propose(Command::PatchDetails { patch }).await?;
         }
-        self.renew_lease().await
+        Ok(self.renew_lease().await?)
     }
 
     async fn renew_lease(&self) -> Result<(), cluster_node::Error> {
@@ -161,7 +170,9 @@ impl Pairs {
     }
 
     fn hold(&self, piece: Piece<Held>) -> Result<(), Error> {
-        if self.held.lock().hold(self.running_ms(), piece, &self.elections()) {
+        let own = self.catalog.snapshot().has_several().then(|| split_key(&piece.group).0.to_owned());
+        let is_own = |group: &str| Some(split_key(group).0) == own.as_deref();
+        if self.held.lock().hold(self.running_ms(), piece, &self.elections(), is_own) {
             return Ok(());
         }
         let key = model::memory::KEY;

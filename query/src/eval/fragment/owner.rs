@@ -63,6 +63,7 @@ pub fn run_fragment(
     });
     let params = Params {
         lookback_ms: None,
+        pacer: Default::default(),
         account: account.clone(),
         explain: program.explain,
         by_step: program.by_step,

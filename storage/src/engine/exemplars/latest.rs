@@ -1,8 +1,9 @@
 //! Keeps the exemplars with the latest timestamps, within a per-series and a total limit.
 //!
-//! Eviction goes by timestamp, not arrival order, so replicas that received the same exemplars keep the same ones.
+//! Eviction goes by timestamp, not arrival order, so replicas that received the same exemplars keep the same ones. It takes
+//! from the namespace that uses the most memory.
 
-use model::{Deletion, Exemplar, Labels, Matcher, TimeRange};
+use model::{Deletion, Exemplar, Labels, Matcher, TimeRange, namespace};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Average label memory allowed per exemplar, in bytes.
@@ -16,11 +17,24 @@ const SERIES_BYTES: usize = 512;
 #[derive(Debug, Default)]
 pub(in crate::engine) struct Latest {
     by_series: BTreeMap<Labels, BTreeSet<Exemplar>>,
-    by_time: BTreeSet<(i64, Exemplar)>,
+    namespaces: BTreeMap<String, Part>,
+    count: usize,
     /// Total size of the series labels and exemplar labels.
     label_bytes: usize,
     max: usize,
     bytes_max: usize,
+}
+
+/// The exemplars of one namespace.
+#[derive(Debug, Default)]
+struct Part {
+    by_time: BTreeSet<(i64, Exemplar)>,
+    /// The sum of their [`weight`]s.
+    weight: usize,
+}
+
+fn weight(exemplar: &Exemplar) -> usize {
+    EXEMPLAR_BYTES + exemplar.labels.as_bytes().len() + exemplar.series.as_bytes().len()
 }
 
 impl Latest {
@@ -31,7 +45,7 @@ impl Latest {
 
     /// Returns the approximate memory usage in bytes.
     pub fn bytes(&self) -> usize {
-        self.label_bytes + self.by_time.len() * EXEMPLAR_BYTES + self.by_series.len() * SERIES_BYTES
+        self.label_bytes + self.count * EXEMPLAR_BYTES + self.by_series.len() * SERIES_BYTES
     }
 
     /// Inserts an exemplar and evicts the oldest ones if over a limit. Returns whether it was new and was kept.
@@ -44,7 +58,10 @@ impl Latest {
             None => self.label_bytes += exemplar.series.as_bytes().len(),
         }
         self.label_bytes += exemplar.labels.as_bytes().len();
-        self.by_time.insert((exemplar.timestamp, exemplar.clone()));
+        let part = self.namespaces.entry(namespace::of(exemplar.series.as_bytes()).to_owned()).or_default();
+        part.by_time.insert((exemplar.timestamp, exemplar.clone()));
+        part.weight += weight(&exemplar);
+        self.count += 1;
         let of_series = self.by_series.entry(exemplar.series.clone()).or_default();
         of_series.insert(exemplar.clone());
         if of_series.len() > (self.max / 100).max(1)
@@ -52,11 +69,12 @@ impl Latest {
         {
             self.remove(&oldest);
         }
-        while self.by_time.len() > self.max
+        while self.count > self.max
             || self.label_bytes > self.max.saturating_mul(LABEL_BYTES)
             || self.bytes() > self.bytes_max
         {
-            let Some((_, oldest)) = self.by_time.first().cloned() else { break };
+            let largest = self.namespaces.values().max_by_key(|part| part.weight);
+            let Some((_, oldest)) = largest.and_then(|part| part.by_time.first()).cloned() else { break };
             self.remove(&oldest);
         }
         self.contains(&exemplar)
@@ -67,7 +85,16 @@ impl Latest {
     }
 
     fn remove(&mut self, exemplar: &Exemplar) {
-        self.by_time.remove(&(exemplar.timestamp, exemplar.clone()));
+        let name = namespace::of(exemplar.series.as_bytes());
+        if let Some(part) = self.namespaces.get_mut(name)
+            && part.by_time.remove(&(exemplar.timestamp, exemplar.clone()))
+        {
+            part.weight -= weight(exemplar);
+            self.count -= 1;
+            if part.by_time.is_empty() {
+                self.namespaces.remove(name);
+            }
+        }
         let Some(of_series) = self.by_series.get_mut(&exemplar.series) else { return };
         if of_series.remove(exemplar) {
             self.label_bytes -= exemplar.labels.as_bytes().len();
@@ -92,7 +119,7 @@ impl Latest {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.by_time.is_empty()
+        self.count == 0
     }
 
     /// Returns all exemplars in sorted order.
@@ -102,7 +129,11 @@ impl Latest {
 
     /// Removes the exemplars before timestamp `oldest`.
     pub fn expire(&mut self, oldest: i64) {
-        while let Some((_, exemplar)) = self.by_time.first().filter(|(time, _)| *time < oldest).cloned() {
+        let expired = self
+            .namespaces
+            .values()
+            .flat_map(|part| part.by_time.iter().take_while(|(time, _)| *time < oldest));
+        for (_, exemplar) in Vec::from_iter(expired.cloned()) {
             self.remove(&exemplar);
         }
     }
@@ -110,8 +141,7 @@ impl Latest {
     /// Returns the exemplars in `range` whose series match any of `selectors`, in sorted order.
     pub fn select(&self, selectors: &[Vec<Matcher>], range: TimeRange) -> Vec<Exemplar> {
         let chosen = self.by_series.iter();
-        let chosen =
-            chosen.filter(|(series, _)| selectors.iter().any(|one| model::namespace::selects(one, series)));
+        let chosen = chosen.filter(|(series, _)| selectors.iter().any(|one| namespace::selects(one, series)));
         chosen.flat_map(|(_, known)| known).filter(|one| range.contains(one.timestamp)).cloned().collect()
     }
 }
@@ -127,7 +157,7 @@ mod tests {
 
     fn times(exemplars: &Latest) -> Vec<i64> {
         let all = exemplars.select(&[vec![]], TimeRange::ALL);
-        assert_eq!(all.len(), exemplars.by_time.len());
+        assert_eq!(all.len(), exemplars.count);
         let labels = |one: &Exemplar| one.labels.as_bytes().len();
         let series = exemplars.by_series.keys().map(|series| series.as_bytes().len());
         assert_eq!(exemplars.label_bytes, all.iter().map(labels).sum::<usize>() + series.sum::<usize>());

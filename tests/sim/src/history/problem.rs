@@ -75,6 +75,8 @@ problems! {
     Isolation {
         /// A write to a healthy cluster fails, and not for a reason of its own namespace.
         WriteDisturbed,
+        /// The same for a read.
+        ReadDisturbed,
         DeletionFailsOtherWrites,
         PurgeTouchesOtherNamespaces,
         SampleOutlivesNamespace,

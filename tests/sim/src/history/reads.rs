@@ -66,7 +66,12 @@ impl Driver {
     pub fn scan(&mut self, ns: &str, node: Machine) -> Result<(Found, Read), Failure> {
         let began = self.now();
         let name = ns.to_owned();
-        let found = self.call(node, async move |server| server.read(&name, scan).await)?;
+        let found = self.call(node, async move |server| server.read(&name, scan).await);
+        let is_owed = self.is_calm_for(super::writes::RECOVERY) && self.view.namespace_named(ns).is_some();
+        self.expect(found.is_ok() || !is_owed, Problem::ReadDisturbed, || {
+            format!("a read of `{ns}` gets {found:?}")
+        });
+        let found = found?;
         Ok((found, self.circumstances(began)))
     }
 

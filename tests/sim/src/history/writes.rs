@@ -16,7 +16,7 @@ use tokio::sync::oneshot::{Receiver, error::TryRecvError};
 /// Time after which the samples of a standby have filled the gaps of the elected replica.
 const FAILOVER: i64 = MINUTE;
 /// Time after a disturbance from which writes must succeed.
-const RECOVERY: i64 = 30 * SECOND;
+pub(super) const RECOVERY: i64 = 30 * SECOND;
 /// Time for which a namespace can save up its rate, in seconds.
 const BURST_S: usize = 10;
 

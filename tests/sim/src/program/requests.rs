@@ -98,7 +98,7 @@ impl Api {
     ) -> Result<Answer, Error> {
         let (key, sent) = (self.replica.key(), rows.clone());
         let mut batch = Arc::new(self.host.with(move |_, out| out.env.values.batch(key, &sent, false)).await);
-        self.clock.compare(&batch, None)?;
+        self.clock.compare("default", &batch, None)?;
         let mut appends = Vec::new();
         let mut only: Vec<u32> = (0..batch.series.len() as u32).collect();
         while !only.is_empty() {

@@ -136,13 +136,19 @@ export function Review(props: {
         removes?.map((one) => (
           <Notice
             tone="warn"
-            title={hides.is_downsampled ? "Summaries will replace older samples." : "Older samples are hidden immediately."}
+            title={
+              hides.is_downsampled
+                ? "Summaries will replace older samples."
+                : "Older samples are hidden immediately."
+            }
           >
             The cluster has {one.is_estimate && "about "}
             {plural(one.samples, "such sample")}
             {one.summaries > 0 && ` and ${count(one.summaries)} such summaries`}.{" "}
-            {one.lost_from && `Nothing remains of ${plural(one.lost_samples, "sample")} from ${one.lost_from} to ${one.lost_to}. `}
-            They are permanently removed after {hides.removed_after} of running time. Until then, <code>{one.undo}</code> brings them back.
+            {one.lost_from &&
+              `Nothing remains of ${plural(one.lost_samples, "sample")} from ${one.lost_from} to ${one.lost_to}. `}
+            They are permanently removed after {hides.removed_after} of running time. Until then,{" "}
+            <code>{one.undo}</code> brings them back.
           </Notice>
         ))}
       <Failure error={action.error} />

@@ -1,0 +1,26 @@
+//! Charges the CPU time of a query to its place in the gate, and pauses a long query in favor of other namespaces.
+
+use super::gate::Permit;
+use model::Account;
+use rustix::time::{ClockId, clock_gettime};
+use std::cell::Cell;
+use std::time::{Duration, Instant};
+
+thread_local! {
+    /// The time of this thread's last charge, and its CPU time then.
+    static CHARGED: Cell<(Instant, Duration)> = Cell::new((Instant::now(), Duration::ZERO));
+}
+
+/// Returns this thread's CPU time since the previous call.
+pub(crate) fn take_cpu() -> Duration {
+    let cpu = Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
+    cpu.saturating_sub(CHARGED.replace((Instant::now(), cpu)).1)
+}
+
+/// Called often by each thread of a query. Blocks while the query is paused.
+pub(crate) fn pace(permit: &Permit, slice: Duration, account: &Account) {
+    if CHARGED.get().0.elapsed() >= slice {
+        permit.charge(take_cpu());
+        while !permit.give_way(slice) && account.check().is_ok() {}
+    }
+}
