@@ -84,14 +84,29 @@ impl Node {
         shared.performer.within(MADE_WITHIN_MS, erased).await == Some(true)
     }
 
-    /// Returns the addresses of the live nodes that have not yet accepted a view with deletion `number`.
+    /// Returns the addresses of the nodes that may still answer without deletion `number`.
     fn still_deleting(&self, number: i64) -> Vec<String> {
         let view = self.view();
         let health = self.shared.health.lock().clone();
-        let is_late = |node: NodeId| match health.nodes.iter().find(|(other, _)| *other == node) {
-            _ if node == view.me => view.deleted < number,
-            Some((_, seen)) => seen.health == Health::Up && seen.beat.epoch < view.epoch(),
-            None => false,
+        let seen = |node: NodeId| health.nodes.iter().find(|(other, _)| *other == node).map(|(_, seen)| seen);
+        let may_lack = |node: &NodeId| match *node == view.me {
+            true => view.deleted < number,
+            false => seen(*node).is_none_or(|seen| seen.beat.epoch < view.epoch()),
+        };
+        // After a restart or an election, live nodes may not be known as such yet.
+        let may_answer = |node: NodeId| {
+            let mut shards =
+                (0..view.shards()).map(|shard| view.placement.holding(model::Shard(shard as u16)));
+            shards.any(|holders| {
+                holders.contains(&node)
+                    && 2 * holders.iter().filter(|one| may_lack(one)).count() > holders.len()
+            })
+        };
+        let is_late = |node: NodeId| {
+            may_lack(&node)
+                && (node == view.me
+                    || seen(node).is_some_and(|seen| seen.health == Health::Up)
+                    || may_answer(node))
         };
         let late = view.nodes.iter().filter(|(node, _)| is_late(**node));
         late.map(|(_, peer)| peer.address.clone()).collect()

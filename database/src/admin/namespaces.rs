@@ -160,7 +160,11 @@ impl Namespaces {
             }
             if update.removing().next().is_some() {
                 is_downsampled &= update.removing().eq(["retention"]) && new.is_downsampled();
-                answer.removes.push(api::Removal { undo, ..survey::describe(update.name, loss) });
+                answer.removes.push(api::Removal {
+                    undo,
+                    is_estimate: loss.is_estimate || survey.is_uneven,
+                    ..survey::describe(update.name, loss)
+                });
             }
         }
         let removed_after = self.env.settings().retention_grace.print();

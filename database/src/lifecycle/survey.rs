@@ -75,6 +75,8 @@ pub(crate) struct Survey {
     /// For each node that has answered, the effect of all removals on it.
     pub(super) nodes: BTreeMap<NodeId, Loss>,
     pub(super) doubt: Option<String>,
+    /// Whether the copies of a shard differ. Together they may then have more than the largest.
+    pub is_uneven: bool,
     /// The part of this node.
     pub local: api::Amount,
     /// One for each node that has not answered.
@@ -209,6 +211,10 @@ impl Retention {
                     let own = Loss::of_parts(by_shard.values().copied(), self.shards_of(*node).len());
                     *total = total.join(own, u64::saturating_add);
                     for (shard, loss) in by_shard {
+                        survey.is_uneven |= largest.get(&shard).is_some_and(|known| {
+                            (known.lost, known.lost_from, known.lost_to)
+                                != (loss.lost, loss.lost_from, loss.lost_to)
+                        });
                         largest
                             .entry(shard)
                             .and_modify(|known| *known = known.join(loss, u64::max))

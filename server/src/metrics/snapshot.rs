@@ -405,6 +405,8 @@ impl Collector for Snapshot {
         for Family { name, help, kind, values } in &self.families {
             let put = |value: f64, encoder: MetricEncoder| match kind {
                 MetricType::Counter => ConstCounter::new(value).encode(encoder),
+                // A limit reads as it was set.
+                _ if name.ends_with("_limit") => ConstGauge::new(value as i64).encode(encoder),
                 _ => ConstGauge::new(value).encode(encoder),
             };
             let mut family = encoder.encode_descriptor(name, help, None, *kind)?;

@@ -163,7 +163,10 @@ impl Driver {
         self.faults_end_ms = 0;
         self.disturbed_ms = Some(0);
         self.undo = None;
-        self.tenants.clear();
+        for (ns, tenant) in std::mem::take(&mut self.tenants) {
+            // A restore may bring these series back.
+            self.tenant(&ns).has_own_series = tenant.has_own_series;
+        }
         self.follow_settings();
         self.count_if(true, Effect::Rebuild);
     }

@@ -228,7 +228,10 @@ impl Driver {
         self.expect(is_plausible, Problem::WrongPreview, || {
             format!("a change of `{ns}` previews {counted:?} of at most {most}")
         });
-        if amount.visible + amount.summarized == 0 || !preview.warnings.is_empty() {
+        if amount.visible + amount.summarized == 0
+            || !preview.warnings.is_empty()
+            || preview.removes.iter().any(|one| one.is_estimate)
+        {
             return;
         }
         let problem = match counted {
