@@ -246,6 +246,8 @@ impl Sarsen {
 /// Adds the arguments for a single-node cluster with its data in `dir/data`. The kernel picks the cluster port.
 pub fn node<'a>(command: &'a mut Command, dir: &Path, port: u16) -> &'a mut Command {
     command.arg("server").arg("--data-dir").arg(dir.join("data"));
+    // The default is gigabytes, which a shared machine may not have.
+    command.env("SARSEN_LIMITS_DISK_FREE_MIN", "1MiB");
     command.args(["--http-listen", &format!("127.0.0.1:{port}"), "--cluster-listen", "127.0.0.1:0"])
 }
 

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use tests::client::Client;
 use tests::process::{BOUND, Sarsen, free_port};
 use tests::random::{Random, mix, now_ms};
-use tests::until::until;
+use tests::until::{StopOnDrop, until};
 use tests::wire::{Series, v1, v2};
 
 const KILLS: usize = 20;
@@ -171,6 +171,7 @@ fn no_acknowledged_sample_is_missing_after_twenty_kills_in_the_middle_of_writing
         let blocks = || files(&dir.path().join("data/blocks"));
         let blocks_min = if kill % 5 == 4 { blocks() + 1 + random.below(40) as usize } else { 0 };
         thread::scope(|scope| {
+            let _stops = StopOnDrop(&stop);
             for writer in &mut writers {
                 let (client, stop, acknowledged) = (sarsen.client.clone(), &stop, &acknowledged);
                 scope.spawn(move || writer.run(&client, stop, acknowledged));
@@ -182,7 +183,6 @@ fn no_acknowledged_sample_is_missing_after_twenty_kills_in_the_middle_of_writing
             });
             thread::park_timeout(pause);
             sarsen.process.kill();
-            stop.store(true, Ordering::Relaxed);
         });
         let restart = Instant::now();
         sarsen = Sarsen::start_silent(dir.path(), sarsen.port);

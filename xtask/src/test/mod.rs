@@ -65,6 +65,8 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         tests = tiers::default_tier(tests, is_whole.then_some(turn));
         environment.set("CRASH_SHARE", tiers::crash_share(turn));
         tiers::sim_share(turn).for_each(|(name, value)| environment.set(name, value.to_string()));
+    } else {
+        environment.set("NEXTEST_PROFILE", "full");
     }
     let left_out = listed - tests.len();
     if options.release {

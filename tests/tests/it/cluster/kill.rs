@@ -3,6 +3,7 @@
 use super::*;
 use std::time::Instant;
 use tests::random::Random;
+use tests::until::StopOnDrop;
 
 /// Default duration of the kill loop, in seconds. `SARSEN_TEST_SECONDS` overrides it.
 const SECONDS: u64 = 40;
@@ -61,7 +62,9 @@ fn all_three_killed_at_once_twenty_times_come_back_by_themselves_with_everything
         let seed = random.number();
         let moment = 5 + random.below(40) as i64;
         thread::scope(|scope| {
-            let (stop, clients) = (&stop, &clients);
+            let stop = &stop;
+            let clients = &clients;
+            let stops = StopOnDrop(stop);
             let writers =
                 loads.each_ref().map(|load| scope.spawn(move || load.write(clients, PATIENCE, stop, seed)));
             progress(&loads, moment);
@@ -70,7 +73,7 @@ fn all_three_killed_at_once_twenty_times_come_back_by_themselves_with_everything
             cluster.nodes.iter_mut().for_each(tests::cluster::Member::await_ready);
             // The requests that the crash interrupted must succeed when retried.
             progress(&loads, 2);
-            stop.store(true, Ordering::Relaxed);
+            drop(stops);
             for writer in writers {
                 writer
                     .join()
