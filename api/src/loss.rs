@@ -44,7 +44,7 @@ pub struct ShardLoss {
     /// Whether acknowledged samples may be missing from the remaining copies.
     pub may_lack_samples: bool,
     /// If known, the time from which they may be missing, in Unix milliseconds. That includes older samples that were
-    /// written later.
+    /// written later, or up to a day earlier if they are more than two days old.
     pub from_ms: Option<i64>,
 }
 

@@ -37,7 +37,11 @@ pub fn run(
         println!("{told}");
     }
     if !dry_run && !yes {
-        bail!("these samples would be permanently deleted from all nodes; confirm with --yes");
+        let bounds = params.iter().filter_map(|(name, value)| {
+            Some(format!(", {name} {}", time::print_rfc3339(time::parse_time(value)?)))
+        });
+        let bounds = String::from_iter(bounds);
+        bail!("these samples would be permanently deleted from all nodes{bounds}; confirm with --yes");
     }
     Ok(())
 }

@@ -168,7 +168,8 @@ fn apply(remote: &Remote, wanted: &Wanted, dry_run: bool, yes: bool) -> anyhow::
     let told =
         changes.iter().any(|change| change.removes).then(|| hidden(&removes, &hides.unwrap_or_default()));
     if let Some(told) = told.as_ref().filter(|_| !dry_run && !yes) {
-        bail!("{told}. Preview with --dry-run, and confirm with --yes");
+        eprintln!("{told}");
+        bail!("nothing was changed. Preview with --dry-run, and confirm with --yes");
     }
     let is_same = changes.is_empty() && created.is_empty();
     let done = if dry_run || is_same { plan } else { post(false)? };

@@ -161,7 +161,7 @@ fn describe(name: &str, gap: Gap) -> String {
             "samples of `{name}` are missing, because its `retention`, `retention_rules` or `downsample` keep less than the backup's; extend them and restore again, or use --settings, or leave them out with --start"
         ),
         Gap::Summaries => format!(
-            "summaries of `{name}` are missing, because it is not downsampled like the backup; restore again with --settings, or leave them out with --start"
+            "summaries of `{name}` are missing, because it is not downsampled like the backup; add the backup's tiers to its `downsample` and restore again, or use --settings, or leave them out with --start"
         ),
         Gap::Conflict => format!(
             "summaries of `{name}` are missing, because it has summarized other samples of the same series and intervals; delete those and restore again, or restore into a new cluster"

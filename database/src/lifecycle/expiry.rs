@@ -19,7 +19,7 @@ pub(super) fn last_step(end: i64, retention_ms: i64) -> i64 {
 }
 
 /// Returns the deletions of the hidden summaries. They end where blocks do.
-pub(super) fn summaries(lifetimes: &Lifetimes, tiers: &[Tier]) -> Vec<Deletion> {
+fn summaries(lifetimes: &Lifetimes, tiers: &[Tier]) -> Vec<Deletion> {
     lifetimes.summaries_except(lifetimes.tiers.resolutions.iter().zip(tiers).map(
         |(&(resolution, after), tier)| {
             let kept = resolution.rows(TimeRange::new(after + 1, TIMES.max.0));

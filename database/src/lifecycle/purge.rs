@@ -1,14 +1,15 @@
 //! Removes hidden data without waiting for the grace period: plan, measure, run.
 
+use super::Retention;
 use super::survey::{self, Question, Survey};
-use super::{Retention, expiry};
 use crate::Error;
 use crate::namespace::Namespace;
 use model::downsample::floor_day;
-use model::{Deletion, Replica, TimeRange};
+use model::{Deletion, Lane, Replica, TimeRange};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use storage::Removal;
+use storage::{Loss, Removal};
 
 /// Timeout for the control plane. A node must be able to free a full disk without it.
 const CONTROL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -26,6 +27,9 @@ pub(super) struct Reclaim {
     /// Whether blocks with deleted rows are rewritten.
     #[prost(bool, tag = "3")]
     cleans: bool,
+    /// Whether the summaries that are due are written.
+    #[prost(bool, tag = "4")]
+    summarizes: bool,
 }
 
 impl Retention {
@@ -72,6 +76,9 @@ impl Retention {
         let mut kept = Vec::new();
         if snapshot.namespaces.iter().any(|one| is_chosen(one.name()) && one.horizon.is_some()) {
             require_leader()?;
+            let summarize = Reclaim { summarizes: true, ..Reclaim::default() };
+            // A failure only keeps the data that lacks summaries, which is reported below.
+            let _ = self.reclaim_on(&survey, true, summarize, &mut Vec::new()).await;
             let due = |name: &str, retention_ms| {
                 is_chosen(name).then(|| floor_day(now_ms.saturating_sub(retention_ms)))
             };
@@ -80,12 +87,18 @@ impl Retention {
             self.env.cluster.catch_up().await?;
             let previewed =
                 std::mem::replace(&mut plan, self.plan(is_chosen, now_ms, Some(are_tiers_complete)));
-            let remaining = self.plan(is_chosen, now_ms, None);
-            kept.extend(plan.iter().zip(&remaining).filter(|(now, later)| now != later).map(|((name, _), _)| {
-                format!("some expired data of `{name}` is kept, because no majority of copies has summarized it yet; purge again later")
-            }));
-            if !kept.is_empty() || previewed.len() != plan.len() {
+            if plan != self.plan(is_chosen, now_ms, None) || previewed.len() != plan.len() {
+                let rows = |loss: &Loss| loss.samples + loss.summaries;
+                let expected: BTreeMap<_, _> =
+                    previewed.iter().map(|(name, _)| name).zip(survey.losses.iter().map(rows)).collect();
                 survey = self.measure(&plan, is_whole).await;
+                let partial = plan
+                    .iter()
+                    .zip(&survey.losses)
+                    .filter(|((name, _), loss)| Some(&rows(loss)) < expected.get(name));
+                kept.extend(partial.map(|((name, _), _)| {
+format!("some expired data of `{name}` is kept, because no majority of copies has summarized it yet; purge again later")
+}));
             }
         }
 
@@ -100,7 +113,7 @@ impl Retention {
         let deletions: Vec<_> =
             affected.flat_map(|((_, removal), _)| &removal.after).filter(is_needed).cloned().collect();
         let retention_ms = is_whole.then(|| snapshot.view.shared_settings().retention_ms);
-        let reclaim = Reclaim { retention_ms, trusts_clock: trust_clock, cleans: false };
+        let reclaim = Reclaim { retention_ms, trusts_clock: trust_clock, ..Reclaim::default() };
         // Whole blocks go first, because that needs no free space.
         self.reclaim_on(&survey, cluster, reclaim, &mut kept).await?;
         let by_size = self.size_expiry().filter(|_| is_whole);
@@ -125,12 +138,10 @@ impl Retention {
     ) -> Vec<(String, Removal)> {
         let plan = |namespace: &Arc<Namespace>| {
             let lifetimes = namespace.lifetimes(Some(now_ms));
-            let mut removal =
-                Removal { after: lifetimes.expired_samples(), horizon: i64::MAX, ..Removal::default() };
-            removal.after.extend(lifetimes.replaced_samples());
-            if are_tiers_complete != Some(false) {
-                removal.after.extend(expiry::summaries(&lifetimes, &namespace.config.downsample));
-            }
+            let mut removal = Removal { after: lifetimes.hidden(), horizon: i64::MAX, ..Removal::default() };
+            removal
+                .after
+                .retain(|one| are_tiers_complete != Some(false) || Lane::of(one.range) == Lane::Samples);
             let removal =
                 if are_tiers_complete.is_none() { lifetimes.with_due_horizon(removal) } else { removal };
             (lifetimes.name, removal)
@@ -182,7 +193,7 @@ impl Retention {
     /// Blocks.
     pub(super) fn reclaim(
         &self,
-        Reclaim { retention_ms, trusts_clock, cleans }: Reclaim,
+        Reclaim { retention_ms, trusts_clock, cleans, summarizes }: Reclaim,
     ) -> Result<(), Error> {
         if trusts_clock {
             self.env.clock().confirm();
@@ -193,6 +204,10 @@ impl Retention {
             }
             self.catalog.apply_to_engine();
             self.env.engine.purge().map_err(model::Error::from)?;
+        }
+        if summarizes {
+            self.catalog.apply_to_engine();
+            self.env.engine.summarize().map_err(model::Error::from)?;
         }
         if cleans {
             self.env.engine.clean(&mut || true).map_err(model::Error::from)?;

@@ -1,6 +1,6 @@
 //! Warns about data that a change of the settings hides, while the change can still be undone.
 
-use super::{Retention, expiry, survey};
+use super::{Retention, survey};
 use crate::namespace::{Config, Lifetimes, Namespace, Snapshot};
 use common::setting::{self, Bytes, Setting};
 use common::time::{millis, print_duration_ms, print_rfc3339};
@@ -125,13 +125,10 @@ impl Retention {
             Some(config) => {
                 Lifetimes::at(name, config, namespace.horizon, Some(now_ms)).change_to(&lifetimes)
             }
-            // Without a change, this data would be gone by now.
+            // This includes data that had expired before the change.
             None => Removal {
-                after: expiry::at(
-                    namespace,
-                    i64::MAX,
-                    now_ms.saturating_sub(millis(self.env.settings().retention_grace).saturating_mul(2)),
-                ),
+                before: Vec::from_iter(lifetimes.replaced_samples()),
+                after: lifetimes.hidden(),
                 horizon: namespace.horizon.unwrap_or(i64::MIN),
                 ..Removal::default()
             },
@@ -140,11 +137,16 @@ impl Retention {
         let losses = self.env.engine.measure(&removal, &shards, survey::ROWS_MAX / 10);
         let loss = Some(Loss::of_parts(losses.into_values(), shards.len()))
             .filter(|loss| loss.lost + loss.summaries > 0)?;
-        let undo = former.map_or("The previous setting".to_owned(), |config| {
+        let cause = if former.is_some() {
+            "the retention was shortened"
+        } else {
+            "a retention was changed before the last start"
+        };
+        let undo = former.map_or("A longer retention".to_owned(), |config| {
             format!("`{}`", config.command_from(name, &namespace.config))
         });
         Some(format!(
-            "the retention was shortened: `{name}` loses, on this node, {}. They are removed for good after {} of running time. {undo} brings them back",
+            "{cause}: `{name}` loses, on this node, {}. They are removed for good after {} of running time. {undo} brings them back",
             survey::describe(name, &loss),
             print_minutes(left_ms)
         ))

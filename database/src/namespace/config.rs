@@ -155,13 +155,15 @@ impl Config {
         let mut wanted = self.clone();
         // A rule without effect would be refused.
         wanted.retention_rules.retain(|rule| rule.retention_ms <= self.longest_ms());
-        let argument = |name: &str| match wanted.get(name) {
-            text if text.contains('{') => format!(" {name}='{}'", text.replace('\'', r"'\''")),
-            text => format!(" {name}={text}"),
+        let quote = |text: &str| match text.chars().all(|c| c.is_ascii_alphanumeric() || "-_.,:".contains(c))
+        {
+            true => text.to_owned(),
+            false => format!("'{}'", text.replace('\'', r"'\''")),
         };
+        let argument = |name: &str| format!(" {name}={}", quote(&wanted.get(name)));
         let arguments: String =
             self.differences(current).filter(|name| LIFETIMES.contains(name)).map(argument).collect();
-        format!("sarsen ns apply {namespace}{arguments}")
+        format!("sarsen ns apply {}{arguments}", quote(namespace))
     }
 
     pub fn pair_labels(&self) -> Option<PairLabels> {

@@ -3,6 +3,7 @@
 mod catalog;
 pub(crate) mod config;
 mod engine;
+mod late;
 mod lifetimes;
 pub(crate) mod limits;
 pub(crate) mod reads;

@@ -1,8 +1,7 @@
 //! This node's counters for one namespace. They last through changes of its settings, and end with it.
 
+use super::late::LateSeries;
 use super::limits::RateLimiter;
-use crate::write::Origin;
-use crate::write::late::LateSeries;
 use model::memory::Owner;
 use parking_lot::Mutex;
 use prost::Message;
@@ -13,7 +12,7 @@ pub(crate) struct Tenant {
     pub memory: Owner,
     pub rate: Mutex<RateLimiter>,
     /// The part of `rate` that this node's rules have used. Only that throttles them.
-    rate_of_rules: Mutex<RateLimiter>,
+    pub rate_of_rules: Mutex<RateLimiter>,
     pub late: Mutex<LateSeries>,
     /// Whether the namespace has used up its share of this node's disk.
     pub fills_disk: AtomicBool,
@@ -22,13 +21,6 @@ pub(crate) struct Tenant {
     pub counters: Mutex<Counters>,
     /// Recent settings with other lifetimes, each with the running time at which it ended.
     pub former: Mutex<Vec<(super::Config, u64)>>,
-}
-
-impl Tenant {
-    /// Returns the limiter that admits writes of this origin.
-    pub fn rate_of(&self, origin: Origin) -> &Mutex<RateLimiter> {
-        if origin == Origin::Rule { &self.rate_of_rules } else { &self.rate }
-    }
 }
 
 /// One node's part of an [`api::NamespaceUsage`].

@@ -71,7 +71,8 @@ impl Queries {
         let slice = self.env.resources.queries.slice;
         let pacer = slice.map(|slice| {
             let permit = permit.clone();
-            Arc::new(move |account: &Account| slices::pace(&permit, slice, account)) as _
+            let env = self.env.clone();
+            Arc::new(move |account: &Account| slices::pace(&permit, slice, account, env.now())) as _
         });
         let reader = Reader {
             pacer: query::Pacer(pacer),
@@ -86,10 +87,10 @@ impl Queries {
         let task = self.env.cluster.performer().run(Thread::Any, move || {
             // Abandoned work keeps its place until it actually stops.
             let permit = permit;
-            slices::take_cpu();
+            slices::take_cpu(reader.env.now());
             let start = reader.env.now();
             let result = work(&reader);
-            permit.charge(slice.map_or_else(Default::default, |_| slices::take_cpu()));
+            permit.charge(slice.map_or_else(Default::default, |_| slices::take_cpu(reader.env.now())));
             charge(&catalog, &reader, (reader.env.now() - start).as_secs_f64());
             result
         });

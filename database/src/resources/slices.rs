@@ -4,23 +4,23 @@ use super::gate::Permit;
 use model::Account;
 use rustix::time::{ClockId, clock_gettime};
 use std::cell::Cell;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 thread_local! {
     /// The time of this thread's last charge, and its CPU time then.
-    static CHARGED: Cell<(Instant, Duration)> = Cell::new((Instant::now(), Duration::ZERO));
+    static CHARGED: Cell<(Duration, Duration)> = Cell::default();
 }
 
 /// Returns this thread's CPU time since the previous call.
-pub(crate) fn take_cpu() -> Duration {
+pub(crate) fn take_cpu(now: Duration) -> Duration {
     let cpu = Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
-    cpu.saturating_sub(CHARGED.replace((Instant::now(), cpu)).1)
+    cpu.saturating_sub(CHARGED.replace((now, cpu)).1)
 }
 
 /// Called often by each thread of a query. Blocks while the query is paused.
-pub(crate) fn pace(permit: &Permit, slice: Duration, account: &Account) {
-    if CHARGED.get().0.elapsed() >= slice {
-        permit.charge(take_cpu());
+pub(crate) fn pace(permit: &Permit, slice: Duration, account: &Account, now: Duration) {
+    if now.saturating_sub(CHARGED.get().0) >= slice {
+        permit.charge(take_cpu(now));
         while !permit.give_way(slice) && account.check().is_ok() {}
     }
 }

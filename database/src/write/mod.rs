@@ -4,7 +4,6 @@
 //! Invariants: one function reaches a sink, and the database never undoes a deletion by itself.
 
 mod deltas;
-pub(crate) mod late;
 mod latency;
 mod origin;
 mod pairs;

@@ -1,5 +1,9 @@
 //! The sources of rows, and the stages that each passes.
 
+use crate::namespace::Tenant;
+use crate::namespace::limits::RateLimiter;
+use parking_lot::Mutex;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
     Client,
@@ -60,6 +64,11 @@ pub(super) enum Stage {
 }
 
 impl Origin {
+    /// Returns the limiter that admits writes of this origin.
+    pub(super) fn rate(self, tenant: &Tenant) -> &Mutex<RateLimiter> {
+        if self == Origin::Rule { &tenant.rate_of_rules } else { &tenant.rate }
+    }
+
     /// Returns the conditions and the stages, in order.
     pub(super) fn route(self) -> (&'static [Admission], &'static [Stage]) {
         use {Admission::*, Stage::*};

@@ -133,7 +133,7 @@ impl Pipeline {
         if ticket.origin.needs(Admission::Throttle)
             && let Some(rate) = namespace.config.samples_per_second_max
             && let Some(wait_s) =
-                namespace.tenant.rate_of(ticket.origin).lock().wait_s(rate, self.env.clock().running_ms())
+                ticket.origin.rate(&namespace.tenant).lock().wait_s(rate, self.env.clock().running_ms())
         {
             return Err(RATE.overloaded(&namespace, wait_s));
         }

@@ -154,7 +154,7 @@ impl Pipeline {
             let running_ms = self.env.clock().running_ms();
             namespace.tenant.rate.lock().add(rate, running_ms, samples);
             if origin == Origin::Rule {
-                namespace.tenant.rate_of(origin).lock().add(rate, running_ms, samples);
+                origin.rate(&namespace.tenant).lock().add(rate, running_ms, samples);
             }
         }
     }

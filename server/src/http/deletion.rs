@@ -77,11 +77,18 @@ fn intended(ms: i64, now_ms: i64) -> Option<i64> {
     const YEAR_MS: i64 = 365 * 86_400_000;
     let plausible = now_ms - 20 * YEAR_MS..now_ms + 2 * YEAR_MS;
     let number = ms / 1000;
+    // The digits of a date, from the year alone down to the second.
+    let digits = number.to_string();
+    let part = |at: usize, default| digits.get(at..at + 2).unwrap_or(default);
+    let [century, year, hour, minute, second] = [0, 2, 8, 10, 12].map(|at| part(at, "00"));
     let date =
-        parse_time(&format!("{}-{:02}-{:02}T00:00:00Z", number / 10_000, number / 100 % 100, number % 100));
+        parse_time(&format!("{century}{year}-{}-{}T{hour}:{minute}:{second}Z", part(4, "01"), part(6, "01")));
+    // Small negative numbers are a common way to say "from the beginning".
+    let ago = (number <= -60).then(|| now_ms.saturating_add(ms));
     [number, number / 1000]
         .into_iter()
-        .chain(date)
+        .chain(date.filter(|_| digits.len().is_multiple_of(2)))
+        .chain(ago)
         .find(|time| plausible.contains(time) && !plausible.contains(&ms))
 }
 
@@ -137,6 +144,10 @@ mod tests {
                 .map(|warning| warning.is_some())
         };
         assert_eq!([[0, now * 1000], [now, now * 1_000_000], [20_261_201, now]].map(check), [None; 3]);
+        assert_eq!(
+            [[0, 202_612_201_200], [0, 2_026_122_012], [2026, now], [-3600, now]].map(check),
+            [None; 4]
+        );
         assert_eq!([[now * 1000, now * 1000], [0, 20_261_201]].map(check), [Some(true); 2]);
         assert_eq!([[0, now], [1, 9_999_999_999], [0, 9_999_999_999_999]].map(check), [Some(false); 3]);
     }

@@ -139,6 +139,15 @@ impl Engine {
         outcome.and(self.save_summarized()).map(|()| done)
     }
 
+    /// Writes the summaries that are due, without waiting until the shards are quiet. Blocks.
+    pub fn summarize(&self) -> Result<()> {
+        let _one_at_a_time = self.tasks.compaction.lock();
+        for shard in &self.shards {
+            self.summarize_shard(shard, &mut || true, &mut Compacted::default())?;
+        }
+        self.save_summarized()
+    }
+
     /// Returns whether the shard may be compacted: it has received no new block recently, or it has too many blocks.
     fn is_quiet(&self, state: &State) -> bool {
         self.is_quiet_for(state, self.options.compaction_quiet_ms)

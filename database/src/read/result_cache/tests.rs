@@ -467,7 +467,7 @@ fn summaries_of_a_copy_that_missed_a_sample_are_neither_read_nor_agreed_on() {
 fn entries_of_one_namespace_do_not_evict_those_of_a_smaller_one() {
     let cache = ResultCache::new(Ledger::unlimited(), Counter::default(), 0);
     let insert = |name: &str, step_ms: usize| {
-        let namespace = crate::NamespaceId { name: name.into(), generation: 0 };
+        let namespace = crate::namespace::NamespaceId { name: name.into(), generation: 0 };
         let request = Request {
             text: "g",
             range: TimeRange::new(0, 1),

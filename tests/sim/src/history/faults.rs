@@ -1,7 +1,7 @@
 //! The steps that disturb the cluster: skipped time, faults, moves and disasters.
 
 use super::driver::{Driver, Effect, start};
-use super::reference::{Fate, RAW, SECOND};
+use super::reference::{DAY, Fate, RAW, SECOND};
 use crate::faults::Action;
 use crate::machine::EPOCH_MS;
 use crate::network::Machine;
@@ -134,7 +134,9 @@ impl Driver {
         let from = shards.map(|shard| shard.from_ms.unwrap_or(i64::MIN)).min().unwrap_or(i64::MAX);
         let before = self.tenants.clone();
         for tenant in self.tenants.values_mut() {
-            tenant.model.revise(|(_, time), promise| time.max(promise.since) < from);
+            // As `docs/operate/losses.md` says, samples that are over two days old are compared only daily.
+            let lag = |time| if time < from.saturating_sub(2 * DAY) { DAY } else { 0 };
+            tenant.model.revise(|(_, time), promise| time.max(promise.since + lag(time)) < from);
         }
         ask(self, false);
         victims.for_each(|machine| self.world.enter(machine));

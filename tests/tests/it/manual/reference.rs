@@ -39,7 +39,7 @@ fn the_page_of_metrics_lists_every_metric_with_its_type_labels_and_help() {
     ];
     let cluster = Cluster::start_with(dir.path(), 2, &Settings { environment });
     let client = &cluster.nodes[0].client;
-    client.data("/api/v1/admin/namespaces", &[("second.retention", "7d")]).expect("a namespace");
+    client.data("/api/v1/admin/namespaces", &[("second.series_max", "1000")]).expect("a namespace");
     let job = client.form("/api/v1/admin/cluster/replication-factor", &[("factor", "3")]);
     assert_eq!(job.expect("an answer").status, 200);
     assert_eq!(client.post_bytes("/api/v1/write?stray=1", &vec![0; 2 << 20]).expect("an answer").0, 413);
