@@ -77,12 +77,12 @@ impl Profile {
     }
 
     /// Returns a client for `url` that treats no status as an error.
-    pub fn agent(&self, url: &str, timeout: Duration) -> Result<ureq::Agent> {
+    pub(crate) fn agent(&self, url: &str, timeout: Duration) -> Result<ureq::Agent> {
         self.agent_with(url, ureq::Agent::config_builder().timeout_global(Some(timeout)))
     }
 
     /// Like [`Profile::agent`], with any further configuration.
-    pub(crate) fn agent_with(&self, url: &str, config: ConfigBuilder<AgentScope>) -> Result<ureq::Agent> {
+    pub fn agent_with(&self, url: &str, config: ConfigBuilder<AgentScope>) -> Result<ureq::Agent> {
         let config = config.http_status_as_error(false).allow_non_standard_methods(true).build();
         Ok(if url.starts_with("https://") { crate::tls::agent(config, self.tls()?) } else { config.into() })
     }

@@ -48,7 +48,10 @@ fn text(bytes: &[u8]) -> Result<String, String> {
 /// Parses YAML. `name` is the file name for error messages. Errors quote no text from the file, except for a
 /// misspelled key, because any other text may be a secret.
 pub fn parse<T: DeserializeOwned>(name: &str, text: &str) -> Result<T, Error> {
-    serde_saphyr::from_str(text).map_err(|e| {
+    let mut options = serde_saphyr::Options::default();
+    // Hundreds of rules may share one anchor. The limits on the expanded size still apply.
+    options.budget.iter_mut().for_each(|budget| budget.enforce_alias_anchor_ratio = false);
+    serde_saphyr::from_str_with_options(text, options).map_err(|e| {
         let mut what = describe(&e);
         // A no-break space looks like a normal space, and the parser's error does not point to it.
         if let Some(line) = text.lines().position(|line| line.contains('\u{a0}')) {

@@ -21,6 +21,7 @@ pub struct Group {
     query_offset_ms: Option<i64>,
     /// Hash of the namespace, file and name. It determines the turns and the owner.
     pub(crate) hash: u64,
+    is_aligned: bool,
     memory: u64,
 }
 
@@ -86,6 +87,7 @@ impl Group {
             limit: spec.limit.unwrap_or(0),
             query_offset_ms: duration("query_offset", &spec.query_offset).map_err(invalid)?,
             hash: hash([namespace, file, &spec.name].map(str::as_bytes)),
+            is_aligned: spec.align_evaluation_time_on_interval == Some(true),
             memory: spec.memory(),
             rules,
         })
@@ -102,7 +104,7 @@ impl Group {
 
     /// Returns the last turn at or before `time_ms`.
     pub(crate) fn last_turn(&self, time_ms: i64) -> i64 {
-        let phase_ms = (self.hash % self.interval_ms as u64) as i64;
+        let phase_ms = if self.is_aligned { 0 } else { (self.hash % self.interval_ms as u64) as i64 };
         time_ms - (time_ms - phase_ms).rem_euclid(self.interval_ms)
     }
 

@@ -1,6 +1,7 @@
 //! Rule groups as the user wrote them: their YAML, and the bytes that the control plane stores.
 
 use crate::Group;
+use common::time::parse_duration_ms;
 use common::yaml::{self, or_default};
 use prost::Message;
 use serde::de::IgnoredAny;
@@ -29,11 +30,7 @@ pub struct GroupSpec {
     #[serde(skip_serializing_if = "String::is_empty", deserialize_with = "or_default")]
     pub interval: String,
     #[prost(string, tag = "3")]
-    #[serde(
-        skip_serializing_if = "String::is_empty",
-        deserialize_with = "or_default",
-        alias = "evaluation_delay"
-    )]
+    #[serde(skip_serializing_if = "String::is_empty", deserialize_with = "or_default")]
     pub query_offset: String,
     #[prost(uint64, optional, tag = "4")]
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -52,6 +49,14 @@ pub struct GroupSpec {
     #[prost(string, optional, tag = "8")]
     #[serde(skip_serializing)]
     partial_response_strategy: Option<String>,
+    /// Mimir's former name for `query_offset`, into which parsing copies it.
+    #[prost(string, tag = "9")]
+    #[serde(skip_serializing_if = "String::is_empty", deserialize_with = "or_default")]
+    evaluation_delay: String,
+    /// A key of Mimir: whether the turns are multiples of the interval.
+    #[prost(bool, optional, tag = "10")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub align_evaluation_time_on_interval: Option<bool>,
 }
 
 #[derive(Clone, PartialEq, Eq, Message, Serialize, Deserialize)]
@@ -108,7 +113,7 @@ pub fn parse_file(name: &str, text: &str) -> Result<Vec<GroupSpec>, Invalid> {
     let Document { mut groups, spec, .. } = document.unwrap_or_default();
     groups.extend(spec.into_iter().flat_map(|spec| spec.groups));
     let mut names = BTreeSet::new();
-    for group in &groups {
+    for group in &mut groups {
         group.validate(name)?;
         if !names.insert(&group.name) {
             return Err(Invalid(format!("{name}: the group name {:?} is repeated; rename one", group.name)));
@@ -119,7 +124,7 @@ pub fn parse_file(name: &str, text: &str) -> Result<Vec<GroupSpec>, Invalid> {
 
 /// Parses and validates one group of the file `name`.
 pub fn parse_group(name: &str, text: &str) -> Result<GroupSpec, Invalid> {
-    let group: GroupSpec = yaml::parse(name, text).map_err(|error| Invalid(error.to_string()))?;
+    let mut group: GroupSpec = yaml::parse(name, text).map_err(|error| Invalid(error.to_string()))?;
     group.validate(name).map(|()| group)
 }
 
@@ -129,7 +134,17 @@ pub fn to_yaml(groups: &impl Serialize) -> String {
 }
 
 impl GroupSpec {
-    fn validate(&self, file: &str) -> Result<(), Invalid> {
+    fn validate(&mut self, file: &str) -> Result<(), Invalid> {
+        if self.query_offset.is_empty() {
+            self.query_offset.clone_from(&self.evaluation_delay);
+        } else if !self.evaluation_delay.is_empty()
+            && parse_duration_ms(&self.evaluation_delay) != parse_duration_ms(&self.query_offset)
+        {
+            return Err(Invalid(format!(
+                "{file}: group {:?}: `evaluation_delay` and `query_offset` differ; remove one",
+                self.name
+            )));
+        }
         for (what, name) in [("file", file), ("group", &self.name)] {
             if name.is_empty() || name.len() > NAME_BYTES_MAX {
                 return Err(Invalid(format!(

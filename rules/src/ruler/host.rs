@@ -176,7 +176,7 @@ impl Host for NodeHost {
         // Set the label in any case, so that a rule cannot pose as one of another namespace.
         let name = if self.namespace() == DEFAULT { "" } else { self.namespace() };
         notifications.iter_mut().for_each(|one| one.labels = one.labels.with(NAMESPACE_LABEL, name));
-        self.ruler.notifier.send(&self.ruler.parts, notifications);
+        self.ruler.notifier.send(&self.ruler.parts, self.namespace(), notifications);
     }
 }
 

@@ -11,6 +11,7 @@ pub mod files;
 mod host;
 mod metrics;
 mod notifier;
+mod queue;
 pub mod status;
 mod task;
 

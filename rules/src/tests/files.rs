@@ -162,3 +162,22 @@ fn the_public_templates_expand_as_in_promtool() {
     println!("{} alerts are equal, and {failing} end in an error", rules.len());
     assert!(rules.len() > 1600 && failing < 10);
 }
+
+#[test]
+fn many_rules_may_share_an_anchor() {
+    let first = "name: g\nrules:\n- {alert: A, expr: up, labels: &page {severity: page}}\n".to_owned();
+    let group = parse_group("f", &(first + &"- {alert: B, expr: up, labels: *page}\n".repeat(500))).unwrap();
+    assert_eq!(group.rules[500].labels["severity"], "page");
+}
+
+#[test]
+fn the_keys_of_mimir_take_effect_and_are_listed() {
+    let text = "name: g\nevaluation_delay: 1m\nalign_evaluation_time_on_interval: true\n";
+    let spec = GroupSpec::from_bytes(&parse_group("f", text).unwrap().to_bytes()).unwrap();
+    assert_eq!(spec.query_offset, "1m");
+    assert_eq!(Group::new("", "f", &spec).unwrap().next_turn(1), 60_000);
+    let listed = to_yaml(&spec);
+    assert!(text.lines().all(|line| listed.contains(line)), "{listed}");
+    assert_eq!(parse_group("f", &listed), Ok(spec));
+    assert!(parse_group("f", &format!("{text}query_offset: 2m")).unwrap_err().0.contains("remove one"));
+}

@@ -39,7 +39,8 @@ pub async fn write(State(app): State<Arc<App>>, request: Request<Body>) -> Respo
 async fn receive(app: &App, request: Request<Body>) -> Result<(), Failure> {
     let (parts, body) = request.into_parts();
     // These levels of InfluxDB Enterprise select the namespace's setting.
-    let params = Params::of_url(&parts)?.without("consistency", &["any", "quorum"]);
+    let params = Params::of_url(&parts)?
+        .without(|name, value| name == "consistency" && ["any", "quorum"].contains(&value));
     let known = [&["precision"][..], &COMMON_PARAMS, &write::PARAMS].concat();
     let writer = RequestWriter::open(app, &parts, &params, &known, Vec::new())?;
     let compression = Compression::declared(text(&parts.headers, header::CONTENT_ENCODING))?;

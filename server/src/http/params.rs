@@ -48,6 +48,12 @@ impl Params {
         self.0.iter().filter(move |(given, _)| stem(given) == stem(name)).map(|(_, value)| value.as_str())
     }
 
+    /// Drops the parameters for whose name and value `is_ignored` holds.
+    pub fn without(mut self, is_ignored: impl Fn(&str, &str) -> bool) -> Params {
+        self.0.retain(|(name, value)| !is_ignored(name, value));
+        self
+    }
+
     /// Returns whether `name` is present, even without a value.
     pub fn has(&self, name: &str) -> bool {
         self.all(name).next().is_some()
@@ -89,12 +95,6 @@ impl Params {
             let first = values.next()?;
             Some((name, first, values.find(|other| *other != first)?))
         })
-    }
-
-    /// Removes the parameter `name` where it has one of `values`.
-    pub fn without(mut self, name: &str, values: &[&str]) -> Params {
-        self.0.retain(|(given, value)| given != name || !values.contains(&value.as_str()));
-        self
     }
 
     /// Removes the parameters named `GROUP.NAME`, which JSON spells `{"GROUP":{"NAME":…}}`, and returns them by group.

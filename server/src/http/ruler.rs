@@ -48,6 +48,15 @@ pub struct Names {
 }
 
 impl Names {
+    /// Drops the parameters that Grafana passes on from its own request. Names must repeat those of the path.
+    fn filter(&self, params: Params) -> Params {
+        params.without(|name, value| match name {
+            "namespace" => value == self.file,
+            "group" => Some(value) == self.group.as_deref(),
+            _ => name == "subtype",
+        })
+    }
+
     /// Returns the error for a missing file or group. Grafana recognizes a ruler by these words.
     fn not_found(&self) -> ApiError {
         let text = if self.group.is_some() { "group does not exist" } else { "no rule groups found" };
@@ -89,11 +98,11 @@ pub async fn get(app: Shared, Tenant(namespace): Tenant, Path(names): Path<Names
 pub async fn put(
     app: Shared,
     Tenant(namespace): Tenant,
-    Path(file): Path<String>,
+    Path(names): Path<Names>,
     request: Parts,
     body: Body,
 ) -> Reply {
-    Params::of_url(&request)?.only(&[])?;
+    names.filter(Params::of_url(&request)?).only(&[])?;
     let (limits, account, mut bytes) =
         (&app.config.limits, app.database()?.catalog.account(&namespace, Share::Queries), Vec::new());
     let bounds = Bounds {
@@ -106,8 +115,8 @@ pub async fn put(
     let _body = body::receive(&request.headers, body, &mut bytes, bounds).await?;
     account.keep(PARSING_FACTOR * bytes.len() as u64)?;
     let text = str::from_utf8(&bytes).map_err(|_| ApiError::bad_data("the rule group is not UTF-8"))?;
-    let group = block_if(true, || parse_group(&file, text))?;
-    app.ruler()?.put_group(&namespace, &file, group).await?;
+    let group = block_if(true, || parse_group(&names.file, text))?;
+    app.ruler()?.put_group(&namespace, &names.file, group).await?;
     Ok(accepted())
 }
 
@@ -122,8 +131,9 @@ pub async fn delete(
     app: Shared,
     Tenant(namespace): Tenant,
     Path(names): Path<Names>,
-    Typed(Delete { force }): Typed<Delete>,
+    params: Params,
 ) -> Reply {
+    let Delete { force } = names.filter(params).parse()?;
     let is_deleted = app.ruler()?.delete(&namespace, &names.file, names.group.as_deref(), force).await?;
     is_deleted.then(accepted).ok_or_else(|| names.not_found())
 }

@@ -27,8 +27,10 @@ impl Client {
         let path = config.alertmanager_config_file.0.as_deref();
         let profile =
             path.map(Profile::read).transpose().context("`alertmanager_config_file`")?.unwrap_or_default();
+        // A redirect turns a POST into a GET, whose success would count as a delivery.
+        let options = ureq::Agent::config_builder().timeout_global(Some(TIMEOUT)).max_redirects(0);
         Ok(Client {
-            agent: profile.agent(url, TIMEOUT)?,
+            agent: profile.agent_with(url, options)?,
             authorization: profile.authorization()?,
             url: url.to_owned(),
         })
@@ -42,6 +44,13 @@ impl Client {
             request = request.header("Authorization", authorization);
         }
         let mut response = self.agent.run(request.body(body)?)?;
+        if let Some(location) =
+            response.headers().get("Location").filter(|_| response.status().is_redirection())
+        {
+            anyhow::bail!(
+                "redirected to {location:?}; put the final address into `alertmanager_urls`, or check the credentials"
+            );
+        }
         Ok((
             response.status().as_u16(),
             response.body_mut().with_config().limit(LIST_BYTES_MAX).read_to_string()?,
@@ -57,6 +66,7 @@ impl Alertmanager for Client {
         let why = || format!("HTTP {status}: {}", database::query_log::shorten(text.trim()));
         match status {
             200..300 => Ok(()),
+            413 => Err(Undelivered::TooLarge(why())),
             400 | 422 => Err(Undelivered::Invalid(why())),
             _ => Err(Undelivered::Failed(why())),
         }

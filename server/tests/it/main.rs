@@ -3,6 +3,7 @@
 mod api;
 mod cli;
 mod conditions;
+mod delivery;
 mod early;
 mod exchange;
 mod exemplars;

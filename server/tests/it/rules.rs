@@ -323,3 +323,19 @@ fn rules_do_not_bring_back_a_deleted_label() {
     let checkpoint = r#"sarsen_rule_group_recorded_timestamp_seconds{rule_file="f",rule_group="a/b c"} 1"#;
     assert_eq!(write(&format!("{checkpoint}\n")), 400);
 }
+
+#[test]
+fn the_parameters_of_grafana_are_ignored_unless_they_contradict_the_path() {
+    let node = Node::start();
+    for (method, path, status) in [
+        ("POST", "/a%2Fb?subtype=mimir&namespace=a%2Fb", 202),
+        ("DELETE", "/a%2Fb?group=other", 400),
+        ("DELETE", "/a%2Fb?namespace=other", 400),
+        ("GET", "?subtype=mimir", 200),
+        ("GET", "/a%2Fb/g?subtype=mimir", 200),
+        ("DELETE", "/a%2Fb/g?subtype=mimir&namespace=a%2Fb&group=g", 202),
+    ] {
+        let body = if method == "POST" { "name: g" } else { "" };
+        assert_eq!(send(&node, method, &format!("/config/v1/rules{path}"), body).status, status, "{path}");
+    }
+}
