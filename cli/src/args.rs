@@ -95,6 +95,9 @@ impl InNamespace {
             !is_empty(self) || is_empty(&InNamespace::from_environment()),
             "--namespace is empty; name one, such as `default`"
         );
+        if is_empty(self) {
+            eprintln!("warning: {NAMESPACE_VARIABLE} is empty, so it selects no namespace");
+        }
         Ok(self.namespace.as_deref().filter(|name| !name.is_empty()))
     }
 

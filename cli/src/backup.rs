@@ -259,6 +259,9 @@ impl Restore {
             if path.contains(',') { bail!("{path} has a comma; rename it") } else { Ok(path) }
         };
         let snapshots = self.snapshots.iter().map(path).collect::<anyhow::Result<Vec<_>>>()?;
+        if self.namespace.is_none() && crate::args::InNamespace::from_environment().namespace.is_some() {
+            eprintln!("warning: a restore ignores SARSEN_NAMESPACE; limit it with --namespace");
+        }
         Ok(api::RestoreBackup {
             location: self.at.location.clone(),
             backup: self.backup.clone(),

@@ -29,7 +29,10 @@ pub fn run(command: NsCommand) -> anyhow::Result<()> {
             apply(&remote, &wanted, dry_run, yes)
         }
         NsCommand::Purge { namespace, dry_run, yes, trust_clock, remote } => {
-            let namespace = InNamespace { namespace }.chosen()?.map(str::to_owned);
+            anyhow::ensure!(
+                namespace.as_deref() != Some(""),
+                "--namespace is empty, or SARSEN_NAMESPACE; name one, or omit both to purge all"
+            );
             purge(
                 &remote,
                 api::PurgeRequest { dry_run: dry_run || !yes, trust_clock, namespace, cluster: true },
@@ -44,6 +47,7 @@ pub fn run(command: NsCommand) -> anyhow::Result<()> {
         NsCommand::Usage { name: Some(name), limit, remote } => usage::metrics(&remote, name, limit),
         NsCommand::Tenancy { mode, yes, remote } => tenancy(&remote, mode, yes),
         NsCommand::Delete { name, yes, remote } => {
+            anyhow::ensure!(!name.is_empty(), "the name of the namespace is empty");
             // Older nodes reject the parameter.
             let params = Vec::from_iter(yes.then(|| ("delete_series", "true".to_owned())));
             http::send("DELETE", &remote.url, &format!("{PATH}/{}", http::encode(&name)), &params, None)?;
@@ -119,6 +123,9 @@ fn from_arguments(name: String, settings: &[String]) -> anyhow::Result<Wanted> {
     let pair = |text: &String| {
         let (setting, value) =
             text.split_once('=').with_context(|| format!("{text:?} is not of the form retention=30d"))?;
+        if value.trim().is_empty() && setting.ends_with("_max") {
+            eprintln!("warning: the empty value removes the limit `{setting}`");
+        }
         Ok((setting.trim().to_string(), value.trim().to_string()))
     };
     let settings = settings.iter().map(pair).collect::<anyhow::Result<_>>()?;

@@ -37,10 +37,13 @@ pub async fn verify(app: Shared, id: CommandId, Typed(request): Typed<api::Verif
 }
 
 pub async fn restore(app: Shared, id: CommandId, Typed(request): Typed<api::RestoreBackup>) -> Reply {
-    match request.dry_run {
+    let change = (!request.dry_run)
+        .then(|| format!("restore of {}", request.namespace.as_deref().unwrap_or("all namespaces")));
+    let response = match request.dry_run {
         true => respond(&app, move |service| service.preview_restore(&request)).await,
         false => respond(&app, move |service| service.restore(id.bytes(), &request)).await,
-    }
+    };
+    Ok(super::audit::with_changes(response?, change))
 }
 
 pub async fn prune(app: Shared, id: CommandId, Typed(request): Typed<api::PruneBackups>) -> Reply {

@@ -274,9 +274,13 @@ pub fn clean<'a>(path: &'a str, prefix: &str) -> Cow<'a, str> {
     let mut below = all.clone();
     let mut expected = prefix.split('/').filter(|segment| !segment.is_empty());
     let has_prefix = expected.all(|expected| below.find(|segment| !segment.is_empty()) == Some(expected));
+    // With an empty name, the first segment of such a route would name a namespace.
+    let is_nameless = ["/ns//influx/", "/ns//otlp/", "/ns//prometheus/", "/ns//opentelemetry/", "/ns//api/"]
+        .iter()
+        .any(|start| path.contains(start));
     let mut kept = Vec::new();
     for segment in if has_prefix { below } else { all } {
-        if !segment.is_empty() || ends_with_label_name(&kept) {
+        if !segment.is_empty() || ends_with_label_name(&kept) || kept == ["ns"] && is_nameless {
             kept.push(segment);
         }
     }

@@ -499,12 +499,26 @@ impl Coordinator {
                     let peer = self.view.nodes.get(node);
                     peer.map_or_else(|| node.to_string(), |peer| peer.address.clone())
                 };
+                let refused = self
+                    .shards
+                    .iter()
+                    .filter(|one| shards.contains(&one.shard))
+                    .flat_map(|one| one.refused.values());
+                let refusers = BTreeMap::from_iter(
+                    refused.flat_map(|(one, nodes)| nodes.iter().map(|node| (node, one.reason.as_str()))),
+                );
                 let missing = self.failures.iter().map(|(node, why)| format!("{} ({why})", address(node)));
                 Some(Err(Error::Unavailable {
                     shards: shards.iter().map(|shard| shard.0).collect(),
                     have,
                     need,
-                    missing: missing.collect(),
+                    missing: missing
+                        .chain(
+                            refusers.into_iter().map(|(node, why)| {
+                                format!("{} (it refuses some rows: {why})", address(node))
+                            }),
+                        )
+                        .collect(),
                 }))
             }
         }
