@@ -32,7 +32,7 @@ fn summaries(lifetimes: &Lifetimes, tiers: &[Tier]) -> Vec<Deletion> {
 /// Returns the deletions of the data that is hidden at a time, in whole steps. The storage removes the samples of the
 /// `longest_ms` retention itself, and replaced samples go when the horizon moves.
 pub(super) fn at(namespace: &Namespace, longest_ms: i64, time_ms: i64) -> Vec<Deletion> {
-    let lifetimes = namespace.lifetimes(Some(time_ms));
+    let lifetimes = namespace.lifetimes(Some(time_ms)).for_removal();
     let in_steps = |Deletion { selectors, range, .. }| {
         let end = range.max.0 + 1;
         let retention_ms = time_ms.saturating_sub(end);
@@ -102,7 +102,7 @@ mod tests {
         let view = View::at_rest(1, NodeId(1), &[], 1, Placement::empty(1).unwrap());
         let mut namespace = std::sync::Arc::into_inner(Namespace::new(&view, name, None)).unwrap();
         namespace.config.set(setting, text).unwrap();
-        namespace.horizon = (setting == "downsample").then_some(0);
+        namespace.horizon = (setting == "downsample").then_some(1 << 42);
         namespace
     }
 

@@ -138,6 +138,7 @@ format!("some expired data of `{name}` is kept, because no majority of copies ha
     ) -> Vec<(String, Removal)> {
         let plan = |namespace: &Arc<Namespace>| {
             let lifetimes = namespace.lifetimes(Some(now_ms));
+            let lifetimes = if are_tiers_complete.is_some() { lifetimes.for_removal() } else { lifetimes };
             let mut removal = Removal { after: lifetimes.hidden(), horizon: i64::MAX, ..Removal::default() };
             removal
                 .after

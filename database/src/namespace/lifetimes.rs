@@ -106,6 +106,13 @@ impl Lifetimes {
         kept.flat_map(|(resolution, after)| resolution.exact_rows(TimeRange::new(after + 1, end))).collect()
     }
 
+    /// Keeps the expired summaries that the horizon has not passed. They are not made again, and a longer tier needs them.
+    pub(crate) fn for_removal(mut self) -> Lifetimes {
+        let horizon = self.tiers.horizon;
+        self.tiers.resolutions.iter_mut().for_each(|(_, after)| *after = horizon.min(*after));
+        self
+    }
+
     fn all_series(&self) -> Vec<Vec<Matcher>> {
         vec![vec![namespace::matcher(&self.name)]]
     }
