@@ -35,6 +35,8 @@ pub struct Profile {
     ca_file: Option<String>,
     cert_file: Option<String>,
     key_file: Option<String>,
+    /// Only for Alertmanagers.
+    pub alert_relabel_configs: Vec<api::RelabelRule>,
     /// Base directory for relative paths.
     #[serde(skip)]
     dir: PathBuf,
@@ -71,7 +73,10 @@ impl Profile {
     pub fn read(path: &Path) -> Result<Profile> {
         let profile: Profile = yaml::parse(&path.display().to_string(), &yaml::read(path)?)?;
         if profile.url.is_some() {
-            bail!("{} has a `url`; it takes only credentials and certificates", path.display());
+            bail!(
+                "{} has a `url`; it takes only credentials, certificates and `alert_relabel_configs`",
+                path.display()
+            );
         }
         Ok(Profile { dir: path.parent().unwrap_or(path).to_owned(), ..profile })
     }

@@ -191,6 +191,13 @@ fn list(Target { namespace, remote }: &Target) -> anyhow::Result<()> {
             errors.extend(
                 rule["lastError"].as_str().map(|error| format!("{}: {error}", names[..3].join(": "))),
             );
+            errors.extend(rule["lateSince"].as_str().map(|since| {
+                format!(
+                    "{}: waiting for {} series that are late since {since}, for up to `rule_wait_max`",
+                    names[..3].join(": "),
+                    rule["lateSeries"]
+                )
+            }));
             rows.push([&names[..], &[rule["series"].to_string(), took, text(&group["node"])]].concat());
         }
     }

@@ -42,6 +42,8 @@ conditions! {
     WorkRestarted = "work_restarted",
     /// Backups are scheduled, but the last good one is too old.
     BackupOverdue = "backup_overdue",
+    /// An Alertmanager does not take this node's alerts.
+    AlertsUndelivered = "alerts_undelivered",
     /// The node was started on a snapshot, and lacks the settings for some of its data.
     SettingsMissing = "settings_missing",
     /// The HTTP port is reachable from the network and has no authentication.

@@ -27,8 +27,8 @@ pub use namespace::selector::parse as parse_selector;
 pub use namespace::{NamespaceId, Tenancy};
 pub use read::{CACHED_SAMPLES_MIN, Export, Reader, Scan, Summaries, fragment_runner};
 pub use resources::{
-    Environment, Gate, Purpose, Resources, Scope, Settings, Supervisor, block_if, query_log, random,
-    retry_delay,
+    Environment, Gate, Prefetch, Purpose, Resources, Scope, Settings, Supervisor, block_if, query_log,
+    random, retry_delay,
 };
 pub use storage::{Cardinality, Stats};
 pub use write::{Fill, Origin, Rows, Ticket};

@@ -26,10 +26,10 @@ pub enum Mistake {
     SkipRenewal,
     /// The standby never evaluates.
     SkipTakeover,
-    /// Evaluation resumes right after an outage, before the senders have caught up.
-    SkipRecovery,
-    /// After an outage, a group does not wait for the groups whose series it reads.
-    SkipInputWait,
+    /// An outage uses up the wait for late samples.
+    ForgetOutages,
+    /// Rules take late series for ended ones.
+    IgnoreLateSeries,
 }
 
 impl Mistake {
@@ -46,8 +46,8 @@ impl Mistake {
         Mistake::RenewBlindly,
         Mistake::SkipRenewal,
         Mistake::SkipTakeover,
-        Mistake::SkipRecovery,
-        Mistake::SkipInputWait,
+        Mistake::ForgetOutages,
+        Mistake::IgnoreLateSeries,
     ];
 }
 

@@ -6,6 +6,7 @@ use common::time::parse_duration_ms;
 use model::labels::METRIC_NAME;
 use model::{Labels, MatchOp, Matcher, SeriesKey};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 const DEFAULT_INTERVAL_MS: i64 = 60_000;
 const INTERVAL_MIN_MS: i64 = 100;
@@ -18,8 +19,14 @@ pub struct Group {
     /// Maximum number of series or alerts of each rule, or 0 for no limit.
     pub limit: u64,
     pub rules: Vec<Rule>,
+    /// The indexes of the rules in the order of evaluation. No rule reads an earlier one of its own stage.
+    pub(crate) stages: Vec<Vec<usize>>,
+    /// The names of the recording rules.
+    pub(crate) recorded: Arc<BTreeSet<String>>,
+    /// The file under whose name the state is stored.
+    pub(crate) origin: String,
     query_offset_ms: Option<i64>,
-    /// Hash of the namespace, file and name. It determines the turns and the owner.
+    /// Hash of the namespace, origin and name. It determines the turns and the owner.
     pub(crate) hash: u64,
     is_aligned: bool,
     memory: u64,
@@ -35,8 +42,8 @@ pub struct Rule {
     pub labels: BTreeMap<String, String>,
     /// `None` for a recording rule.
     pub alerting: Option<Alerting>,
-    /// A matcher for the metric name of each selector, if it has one.
-    inputs: Vec<Option<Matcher>>,
+    /// The selectors, with only their equalities and their matchers for the metric name.
+    pub(crate) selectors: Vec<Vec<Matcher>>,
 }
 
 pub struct Alerting {
@@ -63,8 +70,47 @@ fn duration(key: &str, text: &str) -> Result<Option<i64>, String> {
     (!text.is_empty()).then(|| parse_duration_ms(text).ok_or_else(invalid)).transpose()
 }
 
+/// Puts each rule into the first stage in which it sees the same samples as in the order of the file.
+fn stages(rules: &[Rule]) -> Vec<Vec<usize>> {
+    let mut stages = Vec::<Vec<usize>>::new();
+    // For each metric, the first stage in which a further rule may read it, or write it.
+    let mut readable = BTreeMap::<&str, usize>::new();
+    let mut writable = BTreeMap::<&str, usize>::new();
+    let mut first = 0;
+    for (index, rule) in rules.iter().enumerate() {
+        let inputs = Vec::from_iter(
+            rule.inputs().flatten().filter(|name| name.op == MatchOp::Equal).map(|name| &*name.value),
+        );
+        if inputs.len() < rule.selectors.len() || rule.has_template_queries() {
+            // It may read any metric, so no rule passes it.
+            first = stages.len();
+        }
+        let outputs = rule.outputs();
+        let bounds =
+            inputs.iter().map(|name| readable.get(name)).chain(outputs.iter().map(|name| writable.get(name)));
+        let stage = bounds.flatten().copied().fold(first, usize::max);
+        for (bounds, names, bound) in [(&mut writable, inputs, stage), (&mut readable, outputs, stage + 1)] {
+            for name in names {
+                bounds.entry(name).and_modify(|known| *known = bound.max(*known)).or_insert(bound);
+            }
+        }
+        stages.resize(stages.len().max(stage + 1), Vec::new());
+        stages[stage].push(index);
+    }
+    stages
+}
+
 impl Group {
     pub fn new(namespace: &str, file: &str, spec: &GroupSpec) -> Result<Group, Invalid> {
+        Group::with_default_interval(namespace, file, spec, DEFAULT_INTERVAL_MS)
+    }
+
+    pub fn with_default_interval(
+        namespace: &str,
+        file: &str,
+        spec: &GroupSpec,
+        default_ms: i64,
+    ) -> Result<Group, Invalid> {
         let invalid = |why: String| Invalid(format!("{file}: group {:?}: {why}", spec.name));
         let interval_ms = duration("interval", &spec.interval).map_err(invalid)?.filter(|ms| *ms > 0);
         if interval_ms.is_some_and(|ms| ms < INTERVAL_MIN_MS) {
@@ -83,12 +129,21 @@ impl Group {
         Ok(Group {
             file: file.to_owned(),
             name: spec.name.clone(),
-            interval_ms: interval_ms.unwrap_or(DEFAULT_INTERVAL_MS),
+            interval_ms: interval_ms.unwrap_or(if default_ms == 0 {
+                DEFAULT_INTERVAL_MS
+            } else {
+                default_ms.max(INTERVAL_MIN_MS)
+            }),
             limit: spec.limit.unwrap_or(0),
             query_offset_ms: duration("query_offset", &spec.query_offset).map_err(invalid)?,
-            hash: hash([namespace, file, &spec.name].map(str::as_bytes)),
+            hash: hash([namespace, spec.origin_in(file), &spec.name].map(str::as_bytes)),
             is_aligned: spec.align_evaluation_time_on_interval == Some(true),
             memory: spec.memory(),
+            origin: spec.origin_in(file).to_owned(),
+            stages: stages(&rules),
+            recorded: Arc::new(
+                rules.iter().filter(|rule| rule.alerting.is_none()).map(|rule| rule.name.clone()).collect(),
+            ),
             rules,
         })
     }
@@ -115,8 +170,7 @@ impl Group {
 
     /// Returns whether a rule may read the series that `other` records.
     pub(crate) fn reads(&self, other: &Group) -> bool {
-        let recordings = other.rules.iter().filter(|rule| rule.alerting.is_none());
-        let names = recordings.map(|rule| rule.name.as_str()).collect();
+        let names = other.recorded.iter().map(String::as_str).collect();
         self.rules.iter().any(|rule| rule.reads(&names).is_some())
     }
 
@@ -169,12 +223,15 @@ impl Rule {
         };
         let identity =
             [record, alert].into_iter().chain(labels.iter().flat_map(|(name, value)| [name, value]));
-        let name_matcher = |selector: Vec<Matcher>| selector.into_iter().find(|one| one.name == METRIC_NAME);
+        let mut selectors = expr.selectors();
+        selectors
+            .iter_mut()
+            .for_each(|all| all.retain(|one| one.name == METRIC_NAME || one.op == MatchOp::Equal));
         Ok(Rule {
             key: hash(identity.map(String::as_bytes)),
             name: format!("{record}{alert}"),
             expr: expr.to_string(),
-            inputs: expr.selectors().into_iter().map(name_matcher).collect(),
+            selectors,
             labels,
             alerting,
         })
@@ -188,9 +245,14 @@ impl Rule {
         }
     }
 
+    /// Returns a matcher for the metric name of each selector, if it has one.
+    fn inputs(&self) -> impl Iterator<Item = Option<&Matcher>> {
+        self.selectors.iter().map(|selector| selector.iter().find(|one| one.name == METRIC_NAME))
+    }
+
     /// Returns one of the metrics in `names` that the expression may read.
     pub(crate) fn reads<'a>(&self, names: &BTreeSet<&'a str>) -> Option<&'a str> {
-        self.inputs.iter().find_map(|input| match input {
+        self.inputs().find_map(|input| match input {
             Some(name) if name.op == MatchOp::Equal => names.get(name.value.as_str()).copied(),
             Some(name) => names.iter().copied().find(|other| name.matches(other)),
             None => names.first().copied(),
@@ -198,7 +260,7 @@ impl Rule {
     }
 
     /// Returns whether a template may run a query.
-    pub(crate) fn has_template_queries(&self) -> bool {
+    fn has_template_queries(&self) -> bool {
         self.alerting.as_ref().is_some_and(|alerting| alerting.has_query)
     }
 

@@ -1,8 +1,8 @@
 //! The environment in which rules are evaluated.
 
-use crate::{Group, Notification};
+use crate::{Group, Notification, Watch};
 use model::fair::{Claim, Quota};
-use model::{Account, Labels, TimeRange};
+use model::{Account, Labels, Matcher, TimeRange};
 use query::{Answer, Point, Value};
 use std::sync::Arc;
 
@@ -27,6 +27,12 @@ pub trait Host {
     /// Evaluates PromQL on a majority of every shard. The answer is never partial.
     fn query(&self, expr: &str, read: Read) -> impl Future<Output = Result<Answer, Failure>>;
 
+    /// Like [`Host::query`], for the expression of a rule.
+    fn watch(&self, expr: &str, watch: Watch) -> impl Future<Output = Result<Answer, Failure>>;
+
+    /// Announces the selectors of the next calls of [`Host::watch`], which may then share one read.
+    fn prefetch(&self, _selectors: Vec<Vec<Matcher>>, _range: TimeRange) {}
+
     /// Stores samples durably on a majority. After a permanent failure, the valid samples are stored.
     fn write(&self, samples: &[Sample]) -> impl Future<Output = Result<(), Failure>>;
 
@@ -37,6 +43,9 @@ pub trait Host {
 
     /// Queues notifications for the Alertmanagers.
     fn notify(&self, notifications: Vec<Notification>);
+
+    /// Extends those alerts by `lifetime_ms` that the Alertmanagers still have, and that link to one of these paths.
+    fn renew(&self, paths: Vec<String>, lifetime_ms: i64);
 }
 
 /// The node's settings for rules.
@@ -46,6 +55,10 @@ pub struct Options {
     pub query_offset_ms: i64,
     /// Maximum age of a missed turn that is still recorded.
     pub catch_up_ms: i64,
+    /// Maximum time for which a missing sample is waited for.
+    pub wait_ms: i64,
+    /// Interval of groups that set none.
+    pub interval_ms: i64,
     /// Base URL of links, without a trailing slash.
     pub external_url: String,
     /// Labels for notifications that lack them.

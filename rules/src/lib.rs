@@ -12,6 +12,7 @@
 //! Invariants:
 //!
 //! * An alert resolves only after a complete answer to its query.
+//! * Within a bound, late samples neither change an alert nor leave a wrong recorded value.
 //! * A checkpoint is written after everything that it vouches for is durable.
 //! * Several nodes may evaluate one turn. Its time is the same on all of them, so their samples merge.
 
@@ -21,17 +22,21 @@ mod ending;
 pub mod faults;
 mod group;
 mod host;
+mod input;
 mod notification;
+mod outages;
 pub mod report;
 mod role;
 pub mod ruler;
 mod runner;
 pub mod spec;
+mod state;
 mod stored;
 mod template;
 #[cfg(test)]
 mod tests;
 mod turn;
+mod watch;
 
 pub use backfill::backfill;
 pub use ending::Ending;
@@ -41,3 +46,4 @@ pub use notification::Notification;
 pub use role::Role;
 pub use runner::{Counts, Runner};
 pub use spec::{GroupSpec, Invalid};
+pub use watch::Watch;

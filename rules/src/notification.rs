@@ -18,8 +18,7 @@ pub struct Notification {
     pub generator_url: String,
     /// The time after which the notification must be dropped, because another node may have sent a newer one.
     pub expires_ms: i64,
-    /// Whether it may be sent only to an Alertmanager at which the alert is still active. The sender cannot reach a
-    /// majority, so another node may have resolved the alert.
+    /// Whether it only extends an alert that was read from the Alertmanager.
     pub is_renewal: bool,
 }
 

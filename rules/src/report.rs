@@ -18,6 +18,9 @@ pub struct Request {
 pub struct Response {
     #[prost(message, repeated, tag = "1")]
     pub groups: Vec<GroupReport>,
+    /// Whether the node has trouble with an Alertmanager.
+    #[prost(bool, tag = "2")]
+    pub is_undelivered: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -63,6 +66,11 @@ pub struct RuleReport {
     /// The pending and firing alerts. They may be left out to limit the size.
     #[prost(message, repeated, tag = "8")]
     pub alerts: Vec<AlertReport>,
+    /// Number of input series that are late, and the time since which the first is, if that is unusually long.
+    #[prost(uint64, tag = "9")]
+    pub late_series: u64,
+    #[prost(int64, optional, tag = "10")]
+    pub late_since_ms: Option<i64>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -102,6 +110,8 @@ impl RuleReport {
             error: last.failure.map(|failure| failure.to_string()),
             samples_read: last.samples_read,
             series: last.series,
+            late_series: last.stall.map_or(0, |stall| stall.late),
+            late_since_ms: last.stall.and_then(|stall| stall.due_ms),
             pending: (alerts.len() - firing) as u64,
             firing: firing as u64,
             alerts,

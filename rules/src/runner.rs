@@ -1,32 +1,28 @@
 //! Decides when one node evaluates a group, which turns it evaluates, and when it notifies.
 
 use crate::faults::{Mistake, planted};
+use crate::input::History;
 use crate::notification::{LIFETIME_MS, RESEND_MS};
+use crate::outages::{self, OUTAGE_MIN_MS, Outages};
 use crate::report::{GroupReport, RuleReport};
+use crate::state::{RETRY_MS, State};
 use crate::stored::{self, Checkpoint};
-use crate::turn::{self, Kind, Outcome, RuleState, Written};
-use crate::{Ending, Failure, Group, Host, Notification, Role, Rule, template};
+use crate::turn::{Kind, RuleState, Written};
+use crate::{Ending, Failure, Group, Host, Notification, Role, template};
 use model::Labels;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Delay before retrying after the checkpoint could not be read.
-const RETRY_MS: i64 = 2_000;
 /// Time before the last turn within which a checkpoint is looked for.
-const SEARCH_MS: i64 = 86_400_000;
+const SEARCH_MS: i64 = outages::AGE_MAX_MS;
 /// Allowance for the clock of the node that wrote a checkpoint.
 const CLOCK_SKEW_MS: i64 = 60_000;
 /// Maximum interruption after which alerts are restored, as in Prometheus.
 const OUTAGE_TOLERANCE_MS: i64 = 3_600_000;
-/// An outage of this length leaves the senders with a backlog, so evaluation pauses for as long again.
-const OUTAGE_MIN_MS: i64 = 30_000;
-const RECOVERY_MAX_MS: i64 = 120_000;
-/// Maximum time for which the current turn waits after an outage for the groups whose series it reads.
-const INPUT_WAIT_MAX_MS: i64 = 60_000;
+/// Time before the wait for late samples within which a new owner looks for outages.
+const HISTORY_MS: i64 = 900_000;
 /// Maximum age of the first turn of a new group. An older one would alert on conditions that are over.
 const FIRST_TURN_AGE_MAX_MS: i64 = 60_000;
-/// Maximum time for which missed turns delay the current one.
-const CATCH_UP_SLICE_MS: i64 = 10_000;
 /// Duration of a run from which the checkpoint is read again before notifying.
 const FENCE_MS: i64 = 5_000;
 
@@ -36,6 +32,8 @@ pub struct Counts {
     /// Evaluations of single rules, and the failed ones among them.
     pub evaluations: u64,
     pub failures: u64,
+    /// Evaluations for which samples were overdue.
+    pub incomplete: u64,
     /// Turns that were replaced by a later one before they began.
     pub turns_skipped: u64,
     /// Missed turns that were recorded.
@@ -52,8 +50,6 @@ pub struct Runner {
     progress: Option<Checkpoint>,
     /// The state as of `progress`, if it is in memory.
     state: Option<State>,
-    /// The last time at which this node is known to have had no access to the data.
-    unavailable_ms: i64,
     /// The time before which no run is due.
     paused_until_ms: i64,
     /// The time since which the group is behind and waits for the groups whose series it reads.
@@ -65,26 +61,19 @@ pub struct Runner {
     counts: Counts,
 }
 
-struct State {
-    rules: Vec<RuleState>,
-    /// The turns whose recording rules must still be evaluated.
-    missed: BTreeSet<i64>,
-    /// The time before which `missed` is left alone, after a failure or while inputs are missing.
-    catch_up_from_ms: i64,
-    /// Whether the alerts of the last turn are stored, so that its checkpoint may be written.
-    is_stored: bool,
-    took_ms: i64,
+/// Returns the time after which an Alertmanager resolves an alert that is not sent again.
+fn lifetime_ms(group: &Group) -> i64 {
+    4 * group.interval_ms.max(RESEND_MS)
 }
 
 impl Runner {
-    /// `started_ms` is the time at which the node began to serve.
-    pub fn new(group: Arc<Group>, started_ms: i64, now_ms: i64) -> Runner {
+    pub fn new(group: Arc<Group>, now_ms: i64) -> Runner {
         Runner {
             group,
             created_ms: now_ms,
             progress: None,
             state: None,
-            unavailable_ms: started_ms,
+
             paused_until_ms: 0,
             waiting_since_ms: None,
             renewed_ms: 0,
@@ -100,6 +89,18 @@ impl Runner {
         if let Some(State { rules, .. }) = &mut self.state {
             removed.extend(old.rules.iter().map(|rule| rule.key).zip(rules.drain(..)));
             rules.extend(self.group.rules.iter().map(|rule| removed.remove(&rule.key).unwrap_or_default()));
+            // A rule with other labels ends the former series in its first turn, so that no sum has both.
+            let by_name = BTreeMap::from_iter(
+                old.rules
+                    .iter()
+                    .filter(|rule| removed.contains_key(&rule.key))
+                    .map(|rule| (&rule.name, rule.key)),
+            );
+            for (rule, state) in
+                self.group.rules.iter().zip(rules).filter(|(_, state)| state.written.is_none())
+            {
+                state.written = by_name.get(&rule.name).and_then(|key| removed.remove(key)?.written);
+            }
         }
         Ending {
             interval_ms: old.interval_ms,
@@ -135,8 +136,17 @@ impl Runner {
         let due_ms = match (role, &self.state, self.progress) {
             (Role::Standby, ..) => self.takeover_ms(),
             (Role::Owner, Some(state), Some(progress)) => {
-                let catch_up_ms = if state.missed.is_empty() { i64::MAX } else { state.catch_up_from_ms };
-                self.group.next_turn(progress.turn_ms).min(catch_up_ms)
+                let catch_up_ms = if state.missed.is_empty() {
+                    i64::MAX
+                } else {
+                    state.catch_up_from_ms.max(state.retry_ms)
+                };
+                // A later retry would begin the next turn before its time.
+                if catch_up_ms < self.group.next_turn(progress.turn_ms) {
+                    catch_up_ms
+                } else {
+                    state.next_ms(&self.group, progress.turn_ms)
+                }
             }
             (Role::Owner, ..) => 0,
         };
@@ -158,18 +168,25 @@ impl Runner {
     pub async fn run(&mut self, host: &impl Host, role: Role) -> Counts {
         if let Err(failure) = self.advance(host, role).await {
             let now_ms = host.now_ms();
-            (self.unavailable_ms, self.paused_until_ms) = (now_ms, now_ms + RETRY_MS);
+            self.paused_until_ms = now_ms + RETRY_MS;
             self.problem = Some(format!("the group's state cannot be read: {failure}"));
             if now_ms - self.renewed_ms >= RESEND_MS / 2 && !planted(Mistake::SkipRenewal) {
                 self.renewed_ms = now_ms;
-                self.notify(host, now_ms, true);
+                let alerting = self.group.rules.iter().filter(|rule| rule.alerting.is_some());
+                host.renew(
+                    alerting.map(|rule| template::table_link(&rule.expr)).collect(),
+                    lifetime_ms(&self.group),
+                );
+                if planted(Mistake::RenewBlindly) {
+                    self.notify(host, now_ms);
+                }
             }
         }
         std::mem::take(&mut self.counts)
     }
 
     async fn advance(&mut self, host: &impl Host, role: Role) -> Result<(), Failure> {
-        let (group, began_ms) = (self.group.clone(), host.now_ms());
+        let began_ms = host.now_ms();
         self.synchronize(host, began_ms).await?;
         self.problem = None;
         if role == Role::Standby && began_ms < self.takeover_ms() {
@@ -178,53 +195,40 @@ impl Runner {
         if self.state.is_none() {
             self.restore(host, began_ms).await?;
         }
-        let outage_ms =
-            self.progress.map_or(0, |progress| self.unavailable_ms - group.next_turn(progress.turn_ms));
-        let resume_ms = self.unavailable_ms + outage_ms.min(RECOVERY_MAX_MS);
-        if outage_ms >= OUTAGE_MIN_MS && began_ms < resume_ms && !planted(Mistake::SkipRecovery) {
-            self.waiting_since_ms = None;
-            self.paused_until_ms = resume_ms.min(began_ms + RESEND_MS / 2);
-            let until = common::time::print_rfc3339(resume_ms);
-            self.problem =
-                Some(format!("paused until {until}, so that senders can catch up after an outage"));
-        } else if let Some(input) = self.await_inputs(host, began_ms).await? {
-            self.paused_until_ms = began_ms + RETRY_MS;
-            self.problem = Some(format!("waiting for the group {:?} to record its missed turns", input.name));
-        } else {
-            self.evaluate(host, began_ms).await;
-        }
+        self.await_inputs(host, began_ms).await?;
+        self.evaluate(host, began_ms).await;
         let now_ms = host.now_ms();
         if now_ms - began_ms >= FENCE_MS && !planted(Mistake::SkipFence) {
             self.synchronize(host, now_ms).await?;
         }
-        self.notify(host, now_ms, false);
+        self.notify(host, now_ms);
         Ok(())
     }
 
-    /// Holds a group back that is behind, until the groups whose series it reads have caught up. Otherwise alerts would
-    /// resolve and recorded series would get holes. Returns the awaited group if the current turn must wait too.
-    async fn await_inputs(&mut self, host: &impl Host, now_ms: i64) -> Result<Option<Arc<Group>>, Failure> {
-        let (group, Some(state)) = (&self.group, &mut self.state) else { return Ok(None) };
-        let is_late =
-            self.progress.is_some_and(|last| now_ms - group.next_turn(last.turn_ms) >= OUTAGE_MIN_MS);
-        let is_behind = (is_late || !state.missed.is_empty()) && !planted(Mistake::SkipInputWait);
-        self.waiting_since_ms = is_behind.then(|| self.waiting_since_ms.unwrap_or(now_ms));
+    /// Holds back the missed turns that are too old to notice late series, until the groups whose series they read have
+    /// recorded them.
+    async fn await_inputs(&mut self, host: &impl Host, now_ms: i64) -> Result<(), Failure> {
+        let group = &self.group;
+        let Some(state) = &mut self.state else { return Ok(()) };
+        let old_ms = state.outages_at(group, now_ms).before(now_ms, host.options().wait_ms);
+        let turn_ms = state.missed.range(..old_ms - 2 * group.interval_ms).next_back();
+        self.waiting_since_ms = turn_ms.map(|_| self.waiting_since_ms.unwrap_or(now_ms));
         // An input that never catches up must leave time for the missed turns.
-        let wait_max_ms = INPUT_WAIT_MAX_MS.max(host.options().catch_up_ms / 4);
-        let Some(since_ms) = self.waiting_since_ms.filter(|since_ms| now_ms - since_ms < wait_max_ms) else {
-            return Ok(None);
+        let Some(&turn_ms) =
+            turn_ms.filter(|_| self.waiting_since_ms > Some(now_ms - host.options().catch_up_ms / 4))
+        else {
+            return Ok(());
         };
         // Groups that read each other's series do not wait.
         for input in host.groups().into_iter().filter(|other| group.reads(other) && !other.reads(group)) {
-            let needed_ms = input.last_turn(group.last_turn(since_ms));
+            let needed_ms = input.last_turn(turn_ms);
             let stored = Checkpoint::read(host, &input, needed_ms, now_ms + CLOCK_SKEW_MS).await?;
             if stored.is_none_or(|stored| stored.recorded_ms < needed_ms) {
                 state.catch_up_from_ms = state.catch_up_from_ms.max(now_ms + RETRY_MS);
-                return Ok((is_late && now_ms - since_ms < INPUT_WAIT_MAX_MS).then_some(input));
+                break;
             }
         }
-        self.waiting_since_ms = None;
-        Ok(None)
+        Ok(())
     }
 
     /// Reads the checkpoint, and drops the state if another node has evaluated a later turn.
@@ -270,8 +274,19 @@ impl Runner {
                 }
             }
         }
-        self.state =
-            Some(State { rules, missed: BTreeSet::new(), catch_up_from_ms: 0, is_stored: true, took_ms: 0 });
+        let mut outages = Outages::default();
+        if let Some(Checkpoint { turn_ms, .. }) = self.progress {
+            rules.iter_mut().for_each(|rule| rule.input = History::unknown(now_ms));
+            let from_ms = turn_ms - host.options().wait_ms.min(SEARCH_MS) - HISTORY_MS;
+            let mut all = Checkpoint::read_all(host, &group, from_ms, turn_ms).await?;
+            if all.first().is_some_and(|first| first.turn_ms > from_ms + group.interval_ms) {
+                all.splice(..0, Checkpoint::read(host, &group, from_ms - SEARCH_MS, from_ms).await?);
+            }
+            for one in all {
+                outages.serve(one.turn_ms..now_ms.min(one.turn_ms + group.interval_ms), group.interval_ms);
+            }
+        }
+        self.state = Some(State { rules, outages, is_stored: true, ..State::default() });
         if let Some(Checkpoint { turn_ms, recorded_ms }) = self.progress {
             self.miss(recorded_ms, turn_ms, now_ms - host.options().catch_up_ms);
         }
@@ -301,15 +316,7 @@ impl Runner {
         self.miss(last_ms, current_ms - 1, began_ms - host.options().catch_up_ms);
         let Runner { state: Some(state), counts, .. } = self else { return };
 
-        let slice_end_ms = began_ms + (group.interval_ms / 2).min(CATCH_UP_SLICE_MS);
-        while let Some(&turn_ms) = state.missed.first().filter(|_| began_ms >= state.catch_up_from_ms) {
-            let is_overtaken = turn_ms < last_ms && !state.missed.contains(&group.next_turn(turn_ms));
-            state.turn(host, &group, turn_ms, Kind::Missed { is_overtaken }, counts).await;
-            if state.missed.contains(&turn_ms) || host.now_ms() >= slice_end_ms {
-                break;
-            }
-        }
-
+        state.catch_up(host, &group, last_ms, began_ms, counts).await;
         let mut stored = Ok(());
         if current_ms > last_ms && (before.is_some() || began_ms - current_ms <= FIRST_TURN_AGE_MAX_MS) {
             state.adopt_alerts(host, &group, last_ms).await;
@@ -329,36 +336,39 @@ impl Runner {
             Checkpoint { turn_ms, recorded_ms: state.missed.first().map_or(turn_ms, |first| first - 1) };
         if Some(progress) > before && (state.is_stored || planted(Mistake::CheckpointWithoutState)) {
             stored = stored.and(host.write_state(&[progress.sample(&group)]).await);
+            if !stored.as_ref().is_err_and(Failure::is_temporary) {
+                state.outages.serve(began_ms..began_ms, group.interval_ms);
+            }
         }
         self.problem = stored.err().map(|failure| format!("the group's state cannot be stored: {failure}"));
         self.progress = Some(progress);
     }
 
-    /// Sends the alerts that have changed or were not sent recently. A renewal sends all firing alerts.
-    fn notify(&mut self, host: &impl Host, now_ms: i64, is_renewal: bool) {
+    /// Sends the alerts that have changed or were not sent recently.
+    fn notify(&mut self, host: &impl Host, now_ms: i64) {
         let (group, options, Some(state)) = (&self.group, host.options(), &mut self.state) else { return };
         // Runs do not begin exactly on time, and must not miss the resend by a millisecond.
         let sent_before_ms = now_ms - RESEND_MS + group.interval_ms.min(RESEND_MS) / 2;
         let mut notifications = Vec::new();
         for (rule, RuleState { alerts, last, .. }) in group.rules.iter().zip(&mut state.rules) {
             // A stored alert may have fired again since, if its former owner could not store that.
-            let may_resolve = !is_renewal && last.as_ref().is_some_and(|last| last.is_computed);
+            let may_resolve = last.as_ref().is_some_and(|last| last.is_computed);
             for (labels, alert) in &mut alerts.0 {
-                let is_due = is_renewal || alert.sent_ms.is_none_or(|sent_ms| sent_ms <= sent_before_ms);
+                let is_due = alert.sent_ms.is_none_or(|sent_ms| sent_ms <= sent_before_ms);
                 let Some(starts_ms) = alert.fired_ms.filter(|_| is_due && (alert.is_firing() || may_resolve))
                 else {
                     continue;
                 };
-                alert.sent_ms = if is_renewal { alert.sent_ms } else { Some(now_ms) };
+                alert.sent_ms = Some(now_ms);
                 let external = options.external_labels.iter().filter(|(name, _)| labels.get(name).is_none());
                 notifications.push(Notification {
                     labels: external.fold(labels.clone(), |labels, (name, value)| labels.with(name, value)),
                     annotations: alert.annotations.clone(),
                     starts_ms,
-                    ends_ms: alert.resolved_ms.unwrap_or(now_ms + 4 * group.interval_ms.max(RESEND_MS)),
+                    ends_ms: alert.resolved_ms.unwrap_or(now_ms + lifetime_ms(group)),
                     generator_url: options.external_url.clone() + &template::table_link(&rule.expr),
                     expires_ms: now_ms + LIFETIME_MS,
-                    is_renewal: is_renewal && !planted(Mistake::RenewBlindly),
+                    is_renewal: false,
                 });
             }
         }
@@ -385,42 +395,5 @@ impl Runner {
             .iter()
             .map(|state| 16 * state.missed.len() as u64 + state.rules.iter().map(rule).sum::<u64>())
             .sum()
-    }
-}
-
-impl State {
-    /// Adopts the changes that another node stored for the turn `turn_ms`, if an alerting rule failed on this node.
-    async fn adopt_alerts(&mut self, host: &impl Host, group: &Group, turn_ms: i64) {
-        let has_failed = |(rule, state): (&Rule, &RuleState)| {
-            let failure =
-                state.last.as_ref().filter(|last| !last.is_computed).and_then(|last| last.failure.as_ref());
-            rule.alerting.is_some() && failure.is_some_and(Failure::is_temporary)
-        };
-        if group.rules.iter().zip(&self.rules).any(has_failed) {
-            let stored = stored::read_alerts(host, group, turn_ms).await.unwrap_or_default();
-            self.rules.iter_mut().zip(stored).for_each(|(rule, alerts)| rule.alerts.adopt(alerts));
-        }
-    }
-
-    /// Evaluates one turn. It counts as missed if a recording rule fails temporarily.
-    async fn turn(&mut self, host: &impl Host, group: &Group, turn_ms: i64, kind: Kind, counts: &mut Counts) {
-        let began_ms = host.now_ms();
-        let outcomes = turn::evaluate(host, group, &mut self.rules, turn_ms, kind).await;
-        let (now_ms, failed) = (host.now_ms(), |outcome: &&Outcome| outcome.failure.is_some());
-        counts.evaluations += outcomes.iter().flatten().count() as u64;
-        counts.failures += outcomes.iter().flatten().filter(failed).count() as u64;
-        let recordings = group.rules.iter().zip(&outcomes).filter(|(rule, _)| rule.alerting.is_none());
-        let mut failures = recordings.filter_map(|(_, outcome)| outcome.as_ref()?.failure.as_ref());
-        if failures.any(Failure::is_temporary) && !planted(Mistake::SkipCatchUp) {
-            self.missed.insert(turn_ms);
-            // Retries of a rule that always times out take at most a fifth of the time.
-            self.catch_up_from_ms = now_ms + RETRY_MS.max(4 * (now_ms - began_ms).min(RECOVERY_MAX_MS));
-        } else if self.missed.remove(&turn_ms) {
-            counts.turns_recovered += 1;
-        }
-        if let Kind::Current { .. } = kind {
-            self.took_ms = now_ms - began_ms;
-            self.rules.iter_mut().zip(outcomes).for_each(|(rule, outcome)| rule.last = outcome);
-        }
     }
 }

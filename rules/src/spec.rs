@@ -57,6 +57,14 @@ pub struct GroupSpec {
     #[prost(bool, optional, tag = "10")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub align_evaluation_time_on_interval: Option<bool>,
+    /// The file under whose name the state is stored, if the group has moved.
+    #[prost(string, tag = "11")]
+    #[serde(skip)]
+    pub(crate) origin: String,
+    /// The key `namespace` of a file for mimirtool.
+    #[prost(string, tag = "12")]
+    #[serde(skip)]
+    pub(crate) declared: String,
 }
 
 #[derive(Clone, PartialEq, Eq, Message, Serialize, Deserialize)]
@@ -97,8 +105,7 @@ struct Document {
     #[serde(deserialize_with = "or_default")]
     groups: Vec<GroupSpec>,
     spec: Option<Box<Document>>,
-    #[serde(rename = "namespace")]
-    _namespace: IgnoredAny,
+    namespace: serde_json::Value,
     #[serde(rename = "apiVersion")]
     _api_version: IgnoredAny,
     #[serde(rename = "kind")]
@@ -110,10 +117,11 @@ struct Document {
 /// Parses and validates the rule file `name`.
 pub fn parse_file(name: &str, text: &str) -> Result<Vec<GroupSpec>, Invalid> {
     let document: Option<Document> = yaml::parse(name, text).map_err(|error| Invalid(error.to_string()))?;
-    let Document { mut groups, spec, .. } = document.unwrap_or_default();
+    let Document { mut groups, spec, namespace, .. } = document.unwrap_or_default();
     groups.extend(spec.into_iter().flat_map(|spec| spec.groups));
     let mut names = BTreeSet::new();
     for group in &mut groups {
+        namespace.as_str().unwrap_or_default().clone_into(&mut group.declared);
         group.validate(name)?;
         if !names.insert(&group.name) {
             return Err(Invalid(format!("{name}: the group name {:?} is repeated; rename one", group.name)));
@@ -130,10 +138,21 @@ pub fn parse_group(name: &str, text: &str) -> Result<GroupSpec, Invalid> {
 
 /// Formats groups, or collections of them, as YAML.
 pub fn to_yaml(groups: &impl Serialize) -> String {
-    serde_saphyr::to_string(groups).expect("BUG: rules are YAML")
+    let print = |prefer_block_scalars| {
+        let mut options = serde_saphyr::SerializerOptions::default();
+        options.prefer_block_scalars = prefer_block_scalars;
+        serde_saphyr::to_string_with_options(groups, options).expect("BUG: rules are YAML")
+    };
+    // Go's parser refuses a block that begins with a tab.
+    Some(print(true)).filter(|text| !text.contains(" \t")).unwrap_or_else(|| print(false))
 }
 
 impl GroupSpec {
+    /// Returns the file under whose name the state is stored while the group is in `file`.
+    pub(crate) fn origin_in<'a>(&'a self, file: &'a str) -> &'a str {
+        if self.origin.is_empty() { file } else { &self.origin }
+    }
+
     fn validate(&mut self, file: &str) -> Result<(), Invalid> {
         if self.query_offset.is_empty() {
             self.query_offset.clone_from(&self.evaluation_delay);

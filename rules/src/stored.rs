@@ -41,7 +41,7 @@ pub async fn read<'a>(
 }
 
 fn labels_of(metric: Reserved, group: &Group) -> [(&str, &str); 3] {
-    [(METRIC_NAME, metric.name()), (RULE_FILE, &group.file), (RULE_GROUP, &group.name)]
+    [(METRIC_NAME, metric.name()), (RULE_FILE, &group.origin), (RULE_GROUP, &group.name)]
 }
 
 fn seconds(ms: i64) -> f64 {
@@ -60,6 +60,16 @@ impl Checkpoint {
         from_ms: i64,
         until_ms: i64,
     ) -> Result<Option<Checkpoint>, Failure> {
+        Ok(Checkpoint::read_all(host, group, from_ms, until_ms).await?.pop())
+    }
+
+    /// Returns the checkpoints of the turns in `from_ms..=until_ms`, oldest first.
+    pub async fn read_all(
+        host: &impl Host,
+        group: &Group,
+        from_ms: i64,
+        until_ms: i64,
+    ) -> Result<Vec<Checkpoint>, Failure> {
         let series = read(host, labels_of(Reserved::RuleCheckpoint, group), from_ms - 1, until_ms).await?;
         let own = series.iter().filter(|(labels, _)| Reserved::RuleCheckpoint.is_state(labels));
         let samples = own.flat_map(|(_, points)| points.floats());
@@ -68,7 +78,7 @@ impl Checkpoint {
                 turn_ms,
                 recorded_ms: millis(value).clamp(0, turn_ms.max(0)),
             })
-            .max())
+            .collect())
     }
 
     pub fn sample(self, group: &Group) -> Sample {

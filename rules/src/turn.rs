@@ -1,22 +1,29 @@
 //! Evaluates the rules of a group at one time, and writes their results.
 //!
-//! Results are collected, so that most turns need one write. They are flushed before a rule that may read them.
+//! Results are collected, so that most turns need one write. They are flushed at the end of each stage.
 
 use crate::alert::{Alert, Alerts};
 use crate::faults::{Mistake, planted};
 use crate::group::{Alerting, Group, Rule, duplicate};
-use crate::host::{float, vector};
+use crate::host::float;
+use crate::input::{History, Input};
+use crate::outages::Outages;
 use crate::template::Expander;
-use crate::{Failure, Host, Read, Sample, stored};
+use crate::watch::{Arrivals, Expectation, LATENCY_MS, REACH_MS};
+use crate::{Failure, Host, Sample, stored};
 use model::fair::Claim;
 use model::labels::METRIC_NAME;
-use model::{Labels, Reservation};
+use model::{Labels, Reservation, TimeRange};
 use query::{Point, Points};
 use std::collections::{BTreeSet, HashSet};
 use std::ops::Range;
 
 /// Number of collected samples from which they are flushed.
 const FLUSH_SAMPLES: usize = 10_000;
+/// Time before a turn that the rules of a stage read together.
+const PREFETCH_MS: i64 = 15 * 60_000;
+/// The interval at which irregular series are expected after an outage.
+const IRREGULAR_MS: i64 = 60_000;
 
 /// The series of the newest turn that a rule wrote, and those of older or failed turns that it wrote since.
 #[derive(Default)]
@@ -33,6 +40,11 @@ pub struct RuleState {
     pub written: Option<Written>,
     /// The last current turn that this node evaluated, if any.
     pub last: Option<Outcome>,
+    pub input: History,
+    /// The missed turns of the group that this rule has recorded.
+    pub done: BTreeSet<i64>,
+    /// Whether the rule waits without a query, because it has not recorded an earlier turn.
+    pub is_blocked: bool,
     claim: Option<Claim>,
 }
 
@@ -75,6 +87,10 @@ pub struct Outcome {
     pub took_ms: i64,
     pub samples_read: u64,
     pub series: u64,
+    /// Whether some results wait for late samples.
+    pub is_waiting: bool,
+    /// The state of the input, if samples are overdue.
+    pub stall: Option<Arrivals>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -100,11 +116,15 @@ struct Turn<'a, H> {
     /// The time of the queries and of their samples.
     at_ms: i64,
     kind: Kind,
+    outages: &'a Outages,
+    now_ms: i64,
     samples: Vec<Sample>,
     /// For each rule that has not been flushed: its index, its part of `samples`, and its series.
     collected: Vec<(usize, Range<usize>, HashSet<Labels>)>,
-    /// The metric names in `samples`.
-    unflushed: BTreeSet<&'a str>,
+    /// The metric names whose rules wait for late samples.
+    waiting: BTreeSet<&'a str>,
+    /// The metric names whose rules have failed permanently.
+    failed: BTreeSet<&'a str>,
     /// The metric names whose samples are missing because of a temporary failure.
     missing: BTreeSet<&'a str>,
     memory: Reservation,
@@ -117,6 +137,7 @@ pub async fn evaluate(
     states: &mut [RuleState],
     turn_ms: i64,
     kind: Kind,
+    outages: &Outages,
 ) -> Vec<Option<Outcome>> {
     let mut turn = Turn {
         host,
@@ -128,25 +149,17 @@ pub async fn evaluate(
         kind,
         samples: Vec::new(),
         collected: Vec::new(),
-        unflushed: BTreeSet::new(),
+        outages,
+        now_ms: host.now_ms(),
+        waiting: BTreeSet::new(),
+        failed: BTreeSet::new(),
         missing: BTreeSet::new(),
         memory: host.account().charge(0),
     };
-    for (index, rule) in group.rules.iter().enumerate() {
-        if matches!(kind, Kind::Missed { .. }) && rule.alerting.is_some() {
-            continue;
-        }
-        let is_needed = rule.reads(&turn.unflushed).is_some() || rule.has_template_queries();
-        if is_needed && !planted(Mistake::SkipFlush) || turn.samples.len() >= FLUSH_SAMPLES {
+    for stage in &group.stages {
+        turn.stage(stage).await;
+        if !planted(Mistake::SkipFlush) {
             turn.flush().await;
-        }
-        let (began_ms, mut outcome) = (host.now_ms(), Outcome { turn_ms, ..Outcome::default() });
-        let result = turn.rule(index, rule, &mut outcome).await;
-        (outcome.is_computed, outcome.took_ms) = (result.is_ok(), host.now_ms() - began_ms);
-        turn.outcomes[index] = Some(outcome);
-        if let Err(failure) = result {
-            turn.states[index].settle(host);
-            turn.fail(index, failure);
         }
     }
     turn.flush().await;
@@ -155,11 +168,54 @@ pub async fn evaluate(
 }
 
 impl<'a, H: Host> Turn<'a, H> {
-    fn fail(&mut self, index: usize, failure: Failure) {
-        if failure.is_temporary() {
-            let group = self.group;
-            self.missing.extend(group.rules[index].outputs());
+    async fn stage(&mut self, indexes: &[usize]) {
+        let Turn { host, group, turn_ms, at_ms, kind, .. } = *self;
+        let is_due = |index: &usize| {
+            matches!(kind, Kind::Current { .. })
+                || group.rules[*index].alerting.is_none() && !self.states[*index].done.contains(&turn_ms)
+        };
+        let due = Vec::from_iter(indexes.iter().copied().filter(is_due));
+        let selectors = due.iter().flat_map(|index| group.rules[*index].selectors.clone()).collect();
+        host.prefetch(
+            selectors,
+            TimeRange::new(at_ms - PREFETCH_MS, self.now_ms.min(at_ms + REACH_MS) + LATENCY_MS),
+        );
+        for index in due {
+            if self.samples.len() >= FLUSH_SAMPLES {
+                self.flush().await;
+            }
+            let began_ms = host.now_ms();
+            let mut outcome = Outcome { turn_ms, ..Outcome::default() };
+            let result = self.rule(index, &group.rules[index], &mut outcome).await;
+            if outcome.is_waiting {
+                self.waiting.insert(&group.rules[index].name);
+            }
+            self.outcomes[index] =
+                Some(Outcome { is_computed: result.is_ok(), took_ms: host.now_ms() - began_ms, ..outcome });
+            if let Err(failure) = result {
+                self.states[index].settle(host);
+                self.fail(index, failure);
+            }
         }
+    }
+
+    fn expectation(&self, rule: &Rule) -> Expectation {
+        let now_ms = self.now_ms;
+        if planted(Mistake::IgnoreLateSeries) {
+            return Expectation { now_ms, since_ms: now_ms, interval_ms: None };
+        }
+        let of_rule = rule.reads(&self.waiting).or(rule.reads(&self.failed)).map(|_| self.group.interval_ms);
+        let interval_ms = of_rule.or(self.outages.is_recovering(now_ms).then_some(IRREGULAR_MS));
+        Expectation {
+            now_ms,
+            since_ms: self.outages.before(now_ms, self.host.options().wait_ms),
+            interval_ms,
+        }
+    }
+
+    fn fail(&mut self, index: usize, failure: Failure) {
+        let names = if failure.is_temporary() { &mut self.missing } else { &mut self.failed };
+        names.extend(self.group.rules[index].outputs());
         self.outcomes[index].get_or_insert_default().failure = Some(failure);
     }
 
@@ -167,27 +223,60 @@ impl<'a, H: Host> Turn<'a, H> {
         if let Some(name) = rule.reads(&self.missing).filter(|_| !planted(Mistake::IgnoreFailedInput)) {
             return Err(Failure::Temporary(format!("the rule reads `{name}`, which could not be recorded")));
         }
-        let results = match self.host.query(&rule.expr, Read::Instant(self.at_ms)).await {
-            Err(_) if planted(Mistake::FailureIsEmpty) && rule.alerting.is_some() => Vec::new(),
-            answer => answer.and_then(|answer| {
-                outcome.samples_read = answer.samples_read;
-                vector(answer.value)
-            })?,
-        };
-        outcome.series = results.len() as u64;
-        let points = match &rule.alerting {
-            Some(alerting) => self.alert(index, rule, alerting, results).await?,
-            None => {
-                self.group.check_limit(results.len(), "series")?;
-                self.states[index]
-                    .reserve(self.host, results.iter().map(|(labels, _)| labels.memory() as u64).sum())?;
-                results.into_iter().map(|(labels, point)| (rule.recorded_labels(&labels), point)).collect()
-            }
-        };
-        let series: HashSet<Labels> = points.iter().map(|(labels, _)| labels.clone()).collect();
+        if self.states[index].is_blocked && rule.alerting.is_none() {
+            outcome.is_waiting = true;
+            return Ok(());
+        }
+        let expectation = self.expectation(rule);
+        let input =
+            Input::read(self.host, &rule.expr, self.at_ms, expectation, &mut self.states[index].input).await;
+        if let Some(alerting) =
+            rule.alerting.as_ref().filter(|_| planted(Mistake::FailureIsEmpty) && input.is_err())
+        {
+            self.states[index].alerts.step(alerting, self.turn_ms, Alerts::default());
+            return Ok(());
+        }
+        let mut input = input?;
+        outcome.samples_read = input.samples_read;
+        outcome.series = input.stored.len() as u64;
+        outcome.stall = (input.is_stalled() && (input.is_incomplete() || rule.alerting.is_some()))
+            .then_some(input.arrivals);
+        if let Some(alerting) = &rule.alerting {
+            let points = self.alert(index, rule, alerting, input).await?;
+            return self.collect(index, rule, points, Vec::new()).await;
+        }
+        self.group.check_limit(input.stored.len(), "series")?;
+        // Without any current series, even the absence of a result says nothing.
+        let is_recovering = self.outages.is_recovering(self.now_ms)
+            && self.at_ms > expectation.since_ms
+            && !rule.selectors.is_empty();
+        let reads_waiting = rule.reads(&self.waiting).is_some();
+        if input.arrivals.on_time == 0 && (input.is_incomplete() || is_recovering || reads_waiting) {
+            outcome.is_waiting = true;
+            return Ok(());
+        }
+
+        self.states[index]
+            .reserve(self.host, input.stored.iter().map(|(labels, _)| labels.memory() as u64).sum())?;
+        let withheld = input.withhold().await?;
+        outcome.is_waiting = !withheld.is_empty() || reads_waiting;
+        let points = input.stored.into_iter().map(|(labels, point)| (rule.recorded_labels(&labels), point));
+        self.collect(index, rule, points.collect(), withheld).await
+    }
+
+    /// Adds the samples of a rule to the next write, with stale markers for the series that have ended and are not `withheld`.
+    async fn collect(
+        &mut self,
+        index: usize,
+        rule: &Rule,
+        points: Vec<(Labels, Point)>,
+        withheld: Vec<Labels>,
+    ) -> Result<(), Failure> {
+        let mut series: HashSet<Labels> = points.iter().map(|(labels, _)| labels.clone()).collect();
         if series.len() < points.len() && rule.alerting.is_none() {
             return Err(duplicate("rule"));
         }
+        series.extend(withheld.iter().map(|labels| rule.recorded_labels(labels)));
         let at_ms = self.at_ms;
         let known = self.states[index].written.as_ref().filter(|written| written.at_ms < at_ms);
         // Another node may have recorded the turns that this one has not.
@@ -195,15 +284,15 @@ impl<'a, H: Host> Turn<'a, H> {
         let stored = if is_complete { HashSet::new() } else { self.stored_series(rule).await? };
         let before = known.map_or(&stored, |known| &known.series).union(&stored);
         let mut samples: Vec<Sample> = Sample::stale(before.filter(|one| !series.contains(one)), at_ms);
-        if self.kind == (Kind::Missed { is_overtaken: true }) {
+        if self.kind == (Kind::Missed { is_overtaken: true })
+            || self.states[index].done.contains(&self.group.next_turn(self.turn_ms))
+        {
             // The next turn did not know these series. If it has them too, its values win over the markers.
             samples.extend(Sample::stale(&series, at_ms + self.group.interval_ms));
         }
         samples.extend(points.into_iter().map(|(labels, point)| Sample { labels, at_ms, point }));
         self.memory.grow(samples.iter().map(Sample::memory).sum())?;
-        if !samples.is_empty() {
-            self.unflushed.extend(rule.outputs());
-        }
+
         self.collected.push((index, self.samples.len()..self.samples.len() + samples.len(), series));
         self.samples.append(&mut samples);
         Ok(())
@@ -215,8 +304,9 @@ impl<'a, H: Host> Turn<'a, H> {
         index: usize,
         rule: &Rule,
         alerting: &Alerting,
-        results: Vec<(Labels, Point)>,
+        mut input: Input<'_, H>,
     ) -> Result<Vec<(Labels, Point)>, Failure> {
+        let results = input.continued().await?;
         let mut found = Alerts::default();
         if !results.is_empty() {
             let (mut expander, mut memory) =
@@ -233,6 +323,15 @@ impl<'a, H: Host> Turn<'a, H> {
             }
         }
         let alerts = &mut self.states[index].alerts;
+        // The review may need the missed turns.
+        if !matches!(self.kind, Kind::Current { gap_ms: Some(_) })
+            || rule.reads(&self.group.recorded.iter().map(String::as_str).collect()).is_none()
+        {
+            input
+                .review(alerts, alerting.hold_ms, self.turn_ms, self.group.interval_ms, self.outages.end_ms())
+                .await;
+        }
+        input.doubt(alerts.starting(alerting, self.turn_ms, &mut found), alerting.hold_ms).await?;
         alerts.step(alerting, self.turn_ms, found);
         self.group.check_limit(alerts.active().count(), "alerts").inspect_err(|_| alerts.0.clear())?;
         Ok(alerts.series().map(|(labels, value)| (labels, Point::Float(value))).collect())
@@ -291,7 +390,7 @@ impl<'a, H: Host> Turn<'a, H> {
                 self.fail(index, failure);
             }
         }
-        self.unflushed.clear();
+
         self.memory.set(0);
     }
 }

@@ -233,6 +233,11 @@ impl App {
         let mut all = self.security.conditions(&self.config);
         all.extend(self.clock.doubt().map(|doubt| (Condition::ClockDoubted, clock::message(doubt))));
         all.extend(self.opened().into_iter().flat_map(|db| db.conditions()));
+        all.extend(
+            self.ruler
+                .get()
+                .and_then(|ruler| Some((Condition::AlertsUndelivered, ruler.delivery_problem()?))),
+        );
         all
     }
 

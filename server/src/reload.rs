@@ -96,6 +96,7 @@ fn reloadable(before: &Config, wanted: &Config) -> Config {
         rule_files: wanted.rule_files.clone(),
         rule_query_offset: wanted.rule_query_offset,
         rule_catch_up_max: wanted.rule_catch_up_max,
+        rule_wait_max: wanted.rule_wait_max,
         rule_editing_in_grafana: wanted.rule_editing_in_grafana,
         alertmanager_urls: wanted.alertmanager_urls.clone(),
         alertmanager_config_file: wanted.alertmanager_config_file.clone(),

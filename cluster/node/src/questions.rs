@@ -19,6 +19,8 @@ pub enum Subject {
     Usage = 0xff,
     Backups = 0xfe,
     Removals = 0xfd,
+    Alerts = 0xfc,
+    RuleFiles = 0xfb,
 }
 
 /// Callback that answers a question, or returns `None` if it cannot. Blocks.

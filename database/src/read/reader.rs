@@ -85,6 +85,14 @@ impl Reader {
         self.evaluate(params, |engine, params| engine.instant(&self.source, text, at, params))
     }
 
+    /// Runs a query that wraps the source, under the usual limits.
+    pub fn custom(
+        &self,
+        query: impl Fn(&query::Engine, &dyn Source, &Params) -> Result<Answer, query::Error>,
+    ) -> Result<Answer, Error> {
+        self.evaluate(Params::default(), |engine, params| query(engine, &self.source, params))
+    }
+
     pub fn range(&self, text: &str, range: TimeRange, step_ms: i64, params: Params) -> Result<Answer, Error> {
         self.evaluate(params, |engine, params| {
             engine.range(&self.source, text, range.min, range.max, step_ms, params)

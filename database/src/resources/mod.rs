@@ -3,6 +3,7 @@
 mod environment;
 pub(crate) mod gate;
 mod metrics;
+mod prefetch;
 pub mod query_log;
 mod scope;
 mod shared;
@@ -11,6 +12,8 @@ mod supervisor;
 
 pub use environment::{Environment, block_if, random};
 pub use gate::Gate;
+pub(crate) use prefetch::Fetched;
+pub use prefetch::Prefetch;
 pub use scope::{Deadline, Purpose, Scope};
 pub use shared::{Resources, Settings, retry_delay};
 pub use supervisor::Supervisor;

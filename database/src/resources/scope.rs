@@ -1,9 +1,13 @@
 //! The series that a request may access, and the guarantees that it needs.
 
+use super::Prefetch;
 use cluster_core::quorum::Consistency;
 use model::labels::METRIC_NAME;
+use model::reserved::Reserved;
 use model::{Account, Error, LabelQuery, MatchOp, Matcher};
 use std::borrow::Cow;
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Maximum size of the selectors that result from combining a request's selectors with its filters.
@@ -27,6 +31,9 @@ pub struct Scope {
     /// The request's memory, and the signal that stops its work.
     pub account: Account,
     pub purpose: Purpose,
+    pub prefetch: Option<Arc<Prefetch>>,
+    /// The metrics that the reader writes itself. They are not deduplicated.
+    pub own_metrics: Option<Arc<BTreeSet<String>>>,
 }
 
 /// The use of the series that a request reads.
@@ -59,6 +66,8 @@ impl Default for Scope {
             filters: Vec::new(),
             account: Account::default(),
             purpose: Purpose::Query,
+            prefetch: None,
+            own_metrics: None,
         }
     }
 }
@@ -67,6 +76,19 @@ impl Scope {
     /// Returns whether the scope includes every series of its namespace.
     pub fn is_everything(&self) -> bool {
         self.labels.is_empty() && (self.filters.is_empty() || self.filters.iter().any(Vec::is_empty))
+    }
+
+    /// Keeps the state of alerts from passing a filter that excludes their results. It has their labels under other names.
+    pub(crate) fn hide_alert_state(&mut self) {
+        let state = Reserved::AlertState.name();
+        let excludes =
+            |one: &Matcher| one.matches("") || matches!(one.op, MatchOp::NotEqual | MatchOp::NotMatches);
+        if self.filters.is_empty() && self.labels.iter().any(|(_, value)| value.is_empty()) {
+            self.filters.push(self.labels.iter().map(|(name, value)| Matcher::equal(name, value)).collect());
+        }
+        for filter in self.filters.iter_mut().filter(|filter| filter.iter().any(excludes)) {
+            filter.extend(Matcher::new(METRIC_NAME, MatchOp::NotEqual, state));
+        }
     }
 
     /// Returns selectors for the series within the scope that match any of `selectors`. As in a [`LabelQuery`], an

@@ -8,12 +8,14 @@ mod class;
 mod factor;
 mod parse;
 mod rewrite;
+mod search;
 #[cfg(test)]
 mod tests;
 mod words;
 
 pub use anchored::{Anchored, Table};
 pub use rewrite::Rewrite;
+pub use search::Search;
 
 /// The reason why an expression cannot be compiled.
 #[derive(Clone, Debug, thiserror::Error)]

@@ -104,7 +104,7 @@ impl Rewrite {
 }
 
 /// Splits a template into literal text (`Ok`) and group references (`Err`).
-fn split(template: &str) -> Vec<Result<&str, &str>> {
+pub(super) fn split(template: &str) -> Vec<Result<&str, &str>> {
     let mut tokens = Vec::new();
     let mut rest = template;
     while let Some(at) = rest.find('$') {

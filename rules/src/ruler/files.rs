@@ -1,96 +1,15 @@
 //! Reads and changes the rule files in the control plane.
 
+use super::load::{Load, check_owner, decode, origin_for};
 use super::{Parts, Ruler};
 use crate::GroupSpec;
-use crate::spec::{parse_file, to_yaml};
-use api::{GroupChange, RuleChanges, SkippedFile};
+use api::RuleChanges;
+use cluster_core::namespaces::NamespaceChange;
 use cluster_core::rules::{RuleFile, RulesPatch};
 use cluster_core::state::{Command, DETAILS};
 use database::{Error, block_if};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-
-/// A request to replace whole files of a namespace.
-#[derive(Default)]
-pub struct Load {
-    /// The text of each file, by name. A file without groups is deleted.
-    pub files: BTreeMap<String, String>,
-    /// The program that manages the files, or empty for a user.
-    pub owner: String,
-    /// Whether the owner's other files are deleted.
-    pub prune: bool,
-    /// Whether an invalid file is left as it was. Otherwise it fails the whole request.
-    pub skip_invalid: bool,
-    pub dry_run: bool,
-}
-
-/// Returns the groups of a stored file that can be decoded.
-fn decode(file: &RuleFile) -> Vec<GroupSpec> {
-    file.groups.values().filter_map(|bytes| GroupSpec::from_bytes(bytes).ok()).collect()
-}
-
-/// Fails if the file belongs to another owner, which would undo the change.
-fn check_owner(name: &str, stored: Option<&RuleFile>, owner: &str) -> Result<(), Error> {
-    match stored.filter(|stored| stored.owner != owner).map(|stored| stored.owner.as_str()) {
-        None => Ok(()),
-        Some("") => {
-            Err(Error::Conflict(format!("{name} was loaded by a user; remove it with `sarsen rules delete`")))
-        }
-        Some(other) => Err(Error::Conflict(format!(
-            "{name} is managed by the {other}; change it there, or remove it with `sarsen rules delete --force`"
-        ))),
-    }
-}
-
-impl Load {
-    /// Returns the patches that turn `stored` into the requested files, and their description.
-    fn plan(
-        &self,
-        namespace: &str,
-        stored: &BTreeMap<String, RuleFile>,
-    ) -> Result<(Vec<RulesPatch>, RuleChanges), Error> {
-        let (mut patches, mut answer) =
-            (Vec::new(), RuleChanges { applied: !self.dry_run, ..RuleChanges::default() });
-        let pruned = stored
-            .iter()
-            .filter(|(name, file)| self.prune && file.owner == self.owner && !self.files.contains_key(*name));
-        // Deletions come first, so that they make room.
-        for (name, text) in pruned
-            .map(|(name, _)| (name, ""))
-            .chain(self.files.iter().map(|(name, text)| (name, text.as_str())))
-        {
-            let parsed = parse_file(name, text).map_err(|invalid| Error::Invalid(invalid.0));
-            let groups = match check_owner(name, stored.get(name), &self.owner).and(parsed) {
-                Err(error) if self.skip_invalid => {
-                    answer.skipped.push(SkippedFile { file: name.clone(), error: error.to_string() });
-                    continue;
-                }
-                groups => groups?,
-            };
-            let mut before = stored.get(name).map(|file| file.groups.clone()).unwrap_or_default();
-            let (namespace, owner) = (namespace.to_owned(), self.owner.clone());
-            let mut patch = RulesPatch { namespace, file: name.clone(), owner, ..RulesPatch::default() };
-            let yaml =
-                |bytes: &[u8]| GroupSpec::from_bytes(bytes).map(|group| to_yaml(&group)).unwrap_or_default();
-            let mut describe = |group: &str, from, to| {
-                answer.changes.push(GroupChange { file: name.clone(), group: group.to_owned(), from, to });
-            };
-            for group in groups {
-                let (old, new) = (before.remove(&group.name), group.to_bytes());
-                if old.as_deref() != Some(&new[..]) {
-                    describe(&group.name, old.as_deref().map(yaml), Some(to_yaml(&group)));
-                    patch.set.insert(group.name, new.into());
-                }
-            }
-            for (group, old) in before {
-                describe(&group, Some(yaml(&old)), None);
-                patch.remove.push(group);
-            }
-            patches.extend((!patch.set.is_empty() || !patch.remove.is_empty()).then_some(patch));
-        }
-        Ok((patches, answer))
-    }
-}
 
 impl Ruler {
     /// Returns the files of a namespace, or only the one with the name `only`.
@@ -150,14 +69,20 @@ impl Ruler {
         block_if(true, || self.check_memory(&patches))?;
         database.catalog.create_on_demand(namespace).await?;
         cluster.require_feature(DETAILS, "loading rules").await?;
-        for patch in patches {
-            cluster.propose(Command::PatchRules { patch }).await?;
+        // A missing namespace refuses a patch, while a `NamespaceChange` would create it.
+        if patches.len() == 1 || cluster.view().namespace_named(namespace).is_none() {
+            for patch in patches {
+                cluster.propose(Command::PatchRules { patch }).await?;
+            }
+        } else {
+            let change = NamespaceChange::new(namespace);
+            cluster.change_namespaces(None, vec![NamespaceChange { rules: patches, ..change }]).await?;
         }
         // The client's next request to this node must see the change.
         cluster.catch_up().await.map_err(|error| cluster_node::Error::Unconfirmed(error.into()).into())
     }
 
-    /// Validates all files, and then replaces them one by one.
+    /// Validates all files, and then replaces them.
     pub async fn load(self: &Arc<Self>, namespace: &str, load: &Load) -> Result<RuleChanges, Error> {
         let stored = match load.dry_run {
             true => self.parts.cluster.view().details.of(namespace).rules.clone(),
@@ -175,9 +100,11 @@ impl Ruler {
         self: &Arc<Self>,
         namespace: &str,
         file: &str,
-        group: GroupSpec,
+        mut group: GroupSpec,
     ) -> Result<(), Error> {
-        check_owner(file, self.current(namespace).await?.get(file), "")?;
+        let stored = self.current(namespace).await?;
+        check_owner(file, stored.get(file), "")?;
+        group.origin = origin_for(&stored, file, &group.name);
         let set = [(group.name.clone(), group.to_bytes().into())].into();
         self.apply(vec![RulesPatch {
             namespace: namespace.to_owned(),

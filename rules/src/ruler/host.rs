@@ -1,15 +1,17 @@
 //! Gives rules access to one namespace of the database.
 
 use super::Ruler;
-use crate::{Failure, Group, Host, Notification, Options, Read, Sample};
+use crate::{Failure, Group, GroupSpec, Host, Notification, Options, Read, Sample, Watch};
 use database::query_log::shorten;
-use database::{Consistency, Error, Origin, Purpose, Reader, Rows, Scope, Ticket};
+use database::{Consistency, Error, Origin, Prefetch, Purpose, Reader, Rows, Scope, Ticket};
 use ingest::store::Decoded;
 use model::fair::Claim;
 use model::histogram::ResetHint;
 use model::namespace::DEFAULT;
-use model::{Account, Batch, BatchSeries, HistogramRow, SeriesKey, Share, TimeRange, Timestamp};
+use model::{Account, Batch, BatchSeries, HistogramRow, Matcher, SeriesKey, Share, TimeRange, Timestamp};
+use parking_lot::Mutex;
 use query::{Answer, Point};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -28,6 +30,8 @@ pub(super) struct NodeHost {
     /// The client of the queries in the query log.
     client: String,
     options: Options,
+    recorded: Arc<BTreeSet<String>>,
+    prefetch: Mutex<Option<Arc<Prefetch>>>,
 }
 
 impl Ruler {
@@ -40,11 +44,16 @@ impl Ruler {
         work: impl AsyncFnOnce(&NodeHost) -> T + Send + 'static,
     ) -> Option<T> {
         let mut options = self.parts.config.options();
-        if ticket.scope.namespace != DEFAULT {
-            options.external_url += &format!("/ns/{}", ticket.scope.namespace);
-        }
+        options.external_url += &prefix(&ticket.scope.namespace);
         let client = format!("group {:?} of {}", group.name, group.file);
-        let host = NodeHost { ruler: self.clone(), ticket, client, options };
+        let host = NodeHost {
+            ruler: self.clone(),
+            ticket,
+            client,
+            options,
+            recorded: group.recorded.clone(),
+            prefetch: Mutex::default(),
+        };
         let (_waiting, abandoned) = oneshot::channel::<()>();
         let thread = self.env.blocking("rules", move || {
             host.ruler.parts.cluster.performer().block_on(async {
@@ -69,11 +78,16 @@ impl Ruler {
     pub async fn backfill(
         self: &Arc<Self>,
         namespace: &str,
-        group: Group,
+        file: &str,
+        mut spec: GroupSpec,
         range: TimeRange,
         dry_run: bool,
     ) -> Result<Vec<api::BackfilledRule>, Failure> {
-        let group = Arc::new(group);
+        let loaded = self.groups(namespace).into_iter().find(|one| one.file == file && one.name == spec.name);
+        spec.origin = loaded.map(|one| one.origin.clone()).unwrap_or_default();
+        let group =
+            Group::with_default_interval(namespace, file, &spec, self.parts.config.options().interval_ms);
+        let group = Arc::new(group.map_err(|invalid| Failure::Permanent(invalid.0))?);
         let own = group.clone();
         let work = async move |host: &NodeHost| crate::backfill(host, &own, range, dry_run).await;
         let interrupted =
@@ -93,9 +107,33 @@ impl NodeHost {
             namespace: self.ticket.scope.namespace.clone(),
             consistency: Some(Consistency::Majority),
             account: self.ruler.parts.database.catalog.account(self.namespace(), share),
-
+            purpose: Purpose::Rule,
+            own_metrics: Some(self.recorded.clone()),
             ..Scope::default()
         }
+    }
+
+    async fn read(
+        &self,
+        scope: Scope,
+        expr: &str,
+        work: impl FnOnce(&Reader, &str) -> Result<Answer, Error> + Send + 'static,
+    ) -> Result<Answer, Failure> {
+        let queries = &self.ruler.parts.database.queries;
+        let is_state = scope.purpose == Purpose::State;
+        let record = api::QueryRecord {
+            namespace: self.namespace().to_owned(),
+            path: "rules".to_owned(),
+            query: if is_state { "the state of rule groups".to_owned() } else { shorten(expr) },
+            client: self.client.clone(),
+            started_ms: self.now_ms(),
+            ..Default::default()
+        };
+        let expr = expr.to_owned();
+        queries
+            .track(scope.account.clone(), record, queries.run(scope, move |reader| work(reader, &expr)))
+            .await
+            .map_err(failure)
     }
 
     async fn store(&self, samples: &[Sample], origin: Origin) -> Result<(), Failure> {
@@ -113,7 +151,11 @@ impl NodeHost {
             };
             let rows = Rows { is_large: false, ..Rows::new(&mut batch, &mut decode) };
             let stored = self.ruler.parts.database.writes.write(&ticket, rows).await.map_err(failure)?;
-            rejected = rejected.or(stored.problems.messages().first().map(|problem| problem.message.clone()));
+            rejected = rejected.or(stored.problems.cause.clone()).or(stored
+                .problems
+                .messages()
+                .first()
+                .map(|problem| problem.message.clone()));
         }
         rejected.map_or(Ok(()), |why| Err(Failure::Permanent(why)))
     }
@@ -141,27 +183,30 @@ impl Host for NodeHost {
     }
 
     async fn query(&self, expr: &str, read: Read) -> Result<Answer, Failure> {
-        let queries = &self.ruler.parts.database.queries;
-        let is_state = matches!(read, Read::Stored(_));
-        let purpose = if is_state { Purpose::State } else { Purpose::Rule };
-        let deadline = is_state.then(|| self.ruler.env.deadline(STATE_TIMEOUT));
-        let scope = Scope { deadline, purpose, ..self.scope(Share::Queries) };
-        let record = api::QueryRecord {
-            namespace: self.namespace().to_owned(),
-            path: "rules".to_owned(),
-            query: if is_state { "the state of rule groups".to_owned() } else { shorten(expr) },
-            client: self.client.clone(),
-            started_ms: self.now_ms(),
-            ..Default::default()
-        };
-        let expr = expr.to_owned();
-        let work = move |reader: &Reader| match read {
+        let mut scope = self.scope(Share::Queries);
+        if let Read::Stored(_) = read {
+            scope.purpose = Purpose::State;
+            scope.deadline = Some(self.ruler.env.deadline(STATE_TIMEOUT));
+        }
+        self.read(scope, expr, move |reader, expr| match read {
             Read::Instant(at_ms) | Read::Stored(at_ms) => {
-                reader.instant(&expr, Timestamp(at_ms), Default::default())
+                reader.instant(expr, Timestamp(at_ms), Default::default())
             }
-            Read::Steps { range, step_ms } => reader.range(&expr, range, step_ms, Default::default()),
-        };
-        queries.track(scope.account.clone(), record, queries.run(scope, work)).await.map_err(failure)
+            Read::Steps { range, step_ms } => reader.range(expr, range, step_ms, Default::default()),
+        })
+        .await
+    }
+
+    async fn watch(&self, expr: &str, watch: Watch) -> Result<Answer, Failure> {
+        let scope = Scope { prefetch: self.prefetch.lock().clone(), ..self.scope(Share::Queries) };
+        self.read(scope, expr, move |reader, expr| {
+            reader.custom(|engine, source, params| watch.evaluate(engine, source, expr, params))
+        })
+        .await
+    }
+
+    fn prefetch(&self, selectors: Vec<Vec<Matcher>>, range: TimeRange) {
+        *self.prefetch.lock() = Some(Arc::new(Prefetch::new(selectors, range, self.account())));
     }
 
     async fn write(&self, samples: &[Sample]) -> Result<(), Failure> {
@@ -172,12 +217,22 @@ impl Host for NodeHost {
         self.store(samples, Origin::RuleState).await
     }
 
+    fn renew(&self, paths: Vec<String>, lifetime_ms: i64) {
+        let paths = Vec::from_iter(paths.iter().map(|path| prefix(self.namespace()) + path));
+        self.ruler.notifier.renew(&self.ruler.parts, self.namespace(), &paths, lifetime_ms);
+    }
+
     fn notify(&self, mut notifications: Vec<Notification>) {
         // Set the label in any case, so that a rule cannot pose as one of another namespace.
         let name = if self.namespace() == DEFAULT { "" } else { self.namespace() };
         notifications.iter_mut().for_each(|one| one.labels = one.labels.with(NAMESPACE_LABEL, name));
         self.ruler.notifier.send(&self.ruler.parts, self.namespace(), notifications);
     }
+}
+
+/// Returns the path at which the links of a namespace begin.
+fn prefix(namespace: &str) -> String {
+    if namespace == DEFAULT { String::new() } else { format!("/ns/{namespace}") }
 }
 
 fn failure(error: Error) -> Failure {

@@ -2,8 +2,16 @@
 
 use crate::Counts;
 use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+
+type ByAlertmanager = Family<[(&'static str, String); 1], Counter>;
+
+fn add(family: &ByAlertmanager, url: &str, count: u64) {
+    // The encoder does not escape values.
+    family.get_or_create(&[("alertmanager", url.replace(['"', '\\'], ""))]).inc_by(count);
+}
 
 /// Clones share their values.
 #[derive(Clone, Default)]
@@ -14,8 +22,12 @@ pub struct Metrics {
     turns_skipped: Counter,
     turns_recovered: Counter,
     turns_lost: Counter,
-    pub(super) notifications_sent: Counter,
-    pub(super) notifications_dropped: Counter,
+    incomplete: Counter,
+    notifications_sent: Counter,
+    notifications_dropped: Counter,
+    sent: ByAlertmanager,
+    dropped: ByAlertmanager,
+    errors: ByAlertmanager,
 }
 
 impl Metrics {
@@ -28,6 +40,11 @@ impl Metrics {
         for (name, help, counter) in [
             ("rule_evaluations", "Evaluations of rules", &self.evaluations),
             ("rule_evaluation_failures", "Evaluations of rules that failed", &self.failures),
+            (
+                "rule_evaluations_incomplete",
+                "Evaluations of rules for which samples were overdue",
+                &self.incomplete,
+            ),
             (
                 "rule_turns_skipped",
                 "Turns of groups that did not begin before the next one was due",
@@ -44,11 +61,45 @@ impl Metrics {
         ] {
             registry.register(name, help, counter.clone());
         }
+        for (name, help, family) in [
+            (
+                "alertmanager_sent",
+                "Alerts that the Alertmanager accepted, directly or through another node",
+                &self.sent,
+            ),
+            (
+                "alertmanager_dropped",
+                "Alerts that the Alertmanager refused or did not take in time",
+                &self.dropped,
+            ),
+            ("alertmanager_errors", "Requests of this node to the Alertmanager that failed", &self.errors),
+        ] {
+            registry.register(name, help, family.clone());
+        }
+    }
+
+    pub(super) fn add_alertmanager(&self, url: &str) {
+        [&self.sent, &self.dropped, &self.errors].into_iter().for_each(|family| add(family, url, 0));
+    }
+
+    pub(super) fn sent(&self, url: &str, count: u64) {
+        self.notifications_sent.inc_by(count);
+        add(&self.sent, url, count);
+    }
+
+    pub(super) fn dropped(&self, url: &str, count: u64) {
+        self.notifications_dropped.inc_by(count);
+        add(&self.dropped, url, count);
+    }
+
+    pub(super) fn failed(&self, url: &str) {
+        add(&self.errors, url, 1);
     }
 
     pub(super) fn count(&self, counts: Counts) {
         self.evaluations.inc_by(counts.evaluations);
         self.failures.inc_by(counts.failures);
+        self.incomplete.inc_by(counts.incomplete);
         self.turns_skipped.inc_by(counts.turns_skipped);
         self.turns_recovered.inc_by(counts.turns_recovered);
         self.turns_lost.inc_by(counts.turns_lost);

@@ -7,16 +7,20 @@
 //!
 //! Lock order: the catalog, then a report.
 
-pub mod files;
+mod files;
 mod host;
+mod load;
 mod metrics;
 mod notifier;
 mod queue;
+mod relay;
+mod sender;
 pub mod status;
 mod task;
 
+pub use load::Load;
 pub use metrics::Metrics;
-pub use notifier::{Alertmanager, Undelivered};
+pub use sender::{Alertmanager, Undelivered};
 
 use crate::report::GroupReport;
 use crate::{Group, GroupSpec, Options, Role};
@@ -51,6 +55,7 @@ pub trait Configuration: Send + Sync {
 }
 
 /// The parts of the node that rules use.
+#[derive(Clone)]
 pub struct Parts {
     pub database: Arc<Database>,
     pub cluster: Arc<Node>,
@@ -65,7 +70,7 @@ pub struct Parts {
 pub struct Ruler {
     parts: Parts,
     env: Arc<Environment>,
-    started_ms: i64,
+
     /// Limits the groups that are evaluated at once.
     turns: Gate,
     /// The memory for the alerts and series that rules remember.
@@ -122,7 +127,7 @@ impl Ruler {
     pub fn new(parts: Parts) -> Arc<Ruler> {
         let ruler = Arc::new(Ruler {
             env: parts.database.env.clone(),
-            started_ms: parts.database.env.clock().now().0,
+
             turns: Gate::new(
                 (parts.turns_max / 2).into(),
                 Duration::MAX,
@@ -134,6 +139,13 @@ impl Ruler {
             catalog: Mutex::default(),
             parts,
         });
+        relay::serve(&ruler);
+        ruler
+            .parts
+            .config
+            .alertmanager_urls()
+            .iter()
+            .for_each(|url| ruler.parts.metrics.add_alertmanager(url));
         let weak = Arc::downgrade(&ruler);
         ruler.parts.cluster.answer_rules(move |question| weak.upgrade()?.answer(question));
         ruler
@@ -159,6 +171,11 @@ impl Ruler {
         while self.turns.taken() > 0 {
             self.env.sleep(REFRESH_INTERVAL / 10).await;
         }
+    }
+
+    /// Describes this node's recent trouble with Alertmanagers, if any.
+    pub fn delivery_problem(&self) -> Option<String> {
+        self.notifier.problem(&self.parts)
     }
 
     /// Waits for a place among the groups that are evaluated.
@@ -230,7 +247,9 @@ impl Ruler {
             return old;
         }
         let name = &*namespace.id.name;
-        let group = GroupSpec::from_bytes(stored).and_then(|spec| Group::new(name, file, &spec));
+        let group = GroupSpec::from_bytes(stored).and_then(|spec| {
+            Group::with_default_interval(name, file, &spec, self.parts.config.options().interval_ms)
+        });
         let group = Arc::new(
             group
                 .inspect_err(

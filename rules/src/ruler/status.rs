@@ -45,7 +45,7 @@ impl Ruler {
             let report = slot.report.lock().as_ref()?.within(&mut bytes);
             Some(GroupReport { file: file.clone(), name: name.clone(), ..report })
         });
-        Response { groups: reports.collect() }
+        Response { groups: reports.collect(), is_undelivered: self.delivery_problem().is_some() }
     }
 
     /// Returns the state of a namespace's groups in the whole cluster. Blocks.
@@ -70,6 +70,9 @@ impl Ruler {
             let address = view.nodes.get(&node).map(|peer| peer.http_address.clone()).unwrap_or_default();
             if answer.is_none() {
                 warnings.push(format!("the node at {address} did not report the state of its rules"));
+            }
+            if answer.as_ref().is_some_and(|answer| answer.is_undelivered) {
+                warnings.push(format!("the node at {address} cannot deliver alerts to every Alertmanager; its `sarsen status` says more"));
             }
             for report in answer.into_iter().flat_map(|answer| answer.groups) {
                 let key = (report.file.clone(), report.name.clone());

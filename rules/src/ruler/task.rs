@@ -68,8 +68,7 @@ impl Task {
                 continue;
             }
             let now_ms = env.clock().now().0;
-            let mut current =
-                runner.take().unwrap_or_else(|| Runner::new(group.clone(), self.ruler.started_ms, now_ms));
+            let mut current = runner.take().unwrap_or_else(|| Runner::new(group.clone(), now_ms));
             let wait_ms = current.due_ms(role).saturating_sub(now_ms).min(SLEEP_MAX_MS);
             if wait_ms > 0 {
                 runner = Some(current);

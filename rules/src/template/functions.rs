@@ -1,8 +1,10 @@
 //! The template functions of Prometheus, and Go's formatting of values.
 
 use super::TEXT_BYTES_MAX;
+use super::times::{self, go_duration, time};
 use gotmpl::{FuncMap, Result, TemplateError, Value, ValueFunc, html_escape, js_escape, url_encode};
 use model::Labels;
+use model::regex::Search;
 use query::number::{general, plain, scientific};
 use std::fmt::{self, Write};
 use std::sync::{Arc, LazyLock};
@@ -21,6 +23,7 @@ pub const ALL: &[(&str, Function)] = &[
     ("print", |args| print(args, |a, b| a.as_str().is_none() && b.as_str().is_none())),
     ("println", |args| Ok(string(format!("{}\n", print(args, |_, _| true)?)))),
     ("printf", printf),
+    (super::rewrite::METHOD, times::call),
     ("args", |args| {
         // Deep nesting would overflow the stack.
         let has_args = |value: &Value| value.field("arg0").is_some();
@@ -93,14 +96,20 @@ pub const ALL: &[(&str, Function)] = &[
 /// The functions that compile a regular expression, which costs more than other steps.
 pub const WITH_REGEX: [(&str, Function); 2] = [
     ("match", |args| {
-        strings(args).and_then(|[pattern, text]| Ok(Value::Bool(regex(pattern)?.is_match(text))))
+        let [pattern, text] = strings(args)?;
+        with_regex(pattern, |go| go.is_match(text), |rust| rust.is_match(text)).map(Value::Bool)
     }),
     ("reReplaceAll", |args| {
         let [pattern, replacement, text] = strings(args)?;
         if (text.len() + 1) * replacement.len() > 256 * TEXT_BYTES_MAX {
             return Err(too_long());
         }
-        Ok(string(regex(pattern)?.replace_all(text, replacement)))
+        with_regex(
+            pattern,
+            |go| go.replace_all(text, replacement),
+            |rust| rust.replace_all(text, replacement).into(),
+        )
+        .map(string)
     }),
 ];
 
@@ -207,8 +216,15 @@ fn label<'a>(name: &str, sample: &'a Value) -> Result<&'a str> {
     Ok(labels.field(name).and_then(Value::as_str).unwrap_or(""))
 }
 
-fn regex(pattern: &str) -> Result<regex::Regex> {
-    regex::RegexBuilder::new(pattern).size_limit(1 << 20).build().map_err(|error| fail(error.to_string()))
+/// Compiles a pattern in Go's syntax. One that is valid only in Rust's works too, because stored rules may have it.
+fn with_regex<T>(pattern: &str, go: impl Fn(Search) -> T, rust: impl Fn(regex::Regex) -> T) -> Result<T> {
+    Search::new(pattern).map(go).or_else(|error| {
+        regex::RegexBuilder::new(pattern)
+            .size_limit(1 << 20)
+            .build()
+            .map(rust)
+            .map_err(|_| fail(error.to_string()))
+    })
 }
 
 /// Joins the values. `has_space` says whether a space separates two neighbours.
@@ -308,33 +324,5 @@ fn humanize_duration(value: f64) -> String {
         3600.. => format!("{sign}{hours}h {minutes}m {seconds}s"),
         60.. => format!("{sign}{minutes}m {seconds}s"),
         _ => scale_up(value) + "s",
-    }
-}
-
-/// Formats Unix seconds as Go prints a `time.Time`, with a precision of milliseconds.
-fn time(seconds: f64) -> Result<Value> {
-    let nanos = seconds * 1e9;
-    if !(i64::MIN as f64..=i64::MAX as f64).contains(&nanos) {
-        return Err(fail(format!("{} cannot be represented as a nanoseconds timestamp", general(seconds))));
-    }
-    let text = common::time::print_rfc3339(nanos as i64 / 1_000_000).replace('T', " ");
-    Ok(string(format!(
-        "{} +0000 UTC",
-        text.trim_end_matches('Z').trim_end_matches('0').trim_end_matches('.')
-    )))
-}
-
-/// Formats nanoseconds as Go prints a `time.Duration`.
-fn go_duration(nanos: i64) -> String {
-    const MINUTE: u64 = 60_000_000_000;
-    let (sign, nanos) = (if nanos < 0 { "-" } else { "" }, nanos.unsigned_abs());
-    let (minutes, seconds) = (nanos / MINUTE, (nanos % MINUTE) as f64 / 1e9);
-    match nanos {
-        1..1_000 => format!("{sign}{nanos}ns"),
-        1_000..1_000_000 => format!("{sign}{}µs", nanos as f64 / 1e3),
-        1_000_000..1_000_000_000 => format!("{sign}{}ms", nanos as f64 / 1e6),
-        _ if minutes == 0 => format!("{sign}{seconds}s"),
-        _ if minutes < 60 => format!("{sign}{minutes}m{seconds}s"),
-        _ => format!("{sign}{}h{}m{seconds}s", minutes / 60, minutes % 60),
     }
 }

@@ -8,6 +8,7 @@ mod functions;
 mod rewrite;
 #[cfg(test)]
 mod tests;
+mod times;
 
 pub use functions::table_link;
 

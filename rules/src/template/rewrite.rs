@@ -1,4 +1,4 @@
-//! Checks the names in a parsed template, and inserts calls to two hidden functions.
+//! Checks the names in a parsed template, and inserts calls to hidden functions.
 
 use gotmpl::parse::{BranchNode, CommandNode, Expr, ListNode, Node, PipeNode, Pos, SmolStr};
 
@@ -6,6 +6,11 @@ use gotmpl::parse::{BranchNode, CommandNode, Expr, ListNode, Node, PipeNode, Pos
 pub const VALUE: &str = "<value>";
 /// The function that formats a value for the output.
 pub const TEXT: &str = "<text>";
+/// The function that calls a method of a time or duration.
+pub const METHOD: &str = "<method>";
+
+/// Maximum number of methods in a row, each of which nests the tree.
+const METHODS_MAX: usize = 3;
 
 /// The functions that `gotmpl` or the expander provide.
 const OTHER_FUNCTIONS: &str =
@@ -29,6 +34,34 @@ fn call(pos: Pos, function: &str) -> CommandNode {
 
 fn pipe_of(pos: Pos, commands: Vec<CommandNode>) -> PipeNode {
     PipeNode { pos, decl: Vec::new(), commands, is_assign: false }
+}
+
+/// Turns `x.Method args` into a call of [`METHOD`], for up to `depth` methods in a row.
+fn with_methods(mut command: CommandNode, depth: usize) -> CommandNode {
+    let pos = command.pos;
+    let Some(Expr::Field(_, fields) | Expr::Variable(_, _, fields) | Expr::Chain(_, _, fields)) =
+        command.args.first_mut()
+    else {
+        return command;
+    };
+    let Some(name) = fields
+        .pop_if(|name| depth > 0 && super::times::METHODS.split(' ').any(|known| known == name.as_str()))
+    else {
+        return command;
+    };
+    let receiver = match command.args.remove(0) {
+        Expr::Field(_, fields) if fields.is_empty() => Expr::Dot(pos),
+        Expr::Chain(_, inner, fields) if fields.is_empty() => *inner,
+        other => Expr::Pipe(
+            pos,
+            pipe_of(pos, vec![with_methods(CommandNode { pos, args: vec![other] }, depth - 1)]),
+        ),
+    };
+    command.args.splice(
+        ..0,
+        [Expr::Identifier(pos, METHOD.into()), Expr::String(pos, name.as_str().into()), receiver],
+    );
+    command
 }
 
 impl Walk {
@@ -75,10 +108,13 @@ impl Walk {
                     )
                 {
                     let read = CommandNode { pos, args: vec![argument.clone()] };
-                    *argument = Expr::Pipe(pos, pipe_of(pos, vec![read, call(pos, VALUE)]));
+                    *argument = Expr::Pipe(
+                        pos,
+                        pipe_of(pos, vec![with_methods(read, METHODS_MAX), call(pos, VALUE)]),
+                    );
                 }
             }
-            pipe.commands.extend([command, call(pos, VALUE)]);
+            pipe.commands.extend([with_methods(command, METHODS_MAX), call(pos, VALUE)]);
         }
         self.variables.extend(pipe.decl.iter().cloned());
         Ok(())

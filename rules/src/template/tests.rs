@@ -139,3 +139,30 @@ fn a_long_chain_of_branches_is_refused() {
         }
     }
 }
+
+#[test]
+fn regular_expressions_and_times_are_those_of_go() {
+    for (text, expected) in [
+        (r#"reReplaceAll " {.*}$" "" "uplink {7}""#, "uplink"),
+        (r#"reReplaceAll "\\W" "_" "süß 1""#, "s___1"),
+        (r#"reReplaceAll "(?P<n>a)|[][]" "<$n$1>" "a[""#, "<aa><>"),
+        (r#"reReplaceAll "a*" "-" "baac""#, "-b-c-"),
+        (r#"match "a.b" "a\nb""#, "false"),
+        (r#"match "(?x)a b" "ab""#, "true"),
+        ("($value | toTime).UTC.UnixMilli", "1700000000500"),
+        (
+            r#"(toTime $value).Format "Mon Jan _2 3:04PM, Month 2006-01-02T15:04:05.999Z07:00""#,
+            "Tue Nov 14 10:13PM, Month 2023-11-14T22:13:20.5Z",
+        ),
+        (r#"$t := toTime $value }}{{ print ($t.Add (toDuration -3600.5)).Unix $t.Year"#, "1699996400 2023"),
+        (
+            "with toTime $value }}{{ (.AddDate 0 2 -14).Truncate (toDuration 3600) }}{{ end",
+            "2023-12-31 22:00:00 +0000 UTC",
+        ),
+        ("((toTime 90).Sub (toTime 0)).Minutes", "1.5"),
+        ("(toDuration 0.00025).Microseconds", "250"),
+        ("$labels.Hour", ""),
+    ] {
+        assert_eq!(expand(&format!("{{{{ {text} }}}}"), 1_700_000_000.5), expected, "{text}");
+    }
+}

@@ -1,79 +1,9 @@
-//! The behaviour of rules on one node. Each test runs twice: with one runner, and with a new one for every turn.
+//! The behaviour of rules on one node.
 
-use super::store::{Memory, group, labels, ready};
-use crate::report::RuleReport;
+use super::bench::{Bench, MINUTE, check};
+use super::store::{group, labels, ready};
 use crate::{Counts, Failure, Group, Notification, Role, Runner, backfill};
 use model::TimeRange;
-use model::value::stale;
-use std::sync::Arc;
-
-const MINUTE: i64 = 60_000;
-
-struct Bench {
-    host: Memory,
-    group: Arc<Group>,
-    runner: Runner,
-    moves: bool,
-    first_ms: i64,
-}
-
-fn check(yaml: &str, test: impl Fn(&mut Bench)) {
-    for moves in [false, true] {
-        println!("moves: {moves}");
-        let group = group(&format!("name: g\n{yaml}"));
-        let (first_ms, runner) = (group.next_turn(1_700_000_000_000), Runner::new(group.clone(), 0, 0));
-        test(&mut Bench { host: Memory::new(), group, runner, moves, first_ms });
-    }
-}
-
-impl Bench {
-    fn time(&self, turn: i64) -> i64 {
-        self.first_ms + turn * MINUTE
-    }
-
-    /// Stores a sample for each turn. `_` is a stale marker.
-    fn load(&self, series: &str, values: &str) {
-        for (turn, value) in (0..).zip(values.split(' ')) {
-            self.host.put(series, self.time(turn), value.parse().unwrap_or(stale()));
-        }
-    }
-
-    fn run(&mut self, turn: i64) -> Counts {
-        self.host.now_ms.set(self.time(turn) + 5);
-        if self.moves {
-            self.runner = Runner::new(self.group.clone(), 0, 0);
-        }
-        ready(self.runner.run(&self.host, Role::Owner))
-    }
-
-    fn run_all(&mut self, turns: std::ops::Range<i64>) {
-        for turn in turns {
-            self.run(turn);
-        }
-    }
-
-    /// Returns the value that a query sees at each turn, in the format of `load`.
-    fn seen(&self, series: &str, turns: i64) -> String {
-        let value = |turn| self.host.store.borrow().last(&labels(series), self.time(turn));
-        (0..turns)
-            .map(|turn| value(turn).map_or("_".to_owned(), |(_, value)| value.to_string()))
-            .collect::<Vec<_>>()
-            .join(" ")
-    }
-
-    fn report(&self, rule: usize) -> RuleReport {
-        self.runner.report().unwrap().rules[&self.group.rules[rule].key].clone()
-    }
-
-    fn sent(&self) -> Vec<Notification> {
-        self.host.sent.take()
-    }
-
-    fn update(&mut self, yaml: &str) -> crate::Ending {
-        self.group = group(&format!("name: g\n{yaml}"));
-        self.runner.update(self.group.clone())
-    }
-}
 
 #[test]
 fn a_rule_sees_earlier_rules_and_ends_the_series_that_disappear() {
@@ -87,7 +17,7 @@ fn a_rule_sees_earlier_rules_and_ends_the_series_that_disappear() {
         assert_eq!(bench.seen("z{a='group',b='group'}", 5), "7 7 7 7 7");
         let before = bench.host.writes.get();
         bench.run(5);
-        assert_eq!(bench.host.writes.get() - before, 3, "x, then y with z, then the checkpoint");
+        assert_eq!(bench.host.writes.get() - before, 3, "x with z, then y, then the checkpoint");
     });
 }
 
@@ -161,7 +91,7 @@ fn a_node_whose_query_failed_learns_what_another_found_in_the_same_turn() {
     check("rules: [{alert: High, expr: measured > 0, for: 1h}]", |bench| {
         bench.load("measured", "1 1");
         bench.host.now_ms.set(bench.time(0));
-        ready(Runner::new(bench.group.clone(), 0, 0).run(&bench.host, Role::Owner));
+        ready(Runner::new(bench.group.clone(), 0).run(&bench.host, Role::Owner));
         // This node began the turn before the other wrote its checkpoint.
         bench.host.store.borrow_mut().0.retain(|labels, _| !labels.to_string().contains("group_recorded"));
         bench.host.broken.replace(Some(("measured >", Failure::Temporary("timeout".into()))));
@@ -179,7 +109,7 @@ fn a_series_ends_although_this_node_did_not_know_that_it_was_stored() {
         bench.run(1);
         bench.host.broken.take();
         // Another node records the same turn.
-        ready(Runner::new(bench.group.clone(), 0, 0).run(&bench.host, Role::Owner));
+        ready(Runner::new(bench.group.clone(), 0).run(&bench.host, Role::Owner));
         bench.run(2);
         assert_eq!(bench.seen("y", 3), "_ 1 _");
     });
@@ -250,21 +180,45 @@ fn after_an_outage_a_group_waits_a_while_for_the_groups_whose_series_it_reads() 
         bench.host.groups = vec![bench.group.clone(), input.clone()];
         let record = |bench: &Bench, turn| {
             bench.host.now_ms.set(bench.time(turn));
-            ready(Runner::new(input.clone(), 0, 0).run(&bench.host, Role::Owner));
+            ready(Runner::new(input.clone(), 0).run(&bench.host, Role::Owner));
         };
         record(bench, 0);
         bench.run(0);
-        assert_eq!(bench.run(9).evaluations, 0);
-        assert!(bench.runner.report().unwrap().problem.unwrap().contains("waiting for the group \"input\""));
+        assert_eq!(bench.run(9).turns_recovered, 0);
+        assert_eq!(bench.report(1).late_series, 1);
         record(bench, 10);
         bench.run(10);
         assert_eq!(bench.seen("y", 11), "1 1 1 1 1 1 1 1 1 1 1");
         assert_eq!(bench.report(1).alerts[0].active_ms, bench.time(0));
-        // If the input does not catch up, the current turn waits for a minute, and the missed ones for longer.
+        // If the input does not catch up, the missed turns wait for a quarter of their time.
         bench.moves = false;
-        assert_eq!([20, 21, 22].map(|turn| bench.run(turn).evaluations), [0, 2, 2]);
-        assert_eq!(bench.run(35).turns_recovered, 22);
+        assert_eq!((20..35).map(|turn| bench.run(turn).turns_recovered).sum::<u64>(), 0);
+        bench.run_all(35..45);
+        assert_eq!(bench.runner.report().unwrap().turns_missed, 0);
     });
+}
+
+#[test]
+fn a_rule_with_new_labels_ends_its_former_series_at_once() {
+    let rules = |team| {
+        format!(
+            "rules: [{{record: part, expr: 1, labels: {{team: {team}}}}}, {{record: total, expr: sum(part)}}]"
+        )
+    };
+    check(&rules("a"), |bench| {
+        bench.run_all(0..2);
+        bench.moves = false;
+        assert_eq!(bench.update(&rules("b")).delay_ms(), None);
+        bench.run_all(2..4);
+        assert_eq!(bench.seen("total", 4), "1 1 1 1");
+    });
+}
+
+#[test]
+fn stages_keep_each_rule_after_its_inputs_and_its_earlier_readers() {
+    let rules = [("a", "m"), ("b", "a + c"), ("c", "m"), ("d", "m"), ("e", "{i='1'}"), ("f", "m")];
+    let rules = rules.map(|(name, expr)| format!("\n- {{record: {name}, expr: {expr:?}}}")).concat();
+    assert_eq!(group(&format!("name: g\nrules:{rules}")).stages, [[0, 3], [1, 2], [4, 5]]);
 }
 
 #[test]
@@ -305,7 +259,7 @@ fn state_that_was_copied_from_another_system_is_ignored() {
                 .0
                 .insert(labels.with("site", if is_state { "b" } else { "" }), samples);
         }
-        bench.runner = Runner::new(bench.group.clone(), 0, 0);
+        bench.runner = Runner::new(bench.group.clone(), 0);
         assert_eq!(bench.run(1).evaluations, 1);
         bench.run(1);
         assert_eq!(bench.report(0).alerts[0].active_ms, bench.time(1));

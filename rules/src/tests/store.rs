@@ -1,6 +1,6 @@
 //! Float samples in memory, and a host that never waits.
 
-use crate::{Failure, Group, Host, Notification, Options, Read, Sample, spec};
+use crate::{Failure, Group, Host, Notification, Options, Read, Sample, Watch, spec};
 use model::value::{cmp_floats, is_stale};
 use model::{
     Account, Error, LabelQuery, Labels, Limited, Metadata, Samples, Selection, SeriesId, SeriesKey,
@@ -27,7 +27,14 @@ pub fn group(yaml: &str) -> Arc<Group> {
 
 pub fn options() -> Options {
     let external_url = "http://sarsen.example/base".to_owned();
-    Options { query_offset_ms: 0, catch_up_ms: 3_600_000, external_url, external_labels: Labels::default() }
+    Options {
+        query_offset_ms: 0,
+        catch_up_ms: 3_600_000,
+        wait_ms: 180_000,
+        interval_ms: 60_000,
+        external_url,
+        external_labels: Labels::default(),
+    }
 }
 
 /// Returns the output of a future that never waits.
@@ -169,6 +176,19 @@ impl Host for Memory {
     async fn query(&self, expr: &str, read: Read) -> Result<Answer, Failure> {
         self.check(expr).and_then(|()| self.store.borrow().query(expr, read))
     }
+
+    async fn watch(&self, expr: &str, watch: Watch) -> Result<Answer, Failure> {
+        self.check(expr)?;
+        let answer = watch.evaluate(
+            &Engine::new(Default::default()),
+            &*self.store.borrow(),
+            expr,
+            &Default::default(),
+        );
+        answer.map_err(|error| Failure::Permanent(error.to_string()))
+    }
+
+    fn renew(&self, _: Vec<String>, _: i64) {}
 
     async fn write(&self, samples: &[Sample]) -> Result<(), Failure> {
         self.writes.set(self.writes.get() + 1);

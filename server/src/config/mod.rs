@@ -221,6 +221,10 @@ settings! {
         rule_query_offset: Duration = "0s",
         /// Maximum age of a missed turn of recording rules that is still evaluated.
         rule_catch_up_max: Duration = "1h",
+        /// Maximum time for which rules wait for [late samples](../use/rules.md#late-samples). `0`: they do not wait.
+        rule_wait_max: Duration = "3m",
+        /// Interval of the rule groups that set none, like Prometheus's `evaluation_interval`. Give all nodes the same.
+        rule_evaluation_interval: Duration = "1m",
         /// Whether the node presents itself as Mimir, so that Grafana offers to edit rules.
         rule_editing_in_grafana: bool = "no",
         /// The Alertmanagers, separated by commas. Every alert goes to each of them.

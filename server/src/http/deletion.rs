@@ -117,7 +117,7 @@ pub async fn clean_tombstones(State(app): State<Arc<App>>, _: NoParams) -> Resul
 }
 
 /// Returns 202 with a warning, for a request that has taken effect but is not complete.
-fn accepted(warning: String) -> Result<Response, ApiError> {
+pub(super) fn accepted(warning: String) -> Result<Response, ApiError> {
     let notes = Notes { warnings: vec![warning], ..Notes::default() };
     let body = json::success(&notes, |json| {
         json.raw("null");

@@ -188,7 +188,7 @@ pub fn routes() -> Vec<(&'static str, Access, MethodRouter<Arc<App>>)> {
         ("/config/v1/rules/{file}/{group}", get(ruler::get).delete(ruler::delete)),
         ("/prometheus/config/v1/rules", get(ruler::list)),
         ("/prometheus/config/v1/rules/{file}", get(ruler::get).post(ruler::put).delete(ruler::delete)),
-        ("/prometheus/config/v1/rules/{file}/{group}", get(ruler::get).delete(ruler::delete)),
+        ("/prometheus/config/v1/rules/{file}/{group}", get(ruler::get).delete(ruler::delete_unless_managed)),
         ("/api/v1/admin/rules", post(ruler::load)),
         ("/api/v1/admin/rules/backfill", post(ruler::backfill)),
     ];

@@ -13,9 +13,9 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use database::block_if;
 use model::{Share, TimeRange};
-use rules::ruler::files::Load;
+use rules::ruler::Load;
 use rules::spec::{parse_file, parse_group, to_yaml};
-use rules::{Failure, Group, Invalid};
+use rules::{Failure, Invalid};
 use serde::Deserialize;
 use std::sync::Arc;
 
@@ -138,6 +138,17 @@ pub async fn delete(
     is_deleted.then(accepted).ok_or_else(|| names.not_found())
 }
 
+/// `DELETE /prometheus/config/v1/rules/{file}/{group}`. `mimirtool rules sync` deletes every listed group that it does not
+/// have, and stops at a refusal. So a group that a program manages is kept with a warning.
+pub async fn delete_unless_managed(app: Shared, tenant: Tenant, names: Path<Names>, params: Params) -> Reply {
+    match delete(app, tenant, names, params).await {
+        Err(error) if error.kind == Kind::Conflict => {
+            super::deletion::accepted(format!("the group is kept: {}", error.message))
+        }
+        reply => reply,
+    }
+}
+
 /// `POST /api/v1/admin/rules`: replaces whole files, given as `{"files":{"NAME":"TEXT"}}`.
 pub async fn load(app: Shared, Tenant(namespace): Tenant, mut params: Params) -> Reply {
     #[derive(Default, Deserialize)]
@@ -155,7 +166,12 @@ pub async fn load(app: Shared, Tenant(namespace): Tenant, mut params: Params) ->
         .reserve(PARSING_FACTOR * params.memory() as u64)?;
     let files = params.take_group("files")?;
     let Options { owner, prune, skip_invalid, dry_run } = params.parse()?;
-    Ok(answer(&app.ruler()?.load(&namespace, &Load { files, owner, prune, skip_invalid, dry_run }).await?))
+    let load = Load { files, owner, prune, skip_invalid, dry_run, ..Load::default() };
+    let loaded = app.ruler()?.load(&namespace, &load).await?;
+    let describe = |one: &api::GroupChange| {
+        format!("{} {}: {}", if one.to.is_some() { "set" } else { "deleted" }, one.file, one.group)
+    };
+    Ok(super::audit::with_changes(answer(&loaded), loaded.changes.iter().filter(|_| !dry_run).map(describe)))
 }
 
 #[derive(Default, Deserialize)]
@@ -188,14 +204,15 @@ pub async fn backfill(app: Shared, Tenant(namespace): Tenant, Typed(request): Ty
         .reserve(PARSING_FACTOR * request.text.len() as u64)?;
     let mut all = Vec::new();
     for spec in block_if(true, || parse_file(&request.file, &request.text))? {
-        let (group, range) =
-            (Group::new(&namespace, &request.file, &spec)?, TimeRange::new(start_ms, end_ms));
-        all.extend(app.ruler()?.backfill(&namespace, group, range, request.dry_run).await.map_err(
-            |failure| match failure {
-                Failure::Temporary(why) => ApiError::busy(why, 5),
-                Failure::Permanent(why) => ApiError::new(Kind::Execution, why),
-            },
-        )?);
+        let range = TimeRange::new(start_ms, end_ms);
+        all.extend(
+            app.ruler()?.backfill(&namespace, &request.file, spec, range, request.dry_run).await.map_err(
+                |failure| match failure {
+                    Failure::Temporary(why) => ApiError::busy(why, 5),
+                    Failure::Permanent(why) => ApiError::new(Kind::Execution, why),
+                },
+            )?,
+        );
     }
     Ok(answer(&all))
 }

@@ -140,7 +140,8 @@ fn restrict(scope: &Scope, rule: &Rule, mut report: RuleReport) -> Option<RuleRe
     // An error may quote the labels of other series.
     let error = report.error.map(|_| "the rule failed".to_owned());
     let pending = report.alerts.len() as u64 - firing;
-    let report = RuleReport { error, samples_read: 0, series: 0, pending, firing, ..report };
+    let report =
+        RuleReport { error, samples_read: 0, series: 0, late_since_ms: None, pending, firing, ..report };
     (is_visible(scope, &rule.labels) || !report.alerts.is_empty()).then_some(report)
 }
 
@@ -162,6 +163,10 @@ fn rule_json(rule: &Rule, report: &RuleReport, group: &GroupReport) -> Value {
     });
     if let Some(error) = error {
         json["lastError"] = json!(error);
+    }
+    if let Some(since_ms) = report.late_since_ms {
+        json["lateSeries"] = report.late_series.into();
+        json["lateSince"] = print_rfc3339(since_ms).into();
     }
     if let Some(alerting) = &rule.alerting {
         json["type"] = "alerting".into();

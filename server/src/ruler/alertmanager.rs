@@ -3,21 +3,26 @@
 use crate::config::Config;
 use anyhow::Context;
 use cli::profile::Profile;
-use common::time::print_rfc3339;
+use common::time::{parse_time, print_rfc3339};
+use ingest::relabel::{LabelMap, Program};
 use model::Labels;
-use model::labels::Quoted;
 use rules::Notification;
 use rules::ruler::{Alertmanager, Undelivered};
 use serde_json::json;
-use std::collections::{BTreeMap, BTreeSet};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for a direct connection before the proxy is tried.
+const DIRECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum size of a list of active alerts.
-const LIST_BYTES_MAX: u64 = 16 << 20;
+const LIST_BYTES_MAX: u64 = 64 << 20;
 
 pub(super) struct Client {
-    agent: ureq::Agent,
+    /// A direct client, and one for the proxy of the environment if there is any. The one that worked last comes first.
+    agents: RefCell<Vec<ureq::Agent>>,
+    relabeling: RefCell<Program>,
     authorization: Option<String>,
     url: String,
 }
@@ -28,9 +33,16 @@ impl Client {
         let profile =
             path.map(Profile::read).transpose().context("`alertmanager_config_file`")?.unwrap_or_default();
         // A redirect turns a POST into a GET, whose success would count as a delivery.
-        let options = ureq::Agent::config_builder().timeout_global(Some(TIMEOUT)).max_redirects(0);
+        let options = || ureq::Agent::config_builder().timeout_global(Some(TIMEOUT)).max_redirects(0);
+        // The proxy is usually meant for backups.
+        let proxied = ureq::Proxy::try_from_env().map(|_| options());
+        let direct = options().proxy(None).timeout_connect(proxied.as_ref().map(|_| DIRECT_TIMEOUT));
+        let agents = [direct].into_iter().chain(proxied).map(|options| profile.agent_with(url, options));
+        let relabeling =
+            Program::new(&profile.alert_relabel_configs, &Default::default()).map_err(anyhow::Error::msg);
         Ok(Client {
-            agent: profile.agent_with(url, options)?,
+            agents: RefCell::new(agents.collect::<Result<_, _>>()?),
+            relabeling: relabeling.context("`alert_relabel_configs`")?.into(),
             authorization: profile.authorization()?,
             url: url.to_owned(),
         })
@@ -43,7 +55,12 @@ impl Client {
         if let Some(authorization) = &self.authorization {
             request = request.header("Authorization", authorization);
         }
-        let mut response = self.agent.run(request.body(body)?)?;
+        let request = request.body(body.as_str())?;
+        let mut agents = self.agents.borrow_mut();
+        let mut response = agents[0].run(request.clone()).or_else(|error| {
+            let response = agents.get(1).and_then(|other| other.run(request).ok());
+            response.inspect(|_| agents.reverse()).ok_or(error)
+        })?;
         if let Some(location) =
             response.headers().get("Location").filter(|_| response.status().is_redirection())
         {
@@ -60,8 +77,13 @@ impl Client {
 
 impl Alertmanager for Client {
     fn post(&self, notifications: &[&Notification]) -> Result<(), Undelivered> {
-        let alerts: serde_json::Value = notifications.iter().copied().map(alert).collect();
-        let answer = self.exchange("POST", &self.url, alerts.to_string());
+        let alerts = Vec::from_iter(
+            notifications.iter().filter_map(|one| alert(one, &mut self.relabeling.borrow_mut())),
+        );
+        if alerts.is_empty() {
+            return Ok(());
+        }
+        let answer = self.exchange("POST", &self.url, serde_json::Value::from(alerts).to_string());
         let (status, text) = answer.map_err(|error| Undelivered::Failed(format!("{error:#}")))?;
         let why = || format!("HTTP {status}: {}", database::query_log::shorten(text.trim()));
         match status {
@@ -72,28 +94,53 @@ impl Alertmanager for Client {
         }
     }
 
-    fn active(&self, name: &str) -> Option<BTreeSet<Labels>> {
-        #[derive(serde::Deserialize)]
-        struct Listed {
-            labels: BTreeMap<String, String>,
-        }
-        let filter: String =
-            form_urlencoded::byte_serialize(format!("alertname={}", Quoted(name)).as_bytes()).collect();
-        let answer = self.exchange("GET", &format!("{}?filter={filter}", self.url), String::new());
-        let Ok((200, text)) = answer else { return None };
-        let labels = |one: &Listed| {
-            Labels::from_pairs(one.labels.iter().map(|(name, value)| (&**name, &**value))).ok()
+    fn active(&self) -> Result<Vec<Notification>, Undelivered> {
+        let list = || {
+            let (status, text) = self.exchange("GET", &self.url, String::new())?;
+            anyhow::ensure!(status == 200, "HTTP {status}");
+            Ok(serde_json::from_str::<Vec<Listed>>(&text)?.into_iter().filter_map(Listed::convert).collect())
         };
-        Some(serde_json::from_str::<Vec<Listed>>(&text).ok()?.iter().filter_map(labels).collect())
+        list().map_err(|error| Undelivered::Failed(format!("listing the active alerts: {error:#}")))
     }
 }
 
-fn alert(notification: &Notification) -> serde_json::Value {
-    json!({
-        "labels": notification.labels.iter().collect::<BTreeMap<_, _>>(),
+#[derive(Default, serde::Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Listed {
+    labels: BTreeMap<String, String>,
+    annotations: BTreeMap<String, String>,
+    starts_at: String,
+    ends_at: String,
+    #[serde(rename = "generatorURL")]
+    generator_url: String,
+}
+
+impl Listed {
+    fn convert(self) -> Option<Notification> {
+        Some(Notification {
+            labels: Labels::from_pairs(self.labels.iter().map(|(name, value)| (&**name, &**value))).ok()?,
+            annotations: self.annotations,
+            starts_ms: parse_time(&self.starts_at)?,
+            ends_ms: parse_time(&self.ends_at)?,
+            generator_url: self.generator_url,
+            expires_ms: 0,
+            is_renewal: true,
+        })
+    }
+}
+
+/// Returns `None` if the relabelling drops the alert.
+fn alert(notification: &Notification, relabeling: &mut Program) -> Option<serde_json::Value> {
+    let mut labels: LabelMap =
+        notification.labels.iter().map(|(name, value)| (name.into(), value.into())).collect();
+    if !notification.is_renewal && !relabeling.run(&mut labels, |_, _| {}) || labels.is_empty() {
+        return None;
+    }
+    Some(json!({
+        "labels": labels,
         "annotations": notification.annotations,
         "startsAt": print_rfc3339(notification.starts_ms),
         "endsAt": print_rfc3339(notification.ends_ms),
         "generatorURL": notification.generator_url,
-    })
+    }))
 }

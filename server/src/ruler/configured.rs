@@ -4,13 +4,13 @@ use super::alertmanager::Client;
 use crate::config::Config;
 use crate::reload::LiveConfig;
 use anyhow::Context;
-use cluster::node::Node;
+use cluster::node::{Node, Subject};
 use common::yaml;
 use database::block_if;
+use rules::ruler::Load;
 use rules::ruler::Ruler;
-use rules::ruler::files::Load;
-use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -18,9 +18,10 @@ use tokio::time::sleep;
 const OWNER: &str = "configuration";
 /// Interval between checks for a reload.
 const INTERVAL: Duration = Duration::from_millis(250);
+const ASK_TIMEOUT_MS: u64 = 3_000;
 const RETRY: Duration = Duration::from_secs(10);
 
-/// Reads the configured files. Returns their text by namespace and path.
+/// Reads the configured files. Returns their text by namespace and path. A blank file counts as missing.
 fn read(config: &Config) -> anyhow::Result<BTreeMap<String, BTreeMap<String, String>>> {
     let mut all = BTreeMap::<String, BTreeMap<String, String>>::new();
     for (namespace, pattern) in config.rule_files.by_namespace() {
@@ -31,7 +32,8 @@ fn read(config: &Config) -> anyhow::Result<BTreeMap<String, BTreeMap<String, Str
         };
         let files = all.entry(namespace.to_owned()).or_default();
         for path in paths {
-            files.insert(path.display().to_string(), yaml::read(&path)?);
+            let text = yaml::read(&path)?;
+            files.extend((!text.trim().is_empty()).then(|| (path.display().to_string(), text)));
         }
     }
     Ok(all)
@@ -66,6 +68,22 @@ pub fn check_files(paths: &[PathBuf]) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// The paths of files, by namespace.
+type Paths = BTreeMap<String, BTreeSet<String>>;
+
+/// Returns whether a stored file may be missing by accident, as when a volume is not mounted: it is blank, or its pattern
+/// or all patterns of its namespace have found nothing.
+fn is_source_empty(config: &Config, namespace: &str, path: &str, found: &BTreeMap<String, String>) -> bool {
+    let patterns = config.rule_files.by_namespace().filter(|(name, _)| *name == namespace);
+    patterns.filter_map(|(_, pattern)| glob::Pattern::new(pattern.trim_start_matches("./")).ok()).any(
+        |pattern| {
+            let matches = |path: &str| pattern.matches(path.trim_start_matches("./"));
+            found.is_empty()
+                || matches(path) && (Path::new(path).exists() || !found.keys().any(|path| matches(path)))
+        },
+    )
+}
+
 pub struct Loader {
     pub ruler: Arc<Ruler>,
     pub cluster: Arc<Node>,
@@ -74,11 +92,20 @@ pub struct Loader {
 
 impl Loader {
     pub async fn run(self: Arc<Self>) {
+        let config = self.config.clone();
+        self.cluster.answer_about(Subject::RuleFiles, move |_| {
+            let paths = read(&config)
+                .ok()?
+                .into_iter()
+                .map(|(namespace, files)| (namespace, files.into_keys().collect()));
+            serde_json::to_vec(&Paths::from_iter(paths)).ok()
+        });
+        let started = Some(self.config.last_load().1);
         let mut loaded = None;
         loop {
             let wanted = Some(self.config.last_load().1);
             if loaded != wanted {
-                match self.load().await {
+                match self.load(wanted == started).await {
                     Ok(()) => loaded = wanted,
                     Err(error) => {
                         tracing::warn!(error = format!("{error:#}"), "cannot load `rule_files`; retrying");
@@ -90,7 +117,18 @@ impl Loader {
         }
     }
 
-    async fn load(&self) -> anyhow::Result<()> {
+    /// Returns the files that each other running node has now, or `None` for a node that does not say.
+    async fn paths_of_peers(&self) -> Vec<Option<Paths>> {
+        let view = self.cluster.view();
+        let mut all = Vec::new();
+        for node in view.nodes.keys().filter(|node| **node != view.me && view.answers(**node)) {
+            let answer = self.cluster.ask_about(Subject::RuleFiles, *node, &[], ASK_TIMEOUT_MS).await;
+            all.push(answer.and_then(|answer| serde_json::from_slice(&answer).ok()));
+        }
+        all
+    }
+
+    async fn load(&self, is_start: bool) -> anyhow::Result<()> {
         let config = &**self.config;
         let view = self.cluster.view();
         // In a cluster, a node without the setting leaves the files of the other nodes alone.
@@ -103,10 +141,31 @@ impl Loader {
                 all.entry(namespace.clone()).or_default();
             }
         }
+        if all.is_empty() {
+            return Ok(());
+        }
+        self.cluster.catch_up().await?;
+        let peers = self.paths_of_peers().await;
+        let view = self.cluster.view();
         let mut result = Ok(());
         for (namespace, files) in all {
             let count = files.len();
-            let load = Load { files, owner: OWNER.to_owned(), prune: true, ..Load::default() };
+            let is_kept = |path: &&String| {
+                let has = |paths: &Paths| paths.get(&namespace).is_some_and(|paths| paths.contains(*path));
+                peers.iter().any(|paths| paths.as_ref().is_none_or(has))
+                    || is_start && is_source_empty(config, &namespace, path, &files)
+            };
+            let missing = view
+                .details
+                .of(&namespace)
+                .rules
+                .iter()
+                .filter(|(path, file)| file.owner == OWNER && !files.contains_key(*path));
+            let kept = BTreeSet::from_iter(missing.map(|(path, _)| path).filter(is_kept).cloned());
+            if !kept.is_empty() {
+                tracing::warn!(namespace, files = ?kept, "this node lacks some rule files, which stay loaded unless they have moved; to delete them, remove them from all nodes and reload");
+            }
+            let load = Load { files, owner: OWNER.to_owned(), prune: true, kept, ..Load::default() };
             match self.ruler.load(&namespace, &load).await {
                 Ok(answer) => tracing::info!(
                     namespace,

@@ -21,6 +21,8 @@ impl Configuration for NodeConfiguration {
         Options {
             query_offset_ms: millis(config.rule_query_offset),
             catch_up_ms: millis(config.rule_catch_up_max),
+            wait_ms: millis(config.rule_wait_max),
+            interval_ms: millis(config.rule_evaluation_interval),
             external_url: config.external_url.as_ref().map_or(&self.own_url, |url| &url.0).clone(),
             external_labels: config.external_labels.0.clone(),
         }

@@ -173,6 +173,6 @@ planted! {
     a_node_without_a_majority_reopens_no_alert: Rules(RenewBlindly);
     a_node_without_a_majority_renews_its_alerts: Rules(SkipRenewal);
     the_standby_takes_over: Rules(SkipTakeover);
-    rules_wait_for_the_senders_after_an_outage: Rules(SkipRecovery);
-    a_group_waits_for_its_inputs_after_an_outage: Rules(SkipInputWait);
+    rules_wait_for_the_senders_after_an_outage: Rules(ForgetOutages);
+    rules_wait_for_late_series: Rules(IgnoreLateSeries);
 }

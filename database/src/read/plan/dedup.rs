@@ -1,5 +1,6 @@
 //! A source that returns one sample per interval, for pairs of senders with equal labels.
 
+use super::prefetched::metric;
 use model::dedup::{thin, widen};
 use model::downsample::{Resolution, Summary, Tiers};
 use model::fragment::Division;
@@ -7,23 +8,33 @@ use model::{
     Error, Exemplar, LabelQuery, Labels, Limited, Matcher, Metadata, Samples, Selection, SeriesId, SeriesSet,
     Source, TimeRange,
 };
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Wraps a [`Source`] or one of its sets.
-struct Deduplicated<T> {
-    inner: T,
+struct Deduplicated {
+    inner: Arc<dyn Source>,
+    interval_ms: i64,
+    exempt: Option<Arc<BTreeSet<String>>>,
+}
+
+struct Thinned {
+    inner: Box<dyn SeriesSet>,
     interval_ms: i64,
 }
 
-/// Returns `source`, deduplicated if there is an interval.
-pub(super) fn deduplicate(source: Arc<dyn Source>, interval_ms: Option<i64>) -> Arc<dyn Source> {
+/// Returns `source`, deduplicated if there is an interval, except for the `exempt` metrics.
+pub(super) fn deduplicate(
+    source: Arc<dyn Source>,
+    interval_ms: Option<i64>,
+    exempt: Option<Arc<BTreeSet<String>>>,
+) -> Arc<dyn Source> {
     match interval_ms {
-        Some(interval_ms) => Arc::new(Deduplicated { inner: source, interval_ms }),
+        Some(interval_ms) => Arc::new(Deduplicated { inner: source, interval_ms, exempt }),
         None => source,
     }
 }
 
-impl Source for Deduplicated<Arc<dyn Source>> {
+impl Source for Deduplicated {
     fn select(&self, selection: &Selection) -> Result<Box<dyn SeriesSet>, Error> {
         Ok(self.select_all(std::slice::from_ref(selection))?.pop().expect("BUG: a selection without a set"))
     }
@@ -34,10 +45,13 @@ impl Source for Deduplicated<Arc<dyn Source>> {
             ..selection.clone()
         };
         let sets = self.inner.select_all(&selections.iter().map(wider).collect::<Vec<_>>())?;
-        Ok(sets
-            .into_iter()
-            .map(|inner| Box::new(Deduplicated { inner, interval_ms: self.interval_ms }) as _)
-            .collect())
+        let wrap =
+            |(inner, selection): (_, &Selection)| match self.exempt.as_ref().zip(metric(&selection.matchers))
+            {
+                Some((exempt, name)) if exempt.contains(name) => inner,
+                _ => Box::new(Thinned { inner, interval_ms: self.interval_ms }) as Box<dyn SeriesSet>,
+            };
+        Ok(sets.into_iter().zip(selections).map(wrap).collect())
     }
 
     /// Never delegates, because the owners would aggregate the samples of both senders.
@@ -69,7 +83,7 @@ impl Source for Deduplicated<Arc<dyn Source>> {
     }
 }
 
-impl SeriesSet for Deduplicated<Box<dyn SeriesSet>> {
+impl SeriesSet for Thinned {
     fn len(&self) -> usize {
         self.inner.len()
     }
@@ -144,7 +158,7 @@ mod tests {
 
     fn read(stored: &[(i64, i64)], from: i64, to: i64) -> Vec<(i64, i64)> {
         let set =
-            Deduplicated { inner: Box::new(Set(stored.to_vec())) as Box<dyn SeriesSet>, interval_ms: 15_000 };
+            Thinned { inner: Box::new(Set(stored.to_vec())) as Box<dyn SeriesSet>, interval_ms: 15_000 };
         let mut samples = Samples::default();
         set.read(0, TimeRange::new(from * 1000, to * 1000), &mut samples).unwrap();
         assert!(samples.values.iter().map(|value| *value as i64).eq(samples.starts));
@@ -196,7 +210,7 @@ mod tests {
             shards: None,
             account: Default::default(),
         };
-        let division = deduplicate(Arc::new(Wide), Some(15_000)).divide(&selection).unwrap();
+        let division = deduplicate(Arc::new(Wide), Some(15_000), None).divide(&selection).unwrap();
         assert_eq!((division.series_per_shard, division.is_delegated), (50_000, false));
     }
 

@@ -1,7 +1,7 @@
 //! All restrictions of a read, as one value.
 //!
 //! ```text
-//! Restricted ─► Federated ─► for each namespace: Deduplicated ─► Confined ─► Downsampled ─► stored series
+//! Restricted ─► Federated ─► for each namespace: Deduplicated ─► Confined ─► Downsampled ─► Prefetched ─► stored series
 //! ```
 //!
 //! Invariant: queries, their fragments and the result cache apply the same restrictions, because all use a plan.
@@ -10,6 +10,7 @@ mod confined;
 mod dedup;
 mod envelope;
 mod federated;
+mod prefetched;
 mod restricted;
 
 pub use envelope::fragment_runner;
@@ -23,6 +24,7 @@ use confined::{Confined, Expired};
 use federated::Federated;
 use model::downsample::{DAY_MS, Tiers};
 use model::{Clock, Matcher, Source, TimeRange};
+use prefetched::Prefetched;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -74,7 +76,10 @@ impl CacheKey {
 }
 
 impl ReadPlan {
-    pub fn new(scope: Scope, namespaces: &[Arc<Namespace>], all: &Snapshot, clock: &Clock) -> ReadPlan {
+    pub fn new(mut scope: Scope, namespaces: &[Arc<Namespace>], all: &Snapshot, clock: &Clock) -> ReadPlan {
+        if scope.purpose == Purpose::Query {
+            scope.hide_alert_state();
+        }
         let part = |namespace: &Arc<Namespace>| Part {
             namespace: namespace.id.clone(),
             expired: Expired::of(namespace, !all.has_several(), clock),
@@ -91,7 +96,10 @@ impl ReadPlan {
         for Part { namespace, expired, dedup_ms, consistency, .. } in &self.parts {
             let confined =
                 Arc::new(Confined::new(namespace.name.to_string(), expired.clone(), stored(*consistency)));
-            named.push((namespace.name.to_string(), dedup::deduplicate(confined.clone(), *dedup_ms)));
+            named.push((
+                namespace.name.to_string(),
+                dedup::deduplicate(confined.clone(), *dedup_ms, self.scope.own_metrics.clone()),
+            ));
             parts.push(confined);
         }
         let source = if named.len() == 1 { named.remove(0).1 } else { Arc::new(Federated(named)) };
@@ -101,8 +109,16 @@ impl ReadPlan {
     /// Applies the plan to the series of the cluster.
     pub fn open_cluster(self, cluster: &Node, timeout: Duration) -> Restricted {
         let partial = self.scope.partial;
+        // On a single node, the index is faster than filtering.
+        let prefetch = self.scope.prefetch.clone().filter(|_| cluster.view().nodes.len() > 1);
+        let namespace = self.scope.namespace.clone();
         self.open(|level| {
-            cluster.source(ReadOptions { consistency: Some(level), partial, timeout: Some(timeout) })
+            let stored =
+                cluster.source(ReadOptions { consistency: Some(level), partial, timeout: Some(timeout) });
+            match prefetch.clone() {
+                Some(prefetch) => Arc::new(Prefetched { stored, namespace: namespace.to_string(), prefetch }),
+                None => stored,
+            }
         })
     }
 

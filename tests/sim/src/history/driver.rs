@@ -43,7 +43,7 @@ macro_rules! effects {
 effects! {
     Write, LateWrite, RepeatedWrite, Import, FailedWrite, Rejection, Throttling, Relabeling, PairWrite, Failover, Deltas,
     Creation, Recreation, Shortening, Undo, Drop, Deletion, Purge, HorizonMove, Expiry,
-    Read, SummaryRead, Query, CacheHit, Fragment, Recording, Page, Resolution,
+    Read, SummaryRead, Query, CacheHit, Fragment, Recording, LateTurn, Page, Resolution,
     Backup, ScheduledBackup, Prune, Restore, BucketFault, LostObject, Replacement, Replication, AcceptedLoss, Rebuild
 }
 

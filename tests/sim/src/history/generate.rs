@@ -348,8 +348,13 @@ impl Generator {
 
     /// Lets the senders run for a while, and may stall one of them.
     fn stall(&mut self, ns: String) {
-        let stall =
-            Step::Stall { ns: ns.clone(), replica: self.replica(), time: self.span(SECOND, &[12, 55]) };
+        let stall = Step::Stall {
+            ns: ns.clone(),
+            replica: self.replica(),
+            time: self.span(SECOND, &[12, 55, 55, 150]),
+        };
+        let time = self.span(SECOND, &[50]);
+        self.maybe(30, Step::Wait { time });
         self.maybe(50, stall);
         let time = self.span(SECOND, &[10, 30, 70]);
         self.steps.push(Step::Wait { time });

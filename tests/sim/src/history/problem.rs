@@ -93,7 +93,7 @@ problems! {
         DeltaRestartsAfterPause,
         /// A rule has recorded or resolved without samples that were acknowledged before its turn.
         RuleMissesSamples,
-        /// The same, for samples that a sender delivered up to a minute late.
+        /// The same, for samples that a regular sender delivered late, within `rule_wait_max`.
         RecordingIgnoresLateSender,
         AlertResolvesForLateSender,
         PageMissing,

@@ -2,7 +2,7 @@
 
 use super::Problem;
 use super::driver::{Driver, Effect, Failure};
-use super::reference::{Aggregate, Found, Key, MINUTE, RAW, Read, SECOND, Series, Settings, WINDOW};
+use super::reference::{Aggregate, Found, Key, MINUTE, RAW, Read, SCRAPE, SECOND, Series, Settings, WINDOW};
 use crate::network::Machine;
 use database::{Reader, Scan};
 use model::{Labels, Samples, TimeRange};
@@ -19,7 +19,7 @@ rules:
 const RULE_WINDOW: i64 = 30 * SECOND;
 const RULE_OFFSET: i64 = 10 * SECOND;
 /// Delay of a sender for which rules must wait.
-const LATE_MAX: i64 = MINUTE;
+const LATE_MAX: i64 = 160 * SECOND;
 /// Maximum time for which rules pause after a disturbance.
 const RULE_RECOVERY: i64 = 3 * MINUTE;
 
@@ -211,6 +211,7 @@ impl Driver {
             if !count.is_nan() {
                 self.check_count(
                     ns,
+                    recorded,
                     series,
                     time - RULE_WINDOW..time,
                     *count as usize,
@@ -228,6 +229,7 @@ impl Driver {
             let window = resolved.ends_ms - RULE_WINDOW..resolved.ends_ms - RULE_OFFSET;
             self.check_count(
                 ns,
+                recorded,
                 series_of(&resolved.labels, "up"),
                 window,
                 0,
@@ -246,27 +248,50 @@ impl Driver {
             && tenant.changed_at < now - MINUTE
             && (0..6).all(|back| is_on_time(now - back * RULE_OFFSET));
         if must_fire && self.is_calm_for(RULE_RECOVERY) {
-            let fires = alerts.ends_ms.iter().any(|(labels, ends_ms)| {
-                is_own(labels) && series_of(labels, "up") == series && *ends_ms > now
+            let fires = alerts.last.iter().any(|(labels, last)| {
+                is_own(labels) && series_of(labels, "up") == series && last.ends_ms > now
             });
             self.expect(fires, Problem::PageMissing, || format!("the alert of `{ns}` does not fire"));
         }
-        self.count_if(alerts.ends_ms.keys().any(is_own), Effect::Page);
+        self.count_if(alerts.last.keys().any(is_own), Effect::Page);
     }
 
     /// Checks that a rule has counted the samples of `up` after the start of `window` and up to its end.
     fn check_count(
         &mut self,
         ns: &str,
+        recorded: &Found,
         series: Series,
         window: std::ops::Range<i64>,
         count: usize,
         if_late: Problem,
     ) {
         let series = Series { metric: "up", ..series };
-        for (delay, problem) in [(RULE_OFFSET / 2, Problem::RuleMissesSamples), (LATE_MAX, if_late)] {
+        // Nothing tells a late sender from a single import until the rule has seen samples arrive at a regular interval.
+        let model = self.model(ns);
+        let known = |after, until| {
+            model.count_acknowledged(series, after, until, window.end + RULE_OFFSET / 2) as i64
+        };
+        let scrapes = (0..LATE_MAX / SCRAPE).map(|back| (window.end / SCRAPE - back) * SCRAPE);
+        let last = scrapes.into_iter().find(|time| known(time - 1, *time) > 0).filter(|&last| {
+            let seen = Series { metric: "seen", ..series };
+            let turns = recorded.range((seen, last - RULE_WINDOW)..(seen, last - RULE_OFFSET));
+            let is_on_time = |back| {
+                model.count_acknowledged(
+                    series,
+                    last - back * SCRAPE - 1,
+                    last - back * SCRAPE,
+                    last - back * SCRAPE + SCRAPE,
+                ) == 1
+            };
+            (0..RULE_WINDOW / SCRAPE).all(is_on_time)
+                && turns.filter(|(_, count)| !count.is_nan()).count() == 2
+        });
+        let late = last.map(|last| (last + LATE_MAX - window.end, if_late));
+        self.count_if(late.is_some() && last < Some(window.end - SCRAPE), Effect::LateTurn);
+        for (delay, problem) in [(RULE_OFFSET / 2, Problem::RuleMissesSamples)].into_iter().chain(late) {
             let least =
-                self.model(ns).count_acknowledged(series, window.start, window.end, window.end + delay);
+                self.model(ns).count_acknowledged(series, window.start, window.end - 1, window.end + delay);
             self.expect(count >= least, problem, || {
                 format!("a rule of `{ns}` counts {count} of {least} samples of {series:?} in {window:?}")
             });

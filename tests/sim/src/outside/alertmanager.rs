@@ -4,15 +4,15 @@ use super::Connection;
 use model::Labels;
 use rules::Notification;
 use rules::ruler::{Alertmanager, Configuration, Undelivered};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// Time for which missed turns are recorded. It covers the longest fault, and bounds the work after skipped time.
 const CATCH_UP_MS: i64 = 600_000;
 
 #[derive(Default)]
 pub struct Alerts {
-    /// The time at which each alert resolves.
-    pub ends_ms: BTreeMap<Labels, i64>,
+    /// The last notification of each alert.
+    pub last: BTreeMap<Labels, Notification>,
     /// The notifications that have not been checked yet.
     pub received: Vec<Notification>,
 }
@@ -22,6 +22,8 @@ impl Configuration for Connection {
         rules::Options {
             query_offset_ms: 0,
             catch_up_ms: CATCH_UP_MS,
+            wait_ms: 180_000,
+            interval_ms: 60_000,
             external_url: String::new(),
             external_labels: Labels::default(),
         }
@@ -37,16 +39,22 @@ impl Configuration for Connection {
 }
 
 impl Alertmanager for Connection {
-    fn active(&self, name: &str) -> Option<BTreeSet<Labels>> {
-        let mut all = self.outside.alerts.lock().ends_ms.clone();
-        all.retain(|labels, ends_ms| labels.get("alertname") == Some(name) && *ends_ms > self.unix_ms());
-        Some(all.into_keys().collect())
+    fn active(&self) -> Result<Vec<Notification>, Undelivered> {
+        Ok(self
+            .outside
+            .alerts
+            .lock()
+            .last
+            .values()
+            .filter(|one| one.ends_ms > self.unix_ms())
+            .cloned()
+            .collect())
     }
 
     fn post(&self, notifications: &[&Notification]) -> Result<(), Undelivered> {
         let mut alerts = self.outside.alerts.lock();
         for &notification in notifications {
-            alerts.ends_ms.insert(notification.labels.clone(), notification.ends_ms);
+            alerts.last.insert(notification.labels.clone(), notification.clone());
             alerts.received.push(notification.clone());
         }
         Ok(())

@@ -160,3 +160,48 @@ fn rules_go_on_move_and_restart_without_the_control_plane() {
     assert_eq!(await_turn(&cluster, Some(owner)).1, alerts, "after the restart");
     await_no_hole(&cluster.nodes[heir]);
 }
+
+#[test]
+#[ignore = "needs prometheus-alertmanager"]
+fn alerts_notify_once_through_a_rolling_restart_and_lost_nodes_while_one_node_reaches_the_alertmanager() {
+    const GROUPS: usize = 12;
+    let dir = folder();
+    let alertmanager = Alertmanager::start(&dir.path().join("alertmanager"), "127.0.0.1");
+    let groups = Vec::from_iter((0..GROUPS).map(|number| json!({"name": format!("g{number}"), "interval": "1s", "rules": [{"alert": format!("A{number}"), "expr": "1", "for": "2s"}]})));
+    let file =
+        |name: &str| tests::certificates::save(dir.path().join(name), &json!({"groups": groups}).to_string());
+    let mut cluster = Cluster::start(dir.path(), 3);
+    let mut restart = |node: usize, key, value: &str| {
+        cluster.nodes[node].kill();
+        cluster.nodes[node].set(key, value).start();
+        cluster.await_safe();
+    };
+    // The second node has a wrong address, and the third has none.
+    restart(0, "SARSEN_ALERTMANAGER_URLS", &format!("http://127.0.0.1:{}", alertmanager.port));
+    restart(1, "SARSEN_ALERTMANAGER_URLS", &format!("http://127.0.0.1:{}", tests::process::free_port()));
+    restart(2, "SARSEN_RULE_FILES", &file("first.yml"));
+    until("all pages", BOUND, || match alertmanager.notified().len() {
+        GROUPS => Ok(()),
+        count => Err(count.to_string()),
+    });
+    // The file moves, and one node lacks it.
+    restart(0, "SARSEN_RULE_FILES", &file("second.yml"));
+    restart(2, "SARSEN_RULE_FILES", &file("second.yml"));
+    restart(1, "SARSEN_RULE_FILES", &format!("{}/unmounted/*.yml", dir.path().display()));
+    let client = tests::client::Client::new(alertmanager.port);
+    for lost in [2, 1] {
+        cluster.nodes[lost].kill();
+        let ends = || {
+            let alerts = client.get("/api/v2/alerts").expect("an answer").json();
+            Vec::from_iter(alerts.as_array().expect("a list").iter().map(|alert| alert["endsAt"].to_string()))
+        };
+        let before = ends();
+        until("every alert to be sent again", BOUND, || {
+            match ends().iter().filter(|end| !before.contains(end)).count() {
+                GROUPS => Ok(()),
+                count => Err(count.to_string()),
+            }
+        });
+    }
+    assert_eq!(alertmanager.notified().len(), GROUPS);
+}

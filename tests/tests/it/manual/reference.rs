@@ -36,6 +36,7 @@ fn the_page_of_metrics_lists_every_metric_with_its_type_labels_and_help() {
     let environment = vec![
         ("SARSEN_WEB_CONFIG_FILE", save(dir.path().join("web.yml"), web)),
         ("SARSEN_LIMITS_WRITE_BODY_BYTES_MAX", "1MiB".into()),
+        ("SARSEN_ALERTMANAGER_URLS", format!("http://127.0.0.1:{}", tests::process::free_port())),
     ];
     let cluster = Cluster::start_with(dir.path(), 2, &Settings { environment });
     let client = &cluster.nodes[0].client;
