@@ -160,6 +160,22 @@ tests:
           - { labels: '{alertname="SarsenConnectionsRefused", alertstate="firing"}', value: 1 }
   - interval: 1m
     input_series:
+      - { series: 'sarsen_alertmanager_errors_total', values: '0+9x12' }
+    promql_expr_test:
+      - expr: count by (alertname, alertstate) (ALERTS)
+        eval_time: 12m
+        exp_samples:
+          - { labels: '{alertname="SarsenAlertsUndelivered", alertstate="firing"}', value: 1 }
+  - interval: 1m
+    input_series:
+      - { series: 'sarsen_rule_evaluation_failures_total', values: '0+9x17' }
+    promql_expr_test:
+      - expr: count by (alertname, alertstate) (ALERTS)
+        eval_time: 17m
+        exp_samples:
+          - { labels: '{alertname="SarsenRulesFailing", alertstate="firing"}', value: 1 }
+  - interval: 1m
+    input_series:
       - { series: 'sarsen_condition{condition="backup_overdue"}', values: '1x17' }
     promql_expr_test:
       - expr: count by (alertname, alertstate) (ALERTS)

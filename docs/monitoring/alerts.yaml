@@ -52,7 +52,7 @@ groups:
         annotations:
           summary: "The node refuses writes. Usually its disk is full: free space or shorten the retention."
       - alert: SarsenCondition
-        expr: 'sarsen_condition{condition!~"read_only|damage|retention_shortened|backup_overdue"} > 0'
+        expr: 'sarsen_condition{condition!~"read_only|damage|retention_shortened|backup_overdue|alerts_undelivered"} > 0'
         for: 5m
         labels:
           severity: warning
@@ -135,6 +135,20 @@ groups:
           severity: warning
         annotations:
           summary: "Connections to the cluster port are refused: {{ $labels.reason }}."
+      - alert: SarsenAlertsUndelivered
+        expr: 'rate(sarsen_alertmanager_errors_total[5m]) > 0'
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The Alertmanager {{ $labels.alertmanager }} does not take this node's alerts. The node's log has the cause."
+      - alert: SarsenRulesFailing
+        expr: 'rate(sarsen_rule_evaluation_failures_total[5m]) > 0'
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Rules fail. `sarsen rules list` and the node's log have the errors."
       - alert: SarsenBackupOverdue
         expr: 'max by (job) (sarsen_condition{condition="backup_overdue"}) > 0'
         for: 15m

@@ -133,8 +133,11 @@ impl<'a, H: Host> Input<'a, H> {
         if self.arrivals.late == 0 || starting.is_empty() {
             return Ok(());
         }
-        // Old samples do not show that a condition has lasted.
-        let present = match hold_ms > 0 && self.is_incomplete() && self.is_stalled() {
+        // Old samples do not show that a condition has lasted, and must not be compared with the clock.
+        let present = match (hold_ms > 0 || self.expr.contains("time()"))
+            && self.is_incomplete()
+            && self.is_stalled()
+        {
             true => &self.treated(Treatment::Omitted).await?,
             false => &self.stored,
         };

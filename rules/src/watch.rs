@@ -20,6 +20,8 @@ pub const LATENCY_MS: i64 = 10_000;
 pub const REACH_MS: i64 = 300_000;
 /// Time by which a timestamp may miss its interval.
 const JITTER_MS: i64 = 1_000;
+/// Maximum offset of a selector that a late series is continued in.
+const OFFSET_MAX_MS: i64 = 3_600_000;
 /// Number of gaps between samples from which their interval is estimated.
 const GAPS: usize = 5;
 
@@ -136,10 +138,17 @@ struct Watched<'a> {
 }
 
 impl Watched<'_> {
+    /// Returns the time up to which samples are needed. A series moves equally under all short offsets, so that differences stay.
+    fn end_ms(&self, selection: &Selection) -> i64 {
+        let Watch { at_ms, treatment, .. } = *self.watch;
+        let is_moved = treatment == Treatment::Continued && selection.range.max.0 >= at_ms - OFFSET_MAX_MS;
+        if is_moved { at_ms } else { selection.range.max.0.min(at_ms) }
+    }
+
     /// Returns the range in which arrivals are judged, and the selection that covers it, unless it is too old to wait for.
     fn widen(&self, selection: &Selection) -> Option<(TimeRange, Selection)> {
         let Expectation { now_ms, since_ms, interval_ms } = self.watch.expectation;
-        let end_ms = Some(selection.range.max.0.min(self.watch.at_ms)).filter(|end_ms| *end_ms > since_ms)?;
+        let end_ms = Some(self.end_ms(selection)).filter(|end_ms| *end_ms > since_ms)?;
         // A later sample shows that a gap is final, except after a failure: backlogs may come in any order.
         let ahead_ms = if interval_ms.is_some() { JITTER_MS } else { REACH_MS };
         let recent = TimeRange::new(since_ms - REACH_MS, now_ms.clamp(end_ms, end_ms + ahead_ms));
@@ -154,7 +163,7 @@ impl Watched<'_> {
 impl Source for Watched<'_> {
     fn select(&self, selection: &Selection) -> Result<Box<dyn SeriesSet>, Error> {
         let Some((recent, wide)) = self.widen(selection) else { return self.source.select(selection) };
-        let end_ms = selection.range.max.0.min(self.watch.at_ms);
+        let end_ms = self.end_ms(selection);
         let set = self.source.select(&wide)?;
         Ok(Box::new(WatchedSet {
             set,

@@ -1,7 +1,7 @@
 //! Plans the replacement of rule files. No I/O.
 
 use crate::GroupSpec;
-use crate::spec::{parse_file, to_yaml};
+use crate::spec::{RuleSpec, parse_file, to_yaml};
 use api::{GroupChange, RuleChanges, SkippedFile};
 use cluster_core::rules::{RuleFile, RulesPatch};
 use database::Error;
@@ -104,12 +104,15 @@ impl Load {
             .iter()
             .filter(|(name, file)| self.prune && file.owner == self.owner && !named.contains(*name))
         {
-            let has_moved = || {
-                added
-                    .iter()
-                    .any(|(new, group)| base_name(new) == base_name(name) && file.groups.contains_key(group))
-                    || file.groups.keys().all(|old| added.iter().any(|(_, group)| group == old))
+            let is_successor = |old: &GroupSpec, key: &(String, String)| {
+                let is_shared = |rule: &RuleSpec| {
+                    old.rules.iter().any(|other| (&other.record, &other.alert) == (&rule.record, &rule.alert))
+                };
+                key.1 == old.name
+                    && (after[key].rules == old.rules
+                        || base_name(&key.0) == base_name(name) && after[key].rules.iter().any(is_shared))
             };
+            let has_moved = || decode(file).iter().any(|old| added.iter().any(|key| is_successor(old, key)));
             if !self.kept.contains(name) || has_moved() {
                 add(&mut before, name, decode(file));
             }

@@ -66,7 +66,7 @@ pub(super) struct Sender {
     url: String,
     parts: Parts,
     outbox: watch::Receiver<Mutex<Outbox>>,
-    /// The client of the last attempt unless that failed, and the end of its use.
+    /// The client of the last attempt, and the end of its use.
     client: Mutex<Option<(Box<dyn Alertmanager>, Duration)>>,
     /// The node that has delivered the last batch in place of this one, and the end of its use.
     detour: Mutex<Option<(NodeId, Duration)>>,
@@ -223,15 +223,21 @@ impl Sender {
         let sender = self.clone();
         let attempt = self.parts.database.env.blocking("notifications", move || {
             let env = &sender.parts.database.env;
-            let known = sender.client.lock().take().filter(|(_, until)| env.now() < *until);
+            let known = sender.client.lock().take();
             let (client, until) = match known {
-                Some(known) => known,
-                None => (
-                    sender.parts.config.connect(&sender.url).map_err(Undelivered::Failed)?,
-                    env.now() + ROUTE_LIFETIME,
-                ),
+                Some(known) if env.now() < known.1 => known,
+                // While its files cannot be read, the former client is better than none.
+                known => {
+                    let new = sender.parts.config.connect(&sender.url);
+                    (
+                        new.or_else(|why| known.map(|(client, _)| client).ok_or(Undelivered::Failed(why)))?,
+                        env.now() + ROUTE_LIFETIME,
+                    )
+                }
             };
-            request(&*client, env.clock().now().0).inspect(|_| *sender.client.lock() = Some((client, until)))
+            let result = request(&*client, env.clock().now().0);
+            *sender.client.lock() = Some((client, if result.is_ok() { until } else { Duration::ZERO }));
+            result
         });
         attempt.await.unwrap_or_else(|error| Err(Undelivered::Failed(error.to_string())))
     }

@@ -136,3 +136,16 @@ fn a_rule_waits_within_the_bound_for_an_input_that_fails() {
         assert_eq!(firing(bench), [0, 0]);
     });
 }
+
+#[test]
+fn differences_and_heartbeats_do_not_change_during_a_stall() {
+    check(
+        "rules: [{alert: Rising, expr: m - m offset 1m == 60}, {alert: Silent, expr: time() - m - scalar(epoch) > 30}]",
+        |bench| {
+            bench.host.put("epoch", bench.time(0), (bench.time(0) / 1000 - counter(0)) as f64);
+            run(bench, "a", 0..2);
+            bench.run_all(2..4);
+            assert_eq!(firing(bench), [1, 0]);
+        },
+    );
+}
