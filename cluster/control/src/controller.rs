@@ -369,6 +369,11 @@ impl Controller {
                 raft::Effect::Restore { state, .. } => self.restore(&state),
                 raft::Effect::Read { token } => {
                     if let Some(Waiting::Read { token }) = self.pending.end(token) {
+                        // The entries before the read may have removed this node.
+                        self.check_own_start();
+                        if self.stopped {
+                            break;
+                        }
                         self.publish();
                         self.out.push(Effect::Done { token, result: Ok(Outcome::Done) });
                     }

@@ -68,7 +68,19 @@ impl<'a> Update<'a> {
     pub fn lifetimes(&self, view: &View, now_ms: i64) -> Option<[Lifetimes; 2]> {
         let is_changed =
             !self.is_new && self.differences.iter().any(|one| LIFETIMES.contains(&&*one.setting));
-        let horizon = view.details.of(self.name).horizon;
+        let mut horizon = view.details.of(self.name).horizon;
+        if let [Some(old), Some(new)] = [&self.before, &self.after].map(|config| config.downsample.first())
+            && old.resolution != new.resolution
+        {
+            // The horizon may move at any moment, on the strength of the old tiers.
+            horizon = horizon.max(
+                view.details
+                    .round
+                    .as_ref()
+                    .zip(self.before.retention_ms())
+                    .and_then(|(round, ms)| round.horizon_due(self.name, ms)),
+            );
+        }
         is_changed.then(|| {
             [&self.before, &self.after].map(|config| Lifetimes::at(self.name, config, horizon, Some(now_ms)))
         })
