@@ -17,6 +17,7 @@ mod ns;
 mod operation;
 pub mod profile;
 pub mod query;
+mod relabel;
 pub mod rules;
 mod snapshot;
 mod status;

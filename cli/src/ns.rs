@@ -147,7 +147,7 @@ fn from_file(file: &Path) -> anyhow::Result<Wanted> {
     if text.contains(RELABEL) && !wanted.values().any(|settings| settings.contains_key(RELABEL)) {
         #[derive(serde::Deserialize)]
         struct Lists {
-            #[serde(default, deserialize_with = "yaml::present")]
+            #[serde(default, deserialize_with = "crate::relabel::rules")]
             write_relabel_configs: Option<Vec<api::RelabelRule>>,
         }
         for (namespace, lists) in yaml::parse::<BTreeMap<String, Lists>>(&name, &text)? {

@@ -36,7 +36,8 @@ pub struct Profile {
     cert_file: Option<String>,
     key_file: Option<String>,
     /// Only for Alertmanagers.
-    pub alert_relabel_configs: Vec<api::RelabelRule>,
+    #[serde(deserialize_with = "crate::relabel::rules")]
+    pub alert_relabel_configs: Option<Vec<api::RelabelRule>>,
     /// Base directory for relative paths.
     #[serde(skip)]
     dir: PathBuf,

@@ -87,9 +87,12 @@ pub fn parse_span_ms(text: &str) -> Option<i64> {
     parse_duration_ms(text)
 }
 
-/// Parses a command-line time: `now`, `now-1h30m`, `now+5m`, or anything that [`parse_time`] accepts.
+/// Parses a time from a user: `now`, `now-1h30m`, `-1h`, `now+5m`, or anything that [`parse_time`] accepts.
 pub fn parse_human_time(text: &str, now: i64) -> Option<i64> {
-    let Some(shift) = text.strip_prefix("now") else { return parse_time(text) };
+    if let Some(time) = parse_time(text) {
+        return Some(time);
+    }
+    let shift = text.strip_prefix("now").or(text.starts_with('-').then_some(text))?;
     let shift = match shift.split_at_checked(1) {
         None => 0,
         Some(("-", span)) => -parse_span_ms(span.trim())?,

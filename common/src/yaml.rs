@@ -88,8 +88,8 @@ pub fn scalars_beside(name: &str, text: &str, lists: &[&str]) -> Result<Vec<Scal
         }
     }
     match found_lists.iter().find(|(key, _)| !lists.iter().any(|list| key.ends_with(list))) {
-        Some((_, line)) => {
-            Err(Error { place: format!("{name}:{line}"), what: format!("expected {NO_LIST}") })
+        Some((key, line)) => {
+            Err(Error { place: format!("{name}:{line}"), what: format!("expected {NO_LIST} for `{key}`") })
         }
         None => Ok(out),
     }

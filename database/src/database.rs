@@ -89,7 +89,9 @@ impl Database {
         ];
         let tasks = loops.map(|work| env.task(work));
         let usage = usage.clone();
+        let writes = writes.clone();
         async move {
+            writes.finish_held_samples().await;
             drop(tasks);
             usage.save_reads().await;
         }

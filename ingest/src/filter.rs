@@ -68,7 +68,9 @@ pub fn reject_reserved(
     let mut series = std::mem::take(&mut batch.series);
     series.retain(|one| {
         let Some(metric) = Reserved::named_in(batch.labels(one)) else { return true };
-        let is_reserved = |labels: &Labels| metric.is_state(labels) && is_in_use(metric, labels);
+        let is_reserved = |labels: &Labels| {
+let is_of_source = || metric == Reserved::DeltaPoints && metric.is_state(&labels.with(crate::otlp::deltas::SOURCE, ""));
+(metric.is_state(labels) || is_of_source()) && is_in_use(metric, labels) };
         let Some(labels) = labels_of(batch, one, limits).filter(is_reserved) else { return true };
         problems.add(Reason::InvalidLabels, (one.floats_len + one.histograms_len).into(), || {
             format!("the database keeps its own state in the series {labels}; drop it at the sender, or add a label")
@@ -76,4 +78,36 @@ pub fn reject_reserved(
         false
     });
     batch.series = series;
+}
+
+/// Rejects the samples that are over a day ahead, if others of the batch are not ahead at all. Such a batch does not
+/// suggest that the clock is slow, so it need not wait until that is confirmed.
+pub fn reject_outliers(batch: &mut Batch, clock: &model::Clock, problems: &mut Problems) {
+    let now_ms = clock.now().0;
+    let latest_ms = now_ms + model::downsample::DAY_MS;
+    let times = || batch.timestamps.iter().chain(batch.histograms.iter().map(|row| &row.timestamp));
+    // Under a confirmed clock, the sink rejects them.
+    if !times().any(|time| *time > latest_ms)
+        || clock.bounds(None, 0).1 <= latest_ms
+        || times().all(|time| *time > now_ms)
+    {
+        return;
+    }
+    let reason = model::RejectReason::TooFarInFuture;
+    let mut kept = Batch {
+        metadata: std::mem::take(&mut batch.metadata),
+        exemplars: std::mem::take(&mut batch.exemplars),
+        ..Batch::default()
+    };
+    for one in &batch.series {
+        let expected =
+            kept.timestamps.len() + kept.histograms.len() + one.floats().len() + one.histograms().len();
+        crate::pairs::copy_series(batch, one, batch.labels(one), &mut kept, |time, _| time <= latest_ms);
+        if let rows @ 1.. = expected - kept.timestamps.len() - kept.histograms.len() {
+            problems.add(Reason::Rejected(reason), rows as u64, || {
+                format!("{} for series {}", reason.as_str(), crate::series::Text(batch.labels(one)))
+            });
+        }
+    }
+    *batch = kept;
 }

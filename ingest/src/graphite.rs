@@ -34,6 +34,11 @@ impl Stream {
         self.0.memory()
     }
 
+    /// Returns the length of the line that has no end yet.
+    pub fn unfinished(&self) -> usize {
+        self.0.rest().len()
+    }
+
     /// Returns the complete lines that were not returned yet, if there are any.
     pub fn lines(&mut self, limits: &Limits) -> Result<Option<&[u8]>, Refusal> {
         let max = limits.line_bytes_max;
@@ -54,8 +59,7 @@ enum Fault {
     Value,
     #[error("the timestamp is not a number of seconds")]
     Timestamp,
-    #[error("a tag has no `=`")]
-    Tag,
+
     #[error(transparent)]
     Limit(#[from] Exceeded),
 }
@@ -77,6 +81,8 @@ pub fn decode(
             continue;
         }
         match read(line, now, &mut tags, limits) {
+            // As for Carbon, NaN means that there is no value.
+            Ok((.., value)) if value.is_nan() => {}
             Ok((path, timestamp, value)) => {
                 builder.series(path, &tags.labels, None)?;
                 builder.float(timestamp, 0, value)?;
@@ -122,7 +128,7 @@ impl<'a> Tags<'a> {
             self.labels.clear();
             for tag in text.split(|byte| *byte == b';').filter(|tag| !tag.is_empty()) {
                 let mut halves = tag.splitn(2, |byte| *byte == b'=');
-                let (name, value) = halves.next().zip(halves.next()).ok_or(Fault::Tag)?;
+                let Some((name @ [_, ..], value)) = halves.next().zip(halves.next()) else { continue };
                 limits.check_label(name, value)?;
                 self.labels.push(name, value, Rank::Unique);
                 limits.check_label_count(self.labels.len())?;

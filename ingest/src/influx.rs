@@ -73,6 +73,8 @@ pub struct Options<'a> {
     /// The value of the label `db`, for lines without a tag of that name.
     pub database: &'a str,
     pub content_type: Option<&'a str>,
+    /// Whether names get only the characters that M3 allows.
+    pub escapes_names: bool,
 }
 
 /// The reason why a line is rejected.
@@ -132,10 +134,9 @@ pub fn decode(
             }
         }
     }
-    if parser.strings > 0 && parser.builder.batch.series.is_empty() && problems.is_empty() {
-        let message =
-            "all fields are strings, and only numbers and booleans can be stored; send text as tags";
-        problems.add(Reason::Line, parser.strings, || message.to_owned());
+    if text.starts_with(b"#") && text.contains(&b'=') && !text.iter().copied().any(is_line_end) {
+        let message = "the body is one comment without a line end, which `curl -d` strips; send files with `curl --data-binary`";
+        problems.add(Reason::Line, 1, || message.to_owned());
     }
     Ok((Decoded { problems, exemplars: 0 }, parser.strings))
 }
@@ -170,6 +171,15 @@ struct Parser<'a> {
 
 fn is_line_end(byte: u8) -> bool {
     matches!(byte, b'\n' | b'\r')
+}
+
+/// Replaces each byte with `_` that is no letter, no digit after the start, and not `allowed`.
+fn escape(name: &mut [u8], allowed: &[u8]) {
+    for (at, byte) in name.iter_mut().enumerate() {
+        if !(byte.is_ascii_alphabetic() || at > 0 && byte.is_ascii_digit() || allowed.contains(byte)) {
+            *byte = b'_';
+        }
+    }
 }
 
 fn is_blank(byte: u8) -> bool {
@@ -213,6 +223,9 @@ impl<'a> Parser<'a> {
         for (field, value) in &self.fields {
             self.name.truncate(prefix);
             self.name.extend_from_slice(field);
+            if self.options.escapes_names {
+                escape(&mut self.name, b":");
+            }
             self.builder.series(&self.name, &self.labels, None)?;
             self.builder.float(timestamp, 0, *value)?;
         }
@@ -222,11 +235,17 @@ impl<'a> Parser<'a> {
     fn tags(&mut self) -> Result<(), Fault<'a>> {
         self.labels.clear();
         while self.eat(b',') {
-            let name = self.word(true);
+            let mut name = self.word(true);
             if !self.eat(b'=') {
                 return Err(Fault::Tag(name));
             }
             let value = self.word(false);
+            if name.is_empty() {
+                continue;
+            }
+            if self.options.escapes_names {
+                escape(name.to_mut(), b"");
+            }
             self.limits.check_label(&name, &value)?;
             self.labels.push(&name, &value, Rank::Unique);
             self.limits.check_label_count(self.labels.len())?;

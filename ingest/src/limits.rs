@@ -80,6 +80,16 @@ impl Limits {
         Ok(())
     }
 
+    /// Returns the limits for labels that relabelling may still drop or shorten.
+    pub fn before_relabeling(&self) -> Limits {
+        Limits {
+            labels_max: self.labels_max.max(1 << 10),
+            label_name_bytes_max: self.label_name_bytes_max.max(64 << 10),
+            label_value_bytes_max: self.label_value_bytes_max.max(1 << 20),
+            ..self.clone()
+        }
+    }
+
     pub(crate) fn check_label_count(&self, count: usize) -> Result<(), Exceeded> {
         Exceeded::check("labels of one series", count, self.labels_max, LABELS_MAX)
     }

@@ -164,12 +164,18 @@ impl Problems {
     /// Formats one problem per line, with an equal share of lines per reason, then the number of problems omitted.
     /// Returns an empty string if there are no problems.
     pub fn text(&self) -> String {
+        self.text_within(MESSAGES_MAX * (TEXT_BYTES_MAX + 4))
+    }
+
+    /// Like [`Problems::text`], with lines of at most `bytes_max` bytes.
+    pub fn text_within(&self, mut bytes_max: usize) -> String {
         let share = MESSAGES_MAX / self.tallies().count().max(1);
         let mut shown = [0; Reason::ALL.len()];
         let has_room = |problem: &&Problem| {
             let shown = &mut shown[problem.reason.index()];
             *shown += 1;
             *shown <= share
+                && bytes_max.checked_sub(problem.message.len() + 1).map(|left| bytes_max = left).is_some()
         };
         let lines: Vec<&str> =
             self.messages.iter().filter(has_room).map(|problem| problem.message.as_str()).collect();

@@ -9,7 +9,7 @@ pub fn now() -> Timestamp {
 }
 
 pub fn parse_time(text: &str) -> Option<Timestamp> {
-    common::time::parse_time(text).map(Timestamp)
+    common::time::parse_human_time(text, now().0).map(Timestamp)
 }
 
 pub fn print_rfc3339(time: Timestamp) -> String {

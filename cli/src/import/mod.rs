@@ -9,13 +9,13 @@
 //! import repeats part of a window.
 
 mod checkpoint;
-mod chunks;
+pub mod chunks;
 mod copier;
-mod export;
+pub mod export;
 mod part;
 mod progress;
 mod prompb;
-mod remote_read;
+pub mod remote_read;
 mod server;
 mod source;
 mod target;

@@ -5,7 +5,7 @@ use crate::Error;
 use crate::read::Reader;
 use crate::resources::{Purpose, Scope, block_if};
 use cluster_core::quorum::Consistency;
-use ingest::otlp::deltas::{Deltas, Target};
+use ingest::otlp::deltas::{Deltas, Points, Target};
 use ingest::store::Decoded;
 use ingest::{Counted, Limits, Stored};
 use model::{Batch, Sink, Source};
@@ -13,26 +13,28 @@ use std::sync::Arc;
 
 impl Pipeline {
     /// Adds the delta `points` of a request that was admitted to the totals of their series, and stores the totals.
-    pub async fn write_deltas(&self, ticket: &Ticket, mut points: Batch) -> Result<Stored, Error> {
+    pub async fn write_deltas(&self, ticket: &Ticket, mut points: Points) -> Result<Stored, Error> {
         let scope = &ticket.scope;
         self.catalog.create_on_demand(&scope.namespace).await?;
         let namespace = self.catalog.resolve(&scope.namespace).await?;
+        if !self.env.settings().query.start_timestamps {
+            let advice = "`increase` and `rate` miss the first point of deltas, and rare ones; set `query_start_timestamps`";
+            self.detector.suggest(advice, || format!("in `{}`", namespace.name()));
+        }
         let key = self.env.engine.key();
         let limits = Limits { account: scope.account.clone(), ..self.env.settings().ingest };
         let mut stored = Stored::nothing();
-        // The series that relabelling drops get no helper series.
-        if let Some(relabeler) = namespace.relabeler(&self.env.resources.ledger)? {
-            let dropped = block_if(true, || {
-                ingest::add_labels(&mut points, &scope.labels, key, &limits)?;
-                relabeler.filter(&mut points, key, &limits, self.env.clock().running_ms())
-            })?;
-            self.count_skipped(&mut stored, dropped, Counted::default());
-        }
-        if points.series.is_empty() {
+        let relabeler = namespace.relabeler(&self.env.resources.ledger)?;
+        let batch = &mut points.batch;
+        let dropped = block_if(true, || {
+            ingest::add_labels(batch, &scope.labels, key, &limits)?;
+            relabeler.map(|one| one.apply(batch, key, &limits, self.env.clock().running_ms())).transpose()
+        })?;
+        self.count_skipped(&mut stored, dropped.unwrap_or_default(), Counted::default());
+        if batch.series.is_empty() {
             return Ok(stored);
         }
-        let mut deltas =
-            block_if(true, || Deltas::new(points, &scope.labels, key, &limits, &mut stored.problems))?;
+        let mut deltas = block_if(true, || Deltas::new(points, key, &limits, &mut stored.problems))?;
         let state = Scope {
             consistency: Some(Consistency::Majority),
             account: scope.account.clone(),

@@ -11,11 +11,11 @@ pub enum Origin {
     Import,
     /// The summaries in an export.
     Summaries,
-    /// The totals of a client's deltas.
+    /// The totals of a client's deltas, which are already relabelled.
     Delta,
     /// The helper series of deltas.
     DeltaState,
-    /// Samples of an elected replica that fill gaps near a failover.
+    /// Samples of a replica that fill gaps while their sender waits.
     Failover,
     /// Held samples of a standby replica that fill gaps.
     Standby,
@@ -82,10 +82,7 @@ impl Origin {
                 (SENDER, &[AddLabels, CheckClock, Relabel, SplitPairs, LimitLate, Charge, Assign])
             }
             Origin::Summaries => (SENDER, &[AddLabels, CheckTiers, Relabel, Charge, Assign]),
-            Origin::Delta => (
-                &[Queue],
-                &[AddLabels, CheckClock, Relabel, SplitPairs, LimitLate, Charge, Assign, RefuseDeleted],
-            ),
+            Origin::Delta => (&[Queue], &[CheckClock, SplitPairs, LimitLate, Charge, Assign, RefuseDeleted]),
             Origin::DeltaState => (&[Queue], &[CheckClock, Assign, RefuseDeleted]),
             Origin::Failover => (&[], &[Assign, RefuseDeleted]),
             Origin::Standby => (&[], &[Assign, DropDeleted]),

@@ -58,13 +58,22 @@ impl Pipeline {
         batch.clear_rows();
         let key = self.env.engine.key();
         let clock = self.env.clock();
-        let mut decoded = (rows.fill)(batch, key, &limits)?;
+        let is_relabeled =
+            ticket.origin.passes(Stage::Relabel) && !namespace.config.write_relabel_configs.is_empty();
+        let lenient = is_relabeled.then(|| limits.before_relabeling());
+        let mut decoded = (rows.fill)(batch, key, lenient.as_ref().unwrap_or(&limits))?;
+        if is_relabeled {
+            batch.series.iter_mut().for_each(|series| series.checked = false);
+        }
         let mut relabeled = Counted::default();
         let mut senders = Senders::new();
         for stage in ticket.origin.route().1 {
             match stage {
                 Stage::AddLabels => ingest::add_labels(batch, &ticket.scope.labels, key, &limits)?,
-                Stage::CheckClock => clock.compare(namespace.name(), batch, rows.assigned_time)?,
+                Stage::CheckClock => {
+                    filter::reject_outliers(batch, clock, &mut decoded.problems);
+                    clock.compare(namespace.name(), batch, rows.assigned_time)?
+                }
                 Stage::CheckTiers => {
                     tiers::check_imported(&namespace.config.downsample, batch, clock.now().0)
                         .map_err(Error::Invalid)?

@@ -6,11 +6,13 @@ use crate::resources::Environment;
 use common::time::print_duration_ms;
 use model::{Account, Batch, Labels, Matcher, Samples, Selection, Share, Source, TimeRange, labels};
 use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(5);
+const ADVICE_LIFETIME: Duration = Duration::from_secs(300);
 /// Age up to which samples are examined.
 const RECENT_MS: i64 = 300_000;
 /// Number of samples that must show the rhythm of two senders.
@@ -31,6 +33,8 @@ pub struct PairDetector {
     /// A series and its namespace.
     offered: Mutex<Option<(NamespaceId, Labels)>>,
     suggestion: Mutex<Option<String>>,
+    /// Advice from the write routes, with the time at which it ends.
+    reported: Mutex<BTreeMap<&'static str, Duration>>,
 }
 
 impl PairDetector {
@@ -39,8 +43,8 @@ impl PairDetector {
         catalog: Arc<Catalog>,
         queries: Arc<Queries>,
     ) -> Arc<PairDetector> {
-        let (has_series, offered, suggestion) = Default::default();
-        Arc::new(PairDetector { env, catalog, queries, has_series, offered, suggestion })
+        let (has_series, offered, suggestion, reported) = Default::default();
+        Arc::new(PairDetector { env, catalog, queries, has_series, offered, suggestion, reported })
     }
 
     /// Takes one series of a write if the next look needs it. Otherwise this only loads a flag.
@@ -54,9 +58,20 @@ impl PairDetector {
             .then(|| (namespace.id.clone(), Labels::from_canonical(bytes)));
     }
 
-    /// Returns advice if this node has seen a pair of senders that no setting handles.
+    /// Returns advice if this node has seen senders that need a setting.
     pub fn suggestion(&self) -> Option<String> {
-        self.suggestion.lock().clone()
+        let mut reported = self.reported.lock();
+        reported.retain(|_, until| self.env.now() < *until);
+        let all =
+            self.suggestion.lock().clone().into_iter().chain(reported.keys().map(|text| text.to_string()));
+        all.reduce(|all, one| all + "; " + &one)
+    }
+
+    /// Shows `advice` for a while. Only the log names the `sender`.
+    pub fn suggest(&self, advice: &'static str, sender: impl FnOnce() -> String) {
+        if self.reported.lock().insert(advice, self.env.now() + ADVICE_LIFETIME).is_none() {
+            tracing::warn!(sender = sender(), "{advice}");
+        }
     }
 
     pub(crate) async fn run(self: Arc<Self>) {

@@ -60,12 +60,22 @@ async fn retried_delta_does_not_bring_back_deleted_totals() {
     let send = async |series: &str, times: &[i64]| {
         let mut points = Batch::default();
         decode(&[series], times, &mut points, node.key).unwrap();
-        node.db.writes.write_deltas(&node.ticket(Origin::Client), points).await.unwrap();
+        node.db
+            .writes
+            .write_deltas(
+                &node.ticket(Origin::Client),
+                ingest::otlp::deltas::Points { batch: points, ..Default::default() },
+            )
+            .await
+            .unwrap();
     };
     send(r#"m{user="a"}"#, &[1, 2, 3]).await;
     send(r#"m{user="b"}"#, &[4]).await;
     node.delete("team", "{user='a'}", TimeRange::ALL).await;
-    assert_eq!(node.stored().await, ["m [4]", "sarsen_delta_points [4]", "sarsen_delta_totals [4]"]);
+    assert_eq!(
+        node.stored().await,
+        ["m [4]", "sarsen_delta_points [4]", "sarsen_delta_points [4]", "sarsen_delta_totals [4]"]
+    );
     send(r#"m{user="a"}"#, &[1]).await;
     assert_eq!(node.stored().await[..2], ["m [1]", "m [4]"]);
     node.delete("team", "m", TimeRange::ALL).await;

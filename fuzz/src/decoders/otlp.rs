@@ -18,7 +18,7 @@ pub fn check(bytes: &[u8]) -> bool {
     let format = if is_set(0) { Format::Json } else { Format::Protobuf };
     super::check_batch(|batch, key, limits| {
         let (mut decoded, export) = otlp::decode(body, format, &options, batch, key, limits)?;
-        let deltas = Deltas::new(export.deltas, &[], key, limits, &mut decoded.problems)?;
+        let deltas = Deltas::new(export.deltas, key, limits, &mut decoded.problems)?;
         super::check_batch(|batch, key, limits| {
             deltas.fill(Target::Points, batch, key, limits).map(|()| Default::default())
         });

@@ -14,7 +14,7 @@ use crate::exposition::{self, Format, Options, Progress, protobuf};
 use crate::problems::Reason;
 use crate::store::Decoded;
 use crate::{Limits, Refusal, json_lines};
-use model::{Account, Batch, SeriesKey};
+use model::{Batch, SeriesKey};
 use pieces::Pieces;
 
 /// Default amount of text per batch.
@@ -197,16 +197,16 @@ impl Import {
         Ok(decoded)
     }
 
-    /// Like [`Import::decode`], and keeps the memory of the batch in `account`.
+    /// Like [`Import::decode`], under other limits, whose account keeps the memory of the batch.
     pub fn decode_within(
         &mut self,
         batch: &mut Batch,
         key: SeriesKey,
-        account: &Account,
+        limits: &Limits,
     ) -> Result<Decoded, Refusal> {
-        let before = std::mem::replace(&mut self.limits.account, account.clone());
+        let before = std::mem::replace(&mut self.limits, limits.clone());
         let decoded = self.decode(batch, key);
-        self.limits.account = before;
+        self.limits = before;
         decoded
     }
 

@@ -192,7 +192,9 @@ impl<'a> Labeler<'a> {
     #[inline]
     pub fn add(&mut self, (attribute, value): (&'a [u8], Value<'a>)) -> Result<(), Fault> {
         let value = value.text(&mut self.value, self.limits)?;
-        self.limits.check_label(attribute, value)?;
+        self.limits
+            .check_label(attribute, value)
+            .map_err(|why| Fault::Attribute(crate::series::Quoted(attribute).to_string(), why))?;
         let name = names::label(attribute, self.options, &mut self.name)?;
         self.set.push(name, value, Rank::Joined(attribute));
         Ok(self.limits.check_label_count(self.set.len())?)

@@ -1,18 +1,23 @@
 //! Sums delta points to cumulative series, without state in any node's memory.
 //!
-//! Each series of deltas has two helper series in the database, with the label `stream` as its id:
+//! Each series of deltas has helper series in the database, with the label `stream` as its id. A *source* is one of the
+//! resources, scopes and attribute sets that map to the series.
 //!
 //! ```text
-//! 1. write the points to             sarsen_delta_points{metric, stream}
-//! 2. read the last hour of that and  sarsen_delta_totals{metric, stream}
+//! 1. write the points to             sarsen_delta_points{metric, stream, source}
+//! 2. read the last hour of those, of sarsen_delta_points{metric, stream} and of sarsen_delta_totals{metric, stream}
 //! 3. write the total at each point, from this request's first one on, to the totals and to the series itself
 //! ```
+//!
+//! The first total of a run has a start timestamp, from which `increase` counts it.
+//!
+//! Step 3 also writes the sum of the sources to the points without a source, which are all that 553c19ac knows.
 //!
 //! A retry stores the same point again, so it is counted once. Steps 1 and 2 use majorities, so of two concurrent requests
 //! at least one sees the other's points. A total that includes more points is greater, so the conflict rule keeps it. A
 //! negative delta is the exception: it cannot lower totals that are already stored for later times.
 //!
-//! The totals are not read from the series itself, because relabelling may change or drop that.
+//! The totals are not read from the series itself, because other senders and pairs may write to that.
 
 use crate::builder::Builder;
 use crate::problems::{Problems, Reason};
@@ -20,14 +25,14 @@ use crate::series::{self, Text};
 use crate::{Limits, Refusal};
 use model::batch::HistogramRow;
 use model::histogram::FloatHistogram;
-use model::labels::{self, METRIC_NAME};
+use model::labels::METRIC_NAME;
 use model::reserved::{self, METRIC, Reserved, STREAM};
 use model::value::Value;
 use model::{
     Account, Batch, Error, Exemplar, Labels, MatchOp, Matcher, Samples, Selection, SeriesId, SeriesKey,
     SeriesSet, TimeRange, Timestamp,
 };
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 const POINTS: &str = Reserved::DeltaPoints.name();
@@ -35,6 +40,12 @@ const TOTALS: &str = Reserved::DeltaTotals.name();
 
 /// How far before a request's first point the helper series are read. A total restarts at zero after a longer pause.
 const LOOKBACK_MS: i64 = 3_600_000;
+
+/// Maximum age of a first point's start that is kept, and the age that is assumed otherwise.
+const START_AGE_MAX_MS: i64 = 300_000;
+const START_AGE_MS: i64 = 15_000;
+/// The label with the source of points.
+pub(crate) const SOURCE: &str = "source";
 
 /// Maximum number of streams in one selector.
 pub const STREAMS_PER_SELECTOR: usize = 1000;
@@ -54,21 +65,49 @@ pub struct Deltas {
     exemplars: Vec<Exemplar>,
 }
 
+/// The translated delta points of one request.
+#[derive(Debug, Default)]
+pub struct Points {
+    pub batch: Batch,
+    /// The source of each series, by the positions of its first float and histogram.
+    pub sources: HashMap<(u32, u32), u64>,
+}
+
+type Rows = Vec<(i64, Value)>;
+
 struct Stream {
     series: Labels,
-    points: Vec<u8>,
-    totals: Vec<u8>,
-    /// The request's points, and after [`Deltas::sum`] the totals.
-    rows: Vec<(i64, Value)>,
+    points: Labels,
+    /// The request's points by source.
+    sent: BTreeMap<u64, Rows>,
+    first_ms: i64,
+    /// The start of the first point, and whether that begins a run.
+    start_ms: i64,
+    is_first: bool,
+    /// The results of [`Deltas::sum`].
+    sums: Rows,
+    totals: Rows,
 }
 
 impl Stream {
-    fn first_timestamp(&self) -> i64 {
-        self.rows.iter().map(|(timestamp, _)| *timestamp).min().unwrap_or(i64::MAX)
+    fn range(&self) -> TimeRange {
+        TimeRange { min: Timestamp(self.first_ms - LOOKBACK_MS), max: Timestamp::MAX }
     }
 
-    fn range(&self) -> TimeRange {
-        TimeRange { min: Timestamp(self.first_timestamp() - LOOKBACK_MS), max: Timestamp::MAX }
+    fn push(&mut self, source: u64, time: i64, start: i64, delta: Value) {
+        if time < self.first_ms {
+            self.first_ms = time;
+            self.start_ms =
+                if (time - START_AGE_MAX_MS..time).contains(&start) { start } else { time - START_AGE_MS };
+        }
+        self.sent.entry(source).or_default().push((time, delta));
+    }
+
+    fn sum(&mut self, points: BTreeMap<i64, Value>, totals: BTreeMap<i64, Value>) {
+        self.is_first = points.keys().next() == Some(&self.first_ms) && !totals.contains_key(&self.first_ms);
+        let own = BTreeSet::from_iter(self.sent.values().flatten().map(|(time, _)| *time));
+        self.sums = own.into_iter().filter_map(|time| Some((time, points.get(&time)?.clone()))).collect();
+        self.totals = accumulate(points, totals, self.first_ms);
     }
 }
 
@@ -77,23 +116,21 @@ fn stream_label(id: SeriesId) -> String {
 }
 
 /// Returns the selector for the helper series of at most [`STREAMS_PER_SELECTOR`] streams. The id of a stream is the
-/// [hash](SeriesKey::hash) of its labels before relabelling.
+/// [hash](SeriesKey::hash) of its labels.
 pub fn helpers_of(streams: impl Iterator<Item = SeriesId>) -> Result<Vec<Matcher>, model::regex::Error> {
     let ids: Vec<_> = streams.map(stream_label).collect();
     Ok(vec![reserved::delta_helpers(), Matcher::new(STREAM, MatchOp::Matches, ids.join("|"))?])
 }
 
 impl Deltas {
-    /// Groups the points in `batch`. `extra_labels` will be set on every series, so they distinguish streams too.
+    /// Groups points that have their final labels.
     pub fn new(
-        mut batch: Batch,
-        extra_labels: &[(String, String)],
+        Points { batch, sources }: Points,
         key: SeriesKey,
         limits: &Limits,
         problems: &mut Problems,
     ) -> Result<Deltas, Refusal> {
-        crate::add_labels(&mut batch, extra_labels, key, limits)?;
-        limits.reserve(batch.memory() + 256 * batch.series.len())?;
+        limits.reserve(batch.memory() + 1024 * batch.series.len())?;
         let (mut streams, mut canonical) = (BTreeMap::new(), Vec::new());
         for one in &batch.series {
             let raw = batch.labels(one);
@@ -114,19 +151,36 @@ impl Deltas {
             let id = key.hash(bytes);
             let stream = streams.entry(id).or_insert_with(|| {
                 let series = Labels::from_canonical(bytes);
-                let helper = |name| {
-                    let (mut helper, metric) = (Vec::new(), series.metric_name().unwrap_or_default());
-                    for (name, value) in [(METRIC_NAME, name), (METRIC, metric), (STREAM, &stream_label(id))]
-                    {
-                        labels::push(&mut helper, name.as_bytes(), value.as_bytes());
-                    }
-                    helper
-                };
-                Stream { points: helper(POINTS), totals: helper(TOTALS), series, rows: Vec::new() }
+                let points = [
+                    (METRIC_NAME, POINTS),
+                    (METRIC, series.metric_name().unwrap_or_default()),
+                    (STREAM, &stream_label(id)),
+                ];
+                let points =
+                    points.iter().fold(Labels::default(), |labels, (name, value)| labels.with(name, value));
+                let (sent, sums, totals) = Default::default();
+                Stream {
+                    series,
+                    points,
+                    sent,
+                    first_ms: i64::MAX,
+                    start_ms: 0,
+                    is_first: false,
+                    sums,
+                    totals,
+                }
             });
-            stream.rows.extend(floats.map(|(at, delta)| (at, Value::Float(delta))));
+            let source = sources.get(&(one.floats_at, one.histograms_at)).copied().unwrap_or(0);
+            for (row, (time, delta)) in one.floats().zip(floats) {
+                stream.push(source, time, batch.starts.get(row).copied().unwrap_or(0), Value::Float(delta));
+            }
             for row in batch.histograms.get(one.histograms()).unwrap_or_default() {
-                stream.rows.push((row.timestamp, Value::Histogram(Arc::new(row.histogram.clone()))));
+                stream.push(
+                    source,
+                    row.timestamp,
+                    row.start,
+                    Value::Histogram(Arc::new(row.histogram.clone())),
+                );
             }
         }
         Ok(Deltas { streams, exemplars: batch.exemplars })
@@ -141,23 +195,28 @@ impl Deltas {
         limits: &Limits,
     ) -> Result<(), Refusal> {
         let mut builder = Builder::new(batch, key, limits);
-        for stream in self.streams.values().filter(|stream| !stream.rows.is_empty()) {
-            builder.encoded_series(match target {
-                Target::Points => &stream.points,
-                Target::Totals => &stream.totals,
-                Target::Series => stream.series.as_bytes(),
-            })?;
-            for &(timestamp, ref value) in &stream.rows {
-                match value {
-                    Value::Float(value) => builder.float(timestamp, 0, *value)?,
-                    Value::Histogram(histogram) => {
-                        builder.histogram(HistogramRow {
-                            timestamp,
-                            start: 0,
-                            histogram: (**histogram).clone(),
-                        })?;
+        let mut write = |labels: &Labels, rows: &[(i64, Value)], mut first_start: i64| {
+            if !rows.is_empty() {
+                builder.encoded_series(labels.as_bytes())?;
+            }
+            rows.iter().try_for_each(|&(timestamp, ref value)| {
+                match (value, std::mem::take(&mut first_start)) {
+                    (Value::Float(value), start) => builder.float(timestamp, start, *value),
+                    (Value::Histogram(histogram), start) => {
+                        builder.histogram(HistogramRow { timestamp, start, histogram: (**histogram).clone() })
                     }
                 }
+            })
+        };
+        for Stream { series, points, sent, start_ms, is_first, sums, totals, .. } in self.streams.values() {
+            let start = if *is_first { *start_ms } else { 0 };
+            match target {
+                Target::Points => sent.iter().try_for_each(|(source, rows)| {
+                    write(&points.with(SOURCE, &format!("{source:016x}")), rows, 0)
+                })?,
+                Target::Totals => write(points, sums, 0)
+                    .and_then(|()| write(&points.with(METRIC_NAME, TOTALS), totals, start))?,
+                Target::Series => write(series, totals, start)?,
             }
         }
         if target == Target::Series {
@@ -173,40 +232,60 @@ impl Deltas {
             let matchers = helpers_of(streams.iter().map(|(id, _)| **id))?;
             let ranges = streams.iter().map(|(_, stream)| stream.range());
             let range = ranges.min_by_key(|range| range.min).unwrap_or(TimeRange::ALL);
-            let series_max = 4 * STREAMS_PER_SELECTOR;
-            Ok(Selection { matchers, range, series_max, shards: None, account: account.clone() })
+            Ok(Selection { matchers, range, series_max: usize::MAX, shards: None, account: account.clone() })
         };
         streams.chunks(STREAMS_PER_SELECTOR).map(select).collect()
     }
 
-    /// Replaces the points with totals. `sets` are the results of the selections, made after the points were stored.
+    /// Computes the totals. `sets` are the results of the selections, made after the points were stored.
     pub fn sum(&mut self, sets: &[Box<dyn SeriesSet>], account: &Account) -> Result<(), Error> {
-        let found: HashMap<_, _> = sets
-            .iter()
-            .flat_map(|set| (0..set.len()).map(move |index| (set.labels(index), (set, index))))
-            .collect();
+        let mut found = HashMap::<_, BTreeMap<_, _>>::new();
+        for (set, index) in sets.iter().flat_map(|set| (0..set.len()).map(move |index| (set, index))) {
+            let labels = set.labels(index);
+            found
+                .entry(labels.with(SOURCE, "").with(METRIC_NAME, POINTS))
+                .or_default()
+                .insert(labels, (set, index));
+        }
         let mut samples = Samples::default();
         for stream in self.streams.values_mut() {
-            let mut read = |labels: &[u8]| {
-                samples.clear();
-                if let Some((set, index)) = found.get(&Labels::from_canonical(labels)) {
-                    set.read(*index, stream.range(), &mut samples)?;
-                }
+            let [mut of_sources, mut points, mut totals] = <[BTreeMap<i64, Value>; 3]>::default();
+            let mut memory = account.reserve(0)?;
+            for (labels, (set, index)) in found.remove(&stream.points).unwrap_or_default() {
+                set.read(index, stream.range(), &mut samples)?;
+                memory.grow(3 * samples.memory() as u64)?;
+                let into = match (labels.metric_name(), labels.get(SOURCE)) {
+                    (Some(POINTS), Some(_)) => &mut of_sources,
+                    (Some(POINTS), None) => &mut points,
+                    (_, None) => &mut totals,
+                    _ => continue,
+                };
                 let floats =
                     samples.timestamps.iter().zip(&samples.values).map(|(at, v)| (*at, Value::Float(*v)));
-                let histograms =
-                    samples.histograms.iter().map(|(at, _, h)| (*at, Value::Histogram(h.clone())));
-                let memory = account.reserve(3 * samples.memory() as u64)?;
-                Ok::<_, Error>((floats.chain(histograms).collect(), memory))
-            };
-            let ((points, _points_memory), (totals, _totals_memory)) =
-                (read(&stream.points)?, read(&stream.totals)?);
-            stream.rows = accumulate(points, totals, stream.first_timestamp());
+                for (time, value) in floats
+                    .chain(samples.histograms.iter().map(|(at, _, h)| (*at, Value::Histogram(h.clone()))))
+                {
+                    into.entry(time).and_modify(|sum| *sum = add(sum, value.clone())).or_insert(value);
+                }
+                // The first total of a run is just its point, to which another source may have added since.
+                let histograms = samples.histograms.iter().map(|(time, start, _)| (time, start));
+                for (time, _) in samples
+                    .timestamps
+                    .iter()
+                    .zip(&samples.starts)
+                    .chain(histograms)
+                    .filter(|(_, start)| **start != 0)
+                {
+                    into.remove(time);
+                }
+            }
+            points.append(&mut of_sources);
+            stream.sum(points, totals);
             let bytes = |(_, value): &(i64, Value)| match value {
                 Value::Float(_) => size_of::<(i64, Value)>(),
                 Value::Histogram(histogram) => histogram.memory(),
             };
-            account.keep(stream.rows.iter().map(bytes).sum::<usize>() as u64)?;
+            account.keep(stream.totals.iter().chain(&stream.sums).map(bytes).sum::<usize>() as u64)?;
         }
         Ok(())
     }

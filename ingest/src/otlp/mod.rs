@@ -26,6 +26,9 @@ use crate::{Limits, Refusal, Stored, exposition};
 use model::{Batch, SeriesKey, varint};
 use serde_json::json;
 
+/// Maximum size of the problems in an answer. gRPC escapes them into a header, of which clients take 8 KiB.
+pub const MESSAGE_BYTES_MAX: usize = 2_200;
+
 /// The settings of the translation. They correspond to the `otlp` section of Prometheus's configuration.
 #[derive(Clone, Copy, Debug)]
 pub struct Options<'a> {
@@ -73,8 +76,7 @@ pub enum DeltaPolicy {
 pub struct Export {
     /// Number of data points, including rejected ones.
     pub points: u64,
-    /// The translated delta points, for [`deltas::Deltas`].
-    pub deltas: Batch,
+    pub deltas: deltas::Points,
 }
 
 /// The encoding of a request and of its response.
@@ -110,7 +112,7 @@ impl Format {
     ///
     /// The sink rejects samples, and one histogram point has several, so the reported number can be too high.
     pub fn response(self, stored: &Stored, points: u64) -> Vec<u8> {
-        let message = stored.problems.text();
+        let message = stored.problems.text_within(MESSAGE_BYTES_MAX);
         let rejected = stored.problems.tallies().map(|(_, tally)| tally.rows).sum::<u64>().min(points);
         match self {
             Format::Protobuf if message.is_empty() => Vec::new(),
@@ -188,6 +190,8 @@ enum Fault {
     Histogram(#[from] model::histogram::Invalid),
     #[error(transparent)]
     Limit(#[from] Exceeded),
+    #[error("{1} in the attribute {0}")]
+    Attribute(String, Exceeded),
     /// Rejects the whole request.
     #[error(transparent)]
     Request(#[from] Refusal),

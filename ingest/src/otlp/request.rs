@@ -10,6 +10,7 @@
 //! ```
 
 use super::attributes::{self, Labeler, Value};
+use super::deltas::Points;
 use super::names::{self, Unit};
 use super::point::{Kind, Point, Writer};
 use super::{DeltaPolicy, Export, Fault, Options, field, fields};
@@ -20,6 +21,7 @@ use crate::series::Quoted;
 use crate::store::Decoded;
 use crate::{Limits, Refusal, metadata};
 use model::{Batch, MetricType, SeriesKey};
+use std::collections::HashMap;
 
 const RESOURCE_METRICS: u32 = len(1);
 const RESOURCE: u32 = len(1);
@@ -78,14 +80,18 @@ pub(super) fn decode(
         described: hashbrown::HashSet::default(),
         problems: Problems::default(),
         points: 0,
+        key,
+        source: [0; 3],
+        sources: HashMap::new(),
     };
     for resource in fields(Cursor::new(body), RESOURCE_METRICS) {
         visitor.resource(resource?)?;
     }
     let problems = std::mem::take(&mut visitor.problems);
     let (exemplars, points) = (visitor.writer.exemplars, visitor.points);
+    let sources = std::mem::take(&mut visitor.sources);
     drop(visitor);
-    Ok((Decoded { problems, exemplars }, Export { points, deltas }))
+    Ok((Decoded { problems, exemplars }, Export { points, deltas: Points { batch: deltas, sources } }))
 }
 
 #[derive(Default)]
@@ -147,11 +153,16 @@ struct Visitor<'a> {
     described: hashbrown::HashSet<(&'a [u8], &'a [u8]), foldhash::fast::RandomState>,
     problems: Problems,
     points: u64,
+    key: SeriesKey,
+    /// Hashes of the current resource, scope and metric, if deltas are summed.
+    source: [u128; 3],
+    sources: HashMap<(u32, u32), u64>,
 }
 
 impl<'a> Visitor<'a> {
     fn resource(&mut self, message: Cursor<'a>) -> Result<(), Refusal> {
         let resource = field(message, RESOURCE)?;
+        self.source[0] = self.identify(resource, &[RESOURCE_ATTRIBUTES])?;
         self.shared.clear();
         self.times.clear();
         let (mut identity, mut has_others) = ([None; IDENTIFYING.len()], false);
@@ -188,6 +199,15 @@ impl<'a> Visitor<'a> {
         Ok(())
     }
 
+    /// Returns a hash of some fields that does not depend on their order.
+    fn identify(&self, message: Cursor<'a>, keys: &[u32]) -> Result<u128, Malformed> {
+        let mut all = keys
+            .iter()
+            .filter(|_| self.options.delta == DeltaPolicy::Sum)
+            .flat_map(|key| fields(message, *key));
+        all.try_fold(0u128, |sum, field| Ok(sum.wrapping_add(self.key.hash(field?.rest()).0)))
+    }
+
     /// Adds a label to the following points. It is left out if its name is unusable or taken, or if there are
     /// already too many for any point.
     fn share(&mut self, name: &[u8], value: Value, rank: Rank<'a>) -> Result<(), Refusal> {
@@ -206,6 +226,7 @@ impl<'a> Visitor<'a> {
 
     fn scope(&mut self, message: Cursor<'a>) -> Result<(), Refusal> {
         let scope = field(message, SCOPE)?;
+        self.source[1] = self.identify(scope, &[NAME, VERSION, SCOPE_ATTRIBUTES])?;
         if self.options.promote_scope_metadata && !field(scope, NAME)?.is_done() {
             for (name, value) in [
                 ("otel_scope_name", field(scope, NAME)?),
@@ -220,7 +241,9 @@ impl<'a> Visitor<'a> {
             }
         }
         for metric in fields(message, METRICS) {
-            let metric = Metric::read(metric?)?;
+            let metric = metric?;
+            self.source[2] = self.identify(metric, &[NAME, UNIT])?;
+            let metric = Metric::read(metric)?;
             self.points += metric.points;
             if let Some((kind, data)) = metric.data.filter(|_| metric.points > 0) {
                 let outcome = self.metric(&metric, kind, data);
@@ -277,12 +300,18 @@ impl<'a> Visitor<'a> {
         let native = self.writer.native(&self.point, kind)?;
         self.limits.check_label_count(self.shared.len())?;
         for (name, value, rank) in &self.shared {
-            self.limits.check_label(name, value)?;
+            self.limits
+                .check_label(name, value)
+                .map_err(|why| Fault::Attribute(Quoted(name).to_string(), why))?;
             self.labels.set.push(name, value, *rank);
         }
         self.labels.set.finish(kind.varying_label());
         let builder = if is_summed && !self.point.is_stale { &mut self.deltas } else { &mut self.builder };
         self.writer.write(&self.point, native, message, kind, &self.labels.set, builder)?;
+        for one in self.deltas.batch.series.get(self.sources.len()..).unwrap_or_default() {
+            let source = self.source.iter().fold(one.id.0, |hash, part| hash.rotate_left(7) ^ part);
+            self.sources.insert((one.floats_at, one.histograms_at), source as u64);
+        }
         if self.times.last() != Some(&self.point.time) {
             self.builder.budget.take(size_of::<i64>())?;
             self.times.push(self.point.time);
@@ -337,7 +366,7 @@ impl<'a> Visitor<'a> {
             Err(fault @ (Fault::NoTemporality | Fault::Delta)) => (Reason::Temporality, fault),
             Err(fault @ (Fault::NoTime | Fault::NoValue)) => (Reason::Malformed, fault),
             Err(fault @ (Fault::BucketIndex | Fault::Histogram(_))) => (Reason::InvalidHistogram, fault),
-            Err(fault @ Fault::Limit(_)) => (Reason::Limit, fault),
+            Err(fault @ (Fault::Limit(_) | Fault::Attribute(..))) => (Reason::Limit, fault),
         };
         self.problems.add(reason, points, || format!("metric {}: {fault}", Quoted(metric)));
         Ok(())

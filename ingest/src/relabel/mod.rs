@@ -74,28 +74,6 @@ impl Relabeler {
         limits: &Limits,
         now_ms: u64,
     ) -> Result<Counted, Refusal> {
-        self.run(batch, key, limits, now_ms, true)
-    }
-
-    /// Removes the series that [`Relabeler::apply`] would drop, and leaves the labels of the others unchanged.
-    pub fn filter(
-        &self,
-        batch: &mut Batch,
-        key: SeriesKey,
-        limits: &Limits,
-        now_ms: u64,
-    ) -> Result<Counted, Refusal> {
-        self.run(batch, key, limits, now_ms, false)
-    }
-
-    fn run(
-        &self,
-        batch: &mut Batch,
-        key: SeriesKey,
-        limits: &Limits,
-        now_ms: u64,
-        rewrites: bool,
-    ) -> Result<Counted, Refusal> {
         let has_room = self.ledger.pressure() == Pressure::None;
         let is_stale = |cache: &Cache| cache.bytes > 0 && (!has_room || now_ms > cache.since_ms + AGE_MAX_MS);
         if is_stale(&self.cache.read()) {
@@ -122,7 +100,6 @@ impl Relabeler {
             };
             match outcome {
                 Outcome::Kept => {}
-                Outcome::Rewritten(..) if !rewrites => {}
                 Outcome::Dropped => {
                     dropped.samples += u64::from(one.floats_len);
                     dropped.histograms += u64::from(one.histograms_len);
@@ -147,7 +124,6 @@ impl Relabeler {
                 .unwrap_or_else(|| learned.entry(id).or_insert_with(|| evaluate(raw)))
             {
                 Outcome::Kept => {}
-                Outcome::Rewritten(..) if !rewrites => {}
                 Outcome::Rewritten(_, labels) if series::check(labels, &mut Vec::new(), limits).is_ok() => {
                     budget.take(labels.len())?;
                     exemplar.series = Labels::from_canonical(labels);

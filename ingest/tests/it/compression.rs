@@ -1,4 +1,4 @@
-//! Tests of gzip and zstd.
+//! Tests of the compressions.
 
 use crate::allocations;
 use ingest::Limits;
@@ -16,6 +16,19 @@ fn compress(compression: Compression, bytes: &[u8]) -> Vec<u8> {
     encoder.finish().unwrap()
 }
 
+fn in_steps(compression: Compression, body: &[u8], len: usize) -> Vec<u8> {
+    let mut decompressor = Decompressor::new(compression, &Default::default());
+    let mut pending = Vec::new();
+    let mut output = Vec::new();
+    for bytes in body.chunks(len).chain([&[][..]]) {
+        pending.extend_from_slice(bytes);
+        let mut input = pending.as_slice();
+        while decompressor.step(&mut input, bytes.is_empty(), &mut output).unwrap() {}
+        pending.drain(..pending.len() - input.len());
+    }
+    output
+}
+
 const BOTH: [Compression; 2] = [Compression::Gzip, Compression::Zstd];
 
 #[test]
@@ -29,15 +42,7 @@ fn concatenated_files_are_decompressed_however_they_arrive() {
             [&compress(compression, text.as_bytes()), skippable, &compress(compression, b"end")].concat();
         let expected = format!("{text}end");
         assert!(decompress(&body, None, &Limits::default()).unwrap() == expected.as_bytes());
-        let (mut decompressor, mut pending, mut output) =
-            (Decompressor::new(compression), Vec::new(), Vec::new());
-        for bytes in body.chunks(999).chain([&[][..]]) {
-            pending.extend_from_slice(bytes);
-            let mut input = pending.as_slice();
-            while decompressor.step(&mut input, bytes.is_empty(), &mut output).unwrap() {}
-            pending.drain(..pending.len() - input.len());
-        }
-        assert!(output == expected.as_bytes(), "{compression:?}");
+        assert!(in_steps(compression, &body, 999) == expected.as_bytes(), "{compression:?}");
     }
 }
 
@@ -70,4 +75,28 @@ fn decompression_stops_at_the_limit() {
     assert_eq!(ingest::remote_write::decompress(&zstd, &mut Vec::new(), &limits).unwrap_err().status, 400);
     let wide = decompress(b"\x28\xb5\x2f\xfd\x00\x88\x01\x00\x00", None, &limits).unwrap_err();
     assert!(wide.message.contains("--long"), "{wide}");
+}
+
+#[test]
+fn both_forms_of_snappy_and_deflate_are_decompressed_however_they_arrive() {
+    use std::io::Read;
+    let text = String::from_iter((0..90_000).map(|n| format!("m {n}\n"))).into_bytes();
+    let read = |reader: &mut dyn Read| {
+        let mut all = Vec::new();
+        reader.read_to_end(&mut all).map(|_| all).unwrap()
+    };
+    for (compression, body) in [
+        (Compression::Snappy, snap::raw::Encoder::new().compress_vec(&text).unwrap()),
+        (Compression::Snappy, read(&mut snap::read::FrameEncoder::new(&text[..]))),
+        (Compression::Deflate, read(&mut flate2::read::ZlibEncoder::new(&text[..], Default::default()))),
+        (Compression::Deflate, read(&mut flate2::read::DeflateEncoder::new(&text[..], Default::default()))),
+    ] {
+        assert!(
+            [7, body.len()].iter().all(|len| in_steps(compression, &body, *len) == text),
+            "{compression:?}"
+        );
+        assert!(decompress(&body[..body.len() - 1], Some(compression), &Limits::default()).is_err());
+        let small = Limits { decoded_bytes_max: 1000, ..Limits::default() };
+        assert!(decompress(&body, Some(compression), &small).unwrap_err().limit.is_some());
+    }
 }

@@ -72,7 +72,7 @@ fn an_influx_string_is_stored_only_if_it_is_a_number() {
         influx::decode(body.as_bytes(), &Options::default(), &mut Batch::default(), KEY, &Limits::default());
     assert_eq!(skipped.unwrap().1, 4);
     let (series, problems) = influx_with("m s=\"only\"", Options::default());
-    assert!(series.is_empty() && problems.contains("send text as tags"), "{problems}");
+    assert!(series.is_empty() && problems.is_empty(), "{problems}");
 }
 
 #[test]
@@ -132,12 +132,12 @@ fn a_bad_influx_line_is_named_and_stores_none_of_its_fields() {
 
 #[test]
 fn a_graphite_line_has_only_its_own_tags() {
-    let text = "a;x=1 1\nb;x=1 2\nc;y=2;bad 3\nd;y=2;bad 4\ne;x=1 5\nf 6\ng;long_name_b=1;long_name_a=2 7\n";
+    let text = "a;x=1 1\nb;x=1 2\nc;y=2;bad 3\nd;y=2;=bad 4\ne;x=1 5\nf 6\ng;long_name_b=1;long_name_a=2 7\n";
     let (series, problems) = graphite(text, 1000);
     let names: Vec<&str> = series.iter().map(|series| series.rsplit_once(' ').unwrap().0).collect();
     let long = r#"g{long_name_a="2", long_name_b="1"}"#;
-    assert_eq!(names, [r#"a{x="1"}"#, r#"b{x="1"}"#, r#"e{x="1"}"#, "f", long]);
-    assert!(problems.contains("a tag has no `=`"), "{problems}");
+    assert_eq!(names, [r#"a{x="1"}"#, r#"b{x="1"}"#, r#"c{y="2"}"#, r#"d{y="2"}"#, r#"e{x="1"}"#, "f", long]);
+    assert_eq!(problems, "");
 }
 
 /// Returns `text` as editors and shells on several systems save it.
@@ -174,7 +174,7 @@ fn files_from_any_system_give_the_same_data() {
 
 #[test]
 fn a_graphite_path_is_the_name_and_its_tags_are_labels() {
-    let text = "a.b;z=1;A=x=y;e=; 1.5 1700000000.9\nwith space\t-2  1700000000\nnow 1 -1\nzero nan 0\nms 1 1700000000123\n";
+    let text = "a.b;z=1;A=x=y;e=; 1.5 1700000000.9\nwith space\t-2  1700000000\nnow 1 -1\nnone nan 0\nzero 2 0\nms 1 1700000000123\n";
     let (series, problems) = graphite(text, 1000);
     assert_eq!(problems, "");
     assert_eq!(
@@ -182,7 +182,7 @@ fn a_graphite_path_is_the_name_and_its_tags_are_labels() {
         [
             "ms 1700000000123=1",
             "now 1700000000999=1",
-            "zero 1700000000999=NaN",
+            "zero 1700000000999=2",
             r#"{"a.b", A="x=y", z="1"} 1700000000000=1.5"#,
             r#"{"with space"} 1700000000000=-2"#,
         ]
@@ -196,7 +196,6 @@ fn a_bad_graphite_line_is_quoted_and_the_others_are_stored() {
         (";t=1 1 1", "expected `path"),
         ("a 1,5 1", "the value is not a number: \"a 1,5 1\""),
         ("a 1 today", "the timestamp"),
-        ("a;t 1 1", "a tag has no `=`"),
         ("a;t=1;t=2 1 1", "duplicated label t"),
     ] {
         let (series, problems) = graphite(format!("{line}\ngood 1 1\n"), 1000);

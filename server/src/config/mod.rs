@@ -200,6 +200,10 @@ settings! {
         graphite_listen: Option<Listen> = "none",
         /// Whether `graphite_listen` accepts every sender, even if `web_config_file` requires TLS or credentials.
         graphite_anonymous: bool = "no",
+        /// Whether the `bucket` of a write for InfluxDB 2 becomes the label `db`.
+        influx_bucket_as_db: bool = "no",
+        /// Whether M3's Influx path gives M3's names, and [its headers](../start/migrate.md#from-m3) for tags and consistency apply.
+        m3_compatibility: bool = "no",
         /// How long samples are kept: `forever`, or a duration such as `30d`. `auto`: follow the namespace `default`, initially
         /// `forever`. Applies only to a single node; in a cluster, use `sarsen ns apply`.
         retention: Auto<Retention> = "auto",

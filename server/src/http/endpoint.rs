@@ -101,7 +101,7 @@ impl Read {
         account.keep(params.memory() as u64)?;
         let scope = Scope {
             deadline: Some(db.env.deadline(timeout(&params, limits.query_timeout)?)),
-            consistency: params.consistency(&request.headers)?,
+            consistency: params.consistency(&request.headers)?.or(super::m3::of_read(&app, &request)?),
             partial: params.partial()?,
             account,
             ..scope::of_read(&params, &request, limits.labels_per_series_max)?

@@ -90,7 +90,9 @@ async fn export(State(app): State<Arc<App>>, mut request: Request<Body>) -> Resp
     let mut response = count(&app, EXPORT, answer).await;
     warning.report(&app.metrics, EXPORT, &mut response);
     *response.status_mut() = StatusCode::OK;
-    response.headers_mut().insert("grpc-accept-encoding", HeaderValue::from_static("gzip,zstd"));
+    response
+        .headers_mut()
+        .insert("grpc-accept-encoding", HeaderValue::from_static("gzip,zstd,snappy,deflate"));
     response
 }
 

@@ -139,7 +139,13 @@ impl<'a> Upload<'a> {
             pending.extend_from_slice(&bytes);
         }
         match Compression::detect(&pending).or(declared) {
-            Some(compression) => self.decompress(Decompressor::new(compression), pending, incoming).await?,
+            Some(compression) => {
+                let limits = ingest::Limits {
+                    account: self.writer.ticket.scope.account.nested(),
+                    ..self.writer.db.env.settings().ingest
+                };
+                self.decompress(Decompressor::new(compression, &limits), pending, incoming).await?
+            }
             None => {
                 self.take(&std::mem::take(&mut pending), 0).await?;
                 while let Some(bytes) = incoming.next().await? {
@@ -168,6 +174,7 @@ impl<'a> Upload<'a> {
                 return Ok(());
             }
             pending.drain(..pending.len() - input.len());
+            self.take(&[], pending.len() + decompressor.memory()).await?;
             match incoming.next().await? {
                 Some(bytes) => pending.extend_from_slice(&bytes),
                 None => is_end = true,
@@ -210,9 +217,9 @@ impl<'a> Upload<'a> {
         loop {
             let is_large = self.memory.bytes() > LARGE_BYTES;
             let fill = &mut |rows: &mut Batch, key, limits: &ingest::Limits| {
-                self.import.decode_within(rows, key, &limits.account)
+                self.import.decode_within(rows, key, limits)
             };
-            let RequestWriter { db, ticket } = &mut self.writer;
+            let RequestWriter { db, ticket, .. } = &mut self.writer;
             db.writes.renew(ticket);
             let assigned_time = self.assigned_time;
             let outcome = db

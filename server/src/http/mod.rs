@@ -29,6 +29,7 @@ pub mod json;
 mod linger;
 mod lookup;
 mod loss;
+mod m3;
 pub mod namespace;
 mod otlp;
 mod page;
@@ -90,7 +91,8 @@ pub fn routes() -> Vec<(&'static str, Access, MethodRouter<Arc<App>>)> {
     let probes = vec![
         ("/-/healthy", get(health::healthy)),
         // VictoriaMetrics's health path, which its tools check before importing.
-        ("/health", get(health::healthy)),
+        ("/health", get(influx::health_by_client)),
+        ("/influx/health", get(influx::health)),
         ("/-/ready", get(health::ready)),
         ("/ping", get(influx::ping)),
         ("/influx/ping", get(influx::ping)),

@@ -17,6 +17,9 @@ use model::Batch;
 use std::sync::Arc;
 use tonic::Code;
 
+/// The size of requests that the specification recommends to accept.
+const REQUEST_BYTES: usize = 64 << 20;
+
 /// `POST /api/v1/otlp/v1/metrics`
 pub async fn metrics(State(app): State<Arc<App>>, request: Request<Body>) -> Response {
     let (parts, body) = request.into_parts();
@@ -62,19 +65,33 @@ pub(super) async fn export(
     unframe: impl Fn(&[u8]) -> Result<(&[u8], Option<Compression>), Refusal> + Sync,
 ) -> Result<Vec<u8>, Failure> {
     static WARNINGS: Throttle = Throttle::new();
-    let writer = RequestWriter::open(app, request, params, &write::PARAMS, Vec::new())?;
+    let mut writer = RequestWriter::open(app, request, params, &write::PARAMS, Vec::new())?;
+    // A sender drops a request that is too large, so the default limits are raised where the memory allows it.
+    let defaults = ingest::Limits::default();
+    let raise = |limit: usize, default| {
+        if limit == default {
+            limit.max(REQUEST_BYTES.min(app.resources.ledger.budget() as usize / 32))
+        } else {
+            limit
+        }
+    };
+    writer.body_bytes_max = raise(writer.body_bytes_max as usize, defaults.body_bytes_max) as u64;
     let (options, mut export) = (options(&app.config), Export::default());
     let mut deltas_memory = writer.ticket.scope.account.charge(0);
     let decode = |body: &[u8], batch: &mut Batch, key, limits: &ingest::Limits| {
+        let limits = &ingest::Limits {
+            decoded_bytes_max: raise(limits.decoded_bytes_max, defaults.decoded_bytes_max),
+            ..limits.clone()
+        };
         let (message, compression) = unframe(body)?;
         let message = compression::decompress(message, compression, limits)?;
         let decoded;
         (decoded, export) = otlp::decode(&message, format, &options, batch, key, limits)?;
-        deltas_memory.set(export.deltas.memory() as u64);
+        deltas_memory.set(export.deltas.batch.memory() as u64);
         Ok(decoded)
     };
     let mut stored = writer.store_body(app, &request.headers, body, None, write::may_expand, decode).await?;
-    if !export.deltas.series.is_empty() {
+    if !export.deltas.batch.series.is_empty() {
         stored.add(writer.db.writes.write_deltas(&writer.ticket, export.deltas).await?);
     }
     if let Some(problem) = stored.problems.messages().first() {
@@ -82,7 +99,7 @@ pub(super) async fn export(
             tracing::warn!(first = problem.message, "OTLP points were rejected");
         }
         if stored.written.samples + stored.written.histograms == 0 {
-            return Err(Refusal::new(400, stored.problems.text()).into());
+            return Err(Refusal::new(400, stored.problems.text_within(otlp::MESSAGE_BYTES_MAX)).into());
         }
     }
     Ok(format.response(&stored, export.points))

@@ -188,7 +188,7 @@ pub struct Backfill {
 /// `POST /api/v1/admin/rules/backfill`
 pub async fn backfill(app: Shared, Tenant(namespace): Tenant, Typed(request): Typed<Backfill>) -> Reply {
     let time = |name, text: &str| {
-        common::time::parse_time(text)
+        common::time::parse_human_time(text, app.clock.now().0)
             .ok_or_else(|| ApiError::parameter(name, format_args!("{text:?} is not a time")))
     };
     let now_ms = app.clock.now().0;

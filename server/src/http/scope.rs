@@ -20,9 +20,6 @@ const FILTERS: &str = "extra_filters[]";
 /// Headers that restrict reads in Grafana Enterprise Metrics and M3.
 const RESTRICTING_HEADERS: [&str; 2] = ["x-prom-label-policy", "m3-restrict-by-tags-json"];
 
-/// The header that changes the labels of a write in M3.
-const MAPPING_HEADER: &str = "m3-map-tags-json";
-
 /// Returns a header that names a tenant, and has no effect.
 pub fn ignored_tenant_header(request: &Parts) -> Option<&str> {
     let mut names =
@@ -30,14 +27,14 @@ pub fn ignored_tenant_header(request: &Parts) -> Option<&str> {
     names.find(|name| *name != namespace::HEADER || !Addressed::of(request).is_by_header)
 }
 
-/// Refuses the headers in `refused`, and warns of the others that would restrict or change labels.
+/// Refuses the headers in `refused`, and warns of the others that would restrict series.
 ///
 /// An ignored tenant header is accepted, as in Mimir without multi-tenancy: senders and dashboards that were set up for Mimir
 /// always send it, and a sender drops its samples when it is refused.
 fn check_headers(request: &Parts, refused: &[&str]) -> Result<(), ApiError> {
     static WARNING: Once = Once::new();
     let names = request.headers.keys().map(|name| name.as_str());
-    for name in names.filter(|name| RESTRICTING_HEADERS.contains(name) || *name == MAPPING_HEADER) {
+    for name in names.filter(|name| RESTRICTING_HEADERS.contains(name)) {
         let text =
             format!("the header `{name}` is not supported; use the parameter `{LABEL}` or `{FILTERS}`");
         if refused.contains(&name) {

@@ -13,6 +13,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use database::{Database, Error, Origin, Rows, Scope, Ticket};
+use ingest::compression::Compression;
 use ingest::remote_write::{self, Protocol};
 use ingest::store::Decoded;
 use ingest::{Refusal, Reply, Stored};
@@ -45,7 +46,12 @@ pub fn may_expand(body: &[u8]) -> bool {
 pub async fn remote_write(State(app): State<Arc<App>>, request: Request<Body>) -> Response {
     let headers = request.headers();
     let (kind, encoding) = (text(headers, header::CONTENT_TYPE), text(headers, header::CONTENT_ENCODING));
-    let protocol = match remote_write::negotiate(kind, encoding) {
+    // The compressions that the protocol does not have.
+    let other = Compression::declared(encoding)
+        .ok()
+        .flatten()
+        .filter(|one| matches!(one, Compression::Gzip | Compression::Deflate));
+    let protocol = match remote_write::negotiate(kind, encoding.filter(|_| other.is_none())) {
         Ok(protocol) => protocol,
         Err(refusal) => return respond(Reply::refused(None, &refusal)),
     };
@@ -59,7 +65,7 @@ pub async fn remote_write(State(app): State<Arc<App>>, request: Request<Body>) -
         return "1".into_response();
     }
     let is_vmagent = headers.contains_key(VMAGENT_VERSION);
-    let outcome = receive(&app, request, protocol).await;
+    let outcome = receive(&app, request, protocol, other).await;
     let has_rejections = outcome.as_ref().is_ok_and(|stored| !stored.problems.is_empty());
     let mut response = answer(Some(protocol), outcome);
     // After 400, vmagent would send the block again, and give up zstd until it restarts.
@@ -116,7 +122,7 @@ impl Failure {
     }
 
     /// Responds for a protocol with an error format of its own, which `format` creates. A request that is too large in
-    /// any way gets 413, on which senders split it.
+    /// any way gets 413, on which Telegraf splits it. OTLP senders drop it.
     pub fn respond_with(self, format: impl FnOnce(&Reply) -> Response) -> Response {
         let is_too_large = matches!(&self, Failure::Refused(Refusal { status: 400, limit: Some(_), .. }));
         let (mut reply, rejected) = self.into_reply(None);
@@ -156,7 +162,12 @@ impl From<Refusal> for Failure {
 }
 
 /// Receives a remote write body, decodes it into a batch and stores the batch.
-async fn receive(app: &App, request: Request<Body>, protocol: Protocol) -> Result<Stored, Failure> {
+async fn receive(
+    app: &App,
+    request: Request<Body>,
+    protocol: Protocol,
+    other: Option<Compression>,
+) -> Result<Stored, Failure> {
     let (parts, body) = request.into_parts();
     let mut writer = RequestWriter::open(app, &parts, &Params::of_url(&parts)?, &PARAMS, Vec::new())?;
     // This is how all releases of `sarsen import` identify themselves.
@@ -164,15 +175,28 @@ async fn receive(app: &App, request: Request<Body>, protocol: Protocol) -> Resul
         writer.ticket.origin = Origin::Import;
     }
     let decode = |body: &[u8], rows: &mut Batch, key, limits: &ingest::Limits| {
-        remote_write::decompress(body, &mut rows.bytes, limits)?;
+        match other {
+            None => remote_write::decompress(body, &mut rows.bytes, limits)?,
+            Some(other) => other.decompress(body, &mut rows.bytes, limits, 400).map_err(|refusal| {
+                match refusal.limit {
+                    None => Refusal::new(
+                        415,
+                        format!("{refusal}; remote write usually has `Content-Encoding: snappy`"),
+                    ),
+                    Some(_) => refusal,
+                }
+            })?,
+        }
         remote_write::decode(protocol, rows, key, &app.seen, limits)
     };
-    writer.store_body(app, &parts.headers, body, None, remote_write::is_large, decode).await
+    let is_large = if other.is_some() { may_expand } else { remote_write::is_large };
+    writer.store_body(app, &parts.headers, body, None, is_large, decode).await
 }
 
 pub(super) struct RequestWriter<'a> {
     pub db: &'a Arc<Database>,
     pub ticket: Ticket,
+    pub body_bytes_max: u64,
 }
 
 impl RequestWriter<'_> {
@@ -184,16 +208,18 @@ impl RequestWriter<'_> {
         request: &Parts,
         params: &Params,
         known: &[&str],
-        labels: Vec<(String, String)>,
+        mut labels: Vec<(String, String)>,
     ) -> Result<RequestWriter<'a>, ApiError> {
         let db = app.database()?;
         let consistency = params.consistency(&request.headers)?;
         params.tolerate(known, &Warning::of(&request.extensions))?;
+        labels.extend(super::m3::of_write(app, request)?);
         let scope = scope::of_write(params, request, labels, app.config.limits.labels_per_series_max)?;
         let account = db.catalog.account(&scope.namespace, Share::Writes);
         Ok(RequestWriter {
             db,
             ticket: db.writes.ticket(Origin::Client, Scope { consistency, account, ..scope }),
+            body_bytes_max: app.config.limits.write_body_bytes_max.0,
         })
     }
 
@@ -207,11 +233,11 @@ impl RequestWriter<'_> {
         is_large: fn(&[u8]) -> bool,
         mut decode: impl FnMut(&[u8], &mut Batch, SeriesKey, &ingest::Limits) -> Result<Decoded, Refusal> + Send,
     ) -> Result<Stored, Failure> {
-        let RequestWriter { db, ticket } = self;
+        let RequestWriter { db, ticket, body_bytes_max } = self;
         let mut buffers = app.buffers.take();
         let limits = &app.config.limits;
         let bounds = Bounds {
-            bytes_max: limits.write_body_bytes_max.0,
+            bytes_max: *body_bytes_max,
             key: ingest::limits::BODY_BYTES_MAX,
             rate_min: limits.body_rate_min.0,
             account: &ticket.scope.account,

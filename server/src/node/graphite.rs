@@ -29,6 +29,10 @@ const IDLE_BYTES: usize = 2 << 10;
 /// Size above which received bytes are stored before more are read. Each batch waits for an fsync.
 const BATCH_BYTES: usize = 512 << 10;
 
+/// Length from which an unfinished line may hold its memory only while more of it arrives, and the timeout for that.
+const LONG_LINE_BYTES: usize = 64 << 10;
+const LONG_LINE_TIMEOUT: Duration = Duration::from_secs(30);
+
 const DATAGRAM_BYTES_MAX: usize = 64 << 10;
 
 /// How long a connection is still read after the node has closed its side, for the lines in transit.
@@ -76,9 +80,11 @@ async fn receive(
     loop {
         memory.set((IDLE_BYTES + text.memory()) as u64);
         let mut bytes = Vec::with_capacity(IDLE_BYTES);
+        let is_long = text.unfinished() > LONG_LINE_BYTES;
         match closes_at {
             None => tokio::select! {
                 read = socket.read_buf(&mut bytes) => read?,
+                () = sleep(LONG_LINE_TIMEOUT), if is_long => anyhow::bail!("a long line has no end"),
                 () = &mut leave => {
                     closes_at = Some(Instant::now() + LINGER);
                     socket.shutdown().await?;
@@ -90,6 +96,12 @@ async fn receive(
                 Err(_) => return Ok(()),
             },
         };
+        let is_pickle =
+            is_first && matches!(bytes[..], [0, 0..0x20, _, _, 0x80 | b'(' | b']', ..] | [0, 0, _, _]);
+        anyhow::ensure!(
+            !is_pickle,
+            "this port does not take pickle; set `DESTINATION_PROTOCOL = line` in carbon-relay"
+        );
         // This also keeps a web page from writing through a visitor's browser.
         let is_http = std::mem::take(&mut is_first)
             && [&b"POST /"[..], b"GET /"].iter().any(|start| bytes.starts_with(start));
@@ -100,6 +112,8 @@ async fn receive(
             // The text gets a copy of the bytes.
             let needed = (2 * (bytes.len() + more) + text.memory()) as u64;
             while let Err(error) = reserve_body(&app.resources, &mut memory, needed).await {
+                // Such connections would wait for each other.
+                anyhow::ensure!(!is_long, "there is no memory for a long line without an end");
                 pause_if_temporary(error.into()).await?;
             }
             bytes.reserve_exact(more);

@@ -39,7 +39,8 @@ impl Client {
         let direct = options().proxy(None).timeout_connect(proxied.as_ref().map(|_| DIRECT_TIMEOUT));
         let agents = [direct].into_iter().chain(proxied).map(|options| profile.agent_with(url, options));
         let relabeling =
-            Program::new(&profile.alert_relabel_configs, &Default::default()).map_err(anyhow::Error::msg);
+            Program::new(profile.alert_relabel_configs.as_deref().unwrap_or_default(), &Default::default())
+                .map_err(anyhow::Error::msg);
         Ok(Client {
             agents: RefCell::new(agents.collect::<Result<_, _>>()?),
             relabeling: relabeling.context("`alert_relabel_configs`")?.into(),

@@ -29,6 +29,7 @@ mod result_cache;
 mod rules;
 mod scope;
 mod search;
+mod senders;
 mod sharing;
 mod start_timestamps;
 mod write;

@@ -229,13 +229,20 @@ fn forged_label_bytes_reach_no_other_namespace() {
                 "text/plain",
                 format!("shared{{\"\"=\"{other}\",site=\"north\"}} 666\n").into(),
             ),
-            ("write", "text/plain", format!(",={other},site=north shared=666\n").into()),
         ] {
             for _ in 0..2 {
                 let answer = node.post(&format!("/ns/{own}/{path}"), &[("Content-Type", kind)], &body);
                 assert_eq!(answer.status, 400, "{own} as {other}, {path}: {}", answer.text());
             }
         }
+        // Influx skips a tag without a name, so this repeats a sample of the own series.
+        let sample: serde_json::Value = serde_json::from_str(
+            node.get(&format!("/ns/{own}/api/v1/export?match[]=shared")).text().lines().next().unwrap(),
+        )
+        .unwrap();
+        let line =
+            format!(",={other},site=north shared={} {}\n", sample["values"][0], sample["timestamps"][0]);
+        assert_eq!(node.post(&format!("/ns/{own}/write"), &[], line.as_bytes()).status, 204);
         let family = namespace::qualify("team-b", "shared");
         import(&node, own, &format!("# HELP \"{family}\" forged\n"));
     }

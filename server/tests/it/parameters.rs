@@ -258,7 +258,7 @@ fn write_routes_store_samples_and_warn_of_unknown_parameters_and_headers() {
         ("extra_labels=a=b", None, "did you mean `extra_label`?"),
         ("dry_run=false", None, "no dry run"),
         (odd.as_str(), None, "xxx"),
-        ("consistency=one&consistency=all", None, "first value of `consistency`"),
+        ("consistency=majority&consistency=all", None, "first value of `consistency`"),
         ("", Some(("X-Prom-Label-Policy", "a")), "x-prom-label-policy"),
         ("", Some(("M3-Restrict-By-Tags-JSON", "{}")), "m3-restrict-by-tags-json"),
         ("", Some(("M3-Map-Tags-JSON", "{}")), "m3-map-tags-json"),

@@ -13,7 +13,7 @@
 //! Lock order: shard ▸ growth.
 
 use super::budget::{Budget, Counted, Level};
-use super::namespaces::{NamespaceRefusal, Namespaces};
+use super::namespaces::{NamespaceRefusal, Namespaces, is_helper};
 use super::{Engine, Options};
 use crate::head::{self, Tick};
 use foldhash::quality::FixedState;
@@ -185,7 +185,9 @@ impl Admission {
         // The limit of `default` is also the template for new namespaces, and must not blind the monitoring.
         let is_own =
             || namespace == namespace::DEFAULT && Pairs::new(labels).any(|pair| pair == (b"job", b"sarsen"));
-        if counts.refusal(namespace, free).is_some_and(|why| why != NamespaceRefusal::Limit || !is_own())
+        if counts
+            .refusal(namespace, is_helper(&name), free)
+            .is_some_and(|why| why != NamespaceRefusal::Limit || !is_own())
             && !growth.refuses(metric, free)
         {
             return Verdict::Refuse;
@@ -202,7 +204,7 @@ impl Admission {
         }
         budget.active_series.fetch_add(1, Relaxed);
         counted.active_series += 1;
-        counts.admit(namespace, shard);
+        counts.admit(namespace, is_helper(&name), shard);
         Verdict::Admit
     }
 
@@ -234,7 +236,7 @@ impl Engine {
     /// Returns the reason if new series of `namespace` are currently refused, while those of others are not.
     pub fn namespace_refusal(&self, namespace: &str) -> Option<NamespaceRefusal> {
         let (series, bytes) = self.admission.free(&self.budget);
-        self.admission.namespaces.counts.lock().refusal(namespace, series.min(bytes))
+        self.admission.namespaces.counts.lock().refusal(namespace, false, series.min(bytes))
     }
 
     /// Returns the number of active series, with one atomic load.

@@ -6,11 +6,17 @@
 
 use super::Engine;
 use crate::head::Head;
+use model::labels::METRIC_NAME;
 use model::namespace::{DEFAULT, LABEL};
+use model::reserved::Reserved;
 use model::{Shard, fair};
 use parking_lot::{Mutex, RwLock};
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
+
+/// Maximum number of helper series, as a multiple of a namespace's limit: while that has room, and once it is reached.
+const HELPERS_MAX: u64 = 100;
+const HELPERS_IF_FULL: u64 = 4;
 
 /// The settings of one namespace on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,13 +47,31 @@ pub(super) struct Namespaces {
 pub(super) struct Counts {
     options: HashMap<String, NamespaceOptions>,
     /// Admissions are counted at once, and series that have become idle at the next recount.
-    active: HashMap<String, u64>,
+    active: HashMap<String, Active>,
     total: u64,
     /// Recent admissions, and the highest of them.
     created: HashMap<String, f64>,
     created_max: f64,
     /// During a recount, the next shard and the active series of the earlier ones.
-    recount: Option<(u32, HashMap<String, u64>)>,
+    recount: Option<(u32, HashMap<String, Active>)>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Active {
+    all: u64,
+    /// The helper series of deltas among them.
+    helpers: u64,
+}
+
+impl std::ops::AddAssign for Active {
+    fn add_assign(&mut self, more: Active) {
+        self.all += more.all;
+        self.helpers += more.helpers;
+    }
+}
+
+pub(super) fn is_helper(metric: &str) -> bool {
+    [Reserved::DeltaPoints, Reserved::DeltaTotals].map(Reserved::name).contains(&metric)
 }
 
 fn add<T: Default + Copy + std::ops::AddAssign>(map: &mut HashMap<String, T>, name: &str, more: T) -> T {
@@ -65,10 +89,15 @@ impl Counts {
     }
 
     /// Decides on a new series of `namespace` while the share `free` of the node's places is left.
-    pub fn refusal(&self, namespace: &str, free: f64) -> Option<NamespaceRefusal> {
-        let active = self.active.get(namespace).copied().unwrap_or(0);
-        if self.options.get(namespace).and_then(|options| options.series_max).is_some_and(|max| active >= max)
-        {
+    pub fn refusal(&self, namespace: &str, is_helper: bool, free: f64) -> Option<NamespaceRefusal> {
+        let Active { all: active, helpers } = self.active.get(namespace).copied().unwrap_or_default();
+        let is_reached = |max: u64| match (is_helper, active - helpers >= max) {
+            (false, is_full) => is_full,
+            (true, is_full) => {
+                helpers >= max.saturating_mul(if is_full { HELPERS_IF_FULL } else { HELPERS_MAX })
+            }
+        };
+        if self.options.get(namespace).and_then(|options| options.series_max).is_some_and(is_reached) {
             return Some(NamespaceRefusal::Limit);
         }
         let is_over_share =
@@ -81,12 +110,13 @@ impl Counts {
         self.has_several() && 2.0 * self.created.get(namespace).copied().unwrap_or(0.0) < self.created_max
     }
 
-    pub fn admit(&mut self, namespace: &str, shard: Shard) {
+    pub fn admit(&mut self, namespace: &str, is_helper: bool, shard: Shard) {
+        let one = Active { all: 1, helpers: is_helper.into() };
         self.total += 1;
-        add(&mut self.active, namespace, 1);
+        add(&mut self.active, namespace, one);
         self.created_max = self.created_max.max(add(&mut self.created, namespace, 1.0));
         if let Some((_, active)) = self.recount.as_mut().filter(|(next, _)| u32::from(shard.0) < *next) {
-            add(active, namespace, 1);
+            add(active, namespace, one);
         }
     }
 
@@ -125,9 +155,10 @@ impl Engine {
         self.recount_namespaces();
     }
 
-    /// Returns the number of active series of each namespace that has any.
+    /// Returns the number of active series of each namespace that has any, without the helpers of deltas.
     pub fn active_series_by_namespace(&self) -> HashMap<String, u64> {
-        self.admission.namespaces.counts.lock().active.clone()
+        let counts = self.admission.namespaces.counts.lock();
+        counts.active.iter().map(|(name, active)| (name.clone(), active.all - active.helpers)).collect()
     }
 
     /// Counts the active series of each namespace again, if some have become idle.
@@ -143,13 +174,27 @@ impl Engine {
         for shard in &self.shards {
             let state = shard.state.lock();
             if let Some((next, active)) = &mut counts.lock().recount {
-                each_active(&state.head, |namespace, count| _ = add(active, namespace, count));
+                let head = &state.head;
+                each_active(head, |namespace, all| _ = add(active, namespace, Active { all, helpers: 0 }));
+                let metrics = head
+                    .index
+                    .labels_of(METRIC_NAME)
+                    .iter()
+                    .filter(|label| is_helper(head.index.value(**label)));
+                let mut labels = Vec::new();
+                for &slot in
+                    metrics.flat_map(|label| head.index.slots(*label)).filter(|slot| head.is_active(**slot))
+                {
+                    labels.clear();
+                    head.labels_bytes(slot, &mut labels);
+                    add(active, model::namespace::of(&labels), Active { all: 0, helpers: 1 });
+                }
                 *next += 1;
             }
         }
         let mut counts = counts.lock();
         counts.active = counts.recount.take().unwrap_or_default().1;
-        counts.active.retain(|_, active| *active > 0);
-        counts.total = counts.active.values().sum();
+        counts.active.retain(|_, active| active.all > 0);
+        counts.total = counts.active.values().map(|active| active.all).sum();
     }
 }

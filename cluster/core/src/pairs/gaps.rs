@@ -1,71 +1,124 @@
-//! Decides whether one replica's sample fits between the stored samples of a series.
+//! Decides whether a series already has a sample for the scrape of another replica's sample.
 
 use super::Election;
 use model::value::is_stale;
 
 /// Maximum difference between the replicas' clocks that causes no false counter reset.
 const SKEW_MS: i64 = 10_000;
+/// The longest scrape interval that is waited for in a new series.
+const INTERVAL_MAX_MS: i64 = 120_000;
 
-/// The stored samples of one series around a failover.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Verdict {
+    /// The series has this scrape.
+    Covered,
+    /// The elected replica may still deliver it.
+    Undecided,
+    Missing,
+}
+
+/// The circumstances in which the samples of one request are compared.
+#[derive(Clone, Debug)]
+pub struct Check {
+    /// The time up to which all samples that take precedence have arrived.
+    pub complete_ms: i64,
+    /// The time after which stored samples may have holes, because several nodes fill them at once.
+    pub regular_until_ms: i64,
+    /// Whether the samples cannot wait for a later check.
+    pub is_final: bool,
+    /// Whether an earlier attempt may have made the samples visible, but not durable.
+    pub is_repeated: bool,
+}
+
+impl Check {
+    /// Returns the check for the elected replica's samples from `oldest_ms` on.
+    pub fn of_elected(election: &Election, oldest_ms: i64) -> Check {
+        let regular_until_ms = if oldest_ms < election.settled_ms { election.handover_ms } else { i64::MAX };
+        Check { complete_ms: i64::MAX, regular_until_ms, is_final: true, is_repeated: true }
+    }
+}
+
+/// The stored samples of one series.
 pub struct Gaps<'a> {
     stored: &'a [(i64, f64)],
     is_counter: bool,
-    /// Minimum distance to a stored sample: just over half the scrape interval, or 0 if that is unknown.
-    margin_ms: i64,
-    /// The time from which a sample needs stored samples on both sides.
-    enclosed_from_ms: i64,
+    interval_ms: Option<i64>,
+    check: &'a Check,
+}
+
+fn median_gap(samples: &[(i64, f64)]) -> Option<i64> {
+    let mut gaps: Vec<i64> = samples.array_windows().map(|[a, b]| b.0.saturating_sub(a.0)).collect();
+    gaps.sort_unstable();
+    gaps.get(gaps.len() / 2).copied()
 }
 
 impl<'a> Gaps<'a> {
-    /// Prepares to check samples of `replica` from `oldest_ms` on. `stored` is sorted, and has no stale markers. The
-    /// value of a histogram is its count.
+    /// Prepares to check the samples `sent`. Both lists are sorted, and have no stale markers. The value of a histogram is
+    /// its count.
     pub fn new(
         stored: &'a [(i64, f64)],
+        sent: &[(i64, f64)],
         is_counter: bool,
-        election: &Election,
-        replica: &str,
-        oldest_ms: i64,
+        check: &'a Check,
     ) -> Gaps<'a> {
-        let is_elected = election.replica == replica;
-        // Several nodes store their held samples at once, so the distances after a handover are not yet the interval.
-        let is_incomplete =
-            |time| is_elected && oldest_ms < election.settled_ms && time > election.handover_ms;
-        let complete = &stored[..stored.partition_point(|(time, _)| !is_incomplete(*time))];
-        let mut distances: Vec<i64> =
-            complete.array_windows().map(|[a, b]| b.0.saturating_sub(a.0)).collect();
-        let interval_ms = match distances.len() {
-            0 => 0,
-            count => *distances.select_nth_unstable((count - 1) / 2).1,
-        };
-        let enclosed_from_ms = if is_elected { i64::MAX } else { election.settled_ms };
-        Gaps { stored, is_counter, margin_ms: interval_ms / 16 * 9, enclosed_from_ms }
+        let regular = &stored[..stored.partition_point(|(time, _)| *time <= check.regular_until_ms)];
+        let interval_ms =
+            [regular, sent].into_iter().filter_map(median_gap).min().map(|ms| ms.min(INTERVAL_MAX_MS));
+        Gaps { stored, is_counter, interval_ms, check }
     }
 
-    /// Returns whether the sample fills a gap, without adding a second sample for one scrape or a false counter reset.
-    pub fn admits(&self, time: i64, value: f64) -> bool {
+    pub fn judge(&self, time: i64, value: f64) -> Verdict {
         let (before, after) = self.stored.split_at(self.stored.partition_point(|sample| sample.0 < time));
-        let (previous, next) = (before.last(), after.first());
-        if time >= self.enclosed_from_ms && (previous.is_none() || next.is_none()) {
-            return false;
+        let previous_ms = before.last().map(|sample| sample.0);
+        let is_covered = match after.first() {
+            next if is_stale(value) => next.is_some(),
+            Some(same) if same.0 == time => {
+                let is_repeated = self.check.is_repeated && same.1.to_bits() == value.to_bits();
+                return if is_repeated { Verdict::Missing } else { Verdict::Covered };
+            }
+            next => {
+                self.has_scrape(previous_ms, time, next.map(|next| next.0))
+                    || self.is_counter && is_false_reset(before, time, value, next)
+            }
+        };
+        // The time by which the elected replica has made its next scrape of the series, if it makes any.
+        let due_ms = match (after.first(), self.interval_ms) {
+            (Some(_), Some(_)) => time,
+            (None, Some(interval_ms)) => previous_ms
+                .unwrap_or(time)
+                .saturating_add(interval_ms / 2 * 3)
+                .max(time.saturating_add(interval_ms / 2)),
+            (_, None) => previous_ms.unwrap_or(time).saturating_add(INTERVAL_MAX_MS).max(time),
+        };
+        let follows_closely = || {
+            previous_ms.zip(self.interval_ms).is_some_and(|(previous_ms, ms)| time - previous_ms < ms / 8 * 7)
+        };
+        match is_covered {
+            true => Verdict::Covered,
+            false if due_ms <= self.check.complete_ms => Verdict::Missing,
+            false if !self.check.is_final => Verdict::Undecided,
+            false if follows_closely() => Verdict::Covered,
+            false => Verdict::Missing,
         }
-        if is_stale(value) {
-            return next.is_none();
-        }
-        // A repeated sample may be visible without being durable, so it is stored again.
-        if let Some(same) = next.filter(|next| next.0 == time) {
-            return same.1.to_bits() == value.to_bits();
-        }
-        let is_within = |sample: &(i64, f64), distance_ms: i64| sample.0.abs_diff(time) < distance_ms as u64;
-        if previous.into_iter().chain(next).any(|sample| is_within(sample, self.margin_ms)) {
-            return false;
-        }
-        // A counter that returns to a value of the last seconds was read earlier than its timestamp says. After a real
-        // reset it is lower than that.
-        let earlier = before.iter().rfind(|sample| !is_within(sample, SKEW_MS)).or(before.first());
-        let is_behind = earlier.zip(previous).is_some_and(|(low, high)| (low.1..high.1).contains(&value));
-        let is_ahead = next.is_some_and(|next| {
-            is_within(next, SKEW_MS) && value > next.1 && previous.is_none_or(|previous| previous.1 <= next.1)
-        });
-        !(self.is_counter && (is_behind || is_ahead))
     }
+
+    /// A sample halfway to the next scrape counts as that one, because a longer gap would lower a rate.
+    fn has_scrape(&self, previous_ms: Option<i64>, time: i64, next_ms: Option<i64>) -> bool {
+        let interval_ms = self.interval_ms.unwrap_or(0).unsigned_abs();
+        previous_ms.into_iter().chain(next_ms).any(|other| other.abs_diff(time) < interval_ms / 8 * 3)
+            || previous_ms.zip(next_ms).is_some_and(|(a, b)| a.abs_diff(b) < interval_ms / 2 * 3)
+    }
+}
+
+fn is_false_reset(before: &[(i64, f64)], time: i64, value: f64, next: Option<&(i64, f64)>) -> bool {
+    let previous = before.last();
+    let is_near = |sample: &(i64, f64)| sample.0.abs_diff(time) < SKEW_MS as u64;
+    // A counter that returns to a value of the last seconds was read earlier than its timestamp says. After a real
+    // reset it is lower than that.
+    let earlier = before.iter().rfind(|sample| !is_near(sample)).or(before.first());
+    let is_behind = earlier.zip(previous).is_some_and(|(low, high)| (low.1..high.1).contains(&value));
+    let is_ahead = next.is_some_and(|next| {
+        is_near(next) && value > next.1 && previous.is_none_or(|previous| previous.1 <= next.1)
+    });
+    is_behind || is_ahead
 }

@@ -9,16 +9,16 @@
 //! new replica      held in memory, then fill gaps ─────┴ stored without a check
 //! ```
 //!
-//! Each node holds the other replicas' samples in its [`Standby`], until the [`Progress`] of the elected replica has
-//! passed them. If it does not, the node proposes a failover. [`Gaps`] then joins the two replicas, series by series.
+//! Each node holds the other replicas' samples in its [`Standby`], until [`Gaps`] has found each of them covered or
+//! missing. If the [`Progress`] of the elected replica does not reach them, the node proposes a failover.
 
 mod gaps;
 mod standby;
 #[cfg(test)]
 mod tests;
 
-pub use gaps::Gaps;
-pub use standby::{Elections, Piece, Standby};
+pub use gaps::{Check, Gaps, Verdict};
+pub use standby::{Elections, Held, Piece, Standby};
 
 use crate::layout;
 use crate::wire::Plain;
@@ -48,12 +48,6 @@ impl Election {
     /// Returns the candidate for a group that has no election yet.
     pub fn first(replica: &str) -> Election {
         Election { replica: replica.to_owned(), term: 0, handover_ms: i64::MIN, settled_ms: i64::MIN }
-    }
-
-    /// Returns the time from which the samples of `replica` are stored without a check, or `None` for a standby. A node
-    /// without a [lease](Standby::has_lease) may have missed a failover, so it checks every sample.
-    pub fn unchecked_from(&self, replica: &str, has_lease: bool) -> Option<i64> {
-        (self.replica == replica).then_some(if has_lease { self.settled_ms } else { i64::MAX })
     }
 }
 

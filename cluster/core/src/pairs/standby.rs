@@ -1,17 +1,17 @@
 //! One node's part in the elections: it holds the samples of standby replicas, and proposes failovers.
 //!
-//! `now_ms` is monotonic time. A piece that the elected replica has not reached is never dropped.
+//! `now_ms` is monotonic time. A piece leaves only to be compared, or with its group.
 
-use super::{Election, Progress};
+use super::{Check, Election, Progress};
 use crate::placement::NodeId;
 use model::{TimeRange, fair};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Lag of the elected replica that causes a failover, both in sample time and in running time.
 const FAILOVER_MS: u64 = 10_000;
 /// Lag in running time that causes a failover even if the standby has sent nothing more.
 const FAILOVER_MAX_MS: u64 = 60_000;
-/// Sample time by which the elected replica must have passed a piece to release it. Its queues advance unevenly.
+/// Sample time by which the elected replica must have passed a sample before that counts as missing. Its queues advance unevenly.
 const KEEP_MS: i64 = 30_000;
 /// Sample time after a failover's proposal in which the former replica may still be stored.
 const SETTLE_MS: i64 = 20_000;
@@ -25,10 +25,10 @@ const FORMER_GRACE_MS: u64 = 20_000;
 const EXCHANGES_MIN: u32 = 3;
 /// Consecutive failed exchanges after which writes no longer wait for a lease.
 const FAILURES_MAX: u32 = 2;
-/// Time without progress after which the elected replica may have missed a scrape.
-const STALL_MS: u64 = 3_000;
-/// Pieces that arrive within this time of a stall are compared with the stored samples.
-const AROUND_STALL_MS: u64 = 10_000;
+/// Sample time by which the elected replica has passed a piece at its first check, and the interval of further checks.
+const CHECK_MS: u64 = 10_000;
+/// Sample time by which one standby precedes the next, so that only one of them fills a series.
+const PRECEDENCE_MS: i64 = 20_000;
 
 /// Elections by group.
 pub type Elections = BTreeMap<String, Election>;
@@ -44,10 +44,13 @@ pub struct Piece<T> {
     pub rows: T,
 }
 
-struct Held<T> {
-    piece: Piece<T>,
+pub struct Held<T> {
+    pub piece: Piece<T>,
+    /// Whether an attempt to store it has failed.
+    pub has_failed: bool,
     arrived_ms: u64,
-    is_near_stall: bool,
+    /// The time before which it is not checked again.
+    rests_until_ms: u64,
 }
 
 /// This node's observations of one term.
@@ -55,7 +58,6 @@ struct Term {
     seen_ms: u64,
     progress_ms: i64,
     advanced_ms: u64,
-    stalled_ms: Option<u64>,
 }
 
 pub struct Standby<T> {
@@ -70,6 +72,7 @@ pub struct Standby<T> {
     exchanges: Option<(NodeId, u32)>,
     /// Failed exchanges since the lease was renewed.
     failures: u32,
+    is_stopping: bool,
 }
 
 impl<T> Standby<T> {
@@ -84,6 +87,7 @@ impl<T> Standby<T> {
             lease_until_ms: 0,
             exchanges: None,
             failures: 0,
+            is_stopping: false,
         }
     }
 
@@ -96,6 +100,17 @@ impl<T> Standby<T> {
     /// be unreachable, writes go on without one.
     pub fn expects_lease(&self, now_ms: u64) -> bool {
         !self.has_lease(now_ms) && self.failures < FAILURES_MAX
+    }
+
+    /// Returns the time from which the samples of `replica` are stored without a check, or `None` for a standby. A standby may
+    /// have filled in for earlier ones. A node without a [lease](Standby::has_lease) may have missed a failover.
+    pub fn unchecked_from(&self, election: &Election, replica: &str, has_lease: bool) -> Option<i64> {
+        let recent_ms = self.progress.of(election).saturating_sub(KEEP_MS - GRACE_MS as i64);
+        (election.replica == replica).then_some(if has_lease {
+            election.settled_ms.max(recent_ms)
+        } else {
+            i64::MAX
+        })
     }
 
     /// Returns the time from which the elected replica may fill gaps.
@@ -132,61 +147,80 @@ impl<T> Standby<T> {
 
     /// Accepts a standby's piece. Returns false if there is no room, in which case the sender must retry. `is_own` tells
     /// the groups that count towards its [share](fair).
-    pub fn hold(
-        &mut self,
-        now_ms: u64,
-        piece: Piece<T>,
-        elections: &Elections,
-        is_own: impl Fn(&str) -> bool,
-    ) -> bool {
-        let fits = |all: &Standby<T>| {
-            let pieces = all.held.values().flatten().map(|held| &held.piece).chain([&piece]);
-            fair::admits(all.bytes + piece.bytes, all.bytes_max, || {
-                pieces.filter(|one| is_own(&one.group)).map(|one| one.bytes).sum()
-            })
-        };
-        let is_spare = |piece: &Piece<T>, progress: &Progress, keep_ms| {
-            elections.get(&piece.group).is_none_or(|election| {
-                is_passed(piece, election, progress, keep_ms) && !may_predate(piece, election)
-            })
-        };
-        for keep_ms in [KEEP_MS / 2, 0] {
-            if !fits(self) {
-                self.release(|held, progress| is_spare(&held.piece, progress, keep_ms));
-            }
+    pub fn hold(&mut self, now_ms: u64, piece: Piece<T>, is_own: impl Fn(&str) -> bool) -> bool {
+        let pieces = self.held.values().flatten().map(|held| &held.piece).chain([&piece]);
+        let own = || pieces.filter(|one| is_own(&one.group)).map(|one| one.bytes).sum();
+        let fits = fair::admits(self.bytes + piece.bytes, self.bytes_max, own) || self.bytes == 0;
+        if fits {
+            self.insert(Held { piece, has_failed: false, arrived_ms: now_ms, rests_until_ms: 0 });
         }
-        if self.bytes > 0 && !fits(self) {
-            return is_spare(&piece, &self.progress, 0);
-        }
-        self.restore(now_ms, piece);
-        true
+        fits
     }
 
-    /// Holds a piece regardless of the limit, such as one from [`Standby::take_due`] that could not be stored.
-    pub fn restore(&mut self, now_ms: u64, piece: Piece<T>) {
-        self.bytes += piece.bytes;
-        let held = self.held.entry(piece.group.clone()).or_default();
-        held.push(Held { piece, arrived_ms: now_ms, is_near_stall: false });
+    /// Takes back the rest of a piece from [`Standby::take_due`], regardless of the limit.
+    pub fn restore(&mut self, now_ms: u64, held: Held<T>) {
+        self.insert(Held {
+            rests_until_ms: now_ms + if held.has_failed { CHECK_MS / 5 } else { CHECK_MS },
+            ..held
+        });
     }
 
-    /// Releases the pieces that are no longer needed, and returns the failovers to propose. Call this every second.
+    fn insert(&mut self, held: Held<T>) {
+        self.bytes += held.piece.bytes;
+        self.held.entry(held.piece.group.clone()).or_default().push(held);
+    }
+
+    /// Makes all pieces due, because the node stops.
+    pub fn stop(&mut self) {
+        self.is_stopping = true;
+        self.held.values_mut().flatten().for_each(|held| held.rests_until_ms = 0);
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.held.values().all(Vec::is_empty)
+    }
+
+    /// Returns the check for the samples of a standby.
+    pub fn check(&self, now_ms: u64, group: &str, replica: &str, election: &Election) -> Check {
+        let is_settled = election.settled_ms == i64::MIN
+            || self.terms.get(&election.term).is_some_and(|term| now_ms >= term.seen_ms + FORMER_GRACE_MS);
+        let replicas = self.held.get(group).into_iter().flatten().map(|held| &*held.piece.replica);
+        let rank =
+            BTreeSet::from_iter(replicas.filter(|other| *other < replica && *other != election.replica))
+                .len();
+        let complete_ms = self.progress.of(election).saturating_sub(KEEP_MS + PRECEDENCE_MS * rank as i64);
+        Check {
+            complete_ms: if is_settled { complete_ms } else { i64::MIN },
+            regular_until_ms: i64::MAX,
+            is_final: self.is_stopping || self.is_silent(now_ms, election),
+            is_repeated: false,
+        }
+    }
+
+    /// Returns whether the elected replica has stopped, although the nodes exchange their progress.
+    fn is_silent(&self, now_ms: u64, election: &Election) -> bool {
+        let is_silent = |term: &Term| {
+            now_ms >= term.advanced_ms + FAILOVER_MAX_MS + CHECK_MS
+                && term.progress_ms == self.progress.of(election)
+        };
+        self.is_informed() && self.terms.get(&election.term).is_some_and(is_silent)
+    }
+
+    fn is_informed(&self) -> bool {
+        self.exchanges.is_some_and(|(_, count)| count >= EXCHANGES_MIN)
+    }
+
+    /// Returns the failovers to propose. Call this every second.
     pub fn step(&mut self, now_ms: u64, elections: &Elections) -> Elections {
-        let is_informed = self.exchanges.is_some_and(|(_, count)| count >= EXCHANGES_MIN);
+        let is_informed = self.is_informed();
         let (mut terms, mut candidates) = (BTreeMap::new(), Elections::new());
         for (group, election) in elections {
             let progress_ms = self.progress.of(election);
             let term = term(&mut self.terms, now_ms, election);
-            if now_ms >= term.advanced_ms + STALL_MS {
-                term.stalled_ms = Some(now_ms);
-            }
             if progress_ms > term.progress_ms {
                 (term.progress_ms, term.advanced_ms) = (progress_ms, now_ms);
             }
-            let pieces = self.held.get_mut(group).map_or(&mut [][..], Vec::as_mut_slice);
-            for held in pieces.iter_mut() {
-                held.is_near_stall |=
-                    term.stalled_ms.is_some_and(|at_ms| at_ms.abs_diff(held.arrived_ms) <= AROUND_STALL_MS);
-            }
+            let pieces = self.held.get(group).map_or(&[][..], Vec::as_slice);
             if is_informed && let Some(candidate) = successor(now_ms, election, term, pieces) {
                 candidates.insert(group.clone(), candidate);
             }
@@ -194,65 +228,52 @@ impl<T> Standby<T> {
         }
         self.terms = terms;
         self.progress.retain(elections.values());
-        self.release(|Held { piece, is_near_stall, .. }, progress| {
-            elections.get(&piece.group).is_none_or(|election| {
-                is_passed(piece, election, progress, KEEP_MS)
-                    && !may_predate(piece, election)
-                    && !is_near_stall
-            })
-        });
+        for (_, pieces) in
+            self.held.extract_if(.., |group, pieces| pieces.is_empty() || !elections.contains_key(group))
+        {
+            self.bytes -= pieces.iter().map(|held| held.piece.bytes).sum::<u64>();
+        }
         candidates
     }
 
-    /// Removes a piece whose samples should now fill [gaps](super::Gaps). Those of elected replicas come first.
-    pub fn take_due(&mut self, now_ms: u64, elections: &Elections) -> Option<(Piece<T>, Election)> {
+    /// Removes a piece that should now be compared with the stored samples. Those of elected replicas come first.
+    pub fn take_due(&mut self, now_ms: u64, elections: &Elections) -> Option<(Held<T>, Check)> {
         let due = self.held.iter().filter_map(|(group, pieces)| {
             let election = elections.get(group)?;
-            let age_ms = now_ms.saturating_sub(self.terms.get(&election.term)?.seen_ms);
-            let rank = |Held { piece, arrived_ms, is_near_stall }: &Held<T>| {
-                let is_elected = piece.replica == election.replica;
-                let is_due = match is_elected {
-                    true => age_ms >= GRACE_MS,
-                    false => {
-                        age_ms >= FORMER_GRACE_MS
-                            && is_passed(piece, election, &self.progress, KEEP_MS)
-                            && (*is_near_stall || may_predate(piece, election))
-                    }
+            let is_in_office = now_ms >= self.terms.get(&election.term)?.seen_ms + GRACE_MS;
+            let is_urgent = self.bytes > self.bytes_max / 2 || self.is_silent(now_ms, election);
+            let passed_ms =
+                self.progress.of(election).saturating_sub_unsigned(if is_urgent { 0 } else { CHECK_MS });
+            let rank = |(index, held): (usize, &Held<T>)| {
+                let is_standby = held.piece.replica != election.replica;
+                let is_due = if is_standby {
+                    self.is_stopping || held.piece.range.max.0 <= passed_ms
+                } else {
+                    is_in_office
                 };
-                is_due.then_some((!is_elected, !may_predate(piece, election), *arrived_ms))
+                let is_rested = now_ms >= held.rests_until_ms || !is_standby && !held.has_failed;
+                (is_due && is_rested).then_some((is_standby, held.arrived_ms, group, index))
             };
-            let (rank, index) =
-                pieces.iter().enumerate().filter_map(|(index, held)| Some((rank(held)?, index))).min()?;
-            Some((rank, group, index))
+            pieces.iter().enumerate().filter_map(rank).min()
         });
-        let (group, index) = due.min().map(|(_, group, index)| (group.clone(), index))?;
-        let Held { piece, .. } = self.held.get_mut(&group)?.remove(index);
-        self.bytes -= piece.bytes;
-        Some((piece, elections.get(&group)?.clone()))
-    }
-
-    fn release(&mut self, is_released: impl Fn(&Held<T>, &Progress) -> bool) {
-        self.held.retain(|_, pieces| {
-            let released = pieces.extract_if(.., |held| is_released(held, &self.progress));
-            self.bytes -= released.map(|held| held.piece.bytes).sum::<u64>();
-            !pieces.is_empty()
-        });
+        let (is_standby, _, group, index) = due.min()?;
+        let (group, election) = elections.get_key_value(group)?;
+        let held = self.held.get_mut(group)?.remove(index);
+        self.bytes -= held.piece.bytes;
+        let check = match is_standby {
+            true => Check {
+                is_repeated: held.has_failed,
+                ..self.check(now_ms, group, &held.piece.replica, election)
+            },
+            false => Check::of_elected(election, held.piece.range.min.0),
+        };
+        Some((held, check))
     }
 }
 
 fn term<'a>(terms: &'a mut BTreeMap<u64, Term>, now_ms: u64, election: &Election) -> &'a mut Term {
-    let new = Term { seen_ms: now_ms, progress_ms: i64::MIN, advanced_ms: now_ms, stalled_ms: None };
+    let new = Term { seen_ms: now_ms, progress_ms: i64::MIN, advanced_ms: now_ms };
     terms.entry(election.term).or_insert(new)
-}
-
-/// Returns whether the piece is a standby's, and at least `by_ms` behind the elected replica.
-fn is_passed<T>(piece: &Piece<T>, election: &Election, progress: &Progress, by_ms: i64) -> bool {
-    piece.replica != election.replica && piece.range.max.0.saturating_add(by_ms) <= progress.of(election)
-}
-
-/// Returns whether the piece has samples from a time that the elected replica may not cover.
-fn may_predate<T>(piece: &Piece<T>, election: &Election) -> bool {
-    piece.range.min.0 < election.settled_ms
 }
 
 /// Returns the standby that should replace the elected replica, if there is one.
@@ -265,10 +286,17 @@ fn successor<T>(now_ms: u64, election: &Election, term: &Term, pieces: &[Held<T>
     let waited_ms = now_ms.saturating_sub(first.arrived_ms.max(term.seen_ms));
     // With a long scrape interval one piece waits for a long time, so the standby must also have moved on.
     let lead_ms = newest.range.max.0.abs_diff(first.piece.range.max.0);
-    (waited_ms.min(lead_ms) >= FAILOVER_MS || waited_ms >= FAILOVER_MAX_MS).then(|| Election {
-        replica: newest.replica.clone(),
-        term: election.term,
-        handover_ms: term.progress_ms.max(first.piece.range.min.0),
-        settled_ms: newest.range.max.0.saturating_add(SETTLE_MS),
-    })
+    // With few targets, a healthy replica is silent for as long as the standby is.
+    let times = Vec::from_iter(
+        waiting().filter(|held| held.piece.replica == newest.replica).map(|held| held.arrived_ms),
+    );
+    let pause_ms = times.array_windows().map(|[a, b]| b.saturating_sub(*a)).max().unwrap_or(0);
+    (waited_ms.min(lead_ms) >= FAILOVER_MS && waited_ms >= 2 * pause_ms || waited_ms >= FAILOVER_MAX_MS).then(
+        || Election {
+            replica: newest.replica.clone(),
+            term: election.term,
+            handover_ms: term.progress_ms.max(first.piece.range.min.0),
+            settled_ms: newest.range.max.0.saturating_add(SETTLE_MS),
+        },
+    )
 }

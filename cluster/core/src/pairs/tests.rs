@@ -110,28 +110,31 @@ struct Node {
 struct Database([BTreeMap<i64, f64>; SERIES]);
 
 impl Database {
-    fn fill(
-        &mut self,
-        Piece { replica, range, rows: (series, samples), .. }: Piece<Rows>,
-        election: &Election,
-    ) {
-        let window = self.0[series].range(range.min.0 - 300_000..range.max.0 + 300_000);
+    /// Stores the missing samples of a piece, and leaves the undecided ones in it.
+    fn fill(&mut self, Piece { range, rows: (series, samples), .. }: &mut Piece<Rows>, check: &Check) {
+        let window = self.0[*series].range(range.min.0 - 300_000..range.max.0 + 300_000);
         let stored: Vec<(i64, f64)> = window.map(|(time, value)| (*time, *value)).collect();
-        let gaps = Gaps::new(&stored, true, election, &replica, range.min.0);
-        self.0[series].extend(samples.into_iter().filter(|(time, value)| gaps.admits(*time, *value)));
+        let gaps = Gaps::new(&stored, samples, true, check);
+        self.0[*series].extend(
+            samples.iter().copied().filter(|(time, value)| gaps.judge(*time, *value) == Verdict::Missing),
+        );
+        samples.retain(|(time, value)| gaps.judge(*time, *value) == Verdict::Undecided);
     }
 
     /// Handles a request. Returns false if the sender must retry.
-    fn write(&mut self, now_ms: u64, Node { standby, elections }: &mut Node, piece: Piece<Rows>) -> bool {
+    fn write(&mut self, now_ms: u64, Node { standby, elections }: &mut Node, mut piece: Piece<Rows>) -> bool {
         if standby.expects_lease(now_ms) {
             return false;
         }
         let (election, newest_ms) = (&elections[GROUP], piece.range.max.0);
-        match election.unchecked_from(&piece.replica, standby.has_lease(now_ms)) {
-            None => return standby.hold(now_ms, piece, elections, |_| false),
+        match standby.unchecked_from(election, &piece.replica, standby.has_lease(now_ms)) {
+            None => return standby.hold(now_ms, piece, |_| false),
             Some(from_ms) if piece.range.min.0 >= from_ms => self.0[piece.rows.0].extend(piece.rows.1),
             Some(_) if now_ms < standby.fills_from_ms(now_ms, election) => return false,
-            Some(_) => self.fill(piece, election),
+            Some(_) => {
+                let check = Check::of_elected(election, piece.range.min.0);
+                self.fill(&mut piece, &check)
+            }
         }
         standby.advance(election, newest_ms);
         true
@@ -198,8 +201,11 @@ fn run(plan: &Plan, rng: &mut Rng) -> (Database, u64, bool) {
         if !candidates.is_empty() {
             elect(&mut state, candidates);
         }
-        while let Some((piece, election)) = standby.take_due(now_ms, elections) {
-            database.fill(piece, &election);
+        while let Some((mut held, check)) = standby.take_due(now_ms, elections) {
+            database.fill(&mut held.piece, &check);
+            if !held.piece.rows.1.is_empty() {
+                standby.restore(now_ms, held);
+            }
         }
     }
     (database, state.details().terms_given - 1, is_split)
@@ -220,11 +226,16 @@ fn no_history_has_a_gap_a_false_reset_or_a_doubled_scrape() {
         for series in database.0 {
             let samples: Vec<(i64, f64)> = series.into_iter().collect();
             assert!(samples[0].0 < 20_000 && samples[samples.len() - 1].0 > END_MS - 25_000, "{context}");
+            let extra = samples.len() as i64 - END_MS / plan.interval_ms;
+            assert!(
+                is_split || extra <= (count + plan.faults.len() as u64 + 1) as i64,
+                "{extra} extra samples: {context}"
+            );
             for [a, b] in samples.array_windows() {
                 assert!(b.0 - a.0 <= gap_max_ms, "a gap from {a:?} to {b:?}: {context}");
                 assert!(is_split || b.1 >= a.1, "a false reset from {a:?} to {b:?}: {context}");
                 assert!(
-                    is_split || b.0 - a.0 >= plan.interval_ms / 2,
+                    is_split || b.0 - a.0 >= plan.interval_ms / 8 * 3,
                     "{a:?} and {b:?} are one scrape: {context}"
                 );
             }
@@ -235,23 +246,23 @@ fn no_history_has_a_gap_a_false_reset_or_a_doubled_scrape() {
 }
 
 #[test]
-fn a_full_buffer_refuses_only_samples_that_may_be_needed() {
+fn a_full_buffer_refuses_samples_and_checks_its_pieces_early() {
     let elections = only(Election { term: 1, ..Election::first("a") });
     let mut standby = Standby::new(2);
-    let hold = |standby: &mut Standby<Rows>, time| {
-        standby.hold(0, piece("b", (0, vec![(time, 0.0)])), &elections, |_| false)
-    };
-    standby.advance(&elections[GROUP], 1_000);
-    assert_eq!([2_000, 3_000, 4_000, 500].map(|time| hold(&mut standby, time)), [true, true, false, true]);
-    standby.advance(&elections[GROUP], 2_000);
-    assert_eq!([4_000, 5_000].map(|time| hold(&mut standby, time)), [true, false]);
+    let held = [2_000, 3_000, 500].map(|time| standby.hold(0, piece("b", (0, vec![(time, 0.0)])), |_| false));
+    assert_eq!(held, [true, true, false]);
+    standby.advance(&elections[GROUP], 3_000);
+    standby.step(0, &elections);
+    assert_eq!([(); 2].map(|()| standby.take_due(0, &elections).is_some()), [true, false]);
+    standby.stop();
+    assert!(standby.take_due(0, &elections).unwrap().1.is_final && standby.is_empty());
 }
 
 #[test]
 fn one_waiting_piece_causes_a_failover_after_a_minute_and_only_with_a_leader() {
     let elections = only(Election { term: 1, ..Election::first("a") });
     let mut standby = Standby::new(10);
-    assert!(standby.hold(0, piece("b", (0, vec![(5, 0.0)])), &elections, |_| false));
+    assert!(standby.hold(0, piece("b", (0, vec![(5, 0.0)])), |_| false));
     standby.step(0, &elections);
     assert!(standby.step(60_000, &elections).is_empty());
     (0..3).for_each(|_| standby.exchanged(Some((NodeId(1), Progress::default()))));
@@ -264,13 +275,33 @@ fn one_waiting_piece_causes_a_failover_after_a_minute_and_only_with_a_leader() {
 fn a_real_reset_and_the_end_of_a_series_survive_a_failover() {
     let election = Election { replica: "b".to_owned(), term: 2, handover_ms: 20_000, settled_ms: 60_000 };
     let stored: Vec<(i64, f64)> = (0..=20).map(|second| (second * 1_000, 100.0 + second as f64)).collect();
-    let [counter, gauge] = [true, false].map(|is_counter| Gaps::new(&stored, is_counter, &election, "b", 0));
-    assert!(!counter.admits(21_000, 119.0) && gauge.admits(21_000, 119.0));
-    assert!(counter.admits(21_000, 0.0));
-    assert!(counter.admits(20_100, model::value::stale()) && !counter.admits(19_100, model::value::stale()));
-    assert!(counter.admits(20_000, 120.0) && !counter.admits(20_000, 121.0));
-    let former = Gaps::new(&stored, true, &election, "a", 0);
-    assert!(former.admits(59_000, 200.0) && !former.admits(60_000, 200.0));
+    let check = Check::of_elected(&election, 0);
+    let admits = |is_counter, time, value| {
+        Gaps::new(&stored, &[], is_counter, &check).judge(time, value) == Verdict::Missing
+    };
+    assert!(!admits(true, 21_000, 119.0) && admits(false, 21_000, 119.0));
+    assert!(admits(true, 21_000, 0.0));
+    assert!(admits(true, 20_100, model::value::stale()) && !admits(true, 19_100, model::value::stale()));
+    assert!(admits(true, 20_000, 120.0) && !admits(true, 20_000, 121.0));
+}
+
+#[test]
+fn a_sample_of_a_standby_is_dropped_only_for_another_of_its_scrape() {
+    use Verdict::*;
+    let stored = [0, 60, 120, 180, 360].map(|second| (second * 1_000, 1.0));
+    let judge = |stored: &[(i64, f64)], complete_s: i64, is_final| {
+        let check = Check {
+            complete_ms: complete_s * 1_000,
+            regular_until_ms: i64::MAX,
+            is_final,
+            is_repeated: false,
+        };
+        [30, 270, 390, 450].map(|second| Gaps::new(stored, &[], false, &check).judge(second * 1_000, 1.0))
+    };
+    assert_eq!(judge(&stored, 400, false), [Covered, Missing, Undecided, Undecided]);
+    assert_eq!(judge(&stored, 400, true), [Covered, Missing, Covered, Missing]);
+    assert_eq!(judge(&stored, 500, false), [Covered, Missing, Missing, Missing]);
+    assert_eq!(judge(&[], 400, false), [Missing, Missing, Undecided, Undecided]);
 }
 
 #[test]
@@ -287,7 +318,6 @@ fn a_candidate_must_name_the_current_term_and_the_oldest_groups_are_forgotten() 
 
 #[test]
 fn one_namespace_leaves_room_for_the_standby_of_another() {
-    let elections = ["noisy", "quiet"].map(|group| (group.to_owned(), Election::first("a"))).into();
     let mut standby = Standby::new(1000);
     let mut hold = |group: &str| {
         let piece = Piece {
@@ -297,7 +327,7 @@ fn one_namespace_leaves_room_for_the_standby_of_another() {
             bytes: 10,
             rows: (),
         };
-        standby.hold(0, piece, &elections, |other| other == group)
+        standby.hold(0, piece, |other| other == group)
     };
     assert_eq!((0..200).filter(|_| hold("noisy")).count(), 95);
     assert!(hold("quiet"));

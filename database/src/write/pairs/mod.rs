@@ -2,10 +2,11 @@
 //!
 //! ```text
 //! request ─► split ─┬─ elected replica ────────────────────────────────────► sink
-//!                   ├─ elected replica, near a failover ─► fill gaps ──────► sink
-//!                   └─ standby ─► held in memory ─► fill gaps after a failover, or released
+//!                   ├─ elected replica, late or new ─────► fill gaps ──────► sink
+//!                   └─ standby ─► held, unless it is old ─► fill gaps ─► sink
 //! ```
 
+mod compare;
 mod fill;
 
 use super::Ticket;
@@ -40,13 +41,15 @@ pub(super) type Senders = Vec<(Part, Election)>;
 struct Held {
     rows: Packed,
     ticket: Ticket,
-    _memory: Reservation,
+    memory: Reservation,
 }
 
 pub(crate) struct Pairs {
     env: Arc<Environment>,
     catalog: Arc<Catalog>,
     held: Mutex<Standby<Held>>,
+    /// Locked while a held piece is being stored.
+    storing: tokio::sync::Mutex<()>,
     proposals: Gate,
     /// Caches [`Pairs::elections`] for one snapshot.
     elections: Mutex<(Weak<Snapshot>, Arc<Elections>)>,
@@ -66,7 +69,14 @@ impl Pairs {
     pub(super) fn new(env: Arc<Environment>, catalog: Arc<Catalog>) -> Arc<Pairs> {
         let held = Mutex::new(Standby::new(env.resources.ledger.limit(Share::Writes) / 8));
         let proposals = Gate::new(2, Duration::MAX, "too many elections", model::error::FIXED);
-        Arc::new(Pairs { env, catalog, held, proposals, elections: Mutex::default() })
+        Arc::new(Pairs {
+            env,
+            catalog,
+            held,
+            storing: Default::default(),
+            proposals,
+            elections: Mutex::default(),
+        })
     }
 
     fn running_ms(&self) -> u64 {
@@ -108,8 +118,9 @@ impl Pairs {
         let has_lease = self.held.lock().has_lease(self.running_ms());
         let view = self.env.cluster.view();
         let elections = &view.details.of(namespace.name()).elections;
-        let stays_from =
-            |group: &str, replica: &str| elections.get(group)?.unchecked_from(replica, has_lease);
+        let stays_from = |group: &str, replica: &str| {
+            self.held.lock().unchecked_from(elections.get(group)?, replica, has_lease)
+        };
         let mut senders = Senders::new();
         let mut candidates = Elections::new();
         for part in labels.split(batch, key, limits, stays_from)? {
@@ -172,7 +183,7 @@ impl Pairs {
     fn hold(&self, piece: Piece<Held>) -> Result<(), Error> {
         let own = self.catalog.snapshot().has_several().then(|| split_key(&piece.group).0.to_owned());
         let is_own = |group: &str| Some(split_key(group).0) == own.as_deref();
-        if self.held.lock().hold(self.running_ms(), piece, &self.elections(), is_own) {
+        if self.held.lock().hold(self.running_ms(), piece, is_own) {
             return Ok(());
         }
         let key = model::memory::KEY;

@@ -31,6 +31,8 @@ problems! {
         PairLeavesGap,
         /// A replica's backlog or import is dropped, although the other replica did not send it.
         PairDropsBacklog,
+        /// Both replicas' samples of several scrapes are stored.
+        PairStoresTwice,
     }
     Answers {
         /// An answer lacks an acknowledged sample that is stored.

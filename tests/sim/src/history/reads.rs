@@ -85,6 +85,10 @@ impl Driver {
         let has_expired =
             model.samples.keys().any(|key| model.settings.iter().any(|one| one.hides(*key, read.began)));
         for mut finding in model.check_samples(&found, read) {
+            // A sender without a replica label adds its samples to the same series.
+            if finding.problem == Problem::PairStoresTwice && self.sender(ns, None).is_some() {
+                continue;
+            }
             if finding.problem == Problem::SampleMissed && self.is_running() {
                 self.recover();
                 let again = self.scan(ns, self.node).map(|(found, _)| before.check_samples(&found, read));

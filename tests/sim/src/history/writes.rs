@@ -123,7 +123,7 @@ impl Driver {
             }
             let (since, problem) = match (is_of_pair, sent.metric) {
                 (true, "up") if now - time < 2 * SCRAPE => (now + FAILOVER, Problem::PairLeavesGap),
-                (true, _) => (now + FAILOVER, Problem::PairDropsBacklog),
+                (true, _) => (now + 3 * FAILOVER, Problem::PairDropsBacklog),
                 (false, _) => (now, Problem::SampleMissed),
             };
             let key = (series, time);
@@ -243,23 +243,44 @@ impl Driver {
                     .map(|(_, total)| *total as u32)
                     .collect::<Vec<_>>()
             };
-            let increase = |from| {
-                totals(from).array_windows().map(|[a, b]| b.checked_sub(*a).unwrap_or(*b)).sum::<u32>()
+            let name = ns.to_owned();
+            let increases = move |reader: &database::Reader| {
+                let increase = |from: i64| {
+                    let text = format!("scalar(increase(d_total{{id='{id}'}}[{}ms]))", now - from);
+                    let engine =
+                        query::Engine::new(query::Options { start_timestamps: true, ..Default::default() });
+                    match reader
+                        .custom(|_, source, params| {
+                            engine.instant(source, &text, model::Timestamp(now), params)
+                        })?
+                        .value
+                    {
+                        query::Value::Scalar(_, value) => Ok::<_, Error>(value.round() as u32),
+                        _ => unreachable!("BUG: {text} returns no scalar"),
+                    }
+                };
+                Ok([increase(first_time - 1)?, increase(first_time - HOUR)?])
             };
-            let message = || format!("the deltas {points:?} give the totals {:?}", totals(i64::MIN));
+            let Ok([later, all]) =
+                self.call(self.node, async move |server| server.read(&name, increases).await)
+            else {
+                return;
+            };
+            let message = || {
+                format!(
+                    "the deltas {points:?} increase by {later} and {all}, with the totals {:?}",
+                    totals(i64::MIN)
+                )
+            };
             let problem =
                 if every > HOUR { Problem::DeltaRestartsAfterPause } else { Problem::WrongDeltaTotal };
-            self.expect(increase(first_time) == sum - first, problem, message);
-            self.expect(
-                last.is_some() || every > HOUR || increase(i64::MIN) == sum,
-                Problem::DeltaOmitsFirstPoint,
-                message,
-            );
+            self.expect(later == sum - first, problem, message);
+            self.expect(last.is_some() || all == sum, Problem::DeltaOmitsFirstPoint, message);
             self.count_if(true, Effect::Deltas);
         }
     }
 
-    fn sender(&mut self, ns: &str, replica: Option<char>) -> Option<&mut Sender> {
+    pub(super) fn sender(&mut self, ns: &str, replica: Option<char>) -> Option<&mut Sender> {
         self.senders.iter_mut().find(|sender| sender.ns == ns && sender.replica == replica)
     }
 
@@ -313,7 +334,11 @@ impl Driver {
             }
             sender.in_flight = None;
         } else if !sender.queue.is_empty() && now >= sender.paused_until {
-            let row = |id, time: &i64| ((Series { metric: "up", id, replica: sender.replica }, *time), 1..=1);
+            // The clock of the second replica is a scrape behind, right, or a scrape ahead.
+            let skew = offset.signum() * (self.world.env.swarm.seed as i64 % 3 - 1) * SCRAPE;
+            let row = |id, time: &i64| {
+                ((Series { metric: "up", id, replica: sender.replica }, *time + skew), 1..=1)
+            };
             let request = self.begin_write(
                 &sender.ns,
                 [0, 1].iter().flat_map(|id| sender.queue.iter().map(|time| row(*id, time))).collect(),

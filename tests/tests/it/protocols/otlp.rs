@@ -121,7 +121,7 @@ fn deltas_are_relabeled_once_and_dropped_ones_get_no_helper_series() {
     }
     assert_eq!(node.values("{__name__=~'.*mails_total|.*size'}"), [3.0]);
     assert_eq!(node.values("app_mails_total"), [3.0]);
-    assert_eq!(node.values("count({__name__=~'sarsen_delta_(points|totals)'})"), [2.0]);
+    assert_eq!(node.values("count({__name__=~'sarsen_delta_(points|totals)'})"), [3.0]);
 }
 
 /// Returns the command for an SDK that writes as the service `job`.

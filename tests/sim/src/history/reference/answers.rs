@@ -77,8 +77,21 @@ impl Namespace {
                 return true;
             }
             let is_of_pair = promise.is_of_pair();
+            let interval = if series.metric == "up" { SCRAPE } else { super::MINUTE };
+            let near = |scrapes: i64| {
+                found.range((series, time - scrapes * interval)..=(series, time + scrapes * interval))
+            };
+            // A failover may add one sample.
+            let of_pair =
+                || near(2).filter(|(key, _)| before.promise(**key).is_some_and(Promise::is_of_pair)).count();
+            if is_of_pair && series.metric == "up" && of_pair() > 6 {
+                findings.push(Finding {
+                    problem: Problem::PairStoresTwice,
+                    message: format!("five scrapes gave {:?}", near(2)),
+                });
+            }
             let is_kept = match is_of_pair {
-                true => found.range((series, time - SCRAPE)..=(series, time + SCRAPE)).next().is_some(),
+                true => near(1).next().is_some(),
                 false => found.get(&key).is_some_and(|value| *value >= promise.value.into()),
             };
             if !is_kept {

@@ -1,0 +1,201 @@
+//! Compares the samples of a replica with the stored series.
+//!
+//! Nearly all samples of a standby are covered, which this node's own copy shows by a lookup. Only the rest takes a read
+//! of the cluster.
+
+use cluster_core::pairs::{Check, Gaps, Verdict};
+use ingest::pairs::{copy_series, labels_of, range_of};
+use model::dedup::level;
+use model::labels::METRIC_NAME;
+use model::value::is_stale;
+use model::{
+    Account, Batch, BatchSeries, Error, Labels, MatchOp, Matcher, Replica, Samples, Selection, SeriesId,
+    ShardSet, Source, TimeRange, namespace,
+};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+/// Time before and after the samples in which stored samples are read.
+const WINDOW_MS: i64 = 300_000;
+/// Endings of the names of counters.
+const COUNTER_SUFFIXES: [&str; 4] = ["_total", "_count", "_sum", "_bucket"];
+const EXPORT_BYTES: usize = 1 << 20;
+
+/// A series of the request, and its labels unless they are invalid.
+type Sent<'a> = (&'a BatchSeries, Option<Labels>);
+
+#[derive(Default)]
+pub(super) struct Sorted {
+    /// Includes invalid series, so that they are reported.
+    pub missing: Batch,
+    pub undecided: Batch,
+    /// Number of series of which the elected replica seems to send nothing.
+    pub unmatched: usize,
+}
+
+pub(super) struct Comparison<'a> {
+    rows: &'a Batch,
+    check: &'a Check,
+    /// The series that are not sorted yet.
+    open: Vec<Sent<'a>>,
+    sorted: Sorted,
+}
+
+fn points(all: impl Iterator<Item = (i64, f64)>) -> Vec<(i64, f64)> {
+    let mut points = Vec::from_iter(all.filter(|(_, value)| !is_stale(*value)));
+    points.sort_by_key(|(time, _)| *time);
+    points
+}
+
+fn rows_of(batch: &Batch, series: &BatchSeries) -> impl Iterator<Item = (i64, f64)> {
+    let floats = series.floats().map(|row| (batch.timestamps[row], f64::from_bits(batch.values[row])));
+    floats
+        .chain(batch.histograms[series.histograms()].iter().map(|row| (row.timestamp, level(&row.histogram))))
+}
+
+fn target(labels: &Option<Labels>) -> [Option<&str>; 2] {
+    ["job", "instance"].map(|name| labels.as_ref()?.get(name))
+}
+
+impl<'a> Comparison<'a> {
+    pub fn new(rows: &'a Batch, check: &'a Check, limits: &ingest::Limits) -> Comparison<'a> {
+        let open = rows.series.iter().map(|one| (one, labels_of(rows, one, limits))).collect();
+        Comparison { rows, check, open, sorted: Sorted::default() }
+    }
+
+    fn range(&self) -> Option<TimeRange> {
+        self.open.iter().map(|(one, _)| range_of(self.rows, one)).reduce(TimeRange::hull).map(widen)
+    }
+
+    /// Returns the highest verdict on the samples of a series, and sorts them unless that exceeds `most`.
+    fn sort(&mut self, (one, labels): &Sent, stored: &[(i64, f64)], most: Verdict) -> Verdict {
+        let name = labels.as_ref().and_then(Labels::metric_name).unwrap_or_default();
+        let is_counter = one.histograms_len > 0 || COUNTER_SUFFIXES.iter().any(|end| name.ends_with(end));
+        let gaps = Gaps::new(stored, &points(rows_of(self.rows, one)), is_counter, self.check);
+        let highest = rows_of(self.rows, one)
+            .map(|(time, value)| gaps.judge(time, value))
+            .fold(Verdict::Covered, Verdict::max);
+        if highest > Verdict::Covered && highest <= most {
+            let Sorted { missing, undecided, unmatched } = &mut self.sorted;
+            for (verdict, into) in [(Verdict::Missing, missing), (Verdict::Undecided, undecided)] {
+                copy_series(self.rows, one, self.rows.labels(one), into, |time, value| {
+                    gaps.judge(time, value) == verdict
+                });
+            }
+            let is_behind =
+                |last: &(i64, f64)| highest == Verdict::Missing && last.0 < range_of(self.rows, one).min.0;
+            *unmatched += usize::from(stored.last().is_none_or(is_behind));
+        }
+        highest
+    }
+
+    /// Sorts the series that lack no sample in this node's `shards`. A series of another shard follows those of its target,
+    /// because a scrape has all of them.
+    pub fn with_replica(&mut self, replica: &dyn Replica, shards: &ShardSet, name: &str) {
+        let Some(range) = self.range() else { return };
+        let all = std::mem::take(&mut self.open);
+        let prefix = namespace::prefix(name);
+        let id = |labels: &Labels| replica.key().id(&[&prefix, labels.as_bytes()].concat());
+        let mut by_shard = BTreeMap::<_, Vec<(SeriesId, &Sent)>>::new();
+        let mut remote = Vec::new();
+        for sent in &all {
+            match sent.1.as_ref().map(id).filter(|id| shards.contains(id.shard(replica.shards()))) {
+                Some(id) => by_shard.entry(id.shard(replica.shards())).or_default().push((id, sent)),
+                None => remote.push(sent),
+            }
+        }
+        let mut by_target = HashMap::new();
+        let mut stored = Batch::default();
+        for (shard, series) in by_shard {
+            let ids = Vec::from_iter(BTreeSet::from_iter(series.iter().map(|(id, _)| *id)));
+            stored.clear();
+            // The series that this omits are read from the cluster in the end.
+            let _ = replica.export(shard, range, &ids, EXPORT_BYTES, &mut stored);
+            for (id, sent) in series {
+                let found = stored
+                    .series
+                    .binary_search_by_key(&id, |one| one.id)
+                    .map(|at| points(rows_of(&stored, &stored.series[at])));
+                let verdict = self.sort(sent, &found.unwrap_or_default(), Verdict::Undecided);
+                by_target
+                    .entry(target(&sent.1))
+                    .and_modify(|known| *known = verdict.max(*known))
+                    .or_insert(verdict);
+                self.open.extend((verdict == Verdict::Missing).then(|| sent.clone()));
+            }
+        }
+        for sent @ (one, labels) in remote {
+            match by_target
+                .get(&target(labels))
+                .filter(|_| target(labels)[1].is_some() && !self.check.is_repeated)
+            {
+                Some(Verdict::Covered) => {}
+                Some(Verdict::Undecided) => {
+                    copy_series(self.rows, one, self.rows.labels(one), &mut self.sorted.undecided, |_, _| {
+                        true
+                    })
+                }
+                Some(Verdict::Missing) | None => self.open.push(sent.clone()),
+            }
+        }
+    }
+
+    /// Sorts all other series. The labels `names` narrow the read to about those.
+    pub fn with_cluster(
+        mut self,
+        source: &dyn Source,
+        names: &[String],
+        account: &Account,
+    ) -> Result<Sorted, Error> {
+        let Some(range) = self.range() else { return Ok(self.sorted) };
+        let all = std::mem::take(&mut self.open);
+        let matchers = matchers(&all, names, account)?;
+        let set = source.select(&Selection {
+            matchers,
+            range,
+            series_max: usize::MAX,
+            shards: None,
+            account: account.clone(),
+        })?;
+        let mut places: HashMap<Labels, Option<usize>> =
+            all.iter().filter_map(|(_, labels)| Some((labels.clone()?, None))).collect();
+        let _memory = account.reserve(48 * places.len() as u64)?;
+        for index in 0..set.len() {
+            places.get_mut(&set.labels(index)).into_iter().for_each(|place| *place = Some(index));
+        }
+        let mut samples = Samples::default();
+        for sent @ (one, labels) in &all {
+            samples.clear();
+            if let Some(index) = labels.as_ref().and_then(|labels| places.get(labels)?.as_ref()) {
+                set.read(*index, widen(range_of(self.rows, one)), &mut samples)?;
+            }
+            let floats = samples.timestamps.iter().copied().zip(samples.values.iter().copied());
+            let histograms = samples.histograms.iter().map(|(time, _, histogram)| (*time, level(histogram)));
+            self.sort(sent, &points(floats.chain(histograms)), Verdict::Missing);
+        }
+        Ok(self.sorted)
+    }
+}
+
+/// Returns matchers for a superset of `series`.
+fn matchers(series: &[Sent], names: &[String], account: &Account) -> Result<Vec<Matcher>, Error> {
+    let mut matchers = vec![Matcher::new(METRIC_NAME, MatchOp::NotEqual, "").expect("BUG: not a regex")];
+    for name in names {
+        let values: BTreeSet<_> = series
+            .iter()
+            .filter_map(|(_, labels)| labels.as_ref())
+            .map(|labels| labels.get(name).unwrap_or(""))
+            .collect();
+        let regex = values.into_iter().map(regex_syntax::escape).collect::<Vec<_>>().join("|");
+        match Matcher::within(name.clone(), MatchOp::Matches, regex, account) {
+            Ok(matcher) => matchers.push(matcher),
+            Err(model::regex::Error::Account(error)) => return Err(error),
+            // The expression is too large, and the other matchers must do.
+            Err(model::regex::Error::Invalid { .. }) => {}
+        }
+    }
+    Ok(matchers)
+}
+
+fn widen(range: TimeRange) -> TimeRange {
+    TimeRange::new(range.min.0.saturating_sub(WINDOW_MS), range.max.0.saturating_add(WINDOW_MS))
+}
