@@ -88,7 +88,7 @@ impl Curve {
             self.levels(summary, &Vec::from_iter((0..line.count).map(|step| line.at(step))), true);
         } else if let Some(lost) = lost[0]
             && 4 * falls < self.changes
-            && (0.0..=lost / falls as f64 / 4.0).contains(&self.min)
+            && (0.0..=self.max / 4.0).contains(&self.min)
         {
             self.resets(summary, falls, lost);
         } else if self.changes >= 6 {
@@ -173,15 +173,25 @@ impl Curve {
     /// Rises at one rate, and falls to the minimum after peaks that add up to `lost`.
     fn resets(&mut self, summary: &Summary, falls: i64, lost: f64) {
         let Summary { floats: Values { first, last, .. }, min, max, .. } = *summary;
+        let step = (lost + last - first - min * falls as f64) / (self.count - falls - 1) as f64;
         let peak = if last < max { max } else { (lost / falls as f64).max(first).min(max) };
+        let peak = if falls > 1 && peak < max.min(first + step * 0.75) { first } else { peak };
+
         let later_peak = ((lost - peak) / (falls - 1).max(1) as f64).max(min).min(max);
-        let rises = (0..=falls).map(|number| match number {
-            0 => (first, peak),
-            _ => (min, if number == falls { last } else { later_peak }),
+
+        // A rise of less than half a step is a single sample, provided that another one starts at the minimum.
+        let is_single = |to: f64| falls > 1 && to < later_peak.max(last).min(min + step / 2.0);
+        let rises = (0..=falls).map(|number| match if number == falls { last } else { later_peak } {
+            _ if number == 0 => (first, peak),
+            to => (if is_single(to) { to } else { min }, to),
         });
+
         let least = |(from, to): (f64, f64)| 1 + i64::from(from != to);
         let spare = self.count - rises.clone().map(least).sum::<i64>();
-        for (rise, more) in rises.clone().zip(apportion(spare, rises.map(|(from, to)| (to - from).abs()))) {
+
+        // The first step of each rise is already counted.
+        let weights = rises.clone().map(|(from, to)| ((to - from).abs() - step).max(0.0));
+        for (rise, more) in rises.zip(apportion(spare, weights)) {
             self.push(least(rise) + more, rise.0, rise.1);
         }
     }

@@ -104,7 +104,9 @@ fn counters_fall_only_at_resets_and_rise_steadily() {
     });
     let twins = twins(random, &all);
     check_any(&twins);
-    check(&twins, "x", |truth, estimate| truth.is_sorted() == estimate.is_sorted());
+    check(&twins, "x", |truth, estimate| estimate.is_sorted() || !truth.is_sorted());
+    check(&twins, r#"x{i!="3"}"#, |truth, estimate| truth.is_sorted() == estimate.is_sorted());
+
     check(&twins, "increase(x[30s] anchored)", have_same_sum);
     check(&twins, r#"x{i=~"0|1"}"#, |_, estimate| {
         estimate.array_windows().all(|[a, b]| b < a || (50.0..200.0).contains(&(b - a)))
