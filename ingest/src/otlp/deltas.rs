@@ -321,7 +321,9 @@ fn accumulate(
 fn add(total: &Value, delta: Value) -> Value {
     match (total, &delta) {
         (Value::Float(total), Value::Float(delta)) => Value::Float(total + delta),
-        (Value::Histogram(total), Value::Histogram(more)) => {
+        // An empty histogram often has the scale 0, to which a sum would be reduced.
+        (Value::Histogram(_), Value::Histogram(more)) if more.count() == 0.0 => total.clone(),
+        (Value::Histogram(total), Value::Histogram(more)) if total.count() != 0.0 => {
             let mut sum = FloatHistogram::new(total, None);
             match sum.add(&FloatHistogram::new(more, None)) {
                 Ok(_) => Value::Histogram(Arc::new(sum.to_sample())),

@@ -43,6 +43,15 @@ pub(super) enum Kind {
 }
 
 impl Kind {
+    /// Returns the key of the attributes in a point.
+    pub fn attributes_key(self) -> u32 {
+        match self {
+            Kind::Gauge | Kind::Sum | Kind::Summary => len(7),
+            Kind::Histogram => len(9),
+            Kind::Exponential => len(1),
+        }
+    }
+
     /// Returns the label that distinguishes the series of one point.
     pub fn varying_label(self) -> &'static str {
         match self {

@@ -308,8 +308,10 @@ impl<'a> Visitor<'a> {
         self.labels.set.finish(kind.varying_label());
         let builder = if is_summed && !self.point.is_stale { &mut self.deltas } else { &mut self.builder };
         self.writer.write(&self.point, native, message, kind, &self.labels.set, builder)?;
+        let attributes = if is_summed { self.identify(message, &[kind.attributes_key()])? } else { 0 };
         for one in self.deltas.batch.series.get(self.sources.len()..).unwrap_or_default() {
-            let source = self.source.iter().fold(one.id.0, |hash, part| hash.rotate_left(7) ^ part);
+            let source =
+                self.source.iter().fold(one.id.0 ^ attributes, |hash, part| hash.rotate_left(7) ^ part);
             self.sources.insert((one.floats_at, one.histograms_at), source as u64);
         }
         if self.times.last() != Some(&self.point.time) {

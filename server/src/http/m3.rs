@@ -66,7 +66,9 @@ pub fn of_write(app: &App, request: &Parts) -> Result<Vec<(String, String)>, Api
     if !request.headers.keys().any(|name| name.as_str().starts_with("m3-")) {
         return Ok(Vec::new());
     }
-    if header(request, METRICS_TYPE) == Some(b"aggregated") && request.extensions.get::<InPath>().is_none() {
+    if header(request, METRICS_TYPE).is_some_and(|kind| kind.eq_ignore_ascii_case(b"aggregated"))
+        && request.extensions.get::<InPath>().is_none()
+    {
         return Err(ApiError::bad_data(format!(
             "`{METRICS_TYPE}: aggregated` with `{STORAGE_POLICY}` would mix these samples with the raw ones; name a namespace for them with the path prefix /ns/NAME"
         )));

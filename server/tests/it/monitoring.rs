@@ -27,7 +27,9 @@ fn has_result(node: &Node, expr: &str) -> Option<bool> {
 #[test]
 fn dashboards_and_alerts_work_on_the_metrics_of_a_real_cluster() {
     let shared = [("SARSEN_SELF_SCRAPE_INTERVAL", "1s"), ("SARSEN_JOIN_TOKEN", "a-token-for-this-test-only")];
-    let first = Node::with(&shared);
+    let alertmanager = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", alertmanager.local_addr().unwrap());
+    let first = Node::with(&[shared[0], shared[1], ("SARSEN_ALERTMANAGER_URLS", &url)]);
     let status = first.get("/api/v1/status/cluster").json();
     let join = ("SARSEN_JOIN", status["data"]["nodes"][0]["address"].as_str().unwrap());
     let [_second, third] = [(); 2].map(|()| Node::with(&[shared[0], shared[1], join]));

@@ -97,7 +97,8 @@ fn each_group_of_a_request_fails_over_alone_and_despite_a_wrong_clock() {
     write(&node.client, &[of("eu", "b", 100..140), of("eu", "a", 50..140)]);
     // The new replica's reading of second 49 has a later timestamp than the former one's.
     assert_eq!(values("eu"), (0..=49).chain(49..140).collect::<Vec<_>>());
-    assert_eq!(values("us"), (0..100).collect::<Vec<_>>());
+    // By its timestamp, the first sample of the standby precedes all scrapes of the elected replica.
+    assert_eq!(values("us"), [0].into_iter().chain(0..100).collect::<Vec<_>>());
     assert_eq!(elected(&node.client), Ok(json!({EU: "b", r#"{cluster="us"}"#: "b"})));
 }
 
@@ -305,4 +306,30 @@ fn two_prometheus_servers_give_one_series_without_gaps_whatever_fails() {
     let end = now().as_secs_f64();
     system.await_scrapes(10.0);
     until("all gaps to be filled", BOUND, || system.check(&senders, start, end));
+}
+
+#[test]
+fn held_samples_are_stored_at_a_stop_and_when_the_setting_is_turned_off() {
+    for stops in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut node = Sarsen::start_silent(dir.path(), free_port());
+        apply(&node.client, "ha_replica_label", "__replica__");
+        let start_ms = now_ms() - 10_000;
+        for (replica, end) in [("a", 4), ("b", 9)] {
+            write(
+                &node.client,
+                &[counter(&[("__replica__", replica), ("cluster", "eu")], start_ms, 0..end, 0)],
+            );
+        }
+        if stops {
+            assert!(node.process.terminate().success());
+            node = Sarsen::start_silent(dir.path(), node.port);
+        } else {
+            apply(&node.client, "ha_replica_label", "off");
+        }
+        until("all scrapes", BOUND, || match samples(&node.client, "c_total")?.len() {
+            9 => Ok(()),
+            count => Err(count.to_string()),
+        });
+    }
 }

@@ -5,8 +5,10 @@ use model::value::is_stale;
 
 /// Maximum difference between the replicas' clocks that causes no false counter reset.
 const SKEW_MS: i64 = 10_000;
-/// The longest scrape interval that is waited for in a new series.
-const INTERVAL_MAX_MS: i64 = 120_000;
+/// The longest scrape interval that is recognized.
+const INTERVAL_MAX_MS: i64 = 300_000;
+/// The longest hole that nodes leave while they fill a series in no order.
+const HOLE_MAX_MS: i64 = 100_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verdict {
@@ -43,13 +45,18 @@ pub struct Gaps<'a> {
     stored: &'a [(i64, f64)],
     is_counter: bool,
     interval_ms: Option<i64>,
+    /// The time within which further samples are expected if the interval is unknown.
+    wait_ms: i64,
     check: &'a Check,
 }
 
-fn median_gap(samples: &[(i64, f64)]) -> Option<i64> {
+/// Returns the median gap between samples, if `alike_min` gaps are about that long, or if it is long.
+fn interval(samples: &[(i64, f64)], alike_min: usize) -> Option<i64> {
     let mut gaps: Vec<i64> = samples.array_windows().map(|[a, b]| b.0.saturating_sub(a.0)).collect();
     gaps.sort_unstable();
-    gaps.get(gaps.len() / 2).copied()
+    let median = *gaps.get(gaps.len() / 2)?;
+    let alike = gaps.iter().filter(|gap| gap.abs_diff(median) <= median.unsigned_abs() / 4).count();
+    (alike >= alike_min || median >= HOLE_MAX_MS).then_some(median.min(INTERVAL_MAX_MS))
 }
 
 impl<'a> Gaps<'a> {
@@ -62,9 +69,15 @@ impl<'a> Gaps<'a> {
         check: &'a Check,
     ) -> Gaps<'a> {
         let regular = &stored[..stored.partition_point(|(time, _)| *time <= check.regular_until_ms)];
-        let interval_ms =
-            [regular, sent].into_iter().filter_map(median_gap).min().map(|ms| ms.min(INTERVAL_MAX_MS));
-        Gaps { stored, is_counter, interval_ms, check }
+        // A single short gap may be a hole that another node is about to fill.
+        let interval_ms = interval(regular, 2).into_iter().chain(interval(sent, 1)).min();
+        Gaps { stored, is_counter, interval_ms, wait_ms: INTERVAL_MAX_MS, check }
+    }
+
+    /// Shortens the wait for a series of unknown interval, if `bound` knows a time that the interval does not exceed.
+    pub fn within(self, bound: impl FnOnce() -> Option<i64>) -> Gaps<'a> {
+        let bound_ms = self.interval_ms.is_none().then(bound).flatten();
+        Gaps { wait_ms: bound_ms.map_or(self.wait_ms, |ms| ms.saturating_mul(2).min(self.wait_ms)), ..self }
     }
 
     pub fn judge(&self, time: i64, value: f64) -> Verdict {
@@ -88,7 +101,7 @@ impl<'a> Gaps<'a> {
                 .unwrap_or(time)
                 .saturating_add(interval_ms / 2 * 3)
                 .max(time.saturating_add(interval_ms / 2)),
-            (_, None) => previous_ms.unwrap_or(time).saturating_add(INTERVAL_MAX_MS).max(time),
+            (_, None) => previous_ms.unwrap_or(time).saturating_add(self.wait_ms).max(time),
         };
         let follows_closely = || {
             previous_ms.zip(self.interval_ms).is_some_and(|(previous_ms, ms)| time - previous_ms < ms / 8 * 7)

@@ -1,6 +1,6 @@
 //! One node's part in the elections: it holds the samples of standby replicas, and proposes failovers.
 //!
-//! `now_ms` is monotonic time. A piece leaves only to be compared, or with its group.
+//! `now_ms` is monotonic time. A piece leaves only to be compared.
 
 use super::{Check, Election, Progress};
 use crate::placement::NodeId;
@@ -159,10 +159,10 @@ impl<T> Standby<T> {
 
     /// Takes back the rest of a piece from [`Standby::take_due`], regardless of the limit.
     pub fn restore(&mut self, now_ms: u64, held: Held<T>) {
-        self.insert(Held {
-            rests_until_ms: now_ms + if held.has_failed { CHECK_MS / 5 } else { CHECK_MS },
-            ..held
-        });
+        // Pieces become due together, so that they are stored in their order.
+        let rests_until_ms =
+            if held.has_failed { now_ms + CHECK_MS / 5 } else { (now_ms + 1).next_multiple_of(CHECK_MS) };
+        self.insert(Held { rests_until_ms, ..held });
     }
 
     fn insert(&mut self, held: Held<T>) {
@@ -228,18 +228,17 @@ impl<T> Standby<T> {
         }
         self.terms = terms;
         self.progress.retain(elections.values());
-        for (_, pieces) in
-            self.held.extract_if(.., |group, pieces| pieces.is_empty() || !elections.contains_key(group))
-        {
-            self.bytes -= pieces.iter().map(|held| held.piece.bytes).sum::<u64>();
-        }
+        self.held.retain(|_, pieces| !pieces.is_empty());
         candidates
     }
 
     /// Removes a piece that should now be compared with the stored samples. Those of elected replicas come first.
     pub fn take_due(&mut self, now_ms: u64, elections: &Elections) -> Option<(Held<T>, Check)> {
         let due = self.held.iter().filter_map(|(group, pieces)| {
-            let election = elections.get(group)?;
+            let Some(election) = elections.get(group) else {
+                let (index, held) = pieces.iter().enumerate().min_by_key(|(_, held)| held.arrived_ms)?;
+                return (now_ms >= held.rests_until_ms).then_some((true, held.arrived_ms, group, index));
+            };
             let is_in_office = now_ms >= self.terms.get(&election.term)?.seen_ms + GRACE_MS;
             let is_urgent = self.bytes > self.bytes_max / 2 || self.is_silent(now_ms, election);
             let passed_ms =
@@ -257,15 +256,22 @@ impl<T> Standby<T> {
             pieces.iter().enumerate().filter_map(rank).min()
         });
         let (is_standby, _, group, index) = due.min()?;
-        let (group, election) = elections.get_key_value(group)?;
+        let group = &group.clone();
         let held = self.held.get_mut(group)?.remove(index);
         self.bytes -= held.piece.bytes;
-        let check = match is_standby {
-            true => Check {
+        let check = match elections.get(group) {
+            // The setting was turned off.
+            None => Check {
+                complete_ms: i64::MIN,
+                regular_until_ms: i64::MAX,
+                is_final: true,
+                is_repeated: held.has_failed,
+            },
+            Some(election) if is_standby => Check {
                 is_repeated: held.has_failed,
                 ..self.check(now_ms, group, &held.piece.replica, election)
             },
-            false => Check::of_elected(election, held.piece.range.min.0),
+            Some(election) => Check::of_elected(election, held.piece.range.min.0),
         };
         Some((held, check))
     }

@@ -301,7 +301,7 @@ fn a_sample_of_a_standby_is_dropped_only_for_another_of_its_scrape() {
     assert_eq!(judge(&stored, 400, false), [Covered, Missing, Undecided, Undecided]);
     assert_eq!(judge(&stored, 400, true), [Covered, Missing, Covered, Missing]);
     assert_eq!(judge(&stored, 500, false), [Covered, Missing, Missing, Missing]);
-    assert_eq!(judge(&[], 400, false), [Missing, Missing, Undecided, Undecided]);
+    assert_eq!(judge(&[], 600, false), [Missing, Missing, Undecided, Undecided]);
 }
 
 #[test]

@@ -15,13 +15,38 @@ use model::{
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// Time before and after the samples in which stored samples are read.
-const WINDOW_MS: i64 = 300_000;
+const WINDOW_MS: i64 = 630_000;
 /// Endings of the names of counters.
 const COUNTER_SUFFIXES: [&str; 4] = ["_total", "_count", "_sum", "_bucket"];
+const CADENCES_MAX: usize = 50_000;
 const EXPORT_BYTES: usize = 1 << 20;
 
 /// A series of the request, and its labels unless they are invalid.
 type Sent<'a> = (&'a BatchSeries, Option<Labels>);
+
+/// Callback for [`Cadences::observe`].
+type Bound<'a> = dyn Fn(SeriesId, i64) -> Option<i64> + 'a;
+
+/// For series that have too few stored samples: the time of one that a replica has sent, and its distance to the nearest.
+#[derive(Default)]
+pub(super) struct Cadences(HashMap<u64, (i64, Option<i64>)>);
+
+impl Cadences {
+    /// Records a sample, and returns a time that the interval of its series does not exceed.
+    pub fn observe(&mut self, series: u64, time: i64) -> Option<i64> {
+        if self.0.len() >= CADENCES_MAX {
+            self.0 = HashMap::new();
+        }
+        let (first, nearest) = self.0.entry(series).or_insert((time, None));
+        *nearest = nearest
+            .iter()
+            .copied()
+            .chain([time.saturating_sub(*first).saturating_abs()])
+            .filter(|ms| *ms > 0)
+            .min();
+        *nearest
+    }
+}
 
 #[derive(Default)]
 pub(super) struct Sorted {
@@ -35,6 +60,7 @@ pub(super) struct Sorted {
 pub(super) struct Comparison<'a> {
     rows: &'a Batch,
     check: &'a Check,
+    bound: &'a Bound<'a>,
     /// The series that are not sorted yet.
     open: Vec<Sent<'a>>,
     sorted: Sorted,
@@ -57,9 +83,14 @@ fn target(labels: &Option<Labels>) -> [Option<&str>; 2] {
 }
 
 impl<'a> Comparison<'a> {
-    pub fn new(rows: &'a Batch, check: &'a Check, limits: &ingest::Limits) -> Comparison<'a> {
+    pub fn new(
+        rows: &'a Batch,
+        check: &'a Check,
+        bound: &'a Bound<'a>,
+        limits: &ingest::Limits,
+    ) -> Comparison<'a> {
         let open = rows.series.iter().map(|one| (one, labels_of(rows, one, limits))).collect();
-        Comparison { rows, check, open, sorted: Sorted::default() }
+        Comparison { rows, check, bound, open, sorted: Sorted::default() }
     }
 
     fn range(&self) -> Option<TimeRange> {
@@ -70,7 +101,8 @@ impl<'a> Comparison<'a> {
     fn sort(&mut self, (one, labels): &Sent, stored: &[(i64, f64)], most: Verdict) -> Verdict {
         let name = labels.as_ref().and_then(Labels::metric_name).unwrap_or_default();
         let is_counter = one.histograms_len > 0 || COUNTER_SUFFIXES.iter().any(|end| name.ends_with(end));
-        let gaps = Gaps::new(stored, &points(rows_of(self.rows, one)), is_counter, self.check);
+        let gaps = Gaps::new(stored, &points(rows_of(self.rows, one)), is_counter, self.check)
+            .within(|| (self.bound)(one.id, range_of(self.rows, one).max.0));
         let highest = rows_of(self.rows, one)
             .map(|(time, value)| gaps.judge(time, value))
             .fold(Verdict::Covered, Verdict::max);

@@ -10,7 +10,7 @@ use cluster_core::pairs::{Check, Piece};
 use ingest::pairs::{Packed, Part};
 use ingest::{Counted, Stored};
 use model::labels::METRIC_NAME;
-use model::{Batch, Share, TimeRange};
+use model::{Batch, SeriesId, Share, Sink, TimeRange};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -58,7 +58,7 @@ impl Pipeline {
                 let from_ms = pairs.held.lock().fills_from_ms(now_ms, &election);
                 self.env.sleep(Duration::from_millis(from_ms.saturating_sub(now_ms))).await;
                 let (filled, sorted) = self
-                    .fill_gaps(&ticket.derive(Origin::Failover, ticket.scope.clone()), moved, check)
+                    .fill_gaps(&ticket.derive(Origin::Failover, ticket.scope.clone()), moved, &replica, check)
                     .await?;
                 skipped.samples -= filled.written.samples;
                 skipped.histograms -= filled.written.histograms;
@@ -125,7 +125,14 @@ impl Pipeline {
         let elections = pairs.elections();
         let (mut held, check) = pairs.held.lock().take_due(pairs.running_ms(), &elections)?;
         let Piece { group, replica, range, bytes, rows } = &mut held.piece;
-        let election = &elections[group];
+        let election = elections.get(group).filter(|election| election.replica == *replica);
+        if self
+            .catalog
+            .find(split_key(group).0)
+            .is_none_or(|one| group_key(&one.id, split_key(group).1) != *group)
+        {
+            return Some(());
+        }
         let (namespace, group) = split_key(group);
         let mut ticket = rows.ticket.clone();
         ticket.scope.account = self.env.resources.ledger.account(Share::Maintenance);
@@ -133,7 +140,7 @@ impl Pipeline {
         let series = batch.series.len();
         let is_overdue = !check.is_final && range.max.0 <= check.complete_ms.saturating_add(AHEAD_MAX_MS);
         let sorted = match self
-            .in_time(self.env.settings().write_timeout, self.fill_gaps(&ticket, batch, check))
+            .in_time(self.env.settings().write_timeout, self.fill_gaps(&ticket, batch, replica, check))
             .await
         {
             Ok((_, sorted)) => sorted,
@@ -144,7 +151,7 @@ impl Pipeline {
                 return None;
             }
         };
-        if *replica == election.replica {
+        if let Some(election) = election {
             pairs.held.lock().advance(election, range.max.0);
         } else if is_overdue && sorted.unmatched == series {
             self.detector.suggest(
@@ -161,7 +168,13 @@ impl Pipeline {
     }
 
     /// Stores the samples that their series lack, and waits until they are durable.
-    async fn fill_gaps(&self, ticket: &Ticket, rows: Batch, check: Check) -> Result<(Stored, Sorted), Error> {
+    async fn fill_gaps(
+        &self,
+        ticket: &Ticket,
+        rows: Batch,
+        replica: &str,
+        check: Check,
+    ) -> Result<(Stored, Sorted), Error> {
         let _memory = ticket.scope.account.charge(3 * rows.memory() as u64);
         let settings = self.env.settings();
         let namespace = self.catalog.resolve(&ticket.scope.namespace).await?;
@@ -172,8 +185,12 @@ impl Pipeline {
         names.extend([METRIC_NAME, "job", "instance"].map(str::to_owned));
         let account = self.env.resources.ledger.account(Share::Queries);
         let env = self.env.clone();
+        let pairs = self.pairs.clone();
+        let replica = env.engine.key().hash(replica.as_bytes());
         let compare = move || {
-            let mut comparison = Comparison::new(&rows, &check, &settings.ingest);
+            let bound =
+                |series: SeriesId, time| pairs.cadences.lock().observe((series.0 ^ replica.0) as u64, time);
+            let mut comparison = Comparison::new(&rows, &check, &bound, &settings.ingest);
             if !check.is_final {
                 let view = env.cluster.view();
                 comparison.with_replica(&*env.engine, &view.held_by(view.me), namespace.name());

@@ -50,6 +50,7 @@ pub(crate) struct Pairs {
     held: Mutex<Standby<Held>>,
     /// Locked while a held piece is being stored.
     storing: tokio::sync::Mutex<()>,
+    cadences: Mutex<compare::Cadences>,
     proposals: Gate,
     /// Caches [`Pairs::elections`] for one snapshot.
     elections: Mutex<(Weak<Snapshot>, Arc<Elections>)>,
@@ -74,6 +75,7 @@ impl Pairs {
             catalog,
             held,
             storing: Default::default(),
+            cadences: Mutex::default(),
             proposals,
             elections: Mutex::default(),
         })
