@@ -70,6 +70,9 @@ pub struct DetailsPatch {
     /// A new [`NamespaceDetails::horizon`], which is ignored unless it is later.
     #[prost(sint64, optional, tag = "8")]
     pub horizon: Option<i64>,
+    /// Removes the horizon unless the namespace is downsampled. Needs [`crate::state::ATOMIC_CHANGES`].
+    #[prost(bool, tag = "9")]
+    pub clears_horizon: bool,
 }
 
 impl DetailsPatch {

@@ -61,4 +61,20 @@ impl Node {
         }
         Ok(moves)
     }
+
+    /// Removes the horizon of a namespace that is no longer downsampled, after its summaries have been deleted. New tiers
+    /// would otherwise revive it. If a node may lack this feature, the horizon stays until the grace period ends.
+    ///
+    /// # Errors
+    /// Fails if the control plane does not accept the change.
+    pub async fn clear_horizon(&self, name: &str) -> Result<(), Error> {
+        let view = self.view();
+        let details = view.details.of(name);
+        if details.horizon != details.current_horizon() && self.enable_atomic_changes().await {
+            let patch =
+                DetailsPatch { namespace: name.to_owned(), clears_horizon: true, ..Default::default() };
+            self.propose(Command::PatchDetails { patch }).await?;
+        }
+        Ok(())
+    }
 }

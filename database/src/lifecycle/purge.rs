@@ -123,7 +123,13 @@ format!("some expired data of `{name}` is kept, because no majority of copies ha
             self.reclaim_on(&survey, cluster, Reclaim { cleans: true, ..Reclaim::default() }, &mut kept)
                 .await?;
         }
+        for (name, removal) in &plan {
+            if removal.after.iter().any(|one| one.range == Lane::Summaries.rows()) {
+                self.env.cluster.clear_horizon(name).await?;
+            }
+        }
         let api::Amount { samples, bytes, .. } = survey.local;
+
         tracing::info!(namespace, samples, bytes, "purged expired samples on request");
         Ok(api::Purged { kept, ..self.report(&plan, survey) })
     }

@@ -74,6 +74,7 @@ fn commands() -> Vec<Command> {
         reset: vec!["ha_group_labels".to_owned()],
         elect: [("{}".to_owned(), Election::first("a"))].into(),
         horizon: Some(1_767_225_600_000),
+        clears_horizon: false,
     };
     let created = DetailsPatch { namespace: name.clone(), ..patch.clone() };
     all.extend([Command::RaiseFeatures { version: DETAILS }, Command::PatchDetails { patch }]);

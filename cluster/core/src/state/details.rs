@@ -62,6 +62,8 @@ impl State {
         }
         if settings.contains_key(DOWNSAMPLE) {
             details.horizon = details.horizon.max(patch.horizon.map(floor_day)).or(Some(i64::MIN));
+        } else if patch.clears_horizon {
+            details.horizon = None;
         }
         details.settings = settings;
         for (group, candidate) in elect {

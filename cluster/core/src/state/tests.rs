@@ -882,6 +882,7 @@ fn the_golden_bytes_of_feature_version_3_read_as_they_did() {
         reset: vec!["ha_group_labels".to_owned()],
         elect: [("{}".to_owned(), election)].into(),
         horizon: None,
+        clears_horizon: false,
     };
     let request = CommandRequest { token: 7, command: Command::PatchDetails { patch } };
     assert_eq!(CommandRequest::decode(COMMAND).as_ref(), Ok(&request));
