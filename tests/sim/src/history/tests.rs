@@ -9,6 +9,8 @@ use std::path::{Path, PathBuf};
 
 /// Default number of generated histories.
 const HISTORIES: u64 = 100;
+/// Maximum number of further histories that run until the rare operations have taken effect too.
+const EXTRA_HISTORIES_MAX: u64 = 500;
 /// Number of seeds with which a script may try to show its failure. Any change of timing can shift a race.
 const ATTEMPTS: u64 = 20;
 
@@ -33,15 +35,22 @@ pub fn variants(script: Script) -> impl Iterator<Item = Script> {
 #[test]
 fn histories_keep_the_promises_and_use_every_operation() {
     let first = FIRST_SEED + setting("SIM_FIRST", 0);
-    let seeds = first..first + setting("SIM_HISTORIES", HISTORIES);
-    println!("seeds {seeds:?}");
-    let tally = run_all(seeds, 2, false, || ());
-    if let Some(failure) = tally.failures.first() {
-        let (script, message) = shrink(generate(failure.seed), None).expect("the failure is not repeatable");
-        panic!("{}\n# {message}\n{script}\n{tally}", describe(failure));
+    let mut seeds = first..first + setting("SIM_HISTORIES", HISTORIES);
+    let end = seeds.end + EXTRA_HISTORIES_MAX;
+    let mut missing = missing_effects(&Default::default());
+    while !missing.is_empty() {
+        assert!(seeds.start < end, "these never took effect: {missing:?}");
+        println!("seeds {seeds:?}");
+        let tally = run_all(seeds.clone(), 2, false, || ());
+        if let Some(failure) = tally.failures.first() {
+            let (script, message) =
+                shrink(generate(failure.seed), None).expect("the failure is not repeatable");
+            panic!("{}\n# {message}\n{script}\n{tally}", describe(failure));
+        }
+        println!("{tally}");
+        missing.retain(|effect| missing_effects(&tally.effects).contains(effect));
+        seeds = seeds.end..seeds.end + 20;
     }
-    println!("{tally}");
-    assert_eq!(missing_effects(&tally.effects), [""; 0], "these never took effect");
 }
 
 #[test]
