@@ -34,6 +34,8 @@ pub enum Command {
     Backup(crate::backup::Command),
     /// Copy history from a server with remote read, or from VictoriaMetrics, and compare the counts. See docs/start/migrate.md.
     Import(Box<crate::import::Options>),
+    /// Write generated metrics to any remote write server, measure it, and check the values. See docs/benchmarks.md.
+    Bench(Box<crate::bench::Options>),
     /// Take a snapshot of a running node's data. Blocks are hard-linked, so it takes seconds. See docs/operate/backup.md.
     Snapshot {
         /// A new directory on the node's machine [default: under snapshots/ in its data directory]

@@ -3,6 +3,7 @@
 pub mod args;
 mod autopilot;
 mod backup;
+mod bench;
 mod check;
 mod cluster;
 mod csv;
@@ -41,6 +42,7 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Cluster(command) => cluster::run(command),
         Command::Jobs(command) => jobs::run(command),
         Command::Import(options) => import::run(&options),
+        Command::Bench(options) => bench::run(&options),
         Command::Ns(command) => ns::run(command),
         Command::Backup(command) => backup::run(command),
         Command::Snapshot { to, remote } => snapshot::run(&remote, to.as_deref()),

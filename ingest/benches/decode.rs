@@ -1,6 +1,6 @@
 //! Measures the ingestion cost per series. Run with `cargo bench -p ingest`.
 //!
-//! The input is 2,000 series, each with one sample and 10 to 12 labels (about 230 bytes). The fastest of many rounds
+//! The input is 2,000 series, each with one sample and 9 to 11 labels. The fastest of many rounds
 //! is reported, since slower rounds only reflect other load on the machine.
 
 use ingest::exposition::{self, Format, Options};
@@ -17,32 +17,14 @@ const SERIES: usize = 2000;
 const KEY: SeriesKey = SeriesKey([1, 2, 3, 4]);
 
 fn fleet() -> Vec<Series> {
-    (0..SERIES)
-        .map(|i| {
-            let host = i / 40;
-            let mut labels = vec![
-                ("__name__".to_string(), format!("node_subsystem_{:02}_operations_total", i % 40)),
-                ("cluster".to_string(), "production-eu-west-1".to_string()),
-                ("cpu".to_string(), (i % 16).to_string()),
-                ("datacenter".to_string(), format!("dc-{}", host % 3)),
-                ("env".to_string(), "production".to_string()),
-                ("instance".to_string(), format!("host-{host:05}.example.net:9100")),
-                ("job".to_string(), "node-exporter".to_string()),
-                ("mode".to_string(), ["idle", "system", "user", "iowait"][i % 4].to_string()),
-                ("pod".to_string(), format!("node-exporter-{:08x}-x7k2p", host * 2_654_435)),
-                ("rack".to_string(), format!("rack-{:03}", host % 20)),
-            ];
-            if i % 3 > 0 {
-                labels.push(("team".to_string(), "infrastructure".to_string()));
-            }
-            if i % 3 > 1 {
-                labels.push(("zone".to_string(), format!("eu-west-1{}", ["a", "b", "c"][host % 3])));
-            }
-            let mut series = Series::new(&[], &[(1_750_000_000_000 + i as i64 % 7, i as f64 * 1.25)]);
-            series.labels = labels;
-            series
-        })
-        .collect()
+    let fleet = fleet::Fleet::new(SERIES as u64);
+    let series = |sample: fleet::Sample| {
+        let mut series = Series::new(&[], &[(sample.target.timestamp, sample.value())]);
+        series.labels =
+            fleet.labels(&sample).into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
+        series
+    };
+    fleet.samples(0..fleet.series, 1_750_000_000 / 15).map(series).collect()
 }
 
 fn text(series: &[Series]) -> String {

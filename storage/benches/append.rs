@@ -4,14 +4,14 @@
 //! including commits, and then the cost of flushing everything to blocks.
 #![allow(clippy::disallowed_methods, reason = "a benchmark looks at the clock and at /proc")]
 
-mod fleet;
+mod support;
 
-use fleet::{cpu, memory_mib};
 use model::{Batch, Sink, Timestamp};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::time::Instant;
 use storage::{Engine, Options};
+use support::{cpu, memory_mib};
 
 fn main() {
     // `cargo test --all-targets` runs this without `--bench`, as a smoke test.
@@ -27,7 +27,7 @@ fn main() {
     let engine = Engine::open(Arc::new(disk::RealVfs), options, clock, &|_| ()).unwrap();
     println!("open of an empty folder: {:.1} ms", began.elapsed().as_secs_f64() * 1e3);
 
-    let mut batches = fleet::batches(engine.key(), series);
+    let mut batches = support::batches(engine.key(), series);
 
     std::thread::scope(|scope| {
         let committing = scope.spawn(|| engine.commit_loop().unwrap());

@@ -235,92 +235,17 @@ fn parse(mut input: impl BufRead) -> Fleet {
     fleet
 }
 
-/// A xorshift random number generator, good enough for benchmarks.
-struct Random(u64);
-
-impl Random {
-    fn unit(&mut self) -> f64 {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        (self.0 >> 11) as f64 / (1u64 << 53) as f64
-    }
-}
-
-/// The kinds of series that servers typically expose.
-#[derive(Clone, Copy)]
-enum Kind {
-    Constant,
-    Idle,
-    Counter(f64),
-    Seconds(f64, i32),
-    Gauge(f64, f64),
-    Decimal(f64, i32),
-    Noise,
-}
-
+/// Returns six hours of three hosts.
 fn synthetic() -> Fleet {
-    let kinds: [(&str, usize, Kind); 12] = [
-        ("node_info", 60, Kind::Constant),
-        ("node_errors_total", 30, Kind::Idle),
-        ("node_packets_total", 25, Kind::Counter(21_000.0)),
-        ("node_bytes_total", 15, Kind::Counter(2.4e7)),
-        ("http_bucket", 60, Kind::Counter(300.0)),
-        ("node_cpu_seconds_total", 45, Kind::Seconds(2.0, 2)),
-        ("container_cpu_seconds_total", 4, Kind::Seconds(3.0, 9)),
-        ("node_memory_bytes", 25, Kind::Gauge(2e6, 4096.0)),
-        ("node_sockets", 15, Kind::Gauge(300.0, 1.0)),
-        ("node_temperature", 12, Kind::Decimal(45.0, 1)),
-        ("cache_hit_ratio", 4, Kind::Decimal(0.6, 4)),
-        ("scrape_duration_seconds", 16, Kind::Noise),
-    ];
-    let mut random = Random(0x9e37_79b9_7f4a_7c15);
-    let mut fleet = Fleet::new();
-    for host in 0..8 {
-        let late = |i: i64| if (i * 7919 + host) % 33 == 0 { (i * 31 + host) % 9 } else { 0 };
-        let scrapes: Vec<i64> =
-            (0..1440).map(|i| 1_767_225_600_000 + host * 1731 + i * 15_000 + late(i)).collect();
-        for (name, count, kind) in kinds {
-            for number in 0..count {
-                let labels = Labels::from_pairs([
-                    ("__name__", name),
-                    ("instance", &*format!("10.0.0.{host}:9100")),
-                    ("job", "node"),
-                    ("n", &*format!("{number}")),
-                ]);
-                let scale = 0.5 + random.unit();
-                let mut at = (random.unit() * 1e6).round();
-                let values = scrapes.iter().map(|_| step(kind, &mut at, scale, &mut random)).collect();
-                let samples = Samples { timestamps: scrapes.clone(), values, ..Samples::default() };
-                fleet.push((labels.expect("valid labels"), samples));
-            }
-        }
-    }
+    let source = fleet::Fleet::new(3 * fleet::HOST_SERIES);
+    let series = |index| {
+        let pairs = source.labels(&source.sample(index, 0));
+        let labels = Labels::from_pairs(pairs.iter().map(|(name, value)| (*name, value.as_str())));
+        let samples = (0..1440).map(|scrape| source.sample(index, 1_767_225_600 / 15 + scrape));
+        let (timestamps, values) = samples.map(|sample| (sample.target.timestamp, sample.value())).unzip();
+        (labels.expect("valid labels"), Samples { timestamps, values, ..Samples::default() })
+    };
+    let mut fleet: Fleet = (0..source.series).map(series).collect();
     fleet.sort_by(|a, b| block::order(&a.0, &b.0));
     fleet
-}
-
-fn step(kind: Kind, at: &mut f64, scale: f64, random: &mut Random) -> f64 {
-    let round = |value: f64, decimals: i32| (value * 10f64.powi(decimals)).round() / 10f64.powi(decimals);
-    match kind {
-        Kind::Constant => *at,
-        Kind::Idle => {
-            *at += f64::from(u8::from(random.unit() < 0.01));
-            *at
-        }
-        Kind::Counter(rate) => {
-            *at += (rate * scale * (0.5 + random.unit())).floor();
-            *at
-        }
-        Kind::Seconds(rate, decimals) => {
-            *at += rate * scale * (0.8 + 0.4 * random.unit());
-            round(*at, decimals)
-        }
-        Kind::Gauge(spread, unit) => {
-            *at += (random.unit() - 0.5) * spread * scale;
-            (at.abs() / unit).round() * unit
-        }
-        Kind::Decimal(mean, decimals) => round(mean * (0.9 + 0.2 * random.unit()), decimals),
-        Kind::Noise => (0.002 * scale * (0.7 + 0.6 * random.unit()) * 1e9).round() / 1e9,
-    }
 }

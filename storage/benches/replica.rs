@@ -4,7 +4,7 @@
 //! head and then in blocks. Times are single-threaded wall-clock times, mostly the best of several rounds.
 #![allow(clippy::disallowed_methods, reason = "a benchmark looks at the clock")]
 
-mod fleet;
+mod support;
 
 use model::{
     Batch, Digest, Matcher, Replica, Samples, Selection, SeriesId, Shard, Sink, Source, TimeRange, Timestamp,
@@ -35,7 +35,7 @@ fn best(rounds: usize, count: u64, mut work: impl FnMut()) -> f64 {
 
 /// Appends all scrapes and returns the seconds taken, excluding the first. Later replicated batches have no labels.
 fn fill(engine: &Engine, series: usize, replicated: bool) -> f64 {
-    let mut batches = fleet::batches(engine.key(), series);
+    let mut batches = support::batches(engine.key(), series);
     let mut took = 0.0;
     for scrape in 0..SCRAPES {
         let began = Instant::now();

@@ -4,9 +4,8 @@
 //! memory of each phase. Uses the same allocator as the server.
 #![allow(clippy::disallowed_methods, reason = "a benchmark looks at the clock and at /proc")]
 
-mod fleet;
+mod support;
 
-use fleet::{cpu, memory_mib};
 use model::{Sink, Timestamp};
 use parking_lot::Mutex;
 use std::path::Path;
@@ -14,6 +13,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Instant;
 use storage::{Engine, Options};
+use support::{cpu, memory_mib};
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
@@ -36,7 +36,7 @@ fn create(dir: &Path, series: usize, scrapes: usize) {
         // Build a few batches at a time, so that they use little memory. Building them is not timed.
         for from in (0..series).step_by(20_000) {
             let batches = (from..(from + 20_000).min(series)).step_by(2000).map(|from| {
-                let mut batch = fleet::batch(engine.key(), from..(from + 2000).min(series));
+                let mut batch = support::batch(engine.key(), from..(from + 2000).min(series));
                 batch.timestamps.fill(FIRST + scrape as i64 * INTERVAL);
                 batch.values.iter_mut().enumerate().for_each(|(i, v)| *v = ((i * scrape) as f64).to_bits());
                 Arc::new(batch)

@@ -4,7 +4,7 @@
 //! fsyncs would take hours on a real disk.
 #![allow(clippy::disallowed_methods, reason = "a benchmark looks at the clock and at /proc")]
 
-mod fleet;
+mod support;
 
 use model::{Matcher, Samples, Selection, Sink, Source, TimeRange, Timestamp};
 use std::path::Path;
@@ -60,7 +60,7 @@ fn main() {
     let (years, shards) = (numbers.next().unwrap_or(5), numbers.next().unwrap_or(64));
     let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
     let mut engine = open(dir.path(), shards);
-    let mut batch = Arc::new(fleet::batch(engine.key(), 0..SERIES_OF_SHARD * shards as usize));
+    let mut batch = Arc::new(support::batch(engine.key(), 0..SERIES_OF_SHARD * shards as usize));
     let (mut blocks_max, mut flushed, mut merged) = (0, 0, 0);
     println!(
         "| year | most blocks | maps | bytes written for each flushed | memory, MiB | last hour, µs | start, s |"
@@ -85,7 +85,7 @@ fn main() {
         }
         let stats = engine.stats();
         (flushed, merged) = (flushed + stats.flushed_bytes, merged + stats.merged_bytes);
-        let (memory, read_us) = (fleet::memory_mib(), last_hour_us(&engine));
+        let (memory, read_us) = (support::memory_mib(), last_hour_us(&engine));
         let maps = std::fs::read_to_string("/proc/self/maps").unwrap().lines().count();
         let list = |dir: &Path| std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
         let files = list(&dir.path().join("blocks/default")).flat_map(|shard| list(&shard)).count();

@@ -74,6 +74,16 @@ pub fn debian_senders(path: &OsStr) -> Result<OsString> {
     std::env::join_paths(dirs.into_iter().chain(std::env::split_paths(path))).context("joining the PATH")
 }
 
+/// Returns the path of nginx, fetching it if necessary.
+pub fn nginx() -> Result<PathBuf> {
+    let home = workspace::target_dir()?.join("peers/nginx");
+    let program = which("nginx").unwrap_or(home.join("root/usr/sbin/nginx"));
+    if !program.is_file() {
+        fetch(&["download"], &["nginx"], &home).context("fetching nginx")?;
+    }
+    Ok(program)
+}
+
 /// Installs the libraries that the scripts in `tests/senders` use. Returns the module paths for Python and Node.js.
 pub fn sender_libraries() -> Result<[PathBuf; 2]> {
     let has_pip = output(Command::new("python3").args(["-m", "pip", "--version"])).is_ok();

@@ -13,11 +13,11 @@ pub mod chunks;
 mod copier;
 pub mod export;
 mod part;
-mod progress;
-mod prompb;
+pub(crate) mod progress;
+pub(crate) mod prompb;
 pub mod remote_read;
-mod server;
-mod source;
+pub(crate) mod server;
+pub(crate) mod source;
 mod target;
 mod values;
 
@@ -85,7 +85,7 @@ impl Options {
     }
 }
 
-fn parse_header(text: &str) -> Result<(HeaderName, HeaderValue)> {
+pub(crate) fn parse_header(text: &str) -> Result<(HeaderName, HeaderValue)> {
     let (name, value) = text.split_once(':').context("expected `NAME: VALUE`")?;
     Ok((name.trim().parse()?, value.trim().parse()?))
 }
@@ -96,7 +96,7 @@ fn parse_label(text: &str) -> Result<Label> {
     Ok(Label { name: name.to_owned().into(), value: value.to_owned().into() })
 }
 
-fn parse_duration(text: &str) -> Result<Duration> {
+pub(crate) fn parse_duration(text: &str) -> Result<Duration> {
     let ms = parse_duration_ms(text).context("expected a duration, such as 30m")?;
     Ok(Duration::from_millis(ms.unsigned_abs()))
 }

@@ -1,4 +1,4 @@
-//! Shows the progress of an import on standard error.
+//! Shows the progress of long work on standard error.
 
 use crate::table;
 use common::terminal::escaped;
@@ -28,6 +28,36 @@ pub fn warn(text: Arguments) {
     note(format_args!("warning: {text}"));
 }
 
+/// A line that is overwritten on a terminal, and repeated occasionally elsewhere.
+pub struct StatusLine {
+    shown: Instant,
+    is_terminal: bool,
+}
+
+impl Default for StatusLine {
+    fn default() -> StatusLine {
+        StatusLine { shown: Instant::now(), is_terminal: stderr().is_terminal() }
+    }
+}
+
+impl StatusLine {
+    /// Shows `line` if an update is due.
+    pub fn show(&mut self, line: impl FnOnce() -> String) {
+        if self.shown.elapsed() >= if self.is_terminal { INTERVAL_TERMINAL } else { INTERVAL_LOG } {
+            self.shown = Instant::now();
+            let line = line();
+            if self.is_terminal { print(format_args!("{line}")) } else { note(format_args!("{line}")) }
+        }
+    }
+}
+
+impl Drop for StatusLine {
+    fn drop(&mut self) {
+        print(format_args!(""));
+    }
+}
+
+/// The progress of an import.
 pub struct Progress {
     /// The time that the import covers.
     range: Range<i64>,
@@ -39,14 +69,20 @@ pub struct Progress {
     began: Instant,
     /// The estimated remaining time, as of the last complete window.
     seconds_left: Option<u64>,
-    shown: Instant,
-    is_terminal: bool,
+    status: StatusLine,
 }
 
 impl Progress {
     pub fn new(range: Range<i64>, next: i64, samples: u64) -> Progress {
-        let (initial, began, is_terminal) = ((next, samples), Instant::now(), stderr().is_terminal());
-        Progress { range, next, samples, initial, began, seconds_left: None, shown: began, is_terminal }
+        Progress {
+            range,
+            next,
+            samples,
+            initial: (next, samples),
+            began: Instant::now(),
+            seconds_left: None,
+            status: StatusLine::default(),
+        }
     }
 
     /// Adds samples of the current window. Retries count them again, until the window is done.
@@ -64,25 +100,16 @@ impl Progress {
     }
 
     fn show(&mut self) {
-        if self.shown.elapsed() < if self.is_terminal { INTERVAL_TERMINAL } else { INTERVAL_LOG } {
-            return;
-        }
-        self.shown = Instant::now();
-        let percent = 100 * (self.next - self.range.start) / (self.range.end - self.range.start);
-        let rate = (self.samples - self.initial.1) as f64 / self.began.elapsed().as_secs_f64();
-        let left =
-            self.seconds_left.map(|left| format!(", {} left", table::seconds(left))).unwrap_or_default();
-        let line = format!(
-            "{percent} %, at {}, {} samples, {rate:.0}/s{left}",
-            print_rfc3339(self.next),
-            self.samples
-        );
-        if self.is_terminal { print(format_args!("{line}")) } else { note(format_args!("{line}")) }
-    }
-}
-
-impl Drop for Progress {
-    fn drop(&mut self) {
-        print(format_args!(""));
+        self.status.show(|| {
+            let percent = 100 * (self.next - self.range.start) / (self.range.end - self.range.start);
+            let rate = (self.samples - self.initial.1) as f64 / self.began.elapsed().as_secs_f64();
+            let left =
+                self.seconds_left.map(|left| format!(", {} left", table::seconds(left))).unwrap_or_default();
+            format!(
+                "{percent} %, at {}, {} samples, {rate:.0}/s{left}",
+                print_rfc3339(self.next),
+                self.samples
+            )
+        });
     }
 }

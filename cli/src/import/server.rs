@@ -54,6 +54,7 @@ impl From<anyhow::Error> for Failure {
     }
 }
 
+#[derive(Clone)]
 pub struct Server<'a> {
     /// The URL that paths are appended to.
     pub base: String,

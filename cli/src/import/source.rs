@@ -5,7 +5,7 @@ use super::server::{Failure, Kind, PROTOBUF, Server, excerpt};
 use super::{export, progress, remote_read};
 use crate::profile::Profile;
 use crate::query::seconds;
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, anyhow};
 use prost::Message;
 use std::cell::Cell;
 use std::fmt::Display;
@@ -53,12 +53,23 @@ impl<'a> Source<'a> {
         profile: &'a Profile,
         headers: Vec<(HeaderName, HeaderValue)>,
     ) -> Result<Source<'a>> {
-        let mut server = Server::new(url, profile, headers, "the file of --from-config").context("--from")?;
+        let server = Server::new(url, profile, headers, "the file of --from-config").context("--from")?;
+        Source::find(server).map_err(|Failure { kind, error }| match kind {
+            Kind::NotFound => {
+                anyhow!("--from has neither remote read nor export; give the URL of that route. {error}")
+            }
+            _ => error,
+        })
+    }
+
+    /// Like [`Source::discover`], for the URL of `server`.
+    pub fn find(mut server: Server<'a>) -> Result<Source<'a>, Failure> {
         let routes = match server.base.find(API) {
             Some(at) => vec![server.base.split_off(at)],
             None => ROUTES.map(str::to_owned).into(),
         };
-        let (mut source, mut answers) = (Source::new(server, String::new()), Vec::new());
+        let mut source = Source::new(server, String::new());
+        let mut answers = Vec::new();
         for route in routes {
             source.route = route;
             match source.check() {
@@ -66,10 +77,10 @@ impl<'a> Source<'a> {
                 Err(Failure { kind: Kind::NotFound | Kind::Refused, error }) => {
                     answers.push(error.to_string())
                 }
-                Err(failure) => return Err(failure.error),
+                Err(failure) => return Err(failure),
             }
         }
-        bail!("--from has neither remote read nor export; give the URL of that route. {}", answers.join(". "))
+        Err(Kind::NotFound.because(answers.join(". ")))
     }
 
     pub fn url(&self) -> String {

@@ -17,8 +17,6 @@ pub const EXEMPT: &[(&str, &str)] = &[
     ("cargo xtask bench ", "a long benchmark"),
     ("cargo bench ", "a long benchmark"),
     ("SARSEN_TEST_SERIES=50000 cargo ", "a long benchmark"),
-    ("pairs.py ", "a long benchmark, by a script from outside the repository"),
-    ("tsbench ", "a long benchmark, by a program from outside the repository"),
     ("docker ", "it needs a container engine"),
     ("sudo systemctl ", "it needs a running systemd; the tests start the units' programs themselves"),
     ("kind ", "it needs a container engine"),

@@ -3,6 +3,7 @@
 //! `cargo xtask test` builds the binary and fetches the programs.
 
 mod backup;
+mod bench;
 mod bootstrap;
 mod clocks;
 mod cluster;

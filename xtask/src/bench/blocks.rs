@@ -1,18 +1,20 @@
-//! Benchmark of six hours of samples on disk: their size, and the latency of `tsbench` queries.
+//! Benchmark of six hours of samples on disk: their size, and the latency of queries.
 
+use super::load::Load;
 use super::server::{Server, System};
-use super::tsbench::{Fleet, SCRAPE_INTERVAL_S};
 use super::{Bench, Table};
 use anyhow::{Context, Result};
+use fleet::{Fleet, QUERIES};
 use std::fs;
 use std::path::Path;
+use std::slice::from_ref;
 use std::time::Duration;
 
 /// Starts at 2026-01-01, which is a block boundary.
-pub const FLEET: Fleet = Fleet { series: 20_000, start_s: 1_767_225_600 };
+pub const LOAD: Load = Load { fleet: Fleet::new(20_000), first: 1_767_225_600 / 15 };
 pub const SCRAPES: u64 = 1_440;
 /// Unix time at which the samples end.
-pub const END_S: u64 = FLEET.start_s + SCRAPES * SCRAPE_INTERVAL_S;
+pub const END_S: u64 = LOAD.time_s(SCRAPES);
 /// Timeout for compaction. Sarsen compacts a shard after ten minutes without a new block.
 const MERGE_WAIT_MAX: Duration = Duration::from_secs(15 * 60);
 
@@ -20,7 +22,8 @@ const MERGE_WAIT_MAX: Duration = Duration::from_secs(15 * 60);
 pub fn store(bench: &Bench<'_>, table: &mut Table) -> Result<Vec<Server>> {
     let store = |&system: &System| {
         let mut server = bench.start("blocks", system)?;
-        bench.tsbench.write(&server, FLEET, 0..SCRAPES)?;
+        // Several connections would drift hours apart.
+        LOAD.write(from_ref(&server), 0..SCRAPES, &["--connections=1"])?;
         match system {
             System::Sarsen | System::Baseline => {
                 server.call("POST", "/drain")?;
@@ -32,7 +35,7 @@ pub fn store(bench: &Bench<'_>, table: &mut Table) -> Result<Vec<Server>> {
                 server.call("GET", "/internal/force_merge")?;
             }
             // Prometheus keeps the last hours in memory and cannot be told to flush them.
-            System::Prometheus => {}
+            System::Prometheus | System::Nginx => {}
         }
         Ok(server)
     };
@@ -47,12 +50,13 @@ pub fn measure(bench: &Bench<'_>, mut servers: Vec<Server>, table: &mut Table) -
     }
     for system in bench.turns() {
         let server = servers.iter().find(|server| server.system == system).expect("BUG: all are started");
-        let report = bench.tsbench.query(server, END_S, &["--repetitions", "30"])?;
-        for name in report.0["queries"].as_object().context("tsbench ran no queries")?.keys() {
+        for query in &QUERIES {
+            // The first query after a start reads the indexes.
+            LOAD.ask(from_ref(server), query, END_S, 1)?;
             table.add(
-                &format!("{name}, ms"),
+                &format!("{}, ms", query.name),
                 system,
-                report.figure(&format!("/queries/{name}/latency_ms/p50"))?,
+                LOAD.ask(from_ref(server), query, END_S, 30)?.latency_ms,
             );
         }
     }
@@ -71,7 +75,7 @@ fn is_merged(server: &Server) -> Result<bool> {
     // benchmark's series, starting at the first scrape.
     let names = files(&server.data().join("blocks"))?.into_iter().map(|(name, _)| name);
     let mut starts = names.filter_map(|name| name.split('-').next()?.parse::<u64>().ok());
-    let later = FLEET.start_s + 1..END_S;
+    let later = LOAD.time_s(0) + 1..END_S;
     Ok(!starts.any(|start_ms| later.contains(&(start_ms / 1_000))))
 }
 
@@ -82,7 +86,7 @@ fn bytes_a_sample(server: &Server) -> Result<f64> {
     for folder in folders {
         bytes += files(&server.data().join(folder))?.iter().map(|(_, len)| len).sum::<u64>();
     }
-    Ok(bytes as f64 / (FLEET.series * SCRAPES) as f64)
+    Ok(bytes as f64 / (LOAD.fleet.series * SCRAPES) as f64)
 }
 
 /// Returns the name and size of every file under `dir`. Skips files that are deleted during the walk.

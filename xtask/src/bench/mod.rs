@@ -1,58 +1,57 @@
 //! `cargo xtask bench`: runs the same load on Sarsen, VictoriaMetrics and Prometheus in turn, each starting empty.
 //!
-//! The load comes from `tsbench`, an external harness that also measures the server's CPU time and memory.
+//! The load comes from `sarsen bench`.
 
 mod blocks;
 mod bodies;
+mod cluster;
+mod endurance;
 mod ingest;
+mod load;
 mod protocols;
 mod queries;
 mod restart;
 mod server;
 mod table;
-mod tsbench;
 
 use crate::process::must;
 use crate::{peers, workspace};
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use server::{Server, System};
 use std::ffi::OsString;
 use std::fs;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
+use std::time::Duration;
 use table::Table;
-use tsbench::Tsbench;
 
 #[derive(clap::Args)]
 pub struct Options {
-    /// The program `tsbench`
-    #[arg(long, value_name = "PATH")]
-    tsbench: PathBuf,
     /// Another build of Sarsen, for the system `baseline` and the part `queries`
     #[arg(long, value_name = "PATH")]
     baseline: Option<PathBuf>,
-    /// Nodes of each cluster in the part `queries`
-    #[arg(long, default_value = "1")]
-    nodes: NonZeroUsize,
+    /// Nodes of the clusters in the parts `cluster` and `queries`
+    #[arg(long, value_delimiter = ',', default_value = "1")]
+    nodes: Vec<NonZeroUsize>,
     /// What to measure
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = [Part::Ingest])]
     parts: Vec<Part>,
     /// How often each system is measured; the tables show medians
     #[arg(long, default_value_t = 3)]
     rounds: usize,
-    /// Active series of the parts `ingest` and `protocols`
+    /// Active series of the parts `ingest`, `protocols`, `cluster` and `endurance`
     #[arg(long, default_value_t = 100_000)]
     series: u64,
     /// Their scrapes after the first
     #[arg(long, default_value_t = 40)]
     scrapes: u64,
-    /// Connections
-    #[arg(long, default_value_t = 2)]
-    connections: u64,
-    /// Version of remote write
-    #[arg(long, default_value = "v1")]
-    protocol: String,
+    /// Samples per second of the part `endurance`
+    #[arg(long, default_value_t = 600_000)]
+    rate: u64,
+    /// Its duration
+    #[arg(long, default_value_t = 20)]
+    minutes: u64,
     /// Systems to measure, in this order
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = [System::Sarsen, System::Victoria, System::Prometheus])]
     systems: Vec<System>,
@@ -70,12 +69,15 @@ enum Part {
     Blocks,
     /// CPU time and latency of each query, beside `--baseline` and without the result cache
     Queries,
+    /// CPU time of writes, of queries beside them and of idling, on clusters of `--nodes` nodes
+    Cluster,
+    /// A fixed rate on three nodes behind nginx, across flushes and the loss of a node
+    Endurance,
 }
 
 /// State shared by all parts of a benchmark run.
 struct Bench<'a> {
     options: &'a Options,
-    tsbench: Tsbench<'a>,
     home: PathBuf,
     /// The `PATH` that includes the other systems' binaries.
     path: OsString,
@@ -98,8 +100,28 @@ impl Bench<'_> {
             System::Baseline => command.arg(baseline?).arg("server").args(flags),
             System::Victoria => command.arg("victoria-metrics"),
             System::Prometheus => command.arg("prometheus"),
+            System::Nginx => unreachable!("BUG: nginx is no database"),
         };
         Server::start(system, self.home.join(format!("{part}-{system:?}").to_lowercase()), command)
+    }
+
+    /// Starts a cluster in three zones, and waits until it is safe.
+    fn start_cluster(&self, system: System, size: usize, more_flags: &[&str]) -> Result<Vec<Server>> {
+        let mut nodes: Vec<Server> = Vec::new();
+        for index in 0..size {
+            let mut flags = vec![format!("--zone=z{}", index % 3), "--join-token=benchmark".to_owned()];
+            flags.extend(nodes.first().map(|first| format!("--join=127.0.0.1:{}", first.cluster_port)));
+            flags.extend(more_flags.iter().map(|flag| flag.to_string()));
+            nodes.push(self.start_with(&format!("node-{index}"), system, &flags)?);
+        }
+        if nodes.len() > 1 {
+            nodes[0].wait_until("become safe", Duration::from_secs(300), Duration::from_secs(1), |node| {
+                let status: serde_json::Value =
+                    serde_json::from_str(&node.call("GET", "/api/v1/status/cluster")?)?;
+                Ok(status["data"]["safety"] == "safe" && status["data"]["shards"]["moving"] == 0)
+            })?;
+        }
+        Ok(nodes)
     }
 
     /// Returns the systems in measurement order. Every other round is reversed, so that no system is always first.
@@ -115,15 +137,9 @@ impl Bench<'_> {
 }
 
 pub fn run(options: &Options) -> Result<ExitCode> {
-    ensure!(
-        options.tsbench.is_file(),
-        "there is no tsbench at {}; build it there first",
-        options.tsbench.display()
-    );
     let path = peers::ensure(&std::env::var_os("PATH").unwrap_or_default())?;
     must(workspace::cargo().args(["build", "--release", "--package", "sarsen"]))?;
-    let bench =
-        Bench { options, tsbench: Tsbench(options), home: workspace::target_dir()?.join("bench"), path };
+    let bench = Bench { options, home: workspace::target_dir()?.join("bench"), path };
     let wants = |part| options.parts.contains(&part);
     let mut table = Table::new(&options.systems);
     // The blocks are written first, so that they are merged while the other parts run.
@@ -137,8 +153,14 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     if wants(Part::Restart) {
         restart::measure(&bench, &mut table)?;
     }
+    if wants(Part::Cluster) {
+        cluster::measure(&bench, &mut table)?;
+    }
     if let Some(servers) = stored {
         blocks::measure(&bench, servers, &mut table)?;
+    }
+    if wants(Part::Endurance) {
+        endurance::measure(&bench, &mut table)?;
     }
     let queries = wants(Part::Queries).then(|| queries::measure(&bench)).transpose()?;
     for table in (!table.is_empty()).then(|| table.to_string()).into_iter().chain(queries) {

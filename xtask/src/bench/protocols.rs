@@ -1,11 +1,12 @@
 //! Benchmark of each protocol with the same series, after a first scrape has created them.
 
-use super::bodies::{METRICS, SERIES_PER_HOST, Scrape, name};
+use super::bodies::Scrape;
+use super::load::Load;
 use super::server::{Server, System};
-use super::tsbench::{Fleet, SCRAPE_INTERVAL_S};
 use super::{Bench, Options, Table};
 use crate::process::output_bytes;
 use anyhow::{Context, Result, ensure};
+use fleet::HOST_SERIES;
 use serde_json::Value;
 use std::io::Write;
 use std::net::TcpStream;
@@ -14,7 +15,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-const HOSTS_PER_REQUEST: u64 = 5;
+/// Number of samples in a request.
+const BATCH: u64 = 2000;
 
 /// Time after the last request in which the server's work still counts.
 const SETTLE: Duration = Duration::from_secs(3);
@@ -33,29 +35,37 @@ use Protocol::*;
 
 pub fn measure(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
     let Options { series, scrapes, .. } = *bench.options;
-    let hosts = series.div_ceil(SERIES_PER_HOST * HOSTS_PER_REQUEST) * HOSTS_PER_REQUEST;
+    let hosts = series.div_ceil(HOST_SERIES);
     for system in bench.turns() {
         let protocols: &[Protocol] = match system {
             System::Sarsen => &[RemoteWrite, RemoteWriteZstd, Influx, Graphite, Otlp, OtlpJson],
             System::Victoria => &[RemoteWrite, Influx, Graphite],
-            System::Prometheus | System::Baseline => &[RemoteWrite],
+            _ => &[RemoteWrite],
         };
         for &protocol in protocols {
-            let (server, fleet) = (bench.start("protocols", system)?, Fleet::until_now(series, 1 + scrapes)?);
+            let server = bench.start("protocols", system)?;
+            let Load { fleet, first } = Load::until_now(hosts * HOST_SERIES, 1 + scrapes)?;
             let write = |scrapes: Range<u64>| -> Result<f64> {
-                for time_s in scrapes.map(|scrape| fleet.start_s + scrape * SCRAPE_INTERVAL_S) {
-                    for first in (0..hosts).step_by(HOSTS_PER_REQUEST as usize) {
-                        let scrape = Scrape::new(first..first + HOSTS_PER_REQUEST, time_s);
-                        send(&server, protocol, &scrape, &bench.home)?;
+                for scrape in scrapes {
+                    for from in (0..fleet.series).step_by(BATCH as usize) {
+                        let series = from..fleet.series.min(from + BATCH);
+                        send(
+                            &server,
+                            protocol,
+                            &Scrape { fleet, series, number: first + scrape },
+                            &bench.home,
+                        )?;
                     }
                 }
                 std::thread::park_timeout(SETTLE);
                 server.cpu_s()
             };
-            let (before, after) = (write(0..1)?, write(1..1 + scrapes)?);
-            let (stored, sent) = (count(&server)?, hosts * SERIES_PER_HOST * (1 + scrapes));
+            let before = write(0..1)?;
+            let after = write(1..1 + scrapes)?;
+            let stored = count(&server)?;
+            let sent = fleet.series * (1 + scrapes);
             ensure!(stored == sent, "{system:?} stored {stored} of {sent} samples of {protocol:?}");
-            let measured = hosts * SERIES_PER_HOST * scrapes;
+            let measured = fleet.series * scrapes;
             table.add(&format!("{protocol:?}, samples/CPU-s"), system, measured as f64 / (after - before));
         }
     }
@@ -90,10 +100,10 @@ fn send(server: &Server, protocol: Protocol, scrape: &Scrape, scratch: &Path) ->
     server.request("POST", path, &headers, &body).map(drop)
 }
 
-/// Returns the number of stored samples, extrapolated from the metric that each request sends last.
+/// Returns the number of stored samples, extrapolated from one series of each host.
 fn count(server: &Server) -> Result<u64> {
-    let query = format!("sum(count_over_time({}%5B1d%5D))", name(METRICS - 1));
+    let query = "sum(count_over_time(node_load1%5B1d%5D))";
     let answer: Value = serde_json::from_str(&server.call("GET", &format!("/api/v1/query?query={query}"))?)?;
     let count = answer.pointer("/data/result/0/value/1").and_then(Value::as_str);
-    Ok(count.with_context(|| format!("no samples: {answer}"))?.parse::<u64>()? * METRICS)
+    Ok(count.with_context(|| format!("no samples: {answer}"))?.parse::<u64>()? * HOST_SERIES)
 }

@@ -1,6 +1,6 @@
 //! Benchmark of memory usage with a million series, and of the restart time after `kill -9`.
 
-use super::tsbench::Fleet;
+use super::load::Load;
 use super::{Bench, Table};
 use anyhow::{Result, ensure};
 use std::time::Instant;
@@ -13,8 +13,8 @@ const QUERY: &str = "/api/v1/query?query=count(last_over_time(node_load1%5B1h%5D
 pub fn measure(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
     for &system in &bench.options.systems {
         let mut server = bench.start("restart", system)?;
-        let written = bench.tsbench.write(&server, Fleet::until_now(SERIES, SCRAPES)?, 0..SCRAPES)?;
-        table.add(&format!("memory with {SERIES} series, MiB"), system, written.memory_mib()?);
+        Load::until_now(SERIES, SCRAPES)?.write(std::slice::from_ref(&server), 0..SCRAPES, &[])?;
+        table.add(&format!("memory with {SERIES} series, MiB"), system, server.memory_mib()?);
         for _ in 0..bench.options.rounds {
             let killed = Instant::now();
             server.restart()?;

@@ -18,13 +18,16 @@ pub enum System {
     Baseline,
     Victoria,
     Prometheus,
+    /// The load balancer for the servers in `upstreams.conf`, beside its folder.
+    #[value(skip)]
+    Nginx,
 }
 
 /// A running server, killed on drop.
 pub struct Server {
     pub system: System,
     dir: PathBuf,
-    port: u16,
+    pub port: u16,
     pub graphite_port: u16,
     pub cluster_port: u16,
     command: Command,
@@ -64,7 +67,7 @@ impl Server {
         self.wait_until_ready()
     }
 
-    fn kill(&mut self) {
+    pub fn kill(&mut self) {
         // Fails only if the process has already exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
@@ -141,10 +144,32 @@ impl Server {
         Ok(time.tv_sec as f64 + time.tv_nsec as f64 / 1e9)
     }
 
+    /// Returns the resident memory of the process.
+    pub fn memory_mib(&self) -> Result<f64> {
+        Ok(number_after(&fs::read_to_string(format!("/proc/{}/status", self.pid()))?, "VmRSS:")? / 1024.0)
+    }
+
+    /// Returns the value of one of the server's own metrics that has no labels.
+    pub fn metric(&self, name: &str) -> Result<f64> {
+        number_after(&self.call("GET", "/metrics")?, name)
+    }
+
     /// Returns the data directory.
     pub fn data(&self) -> PathBuf {
         self.dir.join("data")
     }
+}
+
+/// Returns the CPU time of all servers in seconds.
+pub fn cpu_s(servers: &[Server]) -> Result<f64> {
+    servers.iter().map(Server::cpu_s).sum()
+}
+
+/// Returns the second word of the line that starts with the word `key`.
+fn number_after(text: &str, key: &str) -> Result<f64> {
+    let mut lines = text.lines().map(str::split_whitespace);
+    let number = lines.find_map(|mut words| words.next().filter(|word| *word == key).and(words.next()));
+    Ok(number.with_context(|| format!("{key} is missing"))?.parse()?)
 }
 
 fn add_flags(command: &mut Command, system: System, dir: &Path, ports: [u16; 3]) -> Result<()> {
@@ -159,6 +184,11 @@ fn add_flags(command: &mut Command, system: System, dir: &Path, ports: [u16; 3])
             .args([format!("-storageDataPath={data}"), format!("-httpListenAddr={address}")])
             .arg(format!("-graphiteListenAddr={graphite}"))
             .args(["-search.latencyOffset=0s", "-search.maxSeries=1000000"]),
+        System::Nginx => {
+            fs::write(dir.join("nginx.conf"), include_str!("nginx.conf").replace("ADDRESS", &address))
+                .context("configuring nginx")?;
+            command.args(["-e", "stderr", "-c", "nginx.conf", "-p"]).arg(dir)
+        }
         System::Prometheus => {
             let config = dir.join("prometheus.yml");
             fs::write(&config, "storage: {tsdb: {out_of_order_time_window: 30m}}\n")

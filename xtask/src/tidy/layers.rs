@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 /// The layers, lowest first. A crate may depend only on crates in lower layers.
 const LAYERS: [&[&str]; 13] = [
-    &["model", "api", "common", "operator-resources"],
+    &["model", "api", "common", "fleet", "operator-resources"],
     &["disk", "operator-plan"],
     &["block"],
     &["ingest", "query", "storage", "cluster-core"],
@@ -25,7 +25,7 @@ const LAYERS: [&[&str]; 13] = [
 ];
 
 /// The only crates that the command line may import, because it is a client of the HTTP API.
-const CLI_IMPORTS: [&str; 2] = ["api", "common"];
+const CLI_IMPORTS: [&str; 3] = ["api", "common", "fleet"];
 
 /// Crates whose code is deterministic and synchronous: no runtime, no sockets, no wall clock.
 const PURE: [&str; 10] = [

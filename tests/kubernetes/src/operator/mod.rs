@@ -23,7 +23,6 @@ mod scale;
 mod security;
 mod specs;
 mod templates;
-mod tsbench;
 mod watching;
 
 use crate::control::{ControlPlane, Request};
@@ -48,7 +47,6 @@ use tests::load::Load;
 use tests::process::{Process, binary, free_port, operator_binary};
 use tests::random::{Random, now_ms};
 use tests::until::until;
-use tsbench::Tsbench;
 
 /// Timeout for a database to reach an expected state. Generous, because everything may share two cores.
 const HEALED: Duration = Duration::from_secs(300);
@@ -272,7 +270,6 @@ impl Case {
             (0..3).map(|n| Load::new(&format!("w{n}"), 50, start, 1_000).every(pace)).collect();
         // A deleted pod loses its network, so a request may hang. Time out early enough to retry.
         let clients = [Client::within(&self.service.address(), PATIENCE / 4)];
-        let fleet = Tsbench::from_environment(start, random.number());
         let (stop, seed) = (AtomicBool::new(false), random.number());
         thread::scope(|scope| {
             let mut workers = Vec::new();
@@ -280,10 +277,6 @@ impl Case {
                 let (stop, clients, seed) = (&stop, &clients, seed ^ (number as u64) << 32);
                 workers.push(scope.spawn(move || load.write(clients, PATIENCE, stop, seed)));
                 workers.push(scope.spawn(move || load.read(clients, PATIENCE, stop, seed ^ 1)));
-            }
-            if let Some(fleet) = &fleet {
-                let (stop, address) = (&stop, self.service.address());
-                workers.push(scope.spawn(move || fleet.write(&address, PATIENCE, stop)));
             }
             struct Stop<'a>(&'a AtomicBool);
             impl Drop for Stop<'_> {
@@ -307,15 +300,9 @@ impl Case {
             for load in &loads {
                 load.check(&client).unwrap_or_else(|failure| panic!("{}: {failure}", client.base()));
             }
-            if let Some(fleet) = &fleet {
-                fleet.check(&client).unwrap_or_else(|failure| panic!("tsbench: {failure}"));
-            }
         }
         let requests: i64 = loads.iter().map(Load::acknowledged).sum();
         println!("{requests} requests were acknowledged, and every sample of them is at every node");
-        if let Some(fleet) = &fleet {
-            println!("{} samples of tsbench as well", fleet.acknowledged());
-        }
     }
 
     /// Waits until every shard has three replicas with the same digest.

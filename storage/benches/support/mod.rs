@@ -4,43 +4,10 @@
 use model::{Batch, BatchSeries, Labels, SeriesKey};
 use std::sync::Arc;
 
-/// Number of series per host: those of its node exporter and of five pods.
-const HOST_SERIES: usize = 800;
-const NODE_SERIES: usize = 500;
-const POD_SERIES: usize = 60;
-
-/// Returns ten labels totaling about 230 bytes, typical of a series in a Kubernetes cluster.
+/// Returns the labels of a series of the fleet.
 pub fn labels(i: usize) -> Labels {
-    let (host, series) = (i / HOST_SERIES, i % HOST_SERIES);
-    let mut pairs = vec![
-        ("cluster", "production-eu-west-1".into()),
-        ("node", format!("ip-10-0-{}-{}.eu-west-1.compute.internal", host / 250, host % 250)),
-        ("zone", ["eu-west-1a", "eu-west-1b", "eu-west-1c"][host % 3].into()),
-    ];
-    match series.checked_sub(NODE_SERIES) {
-        None => pairs.extend([
-            ("__name__", format!("node_metric_family_{}_total", series / 6)),
-            ("cpu", (series % 6).to_string()),
-            ("instance", format!("10.0.{}.{}:9100", host / 250, host % 250)),
-            ("job", "monitoring/node-exporter".into()),
-            ("mode", ["idle", "user", "system", "iowait", "irq", "steal"][series % 6].into()),
-            ("namespace", "monitoring".into()),
-            ("pod", format!("node-exporter-{:08x}", host * 2_654_435_761 % (1 << 32))),
-        ]),
-        Some(series) => {
-            let (pod, series) = (host * 5 + series / POD_SERIES, series % POD_SERIES);
-            let service = pod % 40;
-            pairs.extend([
-                ("__name__", format!("service_request_duration_{}_seconds_bucket", series / 12)),
-                ("container", format!("service-{service}")),
-                ("instance", format!("10.128.{}.{}:8080", pod / 250, pod % 250)),
-                ("job", format!("team-{}/service-{service}", service % 8)),
-                ("le", format!("0.{}", series % 12)),
-                ("namespace", format!("team-{}", service % 8)),
-                ("pod", format!("service-{service}-{:08x}", pod * 2_654_435_761 % (1 << 32))),
-            ]);
-        }
-    }
+    let fleet = fleet::Fleet::new(1 << 30);
+    let pairs = fleet.labels(&fleet.sample(i as u64, 0));
     Labels::from_pairs(pairs.iter().map(|(n, v)| (*n, v.as_str()))).unwrap()
 }
 
