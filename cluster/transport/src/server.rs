@@ -43,6 +43,10 @@ const TOLD_MAX: usize = 1024;
 /// Delay after a failed accept, for example when the process is out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
+/// A server pings this many times less often than its caller. It only frees the connections of dead callers, and pings
+/// are most of an idle node's traffic.
+const PING_FACTOR: u32 = 10;
+
 /// The server for connections from peers.
 #[derive(Clone)]
 pub(super) struct Server(Arc<Shared>);
@@ -176,7 +180,7 @@ impl Server {
                 .max_frame_size(net::HTTP_FRAME)
                 .max_header_list_size(net::HEADERS_MAX)
                 .max_concurrent_streams(bounds.streams_max)
-                .keep_alive_interval(bounds.ping_interval)
+                .keep_alive_interval(PING_FACTOR * bounds.ping_interval)
                 .keep_alive_timeout(bounds.ping_timeout)
                 .serve_connection(TokioIo::new(stream), service)
         );

@@ -41,11 +41,15 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::task::Waker;
+use std::time::Duration;
 use writer::{Batch, LogDir, Run, Writer};
 
 /// Pending bytes at which the commit thread is woken even if more records are about to follow, to keep the disk busy.
 /// A request with 2,000 new series produces half as much, so it needs only one fsync.
 const WAKE_BYTES: usize = 1 << 20;
+
+/// Number of requests around one commit that shows concurrent writers. A single write with new series makes two.
+const CONCURRENT_MIN: usize = 3;
 
 /// Configuration of a [`Log`].
 #[derive(Clone, Debug)]
@@ -174,8 +178,12 @@ struct State {
     /// Number of durable batches.
     batches_durable: u64,
     committing: bool,
-    /// Whether the commit thread has been woken for the pending batch.
-    called: bool,
+    /// Number of requests to commit the pending batch.
+    requests: usize,
+    /// Number of requests that the previous batch served.
+    requests_before: usize,
+    /// Number of requests that the commit thread is waiting for.
+    requests_awaited: usize,
     closed: bool,
     failed: Option<Failure>,
     segments: Vec<SegmentInfo>,
@@ -234,7 +242,9 @@ impl Log {
             batch: 0,
             batches_durable: 0,
             committing: false,
-            called: false,
+            requests: 0,
+            requests_before: 0,
+            requests_awaited: 1,
             closed: opened.writer.is_none(),
             failed: None,
             segments: opened.segments,
@@ -289,23 +299,37 @@ impl Log {
             return Err(Error::Limit { name: "the log data waiting to be written", max: max as u64, got });
         }
         state.push(shared, Kind::Record, record, payload_crc);
-        let (position, is_large) = (state.appended, state.pending.bytes.len() >= WAKE_BYTES);
-        drop(state);
-        if is_large {
-            self.wake_committer();
+        if state.pending.bytes.len() >= WAKE_BYTES {
+            state.requests = state.requests.max(1);
+            shared.work.notify_all();
         }
-        Ok(position)
+        Ok(state.appended)
     }
 
-    /// Wakes the commit thread, unless the pending batch is empty or the thread was already woken for it.
+    /// Asks the commit thread to commit the pending batch, unless that is empty.
     pub fn wake_committer(&self) {
         let mut state = self.shared.state.lock();
-        if state.called || state.pending.is_empty() {
+        state.requests += usize::from(!state.pending.is_empty());
+        if state.requests == state.requests_awaited {
+            drop(state);
+            self.shared.work.notify_all();
+        }
+    }
+
+    /// Blocks the commit thread after a commit, so that concurrent writers share the next fsync. It waits until as many
+    /// have asked as the last commit served or delayed, or for `timeout`. A lone writer is never delayed.
+    pub fn gather(&self, timeout: Duration) {
+        let mut state = self.shared.state.lock();
+        let writers = state.requests_before + state.requests;
+        if writers < CONCURRENT_MIN {
             return;
         }
-        state.called = true;
-        drop(state);
-        self.shared.work.notify_all();
+        state.requests_awaited = writers;
+        let is_early = |state: &mut State| {
+            state.requests < writers && state.pending.bytes.len() < WAKE_BYTES && !state.closed
+        };
+        self.shared.work.wait_while_for(&mut state, is_early, timeout);
+        state.requests_awaited = 1;
     }
 
     /// Returns the size of the pending batch.
@@ -342,7 +366,7 @@ impl Log {
             if state.failed.is_some() {
                 return false;
             }
-            if !state.pending.is_empty() && (state.called || state.closed) {
+            if !state.pending.is_empty() && (state.requests > 0 || state.closed) {
                 return true;
             }
             if state.closed {
@@ -591,7 +615,7 @@ impl State {
         next.runs.clear();
         let batch = std::mem::replace(&mut self.pending, next);
         self.batch += 1;
-        self.called = false;
+        self.requests_before = std::mem::take(&mut self.requests);
         self.begin_batch();
         batch
     }

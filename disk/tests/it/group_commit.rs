@@ -141,3 +141,24 @@ fn futures_resolve_when_a_committing_thread_has_synced() {
     drop(log);
     assert_eq!(read_all(vfs, dir.path()).len(), 200);
 }
+
+#[test]
+fn commit_waits_for_concurrent_writers_but_not_for_a_lone_one() {
+    let forever = std::time::Duration::from_secs(86_400);
+    let dir = tempfile::tempdir().unwrap();
+    let (log, _) = Log::recover(Arc::new(RealVfs), dir.path(), options(), &mut |_| ()).unwrap();
+    let append = |writers| (0..writers).map(|_| log.append(b"row").unwrap()).max().unwrap();
+    log.commit(append(1)).unwrap();
+    log.gather(forever);
+    for _ in 0..20 {
+        log.commit(append(5)).unwrap();
+        std::thread::scope(|scope| {
+            let writers = scope.spawn(|| append(5));
+            log.gather(forever);
+            assert_eq!(log.appended(), writers.join().unwrap());
+        });
+        log.commit(log.appended()).unwrap();
+    }
+    // The writers have gone, so the wait ends by its timeout.
+    log.gather(std::time::Duration::from_millis(1));
+}

@@ -15,6 +15,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
+/// Maximum time for which a commit waits for concurrent writes.
+const GATHER_MAX: Duration = Duration::from_millis(10);
+
 pub struct Wal {
     pub health: Health,
     /// The current log. Each shard appends rows through its own reference, which is replaced under the shard's lock.
@@ -126,6 +129,7 @@ impl Wal {
                 }
             }
             self.commit(log)?;
+            log.gather(GATHER_MAX);
         }
         Ok(())
     }
