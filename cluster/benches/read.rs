@@ -251,6 +251,7 @@ fn majority(
         consistency: cluster::quorum::Consistency::Majority,
         partial: false,
         digests: true,
+        arrivals: true,
         hedge_after_ms: 1000,
         deadline_ms: 60_000,
         load: BTreeMap::new(),

@@ -117,6 +117,7 @@ fn path() {
         consistency: Some(Consistency::Majority),
         dictionary: Arc::new(Dictionary::new(SHARDS)),
         session: Session::new(1, 1),
+        numbers_max: u32::MAX,
         frame_limits: FrameLimits::of_frame(16 << 20),
         deadline_ms: 1000,
     };

@@ -84,7 +84,6 @@ impl Database {
             env.supervised("hidden samples", retention, Retention::count_hidden_samples),
             env.supervised("load", usage, Usage::follow_load),
             env.supervised("usage", usage, Usage::maintain),
-            env.supervised("features", cluster, Cluster::follow_features),
             env.supervised("history", cluster, Cluster::record_history),
         ];
         let tasks = loops.map(|work| env.task(work));

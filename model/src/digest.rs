@@ -1,6 +1,6 @@
 //! Order-independent hashes of samples.
 
-use crate::{Samples, SeriesId};
+use crate::{Histogram, Samples, SeriesId};
 use std::fmt;
 use std::ops::{Add, AddAssign};
 
@@ -67,6 +67,26 @@ impl DigestKey {
         self.mix(timestamp, 0, value.to_bits())
     }
 
+    /// Returns the digest of one float sample. A `start` of 0 means none.
+    #[inline]
+    pub fn float_with_start(self, timestamp: i64, start: i64, value: f64) -> Digest {
+        self.mix(timestamp, start, value.to_bits())
+    }
+
+    /// Returns the digest of one histogram. `bytes` is scratch space.
+    pub fn histogram(self, timestamp: i64, start: i64, histogram: &Histogram, bytes: &mut Vec<u8>) -> Digest {
+        bytes.clear();
+        bytes.reserve(histogram.memory());
+        histogram.encode(bytes);
+        // Use a hash of the encoded histogram as the value. Seeding it with the length separates it from floats.
+        let hash = bytes.chunks(8).fold(bytes.len() as u64 ^ 0x1d8e_4e27_c47d_124f, |hash, chunk| {
+            let mut word = [0; 8];
+            word[..chunk.len()].copy_from_slice(chunk);
+            fold(hash ^ u64::from_le_bytes(word), 0xeb44_acca_b455_d165)
+        });
+        self.mix(timestamp, start, hash.rotate_left(1)) + Digest(1)
+    }
+
     #[inline]
     fn mix(self, timestamp: i64, start: i64, value: u64) -> Digest {
         let time = fold(timestamp as u64 ^ self.0, 0xa076_1d64_78bd_642f)
@@ -93,16 +113,7 @@ impl Digest {
         }
         let mut bytes = Vec::new();
         for (t, start, histogram) in &samples.histograms {
-            bytes.clear();
-            bytes.reserve(histogram.memory());
-            histogram.encode(&mut bytes);
-            // Use a hash of the encoded histogram as the value. Seeding it with the length separates it from floats.
-            let hash = bytes.chunks(8).fold(bytes.len() as u64 ^ 0x1d8e_4e27_c47d_124f, |hash, chunk| {
-                let mut word = [0; 8];
-                word[..chunk.len()].copy_from_slice(chunk);
-                fold(hash ^ u64::from_le_bytes(word), 0xeb44_acca_b455_d165)
-            });
-            sum += key.mix(*t, *start, hash.rotate_left(1)) + Digest(1);
+            sum += key.histogram(*t, *start, histogram, &mut bytes);
         }
         sum
     }

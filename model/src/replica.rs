@@ -1,7 +1,8 @@
 //! The operations that a cluster needs from one node's engine, in addition to [`Sink`] and [`Source`].
 
 use crate::{
-    Appended, Batch, Deletion, Digest, Error, Ledger, SealedBlocks, SeriesId, Shard, Sink, Source, TimeRange,
+    Appended, Batch, Deletion, Digest, Error, Ledger, Matcher, SealedBlocks, SeriesId, Shard, Sink, Source,
+    TimeRange,
 };
 use std::sync::Arc;
 
@@ -46,11 +47,32 @@ pub trait Replica: Sink + Source {
 
     /// Returns digests that are available without reading samples, for subranges that the replica chooses. These are
     /// disjoint, in time order, and finer for newer data. They may extend beyond `range` and need not cover it.
+    ///
+    /// A digest may also include rows that repeated a timestamp. Equal digests prove equal samples, but not the reverse.
     fn summary(&self, shard: Shard, range: TimeRange) -> Vec<(TimeRange, Digest)>;
 
     /// Returns [`Replica::digest`] for each range for which it is available without reading samples. All results come
     /// from one consistent snapshot.
     fn known_digests(&self, shard: Shard, ranges: &[TimeRange]) -> Vec<Option<Digest>>;
+
+    /// Returns the latest appends to a shard, which other replicas may not have received yet.
+    fn arrivals(&self, _shard: Shard) -> Vec<Arrival> {
+        Vec::new()
+    }
+
+    /// Returns the matching series of which another replica may lack rows in `range`, without reading samples. That
+    /// replica has the lower 64 bits `digest` for the range, and the digests `arrivals` of its [`Replica::arrivals`].
+    /// Returns `None` if the replicas differ by more than their latest appends.
+    fn reconcile(
+        &self,
+        _shard: Shard,
+        _range: TimeRange,
+        _digest: u64,
+        _arrivals: &[u64],
+        _matchers: &[Matcher],
+    ) -> Option<Vec<SeriesId>> {
+        None
+    }
 
     /// Returns a digest of the samples of the whole `days`, if this replica's summaries of them are up to date and were
     /// made under the downsampling settings with the hash `settings`.
@@ -106,6 +128,20 @@ pub trait Replica: Sink + Source {
 
     /// Returns file-level access to the sealed blocks, or `None` if the replica has no files.
     fn sealed(&self) -> Option<&dyn SealedBlocks>;
+}
+
+/// The rows that one append added to one minute of a shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Arrival {
+    /// The first timestamp of the minute.
+    pub minute: i64,
+    /// The lower 64 bits of the rows' digest.
+    pub digest: u64,
+}
+
+impl Arrival {
+    /// Maximum length of [`Replica::arrivals`].
+    pub const LISTED_MAX: usize = 64;
 }
 
 /// The amount of data that [`Replica::forget`] dropped.

@@ -156,6 +156,8 @@ mistakes! {
     PatchStaleState,
     /// The id of a command is ignored, so a repeated command applies again.
     IgnoreCommandId,
+    /// A replica counts toward the quorum while it still waits for the labels of a series.
+    AcknowledgeBeforeLabels,
     /// A horizon moves once one replica has summarized the samples.
     AgreeAlone,
     /// A horizon moves without waiting for a round after a change of the retention.

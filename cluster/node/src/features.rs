@@ -1,20 +1,37 @@
 //! The cluster's feature version, which gates commands and messages that older releases do not understand.
 
 use super::performer::PeerRequest;
+use super::shared::Shared;
 use super::{Error, Node};
 use cluster_control::{Answer, Call};
 use cluster_core::peer::Kind;
 use cluster_core::placement::NodeId;
 use cluster_core::state::{Command, Fault, Refusal};
 use cluster_core::view::View;
+use std::sync::Arc;
 
 /// Timeout for asking a peer for its feature version.
 const ASK_MS: u64 = 3_000;
 
-impl Node {
+/// Interval between checks for peers whose feature version is unknown.
+const INTERVAL_MS: u64 = 500;
+
+/// The version from which a node accepts the latest appends in a read request.
+pub(super) const ARRIVALS: u32 = 5;
+/// The version from which a node accepts any series number in a write.
+pub(super) const ANY_NUMBER: u32 = 5;
+
+pub(super) async fn follow(shared: Arc<Shared>) {
+    loop {
+        shared.learn_features().await;
+        shared.performer.pause(INTERVAL_MS).await;
+    }
+}
+
+impl Shared {
     /// Asks the peers whose feature version is unknown, so that their later death does not block new features.
-    pub async fn learn_features(&self) {
-        let view = self.view();
+    async fn learn_features(&self) {
+        let view = self.known_view();
         for node in view.nodes.keys().filter(|node| **node != view.me && view.answers(**node)) {
             if self.known_features(&view, *node).is_none() {
                 self.ask_features(&view, *node).await;
@@ -25,17 +42,31 @@ impl Node {
     async fn ask_features(&self, view: &View, node: NodeId) {
         let body = Call::Features.encode(view.cluster).into();
         let ask = PeerRequest { to: node, kind: Kind::Control, body, timeout_ms: ASK_MS };
-        if let Ok(answer) = self.shared.performer.ask(ask).await
+        if let Ok(answer) = self.performer.ask(ask).await
             && let Ok(Answer::Features(version)) = Answer::decode(&answer)
         {
-            self.shared.peer_features.lock().insert(node, (view.nodes[&node].starts, version));
+            self.peer_features.lock().insert(node, (view.nodes[&node].starts, version));
         }
     }
 
     /// Returns the version that a peer has reported since its last start.
     fn known_features(&self, view: &View, node: NodeId) -> Option<u32> {
-        let (starts, version) = *self.shared.peer_features.lock().get(&node)?;
+        let (starts, version) = *self.peer_features.lock().get(&node)?;
         (starts == view.nodes[&node].starts).then_some(version)
+    }
+
+    /// Returns whether all reachable peers have reported at least `version` since their last start.
+    pub fn peers_support(&self, version: u32) -> bool {
+        let view = self.known_view();
+        let mut peers = view.nodes.keys().filter(|node| **node != view.me && view.answers(**node));
+        peers.all(|node| self.known_features(&view, *node) >= Some(version))
+    }
+}
+
+impl Node {
+    /// Asks the peers whose feature version is unknown.
+    pub async fn learn_features(&self) {
+        self.shared.learn_features().await;
     }
 
     /// Raises the cluster's feature version to at least `version`. `feature` names its purpose in the error message.
@@ -48,8 +79,8 @@ impl Node {
         }
         let view = self.view();
         for (node, peer) in view.nodes.iter().filter(|(node, _)| **node != view.me) {
-            self.ask_features(&view, *node).await;
-            if self.known_features(&view, *node) < Some(version) {
+            self.shared.ask_features(&view, *node).await;
+            if self.shared.known_features(&view, *node) < Some(version) {
                 let text = format!(
                     "{feature} requires a release that supports it on every node, but the node at {} did not confirm its support; start it, upgrade it, or remove it from the cluster",
                     peer.address

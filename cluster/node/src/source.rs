@@ -9,7 +9,7 @@ use cluster_core::peer::{self, Kind};
 use cluster_core::placement::NodeId;
 use cluster_replication::read::{self, Asker, ClusterSource, Inbox};
 use cluster_replication::repair;
-use model::{Busy, ShardSet, Source, TimeRange};
+use model::{Busy, Lane, ShardSet, Source, TimeRange};
 use std::any::Any;
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -18,6 +18,8 @@ use std::time::Duration;
 /// Allowance for clock skew. Samples that expire within this time are not read, because a replica with a faster clock
 /// may already hide them, and the replicas would then appear to differ.
 const CLOCKS_DIFFER_MS: i64 = 60_000;
+
+const MINUTE_MS: i64 = 60_000;
 
 impl Node {
     /// Must be called before every read. If the view says that the cluster has no data, this first catches up with the
@@ -95,11 +97,19 @@ impl Asker for Shared {
         self.performer.now_ms()
     }
 
+    fn accepts_arrivals(&self) -> bool {
+        self.peers_support(super::features::ARRIVALS)
+    }
+
     fn executor(&self) -> Box<dyn read::Executor> {
         self.performer.read_executor()
     }
 
     fn differed(&self, shards: &ShardSet, range: TimeRange) {
+        // Whole minutes are compared without reading their rows.
+        let minute = |t: i64| t.saturating_sub(t.rem_euclid(MINUTE_MS));
+        let minutes = TimeRange::new(minute(range.min.0), minute(range.max.0).saturating_add(MINUTE_MS - 1));
+        let range = minutes.intersection(Lane::of(range).rows());
         for shard in shards.iter() {
             // If the queue is full, a scheduled repair round finds the difference later.
             let _ = self.open_data().repair.try_send(repair::Notice::Suspect { shard, range, peer: None });

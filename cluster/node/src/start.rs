@@ -299,6 +299,7 @@ impl Boot {
             performer.task(background::run(shared.clone(), repair, for_repair)),
             performer.task(background::run(shared.clone(), delivery, mpsc::channel(1).1)),
             performer.task(probes::run(shared.clone())),
+            performer.task(super::features::follow(shared.clone())),
         ];
         Ok(Arc::new(Node { shared, running: Mutex::new(Some(running)) }))
     }

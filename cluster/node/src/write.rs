@@ -8,6 +8,7 @@ use cluster_core::machine::{Machine, Now};
 use cluster_core::peer::{self, Kind};
 use cluster_replication::write::{
     AppendSummary, AttemptId, Bounds, ClientWrite, Effect, Event, FrameLimits, Outgoing, WriteOptions,
+    legacy_numbers_max,
 };
 use model::{
     Appended, Batch, BatchSeries, Busy, Durable, Error, HistogramRow, Lane, Ledger, Reservation, Share,
@@ -73,6 +74,11 @@ impl Write {
             bounds,
             dictionary: data.dictionary.clone(),
             session: data.session,
+            numbers_max: if shared.peers_support(super::features::ANY_NUMBER) {
+                u32::MAX
+            } else {
+                legacy_numbers_max(view.shards())
+            },
             frame_limits: FrameLimits::of_frame(options.bounds.frame_bytes_max),
             deadline_ms,
         };

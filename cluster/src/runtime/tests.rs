@@ -363,6 +363,8 @@ async fn with_one_of_three_away_all_goes_on_and_it_catches_up_with_two_it_says_s
     }
     let all = write(&running[0].node, Some(Consistency::All), 30, NOW + 3).await;
     assert!(matches!(all, Err(DataError::Unavailable { .. })), "{all:?}");
+    // A failed write may be on fewer nodes than a majority.
+    write(&running[0].node, None, 30, NOW + 3).await.unwrap();
 
     // With two nodes down, majority writes and reads fail. Partial results must be requested explicitly.
     running.pop().unwrap().kill().await;
@@ -756,12 +758,22 @@ async fn a_node_that_joins_gets_its_copies_as_files_and_then_what_these_lack() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn dead_node_blocks_a_feature_only_if_its_version_is_unknown() {
-    let (_machines, mut running) = three().await;
+    let (mut machines, mut running) = three().await;
     let informed = running[0].node.clone();
     until(|| running.iter().all(|one| informed.view().answers(one.node.me()))).await;
     informed.learn_features().await;
     running.pop().unwrap().kill().await;
+    // A restart makes the second node forget the version of the third.
+    let second = running.pop().unwrap();
+    let address = second.node.address();
+    second.kill().await;
+    running.push(machines[1].start(|options| options.listen = address).await);
     let refused = running[1].node.require_feature(crate::state::DETAILS, "a test").await.unwrap_err();
     assert!(refused.to_string().contains("did not confirm its support"), "{refused}");
-    informed.require_feature(crate::state::DETAILS, "a test").await.unwrap();
+    let deadline = Instant::now() + LONG;
+    let mut often = interval(Duration::from_millis(50));
+    while let Err(error) = informed.require_feature(crate::state::DETAILS, "a test").await {
+        assert!(Instant::now() < deadline, "{error}");
+        often.tick().await;
+    }
 }

@@ -9,6 +9,8 @@ use std::time::Duration;
 thread_local! {
     /// The time of this thread's last charge, and its CPU time then.
     static CHARGED: Cell<(Duration, Duration)> = Cell::default();
+/// The address of the permit that this thread last worked for.
+static PERMIT: Cell<usize> = Cell::default();
 }
 
 /// Returns this thread's CPU time since the previous call.
@@ -19,6 +21,11 @@ pub(crate) fn take_cpu(now: Duration) -> Duration {
 
 /// Called often by each thread of a query. Blocks while the query is paused.
 pub(crate) fn pace(permit: &Permit, slice: Duration, account: &Account, now: Duration) {
+    let address = std::ptr::from_ref(permit).addr();
+    // A pooled thread must not pass on the time of its earlier work.
+    if PERMIT.replace(address) != address && model::threads::is_pooled() {
+        take_cpu(now);
+    }
     if now.saturating_sub(CHARGED.get().0) >= slice {
         permit.charge(take_cpu(now));
         while !permit.give_way(slice) && account.check().is_ok() {}

@@ -36,6 +36,7 @@ fn plan() -> Plan {
         consistency: Consistency::Majority,
         partial: true,
         digests: true,
+        arrivals: true,
         hedge_after_ms: 10,
         deadline_ms: 1000,
         load: BTreeMap::new(),

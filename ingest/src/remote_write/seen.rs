@@ -10,8 +10,8 @@ use parking_lot::{RwLock, RwLockReadGuard};
 use smallvec::SmallVec;
 use std::time::{Duration, Instant};
 
-/// Maximum number of cached series. Further series take the slow path.
-const SERIES_MAX: usize = 1 << 21;
+/// Maximum number of cached series if memory is not limited. Further series take the slow path.
+const SERIES_MAX: usize = 1 << 26;
 
 /// Number of series that are best looked up together, so that their cache misses overlap.
 pub(super) const GROUP_SERIES: usize = 64;

@@ -304,28 +304,10 @@ impl<'a> Evaluator<'a> {
         work: u64,
         run: impl Fn(Range<usize>) -> Result<S, Error> + Sync,
     ) -> Result<Vec<S>, Error> {
-        /// Minimum number of samples per thread. Below this, spawning a thread costs more than it saves.
+        /// Minimum number of samples per thread. Below this, waking a thread costs more than it saves.
         const WORK_PER_THREAD: u64 = 20_000;
         let threads = (work / WORK_PER_THREAD).clamp(1, self.options.threads.max(1) as u64) as usize;
-        let threads = threads.min(count.max(1));
-        if threads == 1 {
-            return Ok(vec![run(0..count)?]);
-        }
-        let part = |i: usize| count * i / threads..count * (i + 1) / threads;
-        std::thread::scope(|scope| {
-            let run = &run;
-            // If a thread cannot be spawned, the current thread processes its range.
-            let start = |i| {
-                std::thread::Builder::new().spawn_scoped(scope, move || run(part(i))).map_err(|_| part(i))
-            };
-            let others: Vec<_> = (1..threads).map(start).collect();
-            let mut states = vec![run(part(0))];
-            states.extend(others.into_iter().map(|other| match other {
-                Ok(thread) => thread.join().unwrap_or_else(|p| std::panic::resume_unwind(p)),
-                Err(part) => run(part),
-            }));
-            states.into_iter().collect()
-        })
+        model::threads::in_parts(count, threads, run).into_iter().collect()
     }
 }
 

@@ -13,7 +13,7 @@ const OTHERS: [(&str, &[&str]); 12] = [
     ("cargo", &["release", "bin", "bins", "workspace", "examples", "example", "features", "locked", "path"]),
     (
         "cargo xtask",
-        &["full", "without-peers", "seconds", "list", "minutes", "baseline", "nodes", "screenshots", "tuned"],
+        &["full", "without-peers", "seconds", "list", "baseline", "nodes", "screenshots", "tuned"],
     ),
     ("curl", &["data-binary", "data-urlencode", "fail-with-body"]),
     (
@@ -42,21 +42,7 @@ const OTHERS: [(&str, &[&str]); 12] = [
     ),
     (
         "the benchmarks and the tests' Kubernetes",
-        &[
-            "bench",
-            "first-step",
-            "parts",
-            "pid",
-            "prebuild",
-            "series",
-            "scrapes",
-            "sarsen",
-            "victoria",
-            "dir",
-            "rounds",
-            "steps",
-            "systems",
-        ],
+        &["bench", "parts", "series", "scrapes", "rounds", "systems"],
     ),
 ];
 

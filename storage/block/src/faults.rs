@@ -39,10 +39,12 @@ pub enum Mistake {
     SummariesIgnoreHead,
     /// Samples expire by the clock alone, whether or not they are summarized.
     ExpireUnsummarized,
+    /// A replica does not report the series of its latest appends to a reader that lacks them.
+    OmitArrivals,
 }
 
 impl Mistake {
-    pub const ALL: [Mistake; 17] = [
+    pub const ALL: [Mistake; 18] = [
         Mistake::TrustSender,
         Mistake::ShowUnsynced,
         Mistake::DropByOwnClock,
@@ -60,6 +62,7 @@ impl Mistake {
         Mistake::KeepStaleSummaries,
         Mistake::SummariesIgnoreHead,
         Mistake::ExpireUnsummarized,
+        Mistake::OmitArrivals,
     ];
 }
 

@@ -10,8 +10,8 @@ use crate::shard::State;
 use crate::wal::RowsWriter;
 use disk::log::Position;
 use model::{
-    Appended, Batch, BatchSeries, Busy, DigestKey, Durable, Error, Exemplar, Lane, Metadata, RejectReason,
-    Rejection, SeriesKey, Shard, Sink, TimeRange, Written, value,
+    Appended, Batch, BatchSeries, Busy, Durable, Error, Exemplar, Lane, Metadata, RejectReason, Rejection,
+    SeriesKey, Shard, Sink, TimeRange, Written, value,
 };
 use std::cell::RefCell;
 use std::collections::HashSet;
@@ -179,14 +179,26 @@ impl Engine {
     ) -> Result<(), Error> {
         let Scratch { starts, order, slots, writer, record } = scratch;
         group(batch, only, self.options.shards, starts, order);
-        let mut at = 0;
-        for (shard, &end) in self.shards.iter().zip(&*starts) {
-            let rows = &order[at as usize..end as usize];
-            at = end;
-            if rows.is_empty() {
-                continue;
+        let begins = [0].into_iter().chain(starts.iter().copied());
+        let rows = begins.zip(&*starts).map(|(begin, &end)| &order[begin as usize..end as usize]);
+        let mut untried = self.shards.iter().zip(rows).filter(|(_, rows)| !rows.is_empty());
+        let mut busy = Vec::new();
+        loop {
+            // Locked shards come last. Otherwise this write would follow a scan, or another write, through all shards.
+            let (shard, rows, mut state) = if let Some((shard, rows)) = untried.next() {
+                let Some(state) = shard.state.try_lock() else {
+                    busy.push((shard, rows));
+                    continue;
+                };
+                (shard, rows, state)
+            } else if let Some((shard, rows)) = busy.pop() {
+                (shard, rows, shard.state.lock())
+            } else {
+                return Ok(());
+            };
+            if let Some(arrivals) = &mut state.head.arrivals {
+                arrivals.begin_append();
             }
-            let mut state = shard.state.lock();
             self.wal.health.check_writable()?;
             state.head.locate(rows.iter().map(|&index| batch.series[index as usize].id), slots);
             let new = rows.iter().zip(&*slots).filter(|(_, slot)| slot.is_none());
@@ -207,7 +219,6 @@ impl Engine {
             // Wait for the fsync even for duplicate rows, because the original write may not be durable yet.
             outcomes.upto = outcomes.upto.max(state.logged);
         }
-        Ok(())
     }
 
     /// Logs the rows in `writer`. The shard lock is held, so records are in the same order as the changes to the head.
@@ -282,25 +293,19 @@ impl Engine {
             define(head, slot, *generation, next_number, writer);
         }
         let (mut first, mut last) = (i64::MAX, i64::MIN);
-        let key = DigestKey::new(series.id);
-        let (known, minutes) = (&mut head.series[slot as usize], &mut head.minutes);
-        let number = known.number;
+        let number = head.series[slot as usize].number;
         for row in series.floats() {
             let (t, v, start) = (batch.timestamps[row], f64::from_bits(batch.values[row]), batch.start(row));
             if refused > 0 && !outcomes.accept.contains(&t) {
                 continue;
             }
             outcomes.written.floats += 1;
-            let straight = known.is_in_order(t, start);
-            outcomes.out_of_order += u64::from(!straight);
-            if known.append_float(t, start, v, &mut head.scratch, &mut head.sample_bytes) == Outcome::Known {
+            let outcome = head.append_float(outcomes.now, slot, t, start, v);
+            outcomes.out_of_order += u64::from(outcome != Outcome::Newest || start != 0);
+            if outcome == Outcome::Known {
                 continue;
             }
             (first, last) = (first.min(t), last.max(t));
-            match straight {
-                true => minutes.count(outcomes.now, key, t, v),
-                false => minutes.mark_mixed(outcomes.now, TimeRange::new(t, t)),
-            }
             if start == 0 {
                 writer.float(number, t, v);
             } else {
@@ -313,10 +318,8 @@ impl Engine {
             }
             outcomes.written.histograms += 1;
             outcomes.out_of_order += 1;
-            let shared = Arc::new(row.histogram.clone());
-            known.append_histogram(row.timestamp, row.start, shared, &mut head.sample_bytes);
+            head.append_histogram(outcomes.now, slot, row.timestamp, row.start, row.histogram.clone());
             (first, last) = (first.min(row.timestamp), last.max(row.timestamp));
-            minutes.mark_mixed(outcomes.now, TimeRange::new(row.timestamp, row.timestamp));
             writer.histogram(number, row.timestamp, row.start, &row.histogram);
         }
         if first <= last {

@@ -20,7 +20,7 @@ use super::read::Cursors;
 use crate::block::Reader;
 use crate::head::MINUTE_MS;
 use crate::shard::{self, State};
-use model::{Digest, Error, Lane, Samples, SeriesId, TimeRange, Timestamp};
+use model::{Digest, Error, Lane, Matcher, Samples, SeriesId, TimeRange, Timestamp};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -290,12 +290,12 @@ impl KnownDigests<'_> {
         let (mut minutes, until) = (Vec::new(), range.max.0.min(last));
         while at <= until {
             let minute = TimeRange::new(at, ceil(at, MINUTE_MS));
-            minutes.extend(self.state.head.minutes.digest(minute).map(|_| minute));
+            minutes.extend(self.state.head.minutes.sum(minute).map(|_| minute));
             at = minute.max.0.saturating_add(1);
         }
         join(minutes, &mut pieces);
         let digest = |piece| {
-            let counted = self.state.head.minutes.digest(piece);
+            let counted = self.state.head.minutes.sum(piece);
             (piece, counted.unwrap_or_else(|| self.sum_known(piece).0))
         };
         let mut pieces: Vec<(TimeRange, Digest)> = pieces.into_iter().map(digest).collect();
@@ -362,6 +362,33 @@ impl Engine {
         ranges.iter().map(|range| known.digest(*range)).collect()
     }
 
+    /// See [`model::Replica::reconcile`].
+    pub(super) fn reconcile_in(
+        &self,
+        shard: &shard::ShardStore,
+        range: TimeRange,
+        digest: u64,
+        arrivals: &[u64],
+        matchers: &[Matcher],
+    ) -> Option<Vec<SeriesId>> {
+        let mut state = shard.state.lock();
+        let mut known = KnownDigests::new(&mut state, self.options.block_window_ms, range.max);
+        let sum = known.within(range, MINUTE_MS).and_then(|minutes| known.state.head.minutes.sum(minutes));
+        let own = sum.or_else(|| known.digest(range))?;
+        let head = &mut state.head;
+        let ahead = head.arrivals.get_or_insert_default().explain(
+            range,
+            (own.0 as u64).wrapping_sub(digest),
+            arrivals,
+        )?;
+        if ahead.is_empty() {
+            return Some(Vec::new());
+        }
+        let matching = crate::postings::resolve(&head.index, matchers).ok()?;
+        let slots = ahead.into_iter().filter(|slot| matching.binary_search(slot).is_ok());
+        Some(slots.map(|slot| head.series[slot as usize].id).collect())
+    }
+
     /// See [`model::Replica::digest`].
     pub(super) fn digest_of(&self, shard: &shard::ShardStore, range: TimeRange) -> Result<Digest, Error> {
         let mut series = Vec::new();
@@ -371,8 +398,9 @@ impl Engine {
             if let Some(known) = state.digests.get(range).or_else(|| state.head.minutes.digest(range)) {
                 return Ok(known);
             }
-            collector.head(&state.head, state.head.slots())?;
-            (state.digests.begin(range), state.blocks.to_vec())
+            let ticket = state.digests.begin(range);
+            collector.head_yielding(&mut state, |head| Ok(head.slots().collect()))?;
+            (ticket, state.blocks.to_vec())
         };
         let window_ms = self.options.block_window_ms;
         let in_head = collector.head_windows(window_ms);
@@ -403,8 +431,8 @@ impl Engine {
     ) -> Result<Vec<(SeriesId, Digest)>, Error> {
         let (mut all, mut digests) = (Vec::new(), Vec::new());
         let mut collector = self.collector(range, false, &mut all);
-        let (head, blocks) = self.view_shard(shard, range, |head| collector.head(head, head.slots()));
-        head?;
+        collector.head_yielding(&mut shard.state.lock(), |head| Ok(head.slots().collect()))?;
+        let ((), blocks) = self.view_shard(shard, range, |_| ());
         blocks.iter().try_for_each(|block| collector.block(block, |_| true))?;
         let (mut places, mut samples) = (Cursors::default(), Samples::default());
         for series in all {

@@ -4,6 +4,7 @@ use super::Engine;
 use super::lru;
 use super::summarized::times_of;
 use crate::head::{Head, Snapshot};
+use crate::shard::State;
 use crate::{block, merge, postings};
 use model::downsample::{DAY_MS, Resolution, Summary};
 use model::fragment::Division;
@@ -11,6 +12,7 @@ use model::{
     Account, Digest, Error, Exemplar, LabelQuery, Labels, Lane, Limited, Matcher, Metadata, Reservation,
     Samples, Selection, SeriesId, SeriesSet, Shard, ShardSet, Source, Table, TimeRange, Timestamp,
 };
+use parking_lot::MutexGuard;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -237,6 +239,9 @@ impl SeriesSet for Set {
     }
 }
 
+/// Maximum number of series that are collected while a write waits for the shard.
+const SERIES_PER_LOCK: usize = 256;
+
 /// Collects the selected series of one shard, joining head and block entries by id.
 pub(super) struct Collector<'a> {
     key: model::SeriesKey,
@@ -256,6 +261,27 @@ impl Collector<'_> {
             if let Some(snapshot) = series.snapshot(self.range) {
                 self.entry(series.id, || head.labels(slot))?.head = Some(snapshot);
             }
+        }
+        Ok(())
+    }
+
+    /// Like [`Collector::head`], but lets waiting writes go first. The caller must list the blocks afterwards, because a
+    /// flush may move samples there meanwhile.
+    pub fn head_yielding(
+        &mut self,
+        state: &mut MutexGuard<'_, State>,
+        mut select: impl FnMut(&Head) -> crate::Result<Vec<u32>>,
+    ) -> crate::Result<()> {
+        let slots = select(&state.head)?;
+        let mut groups = slots.chunks(SERIES_PER_LOCK);
+        self.head(&state.head, groups.next().into_iter().flatten().copied())?;
+        for group in groups {
+            let layout = state.head.layout.clone();
+            MutexGuard::bump(state);
+            if !Arc::ptr_eq(&layout, &state.head.layout) {
+                return self.head(&state.head, select(&state.head)?);
+            }
+            self.head(&state.head, group.iter().copied())?;
         }
         Ok(())
     }
@@ -358,8 +384,10 @@ impl Engine {
                 let mut collector = self.collector(range, true, &mut series);
                 collector.series_max = series_max;
                 let (blocks, days) = {
-                    let state = shard.state.lock();
-                    collector.head(&state.head, postings::resolve_next(&state.head.index, &mut matchers)?)?;
+                    let mut state = shard.state.lock();
+                    collector.head_yielding(&mut state, |head| {
+                        postings::resolve_next(&head.index, &mut matchers)
+                    })?;
                     // Summaries do not speed up a shorter range.
                     let is_long = range.max.0.saturating_sub(range.min.0) >= DAY_MS;
                     (

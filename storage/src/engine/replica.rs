@@ -4,8 +4,8 @@ use super::Engine;
 use super::append::Origin;
 use super::read::Cursors;
 use model::{
-    Appended, Batch, BatchSeries, Damage, Deletion, Digest, Error, Forgotten, HistogramRow, Labels, Ledger,
-    Replica, Samples, SealedBlocks, SeriesId, Shard, Share, TimeRange,
+    Appended, Arrival, Batch, BatchSeries, Damage, Deletion, Digest, Error, Forgotten, HistogramRow, Labels,
+    Ledger, Matcher, Replica, Samples, SealedBlocks, SeriesId, Shard, Share, TimeRange,
 };
 use std::sync::Arc;
 
@@ -58,6 +58,22 @@ impl Replica for Engine {
     fn known_digests(&self, shard: Shard, ranges: &[TimeRange]) -> Vec<Option<Digest>> {
         let none = || vec![None; ranges.len()];
         self.shard(shard).map_or_else(|_| none(), |shard| self.known_digests_of(shard, ranges))
+    }
+
+    fn arrivals(&self, shard: Shard) -> Vec<Arrival> {
+        self.shard(shard)
+            .map_or(Vec::new(), |shard| shard.state.lock().head.arrivals.get_or_insert_default().latest())
+    }
+
+    fn reconcile(
+        &self,
+        shard: Shard,
+        range: TimeRange,
+        digest: u64,
+        arrivals: &[u64],
+        matchers: &[Matcher],
+    ) -> Option<Vec<SeriesId>> {
+        self.reconcile_in(self.shard(shard).ok()?, range, digest, arrivals, matchers)
     }
 
     fn summarized(&self, shard: Shard, days: TimeRange, settings: u64) -> Result<Option<Digest>, Error> {

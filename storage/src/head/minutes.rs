@@ -7,16 +7,17 @@
 //!             └──────┴──────┴──────┴─ … ─┴──────┴──────┘
 //! ```
 //!
-//! Every read compares replicas by digest, and nearly all reads cover recent data. So the hash of each row that is
-//! certainly new is added to its minute on arrival. This costs 3 ns per row, and a read of the last hour then compares
-//! sixty digests without reading any row.
+//! Every read compares replicas by digest, and nearly all reads cover recent data. So the hash of each row is added to
+//! its minute on arrival. This costs 3 ns per row, and a read of the last hour then compares sixty sums without reading
+//! any row.
 //!
-//! Only in-order floats that are later than every block are certainly new. Any other row may be a duplicate or lose a
-//! conflict. It marks its minute as *mixed*, and the digest of a mixed minute requires a scan.
+//! Only in-order rows that are later than every block are certainly new. Any other row may repeat a timestamp, and the
+//! sum then includes both rows. Equal sums still prove equal samples, which is all that a read needs. A change that the
+//! sum does not reflect, such as a deletion, marks its minute as *mixed*.
 //!
-//! Invariant: the sum of an unmixed minute is the digest of all of the shard's samples in it, in the head and blocks.
+//! Invariant: the samples of an unmixed minute, in the head and blocks, are the merge of the rows in its sum.
 
-use model::{Digest, DigestKey, Lane, TimeRange};
+use model::{Digest, Lane, TimeRange};
 
 /// Digest granularity. In-flight rows make the newest minute differ between replicas; a short interval keeps the
 /// follow-up comparison small.
@@ -32,6 +33,8 @@ const AHEAD_MS: i64 = 15 * MINUTE_MS;
 #[derive(Clone, Copy, Default)]
 struct Minute {
     sum: Digest,
+    /// Whether `sum` may include several rows of one series and timestamp.
+    may_repeat: bool,
     is_mixed: bool,
 }
 
@@ -82,9 +85,9 @@ impl Minutes {
         usize::from(self.ring[slot_of(self.newest)].is_mixed)
     }
 
-    /// Adds an in-order float to the digest of its minute.
+    /// Adds a row to the sum of its minute.
     #[inline]
-    pub fn count(&mut self, now: i64, key: DigestKey, t: i64, value: f64) {
+    pub fn count(&mut self, now: i64, t: i64, digest: Digest, is_in_order: bool) {
         let minute = minute_of(t);
         if minute > self.newest {
             self.advance(now, minute);
@@ -93,8 +96,8 @@ impl Minutes {
             return;
         }
         let slot = &mut self.ring[slot_of(minute)];
-        slot.sum += key.float(t, value);
-        slot.is_mixed |= t <= self.sealed;
+        slot.sum += digest;
+        slot.may_repeat |= !is_in_order || t <= self.sealed;
     }
 
     /// Advances the ring to `minute`, unless that is too far ahead of `now`.
@@ -131,6 +134,15 @@ impl Minutes {
 
     /// Returns the digest of `range` if it consists of whole minutes whose digests are known.
     pub fn digest(&self, range: TimeRange) -> Option<Digest> {
+        self.sum_if(range, |minute| !minute.may_repeat)
+    }
+
+    /// Like [`Minutes::digest`], but may include rows that repeat a timestamp.
+    pub fn sum(&self, range: TimeRange) -> Option<Digest> {
+        self.sum_if(range, |_| true)
+    }
+
+    fn sum_if(&self, range: TimeRange, accepts: impl Fn(Minute) -> bool) -> Option<Digest> {
         let (first, last) = (minute_of(range.min.0), minute_of(range.max.0));
         let is_whole =
             range.min.0.rem_euclid(MINUTE_MS) == 0 && range.max.0.rem_euclid(MINUTE_MS) == MINUTE_MS - 1;
@@ -142,7 +154,7 @@ impl Minutes {
         // Minutes after `newest` are empty.
         for minute in first..=last.min(self.newest) {
             let minute = self.ring[slot_of(minute)];
-            if minute.is_mixed {
+            if minute.is_mixed || !accepts(minute) {
                 return None;
             }
             sum += minute.sum;

@@ -15,6 +15,7 @@
 //! sealed chunks of a series are sorted and disjoint. Frozen samples are a prefix of its chunks and runs.
 
 mod activity;
+mod arrivals;
 mod chunk;
 mod index;
 mod list;
@@ -27,6 +28,7 @@ mod spans;
 
 use activity::Activity;
 pub use activity::{Tick, weight};
+use arrivals::Arrivals;
 use index::Index;
 use list::SeriesList;
 pub use minutes::{MINUTE_MS, Minutes};
@@ -34,7 +36,8 @@ pub use series::{Frozen, Garbage, Outcome, Scratch, Series, Snapshot};
 use spans::Spans;
 
 use crate::{Result, postings};
-use model::{Deletion, Labels, SeriesId, Table, TimeRange};
+use model::{Deletion, Digest, DigestKey, Histogram, Labels, Lane, SeriesId, Table, TimeRange};
+use std::sync::Arc;
 
 /// Maximum factor by which sharing labels reduces the memory counted for series. A flush, the WAL and queries copy the
 /// labels of each series.
@@ -59,6 +62,10 @@ pub struct Head {
     spans: Spans,
     /// Per-minute digests of recent data, including data already flushed to blocks.
     pub minutes: Minutes,
+    /// The latest appends. They are recorded once a read has compared this replica with another.
+    pub arrivals: Option<Arrivals>,
+    /// A token that is replaced whenever slots change their meaning.
+    pub layout: Arc<()>,
 }
 
 impl Head {
@@ -80,6 +87,36 @@ impl Head {
         slots.clear();
         self.table.locate(ids, &mut self.next, id_in, slots);
         std::hint::black_box(prefetched);
+    }
+
+    /// Appends a float, and updates the digests. The caller must call [`Head::record_range`].
+    #[inline(always)]
+    pub fn append_float(&mut self, now: i64, slot: u32, t: i64, start: i64, v: f64) -> Outcome {
+        let series = &mut self.series[slot as usize];
+        let digest = DigestKey::new(series.id).float_with_start(t, start, v);
+        let outcome = series.append_float(t, start, v, &mut self.scratch, &mut self.sample_bytes);
+        self.count(now, slot, t, digest, outcome);
+        outcome
+    }
+
+    /// Like [`Head::append_float`], for a histogram.
+    pub fn append_histogram(&mut self, now: i64, slot: u32, t: i64, start: i64, h: Histogram) {
+        let series = &mut self.series[slot as usize];
+        let digest = DigestKey::new(series.id).histogram(t, start, &h, &mut self.scratch.bytes);
+        let outcome =
+            series.append_histogram(t, start, Arc::new(h), &mut self.scratch, &mut self.sample_bytes);
+        self.count(now, slot, t, digest, outcome);
+    }
+
+    #[inline(always)]
+    fn count(&mut self, now: i64, slot: u32, t: i64, digest: Digest, outcome: Outcome) {
+        if outcome == Outcome::Known || Lane::at(t) == Lane::Summaries {
+            return;
+        }
+        self.minutes.count(now, t, digest, outcome == Outcome::Newest);
+        if let Some(arrivals) = &mut self.arrivals {
+            arrivals.add(now, slot, t, digest);
+        }
     }
 
     /// Adds an idle series, which must not exist yet, and returns its slot.

@@ -106,6 +106,12 @@ impl Open {
         *self = Open { last: self.last, ..Open::default() };
     }
 
+    /// Makes rows up to `t` out of order. There must be no rows.
+    pub fn skip_to(&mut self, t: i64) {
+        debug_assert_eq!(self.rows, 0, "BUG: the newest row would change its timestamp");
+        self.last = t;
+    }
+
     /// Returns the first and last timestamp.
     pub fn bounds(&self) -> Option<(i64, i64)> {
         (self.rows > 0).then(|| (self.last - i64::from(self.span), self.last))

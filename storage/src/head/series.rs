@@ -5,7 +5,7 @@ use super::open::Open;
 use super::run::Run;
 use super::side::Side;
 use crate::block::{FLOAT_BYTES, Slices};
-use model::{Histogram, Samples, SeriesId, TimeRange, value};
+use model::{Histogram, Lane, Samples, SeriesId, TimeRange, value};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -19,6 +19,8 @@ const MEASURED_BYTES_MIN: usize = 1 << 20;
 /// The result of appending a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
+    /// The row was stored, and is later than all others of its series.
+    Newest,
     /// The row was stored. It may still turn out to be a duplicate.
     Taken,
     /// The row was dropped: it is a duplicate, or lost the conflict with an existing row.
@@ -52,7 +54,7 @@ struct Overflow {
 pub struct Scratch {
     timestamps: Vec<i64>,
     values: Vec<f64>,
-    bytes: Vec<u8>,
+    pub(super) bytes: Vec<u8>,
 }
 
 /// The part of a series that is being flushed, as counts of its leading chunks and of its leading out-of-order runs.
@@ -112,25 +114,54 @@ impl Series {
                 self.seal(t, scratch, bytes);
             }
             self.open.push(t, v, bytes);
-            return Outcome::Taken;
+            return Outcome::Newest;
         }
-        self.append_to_side(t, start, v, bytes)
+        self.append_to_side(t, start, v, scratch, bytes)
     }
 
     #[cold]
-    fn append_to_side(&mut self, t: i64, start: i64, v: f64, bytes: &mut usize) -> Outcome {
+    fn append_to_side(
+        &mut self,
+        t: i64,
+        start: i64,
+        v: f64,
+        scratch: &mut Scratch,
+        bytes: &mut usize,
+    ) -> Outcome {
         let is_known = |row: (i64, f64)| row.0 == t && value::cmp_floats(v, row.1).is_le();
         let is_among = start == 0 && self.open.bounds().is_some_and(|(first, _)| first <= t);
-        if is_among && self.open.backwards().take(REPEATED_ROWS).any(is_known) {
+        let is_aside = |side: &Side| {
+            side.latest_floats().take(REPEATED_ROWS).any(|row| row.1 == start && is_known((row.0, row.2)))
+        };
+        if is_among && self.open.backwards().take(REPEATED_ROWS).any(is_known)
+            || self.side().is_some_and(is_aside)
+        {
             return Outcome::Known;
         }
         self.side_mut(bytes).push_float(t, start, v, bytes);
-        Outcome::Taken
+        self.note_side_row(t, scratch, bytes)
     }
 
-    pub fn append_histogram(&mut self, t: i64, start: i64, h: Arc<Histogram>, bytes: &mut usize) -> Outcome {
+    pub fn append_histogram(
+        &mut self,
+        t: i64,
+        start: i64,
+        h: Arc<Histogram>,
+        scratch: &mut Scratch,
+        bytes: &mut usize,
+    ) -> Outcome {
         self.side_mut(bytes).push_histogram(t, start, h, bytes);
-        Outcome::Taken
+        self.note_side_row(t, scratch, bytes)
+    }
+
+    /// Keeps the open rows later than all samples of the side buffer, so that one comparison tells whether a row is new.
+    fn note_side_row(&mut self, t: i64, scratch: &mut Scratch, bytes: &mut usize) -> Outcome {
+        if !self.open.is_next(t) || Lane::at(t) == Lane::Summaries {
+            return Outcome::Taken;
+        }
+        self.seal(t, scratch, bytes);
+        self.open.skip_to(t);
+        Outcome::Newest
     }
 
     /// Compresses the buffered in-order rows earlier than `before` into a chunk.

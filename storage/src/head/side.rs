@@ -57,6 +57,11 @@ impl Side {
         self.pack_if_long(bytes);
     }
 
+    /// Returns the uncompressed floats, the last to arrive first.
+    pub fn latest_floats(&self) -> impl Iterator<Item = &FloatRow> {
+        self.floats.iter().rev()
+    }
+
     fn pack_if_long(&mut self, bytes: &mut usize) {
         if self.floats.len() < FLOATS_MAX && self.histograms.len() < HISTOGRAMS_MAX {
             return;

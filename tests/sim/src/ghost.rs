@@ -273,6 +273,19 @@ impl Replica for Ghosted {
     fn known_digests(&self, shard: Shard, ranges: &[TimeRange]) -> Vec<Option<Digest>> {
         self.engine.known_digests(shard, ranges)
     }
+    fn arrivals(&self, shard: Shard) -> Vec<model::Arrival> {
+        self.engine.arrivals(shard)
+    }
+    fn reconcile(
+        &self,
+        shard: Shard,
+        range: TimeRange,
+        digest: u64,
+        arrivals: &[u64],
+        matchers: &[Matcher],
+    ) -> Option<Vec<SeriesId>> {
+        self.engine.reconcile(shard, range, digest, arrivals, matchers)
+    }
     fn summarized(&self, shard: Shard, days: TimeRange, settings: u64) -> Result<Option<Digest>, Error> {
         self.engine.summarized(shard, days, settings)
     }

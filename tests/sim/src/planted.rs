@@ -1,4 +1,4 @@
-//! Injects each planted bug, and tests that the check listed for it in `docs/design/simulation.md` catches it.
+//! Injects each planted bug, and tests that the check listed for it in `tests/sim/planted.md` catches it.
 
 use crate::checks::Check;
 use crate::history::{
@@ -13,11 +13,11 @@ use storage::faults::Mistake::*;
 
 const SEEDS_MAX: u64 = 200;
 
-/// Returns the name of the check and the seed that catch a bug, from the manual's table.
+/// Returns the name of the check and the seed that catch a bug, from `planted.md`.
 fn documented(mistake: Mistake) -> (&'static str, Option<u64>) {
-    let page = include_str!("../../../docs/design/simulation.md");
+    let page = include_str!("../planted.md");
     let row = page.lines().find(|line| line.starts_with(&format!("| `{mistake:?}` |")));
-    let row = row.expect("docs/design/simulation.md has a row for every planted bug");
+    let row = row.expect("tests/sim/planted.md has a row for every planted bug");
     let cells: Vec<&str> = row.split('|').map(str::trim).collect();
     (cells[3], cells[4].parse().ok())
 }
@@ -132,6 +132,7 @@ planted! {
     elections_adapt_to_the_round_trip: Cluster(FixedElectionTimeout);
     concurrent_patches_all_apply: Cluster(PatchStaleState);
     a_repeated_command_applies_once: Cluster(IgnoreCommandId);
+    replica_without_labels_does_not_count: Cluster(AcknowledgeBeforeLabels);
     a_horizon_needs_the_summaries_of_a_majority: Cluster(AgreeAlone);
     a_horizon_waits_for_the_grace_period: Cluster(SkipHorizonGrace);
     summaries_of_other_samples_are_not_read: Cluster(TrustOwnSummaries);
@@ -161,6 +162,7 @@ planted! {
     a_new_block_outdates_summaries: Storage(KeepStaleSummaries);
     rows_in_memory_outdate_summaries: Storage(SummariesIgnoreHead);
     samples_stay_until_they_are_summarized: Storage(ExpireUnsummarized);
+    read_includes_latest_appends_of_peers: Storage(OmitArrivals);
     a_new_owner_restores_the_alerts: Rules(SkipRestore);
     a_former_owner_drops_its_alerts: Rules(KeepOldState);
     a_failed_query_resolves_no_alert: Rules(FailureIsEmpty);

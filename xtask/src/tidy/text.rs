@@ -13,6 +13,8 @@ const DETERMINISTIC: [&str; 3] = ["tokio::sync::", "tokio::io::", "tokio::select
 
 /// The page on which every guarantee must be backed by a test.
 const GUARANTEES: &str = "docs/design/guarantees.md";
+/// The table of the tests of each guarantee.
+const GUARANTEE_TESTS: &str = "tests/guarantees.md";
 
 /// Words that make the reader of a comment guess which component is meant.
 const VAGUE: [&str; 6] = ["whoever", "somebody", "nobody", "anybody", "everybody", "whom"];
@@ -33,7 +35,7 @@ pub fn check(files: &[File], crates: &[String]) -> Vec<String> {
             problems.extend(unfinished(file));
         }
     }
-    problems.extend(promises(text_of(files, GUARANTEES)));
+    problems.extend(promises(&[GUARANTEES, GUARANTEE_TESTS].map(|path| text_of(files, path)).concat()));
     problems.extend(formats(files));
     problems.extend(paragraphs(files, crates));
     problems.extend(lints(files, crates));

@@ -44,7 +44,7 @@ use std::sync::Arc;
 /// Number of results kept for deduplication. Proposers retry for seconds, and there are a few commands per second.
 pub const TOKENS_MAX: usize = 1024;
 /// Highest feature version that this binary supports.
-pub const FEATURES: u32 = 4;
+pub const FEATURES: u32 = 5;
 /// Feature version of a new cluster. The first request that needs a higher one raises it, if all nodes support it.
 const FEATURES_AT_FIRST: u32 = 1;
 /// Minimum feature version for deleting series.

@@ -33,6 +33,8 @@ pub struct Plan {
     pub partial: bool,
     /// Whether replicas are compared by digests. Otherwise every replica sends full data.
     pub digests: bool,
+    /// Whether summaries list the latest appends.
+    pub arrivals: bool,
     /// How long a replica may be silent before another replica is also asked.
     pub hedge_after_ms: u64,
     /// Time on the caller's clock at which pending requests count as failed.
@@ -513,15 +515,13 @@ fn name(node: NodeId, address: &str) -> String {
     if address.is_empty() { format!("node {node}") } else { address.to_owned() }
 }
 
-/// Counts how many of `shards` each node holds, if they are a proper subset that this node holds entirely, as in a
-/// fragment. Peers then send only digests, so asking few of them is cheaper than spreading the load.
+/// Counts how many of `shards` each node holds, if this node holds all of them. Peers then send only digests, so
+/// asking few of them is cheaper than spreading the load.
 fn overlap(view: &View, shards: &ShardSet) -> BTreeMap<NodeId, usize> {
     let mut counts = BTreeMap::new();
-    if shards.len() < view.shards() as usize {
-        let known = shards.iter().filter(|shard| u32::from(shard.0) < view.shards());
-        let nodes = known.flat_map(|shard| view.placement.replicas(shard)).map(|replica| replica.node);
-        nodes.for_each(|node| *counts.entry(node).or_default() += 1);
-    }
+    let known = shards.iter().filter(|shard| u32::from(shard.0) < view.shards());
+    let nodes = known.flat_map(|shard| view.placement.replicas(shard)).map(|replica| replica.node);
+    nodes.for_each(|node| *counts.entry(node).or_default() += 1);
     if counts.get(&view.me) == Some(&shards.len()) { counts } else { BTreeMap::new() }
 }
 

@@ -1,7 +1,6 @@
 //! Computes per-series digests in parallel.
 
 use model::{Digest, Error, Samples, SeriesSet, TimeRange};
-use parking_lot::Mutex;
 
 /// Minimum number of series that justifies an additional thread.
 const SERIES_PER_THREAD_MIN: usize = 256;
@@ -18,42 +17,19 @@ pub(super) fn digests(
     threads: usize,
     expired: &(dyn Fn() -> bool + Sync),
 ) -> Result<Vec<u64>, Error> {
-    let mut all = vec![0; series.len()];
-    let parts = threads.min(series.len() / SERIES_PER_THREAD_MIN).max(1);
-    let fill = |series: &[usize], part: &mut [u64]| -> Result<(), Error> {
-        let mut samples = Samples::default();
-        for (i, (&index, digest)) in series.iter().zip(part).enumerate() {
-            if i % SERIES_PER_LOOK == 0 && expired() {
-                return Err(Error::Canceled);
-            }
-            set.read(index, range, &mut samples)?;
-            *digest = half(Digest::of(set.id(index), &samples));
-        }
-        Ok(())
-    };
-    if parts == 1 {
-        fill(series, &mut all)?;
-        return Ok(all);
-    }
-    let size = series.len().div_ceil(parts);
-    // Threads take parts from a shared queue, so the work completes even if some threads fail to spawn.
-    let left = Mutex::new(series.chunks(size).zip(all.chunks_mut(size)));
-    let work = || -> Result<(), Error> {
-        loop {
-            let next = left.lock().next();
-            let Some((series, part)) = next else { return Ok(()) };
-            fill(series, part)?;
-        }
-    };
-    std::thread::scope(|scope| {
-        let start = |_| std::thread::Builder::new().spawn_scoped(scope, work).ok();
-        let others: Vec<_> = (1..parts).filter_map(start).collect();
-        let own = work();
-        // Join all threads before returning the first error.
-        let ends: Vec<_> = others.into_iter().map(|t| t.join().expect("BUG: a digest panicked")).collect();
-        ends.into_iter().fold(own, Result::and)
-    })?;
-    Ok(all)
+    let parts =
+        model::threads::in_parts(series.len(), threads.min(series.len() / SERIES_PER_THREAD_MIN), |part| {
+            let mut samples = Samples::default();
+            let digest = |(i, &index): (usize, &usize)| {
+                if i % SERIES_PER_LOOK == 0 && expired() {
+                    return Err(Error::Canceled);
+                }
+                set.read(index, range, &mut samples)?;
+                Ok(half(Digest::of(set.id(index), &samples)))
+            };
+            series[part].iter().enumerate().map(digest).collect()
+        });
+    Ok(parts.into_iter().collect::<Result<Vec<Vec<u64>>, Error>>()?.concat())
 }
 
 /// Returns the lower 64 bits of a digest, the part that is sent over the wire.

@@ -1,8 +1,8 @@
 //! The environment of a read: its event queue, and the threads on which it waits and reads the local replica.
 
-use super::helper::Jobs;
 use super::request::{Event, Token};
 use super::serve::Stop;
+use model::threads::Jobs;
 use std::any::Any;
 
 use std::sync::Arc;

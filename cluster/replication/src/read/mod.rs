@@ -32,7 +32,6 @@ mod digests;
 mod executor;
 pub mod fragment;
 mod hedge_delay;
-mod helper;
 mod lookup;
 mod own;
 mod packed;

@@ -4,8 +4,10 @@ use super::coordinator::FailureReason;
 use super::digests::digests;
 use super::serve::readable;
 use super::summary::{Summaries, summaries};
+use super::union::ById;
 use cluster_core::view::View;
-use model::{Error, Replica, Selection, SeriesSet, Shard, ShardSet, TimeRange};
+use model::{Error, Replica, Selection, SeriesId, SeriesSet, Shard, ShardSet, TimeRange};
+use std::collections::HashSet;
 use std::fmt;
 use std::sync::Arc;
 
@@ -22,7 +24,7 @@ pub struct OwnAsk {
 pub enum OwnWork {
     /// Get the shards' cached digests without reading samples. Must precede `Select`, so that the selected data
     /// includes everything that the summary covers.
-    Summary { shards: ShardSet, range: TimeRange },
+    Summary { shards: ShardSet, range: TimeRange, with_arrivals: bool },
     /// Select the matching series.
     Select {
         /// The series to select. Its `shards` must not be `None`.
@@ -35,6 +37,8 @@ pub enum OwnWork {
         /// The results of `Select`.
         sets: Vec<Arc<dyn SeriesSet>>,
         shards: ShardSet,
+        /// The only series to hash, if not all.
+        only: Option<Vec<SeriesId>>,
         range: TimeRange,
     },
 }
@@ -42,7 +46,7 @@ pub enum OwnWork {
 impl fmt::Debug for OwnWork {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            OwnWork::Summary { shards, range } => write!(f, "Summary of {shards:?} in {range:?}"),
+            OwnWork::Summary { shards, range, .. } => write!(f, "Summary of {shards:?} in {range:?}"),
             OwnWork::Select { selection, .. } => write!(f, "{selection:?}"),
             OwnWork::Digests { shards, range, .. } => write!(f, "Digests of {shards:?} in {range:?}"),
         }
@@ -53,7 +57,7 @@ impl fmt::Debug for OwnWork {
 pub enum OwnAnswer {
     Summary(Summaries),
     Select(Result<Own, Error>),
-    /// One digest per series of all sets. It is 0 for series in other shards or without samples in the range.
+    /// One digest per series of all sets. It is 0 for series that were not asked for or have no samples in the range.
     Digests(Result<Vec<u64>, Error>),
 }
 
@@ -75,9 +79,9 @@ impl OwnAsk {
         expired: &(dyn Fn() -> bool + Sync),
     ) -> OwnAnswer {
         match &self.work {
-            OwnWork::Summary { shards, range } => {
+            OwnWork::Summary { shards, range, with_arrivals } => {
                 let (shards, _) = readable(view, replica, shards, *range, false);
-                OwnAnswer::Summary(summaries(replica, &shards, *range))
+                OwnAnswer::Summary(summaries(replica, &shards, *range, *with_arrivals))
             }
             OwnWork::Select { selection, damaged } => {
                 let all = ShardSet::default();
@@ -87,11 +91,15 @@ impl OwnAsk {
                 let set = replica.select(&selection);
                 OwnAnswer::Select(set.map(|set| Own { set: set.into(), shards, refused }))
             }
-            OwnWork::Digests { sets, shards, range } => {
+            OwnWork::Digests { sets, shards, only, range } => {
+                let only: Option<HashSet<_, ById>> = only.as_ref().map(|only| only.iter().copied().collect());
+                let is_wanted = |id: SeriesId| {
+                    shards.contains(id.shard(view.shards()))
+                        && only.as_ref().is_none_or(|only| only.contains(&id))
+                };
                 let mut all = Vec::new();
                 for set in sets {
-                    let wanted: Vec<usize> =
-                        (0..set.len()).filter(|i| shards.contains(set.id(*i).shard(view.shards()))).collect();
+                    let wanted: Vec<usize> = (0..set.len()).filter(|i| is_wanted(set.id(*i))).collect();
                     let first = all.len();
                     all.resize(first + set.len(), 0);
                     match digests(&**set, &wanted, *range, threads, expired) {

@@ -181,6 +181,8 @@ pub struct ClientRead<R> {
     begin: Begin<R>,
     options: Options,
     shared: Arc<Shared>,
+    /// See [`Plan::arrivals`].
+    arrivals: bool,
     attempts: Attempts,
     stage: Stage,
     ticked_ms: u64,
@@ -228,13 +230,20 @@ impl<R: Reader> Machine for ClientRead<R> {
 }
 
 impl<R: Reader> ClientRead<R> {
-    pub(super) fn new(begin: Begin<R>, options: Options, shared: Arc<Shared>, now_ms: u64) -> ClientRead<R> {
+    pub(super) fn new(
+        begin: Begin<R>,
+        options: Options,
+        shared: Arc<Shared>,
+        arrivals: bool,
+        now_ms: u64,
+    ) -> ClientRead<R> {
         let attempts = Attempts::until(now_ms.saturating_add(options.timeout_ms));
         let stage = Stage::Waiting(now_ms);
         ClientRead {
             begin,
             options,
             shared,
+            arrivals,
             attempts,
             stage,
             ticked_ms: now_ms,
@@ -285,6 +294,7 @@ impl<R: Reader> ClientRead<R> {
             consistency: if is_lax { Consistency::One } else { self.options.consistency },
             partial: self.options.partial,
             digests: true,
+            arrivals: self.arrivals,
             hedge_after_ms: hedge_delay.hedge_after_ms(),
             deadline_ms: self.attempts.deadline_ms(),
             load: load.clone(),

@@ -21,7 +21,7 @@ use cluster_core::placement::NodeId;
 use cluster_core::quorum::Consistency;
 use cluster_core::view::View;
 use model::{Account, Busy, Error, Reservation, Selection, SeriesId, Shard, ShardSet, TimeRange};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 /// An action that a select or lookup asks its caller to perform.
@@ -114,6 +114,8 @@ enum Summary {
 
 /// The digests of the local series for a set of shards and a time range.
 struct Stretch {
+    /// The request whose response lists the only series to hash, if not all are needed.
+    listed_by: Option<u32>,
     shards: ShardSet,
     range: TimeRange,
     /// One digest per local series, or `None` while they are being computed.
@@ -126,6 +128,13 @@ struct Collected {
     compared: Compared,
     digests: Vec<(SeriesId, u64)>,
     rows: Received,
+}
+
+impl Collected {
+    /// Returns the series that the response has digests or rows of.
+    fn series(&self) -> impl Iterator<Item = SeriesId> {
+        self.digests.iter().map(|(id, _)| *id).chain(self.rows.sections.iter().map(|packed| packed.id))
+    }
 }
 
 struct Fetch {
@@ -208,7 +217,11 @@ impl Select {
         let is_compared =
             self.plan.consistency != Consistency::One && asks.iter().any(|ask| ask.mode == Mode::Digests);
         let own = asks.iter().find(|ask| ask.node == self.view.me && !ask.damaged)?;
-        let work = OwnWork::Summary { shards: own.shards.clone(), range: self.selection.range };
+        let work = OwnWork::Summary {
+            shards: own.shards.clone(),
+            range: self.selection.range,
+            with_arrivals: self.plan.arrivals,
+        };
         (is_first && is_compared).then_some(Effect::Own(OwnAsk { number: own.number, work }))
     }
 
@@ -279,6 +292,7 @@ impl Select {
             shards: self.view.shards(),
             warnings: union.warnings,
             differing: union.differing,
+            differing_range: union.differing_range,
             account: self.selection.account,
             _memory: self.memory,
         })
@@ -594,7 +608,7 @@ impl Select {
 
     /// Starts any missing local digest computations. Returns whether all digests needed for the comparison are ready.
     fn hash_own(&mut self, used: &Used, effects: &mut Vec<Effect>) -> bool {
-        let mut needed: Vec<(ShardSet, TimeRange)> = Vec::new();
+        let mut needed: Vec<(Option<u32>, ShardSet, TimeRange)> = Vec::new();
         let mut full = ShardSet::default();
         let owned = |shard: &Shard| self.own.iter().any(|own| own.shards.contains(*shard));
         for (number, (mode, node, covered)) in &used.0 {
@@ -607,21 +621,24 @@ impl Select {
             };
             let rest = covered.iter().filter(|shard| !equal.contains(*shard) && !partly.contains(*shard));
             full.extend(rest.filter(owned));
-            needed.extend(range.map(|range| (partly.clone(), range)));
+            let range = range.filter(|_| !self.incoming[number].1.digests.is_empty());
+            needed.extend(range.map(|range| (Some(*number), partly.clone(), range)));
         }
         if !full.is_empty() {
-            needed.push((full, self.selection.range));
+            needed.push((None, full, self.selection.range));
         }
         let mut is_ready = true;
-        for (shards, range) in needed {
-            let known = self.stretches.iter().find(|known| known.shards == shards && known.range == range);
+        for (listed_by, shards, range) in needed {
+            let known =
+                self.stretches.iter().find(|known| known.listed_by == listed_by && known.shards == shards);
             is_ready &= known.is_some_and(|known| known.digests.is_some());
             if known.is_none() {
                 let sets = self.own.iter().map(|own| own.set.clone()).collect();
                 let number = self.stretches.len() as u32;
-                let work = OwnWork::Digests { sets, shards: shards.clone(), range };
+                let only = listed_by.map(|number| self.incoming[&number].1.series().collect());
+                let work = OwnWork::Digests { sets, shards: shards.clone(), only, range };
                 effects.push(Effect::Own(OwnAsk { number, work }));
-                self.stretches.push(Stretch { shards, range, digests: None });
+                self.stretches.push(Stretch { listed_by, shards, range, digests: None });
             }
         }
         is_ready
@@ -663,15 +680,12 @@ impl Select {
         let shards = self.view.shards();
         let mut union = Union::default();
         union.warnings = warnings;
-        let brings = |(number, (mode, node, _)): (&u32, &(Mode, NodeId, ShardSet))| {
-            *node != self.view.me && (*mode == Mode::Whole || !self.incoming[number].1.digests.is_empty())
-        };
-        let is_joined = used.0.iter().any(brings);
+        let listed: HashSet<SeriesId, ById> =
+            self.incoming.values().flat_map(|(_, got)| got.series()).collect();
         for own in &self.own {
-            if is_joined {
-                let first = union.owned;
-                union.index.reserve(own.set.len());
-                union.index.extend((0..own.set.len()).map(|i| (own.set.id(i), (first + i) as u32)));
+            if !listed.is_empty() {
+                let all = (0..own.set.len()).map(|i| own.set.id(i)).zip(union.owned as u32..);
+                union.index.extend(all.filter(|(id, _)| listed.contains(id)));
             }
             union.owned += own.set.len();
         }
@@ -682,7 +696,13 @@ impl Select {
         }
         for (number, (mode, node, covered)) in &used.0 {
             if *mode == Mode::Whole && *node != self.view.me {
-                union.add_whole(*number, &self.incoming[number].1.rows.sections, shards, covered);
+                union.add_whole(
+                    *number,
+                    &self.incoming[number].1.rows.sections,
+                    shards,
+                    covered,
+                    self.selection.range,
+                );
             }
         }
         for (number, (mode, node, covered)) in &used.0 {
@@ -691,7 +711,7 @@ impl Select {
             }
             let got = &self.incoming[number].1;
             let Compared { partly, range, .. } = &got.compared;
-            let own = range.and_then(|range| self.own_digests(|s| s.range == range && s.shards == *partly));
+            let own = self.own_digests(|stretch| stretch.listed_by == Some(*number));
             for &(id, digest) in &got.digests {
                 let shard = id.shard(shards);
                 if !covered.contains(shard) || !self.has_whole(answers, shard) {

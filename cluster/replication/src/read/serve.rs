@@ -1,7 +1,7 @@
 //! The replica side of a read: serves requests from the local copies.
 
 use super::coordinator::{FailureReason, Mode};
-use super::digests::digests;
+use super::digests::{digests, half};
 use super::packed::{self, Named};
 use super::range_digests;
 use super::summary::Compared;
@@ -10,8 +10,8 @@ use crate::rows::Encoder;
 use cluster_core::faults::{Mistake, planted};
 use cluster_core::view::View;
 use model::{
-    Account, Batch, Error, Replica, Samples, Selection, SeriesSet, Shard, ShardSet, TimeRange, exemplar,
-    memory,
+    Account, Batch, Digest, Error, Replica, Samples, Selection, SeriesId, SeriesSet, Shard, ShardSet,
+    TimeRange, exemplar, memory,
 };
 use prost::Message;
 use std::collections::BTreeMap;
@@ -133,13 +133,18 @@ impl Answer<'_> {
             Body::Select { mut selection, mode: Mode::Digests, damaged, summaries } => {
                 let shards = selection.shards.take().unwrap_or_default();
                 let shards = self.header(&shards, selection.range, damaged)?;
-                let compared = Compared::of(self.replica, &summaries, &shards, selection.range);
+                let (compared, ahead) = Compared::of(self.replica, &summaries, &shards, &selection);
                 let whole = shards.iter().filter(|shard| !summaries.contains_key(shard)).collect();
                 if !summaries.is_empty() {
                     self.send(&Chunk::Compared(compared.clone()))?;
                 }
                 let mut count = 0;
-                let partly = compared.range.map(|range| (compared.partly, range));
+                if let Some(range) = compared.range {
+                    count += self.digests_of(&ahead, range)?;
+                }
+                let unexplained: ShardSet =
+                    compared.partly.iter().filter(|shard| !ahead.contains_key(shard)).collect();
+                let partly = compared.range.map(|range| (unexplained, range));
                 for (shards, range) in partly.into_iter().chain([(whole, selection.range)]) {
                     if !shards.is_empty() {
                         let selection = Selection { shards: Some(shards), range, ..selection.clone() };
@@ -256,7 +261,6 @@ impl Answer<'_> {
 
     fn digests(&mut self, set: &dyn SeriesSet, range: TimeRange) -> Result<u64, End> {
         let mut count = 0;
-        let mut chunk = Vec::new();
         let all: Vec<usize> = (0..set.len()).collect();
         for series in all.chunks(SERIES_PER_CHUNK) {
             let digests = digests(set, series, range, self.threads, self.expired);
@@ -264,14 +268,7 @@ impl Answer<'_> {
                 Error::Canceled => End::Stop,
                 error => End::Error(error),
             })?;
-            chunk.clear();
-            chunk.push(b'D');
-            for (&index, digest) in series.iter().zip(digests).filter(|(_, digest)| *digest != 0) {
-                push_digest(&mut chunk, set.id(index), digest);
-                count += 1;
-            }
-            self.check()?;
-            (self.emit)(std::mem::take(&mut chunk))?;
+            count += self.send_digests(series.iter().map(|&index| set.id(index)).zip(digests))?;
         }
         Ok(count)
     }
@@ -291,14 +288,54 @@ impl Answer<'_> {
         sections.finish(self)
     }
 
+    /// Sends the digests of the listed series.
+    fn digests_of(&mut self, series: &BTreeMap<Shard, Vec<SeriesId>>, range: TimeRange) -> Result<u64, End> {
+        let mut all = Vec::new();
+        for (shard, series) in series {
+            self.export(*shard, series, range, |_, id, _, samples| {
+                all.push((id, half(Digest::of(id, samples))));
+                Ok(())
+            })?;
+        }
+        all.chunks(SERIES_PER_CHUNK).map(|some| self.send_digests(some.iter().copied())).sum()
+    }
+
+    /// Sends one chunk with the digests of the series that have samples, and returns their number.
+    fn send_digests(&mut self, digests: impl Iterator<Item = (SeriesId, u64)>) -> Result<u64, End> {
+        let mut chunk = vec![b'D'];
+        let mut count = 0;
+        for (id, digest) in digests.filter(|(_, digest)| *digest != 0) {
+            push_digest(&mut chunk, id, digest);
+            count += 1;
+        }
+        self.check()?;
+        (self.emit)(chunk)?;
+        Ok(count)
+    }
+
     fn fetch(&mut self, group: &Group, range: TimeRange) -> Result<u64, End> {
         let mut sections = Sections::default();
+        self.export(group.shard, &group.series, range, |answer, id, labels, samples| {
+            let named = if group.labels { Named::Labels(id, labels) } else { Named::Id(id) };
+            sections.push(answer, group.shard, named, samples)
+        })?;
+        sections.finish(self)
+    }
+
+    /// Passes the id, labels and samples of each of the sorted `series` to `each`.
+    fn export(
+        &mut self,
+        shard: Shard,
+        series: &[SeriesId],
+        range: TimeRange,
+        mut each: impl FnMut(&mut Self, SeriesId, &[u8], &Samples) -> Result<(), End>,
+    ) -> Result<(), End> {
         let mut batch = Batch::default();
         let mut samples = Samples::default();
-        let mut rest = &group.series[..];
+        let mut rest = series;
         while !rest.is_empty() {
             batch.clear();
-            let next = self.replica.export(group.shard, range, rest, CHUNK_BYTES, &mut batch)?;
+            let next = self.replica.export(shard, range, rest, CHUNK_BYTES, &mut batch)?;
             for series in &batch.series {
                 samples.clear();
                 samples.timestamps.extend_from_slice(&batch.timestamps[series.floats()]);
@@ -309,11 +346,7 @@ impl Answer<'_> {
                 for row in &batch.histograms[series.histograms()] {
                     samples.histograms.push((row.timestamp, row.start, row.histogram.clone().into()));
                 }
-                let named = match group.labels {
-                    true => Named::Labels(series.id, batch.labels(series)),
-                    false => Named::Id(series.id),
-                };
-                sections.push(self, group.shard, named, &samples)?;
+                each(self, series.id, batch.labels(series), &samples)?;
             }
             self.check()?;
             rest = match next {
@@ -322,7 +355,7 @@ impl Answer<'_> {
                 None => &[],
             };
         }
-        sections.finish(self)
+        Ok(())
     }
 
     fn items<'i>(&mut self, items: impl Iterator<Item = &'i [u8]>) -> Result<u64, End> {

@@ -29,6 +29,7 @@ pub struct Set {
     pub(super) shards: u32,
     pub(super) warnings: Vec<String>,
     pub(super) differing: ShardSet,
+    pub(super) differing_range: Option<TimeRange>,
     pub(super) account: Account,
     pub(super) _memory: Reservation,
 }

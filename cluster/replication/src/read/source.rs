@@ -36,6 +36,11 @@ pub trait Asker: Send + Sync + 'static {
     /// Returns the time of a monotonic clock.
     fn now_ms(&self) -> u64;
 
+    /// Returns whether the peers understand a summary that lists the latest appends.
+    fn accepts_arrivals(&self) -> bool {
+        true
+    }
+
     /// Returns the executor for one read.
     fn executor(&self) -> Box<dyn Executor> {
         Box::<Blocking>::default()
@@ -89,9 +94,9 @@ impl<A: Asker> ClusterSource<A> {
         });
         let readers = self.run(begin);
         let sets: Vec<Set> = readers.into_iter().map(Select::finish).collect::<Result<_, _>>()?;
-        for (set, selection) in sets.iter().zip(selections) {
-            if !set.differing().is_empty() {
-                self.asker.differed(set.differing(), selection.range);
+        for set in &sets {
+            if let Some(range) = set.differing_range {
+                self.asker.differed(set.differing(), range);
             }
         }
         Ok(sets)
@@ -173,8 +178,13 @@ impl<A: Asker> ClusterSource<A> {
     /// Performs a read's effects until it finishes, and returns the selects or lookups of its last attempt.
     fn run<R: Reader>(&self, begin: Begin<R>) -> Vec<R> {
         let mut executor = self.asker.executor();
-        let mut request =
-            ClientRead::new(begin, self.options.clone(), self.shared.clone(), self.asker.now_ms());
+        let mut request = ClientRead::new(
+            begin,
+            self.options.clone(),
+            self.shared.clone(),
+            self.asker.accepts_arrivals(),
+            self.asker.now_ms(),
+        );
         let mailbox = Mailbox::new(executor.sender(), self.options.fetch_bytes_max);
         let (mut effects, mut asked) = (Vec::new(), Vec::new());
         while let Some(wake_at_ms) = request.wake_at_ms() {

@@ -7,30 +7,42 @@
 //!
 //! The coordinating node takes its summary before it reads its local copy, and sends it with the digest request. If the
 //! peer has the same digest for a piece, both copies have the same data there and no series needs to be read. Normally
-//! only in-flight writes make pieces differ, so a read usually needs per-series digests only for the last minute.
+//! only in-flight writes make pieces differ, so each piece lists the latest appends, and the peer
+//! [finds the few series](Replica::reconcile) that it is ahead in. Otherwise all selected series are compared.
 
 use super::digests::half;
 use cluster_core::faults::{Mistake, planted};
-use model::{Replica, Shard, ShardSet, TimeRange, Timestamp};
+use model::{Replica, Selection, SeriesId, Shard, ShardSet, TimeRange, Timestamp};
 use std::collections::BTreeMap;
 
 /// The digest of all of a shard's data in one time range.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Piece {
     /// The full range that the digest covers, which may extend beyond the range being read.
     pub range: TimeRange,
     /// The lower 64 bits of the digest.
     pub digest: u64,
+    /// The digests of the [latest appends](Replica::arrivals) in the range.
+    pub arrivals: Vec<u64>,
 }
 
 /// The digests of each shard's time ranges, in time order. Time that no range covers has no known digest.
 pub type Summaries = BTreeMap<Shard, Vec<Piece>>;
 
 /// Returns the summaries of the local copies of `shards`.
-pub(super) fn summaries(replica: &dyn Replica, shards: &ShardSet, range: TimeRange) -> Summaries {
+pub(super) fn summaries(
+    replica: &dyn Replica,
+    shards: &ShardSet,
+    range: TimeRange,
+    with_arrivals: bool,
+) -> Summaries {
     let of = |shard| {
         let pieces = replica.summary(shard, range).into_iter();
-        let pieces = pieces.map(|(range, digest)| Piece { range, digest: half(digest) });
+        let arrivals = if with_arrivals { replica.arrivals(shard) } else { Vec::new() };
+        let pieces = pieces.map(|(range, digest)| {
+            let arrivals = arrivals.iter().filter(|arrival| range.contains(arrival.minute));
+            Piece { range, digest: half(digest), arrivals: arrivals.map(|arrival| arrival.digest).collect() }
+        });
         (shard, pieces.collect::<Vec<_>>())
     };
     shards.iter().map(of).filter(|(_, pieces)| !pieces.is_empty()).collect()
@@ -39,33 +51,55 @@ pub(super) fn summaries(replica: &dyn Replica, shards: &ShardSet, range: TimeRan
 /// The result of comparing received summaries with the local replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Compared {
-    /// Shards that match the summary in the whole range of the read.
+    /// Shards in which the summary covers all selected rows.
     pub equal: ShardSet,
-    /// Shards that match the summary outside of `range`.
+    /// Shards in which it covers those outside of `range`.
     pub partly: ShardSet,
     /// The smallest range that covers all possible differences in the `partly` shards.
     pub range: Option<TimeRange>,
 }
 
 impl Compared {
-    /// Compares `summaries` with the replica's cached digests, for a read of `range`.
-    pub fn of(replica: &dyn Replica, summaries: &Summaries, shards: &ShardSet, range: TimeRange) -> Compared {
+    /// Compares `summaries` with the replica's cached digests. Also returns, for those `partly` shards where they are
+    /// known, the only selected series of which the sender may lack rows, in ascending order.
+    pub fn of(
+        replica: &dyn Replica,
+        summaries: &Summaries,
+        shards: &ShardSet,
+        selection: &Selection,
+    ) -> (Compared, BTreeMap<Shard, Vec<SeriesId>>) {
         let mut compared = Compared::default();
+        let mut ahead = BTreeMap::new();
         for (&shard, pieces) in summaries.iter().filter(|(shard, _)| shards.contains(**shard)) {
             let ranges: Vec<TimeRange> = pieces.iter().map(|piece| piece.range).collect();
-            let known = replica.known_digests(shard, &ranges);
-            let equal = pieces.iter().zip(known).filter(|(piece, known)| {
-                known.is_some_and(|known| half(known) == piece.digest) || planted(Mistake::TrustSummaries)
-            });
-            match rest(range, equal.map(|(piece, _)| piece.range)) {
-                None => compared.equal.extend([shard]),
-                Some(rest) => {
-                    compared.partly.insert(shard);
-                    compared.range = Some(compared.range.map_or(rest, |known| known.hull(rest)));
+            let explain = |(Piece { range, digest, arrivals }, known): (&Piece, Option<_>)| match known
+                .map(half)
+                == Some(*digest)
+                || planted(Mistake::TrustSummaries)
+            {
+                true => Some((*range, Vec::new())),
+                false => {
+                    Some((*range, replica.reconcile(shard, *range, *digest, arrivals, &selection.matchers)?))
                 }
+            };
+            let explained: Vec<_> =
+                pieces.iter().zip(replica.known_digests(shard, &ranges)).filter_map(explain).collect();
+            let covered = explained.iter().filter(|(_, series)| series.is_empty());
+            let Some(differing) = rest(selection.range, covered.map(|(range, _)| *range)) else {
+                compared.equal.insert(shard);
+                continue;
+            };
+            compared.partly.insert(shard);
+            compared.range = Some(compared.range.map_or(differing, |known| known.hull(differing)));
+            if rest(selection.range, explained.iter().map(|(range, _)| *range)).is_none() {
+                let mut series: Vec<SeriesId> =
+                    explained.into_iter().flat_map(|(_, series)| series).collect();
+                series.sort_unstable();
+                series.dedup();
+                ahead.insert(shard, series);
             }
         }
-        compared
+        (compared, ahead)
     }
 }
 

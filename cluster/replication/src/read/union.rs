@@ -15,6 +15,7 @@ use std::hash::{BuildHasherDefault, Hasher};
 pub(super) struct Union {
     /// Number of local series. They have the lowest indexes.
     pub owned: usize,
+    /// The indexes of the series that any peer has listed.
     pub index: HashMap<SeriesId, u32, ById>,
     /// Per series, the digest of the first copy seen, over the whole range. 0 if no digest was requested.
     pub digests: Vec<u64>,
@@ -24,6 +25,8 @@ pub(super) struct Union {
     pub whole: BTreeMap<u32, Vec<(u32, u32)>>,
     pub warnings: Vec<String>,
     pub differing: ShardSet,
+    /// A range that covers all differences.
+    pub differing_range: Option<TimeRange>,
     planned: BTreeSet<(SeriesId, u64)>,
     groups: BTreeMap<Lacking, Vec<SeriesId>>,
 }
@@ -61,7 +64,14 @@ impl Union {
     }
 
     /// Adds a full-data response for the `covered` shards. Skips series whose digest matches the known one.
-    pub fn add_whole(&mut self, number: u32, sections: &[Packed], shards: u32, covered: &ShardSet) {
+    pub fn add_whole(
+        &mut self,
+        number: u32,
+        sections: &[Packed],
+        shards: u32,
+        covered: &ShardSet,
+        range: TimeRange,
+    ) {
         let mut rows = Vec::new();
         // The sections of a series are contiguous.
         let mut next = 0;
@@ -77,6 +87,7 @@ impl Union {
                 Some(series) if self.digests[*series as usize] == digest => continue,
                 Some(series) => {
                     self.differing.insert(id.shard(shards));
+                    self.differing_range = Some(range);
                     *series
                 }
                 None => {
@@ -112,6 +123,7 @@ impl Union {
             }
         };
         self.differing.insert(shard);
+        self.differing_range = Some(self.differing_range.map_or(range, |known| known.hull(range)));
         let lacking = Lacking { node, from: range.min, until: range.max, shard, labels };
         self.groups.entry(lacking).or_default().push(id);
     }

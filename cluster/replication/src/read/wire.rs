@@ -12,8 +12,8 @@ use cluster_core::quorum::Consistency;
 use cluster_core::wire::{Malformed, Reader, Writer};
 use model::fragment::Fragment;
 use model::{
-    Account, Exemplar, LabelQuery, MatchOp, Matcher, Metadata, MetricType, Selection, SeriesId, Shard,
-    ShardSet, TimeRange, exemplar, regex, varint,
+    Account, Arrival, Exemplar, LabelQuery, MatchOp, Matcher, Metadata, MetricType, Selection, SeriesId,
+    Shard, ShardSet, TimeRange, exemplar, regex, varint,
 };
 use prost::Message;
 
@@ -218,7 +218,10 @@ impl Question {
         match &self.body {
             Body::Select { selection, mode, damaged, summaries } => {
                 out.u8(b'S');
-                out.u8(u8::from(*mode == Mode::Digests) | u8::from(*damaged) << 1);
+                let with_arrivals = has_arrivals(summaries);
+                out.u8(u8::from(*mode == Mode::Digests)
+                    | u8::from(*damaged) << 1
+                    | u8::from(with_arrivals) << 2);
                 put_shards(&mut out, selection.shards.as_ref().unwrap_or(&ShardSet::default()));
                 put_range(&mut out, selection.range);
                 out.count(selection.series_max);
@@ -230,6 +233,10 @@ impl Question {
                     for piece in pieces {
                         put_range(&mut out, piece.range);
                         out.u64(piece.digest);
+                        if with_arrivals {
+                            out.count(piece.arrivals.len());
+                            piece.arrivals.iter().for_each(|digest| out.u64(*digest));
+                        }
                     }
                 }
             }
@@ -331,8 +338,10 @@ impl Question {
                 let range = range(&mut r)?;
                 let series_max = usize::try_from(r.varint()?).map_err(|_| bad.clone())?;
                 let matchers = matchers(&mut r, room)?;
-                let summaries: Summaries = r.list(summary)?.into_iter().collect();
-                if flags > 3 || !summaries.is_empty() && mode == Mode::Whole {
+                let summaries: Summaries = r.list(|r| summary(r, flags & 4 == 4))?.into_iter().collect();
+                if flags >> 2 != u8::from(has_arrivals(&summaries))
+                    || !summaries.is_empty() && mode == Mode::Whole
+                {
                     return Err(bad);
                 }
                 let selection = Selection { matchers, range, series_max, shards, account };
@@ -534,14 +543,28 @@ fn range(r: &mut Reader<'_>) -> Result<TimeRange, Malformed> {
 }
 
 /// Decodes a shard's digests by time range. The ranges must be in order and must not overlap.
-fn summary(r: &mut Reader<'_>) -> Result<(Shard, Vec<Piece>), Malformed> {
+fn summary(r: &mut Reader<'_>, with_arrivals: bool) -> Result<(Shard, Vec<Piece>), Malformed> {
     let shard = r.shard()?;
-    let pieces = r.list(|r| Ok(Piece { range: range(r)?, digest: r.u64()? }))?;
+    let pieces = r.list(|r| {
+        Ok(Piece {
+            range: range(r)?,
+            digest: r.u64()?,
+            arrivals: if with_arrivals { r.list(Reader::u64)? } else { Vec::new() },
+        })
+    })?;
     let follows = |a: &Piece, b: &Piece| a.range.max < b.range.min;
-    if !pieces.is_sorted_by(follows) || pieces.iter().any(|piece| piece.range.min > piece.range.max) {
+    if !pieces.is_sorted_by(follows)
+        || pieces
+            .iter()
+            .any(|piece| piece.range.min > piece.range.max || piece.arrivals.len() > Arrival::LISTED_MAX)
+    {
         return Err(r.malformed());
     }
     Ok((shard, pieces))
+}
+
+fn has_arrivals(summaries: &Summaries) -> bool {
+    summaries.values().flatten().any(|piece| !piece.arrivals.is_empty())
 }
 
 fn group(r: &mut Reader<'_>) -> Result<Group, Malformed> {

@@ -44,7 +44,8 @@ pub struct Options {
     pub recent_ms: i64,
     /// Interval between comparisons of the older windows.
     pub old_interval_ms: u64,
-    /// Minimum age of the rows to compare. Younger rows may still be in flight to the replicas.
+    /// Minimum age of the rows to compare. Younger rows may still be in flight to the replicas. Ranges end at
+    /// multiples of it.
     pub settle_ms: i64,
     /// Timeout for a peer's response.
     pub timeout_ms: u32,
@@ -829,7 +830,9 @@ impl Repair {
         }
         let view = self.view.as_deref()?;
         let retention_ms = view.retention_ms().map_or(self.options.retention_ms, i64::unsigned_abs);
-        let settled = now.wall.0.saturating_sub(self.options.settle_ms);
+        // Ranges of whole minutes are compared without reading their rows.
+        let young = now.wall.0.saturating_sub(self.options.settle_ms - 1);
+        let settled = young.saturating_sub(young.rem_euclid(self.options.settle_ms.max(1)) + 1);
         let held_from = view.details.held_from();
         // Summaries that are hidden come back if their tiers do.
         let has_summaries = view.details.namespaces.values().any(|one| one.horizon.is_some());

@@ -106,6 +106,7 @@ pub struct Coordinator {
     /// The cluster view, fixed for the whole attempt.
     view: Arc<View>,
     dictionary: Arc<Dictionary>,
+    numbers_max: u32,
     /// The header of the initial frame to each peer.
     header: Header,
     batch: Arc<Batch>,
@@ -186,6 +187,7 @@ impl Coordinator {
             header: Header { epoch: view.epoch(), timeout_ms, session: options.session, round: 1 },
             view,
             dictionary: options.dictionary.clone(),
+            numbers_max: options.numbers_max,
             batch,
             shards,
             local,
@@ -231,7 +233,7 @@ impl Coordinator {
         for shard in self.shards.iter_mut().filter(|shard| !appended || shard.copy(me).is_none()) {
             // Without a local append to tell, treat a series as unknown unless it has validated labels or a series
             // number from an earlier write.
-            let Some(mut numbers) = self.dictionary.shard(shard.shard, 0) else { continue };
+            let Some(mut numbers) = self.dictionary.shard(shard.shard) else { continue };
             let (batch, unknown) = (&self.batch, &mut summary.unknown);
             numbers.locate(shard.series.iter().map(|&index| batch.series[index as usize].id), &mut located);
             let mut located = located.iter();
@@ -258,7 +260,7 @@ impl Coordinator {
         let me = self.view.me;
         let mut whole = Vec::with_capacity(Header::BYTES + self.batch.timestamps.len() * 12);
         self.header.encode(&mut whole);
-        let Coordinator { dictionary, batch, shards, .. } = self;
+        let Coordinator { dictionary, numbers_max, batch, shards, .. } = self;
         let mut nodes: BTreeMap<NodeId, usize> = BTreeMap::new();
         let mut located = Vec::new();
         with_encoder(|encoder| {
@@ -266,8 +268,11 @@ impl Coordinator {
                 let from = whole.len();
                 let others = shard.copies.iter().filter(|(node, _)| *node != me);
                 others.for_each(|(node, _)| *nodes.entry(*node).or_default() += 1);
-                if shard.copies.iter().any(|(node, _)| *node != me) {
-                    section(encoder, dictionary, shard.shard, batch, &shard.series, &mut located, &mut whole);
+                if shard.copies.iter().any(|(node, _)| *node != me)
+                    && let Some(mut numbers) = dictionary.shard(shard.shard)
+                {
+                    shard.encode(me, batch, &mut numbers, *numbers_max, &mut located, encoder);
+                    encoder.finish(shard.shard, numbers.generation, &mut whole);
                 }
                 shard.section = from..whole.len();
             }
@@ -367,7 +372,9 @@ impl Coordinator {
         }
         let open: BTreeSet<Shard> = missing.iter().chain(&unknown).map(|&index| shard_of(index)).collect();
         // All other shards in the frame are durable on the peer. Shards of earlier frames already have a result.
-        self.settle(from, Progress::Acknowledged, |shard| !open.contains(&shard));
+        self.settle(from, Progress::Acknowledged, |shard| {
+            !open.contains(&shard) || planted(Mistake::AcknowledgeBeforeLabels)
+        });
         if open.is_empty() { None } else { self.repeat(from, &missing, &unknown) }
     }
 
@@ -397,16 +404,12 @@ impl Coordinator {
         let mut sent = Vec::with_capacity(missing.len() + unknown.len());
         with_encoder(|encoder| {
             for (shard, series) in again {
-                let Some(numbers) = self.dictionary.shard(shard, 0) else { continue };
+                let Some(numbers) = self.dictionary.shard(shard) else { continue };
                 for index in series {
                     let one = &self.batch.series[index as usize];
                     let labels = by_labels.contains(&index).then(|| self.batch.whole_labels(one));
-                    let name = match (labels.as_deref(), numbers.get(one.id)) {
-                        (None, Some(number)) => Name::Define(number, one.id),
-                        (None, None) => Name::Id(one.id),
-                        (Some(labels), Some(number)) => Name::DefineLabels(number, labels),
-                        (Some(labels), None) => Name::Labels(labels),
-                    };
+                    let number = numbers.get(one.id).filter(|number| *number < self.numbers_max);
+                    let name = introduction(one.id, number, labels.as_deref());
                     encoder.push_batch(name, &self.batch, one);
                     sent.push(index);
                 }
@@ -570,6 +573,34 @@ impl ShardWrite {
         self.copies.iter().find(|(holder, _)| *holder == node).map(|(_, copy)| *copy)
     }
 
+    /// Adds the rows to `encoder`. Series are identified by number, and assigned one below `numbers_max` if they have
+    /// none yet. `located` is scratch space.
+    fn encode(
+        &self,
+        me: NodeId,
+        batch: &Batch,
+        numbers: &mut Numbers,
+        numbers_max: u32,
+        located: &mut Vec<Option<u32>>,
+        encoder: &mut Encoder,
+    ) {
+        let series = self.series.iter().map(|index| &batch.series[*index as usize]);
+        // A series that was new to the local replica is new to the others too. In all other cases they ask for labels.
+        let is_stored_here = self.copy(me) == Some(Progress::Waiting);
+        numbers.locate(series.clone().map(|one| one.id), located);
+        for (one, known) in series.zip(located) {
+            // A series may appear twice in a request, in which case its first occurrence was just assigned a number.
+            let name = match known.or_else(|| numbers.get(one.id)) {
+                Some(number) => Name::Ref(number),
+                None => {
+                    let labels = (one.checked && is_stored_here).then(|| batch.labels(one));
+                    introduction(one.id, numbers.give(one.id, numbers_max), labels)
+                }
+            };
+            encoder.push_batch(name, batch, one);
+        }
+    }
+
     fn standing(&self) -> Standing {
         let hints = planted(Mistake::CountHint);
         let acknowledged = |node: NodeId| match self.copy(node) {
@@ -602,35 +633,9 @@ impl ShardWrite {
     }
 }
 
-/// Encodes the rows of one shard. Series are identified by number, and assigned one if they have none yet.
-/// `located` is scratch space.
-fn section(
-    encoder: &mut Encoder,
-    dictionary: &Dictionary,
-    shard: Shard,
-    batch: &Batch,
-    series: &[u32],
-    located: &mut Vec<Option<u32>>,
-    out: &mut Vec<u8>,
-) {
-    let Some(mut numbers) = dictionary.shard(shard, series.len()) else { return };
-    let of = |index: &u32| &batch.series[*index as usize];
-    numbers.locate(series.iter().map(|index| of(index).id), located);
-    for (one, known) in series.iter().map(of).zip(located) {
-        // A series may appear twice in a request, in which case its first occurrence was just assigned a number.
-        let name = match known.or_else(|| numbers.get(one.id)) {
-            Some(number) => Name::Ref(number),
-            None => introduced(&mut numbers, one.id, one.checked.then(|| batch.labels(one))),
-        };
-        encoder.push_batch(name, batch, one);
-    }
-    encoder.finish(shard, numbers.generation, out);
-}
-
-/// Assigns a number to a series, if one is free, and returns the name to send. `labels` are given if the series may be
-/// new to the replicas.
-fn introduced<'a>(numbers: &mut Numbers, id: SeriesId, labels: Option<&'a [u8]>) -> Name<'a> {
-    match (numbers.give(id), labels) {
+/// Returns the name of a series whose number the receiver does not know.
+fn introduction(id: SeriesId, number: Option<u32>, labels: Option<&[u8]>) -> Name<'_> {
+    match (number, labels) {
         (Some(number), Some(labels)) => Name::DefineLabels(number, labels),
         (None, Some(labels)) => Name::Labels(labels),
         (Some(number), None) => Name::Define(number, id),

@@ -7,22 +7,29 @@ use cluster_core::faults::{Mistake, planted};
 use model::{Ledger, Reservation, SeriesId, Shard, Share, Table};
 use parking_lot::{Mutex, MutexGuard};
 
-/// Maximum number of numbered series across all shards. Each costs 16 bytes per receiver and about 32 at the sender.
-const SERIES_MAX: u32 = 1 << 22;
+/// Maximum number of numbered series across all shards that a receiver before feature version 5 accepts.
+const LEGACY_SERIES_MAX: u32 = 1 << 22;
+
+/// Maximum number of numbered series across all shards if memory is not limited.
+const SERIES_MAX: u64 = 1 << 27;
+
+/// A full dictionary is reset after this many rows without a number for each of its entries. That frees the numbers of
+/// series that have ended, and defining the others again adds at most this share of ids.
+const MISSES_PER_ENTRY: u64 = 16;
 
 /// Memory per series of a dictionary whose list and table have just doubled.
 const ENTRY_BYTES_MAX: u64 = 44;
 
-/// Returns the maximum number of numbered series per shard.
-pub(super) fn series_max(shards: u32) -> u32 {
-    (SERIES_MAX / shards.max(1)).max(64)
+/// Returns the limit for series numbers that receivers before feature version 5 enforce.
+pub fn legacy_numbers_max(shards: u32) -> u32 {
+    (LEGACY_SERIES_MAX / shards.max(1)).max(64)
 }
 
 /// Returns the number of series per shard for which numbers are kept. A dictionary uses up to half of the caches'
 /// share. A series without a number is sent by its id.
 fn kept_max(shards: u32, ledger: &Ledger) -> u32 {
-    let fitting = ledger.limit(Share::Caches) / 2 / ENTRY_BYTES_MAX / u64::from(shards.max(1));
-    fitting.clamp(64, series_max(shards).into()) as u32
+    let fitting = ledger.limit(Share::Caches) / 2 / ENTRY_BYTES_MAX;
+    (fitting.min(SERIES_MAX) / u64::from(shards.max(1))).max(64) as u32
 }
 
 /// Identifies one run of a sender's process. A receiver discards the series numbers of earlier sessions.
@@ -44,7 +51,6 @@ impl Session {
 #[derive(Debug)]
 pub struct Dictionary {
     shards: Vec<Mutex<Numbers>>,
-    series_max: u32,
 }
 
 #[derive(Debug)]
@@ -59,6 +65,8 @@ pub(super) struct Numbers {
     /// The size of `ids` and `table`.
     reservation: Reservation,
     series_max: u32,
+    /// Number of times that a series got no number in this generation.
+    misses: u64,
 }
 
 impl Dictionary {
@@ -72,9 +80,9 @@ impl Dictionary {
         let numbers = || {
             let reservation = ledger.charge(Share::Caches, 0);
             let (ids, table) = (Vec::new(), Table::default());
-            Mutex::new(Numbers { generation: 1, ids, table, next: 0, reservation, series_max })
+            Mutex::new(Numbers { generation: 1, ids, table, next: 0, reservation, series_max, misses: 0 })
         };
-        Dictionary { shards: (0..shards).map(|_| numbers()).collect(), series_max }
+        Dictionary { shards: (0..shards).map(|_| numbers()).collect() }
     }
 
     /// Returns how many series have a number.
@@ -82,10 +90,11 @@ impl Dictionary {
         self.shards.iter().map(|shard| shard.lock().ids.len()).sum()
     }
 
-    /// Locks a shard's numbers. If there is no room for `series` more, resets them and starts a new generation.
-    pub(super) fn shard(&self, shard: Shard, series: usize) -> Option<MutexGuard<'_, Numbers>> {
+    /// Locks a shard's numbers. If they have been exhausted for long, resets them and starts a new generation.
+    pub(super) fn shard(&self, shard: Shard) -> Option<MutexGuard<'_, Numbers>> {
         let mut numbers = self.shards.get(usize::from(shard.0))?.lock();
-        if numbers.ids.len() + series > self.series_max as usize && !numbers.ids.is_empty() {
+        if numbers.misses > MISSES_PER_ENTRY * numbers.ids.len() as u64 {
+            numbers.misses = 0;
             numbers.ids.clear();
             numbers.table = Table::default();
             numbers.generation += 1;
@@ -107,9 +116,13 @@ impl Numbers {
         self.table.locate(ids, &mut self.next, |number| self.ids[number], numbers);
     }
 
-    /// Assigns the next number to a series that has none. Returns `None` if the numbers are exhausted.
-    pub fn give(&mut self, id: SeriesId) -> Option<u32> {
-        let number = u32::try_from(self.ids.len()).ok().filter(|number| *number < self.series_max)?;
+    /// Assigns the next number to a series that has none. Returns `None` if the numbers below `limit` are exhausted.
+    pub fn give(&mut self, id: SeriesId, limit: u32) -> Option<u32> {
+        let number = self.ids.len() as u32;
+        if number >= self.series_max.min(limit) {
+            self.misses += 1;
+            return None;
+        }
         self.ids.push(id);
         self.table.insert(id, number, |number| self.ids[number]);
         self.reservation.set((self.ids.capacity() * size_of::<SeriesId>() + self.table.bytes()) as u64);
@@ -122,7 +135,6 @@ impl Numbers {
 pub struct Mirror {
     session: Session,
     shards: Vec<Mutex<Reflected>>,
-    series_max: u32,
     /// Definitions from this number on are valid but not kept, because the sender has more memory than this node.
     kept_max: u32,
 }
@@ -144,7 +156,6 @@ impl Mirror {
         Mirror {
             session,
             shards: (0..shards).map(empty).map(Mutex::new).collect(),
-            series_max: series_max(shards),
             kept_max: kept_max(shards, ledger),
         }
     }
@@ -165,14 +176,13 @@ impl Mirror {
             }
             (generation == numbers.generation).then_some(numbers)
         });
-        Reflection { numbers, series_max: self.series_max, kept_max: self.kept_max }
+        Reflection { numbers, kept_max: self.kept_max }
     }
 }
 
 /// One shard of a [`Mirror`], locked while a section is decoded.
 pub(super) struct Reflection<'a> {
     numbers: Option<MutexGuard<'a, Reflected>>,
-    series_max: u32,
     kept_max: u32,
 }
 
@@ -184,7 +194,7 @@ impl rows::Dictionary for Reflection<'_> {
     }
 
     fn define(&mut self, number: u32, id: SeriesId) -> bool {
-        if number >= self.series_max || id == SeriesId(0) {
+        if id == SeriesId(0) {
             return false;
         }
         if let Some(numbers) = self.numbers.as_mut().filter(|_| number < self.kept_max) {
@@ -209,30 +219,31 @@ mod tests {
     use crate::rows::Dictionary as _;
 
     #[test]
-    fn when_numbers_run_out_all_are_taken_back_and_a_mirror_forgets_the_old_ones() {
-        // With this many shards, each has the minimum of 64 numbers.
-        let dictionary = Dictionary::new(1 << 16);
-        let mirror = Mirror::new(Session(5), 1 << 16, &Ledger::unlimited());
+    fn full_dictionary_keeps_its_numbers_until_many_rows_have_missed() {
+        let dictionary = Dictionary::new(4);
+        let mirror = Mirror::new(Session(5), 4, &Ledger::unlimited());
         let shard = Shard(3);
         for i in 1..=64u128 {
-            let mut numbers = dictionary.shard(shard, 1).unwrap();
+            let mut numbers = dictionary.shard(shard).unwrap();
             assert_eq!((numbers.get(SeriesId(i)), numbers.generation), (None, 1));
-            let number = numbers.give(SeriesId(i)).unwrap();
+            let number = numbers.give(SeriesId(i), 64).unwrap();
             assert!(mirror.of(Session(5), shard, 1).define(number, SeriesId(i)));
         }
         assert_eq!(mirror.of(Session(5), shard, 1).resolve(63), Some(SeriesId(64)));
-        assert_eq!(dictionary.shard(shard, 0).unwrap().give(SeriesId(65)), None);
-        let mut numbers = dictionary.shard(shard, 1).unwrap();
-        assert_eq!((numbers.generation, numbers.give(SeriesId(65))), (2, Some(0)));
+        for _ in 0..=64 * MISSES_PER_ENTRY {
+            let mut numbers = dictionary.shard(shard).unwrap();
+            assert_eq!((numbers.give(SeriesId(65), 64), numbers.get(SeriesId(1))), (None, Some(0)));
+        }
+        let mut numbers = dictionary.shard(shard).unwrap();
+        assert_eq!((numbers.generation, numbers.give(SeriesId(65), 64)), (2, Some(0)));
         assert!(mirror.of(Session(5), shard, 2).define(0, SeriesId(65)));
         // A late section of the old generation resolves nothing and does not restore that generation.
         assert_eq!(mirror.of(Session(5), shard, 1).resolve(0), None);
         assert!(mirror.of(Session(5), shard, 1).define(1, SeriesId(9)));
         assert_eq!(mirror.of(Session(5), shard, 2).resolve(1), None);
         assert_eq!(mirror.of(Session(5), shard, 2).resolve(0), Some(SeriesId(65)));
-        // Another session resolves nothing either, and an out-of-range number cannot be defined.
+        // Another session resolves nothing either.
         assert_eq!(mirror.of(Session(4), shard, 2).resolve(0), None);
-        assert!(!mirror.of(Session(5), shard, 2).define(64, SeriesId(1)));
     }
 
     #[test]
@@ -241,7 +252,7 @@ mod tests {
         let (dictionary, mirror) = (Dictionary::with_ledger(1, &ledger), Mirror::new(Session(1), 1, &ledger));
         for number in 0..200_000 {
             let id = SeriesId((u128::from(number) + 1) * 0x9e37_79b9_7f4a_7c15);
-            assert!(dictionary.shard(Shard(0), 1).unwrap().give(id).is_some());
+            dictionary.shard(Shard(0)).unwrap().give(id, u32::MAX);
             assert!(mirror.of(Session(1), Shard(0), 1).define(number, id));
         }
         let resolves = |number| mirror.of(Session(1), Shard(0), 1).resolve(number).is_some();

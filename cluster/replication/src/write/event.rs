@@ -19,6 +19,8 @@ pub struct WriteOptions {
     pub dictionary: Arc<Dictionary>,
     /// The session in which the series numbers are valid.
     pub session: Session,
+    /// The limit below which all receivers accept series numbers.
+    pub numbers_max: u32,
     /// Size limits of a frame.
     pub frame_limits: FrameLimits,
     /// The deadline for the whole write.

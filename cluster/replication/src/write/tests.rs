@@ -67,6 +67,7 @@ impl Cluster {
             bounds: Bounds::ALL,
             dictionary: self.dictionary.clone(),
             session: Session::new(1, 5),
+            numbers_max: u32::MAX,
             frame_limits: FrameLimits::of_frame(1 << 20),
             deadline_ms: 1000,
         }
@@ -211,6 +212,23 @@ fn new_series_come_by_labels_then_known_ones_by_number_in_twelve_bytes_a_row() {
     let content = cluster.replica(1).content();
     assert_eq!(content.len(), 1200);
     assert!(cluster.replica(2).content() == content && cluster.replica(3).content() == content);
+}
+
+#[test]
+fn new_sender_sends_no_labels_of_existing_series() {
+    let mut cluster = Cluster::new(9, 3);
+    let all = series(200, 0).into_iter().map(|one| labels("long_name", &[("i", one.get("i").unwrap())]));
+    let all: Vec<Labels> = all.collect();
+    cluster.write(&unchecked(&all, 1), Consistency::All);
+    cluster.dictionary = Arc::new(Dictionary::new(SHARDS));
+    let options = WriteOptions { session: Session::new(2, 5), ..cluster.options(Consistency::All) };
+    let unknown = cluster.begin(options.clone(), &unchecked(&all, 2), None).summary.unknown;
+    let checked = batch(&all.iter().map(|one| (one.clone(), vec![(2, 2.5)])).collect::<Vec<_>>());
+    let mut request = cluster.begin(options, &checked, Some(&unknown));
+    let has_labels = |frame: &Bytes| frame.windows(9).any(|bytes| bytes == b"long_name");
+    assert!(!unknown.is_empty() && !request.frames.iter().any(|(_, frame)| has_labels(frame)));
+    cluster.settle(&mut request);
+    assert!(cluster.is_durable(&checked, &unknown, Consistency::All));
 }
 
 #[test]

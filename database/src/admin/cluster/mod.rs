@@ -15,10 +15,6 @@ use history::History;
 use model::Replica;
 use parking_lot::Mutex;
 use std::sync::Arc;
-use std::time::Duration;
-
-/// Interval between checks for peers whose feature version is unknown.
-const FEATURES_INTERVAL: Duration = Duration::from_millis(500);
 
 pub struct Cluster {
     env: Arc<Environment>,
@@ -28,13 +24,6 @@ pub struct Cluster {
 impl Cluster {
     pub(crate) fn new(env: Arc<Environment>) -> Arc<Cluster> {
         Arc::new(Cluster { history: Mutex::new(History::new(env.cluster.view())), env })
-    }
-
-    pub(crate) async fn follow_features(self: Arc<Self>) {
-        loop {
-            self.env.cluster.learn_features().await;
-            self.env.sleep(FEATURES_INTERVAL).await;
-        }
     }
 
     /// Returns the cluster view, updated with this node's current read-only and damage state.

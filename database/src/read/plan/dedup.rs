@@ -3,7 +3,7 @@
 use super::prefetched::metric;
 use model::dedup::{thin, widen};
 use model::downsample::{Resolution, Summary, Tiers};
-use model::fragment::Division;
+use model::fragment::{Division, EachPart, Fragment, Part};
 use model::{
     Error, Exemplar, LabelQuery, Labels, Limited, Matcher, Metadata, Samples, Selection, SeriesId, SeriesSet,
     Source, TimeRange,
@@ -34,6 +34,15 @@ pub(super) fn deduplicate(
     }
 }
 
+impl Deduplicated {
+    fn is_exempt(&self, selection: &Selection) -> bool {
+        self.exempt
+            .as_ref()
+            .zip(metric(&selection.matchers))
+            .is_some_and(|(exempt, name)| exempt.contains(name))
+    }
+}
+
 impl Source for Deduplicated {
     fn select(&self, selection: &Selection) -> Result<Box<dyn SeriesSet>, Error> {
         Ok(self.select_all(std::slice::from_ref(selection))?.pop().expect("BUG: a selection without a set"))
@@ -45,21 +54,23 @@ impl Source for Deduplicated {
             ..selection.clone()
         };
         let sets = self.inner.select_all(&selections.iter().map(wider).collect::<Vec<_>>())?;
-        let wrap =
-            |(inner, selection): (_, &Selection)| match self.exempt.as_ref().zip(metric(&selection.matchers))
-            {
-                Some((exempt, name)) if exempt.contains(name) => inner,
-                _ => Box::new(Thinned { inner, interval_ms: self.interval_ms }) as Box<dyn SeriesSet>,
-            };
+        let wrap = |(inner, selection): (_, &Selection)| match self.is_exempt(selection) {
+            true => inner,
+            false => Box::new(Thinned { inner, interval_ms: self.interval_ms }) as Box<dyn SeriesSet>,
+        };
         Ok(sets.into_iter().zip(selections).map(wrap).collect())
     }
 
-    /// Never delegates, because the owners would aggregate the samples of both senders.
+    /// Does not delegate an exempt metric, because the owners know only the interval.
     fn divide(&self, selection: &Selection) -> Option<Division> {
         let division = self
             .inner
             .divide(&Selection { range: widen(selection.range, self.interval_ms), ..selection.clone() })?;
-        Some(Division { is_delegated: false, ..division })
+        Some(Division { is_delegated: division.is_delegated && !self.is_exempt(selection), ..division })
+    }
+
+    fn delegate(&self, fragment: &Fragment, parts: &[Part], each: EachPart<'_>) -> Result<(), Error> {
+        self.inner.delegate(fragment, parts, each)
     }
 
     fn series(&self, query: &LabelQuery) -> Result<Limited<Labels>, Error> {
@@ -202,16 +213,19 @@ mod tests {
     }
 
     #[test]
-    fn an_aggregation_is_divided_but_not_delegated() {
+    fn aggregation_is_delegated_unless_its_metric_is_exempt() {
         let selection = Selection {
-            matchers: Vec::new(),
+            matchers: vec![Matcher::new("__name__", model::MatchOp::Equal, "own").unwrap()],
             range: TimeRange::ALL,
             series_max: 1,
             shards: None,
             account: Default::default(),
         };
-        let division = deduplicate(Arc::new(Wide), Some(15_000), None).divide(&selection).unwrap();
-        assert_eq!((division.series_per_shard, division.is_delegated), (50_000, false));
+        for (exempt, is_delegated) in [("other", true), ("own", false)] {
+            let source =
+                deduplicate(Arc::new(Wide), Some(15_000), Some(Arc::new([exempt.to_owned()].into())));
+            assert_eq!(source.divide(&selection).unwrap().is_delegated, is_delegated);
+        }
     }
 
     #[test]

@@ -29,16 +29,24 @@ struct Envelope {
     /// [`Tiers::resolutions`], by their length in milliseconds.
     #[prost(btree_map = "int64, sint64", tag = "6")]
     resolutions: BTreeMap<i64, i64>,
+    #[prost(int64, optional, tag = "7")]
+    dedup_ms: Option<i64>,
+    /// Replaces `namespace` if there is a `dedup_ms`, so that a release that would ignore it refuses the fragment.
+    #[prost(string, tag = "8")]
+    dedup_namespace: String,
 }
 
 impl ReadPlan {
     /// Adds the plan to a fragment.
     pub(super) fn enclose(&self, fragment: &Fragment) -> Result<Fragment, Error> {
-        let [Part { namespace, expired, dedup_ms: None, .. }] = &self.parts[..] else {
-            unreachable!("BUG: a federated or deduplicated read is delegated");
+        let [Part { namespace, expired, dedup_ms, .. }] = &self.parts[..] else {
+            unreachable!("BUG: a federated read is delegated");
         };
+        let name_if = |is_used| if is_used { namespace.name.to_string() } else { String::new() };
         let envelope = Envelope {
-            namespace: namespace.name.to_string(),
+            namespace: name_if(dedup_ms.is_none()),
+            dedup_namespace: name_if(dedup_ms.is_some()),
+            dedup_ms: *dedup_ms,
             oldest: expired.oldest,
             rules: expired.rules.iter().map(Deletion::encode).collect(),
             program: fragment.program.clone(),
@@ -56,8 +64,13 @@ impl ReadPlan {
 
     /// Undoes [`ReadPlan::enclose`]. Returns `None` if the fragment is malformed.
     fn extract(fragment: &Fragment) -> Option<(ReadPlan, Fragment)> {
-        let Envelope { namespace, oldest, rules, program, horizon, resolutions } =
+        let Envelope { namespace, oldest, rules, program, horizon, resolutions, dedup_ms, dedup_namespace } =
             Envelope::decode(&fragment.program[..]).ok()?;
+        let namespace = match dedup_ms {
+            None => namespace,
+            Some(1..) => dedup_namespace,
+            Some(_) => return None,
+        };
         namespace::check_name(&namespace).ok()?;
         let rules = rules.iter().map(|rule| Deletion::decode(0, rule)).collect::<Option<_>>()?;
         let resolutions = resolutions.into_iter().map(|(ms, after)| Some((Resolution::from_ms(ms)?, after)));
@@ -67,7 +80,7 @@ impl ReadPlan {
         let part = Part {
             namespace: NamespaceId { name: namespace.into(), generation: 0 },
             expired: Expired { oldest, rules, tiers },
-            dedup_ms: None,
+            dedup_ms,
             consistency: Consistency::Majority,
         };
         let scope = Scope {

@@ -17,10 +17,10 @@
 //!
 //! Invariant: the resulting data does not depend on the number of threads or on their scheduling.
 
-use crate::head::{self, Head, Outcome};
+use crate::head::{self, Head};
 use crate::wal::{self, Other, Record, Rows};
 use disk::log::SegmentNumber;
-use model::{Deletion, DigestKey, Ledger, Metadata, Reservation, SeriesKey, Share, TimeRange};
+use model::{Deletion, Ledger, Metadata, Reservation, SeriesKey, Share, TimeRange};
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::panic::resume_unwind;
 use std::sync::Arc;
@@ -431,28 +431,15 @@ impl ShardGroup {
         };
         for (number, t, v) in rows.floats() {
             let Some(slot) = slot(number) else { continue };
-            let series = &mut head.series[slot as usize];
-            let straight = series.is_in_order(t, 0);
-            if series.append_float(t, 0, v, &mut head.scratch, &mut head.sample_bytes) == Outcome::Taken {
-                match straight {
-                    true => head.minutes.count(*now, DigestKey::new(series.id), t, v),
-                    false => head.minutes.mark_mixed(*now, TimeRange::new(t, t)),
-                }
-            }
+            head.append_float(*now, slot, t, 0, v);
             head.record_range(TimeRange::new(t, t));
         }
         for (number, t, start, other) in rows.others() {
             let Some(slot) = slot(number) else { continue };
-            let series = &mut head.series[slot as usize];
             match other {
-                Other::Float(v) => {
-                    series.append_float(t, start, v, &mut head.scratch, &mut head.sample_bytes);
-                }
-                Other::Histogram(h) => {
-                    series.append_histogram(t, start, Arc::new(h), &mut head.sample_bytes);
-                }
+                Other::Float(v) => _ = head.append_float(*now, slot, t, start, v),
+                Other::Histogram(h) => head.append_histogram(*now, slot, t, start, h),
             }
-            head.minutes.mark_mixed(*now, TimeRange::new(t, t));
             head.record_range(TimeRange::new(t, t));
         }
         if lost > 0 {

@@ -221,3 +221,23 @@ fn the_shards_of_an_older_node_are_aggregated_by_the_asked_node() {
     assert_eq!(await_owners(&cluster.nodes[0], &cluster.nodes, &time), mixed);
     tests::until::until("a second namespace", PATIENCE, create);
 }
+
+#[test]
+fn owners_deduplicate_their_fragments() {
+    check_deduplication(&Cluster::start(folder().path(), 4), 3);
+}
+
+/// Checks the result of a deduplicated aggregation, of which `owners` other nodes run fragments.
+pub fn check_deduplication(cluster: &Cluster, owners: usize) {
+    let node = &cluster.nodes[0];
+    node.client.data("/api/v1/admin/namespaces", &[("default.dedup_interval", "15s")]).unwrap();
+    let start = yesterday() / 60_000 * 60_000 + 2000;
+    fill_from(node, start);
+    let time = fill_from(node, start + 1000);
+    tests::until::until("fragments on the peers", PATIENCE, || {
+        let (result, ran_on) = ask(node, "sum(count_over_time(m_total[1d]))", &time, &[]);
+        assert_eq!(result[0]["value"][1], "4500");
+        let remote = ran_on.iter().filter(|owner| *owner != "this node").count();
+        (remote == owners).then_some(()).ok_or(format!("{ran_on:?}"))
+    });
+}

@@ -221,3 +221,21 @@ fn namespaces_pairs_rules_and_summaries_survive_an_upgrade_under_load() {
     check_reused(&clients, mark);
     check_features();
 }
+
+#[test]
+#[ignore = "needs the previous release"]
+fn mixed_releases_answer_queries_beside_writes() {
+    let dir = folder();
+    let mut cluster = Cluster::start(dir.path(), 3);
+    let join = [cluster.nodes[0].address.clone()];
+    let mut old = Member::new(&dir.path().join("old"), &Settings::default(), &join, Some(&cluster.token));
+    old.run(Some(previous_release())).start();
+    cluster.nodes.push(old);
+    cluster.await_safe();
+    // The older node must take part in every request.
+    let urls = cluster.nodes.iter().map(|node| format!("{}?consistency=all", node.client.base()));
+    let flags = "--series 4000 --rate 8000 --batch 200 --duration 10s --churn 4s --query-every 10ms";
+    let (report, _) = crate::bench::bench(0, &urls.collect::<Vec<_>>().join(","), flags);
+    assert_eq!((&report["compared"]["correct"], &report["retries"]), (&80_000.into(), &0.into()));
+    super::fragments::check_deduplication(&cluster, 2);
+}

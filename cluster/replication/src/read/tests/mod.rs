@@ -104,6 +104,7 @@ impl World {
             consistency: Consistency::Majority,
             partial: false,
             digests: true,
+            arrivals: true,
             hedge_after_ms: 50,
             deadline_ms: 1000,
             load: BTreeMap::new(),
@@ -290,9 +291,7 @@ fn equal_copies_are_compared_by_digests_and_no_row_travels() {
     assert!(set.differing().is_empty() && set.chunks.is_empty());
     let log = world.log.borrow();
     assert!(log.iter().all(|(_, body)| body.contains("mode: Digests")), "{log:?}");
-    let mut asked: Vec<NodeId> = log.iter().map(|(node, _)| *node).collect();
-    asked.sort();
-    assert_eq!(asked, [NodeId(2), NodeId(3)], "the others share the work");
+    assert_eq!(log.len(), 1, "one request covers all shards");
 }
 
 #[test]

@@ -1,14 +1,24 @@
-//! Reusable threads for reads of the local replica. Starting a thread costs over a tenth of a small query.
+//! The pool of threads that all reads share. Starting a thread costs over a tenth of a small query.
+//!
+//! A job never waits for a thread, because a paused query keeps its threads. The gates bound their number.
 
 use parking_lot::Mutex;
+use std::ops::Range;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::Builder;
 
 /// Maximum number of threads that wait for work.
-const IDLE_MAX: usize = 8;
+const IDLE_MAX: usize = 64;
 
 /// The most recently used thread is last.
 static IDLE: Mutex<Vec<Helper>> = Mutex::new(Vec::new());
+
+const NAME: &str = "read";
+
+/// Returns whether the current thread belongs to the pool.
+pub fn is_pooled() -> bool {
+    std::thread::current().name() == Some(NAME)
+}
 
 type Job = Box<dyn FnOnce() + Send>;
 
@@ -20,20 +30,21 @@ struct Helper {
 
 impl Helper {
     fn start() -> Option<Helper> {
-        let ((jobs, queue), (report, done)) = (channel::<Job>(), channel());
+        let (jobs, queue) = channel::<Job>();
+        let (report, done) = channel();
         let work = move || {
             queue.iter().try_for_each(|job| {
                 job();
                 report.send(())
             })
         };
-        Builder::new().name("local-read".into()).spawn(work).ok().map(|_| Helper { jobs, done })
+        Builder::new().name(NAME.into()).spawn(work).ok().map(|_| Helper { jobs, done })
     }
 }
 
 /// Jobs that run on other threads. Dropping this waits for them, and panics if one has panicked.
 #[derive(Default)]
-pub(super) struct Jobs(Vec<Helper>);
+pub struct Jobs(Vec<Helper>);
 
 impl Jobs {
     /// Starts `job` on another thread, or runs it here if the operating system refuses a thread.
@@ -54,8 +65,26 @@ impl Drop for Jobs {
         let room = IDLE_MAX - idle.len();
         idle.extend(self.0.drain(..).take(room));
         drop(idle);
-        assert!(finished == started || std::thread::panicking(), "BUG: a local read has panicked");
+        assert!(finished == started || std::thread::panicking(), "BUG: a read has panicked");
     }
+}
+
+/// Splits `0..count` into `parts` contiguous ranges, runs them in parallel, and returns the results in order.
+#[expect(unsafe_code, reason = "the standard library's scoped threads cannot be reused")]
+pub fn in_parts<T: Send>(count: usize, parts: usize, run: impl Fn(Range<usize>) -> T + Sync) -> Vec<T> {
+    let parts = parts.min(count).max(1);
+    let results: Vec<Mutex<Option<T>>> = (0..parts).map(|_| Mutex::new(None)).collect();
+    let run =
+        |part: usize| *results[part].lock() = Some(run(count * part / parts..count * (part + 1) / parts));
+    // SAFETY: only the jobs use the reference. `jobs` is dropped before all that it refers to, also after a panic, and
+    // waits until each job has returned or unwound.
+    let run =
+        unsafe { std::mem::transmute::<&(dyn Fn(usize) + Sync), &'static (dyn Fn(usize) + Sync)>(&run) };
+    let mut jobs = Jobs::default();
+    (1..parts).for_each(|part| jobs.start(move || run(part)));
+    run(0);
+    drop(jobs);
+    results.into_iter().filter_map(Mutex::into_inner).collect()
 }
 
 #[cfg(test)]
@@ -82,6 +111,12 @@ mod tests {
         }
         // Other tests in the process may take idle threads, so some are new.
         assert!(threads.lock().iter().collect::<HashSet<_>>().len() < 100);
+    }
+
+    #[test]
+    fn parts_cover_the_range_in_order() {
+        assert_eq!(in_parts(10, 3, |part| part), [0..3, 3..6, 6..10]);
+        assert_eq!(in_parts(0, 3, |part| part.len()), [0]);
     }
 
     #[test]
