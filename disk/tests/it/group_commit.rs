@@ -152,11 +152,17 @@ fn commit_waits_for_concurrent_writers_but_not_for_a_lone_one() {
     log.gather(forever);
     for _ in 0..20 {
         log.commit(append(5)).unwrap();
+        // Writers that ask before the wait begins raise the awaited number, so they go on until it has ended.
+        let mut writers = 0;
         std::thread::scope(|scope| {
-            let writers = scope.spawn(|| append(5));
-            log.gather(forever);
-            assert_eq!(log.appended(), writers.join().unwrap());
+            let waiting = scope.spawn(|| log.gather(forever));
+            while !waiting.is_finished() {
+                append(1);
+                writers += 1;
+                std::thread::yield_now();
+            }
         });
+        assert!(writers >= 5, "the wait ended after {writers} writers");
         log.commit(log.appended()).unwrap();
     }
     // The writers have gone, so the wait ends by its timeout.
