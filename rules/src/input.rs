@@ -91,12 +91,14 @@ impl<'a, H: Host> Input<'a, H> {
     }
 
     async fn treated(&self, treatment: Treatment) -> Result<Results, Failure> {
-        let watch = Watch {
-            at_ms: self.at_ms,
-            expectation: self.expectation,
-            treatment,
-            arrivals: Default::default(),
-        };
+        self.results(self.watch(treatment)).await
+    }
+
+    fn watch(&self, treatment: Treatment) -> Watch {
+        Watch { at_ms: self.at_ms, expectation: self.expectation, treatment, arrivals: Default::default() }
+    }
+
+    async fn results(&self, watch: Watch) -> Result<Results, Failure> {
         match self.host.watch(self.expr, watch).await {
             // A series may collide with the one that has replaced it.
             Err(Failure::Permanent(_)) => Ok(self.stored.clone()),
@@ -109,7 +111,12 @@ impl<'a, H: Host> Input<'a, H> {
         if !self.is_incomplete() {
             return Ok(Vec::new());
         }
-        let mut distorted = BTreeMap::from_iter(self.treated(Treatment::Distorted).await?);
+        let watch = self.watch(Treatment::Distorted);
+        let mut distorted = BTreeMap::from_iter(self.results(watch.clone()).await?);
+        // A series that has caught up between the two queries is not distorted, and its outdated value would pass.
+        if watch.arrivals.lock().on_time != self.arrivals.on_time {
+            self.stored = self.treated(Treatment::Stored).await?;
+        }
         let is_same =
             |a: f64, b: f64| a.to_bits() == b.to_bits() || (a - b).abs() <= TOLERANCE * a.abs().min(b.abs());
         let changed = self.stored.extract_if(.., |(labels, point)| {

@@ -149,3 +149,17 @@ fn differences_and_heartbeats_do_not_change_during_a_stall() {
         },
     );
 }
+
+#[test]
+fn backlog_that_arrives_during_an_evaluation_is_recorded() {
+    check("rules: [{record: copy, expr: m}]", |bench| {
+        for turn in 0..3 {
+            deliver(bench, "m{i='a'}", turn..turn + 1, |_| 1000);
+            run(bench, "b", turn..turn + 1);
+        }
+        let backlog = crate::Sample::float(super::store::labels("m{i='a'}"), bench.time(3) - 5000, 999.0);
+        bench.host.arriving.replace(vec![backlog]);
+        run(bench, "b", 3..4);
+        assert_eq!(bench.seen("copy{i='a'}", 4), "1000 1000 1000 999");
+    });
+}

@@ -133,6 +133,8 @@ pub struct Memory {
     pub store: RefCell<Store>,
     pub sent: RefCell<Vec<Notification>>,
     pub writes: Cell<usize>,
+    /// Samples that arrive right after the next query of a rule.
+    pub arriving: RefCell<Vec<Sample>>,
     /// Queries that contain this text, and writes of this metric, fail.
     pub broken: RefCell<Option<(&'static str, Failure)>>,
 }
@@ -140,7 +142,16 @@ pub struct Memory {
 impl Memory {
     pub fn new() -> Memory {
         let (groups, now_ms, store, sent, writes, broken) = Default::default();
-        Memory { options: options(), groups, now_ms, store, sent, writes, broken }
+        Memory {
+            options: options(),
+            groups,
+            now_ms,
+            store,
+            sent,
+            writes,
+            broken,
+            arriving: RefCell::default(),
+        }
     }
 
     pub fn put(&self, series: &str, at_ms: i64, value: f64) {
@@ -185,6 +196,7 @@ impl Host for Memory {
             expr,
             &Default::default(),
         );
+        self.arriving.take().iter().for_each(|sample| self.store.borrow_mut().put(sample));
         answer.map_err(|error| Failure::Permanent(error.to_string()))
     }
 
