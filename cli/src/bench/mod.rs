@@ -53,9 +53,9 @@ pub struct Options {
     /// Replace each pod after this time. Pods have three eighths of the series [default: never]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     churn: Option<Duration>,
-    /// Selects the labels and values
-    #[arg(long, value_name = "N", default_value_t = 1)]
-    seed: u64,
+    /// Selects the labels and values [default: a new one for each run]
+    #[arg(long, value_name = "N")]
+    seed: Option<u64>,
     /// Number of concurrent requests
     #[arg(long, value_name = "N", default_value_t = 8, value_parser = value_parser!(u64).range(1..=1000))]
     connections: u64,
@@ -74,6 +74,9 @@ pub struct Options {
     /// Time for which a failing request is retried, and for which written samples may stay invisible
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = parse_duration)]
     retry_for: Duration,
+    /// Time after which a silent server counts as failed
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_duration)]
+    timeout: Duration,
     /// Output format
     #[arg(short, long, value_enum, default_value_t = Output::Table)]
     output: Output,
@@ -114,6 +117,7 @@ impl Plan {
             "a series would get a sample every {interval_ms} ms; change --series, --rate or --interval to get 1ms to 1d"
         );
         ensure!(!options.duration.is_zero(), "--duration must be positive");
+        ensure!(!options.timeout.is_zero(), "--timeout must be positive");
         let count = (options.duration.as_millis() as u64).div_ceil(interval_ms);
         let start = match (&options.start, options.rate) {
             (Some(text), _) => parse_human_time(text, now)
@@ -126,9 +130,11 @@ impl Plan {
             "the first sample must be between 1970 and now; change --start or --duration"
         );
         let pod_lifetime_ms = options.churn.map(|churn| churn.as_millis() as u64).filter(|ms| *ms > 0);
+        // A repeated seed would measure series that exist already.
+        let seed = options.seed.unwrap_or(now as u64);
         let first = start as u64 / interval_ms;
         Ok(Plan {
-            fleet: Fleet { seed: options.seed, series: options.series, interval_ms, pod_lifetime_ms },
+            fleet: Fleet { seed, series: options.series, interval_ms, pod_lifetime_ms },
             scrapes: first..first + count,
             delay_ms: start % interval_ms as i64,
         })
@@ -166,9 +172,11 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     let selector = format!("{{{}={:?}}}", fleet::MARK, plan.fleet.name());
     let interval = print_duration_ms(plan.fleet.interval_ms as i64);
     progress::note(format_args!(
-        "writing {} samples to {selector}: {} series, every {interval}",
+        "writing {} samples to {selector}: {} series, every {interval} for {}, --seed {}",
         plan.samples(),
-        options.series
+        options.series,
+        print_duration_ms(plan.time(plan.scrapes.end, 0) - plan.time(plan.scrapes.start, 0)),
+        plan.fleet.seed
     ));
     let mut report = load::run(options, &plan)?;
     report.selector = selector;

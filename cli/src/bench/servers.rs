@@ -8,9 +8,12 @@ use crate::profile::Profile;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use std::cell::Cell;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-const CREDENTIALS: &str = "--profile, or in variables such as SARSEN_BEARER_TOKEN";
+const CREDENTIALS: &str = "a --profile or its SARSEN_ variables";
+
+/// A failed server is avoided for this many times as long as the failure took, which bounds the time lost on it.
+const AVOID_FACTOR: u32 = 20;
 
 /// Without its own user agent, Sarsen would take the writes for an import.
 const HEADERS: [(&str, &str); 4] = [
@@ -26,22 +29,39 @@ const OTHER_DATA: &str = r#"{__name__!="",sarsen_bench="",job!="sarsen"}"#;
 pub struct Endpoint {
     writer: Server<'static>,
     reader: Server<'static>,
+    avoided_until: Cell<Instant>,
 }
 
 impl Endpoint {
     fn new(options: &Options, url: &str) -> Result<Endpoint> {
-        let open = |url| Server::new(url, Profile::current(), options.headers.clone(), CREDENTIALS);
+        let open = |url| {
+            Server::with_timeout(
+                url,
+                Profile::current(),
+                options.headers.clone(),
+                CREDENTIALS,
+                options.timeout,
+            )
+        };
         let prefix = options.namespace.path("");
-        let mut writer = open(url).context("--url")?;
-        let route = writer.base.find("/api/v1/").map(|at| writer.base.split_off(at));
+        let mut writer =
+            open(url).with_context(|| if url.is_empty() { "an empty --url" } else { "--url" })?;
+        let route = writer
+            .base
+            .find("/api/v1")
+            .map(|at| writer.base.split_off(at))
+            .filter(|route| route != "/api/v1");
         let mut reader = match &options.query_url {
             Some(url) => open(url).context("--query-url")?,
             None => writer.clone(),
         };
-        reader.base += &prefix;
-        writer.base += &prefix;
+        reader.base.truncate(reader.base.find("/api/v1").unwrap_or(usize::MAX));
+        for base in [&mut reader.base, &mut writer.base].into_iter().filter(|base| !base.ends_with(&prefix)) {
+            ensure!(!base.contains("/ns/"), "{base} and --namespace name different namespaces");
+            *base += &prefix;
+        }
         writer.base += route.as_deref().unwrap_or("/api/v1/write");
-        Ok(Endpoint { writer, reader })
+        Ok(Endpoint { writer, reader, avoided_until: Cell::new(Instant::now()) })
     }
 
     pub fn write(&self, body: &[u8]) -> Result<(), Failure> {
@@ -78,11 +98,17 @@ impl Servers {
 
     /// Sends a request to the next server. After a temporary failure, tries each of the others.
     pub fn any<T>(&self, mut request: impl FnMut(&Endpoint) -> Result<T, Failure>) -> Result<T, Failure> {
-        let mut left = self.endpoints.len();
+        let first = self.next.replace(self.next.get() + 1) % self.endpoints.len();
+        let mut order: Vec<_> = self.endpoints[first..].iter().chain(&self.endpoints[..first]).collect();
+        let now = Instant::now();
+        order.sort_by_key(|endpoint| endpoint.avoided_until.get().max(now));
         loop {
-            left -= 1;
-            match request(&self.endpoints[self.next.replace(self.next.get() + 1) % self.endpoints.len()]) {
-                Err(Failure { kind: Kind::Temporary, .. }) if left > 0 => {}
+            let endpoint = order.remove(0);
+            let began = Instant::now();
+            match request(endpoint) {
+                Err(Failure { kind: Kind::Temporary, .. }) if !order.is_empty() => {
+                    endpoint.avoided_until.set(began + AVOID_FACTOR * began.elapsed());
+                }
                 outcome => return outcome,
             }
         }
@@ -112,7 +138,7 @@ impl Servers {
             ensure!(
                 names[0].is_null(),
                 "{} has other data, such as {}, and its dashboards and alerts would see the generated series; \
-                 create a namespace with `sarsen ns apply bench retention=1d` and pass `--namespace bench`, or pass --allow-other-data",
+                 on Sarsen, create a namespace with `sarsen ns apply bench retention=1d` and pass `--namespace bench`, or pass --allow-other-data",
                 endpoint.reader.base,
                 names[0]
             );

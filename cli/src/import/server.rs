@@ -74,6 +74,16 @@ impl<'a> Server<'a> {
         headers: Vec<(HeaderName, HeaderValue)>,
         credentials: &'static str,
     ) -> Result<Server<'a>> {
+        Server::with_timeout(url, profile, headers, credentials, TIMEOUT)
+    }
+
+    pub fn with_timeout(
+        url: &str,
+        profile: &'a Profile,
+        headers: Vec<(HeaderName, HeaderValue)>,
+        credentials: &'static str,
+        timeout: Duration,
+    ) -> Result<Server<'a>> {
         let (base, query) = url.split_once('?').unwrap_or((url, ""));
         let host = base.strip_prefix("http://").or(base.strip_prefix("https://"));
         let host = host.context("write the URL with its scheme, http:// or https://")?;
@@ -84,9 +94,9 @@ impl<'a> Server<'a> {
         // A redirect would turn POST into GET, and could take the headers to another server.
         let config = Agent::config_builder()
             .max_redirects(0)
-            .timeout_connect(Some(TIMEOUT_CONNECT))
-            .timeout_per_read(Some(TIMEOUT))
-            .timeout_per_write(Some(TIMEOUT));
+            .timeout_connect(Some(TIMEOUT_CONNECT.min(timeout)))
+            .timeout_per_read(Some(timeout))
+            .timeout_per_write(Some(timeout));
         let (base, query) = (base.trim_end_matches('/').to_owned(), query.to_owned());
         Ok(Server { agent: profile.agent_with(url, config)?, base, query, profile, headers, credentials })
     }
@@ -144,7 +154,7 @@ impl<'a> Server<'a> {
         let mut text: Vec<u8> = location.iter().copied().take_while(|byte| *byte != b'?').collect();
         if text.is_empty() {
             // The status is still worth reporting if the body breaks off.
-            let _ = response.into_body().into_reader().take(MESSAGE_BYTES_MAX).read_to_end(&mut text);
+            let _ = response.into_body().into_reader().take(MESSAGE_BYTES_MAX + 1).read_to_end(&mut text);
         }
         Err(kind.because(format_args!("{url} answered {status}: {}{fix}", excerpt(&text))))
     }
@@ -152,8 +162,11 @@ impl<'a> Server<'a> {
 
 /// Returns the start of a server's message as one printable line.
 pub fn excerpt(text: &[u8]) -> String {
-    let text = String::from_utf8_lossy(&text[..text.len().min(MESSAGE_BYTES_MAX as usize)]);
-    escaped(&text.trim().lines().take(2).collect::<Vec<_>>().join("; ")).into_owned()
+    let json: serde_json::Value = serde_json::from_slice(text).unwrap_or_default();
+    let text = json["error"].as_str().map_or(text, str::as_bytes);
+    let start = String::from_utf8_lossy(&text[..text.len().min(MESSAGE_BYTES_MAX as usize)]);
+    let ellipsis = if text.len() > MESSAGE_BYTES_MAX as usize { "…" } else { "" };
+    escaped(&start.trim().lines().take(2).collect::<Vec<_>>().join("; ")).into_owned() + ellipsis
 }
 
 /// Growing delays between consecutive failures.

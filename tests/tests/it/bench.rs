@@ -64,6 +64,18 @@ fn writes_and_queries_avoid_a_dead_node() {
 }
 
 #[test]
+fn silent_server_times_out_and_is_avoided() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Sarsen::start(dir.path());
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let urls = format!("{}/ns/default/api/v1,http://{}", node.client.base(), silent.local_addr().unwrap());
+    let flags = format!("{HISTORY} -n default --timeout 2s --connections 1 --allow-other-data");
+    let (report, _) = bench(0, &urls, &flags);
+    assert_eq!(report["compared"]["correct"], 20_000);
+    assert!((1..20).contains(&report["retries"].as_u64().unwrap()), "{report}");
+}
+
+#[test]
 #[ignore = "needs prometheus and victoria-metrics"]
 fn other_servers_are_written_and_compared() {
     let dir = tempfile::tempdir().unwrap();

@@ -85,7 +85,7 @@ impl Load {
 /// Returns `sarsen bench`, without the user's profile and namespace.
 pub fn command() -> Result<Command> {
     let mut command = Command::new(workspace::sarsen()?);
-    command.env_clear().args(["bench", "--output=json"]);
+    command.env_clear().args(["bench", "--output=json", "--seed=1"]);
     Ok(command)
 }
 
