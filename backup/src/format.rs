@@ -51,6 +51,9 @@ pub(crate) struct Manifest {
     /// The encoded deletions that a restore must apply.
     #[prost(bytes = "vec", repeated, tag = "11")]
     pub deletions: Vec<Vec<u8>>,
+    /// The clusters that this one was fully restored from, directly or not, each with the start time of that restore.
+    #[prost(btree_map = "string, uint64", tag = "12")]
+    pub ancestors: BTreeMap<String, u64>,
 }
 
 /// The objects of one shard.

@@ -8,7 +8,7 @@
 use crate::format::{Manifest, Name};
 use crate::repository::Repository;
 use crate::{Error, Result};
-use cluster_core::backups::{Job, LOSS, Task};
+use cluster_core::backups::{Job, LOSS, Stage, Task};
 use cluster_core::details::CLUSTER;
 use cluster_core::view::View;
 
@@ -74,7 +74,15 @@ pub(crate) fn parent(repository: &Repository, view: &View) -> Result<Option<(Nam
 
 /// Returns a manifest with the identity and the lineage of the backup that `job` makes.
 pub(crate) fn descend(repository: &Repository, view: &View, job: &Job) -> Result<Manifest> {
-    let lineage = parent(repository, view)?.map(|(_, parent)| parent.lineage);
+    let (lineage, ancestors) = parent(repository, view)?.map(|(_, one)| (one.lineage, one.ancestors)).unzip();
+    let mut ancestors = ancestors.unwrap_or_default();
+    for earlier in view.details.backups.iter().flat_map(|backups| backups.jobs.values()) {
+        if let Some(source) =
+            fully_restored(repository, earlier)?.filter(|_| earlier.ended_ms <= job.started_ms)
+        {
+            ancestors.extend(source.ancestors.into_iter().chain([(source.cluster, earlier.started_ms)]));
+        }
+    }
     if lineage.is_none() {
         tracing::info!(
             backup = job.backup,
@@ -83,5 +91,21 @@ pub(crate) fn descend(repository: &Repository, view: &View, job: &Job) -> Result
     }
     // Releases without lineages have 0, so the first one must too. Their nodes may still finish backups.
     let is_first = repository.names()?.iter().all(|name| name.to_string() == job.backup);
-    Ok(Manifest { lineage: lineage.unwrap_or(if is_first { 0 } else { job.token }), ..identity(view) })
+    Ok(Manifest {
+        lineage: lineage.unwrap_or(if is_first { 0 } else { job.token }),
+        ancestors,
+        ..identity(view)
+    })
+}
+
+/// Returns the backup in `repository` that `job` has restored completely, if any.
+fn fully_restored(repository: &Repository, job: &Job) -> Result<Option<Manifest>> {
+    let everything = crate::service::selection(&api::RestoreBackup::default())?.encode();
+    let is_complete = job.stage() == Stage::Finished
+        && job.totals.problems.is_empty()
+        && job.restore.as_ref().is_some_and(|restore| restore.selection == everything);
+    match Name::parse(&job.backup).filter(|_| is_complete).map(|name| repository.manifest(&name)) {
+        None | Some(Err(Error::Damaged { .. })) => Ok(None),
+        Some(manifest) => Ok(manifest?.filter(|manifest| manifest.indexes.len() == job.shards.len())),
+    }
 }

@@ -3,6 +3,8 @@
 mod plan;
 mod probe;
 
+pub(crate) use plan::selection;
+
 use crate::control::Control;
 use crate::format::Name;
 use crate::job::{self, Worker};
@@ -291,7 +293,7 @@ impl Service {
         started
     }
 
-    /// Returns the newest good backup of this cluster, or else of the only cluster that has any at the location.
+    /// Returns the newest good backup of this cluster, or else of the one that has replaced all others there.
     /// Also returns the newest backup of another cluster or lineage.
     fn newest(&self, repository: &Repository) -> Result<(Name, Option<Name>)> {
         let (location, own) =
@@ -313,9 +315,19 @@ impl Service {
         let mut all = all.iter().filter(|one| !has_own || one.cluster == own || one.cluster.is_empty());
         let newest =
             all.next_back().ok_or_else(|| Error::NotFound(format!("{location} has no finished backup")))?;
+        let manifest = listed
+            .iter()
+            .find(|one| one.0.to_string() == newest.name)
+            .and_then(|one| one.1.as_ref().ok()?.as_ref());
+        // A cluster that went on making backups was copied, and not replaced.
+        let is_replaced = |one: &api::Backup| {
+            manifest.and_then(|newest| newest.ancestors.get(&one.cluster)) > Some(&one.started_ms)
+        };
         let why = match newest.problems.first() {
             Some(problem) => format!("the newest backup at {location} is not whole: {problem}"),
-            None if all.any(|one| one.cluster != newest.cluster && !one.cluster.is_empty()) => {
+            None if all
+                .any(|one| one.cluster != newest.cluster && !one.cluster.is_empty() && !is_replaced(one)) =>
+            {
                 format!("{location} has backups of several clusters")
             }
             None => {

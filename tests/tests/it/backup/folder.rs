@@ -69,6 +69,27 @@ fn a_restore_that_would_miss_the_wanted_data_is_refused() {
 }
 
 #[test]
+fn newest_descendant_is_restored_unless_its_ancestor_went_on() {
+    let dir = tempfile::tempdir().unwrap();
+    let to = dir.path().join("backups").display().to_string();
+    let clusters = [(); 4].map(|()| start(dir.path(), 1, &settings(vec![])));
+    let clients = clusters.each_ref().map(|cluster| &cluster.nodes[0].client);
+    let end = now_ms();
+    for generation in 0..3 {
+        fill(clients[generation], &format!("m{generation}"), end - HOUR..end);
+        let saved = backup(clients[generation], &format!("create {to}")).unwrap();
+        assert_eq!(
+            backup(clients[generation + 1], &format!("restore {to}")).unwrap()["samples"],
+            saved["samples"]
+        );
+    }
+    for client in [clients[0], clients[2]] {
+        backup(client, &format!("create {to}")).unwrap();
+    }
+    refuses(clients[3], &format!("restore {to} --yes"), &["several clusters"]);
+}
+
+#[test]
 fn a_restore_that_keeps_deletions_also_keeps_one_that_is_made_meanwhile() {
     let dir = tempfile::tempdir().unwrap();
     let (cluster, end) = (start(dir.path(), 1, &settings(vec![])), now_ms());
