@@ -11,6 +11,7 @@ use rustls::sign::SingleCertAndKey;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::env;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -89,8 +90,18 @@ impl Profile {
 
     /// Like [`Profile::agent`], with any further configuration.
     pub fn agent_with(&self, url: &str, config: ConfigBuilder<AgentScope>) -> Result<ureq::Agent> {
+        self.agent_at(url, config, None)
+    }
+
+    /// Like [`Profile::agent_with`]. With an `address`, the URL's host is not resolved.
+    pub fn agent_at(
+        &self,
+        url: &str,
+        config: ConfigBuilder<AgentScope>,
+        address: Option<SocketAddr>,
+    ) -> Result<ureq::Agent> {
         let config = config.http_status_as_error(false).allow_non_standard_methods(true).build();
-        Ok(if url.starts_with("https://") { crate::tls::agent(config, self.tls()?) } else { config.into() })
+        Ok(crate::tls::agent(config, url.starts_with("https://").then(|| self.tls()).transpose()?, address))
     }
 
     /// Returns the selected profile, or one built from the environment.

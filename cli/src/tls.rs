@@ -3,18 +3,41 @@
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use std::io::{Read, Write};
+use std::net::SocketAddr;
 use std::sync::Arc;
-use ureq::unversioned::resolver::DefaultResolver;
+use ureq::config::Config;
+use ureq::http::Uri;
+use ureq::unversioned::resolver::{DefaultResolver, ResolvedSocketAddrs, Resolver};
 use ureq::unversioned::transport::{
-    Buffers, ConnectProxyConnector, ConnectionDetails, Connector, Either, LazyBuffers, NextTimeout,
-    TcpConnector, Transport, TransportAdapter,
+    Buffers, ConnectProxyConnector, ConnectionDetails, Connector, DefaultConnector, Either, LazyBuffers,
+    NextTimeout, TcpConnector, Transport, TransportAdapter,
 };
 use ureq::{Agent, Error};
 
-/// Returns an agent that uses `tls` for `https://` URLs.
-pub fn agent(config: ureq::config::Config, tls: ClientConfig) -> Agent {
+/// Returns an agent that uses `tls` for `https://` URLs, and that connects to `address` if one is given.
+pub fn agent(config: Config, tls: Option<ClientConfig>, address: Option<SocketAddr>) -> Agent {
     let connector = ().chain(ConnectProxyConnector::default()).chain(TcpConnector::default());
-    Agent::with_parts(config, connector.chain(Tls(tls.into())), DefaultResolver::default())
+    match tls {
+        Some(tls) => Agent::with_parts(config, connector.chain(Tls(tls.into())), Pinned(address)),
+        None => Agent::with_parts(config, DefaultConnector::default(), Pinned(address)),
+    }
+}
+
+#[derive(Debug)]
+struct Pinned(Option<SocketAddr>);
+
+impl Resolver for Pinned {
+    fn resolve(
+        &self,
+        uri: &Uri,
+        config: &Config,
+        timeout: NextTimeout,
+    ) -> Result<ResolvedSocketAddrs, Error> {
+        let Some(address) = self.0 else { return DefaultResolver::default().resolve(uri, config, timeout) };
+        let mut addresses = self.empty();
+        addresses.push(address);
+        Ok(addresses)
+    }
 }
 
 #[derive(Debug)]

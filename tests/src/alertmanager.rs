@@ -20,7 +20,7 @@ pub struct Alertmanager {
 }
 
 impl Alertmanager {
-    /// Starts an Alertmanager on a free port of `host`, with its files in `dir`.
+    /// Starts an Alertmanager on `host`, which gets a free port unless it has one, with its files in `dir`.
     pub fn start(dir: &Path, host: &str) -> Alertmanager {
         Alertmanager::start_with(dir, host, &[], |client| client)
     }
@@ -48,7 +48,9 @@ impl Alertmanager {
         fs::create_dir_all(dir)
             .and_then(|()| fs::write(dir.join("config.yml"), config))
             .expect("a file can be written");
-        let port = free_port();
+        let (host, port) = host
+            .split_once(':')
+            .map_or((host, free_port()), |(host, port)| (host, port.parse().expect("a port")));
         let mut command = Command::new(PROGRAM);
         // An unpacked program reads its templates relative to the root of its package.
         let path = std::env::var_os("PATH").unwrap_or_default();
@@ -61,7 +63,7 @@ impl Alertmanager {
             .arg(format!("--web.listen-address={host}:{port}"));
         command.args(["--cluster.listen-address=", "--log.level=warn"]).args(arguments);
         let mut process = Process::start("alertmanager", &mut command, &dir.join("log"));
-        let client = secure(Client::new(port));
+        let client = secure(Client::at(&format!("{}:{port}", host.replace("0.0.0.0", "127.0.0.1"))));
         process.await_ready(|| client.is_ok("/-/ready"));
         Alertmanager { _process: process, client, port, notified }
     }

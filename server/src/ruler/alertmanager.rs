@@ -10,8 +10,11 @@ use rules::Notification;
 use rules::ruler::{Alertmanager, Undelivered};
 use serde_json::json;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{SocketAddr, ToSocketAddrs};
 use std::time::Duration;
+use ureq::Body;
+use ureq::http::{Request, Response, Uri};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for a direct connection before the proxy is tried.
@@ -22,13 +25,26 @@ const LIST_BYTES_MAX: u64 = 64 << 20;
 pub(super) struct Client {
     /// A direct client, and one for the proxy of the environment if there is any. The one that worked last comes first.
     agents: RefCell<Vec<ureq::Agent>>,
+    /// A client for each Alertmanager behind the URL's name that has not failed yet.
+    replicas: RefCell<Vec<(SocketAddr, ureq::Agent)>>,
     relabeling: RefCell<Program>,
     authorization: Option<String>,
     url: String,
 }
 
+/// Returns the addresses of the URL's host if it has several in one IP family, as a headless Service does.
+pub(super) fn replicas(url: &str) -> Vec<SocketAddr> {
+    let resolve = |uri: Uri| {
+        let default_port = if uri.scheme_str() == Some("https") { 443 } else { 80 };
+        format!("{}:{}", uri.host()?, uri.port_u16().unwrap_or(default_port)).to_socket_addrs().ok()
+    };
+    let all = BTreeSet::from_iter(url.parse().ok().and_then(resolve).into_iter().flatten());
+    let (v4, v6): (Vec<_>, Vec<_>) = all.into_iter().partition(SocketAddr::is_ipv4);
+    [v4, v6].into_iter().find(|family| family.len() > 1).unwrap_or_default()
+}
+
 impl Client {
-    pub fn new(config: &Config, url: &str) -> anyhow::Result<Client> {
+    pub fn new(config: &Config, url: &str, replicas: &[SocketAddr]) -> anyhow::Result<Client> {
         let path = config.alertmanager_config_file.0.as_deref();
         let profile =
             path.map(Profile::read).transpose().context("`alertmanager_config_file`")?.unwrap_or_default();
@@ -41,7 +57,12 @@ impl Client {
         let relabeling =
             Program::new(profile.alert_relabel_configs.as_deref().unwrap_or_default(), &Default::default())
                 .map_err(anyhow::Error::msg);
+        let replicas = replicas.iter().map(|address| {
+            let options = options().proxy(None).timeout_connect(Some(DIRECT_TIMEOUT));
+            Ok((*address, profile.agent_at(url, options, Some(*address))?))
+        });
         Ok(Client {
+            replicas: RefCell::new(replicas.collect::<anyhow::Result<_>>()?),
             agents: RefCell::new(agents.collect::<Result<_, _>>()?),
             relabeling: relabeling.context("`alert_relabel_configs`")?.into(),
             authorization: profile.authorization()?,
@@ -49,16 +70,37 @@ impl Client {
         })
     }
 
+    /// Sends a request to all replicas, and returns the best response. A replica that fails is left out until the next
+    /// client is created, so that it does not delay the others again.
+    fn broadcast(&self, request: &Request<&str>) -> Option<Response<Body>> {
+        let replicas = self.replicas.take();
+        let responses: Vec<_> = std::thread::scope(|scope| {
+            let threads =
+                Vec::from_iter(replicas.iter().map(|(_, agent)| scope.spawn(|| agent.run(request.clone()))));
+            threads.into_iter().map(|thread| thread.join().expect("BUG: a request has panicked")).collect()
+        });
+        for (replica, response) in replicas.into_iter().zip(&responses) {
+            match response.as_ref().map(Response::status) {
+                Ok(status) if !status.is_server_error() => self.replicas.borrow_mut().push(replica),
+                outcome => {
+                    tracing::warn!(url = self.url, address = %replica.0, ?outcome, "an Alertmanager behind this name fails")
+                }
+            }
+        }
+        responses.into_iter().flatten().min_by_key(Response::status)
+    }
+
     /// Returns the status and the body of the response.
     fn exchange(&self, method: &str, url: &str, body: String) -> anyhow::Result<(u16, String)> {
         let mut request =
-            ureq::http::Request::builder().method(method).uri(url).header("Content-Type", "application/json");
+            Request::builder().method(method).uri(url).header("Content-Type", "application/json");
         if let Some(authorization) = &self.authorization {
             request = request.header("Authorization", authorization);
         }
         let request = request.body(body.as_str())?;
         let mut agents = self.agents.borrow_mut();
-        let mut response = agents[0].run(request.clone()).or_else(|error| {
+        let response = self.broadcast(&request).map_or_else(|| agents[0].run(request.clone()), Ok);
+        let mut response = response.or_else(|error| {
             let response = agents.get(1).and_then(|other| other.run(request).ok());
             response.inspect(|_| agents.reverse()).ok_or(error)
         })?;

@@ -44,7 +44,7 @@ pub fn check(config: &Config) -> anyhow::Result<()> {
     for (name, text) in read(config).context("`rule_files`")?.values().flatten() {
         rules::spec::parse_file(name, text).context("`rule_files`")?;
     }
-    config.alertmanager_urls.endpoints().iter().try_for_each(|url| Client::new(config, url).map(drop))
+    config.alertmanager_urls.endpoints().iter().try_for_each(|url| Client::new(config, url, &[]).map(drop))
 }
 
 /// Validates rule files for `sarsen rules check`, and prints the result for each.

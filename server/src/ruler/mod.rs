@@ -33,6 +33,7 @@ impl Configuration for NodeConfiguration {
     }
 
     fn connect(&self, url: &str) -> Result<Box<dyn Alertmanager>, String> {
-        Ok(Box::new(alertmanager::Client::new(&self.config, url).map_err(|error| format!("{error:#}"))?))
+        let client = alertmanager::Client::new(&self.config, url, &alertmanager::replicas(url));
+        Ok(Box::new(client.map_err(|error| format!("{error:#}"))?))
     }
 }

@@ -200,3 +200,29 @@ fn alerts_reach_a_protected_alertmanager_although_another_is_down() {
     let link = format!("{}/graph?g0.expr=vector%281%29&g0.tab=1", sarsen.client.url());
     assert_eq!(alert["generatorURL"], link);
 }
+
+#[test]
+#[ignore = "needs root and prometheus-alertmanager"]
+fn alerts_reach_every_alertmanager_behind_a_name() {
+    if !tests::namespaces::inside() {
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let file = |name: &str, text: &str| {
+        std::fs::write(dir.path().join(name), text).unwrap();
+        dir.path().join(name).display().to_string()
+    };
+    tests::namespaces::run("ip link set lo up");
+    // Nothing listens at the first address.
+    let hosts = file("hosts", "127.0.0.2 alerts\n127.0.0.3 alerts\n127.0.0.4 alerts\n");
+    tests::namespaces::run(&format!("mount --bind {hosts} /etc/hosts"));
+    let port = free_port();
+    let replicas = ["127.0.0.3", "127.0.0.4"]
+        .map(|ip| Alertmanager::start(&dir.path().join(ip), &format!("{ip}:{port}")));
+    let rules = file("rules.yml", "groups: [{name: g, interval: 1s, rules: [{alert: A, expr: vector(1)}]}]");
+    let flags = ["--rule-files", &rules, "--alertmanager-urls", &format!("http://alerts:{port}")];
+    let _node = Sarsen::start_with(dir.path(), free_port(), &flags);
+    for replica in &replicas {
+        until("the alert", BOUND, || replica.notified().pop().ok_or(replica.client.base().to_owned()));
+    }
+}
