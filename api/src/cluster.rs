@@ -134,6 +134,8 @@ pub struct Member {
     pub down_since_ms: Option<u64>,
     /// Whether the node rejects writes.
     pub read_only: bool,
+    /// Whether the node has a problem that counts against `safety`. Older nodes omit it.
+    pub impaired: bool,
     /// Explanation of the state, if the node is not simply up.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,

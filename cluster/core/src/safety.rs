@@ -142,6 +142,11 @@ impl Problem {
     }
 }
 
+/// Returns whether a node has any problem, so that its replicas do not count as spare ones.
+pub fn is_impaired(peer: &Peer) -> bool {
+    Problem::of(peer).is_some()
+}
+
 /// Returns an explanation for the user if a node needs attention.
 pub fn explain(view: &View, id: NodeId) -> Option<String> {
     let peer = view.nodes.get(&id)?;

@@ -302,6 +302,8 @@ settings! {
         log_level: LogLevel = "info",
         /// How often the server stores its own metrics under `job="sarsen"`. `0` turns it off.
         self_scrape_interval: Duration = "15s",
+        /// Time for which the node keeps serving after SIGTERM, while Kubernetes removes it from its Services.
+        shutdown_delay: Duration = "0",
         /// Time that in-flight requests may take to finish after SIGTERM.
         shutdown_timeout: Duration = "30s",
         /// Whether SIGTERM flushes samples from memory to blocks, as `/drain` does. The next start then has little to replay.

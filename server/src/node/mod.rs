@@ -124,6 +124,10 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
         () = signals.next() => None,
         stop = cluster.failed() => Some(stop),
     };
+    if failure.is_none() && !app.config.shutdown_delay.is_zero() {
+        tracing::info!("stopping after `shutdown_delay`, or at the next signal");
+        let _ = tokio::time::timeout(app.config.shutdown_delay, signals.next()).await;
+    }
     app.stop();
     systemd::notify(&[systemd::Stopping, systemd::Status("stopping")]);
     tracing::info!("stopping: waiting for in-flight requests");

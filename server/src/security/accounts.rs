@@ -105,7 +105,7 @@ impl Accounts {
     pub fn add_token(&mut self, name: &str, token: &str, roles: Roles, bound: Bound) -> Result<()> {
         let token = token.trim();
         ensure!(
-            !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic()),
+            common::tokens::is_valid(token.as_bytes()),
             "the token must be one word of ASCII; `openssl rand -hex 24` makes one"
         );
         let account = Account { name: name.into(), roles, bound: bound.clone() };

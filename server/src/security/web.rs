@@ -13,6 +13,7 @@ use super::rate::{self, Rate};
 use anyhow::{Context, Result, bail, ensure};
 use axum::http::{HeaderMap, HeaderName};
 use common::credentials::Files;
+use common::tokens::Grant;
 use common::yaml;
 use serde::Deserialize;
 use serde_saphyr::Spanned;
@@ -367,14 +368,10 @@ impl File {
                 format!("{}: the folder that `bearer_tokens_dir` names cannot be read", path.display())
             })?;
             for name in names {
-                // The form `ns.NAMESPACE.ROLE-NAME` fits into a key of a Kubernetes Secret.
-                let (namespace, rest) =
-                    name.strip_prefix("ns.").and_then(|rest| rest.rsplit_once('.')).unzip();
-                let word = rest.unwrap_or(&name).split('-').next();
-                let role = Role::ALL.into_iter().find(|role| word == Some(role.word()));
-                let role = role.with_context(|| {
-                    format!("{name:?} in `bearer_tokens_dir` has no role; call it read-{name}, write-{name} or admin-{name}")
-                })?;
+                let Grant { namespace, role } = Grant::parse(&name)
+                    .map_err(|why| anyhow::anyhow!("{name:?} in `bearer_tokens_dir` {why}"))?;
+                let role =
+                    Role::ALL.into_iter().find(|known| known.word() == role).expect("BUG: unknown role");
                 let file = folder.join(&name);
                 let (token, names) =
                     (files.text(&file)?, namespace.map(|namespace| vec![namespace.to_owned()]));

@@ -104,6 +104,7 @@ fn member(status: &Status, view: &View, id: NodeId, peer: &Peer, copies: api::Co
         empty: safety::is_empty(view, id),
         down_since_ms: None,
         read_only: peer.is_read_only,
+        impaired: safety::is_impaired(peer),
         why: safety::explain(view, id),
         address: peer.address.clone(),
         http_address: peer.http_address.clone(),
