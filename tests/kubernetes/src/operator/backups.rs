@@ -42,6 +42,20 @@ fn a_new_database_is_created_from_the_encrypted_backup_of_a_deleted_one() {
     spec["restoreFrom"] = json!({"location": format!("{BUCKET}/mistyped")});
     case.create(NAME, spec);
     case.await_cause("finds no backups");
+    // A rule would write to the database, which is then never restored.
+    case.define_rules();
+    let groups = json!([{"name": "g", "interval": "1s", "rules": [{"record": "one", "expr": "vector(1)"}]}]);
+    case.add(&json!({
+        "apiVersion": "monitoring.coreos.com/v1", "kind": "PrometheusRule", "metadata": {"name": "r"}, "spec": {"groups": groups},
+    }));
+    case.add(&json!({
+        "apiVersion": "sarsen.dev/v1alpha1", "kind": "SarsenNamespace", "metadata": {"name": "n"},
+        "spec": {"cluster": NAME, "ruleSelector": ""},
+    }));
+    case.await_status("the rules to wait", |status| {
+        assert_ne!(condition(status, "Ready"), "True", "the restore is skipped");
+        case.done("get sarsennamespace n -o yaml", "").contains("reason: Restoring")
+    });
     case.change(json!({"restoreFrom": {"location": BUCKET}}));
     case.await_ready();
     assert_ne!(case.status()["clusterId"], id);

@@ -216,13 +216,7 @@ fn selected_prometheus_rules_are_loaded_and_an_invalid_one_is_reported() {
             created.map_err(|error| error.to_string())
         });
     };
-    let schema = json!({"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}});
-    let definition = json!({
-        "group": "monitoring.coreos.com", "scope": "Namespaced", "names": {"kind": "PrometheusRule", "plural": "prometheusrules"},
-        "versions": [{"name": "v1", "served": true, "storage": true, "schema": schema}],
-    });
-    let name = json!({"name": "prometheusrules.monitoring.coreos.com"});
-    create("apiextensions.k8s.io", "v1", "CustomResourceDefinition", name, definition);
+    case.define_rules();
     for (name, team, expr) in [("good", "a", json!(1)), ("bad", "a", json!("(")), ("other", "b", json!(2))] {
         let spec = json!({"groups": [{"name": "g", "rules": [{"record": name, "expr": expr}]}]});
         create(

@@ -47,7 +47,7 @@ fn kubectl_shows_the_sample_as_invalid_and_then_as_ready() {
     let case = Case::start();
     // This test's operator watches only one namespace.
     let sample = SAMPLE.replace("namespace: sarsen", "namespace: default");
-    case.done("apply -f -", &sample);
+    case.done("apply -f -", &sample.replace("ClassName: local", "ClassName: fast"));
     case.done("wait --for=condition=SpecValid=False sarsencluster/metrics --timeout=60s", "");
     case.await_ready();
     insta::assert_snapshot!("refused", case.done("get sarsenclusters -o wide", ""));
@@ -60,8 +60,12 @@ fn kubectl_shows_the_sample_as_invalid_and_then_as_ready() {
         text => Err(text),
     });
 
-    // Delete and recreate, since a group's topology is immutable. Nothing has been created for this cluster yet.
-    case.done("delete -f - --timeout=30s", &sample);
+    // The sample's zones have no machines, which an autoscaler might add. They can be corrected while there is no data.
+    case.done("apply -f -", &sample);
+    until("the hint about the zones", HEALED, || match case.done("get sarsen metrics -o wide", "") {
+        text if text.contains("there are a, b, c: correct topology.values") => Ok(()),
+        text => Err(text),
+    });
     let mut corrected = sample.replace("sarsen:0.1.0", "sarsen:1");
     for zone in ["a", "b", "c"] {
         corrected = corrected.replace(&format!("zone-{zone}"), zone);

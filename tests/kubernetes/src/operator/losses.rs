@@ -34,9 +34,7 @@ impl Case {
 
     /// Destroys an instance's machine and disk, and deletes its Node object.
     pub fn destroy(&self, instance: &str) {
-        let machine = self.machine(instance);
-        self.kubernetes.lose(&machine, Disk::Gone);
-        self.kubernetes.delete_node_object(&machine);
+        self.delete_machine(&self.machine(instance));
     }
 
     /// Returns the sorted pod names.

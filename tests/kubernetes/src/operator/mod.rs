@@ -2,6 +2,7 @@
 //! replicas must be rebuilt without manual work and without losing acknowledged writes.
 
 mod backups;
+mod clouds;
 mod creation;
 mod drains;
 mod drills;
@@ -23,6 +24,7 @@ mod scale;
 mod security;
 mod specs;
 mod templates;
+mod tenants;
 mod watching;
 
 use crate::control::{ControlPlane, Request};

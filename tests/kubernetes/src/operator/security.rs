@@ -14,7 +14,7 @@ impl Case {
     }
 
     /// Sets keys of a Secret, and makes the kubelets update the pods' mounted copies.
-    fn set_secret(&self, name: &str, data: Value) {
+    pub fn set_secret(&self, name: &str, data: Value) {
         let api: Api<Secret> = Api::namespaced(self.kubernetes.client(), NAMESPACE);
         let secret =
             json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "stringData": data});

@@ -35,9 +35,6 @@ fn a_specification_that_cannot_work_harms_nothing_and_a_correct_one_goes_on() {
 
     // Errors that only the operator can detect. Each change also sets a new image, which must not be rolled out.
     let fast = json!({"name": "d", "nodes": 1, "topology": {"values": ["a"]}, "storage": {"size": "1Gi", "storageClassName": "fast"}});
-    let many = json!({"name": "d", "nodes": 4, "topology": {"values": ["a"]}});
-    let astray =
-        |nodes: u32, zone: &str| json!({"name": "d", "nodes": nodes, "topology": {"values": [zone]}});
     let too_large = ["a", "b", "c"].map(|zone| {
         let (instance, machine) = (format!("db-{zone}-1"), case.machine(&format!("db-{zone}-1")));
         format!(
@@ -57,17 +54,6 @@ fn a_specification_that_cannot_work_harms_nothing_and_a_correct_one_goes_on() {
             with(fast.clone()),
             none(fast),
             r#"group d: there is no storage class "fast"; there are local, local-retain, network"#,
-        ),
-        (
-            with(many.clone()),
-            none(many),
-            "group d: each node needs its own machine, but 4 are wanted and 3 have topology.kubernetes.io/zone=a: add machines, or reduce nodes",
-        ),
-        (
-            with(astray(1, "aa")),
-            // A mistyped topology can be corrected while the group has no instances.
-            vec![with(astray(0, "a")), json!({"groups": groups})],
-            "group d: no machine has topology.kubernetes.io/zone=aa; there are a, b, c: correct topology.values, or add machines",
         ),
         (json!({"resources": {"requests": {"memory": "1Ti"}}}), vec![json!({"resources": null})], &too_large),
         (
