@@ -33,6 +33,22 @@ pub struct Backups {
     pub jobs: Vec<BackupJob>,
 }
 
+impl Backups {
+    /// Returns the reason why the latest backup or prune fails. A retry ends a failure only when it has succeeded.
+    pub fn failure(&self) -> Option<String> {
+        [BackupTask::Create, BackupTask::Prune].into_iter().find_map(|task| {
+            let has_result = |job: &&BackupJob| !job.state.is_active() || !job.waits_for.is_empty();
+            let job = self.jobs.iter().filter(|job| job.task == task).rfind(has_result)?;
+            Some(format!(
+                "{} at {}: {}",
+                task.word(),
+                job.location,
+                job.problems.iter().chain(&job.waits_for).next()?
+            ))
+        })
+    }
+}
+
 /// A finished backup.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]

@@ -135,12 +135,25 @@ pub struct Storage {
     pub block_bytes: u64,
     /// Number of write-ahead log segments.
     pub wal_segments: u64,
+    /// Absent unless a namespace is downsampled.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub summary_days: Option<SummaryDays>,
     /// Bytes in the write-ahead log that are not yet durable.
     pub wal_pending_bytes: u64,
     /// The reason that writes are rejected, if any.
     pub read_only: Option<String>,
     /// Descriptions of the damage found at startup.
     pub suspect: Vec<String>,
+}
+
+/// The progress of summaries, in past days of single shards.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct SummaryDays {
+    pub done: u64,
+    pub due: u64,
+    /// Days with samples in memory, which wait for a flush.
+    pub unflushed: u64,
 }
 
 /// A machine's clock, and whether it can be trusted.

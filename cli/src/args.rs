@@ -251,12 +251,19 @@ pub struct JobArgs {
 pub enum NsCommand {
     /// List the namespaces and their settings.
     List(Remote),
+    /// Print the settings as a file for `apply -f`.
+    Export {
+        /// The namespace [default: all]
+        name: Option<String>,
+        #[command(flatten)]
+        remote: Remote,
+    },
     /// Change the given settings, keep the others, and show the changes. A new namespace starts as a copy of `default`, without series.
     Apply {
         /// The namespace [default: SARSEN_NAMESPACE, or default]
         #[arg(required_unless_present = "file")]
         name: Option<String>,
-        /// Settings to change, such as retention=30d or write_consistency=all
+        /// Settings to change, such as retention=30d. `sarsen ns export default` prints all of them
         #[arg(value_name = "SETTING=VALUE", requires = "name")]
         settings: Vec<String>,
         /// YAML file with settings by namespace

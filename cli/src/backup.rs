@@ -285,7 +285,7 @@ pub(crate) fn post(route: &str, body: Value, remote: &Remote) -> anyhow::Result<
     http::send("POST", &remote.url, &format!("{PATH}/{route}"), &[], Some(&body))
 }
 
-fn status(remote: &Remote) -> anyhow::Result<Value> {
+pub(crate) fn status(remote: &Remote) -> anyhow::Result<Value> {
     match http::status(&remote.url, "/api/v1/status/cluster")?["backups"].take() {
         Value::Null => bail!("the node at {} is of a release without backups", remote.url),
         data => Ok(data),

@@ -4,16 +4,19 @@ use common::terminal::escaped;
 use std::io::{self, Write};
 
 pub fn print(header: &[&str], rows: &[Vec<String>]) -> anyhow::Result<()> {
-    Ok(io::stdout().lock().write_all(&render(header, rows)?)?)
+    Ok(io::stdout().lock().write_all(render(header, rows).as_bytes())?)
 }
 
-fn render(header: &[&str], rows: &[Vec<String>]) -> anyhow::Result<Vec<u8>> {
-    let mut writer = ::csv::Writer::from_writer(Vec::new());
-    writer.write_record(header.iter().map(|text| cell(text)))?;
-    for row in rows {
-        writer.write_record(row.iter().map(|text| cell(text)))?;
-    }
-    Ok(writer.into_inner()?)
+fn render(header: &[&str], rows: &[Vec<String>]) -> String {
+    let line =
+        |cells: &mut dyn Iterator<Item = &str>| Vec::from_iter(cells.map(cell).map(quoted)).join(",") + "\n";
+    line(&mut header.iter().copied())
+        + &String::from_iter(rows.iter().map(|row| line(&mut row.iter().map(|text| &**text))))
+}
+
+/// Quotes semicolons too, because some spreadsheets split there, and the rest could be a formula.
+fn quoted(cell: String) -> String {
+    if cell.contains([',', ';', '"']) { format!("\"{}\"", cell.replace('"', "\"\"")) } else { cell }
 }
 
 /// Escapes control characters, and prefixes an apostrophe to text that a spreadsheet would evaluate as a formula.
@@ -41,7 +44,8 @@ mod tests {
     #[test]
     fn separators_are_quoted_and_the_header_is_guarded_too() {
         let rows = [vec!["a,b".to_owned(), "say \"hi\"\n".to_owned()]];
-        let text = String::from_utf8(render(&["=name", "value"], &rows).unwrap()).unwrap();
+        let text = render(&["=name", "value"], &rows);
+        assert_eq!(render(&["a;=1+1"], &[]), "\"a;=1+1\"\n");
         assert_eq!(text, "'=name,value\n\"a,b\",\"say \"\"hi\"\"\\n\"\n");
     }
 }

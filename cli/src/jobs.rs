@@ -68,6 +68,9 @@ fn list(remote: &Remote) -> anyhow::Result<()> {
         return print_json(&jobs);
     }
     let jobs: Vec<Job> = read(&jobs)?;
+    if crate::backup::status(remote).is_ok_and(|backups| backups["jobs"][0].is_object()) {
+        eprintln!("note: `sarsen backup status` lists the jobs of backups");
+    }
     if jobs.is_empty() {
         println!("no jobs");
         return Ok(());

@@ -1,11 +1,12 @@
 //! `sarsen ns …`: namespaces.
 
+mod file;
+
 use crate::args::{InNamespace, NsCommand, Remote};
 use crate::{Output, http, print_json, read, table, usage};
 use anyhow::{Context, bail};
-use common::yaml;
+use file::from_file;
 use std::collections::BTreeMap;
-use std::path::Path;
 
 const PATH: &str = "/api/v1/admin/namespaces";
 const TENANCY: &str = "/api/v1/admin/tenancy";
@@ -20,6 +21,12 @@ type Wanted = BTreeMap<String, BTreeMap<String, String>>;
 pub fn run(command: NsCommand) -> anyhow::Result<()> {
     match command {
         NsCommand::List(remote) => ls(&remote),
+        NsCommand::Export { name, remote } => {
+            let mut all: Vec<api::Namespace> = serde_json::from_value(http::get(&remote.url, PATH, &[])?)?;
+            all.retain(|one| name.as_ref().is_none_or(|name| *name == one.name));
+            anyhow::ensure!(!all.is_empty(), "there is no such namespace; `sarsen ns list` names them");
+            file::export(&all, remote.output)
+        }
         NsCommand::Apply { name, settings, file, dry_run, yes, remote } => {
             let wanted = match (file, name) {
                 (Some(file), _) => from_file(&file)?,
@@ -75,6 +82,10 @@ fn tenancy(remote: &Remote, mode: Option<String>, merge: bool) -> anyhow::Result
     Ok(())
 }
 
+pub(crate) fn list(remote: &Remote) -> anyhow::Result<Vec<api::Namespace>> {
+    read(&http::get(&remote.url, PATH, &[])?)
+}
+
 fn ls(remote: &Remote) -> anyhow::Result<()> {
     let data = http::get(&remote.url, PATH, &[])?;
     if remote.output == Output::Json {
@@ -82,22 +93,8 @@ fn ls(remote: &Remote) -> anyhow::Result<()> {
     }
     let (mut rows, mut details) = (Vec::new(), Vec::new());
     for ns in read::<Vec<api::Namespace>>(&data)? {
-        let settings = [
-            ("retention_rules", ns.retention_rules),
-            ("downsample", ns.downsample),
-            ("series_max", ns.series_max),
-            ("samples_per_second_max", ns.samples_per_second_max),
-            ("query_concurrency_max", ns.query_concurrency_max),
-            ("query_samples_max", ns.query_samples_max),
-            ("ha_replica_label", ns.ha_replica_label),
-            ("ha_group_labels", ns.ha_group_labels),
-            ("dedup_interval", ns.dedup_interval),
-            (RELABEL, ns.write_relabel_configs),
-        ];
-        let setting =
-            |(setting, value): (_, Option<String>)| Some(format!("{}: {setting}={}", ns.name, value?));
-        let other = ns.other.iter().map(|(name, value)| (name.as_str(), value.as_str().map(str::to_owned)));
-        details.extend(settings.into_iter().chain(other).filter_map(setting));
+        let set = file::optional_settings(&ns).filter_map(|(setting, value)| Some((setting, value?)));
+        details.extend(set.map(|(setting, value)| format!("{}: {setting}={value}", ns.name)));
         let replaced = |until| format!("{}: summaries have replaced the samples up to {until}", ns.name);
         details.extend(ns.downsampled_until.map(replaced));
         let elected =
@@ -132,36 +129,6 @@ fn from_arguments(name: String, settings: &[String]) -> anyhow::Result<Wanted> {
     Ok(Wanted::from([(name, settings)]))
 }
 
-fn from_file(file: &Path) -> anyhow::Result<Wanted> {
-    let name = file.display().to_string();
-    let (text, mut wanted) = (yaml::read(file)?, Wanted::new());
-    for scalar in yaml::scalars_beside(&name, &text, &[RELABEL])? {
-        let (namespace, setting) = scalar.key.rsplit_once('.').with_context(|| {
-            format!(
-                "{name}:{}: `{}` is not inside a namespace; indent it under `default:`",
-                scalar.line, scalar.key
-            )
-        })?;
-        wanted.entry(namespace.to_string()).or_default().insert(setting.to_string(), scalar.value);
-    }
-    if text.contains(RELABEL) && !wanted.values().any(|settings| settings.contains_key(RELABEL)) {
-        #[derive(serde::Deserialize)]
-        struct Lists {
-            #[serde(default, deserialize_with = "crate::relabel::rules")]
-            write_relabel_configs: Option<Vec<api::RelabelRule>>,
-        }
-        for (namespace, lists) in yaml::parse::<BTreeMap<String, Lists>>(&name, &text)? {
-            if let Some(rules) = lists.write_relabel_configs {
-                wanted
-                    .entry(namespace)
-                    .or_default()
-                    .insert(RELABEL.to_owned(), serde_json::to_string(&rules)?);
-            }
-        }
-    }
-    Ok(wanted)
-}
-
 fn apply(remote: &Remote, wanted: &Wanted, dry_run: bool, yes: bool) -> anyhow::Result<()> {
     let body = serde_json::to_value(wanted)?;
     let post = |dry_run: bool| {
@@ -183,7 +150,16 @@ fn apply(remote: &Remote, wanted: &Wanted, dry_run: bool, yes: bool) -> anyhow::
     if remote.output == Output::Json {
         return print_json(&done);
     }
-    created.iter().for_each(|name| println!("{name}: new, with the settings of default"));
+    let all = if created.is_empty() { Vec::new() } else { list(remote).unwrap_or_default() };
+    for name in &created {
+        println!("{name}: new, with the settings of default");
+        let source = [name, "default"].into_iter().find_map(|name| all.iter().find(|one| one.name == name));
+        for (setting, value, default) in source.into_iter().flat_map(file::settings) {
+            if value != default && wanted.get(name).is_none_or(|given| !given.contains_key(setting)) {
+                println!("{name}: inherits {setting}={value}");
+            }
+        }
+    }
     for api::SettingChange { namespace, setting, from, to, .. } in &changes {
         println!("{namespace}: {setting} {from} -> {to}");
     }
@@ -274,7 +250,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_and_arguments_say_the_same() {
+    fn file_and_arguments_give_the_same_settings() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("ns.yaml");
         std::fs::write(&file, "default:\n  retention: 30d\n  write_consistency: all\n").unwrap();

@@ -6,7 +6,7 @@ use serde::{Deserialize, Deserializer};
 /// As in Prometheus, a key without a value is empty text, and not the default.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-struct Rule {
+pub(crate) struct Rule {
     action: Option<String>,
     #[serde(deserialize_with = "or_default")]
     source_labels: Vec<String>,
@@ -22,9 +22,13 @@ struct Rule {
 
 /// Deserializes the rules under a key that is present.
 pub fn rules<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Vec<api::RelabelRule>>, D::Error> {
+    or_default(from).map(|rules| Some(convert(rules)))
+}
+
+pub(crate) fn convert(rules: Vec<Rule>) -> Vec<api::RelabelRule> {
     let convert = |rule| {
         let Rule { action, source_labels, separator, regex, modulus, target_label, replacement } = rule;
         api::RelabelRule { action, source_labels, separator, regex, modulus, target_label, replacement }
     };
-    or_default(from).map(|rules: Vec<Rule>| Some(rules.into_iter().map(convert).collect()))
+    rules.into_iter().map(convert).collect()
 }

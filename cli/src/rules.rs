@@ -2,23 +2,32 @@
 
 use crate::args::{InNamespace, Remote};
 use crate::{Output, http, print_json, read, table};
-use anyhow::{Context, ensure};
+use anyhow::{Context, anyhow, ensure};
 use clap::{Args, Subcommand};
 use common::terminal::escaped;
 use common::time::{now_ms, parse_human_time, print_duration_ms, print_rfc3339};
 use common::yaml;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// Timeout for a backfill, which answers when it is done.
 const BACKFILL_TIMEOUT: Duration = Duration::from_secs(86_400);
 
+/// Maximum number of other namespaces in which an empty list looks for rules.
+const NAMESPACES_MAX: usize = 100;
+
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Load rule files. Each replaces the loaded file with the same name, without folder and extension.
-    Load(Files),
+    Load {
+        #[command(flatten)]
+        files: Files,
+        /// Confirm that a loaded file loses all its rules
+        #[arg(long)]
+        yes: bool,
+    },
     /// Show the changes that `load` would make.
     Diff(Files),
     /// List the rules with their state.
@@ -58,7 +67,7 @@ pub enum Command {
 
 #[derive(Debug, Args)]
 pub struct Files {
-    /// Rule files of Prometheus, or PrometheusRule objects
+    /// Rule files of Prometheus, PrometheusRule objects, or folders with them
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
     /// Delete all other files, except those of the configuration and the operator
@@ -79,8 +88,8 @@ pub struct Target {
 
 pub fn run(command: Command) -> anyhow::Result<()> {
     match command {
-        Command::Load(files) => load(&files, false),
-        Command::Diff(files) => load(&files, true),
+        Command::Load { files, yes } => load(&files, false, yes),
+        Command::Diff(files) => load(&files, true, true),
         Command::List(target) => list(&target),
         Command::Delete { file, group, force, target: Target { namespace, remote } } => {
             // An empty group would leave the path of the whole file.
@@ -95,7 +104,13 @@ pub fn run(command: Command) -> anyhow::Result<()> {
                 &namespace.checked_path(&format!("/config/v1/rules/{}", path.join("/")))?,
                 &[("force", force.to_string())],
                 None,
-            )?;
+            )
+            .map_err(|error| match name_of(Path::new(&file)) {
+                name if name != file && is_yaml(Path::new(&file)) => {
+                    anyhow!("{error:#}; `load` names this file {name:?}")
+                }
+                _ => error,
+            })?;
             println!("deleted {file}{}", group.map(|group| format!(": {group}")).unwrap_or_default());
             Ok(())
         }
@@ -130,21 +145,90 @@ fn name_of(path: &Path) -> String {
     path.file_stem().unwrap_or_default().to_string_lossy().into_owned()
 }
 
+fn is_yaml(path: &Path) -> bool {
+    path.extension()
+        .is_some_and(|extension| ["yml", "yaml"].iter().any(|known| extension.eq_ignore_ascii_case(known)))
+}
+
+/// Replaces each folder with the visible YAML files below it.
+fn expand(paths: &[PathBuf]) -> anyhow::Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for path in paths {
+        let count = files.len();
+        let mut pending = vec![path.clone()];
+        while let Some(next) = pending.pop() {
+            if !next.is_dir() {
+                files.extend((next == *path || is_yaml(&next)).then_some(next));
+                continue;
+            }
+            for entry in next.read_dir().with_context(|| next.display().to_string())? {
+                let entry = entry?;
+                pending.extend((!entry.file_name().to_string_lossy().starts_with('.')).then(|| entry.path()));
+            }
+        }
+        ensure!(files.len() > count, "{} has no .yml or .yaml files", path.display());
+    }
+    Ok(files)
+}
+
+/// Fails if a loaded file would keep neither a group nor a rule, as when a file of another folder has the same name.
+fn check_kept(
+    files: &BTreeMap<String, String>,
+    preview: impl Fn(Value) -> anyhow::Result<Vec<api::GroupChange>>,
+) -> anyhow::Result<()> {
+    let changes = preview(json!(files))?;
+    let rule_names = |text: &Option<String>| {
+        let lines = text.iter().flat_map(|text| text.lines()).map(|line| line.trim_start_matches([' ', '-']));
+        Vec::from_iter(
+            lines.filter(|line| line.starts_with("record:") || line.starts_with("alert:")).map(str::to_owned),
+        )
+    };
+    let added = BTreeSet::from_iter(changes.iter().flat_map(|change| rule_names(&change.to)));
+    let mut lost = BTreeMap::<_, Vec<_>>::new();
+    for change in changes
+        .iter()
+        .filter(|one| one.to.is_none() && !rule_names(&one.from).iter().any(|name| added.contains(name)))
+    {
+        lost.entry(&change.file).or_default().push(&change.group);
+    }
+    for (file, groups) in lost {
+        ensure!(
+            groups.len() < preview(json!({ file: "" }))?.len(),
+            "nothing was changed: the loaded file {file:?} would lose all its groups, {groups:?}; rename the new file, or confirm with --yes"
+        );
+    }
+    Ok(())
+}
+
 fn load(
     Files { files: paths, prune, target: Target { namespace, remote } }: &Files,
     dry_run: bool,
+    yes: bool,
 ) -> anyhow::Result<()> {
     let mut files = BTreeMap::new();
-    for path in paths {
+    for path in &expand(paths)? {
         let name = name_of(path);
         ensure!(
             files.insert(name.clone(), yaml::read(path)?).is_none(),
             "two files have the name {name:?}; rename one"
         );
     }
-    let body = json!({ "files": files, "prune": prune, "dry_run": dry_run });
-    let data =
-        http::send("POST", &remote.url, &namespace.checked_path("/api/v1/admin/rules")?, &[], Some(&body))?;
+    let path = namespace.checked_path("/api/v1/admin/rules")?;
+    let post = |files: Value, dry_run: bool| {
+        http::send(
+            "POST",
+            &remote.url,
+            &path,
+            &[],
+            Some(&json!({ "files": files, "prune": prune, "dry_run": dry_run })),
+        )
+    };
+    if !yes && !prune {
+        check_kept(&files, |files| {
+            Ok(serde_json::from_value::<api::RuleChanges>(post(files, true)?)?.changes)
+        })?;
+    }
+    let data = post(json!(files), dry_run)?;
     if remote.output == Output::Json {
         return print_json(&data);
     }
@@ -202,7 +286,16 @@ fn list(Target { namespace, remote }: &Target) -> anyhow::Result<()> {
         }
     }
     if rows.is_empty() {
-        println!("there are no rules; add some with `sarsen rules load FILE`");
+        let name = namespace.chosen().ok().flatten().unwrap_or("default");
+        println!("there are no rules in the namespace {name}; add some with `sarsen rules load FILE`");
+        for other in crate::ns::list(remote).unwrap_or_default().iter().take(NAMESPACES_MAX) {
+            let path = format!("/ns/{}/api/v1/rules", http::encode(&other.name));
+            let data =
+                http::get(&remote.url, &path, &[("exclude_alerts", "true".to_owned())]).unwrap_or_default();
+            if let count @ 1.. = data["groups"].as_array().map_or(0, Vec::len) {
+                println!("`-n {}` lists {}", other.name, table::counted(count as u64, "group", "groups"));
+            }
+        }
         return Ok(());
     }
     table::print(&["FILE", "GROUP", "RULE", "STATE", "HEALTH", "SERIES", "TIME", "NODE"], &rows)?;

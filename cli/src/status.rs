@@ -12,6 +12,15 @@ fn budget(memory: &api::Memory) -> Option<String> {
     (memory.budget_bytes > 0).then(|| format!("{used} of {}: {shares}", table::bytes(memory.budget_bytes)))
 }
 
+fn summaries(api::SummaryDays { done, due, unflushed }: api::SummaryDays) -> String {
+    match done + due + unflushed {
+        0 => "none yet: a day is summarized after it has ended".to_owned(),
+        total => format!(
+            "{done} of {total} shard-days are done; {due} follow with the next merges, and {unflushed} after a flush from memory"
+        ),
+    }
+}
+
 pub fn run(remote: &Remote) -> anyhow::Result<()> {
     let mut data = http::status(&remote.url, "/api/v1/status/node")?;
     let node: api::NodeStatus = read(&data)?;
@@ -57,6 +66,7 @@ pub fn run(remote: &Remote) -> anyhow::Result<()> {
             ("blocks", blocks),
             ("log", format!("{} segments", storage.wal_segments)),
         ]);
+        rows.extend(storage.summary_days.map(|days| ("summaries", summaries(days))));
         rows.extend(storage.suspect.into_iter().map(|place| ("damaged", place)));
     }
     rows.extend(node.explosion.map(|api::Explosion { metric, label, series, namespace }| {

@@ -89,7 +89,8 @@ pub fn parse_span_ms(text: &str) -> Option<i64> {
 
 /// Parses a time from a user: `now`, `now-1h30m`, `-1h`, `now+5m`, or anything that [`parse_time`] accepts.
 pub fn parse_human_time(text: &str, now: i64) -> Option<i64> {
-    if let Some(time) = parse_time(text) {
+    // A date alone means midnight in UTC.
+    if let Some(time) = parse_time(text).or_else(|| parse_time(&format!("{text}T00:00:00Z"))) {
         return Some(time);
     }
     let shift = text.strip_prefix("now").or(text.starts_with('-').then_some(text))?;

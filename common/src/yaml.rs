@@ -1,12 +1,13 @@
-//! Reads YAML files and flattens them to dotted keys with scalar values.
+//! Reads YAML files. The type of a setting decides how its scalar is read, so `no` and `1.10` can be names.
+
+mod tree;
+
+pub use tree::{Entry, Value, entries};
 
 use encoding_rs::{Encoding, UTF_8};
-use serde::de::{Deserialize, DeserializeOwned, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
-use serde_saphyr::Spanned;
-use std::fmt;
+use serde::de::{Deserialize, DeserializeOwned, DeserializeSeed, Deserializer};
+use std::marker::PhantomData;
 use std::path::Path;
-
-const NO_LIST: &str = "a single value or a group of keys (this key takes no list)";
 
 /// A file that is unreadable, is not valid YAML, or has the wrong structure.
 #[derive(Debug, thiserror::Error)]
@@ -15,16 +16,6 @@ pub struct Error {
     /// The file name, with the line number if known.
     place: String,
     what: String,
-}
-
-/// One `key: value` entry of a YAML file.
-#[derive(Debug, PartialEq, Eq)]
-pub struct Scalar {
-    /// The key with its group prefixes, such as `limits.query_timeout`.
-    pub key: String,
-    pub value: String,
-    /// Line number of the key, starting at 1.
-    pub line: u64,
 }
 
 /// Reads a text file encoded as UTF-8, or as UTF-16 with a byte order mark, which Windows tools produce.
@@ -48,17 +39,26 @@ fn text(bytes: &[u8]) -> Result<String, String> {
 /// Parses YAML. `name` is the file name for error messages. Errors quote no text from the file, except for a
 /// misspelled key, because any other text may be a secret.
 pub fn parse<T: DeserializeOwned>(name: &str, text: &str) -> Result<T, Error> {
+    parse_with(name, text, PhantomData)
+}
+
+fn parse_with<T>(
+    name: &str,
+    text: &str,
+    seed: impl for<'de> DeserializeSeed<'de, Value = T>,
+) -> Result<T, Error> {
     let mut options = serde_saphyr::Options::default();
     // Hundreds of rules may share one anchor. The limits on the expanded size still apply.
     options.budget.iter_mut().for_each(|budget| budget.enforce_alias_anchor_ratio = false);
-    serde_saphyr::from_str_with_options(text, options).map_err(|e| {
-        let mut what = describe(&e);
-        // A no-break space looks like a normal space, and the parser's error does not point to it.
-        if let Some(line) = text.lines().position(|line| line.contains('\u{a0}')) {
-            what += &format!("; line {} has a no-break space, type a normal one", line + 1);
-        }
-        Error { place: e.location().map_or(name.to_string(), |at| format!("{name}:{}", at.line())), what }
-    })
+    serde_saphyr::with_deserializer_from_str_with_options(text, options, |from| seed.deserialize(from))
+        .map_err(|e| {
+            let mut what = describe(&e);
+            // A no-break space looks like a normal space, and the parser's error does not point to it.
+            if let Some(line) = text.lines().position(|line| line.contains('\u{a0}')) {
+                what += &format!("; line {} has a no-break space, type a normal one", line + 1);
+            }
+            Error { place: e.location().map_or(name.to_string(), |at| format!("{name}:{}", at.line())), what }
+        })
 }
 
 /// Deserializes a key without a value as the default. This happens when its last entry is commented out.
@@ -71,28 +71,6 @@ pub fn present<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
     from: D,
 ) -> Result<Option<T>, D::Error> {
     or_default(from).map(Some)
-}
-
-pub fn scalars(name: &str, text: &str) -> Result<Vec<Scalar>, Error> {
-    scalars_beside(name, text, &[])
-}
-
-/// Like [`scalars`], but skips a list under a key that ends in one of `lists`.
-pub fn scalars_beside(name: &str, text: &str, lists: &[&str]) -> Result<Vec<Scalar>, Error> {
-    let (mut out, mut found_lists) = (Vec::new(), Vec::new());
-    match parse(name, text)? {
-        Node::Map(entries) => flatten("", entries, &mut out, &mut found_lists),
-        Node::Empty => {}
-        Node::Scalar(_) | Node::List => {
-            return Err(Error { place: name.to_string(), what: "expected `key: value` lines".to_string() });
-        }
-    }
-    match found_lists.iter().find(|(key, _)| !lists.iter().any(|list| key.ends_with(list))) {
-        Some((key, line)) => {
-            Err(Error { place: format!("{name}:{line}"), what: format!("expected {NO_LIST} for `{key}`") })
-        }
-        None => Ok(out),
-    }
 }
 
 /// Describes a parser error. Most of the parser's own messages quote the input, so only listed parts are used.
@@ -142,77 +120,6 @@ pub fn closest<'a>(
     (distance <= distance_max).then(|| closest.to_owned())
 }
 
-fn flatten(
-    prefix: &str,
-    entries: Vec<(Spanned<String>, Node)>,
-    out: &mut Vec<Scalar>,
-    lists: &mut Vec<(String, u64)>,
-) {
-    for (key, node) in entries {
-        let line = key.referenced.line();
-        let key = format!("{prefix}{}", key.value);
-        match node {
-            Node::Scalar(value) => out.push(Scalar { key, value, line }),
-            Node::Map(entries) => flatten(&format!("{key}."), entries, out, lists),
-            Node::List => lists.push((key, line)),
-            // In braces, `key:value` without a space is a key without a value. Keep it, so that it is refused.
-            Node::Empty if key.contains(':') => out.push(Scalar { key, value: String::new(), line }),
-            Node::Empty => {}
-        }
-    }
-}
-
-enum Node {
-    Empty,
-    Scalar(String),
-    List,
-    Map(Vec<(Spanned<String>, Node)>),
-}
-
-impl<'de> Deserialize<'de> for Node {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Node, D::Error> {
-        struct NodeVisitor;
-
-        impl<'de> Visitor<'de> for NodeVisitor {
-            type Value = Node;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str(NO_LIST)
-            }
-            fn visit_bool<E>(self, value: bool) -> Result<Node, E> {
-                Ok(Node::Scalar(value.to_string()))
-            }
-            fn visit_i64<E>(self, value: i64) -> Result<Node, E> {
-                Ok(Node::Scalar(value.to_string()))
-            }
-            fn visit_u64<E>(self, value: u64) -> Result<Node, E> {
-                Ok(Node::Scalar(value.to_string()))
-            }
-            fn visit_f64<E>(self, value: f64) -> Result<Node, E> {
-                Ok(Node::Scalar(value.to_string()))
-            }
-            fn visit_str<E>(self, value: &str) -> Result<Node, E> {
-                Ok(Node::Scalar(value.to_string()))
-            }
-            fn visit_unit<E>(self) -> Result<Node, E> {
-                Ok(Node::Empty)
-            }
-            fn visit_seq<A: SeqAccess<'de>>(self, items: A) -> Result<Node, A::Error> {
-                IgnoredAny.visit_seq(items).map(|_| Node::List)
-            }
-            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Node, A::Error> {
-                let mut entries = Vec::new();
-                while let Some(entry) = map.next_entry()? {
-                    entries.push(entry);
-                }
-                Ok(Node::Map(entries))
-            }
-        }
-
-        deserializer.deserialize_any(NodeVisitor)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -232,7 +139,7 @@ mod tests {
             assert_eq!(text(&bytes).as_deref(), Ok(file));
         }
         assert_eq!(text(b"a: 1\n# K\xfcche\n").unwrap_err(), "line 2 is not UTF-8; save the file as UTF-8");
-        let error = scalars("f", "a: 1\nb:\u{a0}2\nc: 3\n").err().unwrap().to_string();
+        let error = entries("f", "a: 1\nb:\u{a0}2\nc: 3\n").err().unwrap().to_string();
         assert!(error.contains("line 2 has a no-break space"), "{error}");
     }
 }

@@ -42,6 +42,12 @@ conditions! {
     WorkRestarted = "work_restarted",
     /// Backups are scheduled, but the last good one is too old.
     BackupOverdue = "backup_overdue",
+    /// The latest backup or prune fails.
+    BackupFailing = "backup_failing",
+    /// Rules fail on any node, or another node cannot deliver its alerts.
+    RulesFailing = "rules_failing",
+    /// The limits of a namespace have recently refused requests to this node.
+    Throttled = "throttled",
     /// An Alertmanager does not take this node's alerts.
     AlertsUndelivered = "alerts_undelivered",
     /// The node was started on a snapshot, and lacks the settings for some of its data.

@@ -105,6 +105,7 @@ impl Database {
             (Condition::SeriesLimit, self.writes.series.condition()),
             (Condition::WorkRestarted, self.env.resources.supervisor.message()),
             (Condition::BackupOverdue, self.cluster.overdue_backup()),
+            (Condition::BackupFailing, self.cluster.failing_backup()),
             (Condition::SettingsMissing, self.local.missing_settings()),
             (Condition::OpenNode, conditions::open_nodes(&self.env.cluster.view())),
         ];

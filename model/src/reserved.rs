@@ -24,7 +24,7 @@ pub enum Reserved {
 }
 
 impl Reserved {
-    const ALL: [Reserved; 4] =
+    pub const ALL: [Reserved; 4] =
         [Reserved::RuleCheckpoint, Reserved::AlertState, Reserved::DeltaPoints, Reserved::DeltaTotals];
 
     pub const fn name(self) -> &'static str {

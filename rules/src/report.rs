@@ -21,6 +21,9 @@ pub struct Response {
     /// Whether the node has trouble with an Alertmanager.
     #[prost(bool, tag = "2")]
     pub is_undelivered: bool,
+    /// The namespaces with a rule that fails on the node, if the request names none.
+    #[prost(string, repeated, tag = "3")]
+    pub failing: Vec<String>,
 }
 
 #[derive(Clone, PartialEq, Message)]

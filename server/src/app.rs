@@ -12,10 +12,13 @@ use database::{Database, Gate, Resources, Settings, Supervisor};
 use ingest::remote_write::Seen;
 use model::{Account, Ledger, Share};
 use parking_lot::RwLock;
+use rules::ruler::status::Failures;
 use rules::ruler::Ruler;
 use std::sync::{Arc, OnceLock};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
+
+const CONDITIONS_INTERVAL: std::time::Duration = std::time::Duration::from_secs(3);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Phase {
@@ -100,6 +103,7 @@ pub struct App {
     database: OnceLock<Arc<Database>>,
     /// Set just before the database is open.
     pub ruler: OnceLock<Arc<Ruler>>,
+    rule_failures: parking_lot::Mutex<Failures>,
     /// Set just before the database is open.
     pub backups: OnceLock<Arc<backup::Service>>,
 }
@@ -150,6 +154,7 @@ impl App {
             node: OnceLock::new(),
             database: OnceLock::new(),
             ruler: OnceLock::new(),
+            rule_failures: Default::default(),
             backups: OnceLock::new(),
             config,
         }
@@ -238,7 +243,41 @@ impl App {
                 .get()
                 .and_then(|ruler| Some((Condition::AlertsUndelivered, ruler.delivery_problem()?))),
         );
+        // Clients without credentials can read the conditions.
+        let named = |names: Vec<String>| match names.len() {
+            0 => None,
+            1..=5 if self.security.web().is_open() => Some(format!("`{}`", names.join("`, `"))),
+            count => Some(format!("{count} of the namespaces")),
+        };
+        let Failures { namespaces, is_undelivered } = self.rule_failures.lock().clone();
+        let rules = [
+            named(Vec::from_iter(namespaces)).map(|names| format!("rules fail in {names}")),
+            is_undelivered.then(|| "another node cannot deliver its alerts".to_owned()),
+        ];
+        let rules = rules.into_iter().flatten().reduce(|first, second| format!("{first}, and {second}"));
+        all.extend(
+            rules.map(|text| (Condition::RulesFailing, text + "; `sarsen rules list -n NAME` says more")),
+        );
+        let throttled = self.opened().and_then(|db| named(db.usage.throttled()));
+        all.extend(throttled.map(|names| {
+            (
+                Condition::Throttled,
+                format!(
+                    "the limits of {names} have refused requests in the last minute; see `sarsen ns usage`"
+                ),
+            )
+        }));
         all
+    }
+
+    /// Keeps those conditions current that depend on other nodes or on time.
+    pub async fn refresh_conditions(self: Arc<App>) {
+        while let Some(ruler) = self.ruler.get() {
+            let failures = ruler.failures().await;
+            *self.rule_failures.lock() = failures;
+            self.conditions();
+            tokio::time::sleep(CONDITIONS_INTERVAL).await;
+        }
     }
 
     /// Returns all metrics as OpenMetrics text.

@@ -8,7 +8,6 @@ use common::credentials::Files;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use server::args::{CheckCommand, Cli, Command, RulesCommand, ServerArgs};
 use server::config::{self, Config, Sources};
-use server::security::Loaded;
 use server::security::web::Web;
 use server::{environment, exit, generate, log, node, ruler, stderr, tsdb};
 use std::io;
@@ -114,15 +113,15 @@ fn serve(args: &ServerArgs) -> ExitCode {
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
         .collect();
     let sources = Sources { file: args.config.clone(), environment: variables, flags: args.flags() };
-    let config = match Config::load(&sources) {
-        Ok(config) => config,
+    let (config, ambiguity) = match Config::load_with_ambiguity(&sources) {
+        Ok(loaded) => loaded,
         Err(error) => return fail(&error.into(), exit::USAGE),
     };
     if args.print_config {
         print!("{}", config.to_yaml());
         return ExitCode::SUCCESS;
     }
-    let credentials = match ruler::configured::check(&config).and_then(|()| Loaded::read(&config)) {
+    let credentials = match node::check::files(&config) {
         Ok(credentials) => credentials,
         Err(error) => return fail(&error, exit::USAGE),
     };
@@ -130,8 +129,14 @@ fn serve(args: &ServerArgs) -> ExitCode {
     for (name, meant) in config::suspicious_variables(&sources.environment) {
         tracing::warn!(name, meant, "ignoring an unknown environment variable; is it misspelled?");
     }
-    for (key, bytes) in config.suspicious_sizes() {
-        tracing::warn!(key, bytes, "this size is very small; does it lack a unit such as MiB?");
+    for warning in ambiguity.warnings.iter().chain(&node::check::warnings(&config)) {
+        tracing::warn!("{warning}");
+    }
+    if let Err(error) = ambiguity.save(&config.data_dir) {
+        return fail(
+            &anyhow::Error::new(error).context(format!("writing to {}", config.data_dir.display())),
+            1,
+        );
     }
     environment::raise_files_max();
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
@@ -158,7 +163,17 @@ fn serve(args: &ServerArgs) -> ExitCode {
 }
 
 fn check_config(file: &std::path::Path) -> anyhow::Result<()> {
-    Config::default().apply_file(file)?;
+    let (config, ambiguity) =
+        Config::load_with_ambiguity(&Sources { file: Some(file.into()), ..Sources::default() })?;
+    node::check::files(&config)?;
+    for warning in ambiguity
+        .warnings
+        .into_iter()
+        .chain(node::check::warnings(&config))
+        .chain(node::check::omissions(&config))
+    {
+        stderr::print_line(&format!("warning: {warning}"));
+    }
     println!("{} is valid", file.display());
     Ok(())
 }

@@ -3,7 +3,7 @@
 //! Settings that are read on every request take effect immediately. Settings that are read only at startup keep their
 //! values, and the log lists them. An invalid configuration changes nothing.
 
-use crate::config::{Config, Error, Limits, Sources};
+use crate::config::{Config, Error, Sources};
 use crate::log;
 use crate::security::{Loaded, Security};
 use model::Timestamp;
@@ -83,51 +83,59 @@ impl LiveConfig {
     }
 }
 
-/// Returns `before` with the reloadable settings taken from `wanted`.
-fn reloadable(before: &Config, wanted: &Config) -> Config {
-    let limits = &wanted.limits;
-    Config {
-        log_level: wanted.log_level,
-        http_cors_origins: wanted.http_cors_origins.clone(),
-        http_delete_series: wanted.http_delete_series,
-        retention_bytes: wanted.retention_bytes,
-        retention_bytes_in_cluster: wanted.retention_bytes_in_cluster,
-        query_start_timestamps: wanted.query_start_timestamps,
-        rule_files: wanted.rule_files.clone(),
-        rule_query_offset: wanted.rule_query_offset,
-        rule_catch_up_max: wanted.rule_catch_up_max,
-        rule_wait_max: wanted.rule_wait_max,
-        rule_editing_in_grafana: wanted.rule_editing_in_grafana,
-        alertmanager_urls: wanted.alertmanager_urls.clone(),
-        alertmanager_config_file: wanted.alertmanager_config_file.clone(),
-        external_url: wanted.external_url.clone(),
-        external_labels: wanted.external_labels.clone(),
-        limits: Limits {
-            body_rate_min: limits.body_rate_min,
-            write_decoded_bytes_max: limits.write_decoded_bytes_max,
-            write_decoded_ratio_max: limits.write_decoded_ratio_max,
-            write_batch_bytes_max: limits.write_batch_bytes_max,
-            import_line_bytes_max: limits.import_line_bytes_max,
-            labels_per_series_max: limits.labels_per_series_max,
-            label_name_bytes_max: limits.label_name_bytes_max,
-            label_value_bytes_max: limits.label_value_bytes_max,
-            metadata_bytes_max: limits.metadata_bytes_max,
-            series_created_rate_max: limits.series_created_rate_max,
-            series_created_burst_max: limits.series_created_burst_max,
-            query_timeout: limits.query_timeout,
-            query_samples_max: limits.query_samples_max,
-            query_series_max: limits.query_series_max,
-            query_steps_max: limits.query_steps_max,
-            query_subquery_steps_max: limits.query_subquery_steps_max,
-            query_text_bytes_max: limits.query_text_bytes_max,
-            query_form_bytes_max: limits.query_form_bytes_max,
-            query_response_bytes_max: limits.query_response_bytes_max,
-            lookup_names_max: limits.lookup_names_max,
-            lookup_series_max: limits.lookup_series_max,
-            ..before.limits.clone()
-        },
-        ..before.clone()
-    }
+macro_rules! reloadable {
+    ($($($field:ident).+,)+) => {
+        /// Returns whether a reload applies the setting.
+        pub fn is_reloadable(key: &str) -> bool {
+            $(key.split('.').eq([$(stringify!($field)),+]))||+
+        }
+
+        /// Returns `before` with the reloadable settings taken from `wanted`.
+        fn reloadable(before: &Config, wanted: &Config) -> Config {
+            let mut next = before.clone();
+            $(next.$($field).+.clone_from(&wanted.$($field).+);)+
+            next
+        }
+    };
+}
+
+reloadable! {
+    log_level,
+    http_cors_origins,
+    http_delete_series,
+    retention_bytes,
+    retention_bytes_in_cluster,
+    query_start_timestamps,
+    rule_files,
+    rule_query_offset,
+    rule_catch_up_max,
+    rule_wait_max,
+    rule_editing_in_grafana,
+    alertmanager_urls,
+    alertmanager_config_file,
+    external_url,
+    external_labels,
+    limits.body_rate_min,
+    limits.write_decoded_bytes_max,
+    limits.write_decoded_ratio_max,
+    limits.write_batch_bytes_max,
+    limits.import_line_bytes_max,
+    limits.labels_per_series_max,
+    limits.label_name_bytes_max,
+    limits.label_value_bytes_max,
+    limits.metadata_bytes_max,
+    limits.series_created_rate_max,
+    limits.series_created_burst_max,
+    limits.query_timeout,
+    limits.query_samples_max,
+    limits.query_series_max,
+    limits.query_steps_max,
+    limits.query_subquery_steps_max,
+    limits.query_text_bytes_max,
+    limits.query_form_bytes_max,
+    limits.query_response_bytes_max,
+    limits.lookup_names_max,
+    limits.lookup_series_max,
 }
 
 /// Reloads the configuration and credentials, and logs the result.

@@ -23,8 +23,9 @@ pub(crate) const QUERY_SAMPLES: Limit =
     Limit { setting: "query_samples_max", what: "samples held by one query" };
 
 impl Limit {
-    /// Returns the message for a request that the limit refuses.
+    /// Marks the namespace as throttled, and returns the message for a request that the limit refuses.
     pub fn reached(&self, namespace: &Namespace) -> String {
+        namespace.tenant.is_throttled.store(true, std::sync::atomic::Ordering::Relaxed);
         let Limit { setting, what } = self;
         let name = namespace.name();
         let max = namespace.config.get(setting);

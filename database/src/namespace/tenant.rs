@@ -18,6 +18,9 @@ pub(crate) struct Tenant {
     pub fills_disk: AtomicBool,
     /// Number of the namespace's queries that run or wait on other nodes.
     pub queries_elsewhere: AtomicU64,
+    /// Whether a limit was reached since `throttled_at` was updated.
+    pub is_throttled: AtomicBool,
+    pub throttled_at: Mutex<Option<std::time::Duration>>,
     pub counters: Mutex<Counters>,
     /// Recent settings with other lifetimes, each with the running time at which it ended.
     pub former: Mutex<Vec<(super::Config, u64)>>,

@@ -92,7 +92,8 @@ impl Usage {
                 }
             }
         }
-        let named = |(name, (usage, is_read)): (&str, _)| {
+        let named = |(name, (usage, is_read)): (&str, (_, bool))| {
+            let is_read = is_read || model::reserved::Reserved::ALL.iter().any(|one| one.name() == name);
             (api::MetricUsage { name: name.to_owned(), ..usage }, is_read)
         };
         let mut metrics: Vec<(api::MetricUsage, bool)> = metrics.into_iter().map(named).collect();

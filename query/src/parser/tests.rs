@@ -43,7 +43,7 @@ fn unordered(shape: &str) -> String {
 
 /// Returns the location and text of every expression in Prometheus's test scripts, and whether it should fail.
 fn corpus() -> Vec<(String, String, bool)> {
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../shared/promqltest");
+    let folder = &(std::env::var("SARSEN_TEST_DATA").unwrap() + "/promqltest");
     let files = std::fs::read_dir(folder).unwrap_or_else(|error| panic!("{folder}: {error}"));
     let mut found = Vec::new();
     for file in files.map(|entry| entry.unwrap().path()) {
@@ -97,7 +97,7 @@ fn durations_print_as_durations() {
 }
 
 #[test]
-#[ignore = "needs ../shared"]
+#[ignore = "needs test data `promqltest`"]
 fn every_expression_of_prometheus_parses_and_prints_to_itself() {
     for (place, text, fails) in corpus() {
         match parse(&text) {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use cluster_core::placement::NodeId;
 use futures_util::future::join_all;
 use prost::Message;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Timeout for a peer's answer.
@@ -21,6 +21,14 @@ pub struct Status {
     pub groups: Vec<GroupStatus>,
     /// The reasons why the state may be incomplete.
     pub warnings: Vec<String>,
+}
+
+#[derive(Clone, Default)]
+pub struct Failures {
+    /// The namespaces with a failing rule.
+    pub namespaces: BTreeSet<String>,
+    /// Whether another node has trouble with an Alertmanager.
+    pub is_undelivered: bool,
 }
 
 pub struct GroupStatus {
@@ -45,7 +53,45 @@ impl Ruler {
             let report = slot.report.lock().as_ref()?.within(&mut bytes);
             Some(GroupReport { file: file.clone(), name: name.clone(), ..report })
         });
-        Response { groups: reports.collect(), is_undelivered: self.delivery_problem().is_some() }
+        let fails = |report: &GroupReport| report.rules.values().any(|rule| rule.error.is_some());
+        let failing = catalog.namespaces.iter().take_while(|_| request.namespace.is_empty()).filter(
+            |(_, namespace)| {
+                namespace.slots.values().any(|slot| slot.report.lock().as_ref().is_some_and(fails))
+            },
+        );
+        Response {
+            groups: reports.collect(),
+            is_undelivered: self.delivery_problem().is_some(),
+            failing: failing.map(|(name, _)| name.clone()).collect(),
+        }
+    }
+
+    async fn ask_peers(&self, request: &Request) -> Vec<(NodeId, Option<Response>)> {
+        let view = self.parts.cluster.view();
+        let question = Bytes::from(request.encode_to_vec());
+        let peers =
+            Vec::from_iter(view.nodes.keys().copied().filter(|node| *node != view.me && view.answers(*node)));
+        let answers =
+            join_all(peers.iter().map(|node| self.parts.cluster.ask_rules(*node, question.clone(), ASK_MS)))
+                .await;
+        peers.into_iter().zip(answers.into_iter().map(|answer| Response::decode(answer.ok()?).ok())).collect()
+    }
+
+    /// Asks all nodes about the rules of all namespaces.
+    pub async fn failures(&self) -> Failures {
+        if self.catalog.lock().namespaces.values().all(|namespace| namespace.slots.is_empty()) {
+            return Failures::default();
+        }
+        let answers = self.ask_peers(&Request::default()).await;
+        let peers = Vec::from_iter(answers.into_iter().filter_map(|(_, answer)| answer));
+        Failures {
+            is_undelivered: peers.iter().any(|peer| peer.is_undelivered),
+            namespaces: peers
+                .into_iter()
+                .chain([self.own_reports(&Request::default())])
+                .flat_map(|one| one.failing)
+                .collect(),
+        }
     }
 
     /// Returns the state of a namespace's groups in the whole cluster. Blocks.
@@ -58,13 +104,7 @@ impl Ruler {
         }
         let (view, request) =
             (self.parts.cluster.view(), Request { namespace: namespace.to_owned(), exclude_alerts });
-        let question = Bytes::from(request.encode_to_vec());
-        let ask = async |node: &NodeId| {
-            let answer = self.parts.cluster.ask_rules(*node, question.clone(), ASK_MS).await;
-            (*node, answer.ok().and_then(|answer| Response::decode(answer).ok()))
-        };
-        let peers = view.nodes.keys().filter(|node| **node != view.me && view.answers(**node));
-        let answers = self.parts.cluster.performer().block_on(join_all(peers.map(ask))).into_iter();
+        let answers = self.parts.cluster.performer().block_on(self.ask_peers(&request)).into_iter();
         let (mut newest, mut warnings) = (BTreeMap::<_, (String, GroupReport)>::new(), Vec::new());
         for (node, answer) in answers.chain([(view.me, Some(self.own_reports(&request)))]) {
             let address = view.nodes.get(&node).map(|peer| peer.http_address.clone()).unwrap_or_default();

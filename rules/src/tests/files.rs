@@ -1,4 +1,4 @@
-//! Loading rule files, including the public ones in `../shared/rules`.
+//! Loading rule files, including the public ones in `$SARSEN_TEST_DATA/rules`.
 
 use super::store::{Memory, labels, ready};
 use crate::alert::Alert;
@@ -76,7 +76,7 @@ fn scalars_are_text_and_missing_values_are_empty() {
 
 /// Returns the result of loading each public file, by its name.
 fn public_files() -> BTreeMap<String, Result<Vec<GroupSpec>, crate::Invalid>> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/rules");
+    let root = Path::new(&std::env::var("SARSEN_TEST_DATA").unwrap()).join("rules");
     let folders = fs::read_dir(&root).unwrap().filter_map(|entry| fs::read_dir(entry.unwrap().path()).ok());
     let load = |path: &Path| {
         let name = path.strip_prefix(&root).unwrap().display().to_string();
@@ -86,7 +86,7 @@ fn public_files() -> BTreeMap<String, Result<Vec<GroupSpec>, crate::Invalid>> {
 }
 
 #[test]
-#[ignore = "needs ../shared"]
+#[ignore = "needs test data `rules`"]
 fn the_public_files_load_except_for_metricsql_and_come_back_unchanged() {
     let files = public_files();
     let refused: Vec<_> = files.values().filter_map(|file| file.as_ref().err()).collect();
@@ -103,7 +103,7 @@ fn the_public_files_load_except_for_metricsql_and_come_back_unchanged() {
 
 /// Gives each public alert the same input, and lets promtool compare its own expansions with ours.
 #[test]
-#[ignore = "needs ../shared and prometheus"]
+#[ignore = "needs test data `rules` and prometheus"]
 fn the_public_templates_expand_as_in_promtool() {
     let (mut host, mut rules, mut cases, mut failing) = (Memory::new(), Vec::new(), Vec::new(), 0);
     host.options.external_labels = labels("{cluster='east'}");

@@ -5,6 +5,7 @@
 //! sources use the same parser. `docs/reference/configuration.md` is generated from the table, and a test checks that
 //! it is up to date.
 
+mod file;
 mod flags;
 mod otlp;
 mod rules;
@@ -12,6 +13,7 @@ mod values;
 
 pub use self::rules::{Alertmanagers, BaseUrl, ExternalLabels, RuleFiles};
 pub use common::setting::{Auto, Bytes, Durability, Retention, Setting};
+pub use file::{Ambiguity, Reading};
 pub use flags::{Flags, others};
 pub use otlp::{Attributes, OtlpDelta, TranslationStrategy};
 pub use values::{
@@ -22,7 +24,7 @@ pub use values::{
 use common::yaml::{self, closest, is_word};
 use rustls::pki_types::ServerName;
 use std::num::{NonZeroU8, NonZeroU32};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::LazyLock;
 use std::time::Duration;
 
@@ -443,11 +445,18 @@ pub struct Sources {
 impl Config {
     /// Applies file, environment and flags, in this order, over the defaults.
     pub fn load(sources: &Sources) -> Result<Config, Error> {
+        Config::load_with_ambiguity(sources).map(|(config, _)| config)
+    }
+
+    fn load_as(
+        sources: &Sources,
+        file: Option<&(PathBuf, String)>,
+        reading: Reading,
+    ) -> Result<Config, Error> {
         let mut config = Config::default();
         let variable_of = |name: &str| sources.environment.iter().find(|(n, _)| n == name).map(|(_, v)| v);
-        let file = sources.file.clone().or_else(|| variable_of("SARSEN_CONFIG").map(PathBuf::from));
-        if let Some(path) = file {
-            config.apply_file(&path)?;
+        if let Some((path, text)) = file {
+            config.apply_yaml(path, text, reading)?;
         }
         for Entry { key, .. } in entries() {
             let name = variable(key);
@@ -472,18 +481,6 @@ impl Config {
     /// Returns whether the join token is enough to admit a node to the cluster.
     pub fn trusts_token(&self) -> bool {
         self.cluster_tls_cert_file.0.is_none() || self.cluster_tls_trust_token
-    }
-
-    /// Applies the settings in a YAML file.
-    pub fn apply_file(&mut self, path: &Path) -> Result<(), Error> {
-        self.apply_yaml(&path.display().to_string(), &yaml::read(path)?)
-    }
-
-    fn apply_yaml(&mut self, name: &str, text: &str) -> Result<(), Error> {
-        for scalar in yaml::scalars(name, text)? {
-            self.apply(&format!("{name}:{}", scalar.line), &scalar.key, &scalar.value, false)?;
-        }
-        Ok(())
     }
 
     fn apply(&mut self, place: &str, key: &str, value: &str, is_flag: bool) -> Result<(), Error> {
@@ -561,7 +558,8 @@ pub fn to_markdown() -> String {
             text.push_str(&format!("\n## {title}\n\n| key | default | |\n|---|---|---|\n"));
             group = Some(line.group);
         }
-        text.push_str(&format!("| `{}` | `{}` | {} |\n", line.key, line.default, line.doc.trim()));
+        let mark = if crate::reload::is_reloadable(line.key) { "†" } else { "" };
+        text.push_str(&format!("| `{}` | `{}` | {}{mark} |\n", line.key, line.default, line.doc.trim()));
     }
     text
 }
@@ -569,10 +567,14 @@ pub fn to_markdown() -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::path::Path;
 
     fn yaml(text: &str) -> Result<Config, String> {
         let mut config = Config::default();
-        config.apply_yaml("sarsen.yaml", text).map(|()| config).map_err(|e| e.to_string())
+        config
+            .apply_yaml(Path::new("sarsen.yaml"), text, Reading::Written)
+            .map(|()| config)
+            .map_err(|e| e.to_string())
     }
 
     #[test]

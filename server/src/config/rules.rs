@@ -2,6 +2,7 @@
 
 use common::setting::Setting;
 use model::Labels;
+use std::path::Path;
 
 /// Maximum number of folders in a pattern. `glob` recurses for each of them.
 const FOLDERS_MAX: usize = 100;
@@ -21,7 +22,29 @@ fn join(items: impl Iterator<Item = String>) -> String {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RuleFiles(pub Vec<String>);
 
+fn has_match(pattern: &str) -> bool {
+    glob::glob(pattern).is_ok_and(|mut paths| paths.next().is_some())
+}
+
 impl RuleFiles {
+    /// Returns the patterns that match no file.
+    pub fn unmatched(&self) -> impl Iterator<Item = &str> {
+        self.by_namespace().map(|(_, pattern)| pattern).filter(|pattern| !has_match(pattern))
+    }
+
+    /// Makes the patterns that match only in `dir` relative to it.
+    pub(super) fn look_beside(&mut self, dir: &Path) {
+        let dir = glob::Pattern::escape(&dir.to_string_lossy());
+        let resolve = |(item, (_, pattern)): (&String, (&str, &str))| {
+            let beside = Path::new(&dir).join(pattern).display().to_string();
+            match !has_match(pattern) && has_match(&beside) {
+                true => item[..item.len() - pattern.len()].to_owned() + &beside,
+                false => item.clone(),
+            }
+        };
+        self.0 = self.0.iter().zip(self.by_namespace()).map(resolve).collect();
+    }
+
     pub fn by_namespace(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0.iter().map(|item| {
             let prefixed = item.split_once('=').filter(|(namespace, _)| !namespace.contains('/'));

@@ -186,6 +186,10 @@ pub async fn snapshot(app: Shared, Tolerant(request): Tolerant<SnapshotRequest>)
 /// Safe to retry: a 409 carries the node and cluster ids in `data`, and means the node has already created or joined it.
 pub async fn create_cluster(app: Shared, _: NoParams) -> Reply {
     let node = app.node().ok_or_else(|| ApiError::busy(app.phase().reason(), 1))?;
+    if node.facts().cluster.is_none() {
+        crate::node::check::new_token(&app.config)
+            .map_err(|error| database::Error::Invalid(error.to_string()))?;
+    }
     let result = node.create().await.map_err(ApiError::from);
     let facts = node.facts();
     let ids =

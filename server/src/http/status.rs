@@ -199,6 +199,11 @@ pub async fn node(State(app): State<Arc<App>>, params: Params) -> Result<Respons
             blocks: stats.blocks,
             block_samples: stats.block_samples,
             block_bytes: stats.block_bytes,
+            summary_days: stats.summary_days.map(|[done, due, unflushed]| api::SummaryDays {
+                done,
+                due,
+                unflushed,
+            }),
             wal_segments: stats.wal_segments,
             wal_pending_bytes: stats.wal_pending_bytes,
             read_only: stats.read_only,

@@ -15,6 +15,7 @@
 
 mod banner;
 mod buckets;
+pub mod check;
 mod graphite;
 mod listeners;
 mod open;
@@ -118,6 +119,7 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
     let self_scrape = app.supervise("own metrics", move |app| {
         self_scrape::run(app, http_address.clone(), until(stopped.clone()))
     });
+    app.supervise("conditions", App::refresh_conditions);
     app.supervise("clock", |app| clock::watch(app.clock.clone()));
 
     let failure = tokio::select! {

@@ -177,6 +177,21 @@ fn add_listen_advice(error: cluster::node::Error) -> anyhow::Error {
     }
 }
 
+/// Returns the host by which other nodes reach this one.
+pub(super) fn advertised_host(config: &Config) -> anyhow::Result<&str> {
+    let reached = match &config.cluster_advertise {
+        Auto::Set(listen) => &listen.0,
+        Auto::Auto => &config.cluster_listen.0,
+    };
+    let host = reached.rsplit_once(':').map_or("", |(host, _)| host);
+    if is_unspecified(host) {
+        bail!(
+            "other nodes cannot reach {reached}: set --cluster-advertise HOST:PORT to a reachable address of this machine"
+        );
+    }
+    Ok(host)
+}
+
 fn cluster_options(
     app: &Arc<App>,
     address: SocketAddr,
@@ -189,14 +204,7 @@ fn cluster_options(
         Auto::Set(listen) => Some(listen.0.clone()),
         Auto::Auto => None,
     };
-    let reached = options.advertise.as_ref().unwrap_or(&options.listen);
-    let host = reached.rsplit_once(':').map_or("", |(host, _)| host);
-    if is_unspecified(host) {
-        bail!(
-            "other nodes cannot reach {reached}: set --cluster-advertise HOST:PORT to a reachable address of this machine"
-        );
-    }
-    options.http_address = http_address(address, host);
+    options.http_address = http_address(address, advertised_host(config)?);
     options.join = config.join.0.clone();
     options.token = Some(token.reveal().to_string());
     options.zone = config.zone.0.clone();

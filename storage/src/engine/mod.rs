@@ -227,6 +227,7 @@ impl Engine {
             blocks_expired: count(&c.blocks_expired),
             blocks_merged: count(&c.blocks_merged),
             merged_bytes: count(&c.merged_bytes),
+            summary_days: self.summary_days(),
             suspect: self.damage.descriptions(),
             ..self.wal.stats()
         };

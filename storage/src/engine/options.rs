@@ -145,6 +145,8 @@ pub struct Stats {
     pub series_created: u64,
     /// Idle or deleted series dropped from memory.
     pub series_dropped: u64,
+    /// Past days of all shards that are summarized, that are due, and that wait for a flush. `None` without downsampling.
+    pub summary_days: Option<[u64; 3]>,
     pub wal_segments: u64,
     /// Total bytes appended to the WAL.
     pub wal_bytes: u64,

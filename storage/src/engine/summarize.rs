@@ -172,6 +172,28 @@ impl Engine {
         Ok(())
     }
 
+    fn past_days(&self) -> TimeRange {
+        TIMES.intersection(TimeRange::new(i64::MIN, floor_day(self.clock.now().0 - 1)))
+    }
+
+    /// See [`crate::Stats::summary_days`].
+    pub(super) fn summary_days(&self) -> Option<[u64; 3]> {
+        self.summaries.settings().resolutions.first()?;
+        let past = self.past_days();
+        let mut totals = [0; 3];
+        for shard in &self.shards {
+            let state = shard.state.lock();
+            let all = [state.summarized_in(past), state.due_in(past), state.unflushed_in(past)];
+            for (total, ranges) in totals.iter_mut().zip(all) {
+                *total += ranges
+                    .iter()
+                    .map(|days| (days.max.0.abs_diff(days.min.0) + 1) / DAY_MS as u64)
+                    .sum::<u64>();
+            }
+        }
+        Some(totals)
+    }
+
     /// Summarizes the days of a shard that are due, oldest first.
     pub(super) fn summarize_shard(
         &self,
@@ -179,7 +201,7 @@ impl Engine {
         go_on: &mut dyn FnMut() -> bool,
         done: &mut Compacted,
     ) -> Result<Merge> {
-        let mut rest = TIMES.intersection(TimeRange::new(i64::MIN, floor_day(self.clock.now().0 - 1)));
+        let mut rest = self.past_days();
         while let Some(finest) = self.summaries.settings().resolutions.first().copied()
             && self.wal.health.check_writable().is_ok()
             && self.budget.ledger.pressure() < Pressure::Head

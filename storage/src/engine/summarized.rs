@@ -127,6 +127,17 @@ impl State {
         clipped(&without_head(self.unsummarized(), &self.head), range)
     }
 
+    /// Returns the days in `range` that have rows in memory.
+    pub fn unflushed_in(&self, range: TimeRange) -> Vec<TimeRange> {
+        let mut days = RangeSet::default();
+        self.head
+            .spans()
+            .iter()
+            .flat_map(times_of)
+            .for_each(|times| days.insert(Resolution::DAY.align(times)));
+        clipped(&days, range)
+    }
+
     fn unsummarized(&self) -> RangeSet {
         let mut days = RangeSet::default();
         let times = self.blocks.iter().flat_map(|block| times_of(block.meta().span));

@@ -5,24 +5,22 @@ use model::histogram::Layout;
 use std::path::Path;
 
 #[test]
-#[ignore = "needs ../shared"]
+#[ignore = "needs test data `promqltest`"]
 fn promql_answers_as_prometheus_expects() {
-    let Report { all, floats, .. } = all_pass("../../../shared/promqltest");
+    let Report { all, floats, .. } = all_pass(&(std::env::var("SARSEN_TEST_DATA").unwrap() + "/promqltest"));
     assert!(floats.total > 500 && all.total - floats.total > 500, "too few cases: {all}, {floats}");
 }
 
 #[test]
-#[ignore = "needs ../shared"]
+#[ignore = "needs test data `promqltest-found`"]
 fn native_histograms_answer_as_in_a_running_prometheus() {
-    let Report { all, .. } = all_pass("../../../shared/promqltest-found");
+    let Report { all, .. } = all_pass(&(std::env::var("SARSEN_TEST_DATA").unwrap() + "/promqltest-found"));
     assert!(all.total > 20, "too few cases: {all}");
 }
 
 #[test]
-#[ignore = "needs ../shared"]
 fn bucket_bounds_are_those_of_prometheus() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/reference/bucket-bounds.txt");
-    let text = std::fs::read_to_string(path).unwrap();
+    let text = include_str!("../bucket-bounds.txt");
     let numbers = text.lines().filter(|line| !line.starts_with('#')).flat_map(str::split_whitespace);
     let expected: Vec<f64> = numbers.map(|number| number.parse().unwrap()).collect();
     let bounds: Vec<f64> = (-256..0).map(|index| Layout::Exponential(8).upper(index)).collect();

@@ -75,7 +75,7 @@ const ALERTS: &[Alert] = &[
         name: "SarsenCondition",
         severity: "warning",
         minutes: 5,
-        expr: r#"sarsen_condition{condition!~"read_only|damage|retention_shortened|backup_overdue|alerts_undelivered"} > 0"#,
+        expr: r#"sarsen_condition{condition!~"read_only|damage|retention_shortened|backup_overdue|alerts_undelivered|rules_failing|backup_failing"} > 0"#,
         summary: "The node reports {{ $labels.condition }}. `sarsen status` shows how to resolve it.",
         example: &[(r#"sarsen_condition{condition="clock_doubted"}"#, "1")],
     },
@@ -198,6 +198,14 @@ const ALERTS: &[Alert] = &[
         expr: r#"max by (job, task) (sarsen_backup_failed{task!="restore"}) > 0"#,
         summary: "The last backup job to {{ $labels.task }} failed. `sarsen backup status` names the objects.",
         example: &[(r#"sarsen_backup_failed{task="verify"}"#, "1")],
+    },
+    Alert {
+        name: "SarsenSummariesStuck",
+        severity: "warning",
+        minutes: 180,
+        expr: r#"sarsen_storage_summary_days{state="due"} > 0 and changes(sarsen_storage_summary_days[1h]) == 0"#,
+        summary: "Summaries make no progress, so expired samples are kept. Check the memory and the disk.",
+        example: &[(r#"sarsen_storage_summary_days{state="due"}"#, "64")],
     },
 ];
 

@@ -55,6 +55,17 @@ pub fn cluster() -> Value {
         gauge("Ranges that differ", "short", "sarsen_cluster_repair_divergent"),
         rate("Samples repaired", "cps", "instance", "sarsen_cluster_repair_rows_appended_total"),
         gauge("Hints waiting", "bytes", "sarsen_cluster_hints_bytes"),
+        graph("Conditions", "short", "condition", "sum by (condition) (sarsen_condition{@})"),
+        rate("Rules failing", "cps", "instance", "sarsen_rule_evaluation_failures_total"),
+        rate("Alerts not delivered", "cps", "instance", "sarsen_notifications_dropped_total"),
+        graph("Backup jobs failed", "short", "task", "max by (task) (sarsen_backup_failed{@})"),
+        rate("Requests throttled", "reqps", "namespace", "sarsen_namespace_refused_requests_total"),
+        graph(
+            "Summaries, in shard-days",
+            "short",
+            "state",
+            "sum by (state) (sarsen_storage_summary_days{@})",
+        ),
     ];
     dashboard("Cluster", stats, graphs)
 }

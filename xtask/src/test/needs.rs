@@ -7,7 +7,7 @@ use super::catalog::Test;
 use super::full;
 use super::tally::Tally;
 use crate::process::{Missing, output};
-use crate::{peers, ui, workspace};
+use crate::{peers, ui};
 use anyhow::{Context, Result, bail, ensure};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -16,7 +16,8 @@ use std::process::Command;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Need {
     Root,
-    SharedFiles,
+    /// A folder in `SARSEN_TEST_DATA`.
+    TestData(&'static str),
     /// The commit of a release, and the variable that names its program.
     Release(&'static str, &'static str),
     DebianPeers,
@@ -39,7 +40,10 @@ fn parse(reason: &str) -> Result<Vec<Need>> {
         needs.extend_from_slice(match word {
             "root" => &[Need::Root],
             "root on Debian" => &[Need::Root, Need::PackagingTools],
-            "../shared" => &[Need::SharedFiles],
+            "test data `promqltest`" => &[Need::TestData("promqltest")],
+            "test data `promqltest-found`" => &[Need::TestData("promqltest-found")],
+            "test data `rules`" => &[Need::TestData("rules")],
+            "test data `otlp`" => &[Need::TestData("otlp")],
             "the previous release" => &[Need::Release(full::PREVIOUS_RELEASE, "SARSEN_OLD_BIN")],
             "an early release" => &[Need::Release(full::EARLY_RELEASE, "SARSEN_EARLY_BIN")],
             "the xtask program" => &[],
@@ -109,11 +113,13 @@ impl Environment {
                 let unshare = output(Command::new("unshare").args(["--mount", "--net", "true"]));
                 ensure!(unshare.is_ok(), Missing("root, to create network namespaces"));
             }
-            Need::SharedFiles => {
-                let is_there = workspace::root().join("../shared").is_dir();
-                ensure!(
-                    is_there,
-                    Missing("the PromQL test scripts and OTLP cases in ../shared; see CONTRIBUTING.md")
+            Need::TestData(part) => {
+                let dir =
+                    std::env::var_os("SARSEN_TEST_DATA").and_then(|dir| std::fs::canonicalize(dir).ok());
+                self.set(
+                    "SARSEN_TEST_DATA",
+                    dir.filter(|dir| dir.join(part).is_dir())
+                        .context(Missing("its folder in SARSEN_TEST_DATA; see CONTRIBUTING.md"))?,
                 );
             }
             Need::Release(commit, variable) => self.set(variable, full::released(commit, variable)?),

@@ -9,6 +9,13 @@ impl Cluster {
         describe(&self.env.cluster.view())
     }
 
+    /// Warns if backups fail. Clients without credentials can read the warning, so it names no location.
+    pub(crate) fn failing_backup(&self) -> Option<String> {
+        self.backups()
+            .failure()
+            .map(|_| "the latest backup or prune fails; `sarsen backup status` shows why".to_owned())
+    }
+
     /// Warns if a scheduled backup is missing.
     pub(crate) fn overdue_backup(&self) -> Option<String> {
         let view = self.env.cluster.view();
@@ -59,12 +66,20 @@ pub(super) fn describe(view: &View) -> api::Backups {
 fn surprise(view: &View, id: u64, job: &Job) -> Option<&'static str> {
     let mut earlier = view.details.backups.as_ref()?.jobs.range(..id).map(|(_, other)| other);
     match job.task() {
-_ if job.stage() != Stage::Finished || !job.totals.problems.is_empty() => None,
-Task::Restore if job.totals.expired_samples > 0 => Some("expired samples were left out; to get them, raise the retention with `sarsen ns apply`, and restore again"),
-Task::Restore if job.totals.samples == 0 => Some("there are no such samples; check the selection, or choose an earlier backup with --backup"),
-Task::Create => (earlier.rfind(|other| other.location == job.location && other.repository != 0)?.repository != job.repository).then_some("the earlier backups are no longer at this location; if it is a folder, check that it is mounted and shared"),
-_ => None,
-}
+        _ if job.stage() != Stage::Finished || !job.totals.problems.is_empty() => None,
+        Task::Restore if job.totals.expired_samples > 0 => Some(
+            "expired samples were left out; to get them, raise the retention with `sarsen ns apply`, and restore again",
+        ),
+        Task::Restore if job.totals.samples == 0 => {
+            Some("there are no such samples; check the selection, or choose an earlier backup with --backup")
+        }
+        Task::Create => {
+            let before = earlier.rfind(|other| other.location == job.location && other.repository != 0)?;
+            let text = "the earlier backups are no longer at this location; if it is a folder, check that it is mounted and shared";
+            (before.repository != job.repository).then_some(text)
+        }
+        _ => None,
+    }
 }
 
 fn describe_job(view: &View, id: u64, job: &Job) -> api::BackupJob {

@@ -1,0 +1,166 @@
+//! The file that `sarsen ns apply -f` reads and `sarsen ns export` writes: a map from namespaces to their settings.
+
+use super::{RELABEL, Wanted};
+use crate::{Output, print_json};
+use anyhow::{Context, anyhow, ensure};
+use common::yaml::{self, Entry, Value};
+use serde::de::value::SeqAccessDeserializer;
+use serde::de::{Deserialize, Deserializer, SeqAccess, Visitor};
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::path::Path;
+
+/// The settings whose items can be given as a list.
+const LISTS: [&str; 3] = ["downsample", "retention_rules", "ha_group_labels"];
+
+/// Returns the settings that are `None` at their default.
+pub fn optional_settings(ns: &api::Namespace) -> impl Iterator<Item = (&str, Option<&str>)> {
+    let known = [
+        ("retention_rules", &ns.retention_rules),
+        ("downsample", &ns.downsample),
+        ("series_max", &ns.series_max),
+        ("samples_per_second_max", &ns.samples_per_second_max),
+        ("query_concurrency_max", &ns.query_concurrency_max),
+        ("query_samples_max", &ns.query_samples_max),
+        ("ha_replica_label", &ns.ha_replica_label),
+        ("ha_group_labels", &ns.ha_group_labels),
+        ("dedup_interval", &ns.dedup_interval),
+        (RELABEL, &ns.write_relabel_configs),
+    ];
+    let other =
+        ns.other.iter().filter(|(_, value)| value.is_string()).map(|(name, value)| (&**name, value.as_str()));
+    known.map(|(name, value)| (name, value.as_deref())).into_iter().chain(other)
+}
+
+/// Returns the name, the value and the default of every setting.
+pub fn settings(ns: &api::Namespace) -> impl Iterator<Item = (&str, &str, &str)> {
+    let basic = [
+        ("retention", &*ns.retention, "forever"),
+        ("durability", &ns.durability, "fsync"),
+        ("write_consistency", &ns.write_consistency, "majority"),
+        ("read_consistency", &ns.read_consistency, "majority"),
+    ];
+    basic.into_iter().chain(optional_settings(ns).map(|(name, value)| {
+        let default = if name == "ha_group_labels" { "cluster" } else { "off" };
+        (name, value.unwrap_or(default), default)
+    }))
+}
+
+/// Prints the defaults too, because a new namespace would inherit other values from `default`.
+pub fn export(all: &[api::Namespace], output: Output) -> anyhow::Result<()> {
+    if output == Output::Json {
+        let values = |ns| serde_json::Value::from_iter(settings(ns).map(|(name, value, _)| (name, value)));
+        return print_json(&all.iter().map(|ns| (&ns.name, values(ns))).collect());
+    }
+    // A JSON string is also a YAML string.
+    let quoted = |text: &str| {
+        let is_plain = text.starts_with(|c: char| c.is_ascii_alphanumeric())
+            && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c))
+            && !text.eq_ignore_ascii_case("null");
+        let escape =
+            |c: char| if c.is_control() { format!("\\u{:04x}", u32::from(c)) } else { c.to_string() };
+        if is_plain { text.to_owned() } else { json!(text).to_string().chars().map(escape).collect() }
+    };
+    for ns in all {
+        println!("{}:", quoted(&ns.name));
+        settings(ns).for_each(|(name, value, _)| println!("  {}: {}", quoted(name), quoted(value)));
+    }
+    Ok(())
+}
+
+pub fn from_file(file: &Path) -> anyhow::Result<Wanted> {
+    let name = file.display().to_string();
+    let text = yaml::read(file)?;
+    let mut wanted = Wanted::new();
+    let mut has_rule_lists = false;
+    for top in yaml::entries(&name, &text)? {
+        if let Value::Map(entries) = &top.value {
+            let is_nested = entries.iter().any(|entry| matches!(entry.value, Value::Map(_)));
+            ensure!(
+                top.key != "namespaces" || !is_nested,
+                "{name}:{}: remove `namespaces:`; the names of the namespaces are the top level",
+                top.line
+            );
+            if !is_nested {
+                wanted.entry(top.key.clone()).or_default();
+            }
+            has_rule_lists |=
+                entries.iter().any(|entry| entry.key == RELABEL && matches!(entry.value, Value::Empty));
+        }
+        for Entry { key, line, value } in
+            top.flatten(|key| key.ends_with(".downsample") || key.ends_with(".retention_rules"))
+        {
+            let (namespace, setting) = key.rsplit_once('.').with_context(|| {
+                format!("{name}:{line}: `{key}` is not inside a namespace; indent it under `default:`")
+            })?;
+            let text = match &value {
+                // A limit can be any number of YAML, such as `1e6`.
+                Value::Scalar { inferred, .. }
+                    if setting.ends_with("_max") && inferred.parse::<u64>().is_ok() =>
+                {
+                    Ok(inferred.clone())
+                }
+                Value::List(_) if setting == RELABEL => {
+                    has_rule_lists = true;
+                    continue;
+                }
+                Value::Map(entries) if entries.is_empty() => continue,
+                Value::List(items) if items.is_empty() && LISTS[..2].contains(&setting) => {
+                    Ok("off".to_owned())
+                }
+                _ if LISTS.contains(&setting) => value.items(':').map(|items| items.join(",")),
+                _ => value.text().map(str::to_owned),
+            };
+            let text = text.map_err(|why| anyhow!("{name}:{line}: `{key}` {why}"))?;
+            wanted.entry(namespace.to_owned()).or_default().insert(setting.to_owned(), text);
+        }
+    }
+    if has_rule_lists {
+        for (namespace, lists) in yaml::parse::<BTreeMap<String, RuleLists>>(&name, &text)? {
+            if let Some(rules) = lists.write_relabel_configs.0 {
+                wanted
+                    .entry(namespace)
+                    .or_default()
+                    .insert(RELABEL.to_owned(), serde_json::to_string(&rules)?);
+            }
+        }
+    }
+    Ok(wanted)
+}
+
+#[derive(serde::Deserialize)]
+struct RuleLists {
+    #[serde(default)]
+    write_relabel_configs: RuleList,
+}
+
+/// Relabelling rules, unless they are missing or given as a scalar.
+#[derive(Default)]
+struct RuleList(Option<Vec<api::RelabelRule>>);
+
+impl<'de> Deserialize<'de> for RuleList {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<RuleList, D::Error> {
+        from.deserialize_any(RuleList(None))
+    }
+}
+
+impl<'de> Visitor<'de> for RuleList {
+    type Value = RuleList;
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("a list of rules, or `off`")
+    }
+    fn visit_bool<E>(self, _: bool) -> Result<RuleList, E> {
+        Ok(self)
+    }
+    fn visit_str<E>(self, _: &str) -> Result<RuleList, E> {
+        Ok(self)
+    }
+    fn visit_unit<E>(self) -> Result<RuleList, E> {
+        Ok(RuleList(Some(Vec::new())))
+    }
+    fn visit_seq<A: SeqAccess<'de>>(self, list: A) -> Result<RuleList, A::Error> {
+        Vec::deserialize(SeqAccessDeserializer::new(list))
+            .map(|rules| RuleList(Some(crate::relabel::convert(rules))))
+    }
+}
