@@ -98,12 +98,11 @@ pub(crate) fn descend(repository: &Repository, view: &View, job: &Job) -> Result
     })
 }
 
-/// Returns the backup in `repository` that `job` has restored completely, if any.
+/// Returns the backup in `repository` of which `job` has restored all series, if any.
 fn fully_restored(repository: &Repository, job: &Job) -> Result<Option<Manifest>> {
-    let everything = crate::service::selection(&api::RestoreBackup::default())?.encode();
     let is_complete = job.stage() == Stage::Finished
         && job.totals.problems.is_empty()
-        && job.restore.as_ref().is_some_and(|restore| restore.selection == everything);
+        && job.restore.as_ref().is_some_and(|restore| restore.namespace.is_empty());
     match Name::parse(&job.backup).filter(|_| is_complete).map(|name| repository.manifest(&name)) {
         None | Some(Err(Error::Damaged { .. })) => Ok(None),
         Some(manifest) => Ok(manifest?.filter(|manifest| manifest.indexes.len() == job.shards.len())),

@@ -264,7 +264,12 @@ mod tests {
         let arguments = [r#"write_relabel_configs=[{"regex":"007"}]"#, "retention=1d"].map(str::to_string);
         assert_eq!(from_file(&file).unwrap(), from_arguments("default".into(), &arguments).unwrap());
         std::fs::write(&file, "default:\n  retention: [1d]\n").unwrap();
-        assert!(from_file(&file).unwrap_err().to_string().contains("ns.yaml:2: expected a single value"));
+        assert!(
+            from_file(&file)
+                .unwrap_err()
+                .to_string()
+                .contains("ns.yaml:2: `default.retention` takes no list")
+        );
         std::fs::write(&file, "team.a:\n  retention: 1d\n").unwrap();
         assert_eq!(from_file(&file).unwrap(), from_arguments("team.a".into(), &arguments[1..]).unwrap());
         assert!(from_arguments("default".into(), &[]).is_err());

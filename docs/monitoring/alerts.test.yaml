@@ -190,3 +190,11 @@ tests:
         eval_time: 17m
         exp_samples:
           - { labels: '{alertname="SarsenBackupFailed", alertstate="firing"}', value: 1 }
+  - interval: 1m
+    input_series:
+      - { series: 'sarsen_storage_summary_days{state="due"}', values: '64x182' }
+    promql_expr_test:
+      - expr: count by (alertname, alertstate) (ALERTS)
+        eval_time: 182m
+        exp_samples:
+          - { labels: '{alertname="SarsenSummariesStuck", alertstate="firing"}', value: 1 }

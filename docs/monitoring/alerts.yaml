@@ -52,7 +52,7 @@ groups:
         annotations:
           summary: "The node refuses writes. Usually its disk is full: free space or shorten the retention."
       - alert: SarsenCondition
-        expr: 'sarsen_condition{condition!~"read_only|damage|retention_shortened|backup_overdue|alerts_undelivered"} > 0'
+        expr: 'sarsen_condition{condition!~"read_only|damage|retention_shortened|backup_overdue|alerts_undelivered|rules_failing|backup_failing"} > 0'
         for: 5m
         labels:
           severity: warning
@@ -163,3 +163,10 @@ groups:
           severity: warning
         annotations:
           summary: "The last backup job to {{ $labels.task }} failed. `sarsen backup status` names the objects."
+      - alert: SarsenSummariesStuck
+        expr: 'sarsen_storage_summary_days{state="due"} > 0 and changes(sarsen_storage_summary_days[1h]) == 0'
+        for: 180m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Summaries make no progress, so expired samples are kept. Check the memory and the disk."

@@ -3,17 +3,20 @@
 //! Actions carry the observed object UID or placement epoch as a precondition. If it is stale, the API server or the
 //! database rejects the request, and the next reconcile observes the new state.
 
-use crate::api::{Group, SarsenCluster, names};
+use crate::api::{Group, SarsenCluster, Storage, names};
 use crate::database::{self, Client as Database};
 use crate::observe::convert::RecordedTemplate;
 use crate::observe::{earlier_configs, identify, ready_ips};
-use crate::plan::{Action, Deletion, Identity, Note, Observed, Request, Shared};
+use crate::plan::{
+    Action, Deletion, Identity, Note, Observed, Request, Shared, format_bytes, protected_pods, volume_size,
+};
 use crate::render::security::{self, Origin};
 use crate::render::{self, variants};
 use crate::secrets;
 use hyper::Method;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim as Pvc, Pod, Secret};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::{DeleteParams, DynamicObject, Patch, PatchParams, PostParams, Preconditions};
 use kube::core::NamespaceResourceScope;
@@ -55,9 +58,9 @@ pub enum Error {
         /// Message fragment that names the owning cluster. Empty if no other cluster owns the object.
         owner: String,
     },
-    /// The database cannot use the location of backups.
+    /// The database cannot use a setting, such as the location of backups.
     #[error(transparent)]
-    Backups(database::Error),
+    Setting(database::Error),
 }
 
 impl Error {
@@ -85,14 +88,14 @@ impl Error {
             Error::Database(database::Error::Refused { .. })
             | Error::NoCertManager
             | Error::Mutated(_)
-            | Error::Backups(_) => Some(self.to_string()),
+            | Error::Setting(_) => Some(self.to_string()),
             _ => None,
         }
     }
 
     /// Returns whether the error is permanent: a retry would fail until the user changes something.
     pub fn is_permanent(&self) -> bool {
-        matches!(self, Error::Backups(_))
+        matches!(self, Error::Setting(_))
             || matches!(self, Error::Kube(kube::Error::Api(status)) if (400..500).contains(&status.code) && status.code != 429)
     }
 }
@@ -296,8 +299,8 @@ impl Executor<'_> {
         }
     }
 
-    /// Sets the labels of a pod or PVC, the token hash of a pod, and the annotations that protect a PVC or Secret from
-    /// pruning.
+    /// Sets the labels of a pod or PVC, the token hash of a pod, and the annotations that protect an object from pruning
+    /// or eviction.
     async fn mark(&self, object: &Shared) -> Result<(), Error> {
         let Shared { kind, name } = object;
         let found = self.any(kind).get_metadata(name).await?;
@@ -311,11 +314,15 @@ impl Executor<'_> {
         if let Some(instance) = instance.filter(|it| it.starts_with(&format!("{}-", self.observed.name))) {
             metadata["labels"] = json!(render::instance_labels(self.cluster, instance));
         }
-        if kind != "Pod" {
-            let missing = render::KEEP.into_iter().filter(|(key, _)| !found.annotations().contains_key(*key));
-            metadata["annotations"] = json!(BTreeMap::from_iter(missing));
-        } else if let Some(hash) = self.observed.wanted.token_hashes.get(name) {
-            metadata["annotations"] = json!({ names::TOKEN_HASH: hash });
+        let protection: &[_] = match kind.as_str() {
+            "Pod" if protected_pods(self.observed).contains(&name.as_str()) => &render::PINNED,
+            "Pod" => &[],
+            _ => &render::KEEP,
+        };
+        let missing = protection.iter().copied().filter(|(key, _)| !found.annotations().contains_key(*key));
+        metadata["annotations"] = json!(BTreeMap::from_iter(missing));
+        if let Some(hash) = self.observed.wanted.token_hashes.get(name).filter(|_| kind == "Pod") {
+            metadata["annotations"][names::TOKEN_HASH] = json!(hash);
         }
         let patch = Patch::Merge(json!({ "metadata": metadata }));
         self.any(kind).patch_metadata(name, &PatchParams::default(), &patch).await?;
@@ -380,7 +387,9 @@ impl Executor<'_> {
         group: &str,
         replaces: Option<&(String, String)>,
     ) -> Result<(), Error> {
-        let group = self.group(group)?;
+        let storage =
+            Storage { size: self.volume_size(group), ..self.cluster.spec.storage_of(group).clone() };
+        let group = &Group { storage: Some(storage), ..self.group(group)?.clone() };
         let mut notes = BTreeMap::new();
         if let Some((old, why)) = replaces {
             notes.insert(names::REPLACES.to_owned(), old.clone());
@@ -398,9 +407,13 @@ impl Executor<'_> {
         Ok(())
     }
 
+    fn volume_size(&self, group: &str) -> Quantity {
+        Quantity(format_bytes(volume_size(self.observed, &self.cluster.spec, group)))
+    }
+
     async fn expand(&self, instance: &str, uid: &str) -> Result<(), Error> {
         let claim = self.observed.claims.get(instance).ok_or_else(|| Error::Gone(instance.into()))?;
-        let size = &self.cluster.spec.storage_of(&claim.group).size;
+        let size = self.volume_size(&claim.group);
         let patch = json!({ "metadata": { "uid": uid }, "spec": { "resources": { "requests": { "storage": size } } } });
         self.patch::<Pvc>(&render::names::claim(instance), Patch::Merge(patch)).await
     }
@@ -427,13 +440,12 @@ impl Executor<'_> {
         self.patch::<Pod>(instance, Patch::Strategic(patch)).await
     }
 
-    /// Asks only one node, because each would wait for the same object store.
-    async fn call_backups(&self, operation: &str, body: serde_json::Value) -> Result<(), Error> {
-        let (ips, path) =
-            (ready_ips(self.observed.pods.values()), format!("/api/v1/admin/backups/{operation}"));
+    /// Asks only one node, because each would wait for the same object store, or refuse alike.
+    async fn call_one(&self, operation: &str, body: serde_json::Value) -> Result<(), Error> {
+        let (ips, path) = (ready_ips(self.observed.pods.values()), format!("/api/v1/admin/{operation}"));
         let ip = ips.first().ok_or(database::Error::NoReadyNode)?;
         let nodes = self.database.clone().with_timeout(BACKUPS_TIMEOUT);
-        nodes.post(ip, &path, &body).await.map(drop).map_err(Error::Backups)
+        nodes.post(ip, &path, &body).await.map(drop).map_err(Error::Setting)
     }
 
     async fn call_admin_api(&self, request: &Request) -> Result<(), Error> {
@@ -447,17 +459,20 @@ impl Executor<'_> {
             }
             Request::Restore(from) => {
                 return self
-                    .call_backups("restore", json!({ "location": from.location, "backup": from.backup }))
+                    .call_one("backups/restore", json!({ "location": from.location, "backup": from.backup }))
                     .await;
             }
-            Request::Schedule(None) => return self.call_backups("schedule", json!({ "every": "off" })).await,
+            Request::Schedule(None) => {
+                return self.call_one("backups/schedule", json!({ "every": "off" })).await;
+            }
             Request::Schedule(Some(it)) => {
                 let body = json!({
                     "location": it.location, "every": format!("{}s", it.interval_s), "keep": it.keep,
                     "bytes_per_second": it.bytes_per_second, "by": by,
                 });
-                return self.call_backups("schedule", body).await;
+                return self.call_one("backups/schedule", body).await;
             }
+            Request::Tenancy(mode) => return self.call_one("tenancy", json!({ "mode": mode })).await,
             Request::Cancel { job } => (&*format!("jobs/{job}/cancel"), json!({})),
             Request::Add { node } => ("cluster/add", json!({ "node": node, "by": by })),
             Request::Replace { old, new, lost, epoch } => {

@@ -183,6 +183,7 @@ async fn reconcile(guarded: Arc<Guarded>, context: Arc<Context>) -> Result<Actio
         Ok::<_, Error>(Observed { refusals: context.refusals.of(&key), ..observed })
     };
     let mut observed = observe(Freshness::Cached).await?;
+    crate::loss::relay(&context.client, context.observer.nodes(&key), cluster, &observed).await?;
     let mut plan = plan::plan(&observed);
     if plan.needs_fresh_read() {
         // Destructive actions must be planned from a fresh read, because the caches may be stale.

@@ -10,6 +10,7 @@ pub mod controller;
 pub mod database;
 pub mod drill;
 pub mod events;
+mod loss;
 pub mod manifests;
 #[cfg(test)]
 mod manual_tests;

@@ -2,6 +2,7 @@
 
 use crate::render::names::SECRET_KEY;
 use crate::render::security::{MONITOR_KEY, OPERATOR_KEY, Origin, Required};
+use common::tokens::{self, Grant, ROLES};
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
     KeyUsagePurpose,
@@ -15,8 +16,6 @@ use std::time::Duration;
 
 /// Validity of a generated certificate, in days. It is never renewed.
 const DAYS: u64 = 3650;
-/// The roles of client tokens.
-const ROLES: [&str; 3] = ["read", "write", "admin"];
 
 fn random() -> String {
     let mut bytes = [0; 24];
@@ -78,22 +77,11 @@ pub fn validate(required: &Required, data: &BTreeMap<String, Vec<u8>>) -> Result
     if let Some(key) = keys.iter().find(lacks) {
         return Err(format!("lacks the key {key}: add it"));
     }
-    let is_word = |value: &[u8]| !value.is_empty() && value.iter().all(u8::is_ascii_graphic);
     let value = |key: &str| keys.iter().any(|it| it == key).then(|| &data[key]);
     match (origin, value(SECRET_KEY), value("tls.crt").zip(value("tls.key"))) {
         (Origin::Variable, ..) => Ok(()),
-        (Origin::Tokens, ..) => {
-            data.iter().filter(|(key, _)| !key.starts_with('.')).try_for_each(|(key, token)| {
-                if !ROLES.iter().any(|role| key.split('-').next() == Some(role)) {
-                    return Err(format!(
-                        "has the key {key} without a role: rename it, for example to read-{key}"
-                    ));
-                }
-                let error = || format!("has an invalid token in {key}: use one word of ASCII characters");
-                is_word(token.trim_ascii()).then_some(()).ok_or_else(error)
-            })
-        }
-        (_, Some(token), _) if !is_word(token) || token.len() > 128 => {
+        (Origin::Tokens, ..) => validate_tokens(data),
+        (_, Some(token), _) if !tokens::is_valid(token) || token.len() > 128 => {
             Err("has an invalid token: use at most 128 ASCII characters, without spaces or a final newline"
                 .into())
         }
@@ -102,6 +90,25 @@ pub fn validate(required: &Required, data: &BTreeMap<String, Vec<u8>>) -> Result
         }
         _ => Ok(()),
     }
+}
+
+/// Like [`validate`], for the Secret with the client tokens.
+pub fn validate_tokens(data: &BTreeMap<String, Vec<u8>>) -> Result<(), String> {
+    let mut namespaces = BTreeMap::new();
+    for (key, token) in data.iter().filter(|(key, _)| !key.starts_with('.')) {
+        let Grant { namespace, .. } =
+            Grant::parse(key).map_err(|why| format!("has the key {key}, which {why}"))?;
+        namespace
+            .map_or(Ok(()), model::namespace::check_name)
+            .map_err(|why| format!("has the key {key}, but {why}"))?;
+        if !tokens::is_valid(token.trim_ascii()) {
+            return Err(format!("has an invalid token in {key}: use one word of ASCII characters"));
+        }
+        if *namespaces.entry(token.trim_ascii()).or_insert(namespace) != namespace {
+            return Err(format!("has the token of {key} for other namespaces too: use two tokens"));
+        }
+    }
+    Ok(())
 }
 
 /// Returns whether `key` is the private key of the first certificate in `chain`. Both are in PEM format.
@@ -133,6 +140,10 @@ mod tests {
             (1, "grafana", "0123", "read-grafana"),
             (1, "read-grafana", "01 23", "invalid token in read-grafana"),
             (1, "read-grafana", "0123\n", ""),
+            (1, "ns.team-a.write", "0123", ""),
+            (1, "ns.team-a.wirte", "0123", "ns.NAMESPACE.write"),
+            (1, "ns..write", "0123", "not a valid namespace"),
+            (1, "ns.team-a.write", &generated[1]["write"], "use two tokens"),
             (2, "tls.key", &pair()["tls.key"], "no matching certificate"),
             (2, "tls.crt", "damaged", "no matching certificate"),
             (2, "other", "", ""),

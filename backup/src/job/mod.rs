@@ -325,10 +325,10 @@ impl Worker {
                     .iter()
                     .try_for_each(|shard| self.check(repository, name, &manifest, *shard, &mut totals))?;
                 manifest.problems = totals.problems.clone();
-                let Manifest { cluster, lineage, nodes, loss, .. } =
+                let Manifest { cluster, lineage, nodes, loss, ancestors, .. } =
                     self.control.retry(|| lineage::descend(repository, view, job))?;
                 let metadata = self.shards.metadata()?;
-                let manifest = Manifest { cluster, lineage, nodes, loss, ..manifest };
+                let manifest = Manifest { cluster, lineage, nodes, loss, ancestors, ..manifest };
                 self.control.retry(|| {
                     // The checks and retries take long, so there may be more deletions by now.
                     let Some((view, now)) = self.current().filter(|(_, now)| now.attempt == job.attempt)

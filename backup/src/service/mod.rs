@@ -3,8 +3,6 @@
 mod plan;
 mod probe;
 
-pub(crate) use plan::selection;
-
 use crate::control::Control;
 use crate::format::Name;
 use crate::job::{self, Worker};

@@ -26,7 +26,7 @@ struct Plan {
 }
 
 /// Returns the deletion that would remove the rows that a request restores.
-pub(crate) fn selection(request: &api::RestoreBackup) -> Result<Deletion> {
+fn selection(request: &api::RestoreBackup) -> Result<Deletion> {
     let time = |text: &Option<String>, default: i64| match text {
         None => Ok(default),
         Some(text) => common::time::parse_time(text)

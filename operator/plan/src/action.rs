@@ -22,7 +22,7 @@ pub enum Action {
     CreateClaim { instance: String, group: String, replaces: Option<(String, String)> },
     /// Updates the annotations of an instance's PVC.
     Note { instance: String, uid: String, note: Note },
-    /// Raises the storage request of a PVC to the size in the spec.
+    /// Raises the storage request of a PVC to [`crate::volume_size`].
     ExpandClaim { instance: String, uid: String },
     /// Deletes a PVC if it still has the resource `version`. A later annotation may be a reason to keep it.
     DeleteClaim { instance: String, uid: String, version: String, why: String },
@@ -131,6 +131,8 @@ pub enum Request {
     Restore(RestoreFrom),
     /// Sets or ends the schedule of backups.
     Schedule(Option<Schedule>),
+    /// Sets the meaning of the tenant header.
+    Tenancy(String),
 }
 
 impl Action {
@@ -142,7 +144,11 @@ impl Action {
             Action::DeleteClaim { .. } | Action::DeleteShared(_) | Action::RemoveFinalizer => true,
             Action::Admin(request) => !matches!(
                 request,
-                Request::Add { .. } | Request::Cancel { .. } | Request::Restore(_) | Request::Schedule(_)
+                Request::Add { .. }
+                    | Request::Cancel { .. }
+                    | Request::Restore(_)
+                    | Request::Schedule(_)
+                    | Request::Tenancy(_)
             ),
             _ => false,
         }
@@ -176,7 +182,7 @@ impl Action {
     pub fn subject(&self) -> Subject {
         let about = match self {
             Action::AddFinalizer | Action::RemoveFinalizer | Action::CreateToken => "",
-            Action::Admin(Request::Restore(_) | Request::Schedule(_)) => "",
+            Action::Admin(Request::Restore(_) | Request::Schedule(_) | Request::Tenancy(_)) => "",
             // Objects of several kinds have the cluster's name.
             Action::Apply(object) | Action::DeleteShared(object) | Action::Mark(object) => {
                 &format!("{}/{}", object.kind, object.name)
@@ -231,6 +237,7 @@ impl Action {
             Action::Admin(Request::Heal { .. }) => "database_heal",
             Action::Admin(Request::Restore(_)) => "database_restore",
             Action::Admin(Request::Schedule(_)) => "database_schedule",
+            Action::Admin(Request::Tenancy(_)) => "database_tenancy",
         }
     }
 }
@@ -274,6 +281,7 @@ impl fmt::Display for Action {
             Action::Admin(Request::Restore(from)) => write!(f, "restore the database from {}", from.location),
             Action::Admin(Request::Schedule(Some(it))) => write!(f, "schedule backups to {}", it.location),
             Action::Admin(Request::Schedule(None)) => f.write_str("end the schedule of backups"),
+            Action::Admin(Request::Tenancy(mode)) => write!(f, "set the tenancy to {mode}"),
         }
     }
 }
@@ -305,6 +313,8 @@ pub enum Reason {
     Busy,
     /// A shard would be left without a majority of live replicas.
     QuorumLost,
+    /// A restart would make requests fail, because another node has a problem.
+    Impaired,
     /// Too many machines are unavailable.
     TooManyAway,
     /// All machines of a group are unavailable.
@@ -358,6 +368,7 @@ impl Reason {
             Reason::Lease => "LeaseHeld",
             Reason::Busy => "Busy",
             Reason::QuorumLost => "QuorumLost",
+            Reason::Impaired => "Impaired",
             Reason::TooManyAway => "TooManyAway",
             Reason::ZoneAway => "ZoneAway",
             Reason::NoCapacity => "NoCapacity",

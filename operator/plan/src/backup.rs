@@ -5,8 +5,30 @@
 
 use super::action::{Action, Reason, Request};
 use super::draft::Draft;
-use super::observed::{Restore, Schedule};
-use operator_resources::Backup;
+use super::observed::{Database, Restore, Schedule};
+use operator_resources::{Backup, ClusterSpec};
+
+impl Database {
+    /// Returns whether the restore of `spec.restoreFrom` is due or running. Settings and rules wait for it.
+    pub fn is_restoring(&self, spec: &ClusterSpec) -> bool {
+        let restore = self.backups.restore.as_ref();
+        spec.restore_from.is_some() && restore.map_or(!self.has_data, |it| matches!(it, Restore::Running(_)))
+    }
+}
+
+/// Returns the reason why the scheduled backups fail, if they do.
+pub fn failure(draft: &Draft, database: &Database) -> Option<String> {
+    let backups = &database.backups;
+    let refusal = draft.observed.refusals.get(&Action::Admin(Request::Schedule(None)).subject());
+    let is_overdue = backups
+        .schedule
+        .as_ref()
+        .zip(backups.last)
+        .is_some_and(|(schedule, last)| (draft.observed.now - last) / 2000 > schedule.interval_s as i64);
+    (refusal.filter(|it| it.is_permanent).map(|it| it.message.clone()))
+        .or_else(|| backups.failure.clone())
+        .or_else(|| is_overdue.then(|| "the last good backup is more than two intervals old".into()))
+}
 
 /// Returns whether the database must be restored before clients may write.
 pub fn awaits_restore(draft: &Draft) -> bool {

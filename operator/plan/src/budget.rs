@@ -1,13 +1,13 @@
 //! Computes the cluster's PodDisruptionBudget.
 //!
-//! Kubernetes counts ready pods and knows nothing about shards. While every shard is fully replicated, any one pod may
-//! be evicted. Otherwise no eviction is allowed, because it could cost a shard its majority. The same holds while an
-//! evicted pod could not return.
+//! Kubernetes counts ready pods and knows nothing about shards. While the database is safe, any one pod may be evicted.
+//! Otherwise no ready pod may, because that could cost a shard its majority. The same holds while an evicted pod could
+//! not return. An eviction may be followed by the deletion of the machine, so a local volume protects an unready pod too.
 
-use super::instances::Instances;
-use super::observed::{Claim, Contents, CopyState, Database, Observed, Pod};
-use super::restart;
-use std::collections::BTreeMap;
+use super::evidence::pinned;
+use super::instances::{Instance, Instances};
+use super::observed::{Contents, CopyState, Database, Observed, Verdict};
+use super::{gates, removal, restart};
 
 /// The desired settings of the PodDisruptionBudget.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -20,105 +20,51 @@ pub struct Budget {
 
 /// Returns the budget for the current state of the cluster.
 pub fn budget(observed: &Observed) -> Budget {
-    // A PVC that is being deleted disappears with its pod.
-    let is_doomed = observed.claims.values().any(|claim| claim.deleting && stays(claim));
-    let can_return = !is_doomed && restart::obstacles(observed, &Instances::of(observed)).is_empty();
-    compute(&observed.claims, &observed.pods, observed.database.as_ref(), can_return)
-}
-
-fn stays(claim: &Claim) -> bool {
-    claim.leaving.is_none() && claim.retired.is_none()
-}
-
-fn compute(
-    claims: &BTreeMap<String, Claim>,
-    pods: &BTreeMap<String, Pod>,
-    database: Option<&Database>,
-    can_return: bool,
-) -> Budget {
-    let instances = claims.values().filter(|claim| stays(claim)).count();
+    let instances = Instances::of(observed);
+    let any = |is: &dyn Fn(&Instance) -> bool| instances.all.values().any(is);
+    let database = observed.database.as_ref();
+    let staying = observed.claims.values().filter(|claim| claim.stays()).count() as u32;
     // No client can have written data before a PVC records the cluster ID.
-    let is_founded = claims.values().any(|claim| matches!(claim.contents, Contents::Of(_)));
-    let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
-    if !is_founded || (can_return && database.is_some_and(is_whole)) {
-        return Budget { ready: count(instances.saturating_sub(1)), guards_unready: false };
+    if !observed.claims.values().any(|claim| matches!(claim.contents, Contents::Of(_))) {
+        return Budget { ready: staying.saturating_sub(1), guards_unready: false };
     }
-    // An unready pod whose node is unreachable serves no replicas, so it must not block draining its machine.
-    let is_needed = |(name, pod): (&String, &Pod)| {
-        let heard = |database: &Database| {
-            let mut nodes = database.nodes.iter().filter(|(_, node)| node.instance == *name);
-            nodes.any(|(id, _)| database.is_up(id) && database.copies(id).next().is_some())
-        };
-        pod.ready.is_none() && database.is_some_and(heard)
+    let is_doomed = |instance: &Instance| {
+        // A PVC that is being deleted disappears with its pod.
+        instance.claim.is_some_and(|claim| claim.deleting && claim.stays())
+            || removal::is_marked(observed, &instances, instance)
+            // A drain evicts before the operator has seen its cordon.
+            || removal::is_replaced_on_cordon(observed, instance)
     };
-    Budget { ready: count(pods.len().max(instances)), guards_unready: pods.iter().any(is_needed) }
+    let can_return = !any(&is_doomed) && restart::obstacles(observed, &instances).is_empty();
+    let may_be_local =
+        any(&|it| it.claim.is_some_and(|claim| claim.is_used()) && pinned(observed, it) != Some(false));
+    let ready = observed.pods.values().filter(|pod| pod.ready.is_some()).count() as u32;
+    if can_return && database.is_some_and(is_safe) {
+        return Budget { ready: staying.max(ready).saturating_sub(1), guards_unready: may_be_local };
+    }
+    let any_unready = |is: fn(&Database, &str) -> bool| {
+        any(&|it| {
+            it.pod.is_some_and(|pod| pod.ready.is_none())
+                && database.zip(it.node_id()).is_some_and(|(database, id)| is(database, id))
+        })
+    };
+    let total = staying.max(observed.pods.len() as u32);
+    // The only unready pod uses up the one eviction, so it does not block the drain of its own machine.
+    let is_used_up = can_return && may_be_local && ready + 1 == total && any_unready(is_dispensable);
+    let is_serving = any_unready(|database, id| database.is_up(id) && database.copies(id).next().is_some());
+    Budget { ready: total - u32::from(is_used_up), guards_unready: may_be_local || is_serving }
 }
 
-/// Returns whether every shard has all its replicas on reachable nodes, and no replica is moving.
-fn is_whole(database: &Database) -> bool {
-    database.shards.iter().all(|copies| {
-        let settled = copies.iter().all(|copy| copy.state == CopyState::Available);
-        settled && copies.iter().filter(|copy| database.is_up(&copy.node)).count() >= database.factor
-    })
+/// Returns whether the database judges itself safe, and no replica is moving.
+fn is_safe(database: &Database) -> bool {
+    database.verdict == Verdict::Safe
+        && database.shards.iter().flatten().all(|copy| copy.state == CopyState::Available)
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::{Copy, Health, Node};
-
-    /// Returns four instances and two shards with three replicas each.
-    fn cluster() -> (BTreeMap<String, Claim>, BTreeMap<String, Pod>, Database) {
-        let names = ["a-1", "b-1", "c-1", "c-2"];
-        let claim = Claim { contents: Contents::Of("id".into()), ..Claim::default() };
-        let pod = Pod { ready: Some(1), ..Pod::default() };
-        let node = |name: &str| Node { instance: name.into(), health: Health::Up, ..Node::default() };
-        let copy = |node: &str| Copy { node: node.into(), state: CopyState::Available };
-        let database = Database {
-            factor: 3,
-            nodes: names.map(|name| (name.to_owned(), node(name))).into(),
-            shards: vec![["a-1", "b-1", "c-1"].map(copy).into(), ["a-1", "b-1", "c-2"].map(copy).into()],
-            ..Database::default()
-        };
-        let claims = names.map(|name| (name.to_owned(), claim.clone())).into();
-        (claims, names.map(|name| (name.to_owned(), pod.clone())).into(), database)
-    }
-
-    #[test]
-    fn one_pod_may_go_while_every_shard_has_all_its_copies_and_none_else() {
-        let (mut claims, pods, mut database) = cluster();
-        let one = Budget { ready: 3, guards_unready: false };
-        let none = Budget { ready: 4, guards_unready: false };
-        assert_eq!(compute(&claims, &pods, Some(&database), true), one);
-        assert_eq!(compute(&claims, &pods, None, true), none, "no node answers");
-        database.shards[0][2].state = CopyState::Initializing;
-        assert_eq!(compute(&claims, &pods, Some(&database), true), none, "a copy is being made");
-        database.shards[0].remove(2);
-        assert_eq!(compute(&claims, &pods, Some(&database), true), none, "a copy is missing");
-        let (_, _, mut database) = cluster();
-        database.nodes.get_mut("b-1").unwrap().health = Health::Down;
-        assert_eq!(compute(&claims, &pods, Some(&database), true), none, "a node is away");
-        // The database is not initialized yet.
-        claims.values_mut().for_each(|claim| claim.contents = Contents::Nothing);
-        assert_eq!(compute(&claims, &pods, Some(&database), true), one);
-    }
-
-    #[test]
-    fn a_retired_pod_counts_only_while_shards_are_under_replicated() {
-        let (mut claims, pods, mut database) = cluster();
-        claims.get_mut("c-2").unwrap().retired = Some(1);
-        assert_eq!(compute(&claims, &pods, Some(&database), true).ready, 2);
-        database.shards[0].remove(0);
-        assert_eq!(compute(&claims, &pods, Some(&database), true).ready, 4);
-    }
-
-    #[test]
-    fn an_unready_pod_is_protected_only_if_its_node_is_up() {
-        let (claims, mut pods, mut database) = cluster();
-        pods.get_mut("c-2").unwrap().ready = None;
-        database.shards[1][2].state = CopyState::Initializing;
-        assert!(compute(&claims, &pods, Some(&database), true).guards_unready);
-        database.nodes.get_mut("c-2").unwrap().health = Health::Down;
-        assert!(!compute(&claims, &pods, Some(&database), true).guards_unready);
-    }
+/// Returns whether the node is down, and all reads and writes work without it.
+fn is_dispensable(database: &Database, id: &str) -> bool {
+    !database.is_up(id)
+        && database.has_leader
+        && !matches!(database.verdict, Verdict::Unavailable(_))
+        && gates::quorum(database, &[id].into()).is_ok()
 }

@@ -8,7 +8,7 @@ use super::instances::{Instance, Instances, Role};
 use super::observed::{
     Claim, ClaimPhase, Contents, Health, Host, Machine, Membership, Node, Observed, TroubleKind, Volume,
 };
-use super::restore;
+use super::{problems, removal, restore};
 use operator_resources::{FailurePolicy, Span, names};
 
 /// Evidence that an instance is lost.
@@ -44,6 +44,8 @@ pub enum Kind {
     VolumeUnreachable,
     /// The machine is not ready, and the other database nodes cannot reach the instance.
     MachineSilent,
+    /// The machine is marked for removal, and the instance is down, so it cannot hand over its data.
+    MachineLeaving,
 }
 
 impl Kind {
@@ -56,6 +58,7 @@ impl Kind {
             Kind::MachineGone => "NodeGone",
             Kind::VolumeUnreachable => "VolumeUnreachable",
             Kind::MachineSilent => "NodeNotReady",
+            Kind::MachineLeaving => "NodeLeaving",
         }
     }
 
@@ -64,7 +67,7 @@ impl Kind {
         match self {
             Kind::Requested | Kind::OutOfService => Span(0),
             Kind::VolumeLost | Kind::MachineGone => policy.node_gone_grace,
-            Kind::VolumeUnreachable => policy.pending_volume_grace,
+            Kind::VolumeUnreachable | Kind::MachineLeaving => policy.pending_volume_grace,
             Kind::MachineSilent => policy.node_not_ready_grace,
         }
     }
@@ -124,7 +127,35 @@ pub fn evidence(observed: &Observed, instances: &Instances, instance: &Instance)
     if is_silent(object?, instance) {
         return found(Kind::MachineSilent, silent(name.unwrap_or_default()));
     }
+    if instance.is_placed() && instance.is_down() && removal::is_marked(observed, instances, instance) {
+        return found(
+            Kind::MachineLeaving,
+            format!("machine {} is marked for removal, and the instance is down", name?),
+        );
+    }
     None
+}
+
+/// Returns whether a recorded suspicion has no evidence now only because a status request went unanswered.
+pub fn is_unanswered(observed: &Observed, instances: &Instances, instance: &Instance, why: &str) -> bool {
+    let pod = instance.pod.filter(|pod| pod.machine.is_some());
+    if why == Kind::VolumeLost.word() {
+        pod.is_some_and(|pod| !pod.containers_ready)
+    } else if why == Kind::MachineSilent.word() {
+        let needs_machine = pod.is_some() || pinned(observed, instance) != Some(false);
+        !instance.is_up() && needs_machine && instances.machine_is_away(instance)
+    } else {
+        why == Kind::MachineLeaving.word()
+            && !instance.is_up()
+            && removal::is_marked(observed, instances, instance)
+    }
+}
+
+/// Returns whether a PVC records that its volume is destroyed, and not merely unreachable, or the user has given it up.
+pub fn is_gone_for_good(claim: &Claim) -> bool {
+    let kinds = [Kind::OutOfService, Kind::VolumeLost, Kind::MachineGone, Kind::VolumeUnreachable];
+    claim.replace
+        || claim.suspect.as_ref().is_some_and(|suspect| kinds.map(Kind::word).contains(&&*suspect.why))
 }
 
 /// Returns whether the pod that showed the loss of the volume was deleted for the instance's replacement.
@@ -215,7 +246,13 @@ pub fn trouble(observed: &Observed, instance: &Instance) -> Option<String> {
     };
     let unused = instance.claim.filter(is_unused).filter(|_| observed.volumes.is_none());
     let unused = unused.map(|_| format!("; it has no data yet, so if its volume is local: {replace}"));
-    Some(format!("{name} cannot be scheduled: {message}{}", occupant.or(unused).unwrap_or_default()))
+    let is_new = instance.claim.is_some_and(|claim| claim.volume.is_none());
+    let shortage =
+        problems::shortage(observed, instance.group).filter(|_| is_new).map(|it| format!("; {it}"));
+    Some(format!(
+        "{name} cannot be scheduled: {message}{}",
+        occupant.or(unused).or(shortage).unwrap_or_default()
+    ))
 }
 
 /// Returns the instance's last machine. Uses the identity recorded on the PVC, unless the pod is now on a machine with

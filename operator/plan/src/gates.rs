@@ -2,7 +2,7 @@
 
 use super::action::Reason;
 use super::instances::{Instance, Instances, Role};
-use super::observed::{Copy, CopyState, Database, Health, Node, NodeState, Observed};
+use super::observed::{Copy, CopyState, Database, Health, Node, NodeState, Observed, Verdict};
 use operator_resources::{ClusterSpec, FailureMode, Topology};
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ pub fn database(observed: &Observed) -> Result<&Database, (Reason, String)> {
         return Err((Reason::DatabaseSilent, "no database node is reachable".into()));
     };
     if !database.has_leader {
-        let message = "the database's control plane has no leader: most of its voters are unavailable; bring back one of them, or see `sarsen cluster accept-loss`";
+        let message = "the database's control plane has no leader: most of its voters are unavailable; bring back one of them, or see `kubectl sarsen accept-loss`";
         return Err((Reason::DatabaseSilent, message.into()));
     }
     if !database.holds_lease {
@@ -38,8 +38,25 @@ pub fn quorum(database: &Database, without: &BTreeSet<&str>) -> Gate {
     let message = format!("{short} of {total} shards would have fewer than {majority} live copies");
     Err((
         Reason::QuorumLost,
-        format!("{message}; bring back one of the unavailable nodes, or see `sarsen cluster accept-loss`"),
+        format!("{message}; bring back one of the unavailable nodes, or see `kubectl sarsen accept-loss`"),
     ))
+}
+
+/// Like [`quorum`] for a restart of `next`, but nodes that are more impaired than it do not count either.
+pub fn unimpaired_quorum(database: &Database, without: &BTreeSet<&str>, next: &Instance) -> Gate {
+    let counts = |copy: &&Copy| {
+        !without.contains(&*copy.node) && database.nodes[&copy.node].impairment <= next.impairment()
+    };
+    let mut affected =
+        database.shards.iter().filter(|copies| copies.iter().any(|copy| Some(&*copy.node) == next.node_id()));
+    if affected.all(|copies| database.live(copies).filter(counts).count() > database.factor / 2) {
+        return Ok(());
+    }
+    let cause = match &database.verdict {
+        Verdict::Safe => "another node has a problem",
+        Verdict::Degraded(summary) | Verdict::Unavailable(summary) => summary,
+    };
+    Err((Reason::Impaired, format!("{} is needed for a majority: {cause}", next.name)))
 }
 
 /// Checks that all nodes other than `without` are reachable, ignoring standby and lost nodes.
@@ -165,6 +182,22 @@ pub fn zone(observed: &Observed, spec: &ClusterSpec, group: &str) -> Gate {
     }
     let next = "its copies will be rebuilt in the other groups after failurePolicy.zoneLossGrace";
     Err((Reason::ZoneAway, format!("all machines of group {group} are unavailable; {next}")))
+}
+
+/// Like [`zone`], but passes if the group has no machines at all and still needs a replacement. An autoscaler may add
+/// one for the pending pod.
+pub fn zone_for_replacement(
+    observed: &Observed,
+    spec: &ClusterSpec,
+    instances: &Instances,
+    group: &str,
+) -> Gate {
+    let awaits_machine = spec.group(group).is_some_and(|it| {
+        super::problems::of_group(observed, it)
+            .is_some_and(|machines| machines.iter().all(|it| it.out_of_service))
+            && instances.members(group).count() <= it.nodes as usize
+    });
+    if awaits_machine { Ok(()) } else { zone(observed, spec, group) }
 }
 
 /// Returns whether all machines in the group's topology are unavailable. Returns false if that is unknown.

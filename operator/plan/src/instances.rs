@@ -1,7 +1,8 @@
 //! Joins PVCs, pods, database nodes and machines into instances, by name.
 
 use super::observed::{
-    Claim, Copy, CopyState, Database, Health, Leaving, Machine, Node, NodeState, Observed, Pod, Replaces,
+    Claim, Copy, CopyState, Database, Health, Impairment, Leaving, Machine, Node, NodeState, Observed, Pod,
+    Replaces,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -157,6 +158,15 @@ impl<'a> Instance<'a> {
     /// Returns whether the database reports the node as up.
     pub fn is_up(&self) -> bool {
         self.node.is_some_and(|(_, node)| node.health == Health::Up)
+    }
+
+    pub fn impairment(&self) -> Impairment {
+        self.node.map_or(Impairment::None, |(_, node)| node.impairment)
+    }
+
+    /// Returns whether the node responds, but rejects writes.
+    pub fn refuses_writes(&self) -> bool {
+        self.is_up() && self.impairment() == Impairment::ReadOnly
     }
 
     /// Returns whether the database reports the node as down, or does not know the node.

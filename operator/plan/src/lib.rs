@@ -42,6 +42,7 @@ mod instances;
 mod observed;
 mod problems;
 mod quantity;
+mod removal;
 mod replace;
 mod restart;
 mod restore;
@@ -57,12 +58,15 @@ mod tests;
 
 pub use action::{Action, Deferral, Deletion, Event, Identity, Note, Reason, Request, Subject};
 pub use budget::{Budget, budget};
+pub use evidence::is_gone_for_good;
 pub use instances::group_of;
 pub use instances::{Instance, Instances, Role};
 pub use observed::*;
-pub use quantity::{bytes, thousandths};
+pub use quantity::{bytes, format_bytes, thousandths};
+pub use removal::protected_pods;
 pub use restore::fork_hash;
 pub use status::condition_of;
+pub use storage::volume_size;
 
 use draft::Draft;
 use operator_resources::ClusterStatus;
@@ -155,6 +159,7 @@ fn advance(draft: &mut Draft) {
     scale::clear(draft);
     creation::advance(draft);
     replace::advance(draft);
+    removal::advance(draft);
     free::advance(draft);
     collect::advance(draft);
     zone::heal(draft);
@@ -169,10 +174,22 @@ fn advance(draft: &mut Draft) {
     check::collect(draft);
     drill::disrupt(draft);
     backup::advance(draft);
+    tenancy(draft);
     scale::pods(draft);
     scale::gates(draft);
     if let Some(surplus) = observed.wanted.surplus.first().filter(|_| !draft.is_disruptive()) {
         draft.act(Action::DeleteShared(surplus.clone()));
+    }
+}
+
+/// Applies `spec.tenancy`. A restore brings the backup's settings, so this waits for its end.
+fn tenancy(draft: &mut Draft) {
+    let Some(database) = draft.observed.database.as_ref().filter(|it| it.has_leader) else { return };
+    if let (Some(wanted), Some(actual)) = (&draft.spec.tenancy, &database.tenancy)
+        && wanted != actual
+        && !database.is_restoring(draft.spec)
+    {
+        draft.act(Action::Admin(Request::Tenancy(wanted.clone())));
     }
 }
 

@@ -165,6 +165,11 @@ pub struct Claim {
 }
 
 impl Claim {
+    /// Returns whether the instance is neither leaving nor retired.
+    pub fn stays(&self) -> bool {
+        self.leaving.is_none() && self.retired.is_none()
+    }
+
     /// Returns whether the volume may hold client data or the identity of a node.
     pub fn is_used(&self) -> bool {
         self.contents != Contents::Nothing || self.node_id.is_some()
@@ -359,6 +364,8 @@ pub struct Machine {
     /// Whether the Node has the out-of-service taint.
     pub out_of_service: bool,
     pub cordoned: bool,
+    /// Whether the Node has a deletion timestamp.
+    pub deleting: bool,
     /// The taints that keep new pods off the machine.
     pub taints: Vec<Taint>,
     /// Allocatable amount by resource name. Empty if unknown.
@@ -414,6 +421,29 @@ pub struct Database {
     /// Whether this operator holds the lease that entitles it to heal the database.
     pub holds_lease: bool,
     pub backups: Backups,
+    pub verdict: Verdict,
+    /// Read only if the spec sets it.
+    pub tenancy: Option<String>,
+}
+
+/// The database's own judgement of its safety, with its explanation.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub enum Verdict {
+    #[default]
+    Safe,
+    Degraded(String),
+    /// Some reads or writes fail.
+    Unavailable(String),
+}
+
+/// A node's part in the [`Verdict`], ordered from best to worst.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Impairment {
+    #[default]
+    None,
+    /// For example, the node has damaged samples, or stores no new series.
+    Partial,
+    ReadOnly,
 }
 
 /// The state of a database's backups.
@@ -422,6 +452,8 @@ pub struct Backups {
     pub schedule: Option<Schedule>,
     /// Start time of the last good backup.
     pub last: Option<Ms>,
+    /// The reason why the latest backup or prune fails.
+    pub failure: Option<String>,
     /// The latest restore.
     pub restore: Option<Restore>,
 }
@@ -452,6 +484,9 @@ pub struct Node {
     pub instance: String,
     pub state: NodeState,
     pub health: Health,
+    pub impairment: Impairment,
+    /// Used space on the volume, or 0 if unknown.
+    pub bytes_used: u64,
     /// Number of other live nodes that recently heard from this node, and the total number of nodes that could report
     /// on it.
     pub seen_by: Option<(u32, u32)>,

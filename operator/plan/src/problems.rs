@@ -24,8 +24,6 @@ pub fn problems(observed: &Observed, spec: &ClusterSpec, instances: &Instances) 
             let found = [
                 size(spec, instances, group),
                 class(observed, spec, group),
-                machines(observed, instances, group),
-                room(observed, spec, instances, group),
                 fit(observed, spec, instances, group),
             ];
             problems.extend(found.into_iter().flatten().map(|what| format!("group {}: {what}", group.name)));
@@ -67,7 +65,7 @@ fn class(observed: &Observed, spec: &ClusterSpec, group: &Group) -> Option<Strin
 }
 
 /// Returns the machines that match the group's topology.
-fn of_group<'a>(observed: &'a Observed, group: &Group) -> Option<Vec<&'a Machine>> {
+pub fn of_group<'a>(observed: &'a Observed, group: &Group) -> Option<Vec<&'a Machine>> {
     let matches = |machine: &&Machine| group.topology.iter().all(|it| machine.has(&it.key, &it.values));
     Some(observed.machines.as_ref()?.values().filter(matches).collect())
 }
@@ -77,12 +75,17 @@ pub fn place(topology: &Topology) -> String {
     format!("{}={}", topology.key, topology.values.join(" or "))
 }
 
-fn machines(observed: &Observed, instances: &Instances, group: &Group) -> Option<String> {
+/// Describes the machines that a group lacks. The spec stays valid, because an autoscaler adds them for pending pods.
+pub fn shortage(observed: &Observed, group: &str) -> Option<String> {
+    let spec = observed.spec.as_ref()?;
+    let group = spec.group(group)?;
+    machines(observed, group).or_else(|| room(observed, spec, group))
+}
+
+fn machines(observed: &Observed, group: &Group) -> Option<String> {
     let topology = group.topology.as_ref()?;
     let there = of_group(observed, group)?.len();
-    // If the group already has its instances, temporarily missing machines do not make the spec invalid.
-    let members = instances.members(&group.name).count();
-    if there >= group.nodes as usize || members >= group.nodes as usize {
+    if there >= group.nodes as usize {
         return None;
     }
     let (wanted, key, place) = (group.nodes, &topology.key, place(topology));
@@ -130,11 +133,8 @@ pub fn lacks(template: &Template, machine: &Machine) -> Option<String> {
     })
 }
 
-/// Returns an error if the group needs a new pod and none of its machines could run it.
-fn room(observed: &Observed, spec: &ClusterSpec, instances: &Instances, group: &Group) -> Option<String> {
-    if instances.members(&group.name).count() >= group.nodes as usize {
-        return None;
-    }
+/// Returns a message if none of the group's machines could run a pod.
+fn room(observed: &Observed, spec: &ClusterSpec, group: &Group) -> Option<String> {
     let mut machines = of_group(observed, group)?.into_iter();
     let template = spec.template(&group.name);
     let first = lacks(&template, machines.next()?)?;

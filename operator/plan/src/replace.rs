@@ -11,11 +11,11 @@
 
 use super::action::{Action, Deletion, Note, Reason, Request};
 use super::draft::Draft;
-use super::evidence::{Kind, Remedy, pinned, trouble};
+use super::evidence::{Kind, Remedy, is_unanswered, pinned, trouble};
 use super::gates;
 use super::instances::{Instance, Role};
 use super::observed::{Health, Leaving, NodeState};
-use super::storage;
+use super::{removal, storage};
 use std::collections::BTreeSet;
 
 /// Records new evidence of loss on PVCs, which starts the grace period, and clears evidence that no longer applies.
@@ -34,6 +34,8 @@ pub fn suspect(draft: &mut Draft) {
                 if draft.note(&instance, Note::Suspect(found.kind.word().into())) {
                     draft.event_on_success(instance.name, true, "InstanceSuspect", message);
                 }
+            }
+            (None, Some(noted)) if is_unanswered(draft.observed, &draft.instances, &instance, &noted.why) => {
             }
             (None, Some(_)) if instance.role != Role::Retired => {
                 let message = match has_left(draft, &instance) {
@@ -137,7 +139,7 @@ fn may_replace(draft: &mut Draft, old: &Instance, mode: gates::Gate, requested: 
     let gates = [
         mode,
         gates::database(observed).map(drop),
-        gates::zone(observed, spec, old.group),
+        gates::zone_for_replacement(observed, spec, &draft.instances, old.group),
         infrastructure.map_err(|(reason, message)| (reason, format!("{message}, {advice}"))),
         gates::concurrency(spec, observed.database.as_ref(), &draft.instances, old),
         keeps_quorum(draft, old),
@@ -151,7 +153,12 @@ pub fn make(draft: &mut Draft, old: &Instance, why: &str) {
     let message = format!("creating {instance} to replace {} ({why})", old.name);
     let replaces = Some((old.name.into(), why.into()));
     if draft.act(Action::CreateClaim { instance, group: old.group.into(), replaces }) {
-        draft.event_on_success(old.name, why != storage::GROWTH, "ReplacementStarted", message);
+        draft.event_on_success(
+            old.name,
+            ![storage::GROWTH, removal::REMOVAL].contains(&why),
+            "ReplacementStarted",
+            message,
+        );
     }
 }
 
@@ -185,7 +192,8 @@ pub fn keeps_quorum(draft: &Draft, old: &Instance) -> gates::Gate {
 
 fn before_commit(draft: &mut Draft, new: &Instance, old: &Instance) {
     let is_growth = new.replaces().is_some_and(|replaces| replaces.why == storage::GROWTH);
-    let planned = is_growth && storage::is_small(draft.spec, old);
+    let planned = (is_growth && storage::is_small(draft, old))
+        || removal::is_marked(draft.observed, &draft.instances, old);
     let evidence = draft.evidence.get(old.name).cloned();
     let is_committed = new.is_placed();
     if new.node.is_some_and(|(_, node)| node.state == NodeState::Draining) {
@@ -194,6 +202,15 @@ fn before_commit(draft: &mut Draft, new: &Instance, old: &Instance) {
     }
     if lost(draft, new).is_some() {
         abandon(draft, new, "it was lost before the replacement was committed");
+        return;
+    }
+    // Scaling in waits for replacements, and this one may never get a machine.
+    let nodes = draft.spec.group(old.group).map_or(0, |group| group.nodes as usize);
+    if draft.instances.members(old.group).count() > nodes
+        && new.node.is_none()
+        && gates::zone_is_away(draft.observed, draft.spec, old.group)
+    {
+        abandon(draft, new, "its group has no machines, and is scaling in");
         return;
     }
     // The new instance may have taken the machine that the old instance needs in order to come back.
@@ -205,6 +222,9 @@ fn before_commit(draft: &mut Draft, new: &Instance, old: &Instance) {
         let why = match (is_in_the_way, is_growth) {
             (true, _) => "needs the machine",
             (false, true) => "is large enough",
+            (false, false) if new.replaces().is_some_and(|it| it.why == removal::REMOVAL) => {
+                "keeps its machine"
+            }
             (false, false) => "is back",
         };
         abandon(draft, new, &format!("{} {why}", old.name));
@@ -228,11 +248,17 @@ fn before_commit(draft: &mut Draft, new: &Instance, old: &Instance) {
         return;
     };
     let is_down = node.health == Health::Down;
-    // A replacement to grow a volume drains a reachable instance. An unreachable instance may still return, so wait
+    // A planned replacement drains a reachable instance. An unreachable instance may still return, so wait
     // until it counts as lost.
     let is_due = (planned && !is_down) || lost(draft, old).is_some();
+    let is_doomed = !is_committed && removal::is_marked(draft.observed, &draft.instances, new);
     // Nothing needs to be done while a reachable old instance is being drained.
-    if (is_committed && !is_down) || !is_due || node.health == Health::Suspect || draft.is_disruptive() {
+    if is_doomed
+        || (is_committed && !is_down)
+        || !is_due
+        || node.health == Health::Suspect
+        || draft.is_disruptive()
+    {
         return;
     }
     let requested = evidence.is_some_and(|evidence| evidence.kind == Kind::Requested);

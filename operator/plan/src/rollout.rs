@@ -10,7 +10,7 @@ use super::evidence::{Kind, trouble};
 use super::instances::{Instance, Role};
 use super::observed::{Observed, TroubleKind};
 use super::template::{is_on_trial, working};
-use super::{check, gates, restart, restore};
+use super::{check, gates, removal, restart, restore};
 use operator_resources::Span;
 
 /// Age after which a pod that is not ready counts as failing, even if it reports no problem.
@@ -69,9 +69,11 @@ fn is_lost(draft: &Draft, instance: &Instance) -> bool {
     })
 }
 
-/// Returns whether the instance's pod exists but does not serve, so that deleting it does not reduce availability.
-fn is_idle(instance: &Instance) -> bool {
-    instance.pod.is_some_and(|pod| !pod.containers_ready && !pod.deleting) && !instance.is_up()
+/// Returns whether the instance's pod exists but does not serve, and deleting it risks nothing.
+fn is_idle(draft: &Draft, instance: &Instance) -> bool {
+    instance.pod.is_some_and(|pod| !pod.containers_ready && !pod.deleting)
+        && !instance.is_up()
+        && !removal::holds_machine(draft, instance)
 }
 
 /// Returns whether the instance's pod has the spec's template on trial, and is not ready.
@@ -86,6 +88,12 @@ fn is_unproven(draft: &Draft, instance: &Instance) -> bool {
 
 /// Returns a message if the spec's template fails for the instance.
 fn failure(draft: &mut Draft, instance: &Instance) -> Option<String> {
+    if instance.refuses_writes() && is_on_trial(instance) && !is_outdated(draft.observed, instance) {
+        return Some(format!(
+            "{} refuses writes: its volume is full, or limits.disk_free_min is too high",
+            instance.name
+        ));
+    }
     match is_unproven(draft, instance) {
         true => trouble(draft.observed, instance).or_else(|| stuck(draft, instance)),
         false => check::failure(draft, instance),
@@ -101,7 +109,7 @@ fn revert(draft: &mut Draft) {
     let has_failed = |instance: &Instance| {
         let is_failing = is_outdated(draft.observed, instance) || trouble(draft.observed, instance).is_some();
         is_on_trial(instance)
-            && is_idle(instance)
+            && is_idle(draft, instance)
             && is_failing
             && !is_lost(draft, instance)
             && working(draft.spec, &draft.instances, instance).is_some()
@@ -115,8 +123,8 @@ fn revert(draft: &mut Draft) {
 /// Updates a pod that is failing. Returns whether there is one to update, now or after its check.
 fn update_failing(draft: &mut Draft, outdated: &[Instance], is_stopped: bool) -> bool {
     let is_proving = is_stopped || draft.instances.all.values().any(|other| is_unproven(draft, other));
-    for instance in outdated.iter().filter(|instance| is_idle(instance)) {
-        let Some(pod) = instance.pod else { continue };
+    for instance in outdated {
+        let Some(pod) = instance.pod.filter(|_| is_idle(draft, instance)) else { continue };
         let is_safe = match working(draft.spec, &draft.instances, instance) {
             // The pod may just be slow to start, so it keeps its working template until it clearly fails.
             Some(template) if template != draft.spec.template(instance.group) => {
@@ -147,7 +155,9 @@ fn update_serving(draft: &mut Draft, outdated: &[Instance]) {
         is_unready && instance.is_up() && is_on_trial(instance) && !draft.instances.machine_is_away(instance)
     };
     let healthy = outdated.iter().filter(|instance| instance.is_healthy());
-    let serving: Vec<&Instance> = outdated.iter().filter(is_unready).chain(healthy).collect();
+    let mut serving: Vec<&Instance> = outdated.iter().filter(is_unready).chain(healthy).collect();
+    // The restart of an impaired node costs least, and the change may be its cure.
+    serving.sort_by_key(|instance| (instance.is_healthy(), std::cmp::Reverse(instance.impairment())));
     let can_return = |instance: &&Instance| {
         let gate = restart::gate(draft, instance, &draft.spec.template(instance.group));
         draft.may("", [gate])
@@ -161,7 +171,9 @@ fn update_serving(draft: &mut Draft, outdated: &[Instance]) {
     }
     let gate = gates::database(draft.observed).and_then(|database| {
         gates::settled(database, id)?;
-        gates::quorum(database, &disturbed(draft, next).chain([id]).collect())
+        let without = disturbed(draft, next).chain([id]).collect();
+        gates::quorum(database, &without)?;
+        gates::unimpaired_quorum(database, &without, next)
     });
     let check = || (Reason::Busy, format!("checking the new template for {}", next.name));
     if draft.may("", [gate, is_checked.then_some(()).ok_or_else(check)]) {

@@ -4,11 +4,11 @@ use super::Plan;
 use super::action::{Action, Deferral, Reason};
 use super::draft::Draft;
 use super::drill;
-use super::evidence::{Remedy, trouble};
+use super::evidence::{Remedy, is_gone_for_good, trouble};
 use super::instances::{Instance, Role, group_of};
-use super::observed::{Database, NodeState, Observed};
-use super::quantity::{bytes, format_bytes};
-use super::{restart, rollout, storage};
+use super::observed::{Database, NodeState, Observed, Restore, Verdict};
+use super::quantity::format_bytes;
+use super::{backup, restart, rollout, storage};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use operator_resources::names::serial_of;
@@ -17,6 +17,8 @@ use std::collections::BTreeSet;
 
 /// Message of the `MachinesVisible` condition when the operator may not read Node objects.
 const FORBIDDEN_MESSAGE: &str = "the operator has no permission to read Nodes and PersistentVolumes, so instances on lost machines must be replaced manually; apply the ClusterRole from `sarsen-operator manifests --cluster-scoped`";
+
+const SKIPPED_MESSAGE: &str = "spec.restoreFrom was skipped, because the database already has data: add the backup with `sarsen backup restore`, or remove the field";
 
 /// Returns the status of a cluster whose spec cannot be parsed.
 pub fn unreadable(observed: &Observed) -> ClusterStatus {
@@ -32,6 +34,8 @@ pub fn unreadable(observed: &Observed) -> ClusterStatus {
 
 /// Status message of a ready cluster.
 const READY_MESSAGE: &str = "every instance is ready, and every shard has its copies";
+/// The reasons of conditions that also give a warning Event when they appear.
+const WARNINGS: [&str; 3] = ["ReadOnly", "RestoreSkipped", "BackupFailed"];
 const UNREACHABLE: &str = "no database node is reachable";
 
 /// Computes the status and turns the draft into a plan.
@@ -49,6 +53,12 @@ pub fn finish(mut draft: Draft) -> Plan {
     }
     if is_ready(&status) && !is_ready(last) {
         draft.event("", false, "Ready", READY_MESSAGE.into());
+    }
+    for reason in WARNINGS.into_iter().filter(|reason| last.conditions.iter().all(|it| it.reason != *reason))
+    {
+        if let Some(condition) = status.conditions.iter().find(|it| it.reason == reason) {
+            draft.event("", true, reason, condition.message.clone());
+        }
     }
     let health = drill::health(&draft, &status);
     Plan { status, health, ..draft.plan }
@@ -238,6 +248,10 @@ struct StatusBuilder<'a, 'b> {
 }
 
 impl StatusBuilder<'_, '_> {
+    fn verdict(&self) -> Option<&Verdict> {
+        self.draft.observed.database.as_ref().map(|database| &database.verdict)
+    }
+
     fn deferred(&self, reason: Reason) -> Option<&Deferral> {
         self.draft.plan.deferrals.iter().find(|deferral| deferral.reason == reason)
     }
@@ -247,7 +261,8 @@ impl StatusBuilder<'_, '_> {
         let quiet = [Reason::Grace, Reason::Starting, Reason::Paused, Reason::RolloutStuck];
         self.draft.plan.deferrals.iter().find(|deferral| {
             let is_at_stake = self.draft.evidence.contains_key(deferral.instance.as_str())
-                || [Reason::ZoneAway, Reason::NetworkVolume].contains(&deferral.reason);
+                || [Reason::ZoneAway, Reason::NetworkVolume, Reason::Manual, Reason::NoCapacity]
+                    .contains(&deferral.reason);
             is_at_stake && !quiet.contains(&deferral.reason)
         })
     }
@@ -291,12 +306,13 @@ impl StatusBuilder<'_, '_> {
         }];
         list.push(match self.counts {
             None => unknown("Available", "DatabaseSilent"),
-            Some(counts) if counts.readable == counts.total && counts.total > 0 => {
-                yes("Available", "Majority", "every shard has a majority of its copies")
-            }
+            Some(counts) if counts.readable == counts.total && counts.total > 0 => match self.verdict() {
+                Some(Verdict::Unavailable(summary)) => no("Available", "Impaired", summary),
+                _ => yes("Available", "Majority", "every shard has a majority of its copies"),
+            },
             Some(counts) => {
                 let message = format!(
-                    "{}: bring back one of the unavailable nodes, or see `sarsen cluster accept-loss`",
+                    "{}: bring back one of the unavailable nodes, or see `kubectl sarsen accept-loss`",
                     counts.unavailable()
                 );
                 no("Available", "QuorumLost", &message)
@@ -311,7 +327,12 @@ impl StatusBuilder<'_, '_> {
         list.push(match (evidence.values().next(), self.counts.map(|counts| counts.total - counts.whole)) {
             (Some(found), _) => yes("Degraded", found.kind.word(), &found.message),
             (None, None) => unknown("Degraded", "DatabaseSilent"),
-            (None, Some(0)) => no("Degraded", "Whole", "every shard has its copies"),
+            (None, Some(0)) => match self.verdict() {
+                Some(Verdict::Degraded(summary) | Verdict::Unavailable(summary)) => {
+                    yes("Degraded", "Impaired", summary)
+                }
+                _ => no("Degraded", "Whole", "every shard has its copies"),
+            },
             (None, Some(n)) => yes("Degraded", "CopiesMissing", &format!("{n} shards are under-replicated")),
         });
         let progress = self.progress();
@@ -341,7 +362,7 @@ impl StatusBuilder<'_, '_> {
             None => no("RolloutPaused", "None", "rollouts are enabled"),
         });
         let small = instances.all.values().find(|instance| {
-            let wanted = bytes(&spec.storage_of(instance.group).size).unwrap_or(0);
+            let wanted = storage::volume_size(observed, spec, instance.group);
             instance.role == Role::Member
                 && instance.claim.is_some_and(|it| (1..wanted).contains(&it.capacity))
         });
@@ -357,7 +378,34 @@ impl StatusBuilder<'_, '_> {
             true => yes("Paused", "Paused", "reconciliation is paused"),
             false => no("Paused", "None", "reconciliation is active"),
         });
-        let whole = self.counts.is_some_and(|counts| counts.total > 0 && counts.whole == counts.total);
+        let read_only =
+            Vec::from_iter(instances.all.values().filter(|it| it.refuses_writes()).map(|it| it.name));
+        list.push(match read_only.join(", ") {
+            names if names.is_empty() => no("WritesRefused", "None", "no node refuses writes"),
+            names => yes(
+                "WritesRefused",
+                "ReadOnly",
+                &format!("{names}: if the volume is full, raise storage.size or storage.maxSize"),
+            ),
+        });
+        let database = observed.database.as_ref();
+        if spec.restore_from.is_some() {
+            list.push(match database.map(|it| (&it.backups.restore, it.has_data)) {
+                None => unknown("Restored", "DatabaseSilent"),
+                Some((Some(Restore::Done), _)) => yes("Restored", "Restored", "the restore is complete"),
+                Some((None, true)) => no("Restored", "RestoreSkipped", SKIPPED_MESSAGE),
+                Some(_) => no("Restored", "Restoring", "the restore is not complete"),
+            });
+        }
+        if spec.backup.is_some() || database.is_some_and(|it| it.backups.schedule.is_some()) {
+            list.push(match database.map(|database| backup::failure(self.draft, database)) {
+                None => unknown("BackupFailing", "DatabaseSilent"),
+                Some(Some(why)) => yes("BackupFailing", "BackupFailed", &why),
+                Some(None) => no("BackupFailing", "None", "no backup has failed since the last good one"),
+            });
+        }
+        let whole = self.verdict() == Some(&Verdict::Safe)
+            && self.counts.is_some_and(|counts| counts.total > 0 && counts.whole == counts.total);
         let as_specified = self.all_there()
             && self.all_updated()
             && refused.is_none()
@@ -424,7 +472,17 @@ impl StatusBuilder<'_, '_> {
         if let Some(counts) = self.counts.filter(|counts| counts.readable < counts.total) {
             return say("Unavailable", self.with_cause(counts.unavailable()));
         }
+        if let Some(Verdict::Unavailable(summary)) = self.verdict().filter(|_| draft.is_founded) {
+            return say("Unavailable", self.with_cause(summary.clone()));
+        }
         if observed.database.is_none() && !observed.status.cluster_id.is_empty() {
+            let mut used =
+                observed.claims.values().filter(|claim| claim.is_used() && claim.stays()).peekable();
+            if used.peek().is_some() && used.all(is_gone_for_good) {
+                let fix =
+                    format!("start again from a backup with `kubectl sarsen restore {}`", observed.name);
+                return say("Unavailable", self.with_cause(format!("all volumes are lost: {fix}")));
+            }
             return say("Unavailable", self.with_cause(UNREACHABLE.into()));
         }
         if let Some(problem) = draft.problems.first() {
@@ -459,7 +517,10 @@ impl StatusBuilder<'_, '_> {
             return say(word, message);
         }
         match self.counts.map(|counts| counts.total - counts.whole) {
-            Some(0) => say("Ready", READY_MESSAGE.into()),
+            Some(0) => match self.verdict() {
+                Some(Verdict::Degraded(summary)) => say("Degraded", summary.clone()),
+                _ => say("Ready", READY_MESSAGE.into()),
+            },
             Some(n) => say("Degraded", format!("{n} shards are under-replicated")),
             None => say("Creating", "the database is being created".into()),
         }

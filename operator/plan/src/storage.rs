@@ -22,9 +22,23 @@ fn class(observed: &Observed, claim: &Claim) -> Option<Class> {
     }
 }
 
-/// Returns whether the instance's volume is smaller than the spec, and no larger one has been requested.
-pub fn is_small(spec: &ClusterSpec, instance: &Instance) -> bool {
-    let wanted = bytes(&spec.storage_of(instance.group).size).unwrap_or(0);
+/// Returns the wanted size of a group's volumes in bytes: `storage.size`, or more if they grow up to `storage.maxSize`.
+pub fn volume_size(observed: &Observed, spec: &ClusterSpec, group: &str) -> u64 {
+    let storage = spec.storage_of(group);
+    let needed = |(name, claim): (&String, &Claim)| {
+        let mut nodes = observed.database.iter().flat_map(|database| database.nodes.values());
+        // Unlike the free space, the used space is still right if it was reported before an expansion.
+        let is_full = nodes.any(|node| node.instance == *name && node.bytes_used > claim.capacity / 5 * 4);
+        claim.requested.max(if is_full { (claim.capacity / 2 * 3).next_multiple_of(1 << 30) } else { 0 })
+    };
+    let claims = observed.claims.iter().filter(|(_, claim)| claim.group == group && claim.stays());
+    let grown = storage.max_size.as_ref().and_then(|max| bytes(max).min(claims.map(needed).max()));
+    bytes(&storage.size).max(grown).unwrap_or(0)
+}
+
+/// Returns whether the instance's volume is smaller than wanted, and no larger one has been requested.
+pub fn is_small(draft: &Draft, instance: &Instance) -> bool {
+    let wanted = volume_size(draft.observed, draft.spec, instance.group);
     instance.claim.is_some_and(|claim| claim.requested.max(claim.capacity) < wanted)
 }
 
@@ -55,7 +69,8 @@ fn is_superseded(draft: &Draft, claim: &Claim) -> bool {
         (None, ..) => false,
     };
     let is_waiting = claim.phase == ClaimPhase::Pending && !claim.is_used();
-    is_waiting && (has_other_class || bytes(&storage.size) != Some(claim.requested))
+    is_waiting
+        && (has_other_class || volume_size(draft.observed, draft.spec, &claim.group) != claim.requested)
 }
 
 /// Expands PVCs that are too small, or replaces their instances.
@@ -66,10 +81,10 @@ pub fn advance(draft: &mut Draft) {
             super::replace::abandon(draft, &instance, "its claim is unbound, and spec.storage has changed");
             continue;
         }
-        let wanted = bytes(&draft.spec.storage_of(instance.group).size).unwrap_or(0);
+        let wanted = volume_size(draft.observed, draft.spec, instance.group);
         // Kubernetes allows lowering a request that it could not fulfil, if it stays above the actual size.
         let is_excessive = (1..wanted).contains(&claim.capacity) && wanted < claim.requested;
-        if !is_small(draft.spec, &instance) && !is_excessive {
+        if !is_small(draft, &instance) && !is_excessive {
             continue;
         }
         // If the class is unknown, try to expand and let the API server decide.

@@ -14,7 +14,11 @@ use operator_resources::{ClusterSpec, Span, Template};
 /// Records the spec's template on the PVC of each instance that works with it.
 pub fn record(draft: &mut Draft) {
     let min_ready = Span::seconds(draft.spec.rollout.min_ready_seconds.into());
-    for instance in draft.select(|it| it.is_healthy() && !rollout::is_outdated(draft.observed, it)) {
+    for instance in draft.select(|it| {
+        it.is_healthy()
+            && !(it.refuses_writes() && is_on_trial(it))
+            && !rollout::is_outdated(draft.observed, it)
+    }) {
         let (Some(claim), Some(since)) = (instance.claim, instance.pod.and_then(|pod| pod.ready)) else {
             continue;
         };

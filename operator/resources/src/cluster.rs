@@ -151,6 +151,16 @@ pub struct ClusterSpec {
     #[schemars(schema_with = "schema::ip_family_policy")]
     pub ip_family_policy: Option<String>,
 
+    /// Traffic distribution of the client Service. PreferClose keeps clients in their zone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("enum" = ["PreferClose", "PreferSameZone", "PreferSameNode"]))]
+    pub traffic_distribution: Option<String>,
+
+    /// Meaning of the header `X-Scope-OrgID`: `"off"`, `known` or `auto`. If omitted, the database keeps its setting.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("enum" = ["off", "known", "auto"]))]
+    pub tenancy: Option<String>,
+
     /// Scraping of the database's own metrics.
     #[serde(default)]
     pub monitoring: Monitoring,
@@ -232,6 +242,11 @@ pub struct Storage {
     #[schemars(schema_with = "schema::quantity")]
     pub size: Quantity,
 
+    /// Size up to which a group's volumes grow automatically, by half, when one is 80 % full.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "schema::quantity")]
+    pub max_size: Option<Quantity>,
+
     /// Name of the StorageClass. Defaults to the default class.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
@@ -274,6 +289,14 @@ pub struct PodTemplate {
     #[schemars(schema_with = "schema::variables")]
     #[x_kube(validation = Rule::new("self.all(v, !v.name.startsWith('SARSEN_') && v.name != 'POD_NAME' && v.name != 'POD_IP')").message("variables that begin with SARSEN_ are database settings: write them into spec.config; POD_NAME and POD_IP are set by the operator"))]
     pub env: Vec<EnvVar>,
+    /// Secrets to mount, each at `/etc/sarsen-files/secrets/NAME`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(schema_with = "schema::object_names")]
+    pub secrets: Vec<String>,
+    /// ConfigMaps to mount, each at `/etc/sarsen-files/configmaps/NAME`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(schema_with = "schema::object_names")]
+    pub config_maps: Vec<String>,
     /// Name of the pods' PriorityClass.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
@@ -379,13 +402,15 @@ impl Default for Rollout {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DisruptionBudget {
-    /// Creates a PodDisruptionBudget that allows one eviction at a time, and none while shards are under-replicated.
+    /// Creates a PodDisruptionBudget that allows one eviction at a time, and none while the database is not safe.
     pub enabled: bool,
+    /// Replaces an instance with a local volume when its machine is cordoned, and allows no eviction before. For clouds that delete drained machines.
+    pub replace_on_cordon: bool,
 }
 
 impl Default for DisruptionBudget {
     fn default() -> DisruptionBudget {
-        DisruptionBudget { enabled: true }
+        DisruptionBudget { enabled: true, replace_on_cordon: false }
     }
 }
 

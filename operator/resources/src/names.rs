@@ -67,6 +67,10 @@ pub const DRILL_LOSES: &str = "sarsen.dev/drill-loses";
 pub const REPLACE: &str = "sarsen.dev/replace";
 /// `SarsenCluster` annotation, set by users, that pauses reconciliation.
 pub const PAUSE: &str = "sarsen.dev/pause";
+/// `SarsenCluster` annotation, set by the plugin, with a request to preview or accept a loss.
+pub const LOSS_REQUEST: &str = "sarsen.dev/accept-loss";
+/// `SarsenCluster` annotation with the operator's response to [`LOSS_REQUEST`].
+pub const LOSS_RESPONSE: &str = "sarsen.dev/accept-loss-response";
 
 /// The pod readiness gate that reports whether the instance has its shard replicas.
 pub const GATE: &str = "sarsen.dev/shards-available";
@@ -74,7 +78,7 @@ pub const GATE: &str = "sarsen.dev/shards-available";
 pub const FINALIZER: &str = "sarsen.dev/cluster";
 /// Finalizer on a `SarsenDrill` that may have marked PVCs.
 pub const DRILL_FINALIZER: &str = "sarsen.dev/drill";
-/// Finalizer on a `SarsenNamespace` whose database namespace must be deleted with it.
+/// Finalizer on a `SarsenNamespace` whose database namespace or tokens must be deleted with it.
 pub const NAMESPACE_FINALIZER: &str = "sarsen.dev/namespace";
 
 /// Returns the name of an instance and of its pod, such as `metrics-a-7`. Serial numbers only increase, so names are

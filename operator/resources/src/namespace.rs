@@ -117,6 +117,16 @@ pub struct NamespaceSpec {
     #[schemars(length(max = 1024))]
     pub rule_selector: Option<String>,
 
+    /// Label selector for the Kubernetes namespaces of the PrometheusRules. An empty one selects all. The default is this object's namespace.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 1024))]
+    pub rule_namespace_selector: Option<String>,
+
+    /// Name of a Secret with tokens that reach only this namespace, under keys such as `write` and `read-grafana`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub tokens_secret_name: Option<String>,
+
     /// Whether to Retain or Delete the database namespace when this object is deleted.
     #[serde(default)]
     pub deletion_policy: DeletePolicy,

@@ -85,6 +85,11 @@ pub fn references(_: &mut SchemaGenerator) -> Schema {
     })
 }
 
+pub fn object_names(_: &mut SchemaGenerator) -> Schema {
+    let name = json!({ "type": "string", "maxLength": 253, "pattern": "^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$" });
+    json_schema!({ "type": "array", "maxItems": 16, "x-kubernetes-list-type": "set", "items": name })
+}
+
 pub fn tolerations(_: &mut SchemaGenerator) -> Schema {
     json_schema!({
         "type": "array",

@@ -5,8 +5,8 @@
 
 use super::client::{ApiResult, Error};
 use crate::plan::{
-    Backups, Copy, CopyState, Database, Health, Job, Membership, Node, NodeState, Restore, Schedule, Trouble,
-    TroubleKind,
+    Backups, Copy, CopyState, Database, Health, Impairment, Job, Membership, Node, NodeState, Restore,
+    Schedule, Trouble, TroubleKind, Verdict,
 };
 use crate::render::names::instance_of_address;
 use hyper::StatusCode;
@@ -111,10 +111,17 @@ pub fn database(
         jobs: status.jobs.into_iter().filter_map(job).collect(),
         holds_lease: status.autopilot.lease.is_some_and(|lease| lease.holder == me),
         backups: backups(status.backups),
+        verdict: match status.safety {
+            api::Safety::Safe => Verdict::Safe,
+            api::Safety::Unavailable => Verdict::Unavailable(status.summary),
+            api::Safety::Degraded | api::Safety::Unknown => Verdict::Degraded(status.summary),
+        },
+        tenancy: None,
     })
 }
 
 fn backups(backups: api::Backups) -> Backups {
+    let failure = backups.failure();
     let restore = backups.jobs.into_iter().rfind(|job| job.task == api::BackupTask::Restore);
     Backups {
         schedule: backups.schedule.map(|schedule| Schedule {
@@ -124,6 +131,7 @@ fn backups(backups: api::Backups) -> Backups {
             keep: schedule.keep,
             bytes_per_second: schedule.bytes_per_second,
         }),
+        failure,
         last: backups.last.and_then(|last| last.started_ms.try_into().ok()),
         restore: restore.map(|job| match job.state {
             api::JobState::Done => Restore::Done,
@@ -158,6 +166,12 @@ fn node(instance: String, member: api::Member) -> Option<(String, Node)> {
         instance,
         state,
         health,
+        impairment: match (member.read_only, member.impaired) {
+            (true, _) => Impairment::ReadOnly,
+            (false, true) => Impairment::Partial,
+            (false, false) => Impairment::None,
+        },
+        bytes_used: member.disk.map_or(0, |disk| disk.total_bytes.saturating_sub(disk.free_bytes)),
         seen_by: member.seen_by.map(|seen| (seen.count, seen.of)),
         bytes_left: filling.bytes,
         eta_s: filling.eta_s,
@@ -217,6 +231,7 @@ mod tests {
                 {
                     "id": NODE, "zone": "a", "state": "up", "health": "up", "address": address("metrics-a-1"),
                     "http_address": "10.0.0.1:7420", "capacity": 100, "starts": 1, "shards": 64, "voter": true,
+                    "read_only": true, "disk": { "free_bytes": 30, "total_bytes": 100 },
                     "version": "0.1.0", "seen_by": { "count": 2, "of": 2 }, "epoch": 42, "copies": { "initializing": 0, "available": 64, "leaving": 0 },
                 },
                 {
@@ -261,11 +276,14 @@ mod tests {
         assert_eq!((read.cluster_id.as_str(), read.epoch), ("00112233445566778899aabbccddeeff", 42));
         assert_eq!((read.has_leader, read.factor, read.holds_lease), (true, 3, true));
         assert!(!read.has_data);
+        assert_eq!(read.verdict, Verdict::Degraded("one node is away".into()));
         assert_eq!(read.gone, ["metrics-a-0".to_owned()].into());
         let a = Node {
             instance: "metrics-a-1".into(),
             state: NodeState::Up,
             health: Health::Up,
+            impairment: Impairment::ReadOnly,
+            bytes_used: 70,
             seen_by: Some((2, 2)),
             bytes_left: 0,
             eta_s: None,

@@ -67,6 +67,9 @@ pub fn cluster_scoped(options: &Options) -> Vec<Value> {
     let rules = json!([
         rule("", &["nodes", "persistentvolumes"], &READ),
         rule("storage.k8s.io", &["storageclasses", "csidrivers"], &READ),
+        // Needed for `ruleNamespaceSelector`.
+        rule("", &["namespaces"], &["list"]),
+        rule("monitoring.coreos.com", &["prometheusrules"], &["list"]),
     ]);
     // The name includes the namespace, because each namespace can have its own operator.
     let name = format!("{}-{}", options.name, options.namespace);
@@ -131,7 +134,7 @@ mod tests {
     #[test]
     fn nothing_is_allowed_by_a_star() {
         let objects: Vec<Value> = namespaced("db").into_iter().chain(cluster_scoped("db")).collect();
-        assert_eq!(rules(&objects).count(), 18);
+        assert_eq!(rules(&objects).count(), 20);
         for rule in rules(&objects) {
             for field in ["apiGroups", "resources", "verbs"] {
                 assert!(!has(rule, field, "*"), "{rule}");

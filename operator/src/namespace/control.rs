@@ -55,7 +55,13 @@ async fn reconcile(
     let (database, ips) = context.ask(object).await?;
     let all = context.all.state();
     let all: Vec<&SarsenNamespace> = all.iter().filter_map(|other| other.0.as_ref().ok()).collect();
+    let is_paused = database == Database::Paused;
     let (step, verdict) = decide(&Input { object, all: &all, database });
+    // The finalizer ensures that the tokens are revoked.
+    let tokens = match has_finalizer(object) && (!is_paused || step == Step::RemoveFinalizer) {
+        true => super::tokens::sync(&context.shared.client, object).await?,
+        false => None,
+    };
     let is_deleting = object.metadata.deletion_timestamp.is_some();
     let verdict = match step {
         // The object is being deleted and needs no cleanup.
@@ -83,7 +89,7 @@ async fn reconcile(
         Some(true) if !is_deleting => {
             let loaded =
                 super::rules::load(&context.shared.client, context.nodes(object), &ips, object).await;
-            loaded.map_or_else(self::verdict, |problem| problem.unwrap_or(verdict))
+            tokens.unwrap_or_else(|| loaded.map_or_else(self::verdict, |rules| rules.unwrap_or(verdict)))
         }
         _ => verdict,
     };
@@ -107,6 +113,18 @@ impl Context {
             return Ok((Database::Paused, Vec::new()));
         }
         let ips = self.shared.observer.ready_ips(&Key::of(object, cluster));
+        if let Some(cluster) =
+            found.0.as_ref().ok().filter(|it| it.spec.restore_from.is_some() && !ips.is_empty())
+        {
+            let path = "/api/v1/status/cluster";
+            let status =
+                self.nodes(object).any(ips.iter().map(String::as_str), Method::GET, path, None).await;
+            let state =
+                database::database(&status.unwrap_or_default(), &Default::default(), "", &|id, _| id.into());
+            if state.is_none_or(|state| state.is_restoring(&cluster.spec)) {
+                return Ok((Database::Restoring, ips));
+            }
+        }
         let response = match self.nodes(object).any(ips.iter().map(String::as_str), Method::GET, PATH, None).await {
             Ok(response) => database::namespaces(&response).map_or_else(
                 || Database::Unreachable("cannot parse the database's namespace list: use compatible versions of the operator and the database".into()),

@@ -24,6 +24,8 @@ pub enum Database {
     Missing,
     /// The cluster is paused.
     Paused,
+    /// The restore of `spec.restoreFrom` has not ended. A rule's first sample would prevent it.
+    Restoring,
     /// The request failed or its response was unusable.
     Unreachable(String),
     /// The settings of each namespace.
@@ -53,6 +55,14 @@ pub struct Verdict {
 }
 
 impl Verdict {
+    fn restoring() -> Verdict {
+        Verdict {
+            applied: None,
+            reason: "Restoring",
+            message: "waiting for the restore of the database".into(),
+        }
+    }
+
     /// Returns the `Applied` condition for settings that are in effect.
     pub fn applied() -> Verdict {
         Verdict { applied: Some(true), reason: "Applied", message: "the settings are applied".into() }
@@ -73,7 +83,8 @@ impl Verdict {
 pub fn decide(input: &Input) -> (Step, Verdict) {
     let object = input.object;
     let has_finalizer = has_finalizer(object);
-    let deletes = object.spec.deletion_policy == DeletePolicy::Delete;
+    let deletes =
+        object.spec.deletion_policy == DeletePolicy::Delete || object.spec.tokens_secret_name.is_some();
     if object.metadata.deletion_timestamp.is_some() {
         return if has_finalizer { leave(input) } else { (Step::Nothing, Verdict::applied()) };
     }
@@ -96,6 +107,7 @@ pub fn decide(input: &Input) -> (Step, Verdict) {
             let message = format!("cluster {cluster} is paused: nothing is applied");
             (Step::Nothing, Verdict { applied: None, reason: "Paused", message })
         }
+        (None, Database::Restoring) => (Step::Nothing, Verdict::restoring()),
         (None, Database::Unreachable(why)) => (Step::Nothing, Verdict::unreachable(why.clone())),
         (None, Database::Namespaces(all)) => (apply(spec, all), Verdict::applied()),
     };
@@ -152,6 +164,7 @@ fn leave(input: &Input) -> (Step, Verdict) {
             let message = format!("cluster {cluster} is paused: namespace {name} is not deleted; {waits}");
             (Step::Nothing, Verdict { applied: None, reason: "Paused", message })
         }
+        Database::Restoring => (Step::Nothing, Verdict::restoring()),
         Database::Unreachable(why) => (
             Step::Nothing,
             Verdict::unreachable(format!("namespace {name} waits to be deleted: {why}; {waits}")),

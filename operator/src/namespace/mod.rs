@@ -10,5 +10,6 @@
 mod control;
 mod decide;
 mod rules;
+mod tokens;
 
 pub use control::run;

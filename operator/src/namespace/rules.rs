@@ -4,6 +4,7 @@ use super::decide::Verdict;
 use crate::api::SarsenNamespace;
 use crate::database;
 use hyper::Method;
+use k8s_openapi::api::core::v1::Namespace;
 use kube::api::{ApiResource, DynamicObject, GroupVersionKind, ListParams};
 use kube::{Api, ResourceExt};
 use serde_json::{Value, json};
@@ -15,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum length of an object's name in the name of its file.
 const NAME_CHARS_MAX: usize = 230;
 
-/// Makes the selected objects the operator's rule files. Returns the `Applied` condition if that fails for any.
+/// Makes the selected objects the operator's rule files. Returns the `Applied` condition, unless there is no selector.
 ///
 /// # Errors
 /// The outer error is that of the database. Nothing is deleted unless the objects could be listed.
@@ -25,21 +26,20 @@ pub async fn load(
     ips: &[String],
     object: &SarsenNamespace,
 ) -> Result<Option<Verdict>, database::Error> {
-    let Some(selector) = &object.spec.rule_selector else { return Ok(None) };
-    let kind = ApiResource::from_gvk(&GroupVersionKind::gvk("monitoring.coreos.com", "v1", "PrometheusRule"));
-    let objects =
-        Api::<DynamicObject>::namespaced_with(client.clone(), &object.namespace().unwrap_or_default(), &kind);
-    let selected = match objects.list(&ListParams::default().labels(selector)).await {
-        Ok(list) => list.items,
+    if object.spec.rule_selector.is_none() && object.spec.rule_namespace_selector.is_none() {
+        return Ok(None);
+    }
+    let selected = match select(client, object).await {
+        Ok(selected) => selected,
         Err(error) => {
-            let fix =
-                "check ruleSelector, that the CRD is installed, and that the operator's Role is up to date";
+            let fix = "check the selectors, that the CRD is installed, and that the operator's roles are up to date";
             return Ok(Some(not_loaded(format!("cannot list PrometheusRules: {error}; {fix}"))));
         }
     };
     let (path, nodes) = (format!("/ns/{}/api/v1/admin/rules", object.spec.name), nodes.with_timeout(TIMEOUT));
-    let answer =
-        nodes.any(ips.iter().map(String::as_str), Method::POST, &path, Some(&request(&selected))).await?;
+    let answer = nodes
+        .any(ips.iter().map(String::as_str), Method::POST, &path, Some(&request(object, &selected)))
+        .await?;
     let ::api::RuleChanges { changes, skipped, .. } = serde_json::from_value(answer).unwrap_or_default();
     if !changes.is_empty() {
         tracing::info!(namespace = object.name_any(), groups = changes.len(), "applied PrometheusRules");
@@ -47,7 +47,30 @@ pub async fn load(
     let describe = |first: &::api::SkippedFile| {
         format!("{} of the PrometheusRules keep their last valid rules; {}", skipped.len(), first.error)
     };
-    Ok(skipped.first().map(describe).map(not_loaded))
+    let message = format!("the settings are applied; selected PrometheusRules: {}", selected.len());
+    Ok(Some(match skipped.first() {
+        Some(first) => not_loaded(describe(first)),
+        None if selected.is_empty() => Verdict {
+            applied: Some(true),
+            reason: "NoRulesSelected",
+            message: format!("{message}; check ruleSelector and ruleNamespaceSelector"),
+        },
+        None => Verdict { message, ..Verdict::applied() },
+    }))
+}
+
+async fn select(client: &kube::Client, object: &SarsenNamespace) -> kube::Result<Vec<DynamicObject>> {
+    let kind = ApiResource::from_gvk(&GroupVersionKind::gvk("monitoring.coreos.com", "v1", "PrometheusRule"));
+    let labels = ListParams::default().labels(object.spec.rule_selector.as_deref().unwrap_or_default());
+    let Some(selector) = &object.spec.rule_namespace_selector else {
+        let own = Api::namespaced_with(client.clone(), &object.namespace().unwrap_or_default(), &kind);
+        return Ok(own.list(&labels).await?.items);
+    };
+    let namespaces =
+        Api::<Namespace>::all(client.clone()).list_metadata(&ListParams::default().labels(selector)).await?;
+    let mut rules: Vec<DynamicObject> = Api::all_with(client.clone(), &kind).list(&labels).await?.items;
+    rules.retain(|rule| namespaces.iter().any(|it| it.metadata.name == rule.metadata.namespace));
+    Ok(rules)
 }
 
 fn not_loaded(message: String) -> Verdict {
@@ -55,9 +78,11 @@ fn not_loaded(message: String) -> Verdict {
 }
 
 /// Returns the request that replaces the operator's files. One invalid object must not hold back the others.
-fn request(objects: &[DynamicObject]) -> Value {
+fn request(owner: &SarsenNamespace, objects: &[DynamicObject]) -> Value {
     let file = |object: &DynamicObject| {
-        let name: String = object.name_any().chars().take(NAME_CHARS_MAX).collect();
+        let folder = object.namespace().filter(|it| Some(it) != owner.metadata.namespace.as_ref());
+        let name = folder.map(|it| it + "/").unwrap_or_default() + &object.name_any();
+        let name: String = name.chars().take(NAME_CHARS_MAX).collect();
         (format!("kubernetes/{name}"), object.data["spec"].to_string())
     };
     let files: BTreeMap<_, _> = objects.iter().map(file).collect();

@@ -221,6 +221,7 @@ pub fn machine(object: &core::Node) -> Option<(String, Machine)> {
         labels: object.labels().clone(),
         ready: ready.is_some_and(|condition| condition.status == "True"),
         out_of_service: taints.into_iter().flatten().any(|taint| taint.key == OUT_OF_SERVICE),
+        deleting: object.metadata.deletion_timestamp.is_some(),
         cordoned: spec.and_then(|spec| spec.unschedulable).unwrap_or(false),
         taints: taints
             .into_iter()
@@ -537,6 +538,7 @@ mod tests {
             }))
         };
         let wanted = Machine {
+            deleting: false,
             uid: "machine-uid".into(),
             machine: "0f0f".into(),
             labels: [("topology.kubernetes.io/zone".to_owned(), "eu-1a".to_owned())].into(),

@@ -165,6 +165,12 @@ impl Observer {
             database,
             refusals: BTreeMap::new(),
         };
+        let is_unmarked = |name: &&str| {
+            render::PINNED.iter().any(|(key, _)| !members.pods[*name].annotations().contains_key(*key))
+        };
+        let unmarked = plan::protected_pods(&observed).into_iter().filter(is_unmarked);
+        let unmarked = Vec::from_iter(unmarked.map(|name| Shared { kind: "Pod".into(), name: name.into() }));
+        observed.wanted.unmarked.extend(unmarked);
         self.compare(cluster, &key, &objects, &mut observed, &mut memory).await;
         describe_changes(
             cluster,
@@ -303,7 +309,12 @@ impl Observer {
             let claim = claims.iter().find(|(_, claim)| claim.node_id.as_deref() == Some(id));
             claim.map_or_else(|| format!("{}-{zone}-{id}", cluster.name_any()), |(name, _)| name.clone())
         };
-        database::database(&response, &memory.placement, &self.me, &name_of)
+        let mut database = database::database(&response, &memory.placement, &self.me, &name_of)?;
+        if cluster.spec.tenancy.is_some() {
+            let response = nodes.get(ip, "/api/v1/admin/tenancy").await.unwrap_or_default();
+            database.tenancy = response["mode"].as_str().map(str::to_owned);
+        }
+        Some(database)
     }
 
     /// Fills in each node's software version. Each pod is queried once, because an upgrade creates a new pod.

@@ -55,6 +55,29 @@ pub enum Command {
         #[command(flatten)]
         confirmation: Confirmation,
     },
+    /// Continue without instances whose volumes are lost for good, when they were a majority
+    AcceptLoss {
+        /// Cluster name
+        name: String,
+        /// The lost instances. Required with --yes [default: all that do not answer]
+        #[arg(value_name = "INSTANCE", required_if_eq("yes", "true"))]
+        instances: Vec<String>,
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
+    /// Create a database again from its backup, when all its volumes are lost
+    Restore {
+        /// Cluster name
+        name: String,
+        /// Location of the backups [default: spec.backup.location]
+        #[arg(long, value_name = "URL")]
+        from: Option<String>,
+        /// Name of the backup [default: the newest]
+        #[arg(long, value_name = "NAME")]
+        backup: Option<String>,
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
     /// Remove the finalizer, so that a cluster can be deleted after the operator is uninstalled
     RemoveFinalizer {
         /// Cluster name

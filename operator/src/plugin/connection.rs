@@ -51,7 +51,7 @@ impl Connection {
 
     /// Returns the API server's time, or the local time as a fallback. Used to check Lease expiry, because the user's
     /// clock may be wrong.
-    async fn now(&self) -> Ms {
+    pub async fn now(&self) -> Ms {
         let ask = Request::get("/version").body(Body::empty()).expect("BUG: invalid request");
         let answer = self.client.send(ask).await.ok();
         let date = answer.and_then(|answer| rfc2822::parse(answer.headers().get(DATE)?.to_str().ok()?).ok());

@@ -6,15 +6,17 @@
 //! ```
 //!
 //! The plugin uses only the Kubernetes API, with the permissions of the user's kubeconfig. It never contacts the
-//! database or the operator, so it works when both are down.
+//! database or the operator, so all commands except `accept-loss` work when both are down.
 
 mod args;
 mod connection;
 mod events;
 mod finalizer;
+mod loss;
 mod plan;
 mod reasons;
 mod replace;
+mod restore;
 mod snapshot;
 mod status;
 #[cfg(test)]
@@ -63,6 +65,12 @@ async fn answer(cli: Cli) -> Result<()> {
         }
         Command::Replace { instance, confirmation } => {
             replace::run(&connection, &instance, confirmation).await
+        }
+        Command::AcceptLoss { name, instances, confirmation } => {
+            loss::run(&connection, &name, &instances, confirmation).await
+        }
+        Command::Restore { name, from, backup, confirmation } => {
+            restore::run(&connection, &name, from, backup, confirmation).await
         }
         Command::RemoveFinalizer { name, confirmation } => {
             finalizer::run(&connection, &name, confirmation).await

@@ -26,8 +26,9 @@ fn general_advice(reason: &str) -> Option<&'static str> {
         "DatabaseSilent" => "bring machines back with their disks, and check the pods that are not running",
         "LeaseHeld" => "wait a minute, then look for a second operator, which `sarsen status` names",
         "QuorumLost" => {
-            "bring one of the machines back, with its disk; if the disks are gone for good, run `sarsen cluster accept-loss` in a remaining pod"
+            "bring one of the machines back, with its disk; if the disks are gone for good, run `kubectl sarsen accept-loss`"
         }
+        "Impaired" => "fix the node in the message; for a full volume, raise spec.storage.size",
         "TooManyAway" => "look for a common cause, such as a network failure",
         "ZoneAway" => "bring the zone back, or wait for spec.failurePolicy.zoneLossGrace",
         "NetworkVolume" => {

@@ -2,6 +2,8 @@
 
 use super::{hash, names, security};
 use crate::api::SarsenCluster;
+use common::listen::Listen;
+use common::setting::Setting;
 use kube::ResourceExt;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
@@ -33,23 +35,24 @@ const RESERVED: [(&str, &str); 16] = [
     ("node_loss_percent_max", "spec.failurePolicy.maxAffectedNodesPercent sets it"),
 ];
 
-/// Returns an error for each reserved key and for each value that contains a list, which no setting accepts. The
-/// database validates all other settings.
+/// Returns an error for each reserved key. The database validates all other settings.
 pub fn invalid_settings(config: &BTreeMap<String, Value>) -> Vec<String> {
     let taken = RESERVED.iter().filter(|(key, _)| config.contains_key(*key));
-    let taken = taken.map(|(key, why)| format!("spec.config.{key} cannot be set: {why}; remove it"));
-    let lists = config.iter().filter(|(_, value)| has_list(value));
-    let lists = lists
-        .map(|(key, _)| format!("spec.config.{key} contains a list, which no setting accepts: use a string"));
-    taken.chain(lists).collect()
+    taken.map(|(key, why)| format!("spec.config.{key} cannot be set: {why}; remove it")).collect()
 }
 
-fn has_list(value: &Value) -> bool {
-    match value {
-        Value::Array(_) => true,
-        Value::Object(group) => group.values().any(has_list),
-        _ => false,
-    }
+/// Returns the name, number and protocol of each port on which `spec.config` accepts samples from other pods.
+pub fn listeners(cluster: &SarsenCluster) -> impl Iterator<Item = (&'static str, u16, &'static str)> {
+    let all = [
+        ("otlp_grpc_listen", "grpc-otlp", "TCP"),
+        ("graphite_listen", "graphite", "TCP"),
+        ("graphite_listen", "graphite-udp", "UDP"),
+    ];
+    all.into_iter().filter_map(|(key, name, protocol)| {
+        let address =
+            Listen::parse(cluster.spec.config.get(key)?.as_str()?).filter(|it| !it.is_loopback())?;
+        Some((name, address.port().filter(|port| *port > 0)?, protocol))
+    })
 }
 
 /// Returns the contents of the main configuration file.
@@ -101,11 +104,6 @@ mod tests {
         assert_eq!(
             invalid_settings(&config(json!({"zone": "eu", "retention": "90d"}))),
             ["spec.config.zone cannot be set: it is the name of the group; remove it"]
-        );
-
-        assert_eq!(
-            invalid_settings(&config(json!({"limits": {"series_max": [1]}}))),
-            ["spec.config.limits contains a list, which no setting accepts: use a string"]
         );
 
         let mut cluster = sample::cluster();

@@ -65,6 +65,10 @@ pub const KEEP: [(&str, &str); 4] = [
     ("kustomize.toolkit.fluxcd.io/prune", "disabled"),
 ];
 
+/// Annotations that keep autoscalers from evicting a pod. They are set once its volume is known to be local.
+pub const PINNED: [(&str, &str); 2] =
+    [("cluster-autoscaler.kubernetes.io/safe-to-evict", "false"), ("karpenter.sh/do-not-disrupt", "true")];
+
 /// Returns the API resource of a kind that the operator creates. Panics for any other kind.
 pub fn resource(kind: &str) -> ApiResource {
     match kind {

@@ -10,6 +10,8 @@ use std::collections::BTreeMap;
 
 /// Mount path of the data volume.
 const DATA: &str = "/var/lib/sarsen";
+/// Directory under which the user's Secrets and ConfigMaps are mounted.
+const FILES: &str = "/etc/sarsen-files";
 /// User and group ID of `nonroot` in common base images.
 pub(super) const USER: u32 = 65532;
 /// Placeholder instance name, used when hashing the pod template.
@@ -20,6 +22,12 @@ pub fn pod(cluster: &SarsenCluster, group: &Group, instance: &str) -> Pod {
     let mut pod = template(cluster, group, instance);
     let labels = pod.metadata.labels.get_or_insert_default();
     labels.insert(api::names::SPEC_HASH.into(), spec_hash(cluster, group));
+    // Without a `preStop` hook, the node would stop before its endpoint is removed. This is added after hashing, so that
+    // it restarts no pod, and as a variable, which earlier images ignore.
+    if security::web_config(cluster).is_some() && !cluster.spec.config.contains_key("shutdown_delay") {
+        let delay = typed(json!({ "name": "SARSEN_SHUTDOWN_DELAY", "value": "5s" }));
+        pod.spec.get_or_insert_default().containers[0].env.get_or_insert_default().push(delay);
+    }
     pod
 }
 
@@ -88,6 +96,9 @@ fn container(cluster: &SarsenCluster, group: &Group) -> Value {
     for (name, _) in security::volumes(cluster) {
         let path = format!("{}/{name}", security::MOUNTS);
         mounts.push(json!({ "name": name, "mountPath": path, "readOnly": true }));
+    }
+    for (volume, path) in files(cluster) {
+        mounts.push(json!({ "name": volume["name"], "mountPath": path, "readOnly": true }));
     }
     let drain = json!({ "preStop": { "httpGet": get("/drain") } });
     json!({
@@ -167,7 +178,23 @@ fn volumes(cluster: &SarsenCluster, instance: &str) -> Vec<Value> {
     for (name, secret) in security::volumes(cluster) {
         volumes.push(json!({ "name": name, "secret": { "secretName": secret, "defaultMode": 0o440 } }));
     }
+    volumes.extend(files(cluster).map(|(volume, _)| volume));
     volumes
+}
+
+/// Returns the volumes for `podTemplate.secrets` and `podTemplate.configMaps`, each with its mount path.
+fn files(cluster: &SarsenCluster) -> impl Iterator<Item = (Value, String)> {
+    let more = &cluster.spec.pod_template;
+    let secrets = more.secrets.iter().enumerate().map(|(index, name)| {
+        let source = json!({ "secretName": name, "defaultMode": 0o440 });
+        (json!({ "name": format!("secret-{index}"), "secret": source }), format!("{FILES}/secrets/{name}"))
+    });
+    secrets.chain(more.config_maps.iter().enumerate().map(|(index, name)| {
+        (
+            json!({ "name": format!("configmap-{index}"), "configMap": { "name": name } }),
+            format!("{FILES}/configmaps/{name}"),
+        )
+    }))
 }
 
 /// Returns an affinity that restricts pods to the group's machines, with one pod per machine. Topology spread

@@ -34,14 +34,19 @@ pub enum Origin {
     Issued,
     /// The user provides the Secret.
     Given,
-    /// The user provides the object, for a variable in `podTemplate.env`.
+    /// The user provides the object, for a variable or a file in `podTemplate`.
     Variable,
     /// The user provides the Secret, for pulling the image.
     Registry,
 }
 
+/// Returns the name of the Secret with the client tokens.
+pub fn credentials_name(cluster: &str) -> String {
+    format!("{cluster}-credentials")
+}
+
 fn credentials(cluster: &SarsenCluster) -> Option<String> {
-    cluster.spec.security.authentication.as_ref().map(|_| format!("{}-credentials", cluster.name_any()))
+    cluster.spec.security.authentication.as_ref().map(|_| credentials_name(&cluster.name_any()))
 }
 
 /// Returns the name and origin of the TLS Secret. Each origin uses a different name, so that pods keep their
@@ -93,6 +98,9 @@ pub fn required(cluster: &SarsenCluster) -> Vec<Required> {
     for secret in cluster.spec.image_pull_secrets.iter().filter(|secret| !secret.name.is_empty()) {
         require("Secret", &secret.name, Origin::Registry, &[]);
     }
+    let more = &cluster.spec.pod_template;
+    more.secrets.iter().for_each(|name| require("Secret", name, Origin::Variable, &[]));
+    more.config_maps.iter().for_each(|name| require("ConfigMap", name, Origin::Variable, &[]));
     for source in cluster.spec.pod_template.env.iter().filter_map(|variable| variable.value_from.as_ref()) {
         if let Some(secret) = source.secret_key_ref.as_ref().filter(|it| it.optional != Some(true)) {
             require("Secret", &secret.name, Origin::Variable, &[secret.key.as_str()]);
@@ -150,7 +158,12 @@ pub(super) fn certificate(cluster: &SarsenCluster) -> Option<Value> {
 pub(super) fn network_policy(cluster: &SarsenCluster) -> Option<Value> {
     let clients = &cluster.spec.security.network_policy.as_ref()?.clients;
     let pods = json!({ "matchLabels": selector(cluster) });
-    let mut http = json!({ "ports": [{ "port": HTTP_PORT }] });
+    let mut ports = vec![json!({ "port": HTTP_PORT })];
+    ports.extend(
+        super::config::listeners(cluster)
+            .map(|(_, port, protocol)| json!({ "port": port, "protocol": protocol })),
+    );
+    let mut http = json!({ "ports": ports });
     if !clients.is_empty() {
         let operator =
             Clients { namespace: None, pod_labels: super::map([("app.kubernetes.io/name", MANAGER)]) };

@@ -66,12 +66,16 @@ fn headless(cluster: &SarsenCluster) -> Service {
 
 /// Returns the client Service, which routes writes and queries to ready pods. It sets no `type`, so that users can expose it.
 fn client(cluster: &SarsenCluster) -> Service {
+    // Named container ports would change the pods' hash.
+    let listeners = config::listeners(cluster)
+        .map(|(name, port, protocol)| json!({ "name": name, "port": port, "targetPort": port, "protocol": protocol }));
     typed(json!({
         "metadata": owned(cluster, cluster.name_any(), "client"),
         "spec": {
             "ipFamilyPolicy": cluster.spec.ip_family_policy,
             "selector": selector(cluster),
-            "ports": [port("http", HTTP_PORT)],
+            "trafficDistribution": cluster.spec.traffic_distribution,
+            "ports": Vec::from_iter([port("http", HTTP_PORT)].into_iter().chain(listeners)),
         },
     }))
 }

@@ -23,7 +23,7 @@ fn join(items: impl Iterator<Item = String>) -> String {
 pub struct RuleFiles(pub Vec<String>);
 
 fn has_match(pattern: &str) -> bool {
-    glob::glob(pattern).is_ok_and(|mut paths| paths.next().is_some())
+    glob::glob(pattern).is_ok_and(|paths| paths.flatten().any(|path| !path.is_dir()))
 }
 
 impl RuleFiles {

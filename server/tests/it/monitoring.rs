@@ -36,6 +36,10 @@ fn dashboards_and_alerts_work_on_the_metrics_of_a_real_cluster() {
     until("a write is taken", || {
         (first.post("/api/v1/import/prometheus", &[], b"a 1\n").status == 204).then_some(())
     });
+    until("a second namespace exists", || {
+        let json = [("Content-Type", "application/json")];
+        (first.post("/api/v1/admin/namespaces", &json, br#"{"team": {}}"#).status == 200).then_some(())
+    });
     let await_result = |expr: &str, wanted: bool| {
         until(&format!("it is {wanted} that {expr} has a result"), || {
             (has_result(&first, expr)? == wanted).then_some(())

@@ -47,7 +47,8 @@ const OTHERS: [(&str, &[&str]); 12] = [
 ];
 
 /// Environment variables that do not correspond to a configuration key.
-const VARIABLES: [&str; 13] = [
+const VARIABLES: [&str; 14] = [
+    "SARSEN_TEST_DATA",
     "SARSEN_NAMESPACE",
     "SARSEN_PROFILE",
     "SARSEN_BEARER_TOKEN",

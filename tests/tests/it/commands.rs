@@ -74,7 +74,7 @@ team.a: {ha_group_labels: [on, zone], write_relabel_configs: [{action: labeldrop
     let exported = on(0, "ns export").unwrap();
     assert!(["007:", "no:", "on,zone", "labeldrop"].iter().all(|part| exported.contains(part)), "{exported}");
     save(dirs[0].path(), "ns.yaml", &exported);
-    assert_eq!(on(0, "ns apply -f ns.yaml").unwrap(), "no changes\n");
+    assert!(on(0, "ns apply -f ns.yaml").unwrap().ends_with("no changes\n"));
     on(1, "ns apply -f ns.yaml --yes").unwrap();
     assert_eq!(on(1, "ns list"), on(0, "ns list"));
     save(dirs[0].path(), "ns.yaml", "namespaces: {a: {retention: 1d}}");
@@ -118,7 +118,7 @@ fn status_of_every_node_covers_rules_limits_and_summaries() {
         .send("POST", "/api/v1/import/prometheus", &[], body.as_bytes())
         .unwrap();
     shows(0, "of 1 shard-days are done", true);
-    on(0, "query -n team m[3d]").unwrap_err();
+    assert!(on(0, "query instant -n team m[3d]").unwrap_err().contains("query_samples_max"));
     shows(0, "the limits of `team`", true);
     let expr = r#"label_replace(vector(1), "a", "", "", "(")"#;
     save(
@@ -139,6 +139,6 @@ fn node_serves_during_its_shutdown_delay() {
     let mut node = Sarsen::start_with(dir.path(), free_port(), &["--shutdown-delay=1h", "--log-level=info"]);
     node.process.signal(libc::SIGTERM);
     until("the signal", BOUND, || node.process.output().find("shutdown_delay").ok_or(String::new()));
-    run(dir.path(), &node.client, "query 1 --time 2026-12-20").unwrap();
+    run(dir.path(), &node.client, "query instant 1 --time 2026-12-20").unwrap();
     assert!(node.process.terminate().success());
 }

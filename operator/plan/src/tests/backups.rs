@@ -21,6 +21,7 @@ fn an_empty_database_is_restored_once_and_before_its_gates_open() {
     observed.spec.as_mut().unwrap().restore_from = Some(from.clone());
     database(&mut observed).has_data = true;
     assert_eq!((requests(&observed), plan(&observed).status.phase), (vec![], "Ready".into()));
+    assert!(plan(&observed).events.iter().any(|event| event.warning && event.reason == "RestoreSkipped"));
 
     database(&mut observed).has_data = false;
     observed.pods.values_mut().for_each(|pod| pod.gate = Some(false));
@@ -62,6 +63,15 @@ fn the_schedule_follows_the_spec_and_that_of_a_user_is_left_alone() {
     assert_eq!(requests(&observed), [Request::Schedule(Some(wanted.clone()))]);
     database(&mut observed).backups.schedule = Some(wanted);
     assert_eq!(requests(&observed), []);
+    let now = observed.now;
+    for (hours, failure, is_failing) in [(1, None, false), (3, None, true), (1, Some("403".into()), true)] {
+        database(&mut observed).backups.last = Some(now - hours * 3_600_000);
+        database(&mut observed).backups.failure = failure;
+        assert_eq!(
+            plan(&observed).status.conditions.iter().any(|it| it.reason == "BackupFailed"),
+            is_failing
+        );
+    }
     observed.spec.as_mut().unwrap().backup = None;
     assert_eq!(requests(&observed), [Request::Schedule(None)]);
 }

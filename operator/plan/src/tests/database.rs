@@ -38,6 +38,34 @@ impl World {
         }
     }
 
+    fn is_full(&self, node: &str) -> bool {
+        let instance = &self.db.nodes[node].instance;
+        self.objects
+            .bytes_used
+            .get(instance)
+            .zip(self.claims.get(instance))
+            .is_some_and(|(used, claim)| *used >= claim.capacity)
+    }
+
+    fn count_writable(&self, copies: &[Copy]) -> usize {
+        let complete = copies.iter().filter(|copy| copy.state != CopyState::Initializing);
+        complete.filter(|copy| self.is_up(&copy.node) && !self.is_full(&copy.node)).count()
+    }
+
+    /// Returns whether no further shard refuses writes when the running `node` stops.
+    pub fn keeps_writes(&self, node: &str) -> bool {
+        let mut affected = self.db.shards.iter().filter(|copies| copies.iter().any(|copy| copy.node == node));
+        self.is_full(node) || affected.all(|copies| self.count_writable(copies) > self.majority())
+    }
+
+    fn verdict(&self) -> Verdict {
+        match self.db.shards.iter().map(|copies| self.count_writable(copies)).min().unwrap_or(0) {
+            fewest if fewest < self.majority() => Verdict::Unavailable("writes fail".into()),
+            fewest if fewest < self.full() => Verdict::Degraded("no node may fail".into()),
+            _ => Verdict::Safe,
+        }
+    }
+
     pub fn seen_database(&self) -> Database {
         let others = self.db.nodes.keys().filter(|node| self.is_up(node)).count() as u32;
         let node = |(id, member): (&String, &Member)| {
@@ -47,6 +75,8 @@ impl World {
                 state: member.state,
                 health: if heard { Health::Up } else { Health::Down },
                 seen_by: Some(if heard { (others - 1, others - 1) } else { (0, others) }),
+                impairment: if self.is_full(id) { Impairment::ReadOnly } else { Impairment::None },
+                bytes_used: self.objects.bytes_used.get(&member.instance).copied().unwrap_or(0),
                 ..Node::default()
             };
             (id.clone(), node)
@@ -77,6 +107,8 @@ impl World {
             jobs: remove.chain(replace).collect(),
             holds_lease: true,
             backups: Backups::default(),
+            verdict: self.verdict(),
+            tenancy: None,
         }
     }
 
@@ -311,7 +343,9 @@ impl World {
                     }
                 }
             }
-            Request::Restore(_) | Request::Schedule(_) => panic!("no history has backups in its spec"),
+            Request::Restore(_) | Request::Schedule(_) | Request::Tenancy(_) => {
+                panic!("no history has this in its spec")
+            }
             Request::Heal { node, epoch } => {
                 if *epoch != self.db.epoch
                     && !self.db.nodes.values().any(|member| member.state == NodeState::Lost)

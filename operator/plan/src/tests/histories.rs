@@ -74,7 +74,7 @@ fn trouble(world: &mut World, dice: &mut Dice) {
     let Some(name) = dice.pick(&names).cloned() else { return };
     let may_lose = world.may_lose(&name);
     let zone = world.boxes[&name].zone.clone();
-    let what = dice.below(42);
+    let what = dice.below(52);
     world.tell(format_args!("trouble {what} at {name}, may be lost: {may_lose}"));
     match what {
         0..=2 => world.boxes.get_mut(&name).unwrap().power ^= true,
@@ -170,7 +170,8 @@ fn trouble(world: &mut World, dice: &mut Dice) {
         }
         // Request a drill, whether or not the cluster is healthy enough for it.
         28 | 29 => world.begin_drill(if what == 28 { Lose::Node } else { Lose::Zone }),
-        30.. => mistake(world, dice, &name, what - 30),
+        30..42 => mistake(world, dice, &name, what - 30),
+        42.. => cloud(world, dice, &name, what - 42),
         _ => {}
     }
 }
@@ -223,6 +224,32 @@ fn mistake(world: &mut World, dice: &mut Dice, machine: &str, what: usize) {
     }
 }
 
+/// Does to a machine what a cloud does routinely, or fills its disk.
+fn cloud(world: &mut World, dice: &mut Dice, machine: &str, what: usize) {
+    let there = world.pods.iter().find(|(_, pod)| pod.machine.as_deref() == Some(machine));
+    match (what, there.map(|(name, _)| name.clone())) {
+        (0..=2, _) => world.boxes.get_mut(machine).unwrap().tainted ^= true,
+        (3 | 4, Some(instance)) if world.may_evict(&instance) && world.may_lose(machine) => {
+            destroy(world, machine)
+        }
+        (5, _) => world.objects.all_crash = dice.one_in(2),
+        (6 | 7, Some(instance)) => {
+            let capacity = world.claims.get(&instance).map_or(0, |claim| claim.capacity);
+            world.objects.bytes_used.insert(instance, capacity);
+        }
+        (8, _) => world.spec.disruption_budget.replace_on_cordon ^= true,
+        // The annotations of a retired PVC are copied to one in use, while the operator reaches no node.
+        (9, Some(instance)) if world.claims.get(&instance).is_some_and(|claim| claim.is_used()) => {
+            let mut observed = Observed { database: None, ..world.observe() };
+            observed.pods.remove(&instance);
+            observed.claims.get_mut(&instance).unwrap().retired = Some(0);
+            let actions = plan(&observed).actions;
+            actions.iter().filter(|it| matches!(it, Action::DeleteClaim { .. })).for_each(|it| world.act(it));
+        }
+        _ => {}
+    }
+}
+
 /// Changes the spec to a working version that it has never had.
 fn next_version(world: &mut World) {
     world.serial += 1;
@@ -245,7 +272,10 @@ fn mend(world: &mut World) {
     for on in world.boxes.values_mut() {
         (on.power, on.kubelet, on.network, on.out_of_service) = (true, true, true, false);
         on.cordoned = false;
+        on.tainted = false;
     }
+    world.objects.all_crash = false;
+    world.objects.bytes_used.clear();
     for zone in ["a", "b", "c"] {
         for _ in 0..5 {
             world.new_box(zone);
@@ -309,6 +339,7 @@ fn history(seed: u64) {
         spec.storage.delete_policy = DeletePolicy::Delete;
     }
     spec.failure_policy.max_concurrent_replacements = 1 + dice.below(2) as u32;
+    spec.storage.max_size = dice.one_in(3).then(|| Quantity("200Gi".into()));
     let mut world = World::new(spec, 2 + dice.below(2));
     (world.may_look, world.expands) = (!dice.one_in(6), dice.one_in(2));
     if dice.one_in(2) {
@@ -331,6 +362,7 @@ fn history(seed: u64) {
             old = world.observe();
         }
         world.tick(&mut dice);
+        world.check_budget();
         // The operator occasionally misses a tick.
         if !dice.one_in(8) {
             operate(&mut world, &mut dice, &old, false);

@@ -24,7 +24,8 @@ impl Story {
     }
 
     fn allows_eviction(&self) -> bool {
-        (budget(&self.observe()).ready as usize) < self.world.pods.len()
+        (budget(&self.observe()).ready as usize)
+            < self.world.pods.values().filter(|pod| pod.ready.is_some()).count()
     }
 }
 

@@ -1,6 +1,7 @@
 //! Tests the planner against a simulated cluster, with random fault histories and with named scenarios.
 
 mod backups;
+mod clouds;
 mod creation;
 mod database;
 mod disks;

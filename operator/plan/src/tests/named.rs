@@ -150,16 +150,15 @@ fn pods_that_no_machine_would_take_are_not_made_and_none_is_taken_down_for_them(
         assert_eq!(valid.status == "True", said.is_empty(), "{}", valid.message);
         assert!(valid.message.contains(said), "{}", valid.message);
     }
-    // A new pod may use any machine in its zone.
-    for (memory, said) in
-        [("8Gi", ""), ("9Gi", "group a: no machine with zone=a can run a pod; the first has 8Gi of memory")]
-    {
+    // A new pod may use any machine in its zone, or one that an autoscaler adds.
+    for memory in ["8Gi", "9Gi"] {
         let mut story = Story::settled(spec(1), 2);
         story.seen = seen;
         story.world.spec.resources = Some(asks(memory, "1"));
         story.world.spec.groups[0].nodes = 2;
-        let message = story.step().status.conditions[0].message.clone();
-        assert!(message.contains(said) && said.is_empty() == message.contains("is valid"), "{message}");
+        assert_eq!(story.step().status.conditions[0].status, "True");
+        let hint = crate::problems::shortage(&story.observe(), "a").unwrap_or_default();
+        assert_eq!(hint.contains("can run a pod; the first has 8Gi of memory"), memory == "9Gi", "{hint}");
     }
 }
 

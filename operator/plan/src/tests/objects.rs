@@ -13,6 +13,10 @@ pub const SECRET_MISSING: &str = "the Secret certificate does not exist: create 
 pub struct Objects {
     /// Images that pass their check and then crash.
     pub crashing: BTreeSet<String>,
+    /// Whether every container crashes, whatever its image.
+    pub all_crash: bool,
+    /// Used bytes by instance. A node whose volume is full refuses writes.
+    pub bytes_used: BTreeMap<String, u64>,
     pub unpullable: BTreeSet<String>,
     /// Check pods by instance.
     pub checks: BTreeMap<String, Pod>,
@@ -54,6 +58,7 @@ impl World {
     /// Returns the reason that the pod's container does not run.
     pub fn obstacle(&self, pod: &Pod) -> Option<TroubleKind> {
         match pod.containers_ready {
+            _ if self.objects.all_crash => Some(TroubleKind::Crash),
             true => None,
             _ if self.objects.is_stale("ConfigMap") => Some(TroubleKind::Mount),
             _ if self.objects.unpullable.contains(&pod.hash) => Some(TroubleKind::Image),
@@ -113,7 +118,10 @@ impl World {
             Action::DeletePod { instance, end: Deletion::Rollout, .. } if self.runs(instance) => {
                 let Some(on) = self.box_of(instance).filter(|on| on.kubelet && on.object) else { return };
                 let is_local = self.disk_of(instance).is_some_and(|disk| disk.network.is_none());
-                assert!(!(on.cordoned && is_local && self.may_look), "{instance} cannot be scheduled again");
+                assert!(
+                    !((on.cordoned || on.tainted) && is_local && self.may_look),
+                    "{instance} cannot be scheduled again"
+                );
                 assert!(!self.lacks_secret(), "{instance} cannot start without its Secrets");
                 let has_worked = self.claims[instance].template.is_some();
                 let check = Subject { about: instance.clone(), kind: "create_check" };

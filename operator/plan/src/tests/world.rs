@@ -52,6 +52,8 @@ pub struct Box_ {
     pub network: bool,
     pub out_of_service: bool,
     pub cordoned: bool,
+    /// Whether an autoscaler has marked the machine for removal.
+    pub tainted: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -159,6 +161,7 @@ impl World {
                 network: true,
                 out_of_service: false,
                 cordoned: false,
+                tainted: false,
             },
         );
     }
@@ -205,8 +208,7 @@ impl World {
             let own = copies.iter().find(|copy| self.db.nodes[&copy.node].instance == instance);
             own.is_some_and(|own| self.intact(shard, Some(&own.node)) < self.majority())
         };
-        let stays = |claim: &Claim| claim.leaving.is_none() && claim.retired.is_none();
-        self.claims.get(instance).is_some_and(stays) && self.db.shards.iter().enumerate().any(is_short)
+        self.claims.get(instance).is_some_and(Claim::stays) && self.db.shards.iter().enumerate().any(is_short)
     }
 
     /// Returns whether the machine's disks can be destroyed without permanently losing client data.
@@ -274,7 +276,8 @@ impl World {
                 ready: on.power && on.kubelet,
                 out_of_service: on.out_of_service,
                 cordoned: on.cordoned,
-                taints: Vec::new(),
+                deleting: false,
+                taints: Vec::from_iter(on.tainted.then(super::clouds::taint)),
                 allocatable: BTreeMap::new(),
             };
             (name.clone(), machine)
@@ -430,6 +433,7 @@ impl World {
                 && on.kubelet
                 && !on.out_of_service
                 && !on.cordoned
+                && !on.tainted
                 && on.zone == group
                 && !taken.contains(machine)
         };
@@ -544,7 +548,7 @@ impl World {
                 assert!(!self.db.gone.contains(instance), "the name {instance} was used before");
                 let uid = self.fresh("claim");
                 let now = self.now;
-                let requested = bytes_of(&self.spec, group);
+                let requested = volume_size(&self.observe(), &self.spec, group);
                 if let Some((old, why)) = replaces {
                     assert!(
                         !self.is_of_machine(old, why),
@@ -591,7 +595,10 @@ impl World {
                 }
             }
             Action::ExpandClaim { instance, uid } => {
-                let wanted = self.claims.get(instance).map(|claim| bytes_of(&self.spec, &claim.group));
+                let wanted = self
+                    .claims
+                    .get(instance)
+                    .map(|claim| volume_size(&self.observe(), &self.spec, &claim.group));
                 let Some(claim) = self.claims.get_mut(instance).filter(|claim| claim.uid == *uid) else {
                     return;
                 };
@@ -653,6 +660,7 @@ impl World {
                 "{instance} was needed: {:?}",
                 self.db
             );
+            assert!(end != Deletion::Rollout || self.keeps_writes(&node), "writes fail without {instance}");
             let holds = self.db.shards.iter().flatten().any(|copy| copy.node == node);
             if holds {
                 let other = self.disturbed.iter().find(|(_, group)| **group != pod.group);

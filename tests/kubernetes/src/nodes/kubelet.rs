@@ -313,6 +313,11 @@ impl super::Kubernetes {
                 volumes.filter(|volume| volume.secret.as_ref().is_some_and(|of| of.secret_name == name));
             for folder in mounted.filter_map(|volume| record.facts.as_ref()?.folders.get(&volume.name)) {
                 put(folder, &content).expect("a volume can be written");
+                let files = folder.read_dir().expect("a volume can be listed").flatten();
+                for removed in files.filter(|file| content.iter().all(|(name, _)| file.file_name() != **name))
+                {
+                    fs::remove_file(removed.path()).expect("a file can be removed");
+                }
             }
         }
     }

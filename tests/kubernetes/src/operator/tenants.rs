@@ -149,9 +149,10 @@ fn two_tenants_get_their_alerts_and_survive_two_lost_pools() {
                 && ["Ready", "Restored"].map(|kind| condition(status, kind)) == ["True"; 2]
         });
         loads.iter().for_each(|(name, load)| load.check(&tenant(name)).unwrap());
-        let rules = tenant(name).get("/api/v1/rules").unwrap().body;
-        assert!(rules.contains(&format!("kubernetes/{name}/alerts")), "{rules}");
-        assert_eq!(admin().get("/api/v1/admin/tenancy").unwrap().json()["data"]["mode"], "known");
+        case.await_status("the rules and the tenancy", |_| {
+            tenant(name).get("/api/v1/rules").unwrap().body.contains(&format!("kubernetes/{name}/alerts"))
+                && admin().get("/api/v1/admin/tenancy").unwrap().body.contains("known")
+        });
     }
     case.done("delete sarsennamespace team-b --timeout=60s", "");
     case.await_access(|| tenant("team-b"), 401);

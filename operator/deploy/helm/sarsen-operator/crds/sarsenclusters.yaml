@@ -87,13 +87,20 @@ spec:
               disruptionBudget:
                 default:
                   enabled: true
+                  replaceOnCordon: false
                 description: Protection against voluntary disruptions, such as draining a machine.
                 properties:
                   enabled:
                     default: true
                     description: >-
                       Creates a PodDisruptionBudget that allows one eviction at a time, and none
-                      while shards are under-replicated.
+                      while the database is not safe.
+                    type: boolean
+                  replaceOnCordon:
+                    default: false
+                    description: >-
+                      Replaces an instance with a local volume when its machine is cordoned, and
+                      allows no eviction before. For clouds that delete drained machines.
                     type: boolean
                 type: object
               failurePolicy:
@@ -229,6 +236,13 @@ spec:
                           - Retain
                           - Delete
                           type: string
+                        maxSize:
+                          description: >-
+                            Size up to which a group's volumes grow automatically, by half, when one is 80
+                            % full.
+                          maxLength: 32
+                          pattern: ^[1-9][0-9]*(\.[0-9]+)?(Ki|Mi|Gi|Ti|Pi|k|M|G|T|P)$
+                          type: string
                         size:
                           description: "Volume size. Volumes can only grow: in place if the storage class allows expansion, otherwise by replacing one instance at a time."
                           maxLength: 32
@@ -339,6 +353,15 @@ spec:
                     description: Additional pod annotations.
                     maxProperties: 64
                     type: object
+                  configMaps:
+                    description: ConfigMaps to mount, each at `/etc/sarsen-files/configmaps/NAME`.
+                    items:
+                      maxLength: 253
+                      pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                      type: string
+                    maxItems: 16
+                    type: array
+                    x-kubernetes-list-type: set
                   env:
                     description: Additional environment variables of the database container.
                     items:
@@ -419,6 +442,15 @@ spec:
                     maxLength: 253
                     minLength: 1
                     type: string
+                  secrets:
+                    description: Secrets to mount, each at `/etc/sarsen-files/secrets/NAME`.
+                    items:
+                      maxLength: 253
+                      pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                      type: string
+                    maxItems: 16
+                    type: array
+                    x-kubernetes-list-type: set
                   securityContext:
                     description: >-
                       User and group IDs of the pods, in place of 65532. An omitted ID is left to the
@@ -700,6 +732,13 @@ spec:
                     - Retain
                     - Delete
                     type: string
+                  maxSize:
+                    description: >-
+                      Size up to which a group's volumes grow automatically, by half, when one is 80
+                      % full.
+                    maxLength: 32
+                    pattern: ^[1-9][0-9]*(\.[0-9]+)?(Ki|Mi|Gi|Ti|Pi|k|M|G|T|P)$
+                    type: string
                   size:
                     description: "Volume size. Volumes can only grow: in place if the storage class allows expansion, otherwise by replacing one instance at a time."
                     maxLength: 32
@@ -712,6 +751,22 @@ spec:
                 required:
                 - size
                 type: object
+              tenancy:
+                description: "Meaning of the header `X-Scope-OrgID`: `\"off\"`, `known` or `auto`. If omitted, the database keeps its setting."
+                enum:
+                - "off"
+                - known
+                - auto
+                type: string
+              trafficDistribution:
+                description: >-
+                  Traffic distribution of the client Service. PreferClose keeps clients in their
+                  zone.
+                enum:
+                - PreferClose
+                - PreferSameZone
+                - PreferSameNode
+                type: string
             required:
             - groups
             - image

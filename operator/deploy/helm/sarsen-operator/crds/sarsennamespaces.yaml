@@ -109,6 +109,12 @@ spec:
                 description: Selectors with shorter retentions, in the syntax of `sarsen ns apply`.
                 maxLength: 65536
                 type: string
+              ruleNamespaceSelector:
+                description: >-
+                  Label selector for the Kubernetes namespaces of the PrometheusRules. An empty
+                  one selects all. The default is this object's namespace.
+                maxLength: 1024
+                type: string
               ruleSelector:
                 description: Label selector for the PrometheusRules to load. An empty one selects all.
                 maxLength: 1024
@@ -123,6 +129,13 @@ spec:
                 maximum: 2147483647.0
                 minimum: 0.0
                 type: integer
+              tokensSecretName:
+                description: >-
+                  Name of a Secret with tokens that reach only this namespace, under keys such as
+                  `write` and `read-grafana`.
+                maxLength: 253
+                minLength: 1
+                type: string
               writeConsistency:
                 description: "Number of copies that must acknowledge a write: `majority`, `all` or `one`."
                 enum:
