@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn jobs_stand_in_a_table_with_what_they_wait_for_below_it() {
+    fn job_table_is_followed_by_reasons_to_wait() {
         let names = BTreeMap::from([("0123456789abcdef".to_owned(), "01234567".to_owned())]);
         insta::assert_snapshot!(render(&example(), &names), @r"
         JOB  WHAT            PHASE    DONE   COPIES  BYTES               RATE     LEFT  SINCE                 BY

@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_is_read_as_windows_saves_it_or_its_line_is_named() {
+    fn windows_encodings_are_read_and_invalid_text_names_its_line() {
         let file = "retention: 90d\n# Küche\n";
         let utf16 =
             |text: &str, bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();

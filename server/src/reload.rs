@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_change_does_and_the_rest_is_named() {
+    fn reload_applies_reloadable_keys_and_lists_the_others() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("sarsen.yaml");
         let write = |text: &str| std::fs::write(&file, text).unwrap();

@@ -489,7 +489,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_line_says_what_is_so_and_what_to_do() {
+    fn summary_names_the_state_and_the_fix() {
         assert_eq!(
             verdict_text(view(3, 3, 3, &[])),
             "safe: every shard has its 3 copies: any one node can be lost without losing or stopping anything"
@@ -649,7 +649,7 @@ mod tests {
     }
 
     #[test]
-    fn when_writes_are_refused_everywhere_the_first_line_says_so() {
+    fn summary_reports_a_read_only_cluster() {
         let mut view = view(3, 3, 3, &[]);
         view.nodes.values_mut().for_each(|peer| peer.is_read_only = true);
         let (safety, text) = assess(&view);
@@ -673,7 +673,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_as_bad_as_the_worse_of_what_is_agreed_and_what_is_believed() {
+    fn node_state_is_the_worse_of_membership_and_health() {
         let of = |state_of, health| {
             let view = view(1, 1, 1, &[]);
             let peer = Peer { state: state_of, health, ..view.nodes[&NodeId(1)].clone() };

@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_is_ours_only_if_it_is() {
+    fn lease_is_held_only_by_its_named_holder() {
         let lease = |holder: Value| {
             let mut response = status();
             response["autopilot"]["lease"] = holder;
@@ -463,7 +463,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_answer_makes_it_panic(
+        fn malformed_responses_cause_no_panic(
             any in any_json(),
             status in twisted(status()),
             placement in twisted(placement()),

@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_allowed_by_a_star() {
+    fn roles_have_no_wildcards() {
         let objects: Vec<Value> = namespaced("db").into_iter().chain(cluster_scoped("db")).collect();
         assert_eq!(rules(&objects).count(), 20);
         for rule in rules(&objects) {
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn outside_of_its_namespace_it_only_reads_and_volumes_it_never_deletes() {
+    fn cluster_role_is_read_only_and_volumes_cannot_be_deleted() {
         let global = cluster_scoped("db");
         for rule in rules(&global) {
             let verbs = rule["verbs"].as_array().unwrap();

@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn the_finalizer_is_there_only_while_the_namespace_is_to_be_deleted_with_the_object() {
+    fn finalizer_follows_the_deletion_policy() {
         let mut object = namespace(json!({ "deletionPolicy": "Delete", "retention": "90d" }));
         assert_eq!(step(&object, says()), Step::AddFinalizer);
         object.metadata.finalizers = Some(vec![names::NAMESPACE_FINALIZER.into()]);
@@ -368,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deleted_object_takes_its_namespace_with_it_if_that_can_be() {
+    fn deleted_object_deletes_its_namespace_if_allowed() {
         let other = json!({ "name": "other", "deletionPolicy": "Delete" });
         let Database::Namespaces(mut all) = says() else { unreachable!() };
         all.insert("other".into(), Settings::new());

@@ -39,14 +39,14 @@ mod tests {
     use crate::render::sample::{self, yaml};
 
     #[test]
-    fn a_claim() {
+    fn claim_matches_snapshot() {
         let cluster = sample::cluster();
         let annotations = [(api::names::REPLACES.to_owned(), "metrics-a-1".to_owned())].into();
         insta::assert_snapshot!(yaml(&claim(&cluster, &cluster.spec.groups[0], "metrics-a-4", annotations)));
     }
 
     #[test]
-    fn the_storage_of_a_group_goes_before_that_of_the_cluster() {
+    fn group_storage_overrides_cluster_storage() {
         let cluster = sample::cluster();
         let of = |group: usize| {
             let claim = claim(&cluster, &cluster.spec.groups[group], "x", BTreeMap::new()).spec.unwrap();

@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn another_text_is_another_name() {
+    fn config_map_name_changes_with_its_contents() {
         let mut cluster = sample::cluster();
         let before = name(&cluster);
         assert!(before.starts_with("metrics-config-"));

@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_has_the_labels_by_which_it_is_found() {
+    fn all_objects_match_the_cluster_selector() {
         let cluster = sample::cluster();
         let group = &cluster.spec.groups[0];
         let metas = [

@@ -241,7 +241,7 @@ mod tests {
     use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
     #[test]
-    fn a_pod() {
+    fn pod_matches_snapshot() {
         let cluster = sample::cluster();
         insta::assert_snapshot!(yaml(&pod(&cluster, &cluster.spec.groups[0], "metrics-a-1")));
     }
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn additions_do_not_change_what_the_operator_relies_on() {
+    fn pod_template_cannot_override_reserved_labels_and_variables() {
         let mut cluster = sample::cluster();
         let group = cluster.spec.groups[0].clone();
         cluster.spec.pod_template.labels = BTreeMap::from([

@@ -205,7 +205,7 @@ mod tests {
     use crate::render::{sample, shared};
 
     #[test]
-    fn a_protected_database() {
+    fn protected_database_matches_snapshot() {
         let mut cluster = sample::cluster();
         let security = json!({
             "authentication": { "anonymousRoles": ["read"] },

@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token() {
+    fn token_secret_matches_snapshot() {
         insta::assert_snapshot!(yaml(&token_secret(&sample::cluster(), "secret words")));
     }
 
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn the_hash_of_an_object_changes_with_it_and_with_nothing_else() {
+    fn object_hash_depends_only_on_its_contents() {
         let hashes = |cluster: &SarsenCluster, ready| -> Vec<String> {
             let objects = shared(cluster, Budget { ready, ..BUDGET });
             objects.iter().map(|object| object.annotations()[hash::APPLIED_HASH].clone()).collect()

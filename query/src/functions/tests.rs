@@ -62,7 +62,7 @@ fn page() -> String {
 }
 
 #[test]
-fn the_page_in_the_docs_is_the_table() {
+fn reference_page_matches_the_settings_table() {
     let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/functions.md");
     if std::fs::read_to_string(&path).unwrap_or_default() != page() {
         let wanted = std::env::temp_dir().join("sarsen-functions.md");

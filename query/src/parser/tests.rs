@@ -347,7 +347,7 @@ fn precedence_is_prometheus() {
 }
 
 #[test]
-fn spans_cover_exactly_what_a_node_is_written_as() {
+fn spans_cover_exactly_the_text_of_each_node() {
     let text = "sum by (x) (rate(foo{a=\"b\"}[5m] offset 1m)) + on (x) bar @ 5 ^ (1)";
     let mut found = Vec::new();
     fn walk<'a>(expr: &Expr, text: &'a str, found: &mut Vec<&'a str>) {

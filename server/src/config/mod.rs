@@ -578,7 +578,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_sets_what_it_names_and_leaves_the_rest() {
+    fn file_overrides_only_its_keys() {
         let config =
             yaml("data_dir: /srv/data\nlimits:\n  query_timeout: 2m\n  query_series_max: 7\n").unwrap();
         assert_eq!(config.data_dir, PathBuf::from("/srv/data"));
@@ -611,7 +611,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_value_is_refused_with_what_the_key_takes() {
+    fn invalid_value_is_refused_with_the_expected_form() {
         assert_eq!(
             yaml("limits:\n  write_body_bytes_max: lots\n").unwrap_err(),
             "sarsen.yaml:2: `limits.write_body_bytes_max` takes a size such as 64KiB, 16MiB or 1.5TB"
@@ -739,7 +739,7 @@ mod tests {
     }
 
     #[test]
-    fn the_page_in_the_docs_is_the_table() {
+    fn reference_page_matches_the_settings_table() {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/configuration.md");
         let page = std::fs::read_to_string(&path).unwrap_or_default();
         if page != to_markdown() {

@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lists_print_what_they_read_and_urls_have_no_credentials() {
+    fn lists_round_trip_and_urls_with_credentials_are_refused() {
         let urls = Alertmanagers::parse("http://a:9093/, https://b/am/api/v2/alerts").unwrap();
         assert_eq!(urls.endpoints(), ["http://a:9093/api/v2/alerts", "https://b/am/api/v2/alerts"]);
         for bad in ["", "a:9093", "ftp://a", "http://user:password@a", "http://a?token=1", "http://a,"] {

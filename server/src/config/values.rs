@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn peers_and_zones_print_what_they_read() {
+    fn peers_and_zones_round_trip() {
         for text in ["none", "a:1", "10.0.0.1:7421,[::1]:7421"] {
             assert_eq!(Peers::parse(text).unwrap().print(), text);
         }

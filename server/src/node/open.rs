@@ -320,7 +320,7 @@ mod tests {
     use crate::config::{Durability, Retention};
 
     #[test]
-    fn a_copy_is_opened_as_the_namespace_says_not_as_its_node_is_configured() {
+    fn namespace_settings_override_the_node_configuration() {
         let dir = tempfile::tempdir().unwrap();
         let config = Config {
             data_dir: dir.path().to_path_buf(),
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_for_people_is_one_that_can_be_reached() {
+    fn advertised_http_address_is_reachable() {
         let address = |text: &str| text.parse().unwrap();
         assert_eq!(http_address(address("10.0.0.5:7420"), "10.0.0.6"), "10.0.0.5:7420");
         assert_eq!(http_address(address("0.0.0.0:7420"), "db1.example"), "db1.example:7420");

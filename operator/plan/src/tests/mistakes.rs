@@ -76,7 +76,7 @@ fn an_evicted_pod_returns_with_the_template_that_worked() {
 }
 
 #[test]
-fn the_canary_goes_alone_even_if_several_pods_may_be_unavailable() {
+fn canary_is_updated_alone_despite_a_higher_limit() {
     let mut story = Story::settled(spec(2), 2);
     story.world.spec.rollout.max_unavailable_in_group = 2;
     (story.world.version, story.world.broken_version) = (2, true);

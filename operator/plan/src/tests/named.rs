@@ -40,7 +40,7 @@ fn pods_are_changed_group_by_group_each_when_the_last_has_been_ready_for_long_en
 }
 
 #[test]
-fn a_canary_that_breaks_stops_the_rollout_and_a_better_specification_goes_on() {
+fn failing_canary_stops_the_rollout_until_the_spec_is_fixed() {
     let mut story = Story::settled(spec(2), 2);
     (story.world.version, story.world.broken_version) = (2, true);
     let done = story.steps(60);
@@ -58,7 +58,7 @@ fn a_canary_that_breaks_stops_the_rollout_and_a_better_specification_goes_on() {
 }
 
 #[test]
-fn a_rollout_that_is_paused_changes_nothing_and_a_loss_is_repaired_all_the_same() {
+fn paused_rollout_updates_no_pod_but_replaces_losses() {
     let mut story = Story::settled(spec(1), 2);
     story.world.spec.rollout.paused = true;
     story.world.version += 1;
@@ -105,7 +105,7 @@ fn a_specification_that_cannot_work_is_not_done_to_a_cluster_that_works() {
 }
 
 #[test]
-fn pods_that_no_machine_would_take_are_not_made_and_none_is_taken_down_for_them() {
+fn template_that_fits_no_machine_is_reported_and_not_rolled_out() {
     let seen: Input = |observed| {
         for machine in Arc::make_mut(observed.machines.as_mut().unwrap()).values_mut() {
             machine.allocatable = [("memory", "8Gi"), ("cpu", "4")]
@@ -207,7 +207,7 @@ fn who_does_not_answer_leaves_first_and_else_the_youngest() {
 }
 
 #[test]
-fn who_leaves_is_emptied_first_and_its_claim_stays_unless_it_is_to_go() {
+fn scale_in_drains_the_instance_and_follows_the_delete_policy() {
     for policy in [DeletePolicy::Retain, DeletePolicy::Delete] {
         let mut story = Story::settled(spec(2), 3);
         story.world.spec.storage.delete_policy = policy;

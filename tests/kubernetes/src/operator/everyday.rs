@@ -75,7 +75,7 @@ fn a_database_at_rest_is_left_alone() {
 
 #[test]
 #[ignore = "needs root and kube-apiserver"]
-fn a_database_that_was_deleted_comes_back_around_its_claims_or_goes_with_them() {
+fn deleted_database_keeps_or_deletes_its_claims_by_policy() {
     if !inside() {
         return;
     }
@@ -152,7 +152,7 @@ fn a_paused_cluster_is_only_looked_at() {
 
 #[test]
 #[ignore = "needs root and kube-apiserver"]
-fn the_retention_of_a_namespace_is_what_its_object_says() {
+fn namespace_retention_follows_its_object() {
     if !inside() {
         return;
     }

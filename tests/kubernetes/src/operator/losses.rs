@@ -95,7 +95,7 @@ fn a_machine_that_is_not_ready_is_replaced_when_the_others_do_not_hear_it_either
 
 #[test]
 #[ignore = "needs root and kube-apiserver"]
-fn a_zombie_acknowledges_nothing_after_its_place_is_taken() {
+fn replaced_node_acknowledges_no_writes() {
     if !inside() {
         return;
     }
@@ -224,7 +224,7 @@ fn a_newcomer_that_is_lost_while_it_gets_its_copies_is_replaced_too() {
 
 #[test]
 #[ignore = "needs root and kube-apiserver"]
-fn an_operator_that_is_killed_again_and_again_goes_on_where_it_was() {
+fn replacement_resumes_after_repeated_operator_kills() {
     if !inside() {
         return;
     }
@@ -291,7 +291,7 @@ fn a_zone_without_power_is_waited_for_heals_in_the_others_and_is_welcome_back() 
 
 #[test]
 #[ignore = "needs root and kube-apiserver"]
-fn a_loss_in_the_middle_of_a_rolling_change_is_replaced_and_the_change_goes_on() {
+fn rollout_continues_after_a_lost_instance_is_replaced() {
     if !inside() {
         return;
     }

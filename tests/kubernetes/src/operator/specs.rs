@@ -5,7 +5,7 @@ use tests::namespaces::inside;
 
 #[test]
 #[ignore = "needs root and kube-apiserver"]
-fn a_specification_that_cannot_work_harms_nothing_and_a_correct_one_goes_on() {
+fn invalid_spec_touches_no_pod_until_it_is_corrected() {
     if !inside() {
         return;
     }

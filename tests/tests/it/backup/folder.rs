@@ -223,7 +223,7 @@ fn a_folder_that_only_one_node_has_gets_every_shard() {
 }
 
 #[test]
-fn a_schedule_makes_and_prunes_backups_and_says_when_it_cannot() {
+fn schedule_creates_and_prunes_backups_and_reports_failures() {
     let dir = tempfile::tempdir().unwrap();
     let (mut cluster, to) = (start(dir.path(), 1, &settings(vec![])), dir.path().join("mount/backups"));
     let client = cluster.nodes[0].client.clone();
