@@ -133,3 +133,18 @@ test("markup in names, labels, help and errors stays text", async ({ page, node 
   await open(page, node, "cardinality", { match: '{job="",__name__!=""}' });
   for (const table of ["By metric", "By label", "By pair"]) await shows(`table[aria-label="${table}"]`);
 });
+
+test("query page formats expressions, takes any range and switches to UTC", async ({ page, node }) => {
+  await open(page, node, "query?expr=sum(vector(1))by(a)&end=2026-01-02T03:04:05Z");
+  await page.getByRole("button", { name: "Format" }).click();
+  await expect(page.getByLabel("Expression A")).toHaveText("sum by (a) (vector(1))");
+  page.once("dialog", (dialog) => dialog.accept("2y"));
+  await page.getByLabel("Range").selectOption("other…");
+  await expect(page).toHaveURL(/range=2y/);
+  await page.getByLabel("UTC", { exact: true }).click();
+  await expect(page.getByLabel("Until")).toHaveValue("2026-01-02 03:04:05");
+  await inspect(page, "query-utc");
+  await page.getByLabel("Until").fill("2026-01-01 12:00:00");
+  await page.keyboard.press("Enter");
+  await expect(page).toHaveURL(/end=2026-01-01T12/);
+});

@@ -13,14 +13,51 @@ test("alerts and failing rules are shown, and link to their graphs", async ({ pa
   expect((await fetch(`${node.url}/config/v1/rules/home`, { method: "POST", body: GROUP })).status).toBe(202);
   await expect.poll(async () => (await fetch(`${node.url}/api/v1/rules`)).text()).toContain('"firing"');
   await open(page, node, "alerts");
-  await expect(rows(page, "Alerts")).toContainText([/^firingHot.*<b>attic<\/b> has 35/]);
+  await expect(page.getByRole("article")).toContainText([
+    /^samefailing/,
+    /^Hot1 firing.*<b>attic<\/b> has 35/,
+  ]);
   await expect(rows(page, "Rules")).toContainText([/^failingsame.*same labelset/, /^firingHot.*home: heat/]);
   await inspect(page, "alerts");
 
   await page.getByRole("searchbox").fill("failing");
   await expect(rows(page, "Rules")).toHaveCount(1);
-  await page.getByRole("link", { name: "same" }).click();
+  await page.getByRole("article").getByRole("link", { name: "same" }).click();
   await expect(page).toHaveURL(/#\/query\?expr=heat$/);
   await page.goto(`${node.url}/graph?g0.expr=heat+%3E+30&g0.tab=1`);
   await expect(page).toHaveURL(/#\/query\?expr=heat\+%3E\+30$/);
+});
+
+const DISKS = `name: disks
+interval: 200ms
+rules:
+- alert: Full
+  expr: used
+  labels: {severity: critical}
+  annotations: {runbook: "https://wiki.example/{{ $labels.disk }}", script: "javascript:alert(1)"}
+- {alert: Filling, expr: max(used), for: 1h}`;
+
+test("alerts are grouped by rule, filtered, and counted in other namespaces", async ({ page, node }) => {
+  const post = async (path: string, body: string, headers = {}) =>
+    expect((await fetch(`${node.url}/${path}`, { method: "POST", body, headers })).ok).toBe(true);
+  await post("api/v1/admin/namespaces", '{"team": {}}', { "Content-Type": "application/json" });
+  const samples = Array.from({ length: 30 }, (_, disk) => `used{disk="d${disk}"} 1234567.891\n`);
+  await post("ns/team/api/v1/import/prometheus", samples.join(""));
+  await post("ns/team/config/v1/rules/storage", DISKS);
+  await expect
+    .poll(async () => (await fetch(`${node.url}/ns/team/api/v1/rules`)).text())
+    .toContain('"firing"');
+  await open(page, node, "alerts");
+  await expect(page.getByText("There are no rules in default")).toBeVisible();
+  await page.getByRole("link", { name: "team (2 rules, 1 firing, 0 failing)" }).click();
+  const rules = page.getByRole("article");
+  await expect(rules).toContainText([/^Full30 firing.*1\.235M.*Show 27 more/, /^Filling1 pending.*for 1h/]);
+  await expect(page.getByText("this node has no Alertmanager")).toBeVisible();
+  await inspect(page, "alerts-grouped");
+
+  await page.getByRole("searchbox").fill('severity="critical" example/d17');
+  await expect(rules.getByRole("link")).toHaveText(["Full", "https://wiki.example/d17"]);
+  await page.getByRole("searchbox").fill("");
+  await page.getByRole("button", { name: "Pending 1" }).click();
+  await expect(rules).toHaveText([/^Filling/]);
 });

@@ -93,6 +93,10 @@ export const api = {
   queryOwn: read<QueryData>("query", BASE),
   queryRange: read<QueryData>("query_range"),
   rules: (signal: AbortSignal) => request<{ groups: RuleGroup[] }>("rules", { signal }, DATA_BASE),
+  rulesIn: (namespace: string, signal: AbortSignal) =>
+    request<{ groups: RuleGroup[] }>("rules?exclude_alerts=true", { signal }, baseOf(namespace)),
+  format: async (query: string) =>
+    (await request<string>("format_query", { method: "POST", body: encode({ query }) }, DATA_BASE)).data,
   metricNames: read<string[]>("label/__name__/values"),
   cardinality: read<Api.Cardinality>("status/cardinality"),
   metadata: (signal: AbortSignal) =>

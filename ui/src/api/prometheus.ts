@@ -97,6 +97,10 @@ export interface RuleGroup {
 }
 
 export interface Rule {
+  /** `for` and `keep_firing_for` of an alerting rule, in seconds. */
+  duration?: number;
+  keepFiringFor?: number;
+  labels?: Labels;
   type: "alerting" | "recording";
   name: string;
   query: string;

@@ -1,7 +1,7 @@
 import type { ComponentChildren } from "preact";
 import { useContext, useLayoutEffect, useRef, useState } from "preact/hooks";
 import uPlot from "uplot";
-import { localTime, TIME_ZONE } from "../lib/format";
+import { IS_UTC, localTime, TIME_ZONE } from "../lib/format";
 import { printDuration } from "../lib/promql";
 import { Dark } from "../lib/theme";
 import { type Grid, times } from "./grid";
@@ -121,6 +121,7 @@ export function Plot({ label, grid, drawing, hover, highlight, zoom }: Props) {
       20 + 7.5 * Math.max(3, ...(labels ?? []).map((text) => text.length));
     const options: uPlot.Options = {
       ...size(),
+      ...(IS_UTC && { tzDate: (seconds) => uPlot.tzDate(new Date(seconds * 1000), "Etc/UTC") }),
       legend: { show: false },
       cursor: { y: false, points: { show: false }, drag: { x: !!zoom, setScale: false, dist: 8 } },
       series: [{}, ...drawing.lines.map((line) => line.style)],

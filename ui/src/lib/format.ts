@@ -1,5 +1,7 @@
 // Formats numbers, times and ids for display.
 
+import { readStored } from "./stored";
+
 const whole = new Intl.NumberFormat("en");
 const short = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 4 });
 
@@ -28,13 +30,18 @@ export function elapsed(seconds: number) {
   return seconds < 172_800 ? `${(seconds / 3600).toFixed(1)} h` : `${Math.round(seconds / 86_400)} days`;
 }
 
-export const TIME_ZONE = Intl.DateTimeFormat().resolvedOptions().timeZone;
+export const IS_UTC = readStored<boolean>("utc", false);
+export const TIME_ZONE = IS_UTC ? "UTC" : Intl.DateTimeFormat().resolvedOptions().timeZone;
 
-/** Formats a time as `2026-01-02 15:04:05`, in the browser's time zone. */
+/** Formats a time as `2026-01-02 15:04:05`, in `TIME_ZONE`. */
 export function localTime(ms: number) {
-  const shifted = new Date(ms - new Date(ms).getTimezoneOffset() * 60_000);
+  const shifted = new Date(IS_UTC ? ms : ms - new Date(ms).getTimezoneOffset() * 60_000);
   return shifted.toJSON()?.slice(0, 19).replace("T", " ") ?? "–";
 }
+
+/** Parses a time. Without an offset, it is in `TIME_ZONE`. */
+export const parseTime = (text: string) =>
+  (IS_UTC && Date.parse(`${text.replace(" ", "T")}Z`)) || Date.parse(text);
 
 /** Truncates the node ids in `text` to eight digits, as the command line does. */
 export const shortIds = (text: string) => text.replace(/\b([0-9a-f]{8})[0-9a-f]{20,24}\b/g, "$1");

@@ -1,19 +1,20 @@
 import { useState } from "preact/hooks";
 
+export function readStored<T>(name: string, initial: T): T {
+  try {
+    return JSON.parse(localStorage[`sarsen.${name}`]);
+  } catch {
+    return initial;
+  }
+}
+
 /** Like `useState`, but persists the value in local storage. */
 export function useStored<T>(name: string, initial: T) {
-  const key = `sarsen.${name}`;
-  const [value, setValue] = useState<T>(() => {
-    try {
-      return JSON.parse(localStorage[key]);
-    } catch {
-      return initial;
-    }
-  });
+  const [value, setValue] = useState(() => readStored(name, initial));
   function store(next: T) {
     setValue(next);
     try {
-      localStorage[key] = JSON.stringify(next);
+      localStorage[`sarsen.${name}`] = JSON.stringify(next);
     } catch {
       // Local storage is full or disabled, so the value lasts only for this visit.
     }

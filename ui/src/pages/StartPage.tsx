@@ -36,7 +36,7 @@ service:
     code: `[[outputs.influxdb]]\n  urls = ["${DATA_BASE}"]`,
   },
   graphite: {
-    hint: "Start the node with --graphite-listen :2003, and point your senders at that port. For collectd:",
+    hint: "Start the node with --graphite-listen :2003, and point your senders at that port. Graphite names no namespace: it writes to default, or to the one that its client certificate is bound to. For collectd:",
     code: `LoadPlugin write_graphite
 <Plugin write_graphite>
   <Node "sarsen">
@@ -47,7 +47,7 @@ service:
   },
   shell: {
     hint: "This writes one sample.",
-    code: `echo 'hello_sarsen{from="shell"} 1' |\n  curl --data-binary @- '${DATA_BASE}/api/v1/import/prometheus'`,
+    code: `echo 'hello_sarsen{from="shell"} 1' |\n  curl --data-binary @- '${DATA_BASE.replaceAll("'", "%27")}/api/v1/import/prometheus'`,
   },
 };
 

@@ -5,11 +5,15 @@ import { POLL_MS } from "./status";
 
 const addressOf = (namespace: string) => `${baseOf(namespace)}/${location.hash}`;
 
+/** Returns the namespace that the pages show to a user who is `bound` to these. */
+export const currentNamespace = (bound?: string[] | null) =>
+  NAMESPACE || (bound?.includes("default") === false ? bound[0]! : "default");
+
 /** Switches the namespace whose series the pages show, if the user has a choice. */
 export function NamespacePicker({ bound }: { bound?: string[] | null }) {
   const load = async () => bound ?? (await api.namespaces()).map(({ name }) => name);
   const names = useLoad(load, [bound], 30 * POLL_MS).data ?? [];
-  const current = NAMESPACE || (bound?.includes("default") === false ? bound[0]! : "default");
+  const current = currentNamespace(bound);
   // The node does not choose among several namespaces.
   useLayoutEffect(() => {
     if (!NAMESPACE && current !== "default" && names.length > 1) location.replace(addressOf(current));

@@ -5,7 +5,7 @@ import { ExplorePage } from "../pages/explore/ExplorePage";
 import { JobsPage } from "../pages/cluster/JobsPage";
 import { NamespacesPage } from "../pages/namespaces/NamespacesPage";
 import { QueryPage } from "../pages/query/QueryPage";
-import { RulesPage } from "../pages/RulesPage";
+import { RulesPage } from "../pages/rules/RulesPage";
 import { StartPage } from "../pages/StartPage";
 
 /** All pages, in menu order. Pressing `g` and then `key` opens a page. A `ClusterPage` needs unbound credentials. */

@@ -15,7 +15,7 @@ export function Backups({ backups: { last, schedule, jobs } }: { backups: Cluste
             : "none",
           Size: last && bytes(last.bytes),
           Schedule: schedule ? `every ${elapsed(schedule.interval_s)}` : "off",
-          Kept: schedule && (schedule.keep ?? "all"),
+          Kept: schedule && (schedule.keep ? `at most ${schedule.keep}` : "all"),
         }}
       />
       {jobs.length === 0 ? (

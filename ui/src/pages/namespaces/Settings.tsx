@@ -63,11 +63,11 @@ export function Settings({ namespace, onApplied }: { namespace: Namespace; onApp
           {text("ha_group_labels", "Group labels", "cluster")}
           {text("dedup_interval", "Deduplication interval")}
           {text("downsample", "Downsampling", "off, or 5m:1y,1h:5y")}
-          {text("retention_rules", "Series that expire sooner", '{env="dev"}:7d', "textarea")}
+          {text("retention_rules", "Series that expire sooner", 'off. Example: {env="dev"}:7d', "textarea")}
           {text(
             "write_relabel_configs",
             "Relabelling rules",
-            "- action: labeldrop\n  regex: pod",
+            "off. Example: [{action: labeldrop, regex: pod}]",
             "textarea",
           )}
           {isAdmin && (

@@ -1,5 +1,6 @@
 import { useLayoutEffect, useState } from "preact/hooks";
-import { useLoad } from "../../api/hooks";
+import { api } from "../../api/client";
+import { useAction, useLoad } from "../../api/hooks";
 import { Graph } from "../../charts/Graph";
 import { HeatMap } from "../../charts/HeatMap";
 import { count } from "../../lib/format";
@@ -42,6 +43,10 @@ export function QueryPage({ params, node }: PageProps) {
     setDrafts(expr);
     if (!setParams({ expr, ...more })) result.reload();
   }
+
+  const formatting = useAction();
+  const format = async () =>
+    setDrafts(await Promise.all(drafts.map((text) => text.trim() && api.format(text))));
 
   function expression(draft: string, index: number) {
     const { answer, error, isTruncated } = result.data?.outcomes[index] ?? {};
@@ -92,9 +97,11 @@ export function QueryPage({ params, node }: PageProps) {
             Run
           </button>
           <button onClick={() => setDrafts([...drafts, ""])}>Add expression</button>
+          <button onClick={() => formatting.run(format)}>Format</button>
           <History current={expressions} onChoose={(entry) => run(drafts.with(-1, entry))} />
           <CopyButton label="Copy link" text={location.href} />
         </div>
+        <Failure error={formatting.error} />
       </section>
       <section class="card" aria-label="Answer" aria-busy={result.loading}>
         <header>

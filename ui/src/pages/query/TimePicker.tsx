@@ -1,14 +1,17 @@
 import { useLayoutEffect, useState } from "preact/hooks";
 import type { Zoom } from "../../charts/Plot";
-import { localTime } from "../../lib/format";
+import { localTime, parseTime } from "../../lib/format";
 import { parseDuration, printDuration } from "../../lib/promql";
 import { type RouteParams, setParams } from "../../lib/route";
+import { useStored } from "../../lib/stored";
 import { Select } from "../../parts/controls";
 import type { Settings } from "./evaluate";
 
 const RANGES = ["5m", "15m", "1h", "3h", "6h", "12h", "1d", "2d", "7d", "30d", "90d", "365d"];
 const STEPS = ["", "1s", "15s", "1m", "5m", "1h", "1d"];
 const REFRESHES = ["", "5s", "30s", "5m"];
+
+const OTHER = "other…";
 
 const toParam = (seconds: number) => new Date(Math.round(seconds) * 1000).toJSON() ?? undefined;
 
@@ -33,22 +36,24 @@ function Duration(props: {
 }) {
   const value = props.seconds ? printDuration(props.seconds) : "";
   const choices = [...props.choices, value].sort((a, b) => (parseDuration(a) ?? 0) - (parseDuration(b) ?? 0));
-  const options = Object.fromEntries(choices.map((choice) => [choice, choice || props.none || ""]));
-  return (
-    <Select
-      label={props.label}
-      value={value}
-      options={options}
-      onChange={(choice) => setParams({ [props.label.toLowerCase()]: choice, ...props.also })}
-    />
+  const options = Object.fromEntries(
+    [...choices, OTHER].map((choice) => [choice, choice || props.none || ""]),
   );
+  // The menu must return to `value` if the prompt is cancelled.
+  const [, refresh] = useState({});
+  function choose(choice: string | null) {
+    while (choice && !parseDuration(choice)) choice = prompt(`${props.label}, such as 90m or 2y:`, value);
+    if (choice !== null) setParams({ [props.label.toLowerCase()]: choice, ...props.also });
+    refresh({});
+  }
+  return <Select label={props.label} value={value} options={options} onChange={choose} />;
 }
 
 function End({ label, seconds }: { label: string; seconds?: number }) {
   const [draft, setDraft] = useState("");
   useLayoutEffect(() => setDraft(seconds ? localTime(seconds * 1000) : ""), [seconds]);
   function commit(input: HTMLInputElement) {
-    const end = toParam(Date.parse(draft) / 1000);
+    const end = toParam(parseTime(draft) / 1000);
     input.setCustomValidity(
       end || ["", "now"].includes(draft) ? "" : `Enter a time such as ${localTime(Date.now())}`,
     );
@@ -75,6 +80,11 @@ export function TimePicker({
   settings: Settings;
   now: number;
 }) {
+  const [isUtc, storeUtc] = useStored("utc", false);
+  function toggleUtc() {
+    storeUtc(!isUtc);
+    location.reload();
+  }
   function shift(direction: number) {
     const next = (end ?? now) + (direction * range) / 2;
     setParams({ end: next < now ? toParam(next) : undefined });
@@ -96,6 +106,10 @@ export function TimePicker({
       </button>
       {view !== "table" && <Duration label="Step" seconds={step} choices={STEPS} none="auto" />}
       <Duration label="Refresh" seconds={refresh} choices={REFRESHES} none="off" />
+      <label>
+        <input type="checkbox" checked={isUtc} onChange={toggleUtc} />
+        UTC
+      </label>
     </div>
   );
 }
