@@ -2,6 +2,7 @@
 
 use super::{Auto, Config, Error, FilePath, Setting, Sources, entries};
 use common::yaml::{self, Value};
+use disk::{RealVfs, Vfs};
 use std::path::{Path, PathBuf};
 
 /// An empty file in the data directory of a node whose ambiguous values are read as written.
@@ -23,12 +24,12 @@ pub struct Ambiguity {
 
 impl Ambiguity {
     /// Makes later starts of a new node choose the same reading.
-    pub fn save(&self, data_dir: &Path) -> std::io::Result<()> {
+    pub fn save(&self, data_dir: &Path) -> Result<(), disk::Error> {
         if self.reading == Reading::Inferred || self.warnings.is_empty() {
             return Ok(());
         }
-        std::fs::create_dir_all(data_dir)?;
-        std::fs::File::create(data_dir.join(MARKER))?.sync_all()
+        RealVfs.create_dir_all(data_dir)?;
+        disk::replace_file(&RealVfs, data_dir, MARKER, &[])
     }
 }
 
@@ -65,7 +66,7 @@ impl Config {
 
     /// Returns whether the data directory may already belong to a node.
     pub fn has_node(&self) -> bool {
-        self.data_dir.exists() && !matches!(storage::identity::peek(&disk::RealVfs, &self.data_dir), Ok(None))
+        self.data_dir.exists() && !matches!(storage::identity::peek(&RealVfs, &self.data_dir), Ok(None))
     }
 
     pub(super) fn apply_yaml(&mut self, path: &Path, text: &str, reading: Reading) -> Result<(), Error> {

@@ -316,6 +316,7 @@ impl super::Kubernetes {
                 let files = folder.read_dir().expect("a volume can be listed").flatten();
                 for removed in files.filter(|file| content.iter().all(|(name, _)| file.file_name() != **name))
                 {
+                    #[expect(clippy::disallowed_methods, reason = "a simulated volume needs no durability")]
                     fs::remove_file(removed.path()).expect("a file can be removed");
                 }
             }
