@@ -18,7 +18,7 @@ fn backups_and_snapshots_restore_a_node_and_a_cluster() {
     terminal.run(page.through("sarsen snapshot"));
     write(&terminal.client(HTTP), "later");
     terminal.run(page.through("sarsen server --data-dir /srv/monday"));
-    for (port, expected) in [(7420, "{} 39800 …"), (7440, "{} 19900 …")] {
+    for (port, expected) in [(7420, "{} 39800 …"), (7480, "{} 19900 …")] {
         terminal.check(&sum(port), expected);
     }
     terminal.nodes.clear();

@@ -49,8 +49,7 @@ fn series_are_relabeled_and_pairs_are_deduplicated() {
     let mut terminal = Terminal::new();
     terminal.check("sarsen server", "");
     let client = terminal.client(HTTP);
-    import(&client, "go_threads{job=\"api\"} 1\nhits{request_id=\"1\"} 1\nhits{request_id=\"2\"} 1\n");
-    terminal.write("rules.yaml", &yaml_block("docs/use/relabeling.md"));
+    terminal.write("namespaces.yaml", &yaml_block("docs/use/relabeling.md"));
     terminal.run(Page::open("docs/use/relabeling.md").rest());
     terminal.run(Page::open("docs/use/pairs.md").rest());
     for (replica, value) in [("a", 1), ("b", 2)] {
@@ -66,14 +65,6 @@ fn series_are_relabeled_and_pairs_are_deduplicated() {
 fn rules_are_loaded_and_backfilled() {
     let mut terminal = Terminal::new();
     terminal.check("sarsen server", "");
-    let row = |minutes: i64| {
-        format!(
-            "up{{job=\"api\",instance=\"a\"}} {} {}\n",
-            u8::from(minutes < 10),
-            now_ms() - minutes * 60_000
-        )
-    };
-    import(&terminal.client(HTTP), &(0..30).rev().map(row).collect::<String>());
     terminal.write("api.yml", &yaml_block("docs/use/rules.md"));
     terminal.run(Page::open("docs/use/rules.md").rest());
 }
