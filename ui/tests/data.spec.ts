@@ -56,7 +56,7 @@ test("a shorter retention shows what it hides before it is applied", async ({ pa
     (await (await fetch(`${node.url}/api/v1/admin/namespaces`)).json()).data[0].retention;
   await page.getByLabel("Retention").fill("12h");
   await button(page, "Review changes").click();
-  await expect(page.getByRole("dialog")).toContainText("This node has 6 such samples.");
+  await expect(page.getByRole("dialog")).toContainText("The cluster has 6 such samples.");
   expect(await retention()).toBe("forever");
   await button(page, "Apply").click();
   await expect.poll(retention).toBe("12h");

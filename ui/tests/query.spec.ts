@@ -135,7 +135,7 @@ test("markup in names, labels, help and errors stays text", async ({ page, node 
 });
 
 test("query page formats expressions, takes any range and switches to UTC", async ({ page, node }) => {
-  await open(page, node, "query?expr=sum(vector(1))by(a)&end=2026-01-02T03:04:05Z");
+  await open(page, node, "query", { expr: "sum(vector(1))by(a)", end: "2026-01-02T03:04:05Z" });
   await page.getByRole("button", { name: "Format" }).click();
   await expect(page.getByLabel("Expression A")).toHaveText("sum by (a) (vector(1))");
   page.once("dialog", (dialog) => dialog.accept("2y"));

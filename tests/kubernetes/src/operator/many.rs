@@ -122,7 +122,7 @@ impl Fleet {
             })
             .collect();
         json!({
-            "cluster": id(cluster), "leader": id(&instances[0]), "epoch": instances.len(), "has_data": true, "replication_factor": 3,
+            "cluster": id(cluster), "safety": "safe", "leader": id(&instances[0]), "epoch": instances.len(), "has_data": true, "replication_factor": 3,
             "nodes": nodes, "gone": [], "jobs": [], "autopilot": {"paused": false, "lease": lease},
         })
     }

@@ -110,7 +110,7 @@ fn state_is_marked_against_pruning_and_a_lost_secret_is_reported_and_not_replace
             case.await_ready();
         }
         case.edit("Secret", "db-credentials", json!({"stringData": {"grafana": "0123"}}));
-        case.await_cause("the Secret db-credentials has the key grafana without a role");
+        case.await_cause("the Secret db-credentials has the key grafana, which has no role");
         case.await_evictions(0);
         case.edit("Secret", "db-credentials", json!({"data": {"grafana": null}}));
         case.await_evictions(1);
