@@ -6,7 +6,7 @@ use super::draft::Draft;
 use super::evidence::pinned;
 use super::gates;
 use super::instances::{Instance, Role};
-use super::observed::{Claim, Contents, Database, Health, Leaving};
+use super::observed::{Claim, Contents, Health, Leaving};
 use operator_resources::DeletePolicy;
 use std::collections::BTreeSet;
 
@@ -137,8 +137,11 @@ fn discard(draft: &mut Draft, instance: &Instance, why: &str) {
 /// operator created the PVC and no client was ever allowed to write to it.
 fn may_be_deleted(draft: &Draft, instance: &Instance) -> bool {
     let has_nothing = instance.claim.is_some_and(|claim| claim.contents == Contents::Nothing);
-    let is_gone = |database: &Database| database.gone.contains(instance.name);
-    has_nothing || draft.observed.database.as_ref().is_some_and(is_gone)
+    match &draft.observed.database {
+        Some(database) => has_nothing || database.gone.contains(instance.name),
+        // The node may have received replicas before its PVC was annotated.
+        None => has_nothing && draft.is_discardable,
+    }
 }
 
 /// Returns whether the instance has no pod. If it has a pod, plans the pod's deletion.

@@ -38,7 +38,9 @@ fn size(spec: &ClusterSpec, instances: &Instances, group: &Group) -> Option<Stri
         return Some(format!("storage.size {:?} is not a valid size such as 100Gi", wanted.0));
     };
     let min = storage::size_min(spec, instances, &group.name);
-    (size < min).then(|| {
+    // Volumes may have grown by themselves up to the maximum.
+    let max = spec.storage_of(&group.name).max_size.as_ref().and_then(bytes).unwrap_or(0);
+    (size.max(max) < min).then(|| {
         format!(
             "storage.size {} is less than the {} of its existing claims: volumes cannot shrink, so set at least that size",
             wanted.0,

@@ -169,6 +169,30 @@ fn volumes_of_a_group_grow_up_to_the_maximum() {
 }
 
 #[test]
+fn spec_stays_valid_after_all_volumes_have_grown() {
+    let mut story = Story::settled(spec(1), 2);
+    story.world.expands = true;
+    story.world.spec.storage.max_size = Some(Quantity("200Gi".into()));
+    for name in ["db-a-1", "db-b-1", "db-c-1"] {
+        story.fill(name, 81);
+    }
+    story.steps(20);
+    assert!(story.world.claims.values().all(|claim| claim.capacity == 150 * GIB));
+    assert_eq!(story.world.status.phase, "Ready");
+}
+
+#[test]
+fn retired_claim_without_cluster_id_is_kept_while_the_database_is_unreachable() {
+    let story = Story::settled(spec(1), 2);
+    let mut observed = Observed { database: None, ..story.observe() };
+    observed.pods.remove("db-b-1");
+    let claim = observed.claims.get_mut("db-b-1").unwrap();
+    claim.retired = Some(0);
+    claim.contents = crate::Contents::Nothing;
+    assert!(!plan(&observed).actions.iter().any(|it| matches!(it, Action::DeleteClaim { .. })));
+}
+
+#[test]
 fn unanswered_status_request_keeps_a_suspicion() {
     let clears = |observed: &Observed| {
         plan(observed).actions.iter().any(|it| matches!(it, Action::Note { note: Note::Clear, .. }))
