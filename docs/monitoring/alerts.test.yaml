@@ -192,7 +192,7 @@ tests:
           - { labels: '{alertname="SarsenBackupFailed", alertstate="firing"}', value: 1 }
   - interval: 1m
     input_series:
-      - { series: 'sarsen_storage_summary_days{state="due"}', values: '64x182' }
+      - { series: 'sarsen_storage_downsampling_tasks{state="due"}', values: '64x182' }
     promql_expr_test:
       - expr: count by (alertname, alertstate) (ALERTS)
         eval_time: 182m

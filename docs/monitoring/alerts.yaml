@@ -164,7 +164,7 @@ groups:
         annotations:
           summary: "The last backup job to {{ $labels.task }} failed. `sarsen backup status` names the objects."
       - alert: SarsenSummariesStuck
-        expr: 'sarsen_storage_summary_days{state="due"} > 0 and changes(sarsen_storage_summary_days[1h]) == 0'
+        expr: 'sarsen_storage_downsampling_tasks{state="due"} > 0 and changes(sarsen_storage_downsampling_tasks[1h]) == 0'
         for: 180m
         labels:
           severity: warning

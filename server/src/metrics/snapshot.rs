@@ -164,7 +164,7 @@ impl Snapshot {
             /// Samples in all blocks
             Gauge sarsen_storage_block_samples = stats.block_samples;
             /// Past days of single shards whose summaries are `done`, `due`, or wait for a flush (`unflushed`)
-            Gauge sarsen_storage_summary_days{state} = [["done"], ["due"], ["unflushed"]].into_iter().zip(stats.summary_days.unwrap_or_default());
+            Gauge sarsen_storage_downsampling_tasks{state} = [["done"], ["due"], ["unflushed"]].into_iter().zip(stats.summary_days.unwrap_or_default());
             /// Segments of the write-ahead log
             Gauge sarsen_wal_segments = stats.wal_segments;
             /// Bytes appended to the write-ahead log but not yet fsynced

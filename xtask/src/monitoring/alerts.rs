@@ -203,9 +203,9 @@ const ALERTS: &[Alert] = &[
         name: "SarsenSummariesStuck",
         severity: "warning",
         minutes: 180,
-        expr: r#"sarsen_storage_summary_days{state="due"} > 0 and changes(sarsen_storage_summary_days[1h]) == 0"#,
+        expr: r#"sarsen_storage_downsampling_tasks{state="due"} > 0 and changes(sarsen_storage_downsampling_tasks[1h]) == 0"#,
         summary: "Summaries make no progress, so expired samples are kept. Check the memory and the disk.",
-        example: &[(r#"sarsen_storage_summary_days{state="due"}"#, "64")],
+        example: &[(r#"sarsen_storage_downsampling_tasks{state="due"}"#, "64")],
     },
 ];
 

@@ -64,7 +64,7 @@ pub fn cluster() -> Value {
             "Summaries, in shard-days",
             "short",
             "state",
-            "sum by (state) (sarsen_storage_summary_days{@})",
+            "sum by (state) (sarsen_storage_downsampling_tasks{@})",
         ),
     ];
     dashboard("Cluster", stats, graphs)
