@@ -1,7 +1,7 @@
 //! Aggregations.
 //!
 //! `sum`, `avg`, `count`, `min`, `max`, `group`, `stddev` and `stdvar` need only a running state per group and step.
-//! They consume the series of a selector or rollup as a stream, without keeping each series' column. Each thread has
+//! They consume the series of a selector or range function as a stream, without keeping each series' column. Each thread has
 //! its own states, which are merged at the end. The other aggregations need all values of a group at each step.
 
 use super::fragment::Accumulator;
@@ -149,13 +149,13 @@ impl Evaluator<'_> {
                 Some(self.explained(inner.span, taken, scan)?)
             }
             Kind::Call(call) => {
-                let rollup = self.rollup(call, steps)?;
+                let range_call = self.range_call(call, steps)?;
                 // Series that collide once their names are dropped are an error, which streaming cannot detect.
-                let rollup =
-                    rollup.filter(|r| self.options.delayed_name_removal || !self.names_may_collide(r));
-                let parts = match &rollup {
-                    Some(rollup) => {
-                        let scan = || self.scan_rollup(rollup, steps, groups);
+                let range_call =
+                    range_call.filter(|r| self.options.delayed_name_removal || !self.names_may_collide(r));
+                let parts = match &range_call {
+                    Some(range_call) => {
+                        let scan = || self.scan_range_call(range_call, steps, groups);
                         Some(self.explained(inner.span, taken, scan)?)
                     }
                     None => None,

@@ -16,8 +16,8 @@ impl Evaluator<'_> {
         let vector = match call.function.run {
             Run::Scalar(function) => return function(&args).map(Value::Scalar),
             Run::Range(function) => {
-                let rollup = self.rollup_with(call, function, steps)?;
-                return self.eval_rollup(&rollup, steps).map(Value::Vector);
+                let range_call = self.range_call_with(call, function, steps)?;
+                return self.eval_range_call(&range_call, steps).map(Value::Vector);
             }
             Run::Vector(function) => function(&args)?,
             Run::Histogram(function) => map_histograms(args.vector(0)?, function),

@@ -2,7 +2,7 @@
 //!
 //! An expression is evaluated for all steps at once: each node is visited once and yields a [`Value`] made of columns
 //! with one slot per step. Range vectors are not materialized. Instead, a range function slides a window over the
-//! decoded samples of one series at a time ([`rollup`]). Aggregations that need only a running state consume each
+//! decoded samples of one series at a time ([`range_call`]). Aggregations that need only a running state consume each
 //! series as soon as it is computed ([`aggregate`]). Series are processed in parallel ([`Evaluator::in_parts`]), with
 //! a fixed order ([`scan`]) and a fixed assignment to threads, so that results depend on neither the source's order
 //! nor scheduling. Wide aggregations are split by shard, and may run on other nodes ([`fragment`]).
@@ -26,8 +26,8 @@ mod matching;
 pub mod order;
 mod outline;
 pub mod output;
+pub mod range_call;
 mod ratio;
-pub mod rollup;
 mod samples;
 mod scan;
 mod select;

@@ -12,8 +12,8 @@ pub fn absent(args: &Arguments) -> Result<Vec<Series>, Error> {
 }
 
 pub fn absent_over_time(args: &Arguments) -> Result<Vec<Series>, Error> {
-    let present = args.evaluator.rollup_with(args.call, |_| range::present(), args.steps)?;
-    absent_series(args, &args.evaluator.collect_rollup(&present, args.steps)?)
+    let present = args.evaluator.range_call_with(args.call, |_| range::present(), args.steps)?;
+    absent_series(args, &args.evaluator.collect_range_call(&present, args.steps)?)
 }
 
 /// Returns a series with value 1 at each step where `vector` is empty, labeled by the selector's equality matchers.

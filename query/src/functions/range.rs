@@ -5,7 +5,7 @@ use super::math::{self, Mean, Sum};
 use crate::annotations::{Note, Notes};
 use crate::ast::Span;
 use crate::engine::{Error, Point};
-use crate::eval::rollup::Windows;
+use crate::eval::range_call::Windows;
 use crate::eval::{Arguments, Column, Evaluator, Samples, fail};
 use model::histogram::FloatHistogram;
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! Rollups: functions over range vectors, evaluated by sliding a window over the samples of each series.
+//! Calls of functions over range vectors, evaluated by sliding a window over the samples of each series.
 //!
 //! Both ends of the window only move forward, so a series costs O(samples + steps) plus the cost of the function
 //! itself. See [`crate::functions::range`].
@@ -21,7 +21,7 @@ use model::{Labels, TimeRange};
 use std::ops::Range;
 
 /// A prepared call of a function over a range vector.
-pub struct Rollup<'e> {
+pub struct RangeCall<'e> {
     source: RangeVector<'e>,
     /// The span of the range vector argument.
     span: Span,
@@ -47,39 +47,39 @@ pub struct Windows {
 }
 
 impl<'a> Evaluator<'a> {
-    /// Prepares `call` as a rollup, evaluating its other arguments. Returns `None` if it is not a range function.
-    pub fn rollup<'e>(&self, call: &'e Call, steps: Steps) -> Result<Option<Rollup<'e>>, Error> {
+    /// Prepares `call`, evaluating its other arguments. Returns `None` if it is not a range function.
+    pub fn range_call<'e>(&self, call: &'e Call, steps: Steps) -> Result<Option<RangeCall<'e>>, Error> {
         match call.function.run {
-            Run::Range(function) => self.rollup_with(call, function, steps).map(Some),
+            Run::Range(function) => self.range_call_with(call, function, steps).map(Some),
             _ => Ok(None),
         }
     }
 
-    /// Prepares a rollup of `function` over the range vector argument of `call`.
-    pub fn rollup_with<'e>(
+    /// Prepares a range call of `function` over the range vector argument of `call`.
+    pub fn range_call_with<'e>(
         &self,
         call: &'e Call,
         function: fn(&Arguments) -> Prepared,
         steps: Steps,
-    ) -> Result<Rollup<'e>, Error> {
+    ) -> Result<RangeCall<'e>, Error> {
         let args = Arguments { evaluator: self, call, steps };
         let Some(at) = call.function.args.iter().position(|a| *a == Argument::Range) else {
-            return fail("BUG: a rollup without a range vector");
+            return fail("BUG: a range call without a range vector");
         };
         check_extension(call.function, args.extension())?;
         let expr = &call.args[at];
         let (source, factory) = (range_vector(expr)?, function(&args)?);
-        Ok(Rollup { source, span: expr.span, function: call.function, factory })
+        Ok(RangeCall { source, span: expr.span, function: call.function, factory })
     }
 
-    /// Evaluates a rollup without dropping metric names.
-    pub fn collect_rollup(&self, rollup: &Rollup, steps: Steps) -> Result<Vec<Series>, Error> {
-        Ok(Collect::join(self.scan_rollup(rollup, steps, || Collect::new(self))?))
+    /// Evaluates a range call without dropping metric names.
+    pub fn collect_range_call(&self, range_call: &RangeCall, steps: Steps) -> Result<Vec<Series>, Error> {
+        Ok(Collect::join(self.scan_range_call(range_call, steps, || Collect::new(self))?))
     }
 
-    /// Evaluates a rollup and drops the marked metric names, unless name removal is delayed.
-    pub fn eval_rollup(&self, rollup: &Rollup, steps: Steps) -> Result<Vec<Series>, Error> {
-        let series = self.collect_rollup(rollup, steps)?;
+    /// Evaluates a range call and drops the marked metric names, unless name removal is delayed.
+    pub fn eval_range_call(&self, range_call: &RangeCall, steps: Steps) -> Result<Vec<Series>, Error> {
+        let series = self.collect_range_call(range_call, steps)?;
         let drops = !self.options.delayed_name_removal && series.iter().any(|s| s.drop_name);
         if !drops {
             return Ok(series);
@@ -92,24 +92,24 @@ impl<'a> Evaluator<'a> {
         Ok(series)
     }
 
-    /// Returns whether two series of this rollup may have equal labels once their names are dropped.
-    pub fn names_may_collide(&self, rollup: &Rollup) -> bool {
-        match rollup.source {
+    /// Returns whether two series of this call may have equal labels once their names are dropped.
+    pub fn names_may_collide(&self, range_call: &RangeCall) -> bool {
+        match range_call.source {
             RangeVector::Matrix(matrix) => !has_metric_name(&matrix.selector.matchers),
             RangeVector::Subquery(_) => true,
         }
     }
 
-    /// Streams the series of a rollup into one collector per thread, without dropping metric names.
-    pub fn scan_rollup<S: Collector>(
+    /// Streams the series of a range call into one collector per thread, without dropping metric names.
+    pub fn scan_range_call<S: Collector>(
         &self,
-        rollup: &Rollup,
+        range_call: &RangeCall,
         steps: Steps,
         sink: impl Fn() -> S + Sync,
     ) -> Result<Vec<S>, Error> {
-        match rollup.source {
-            RangeVector::Matrix(matrix) => self.scan_matrix(rollup, matrix, steps, sink),
-            RangeVector::Subquery(subquery) => self.scan_subquery(rollup, subquery, steps, sink),
+        match range_call.source {
+            RangeVector::Matrix(matrix) => self.scan_matrix(range_call, matrix, steps, sink),
+            RangeVector::Subquery(subquery) => self.scan_subquery(range_call, subquery, steps, sink),
         }
     }
 
@@ -127,7 +127,7 @@ impl<'a> Evaluator<'a> {
 
     fn scan_matrix<S: Collector>(
         &self,
-        rollup: &Rollup,
+        range_call: &RangeCall,
         matrix: &MatrixSelector,
         steps: Steps,
         sink: impl Fn() -> S + Sync,
@@ -135,24 +135,24 @@ impl<'a> Evaluator<'a> {
         let selector = &matrix.selector;
         let windows = self.windows(matrix, steps)?;
         let range = windows.samples();
-        let detail = self.totals_only.detail(rollup.span);
+        let detail = self.totals_only.detail(range_call.span);
         let set = self.select(&selector.matchers, range)?;
         let work = set.len() as u64 * (4 + 2 * estimated_samples(range) + steps.count as u64);
         let is_plain = windows.extension == Extension::None;
         let reading = Reading {
-            needs: rollup.function.needs,
+            needs: range_call.function.needs,
             may_skip: is_plain,
             use_starts: is_plain && self.options.start_timestamps,
             range,
             ends: windows.ends,
             width: windows.width,
-            span: rollup.span,
+            span: range_call.span,
         };
-        let state = || (Outline::default(), Samples::default(), (rollup.factory)());
+        let state = || (Outline::default(), Samples::default(), (range_call.factory)());
         self.scan(
             &*set,
             work,
-            rollup.drops_name(),
+            range_call.drops_name(),
             state,
             sink,
             |(outline, samples, function), index, column| {
@@ -162,7 +162,7 @@ impl<'a> Evaluator<'a> {
                     samples.take(&mut outline.read, detail);
                     outline.mark_gaps(samples);
                     let notes = function.run(self, windows, samples, column)?;
-                    self.note(rollup, &set.labels(index), &notes, column);
+                    self.note(range_call, &set.labels(index), &notes, column);
                 }
                 Ok(())
             },
@@ -171,7 +171,7 @@ impl<'a> Evaluator<'a> {
 
     fn scan_subquery<S: Collector>(
         &self,
-        rollup: &Rollup,
+        range_call: &RangeCall,
         subquery: &Subquery,
         steps: Steps,
         sink: impl Fn() -> S + Sync,
@@ -183,15 +183,19 @@ impl<'a> Evaluator<'a> {
         let work = series.len() as u64 * (inner.count as u64 + steps.count as u64);
         self.in_parts(series.len(), work, |part| {
             let (mut samples, mut column) = (Samples::default(), Column::default());
-            let (mut function, mut sink) = ((rollup.factory)(), sink());
+            let (mut function, mut sink) = ((range_call.factory)(), sink());
             for series in &series[part] {
                 self.check_canceled()?;
                 to_samples(inner, &series.column, &mut samples);
                 column.reset(steps.count);
                 let notes = function.run(self, windows, &samples, &mut column)?;
-                self.note(rollup, &series.labels, &notes, &column);
+                self.note(range_call, &series.labels, &notes, &column);
                 if !column.is_empty() {
-                    sink.push(series.labels.clone(), rollup.drops_name() || series.drop_name, &mut column)?;
+                    sink.push(
+                        series.labels.clone(),
+                        range_call.drops_name() || series.drop_name,
+                        &mut column,
+                    )?;
                 }
             }
             Ok(sink)
@@ -246,19 +250,19 @@ impl<'a> Evaluator<'a> {
     }
 
     /// Adds the annotations for one series.
-    fn note(&self, rollup: &Rollup, labels: &Labels, notes: &Notes, column: &Column) {
+    fn note(&self, range_call: &RangeCall, labels: &Labels, notes: &Notes, column: &Column) {
         let name = column::metric_name(labels);
         if !notes.is_empty() {
-            self.annotations.lock().note(rollup.span, name, notes);
+            self.annotations.lock().note(range_call.span, name, notes);
         }
         // Check the name only for float results, because native histogram names have no counter suffix.
-        if rollup.function.wants_counter
+        if range_call.function.wants_counter
             && !name.is_empty()
             && !looks_like_counter(name)
             && column.has_floats()
         {
             let text = "metric might not be a counter, name does not end in _total/_sum/_count/_bucket:";
-            self.annotations.lock().info(rollup.span, format!("{text} {name:?}"));
+            self.annotations.lock().info(range_call.span, format!("{text} {name:?}"));
         }
     }
 
@@ -313,7 +317,7 @@ impl<'a> Evaluator<'a> {
     }
 }
 
-impl Rollup<'_> {
+impl RangeCall<'_> {
     fn drops_name(&self) -> bool {
         !self.function.keeps_name
     }
