@@ -17,6 +17,7 @@ mod namespaces;
 mod node;
 mod placement;
 mod queries;
+mod rollups;
 mod rules;
 #[cfg(test)]
 mod schema;
@@ -36,6 +37,7 @@ pub use namespaces::*;
 pub use node::*;
 pub use placement::*;
 pub use queries::*;
+pub use rollups::*;
 pub use rules::*;
 pub use usage::*;
 pub use user::*;

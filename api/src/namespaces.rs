@@ -1,6 +1,6 @@
 //! Namespaces and their settings. Values use the syntax of the configuration file.
 
-use crate::{Amount, Removal};
+use crate::{Amount, Removal, RolledUp, RollupPreview};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -39,6 +39,12 @@ pub struct Namespace {
     /// The time up to which summaries have replaced the samples. This is not a setting.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub downsampled_until: Option<String>,
+    /// A JSON list of rollup rules.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rollups: Option<String>,
+    /// The times in which rollups have replaced raw samples. This is not a setting.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub rolled_up: Vec<RolledUp>,
     /// Shorter retentions for some series, as in `{env="dev"}:7d`, separated by commas.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention_rules: Option<String>,
@@ -134,6 +140,9 @@ pub struct NamespaceChanges {
     /// In a dry run, the effect of the given `write_relabel_configs`. Absent if the series cannot be read.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub relabeling: Option<RelabelPreview>,
+    /// In a dry run, the effect of each rule of a changed `rollups`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub rollups: Vec<RollupPreview>,
 }
 
 /// The estimated size on this node of the summaries of one resolution, for the series that are active now.
@@ -175,6 +184,9 @@ pub struct Hidden {
     /// Whether summaries will replace the samples, which stay visible until then.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_downsampled: bool,
+    /// The same for rollups.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_rolled_up: bool,
 }
 
 /// The response of `DELETE /api/v1/admin/namespaces/{name}`.

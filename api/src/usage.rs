@@ -35,6 +35,8 @@ pub struct Usage {
     pub labels: Vec<LabelUsage>,
     /// Null if a node did not report its reads.
     pub unread: Option<Unread>,
+    /// Suggestions for the largest metrics that have no rollup rule.
+    pub rollups: Vec<crate::RollupSuggestion>,
 }
 
 /// The costs of one metric.

@@ -81,5 +81,6 @@ pub(crate) fn hidden(
         .iter()
         .map(by_rule)
         .chain([(vec![namespace::matcher(name)], without(visible.clone(), kept))])
+        .chain(crate::rollups::hidden(name, before, after))
         .collect()
 }

@@ -27,6 +27,7 @@ mod prune;
 mod ranges;
 mod repository;
 mod restore;
+mod rollups;
 mod save;
 mod scratch;
 mod service;

@@ -3,11 +3,11 @@
 
 use crate::fit::{Fit, Sides};
 use crate::{Error, Result};
-use crate::{conflicts, ranges};
+use crate::{conflicts, ranges, rollups};
 use model::downsample::Resolution;
 use model::{
-    Batch, BatchSeries, Deletion, HistogramRow, Labels, Lane, Ledger, Reservation, Samples, SeriesKey, Share,
-    TimeRange, namespace,
+    Batch, Deletion, Labels, Lane, Ledger, Reservation, Samples, SeriesKey, Share, TimeRange, namespace,
+    rollup,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -16,9 +16,6 @@ use storage::block::{Reader, SampleCursor};
 
 /// Size at which a batch is written.
 const BATCH_BYTES: usize = 1 << 20;
-/// Maximum number of floats and of histograms in one entry of a batch. An entry must fit into a frame between nodes.
-const FLOATS_MAX: usize = 16_384;
-const HISTOGRAMS_MAX: usize = 64;
 
 /// Decides which rows are restored. No I/O.
 pub(crate) struct Filter {
@@ -83,6 +80,12 @@ pub(crate) enum Gap {
     Summaries,
     /// The target has summarized other samples of the same interval.
     Conflict,
+    /// The target has not recorded the backup's rollups.
+    Groups,
+    /// A rollup of the target has replaced the time of raw samples.
+    RolledUp,
+    /// The target has other rows for the same groups.
+    OtherGroups,
 }
 
 pub(crate) struct Writer<'a> {
@@ -163,6 +166,7 @@ impl<'a> Writer<'a> {
             self.gaps.extend((!samples.is_empty()).then(|| (name.to_owned(), Gap::Namespace)));
             return Ok(());
         };
+        self.remove_unused(labels, span, &fit, samples)?;
         for range in fit.missing.iter().filter(|range| count(samples, range) > 0) {
             self.gaps.insert((
                 name.to_owned(),
@@ -184,6 +188,31 @@ impl<'a> Writer<'a> {
         self.samples += count(samples, &TimeRange::ALL)
             - fit.left_out.iter().map(|range| count(samples, range)).sum::<u64>();
         self.append(labels, samples)
+    }
+
+    /// Removes the rows that the target would ignore because of its rollups, and those that would spoil its groups.
+    fn remove_unused(
+        &mut self,
+        labels: &Labels,
+        span: TimeRange,
+        fit: &Fit,
+        samples: &mut Samples,
+    ) -> Result<()> {
+        let name = namespace::of(labels.as_bytes());
+        let Some(unused) = rollups::unused(&self.target.namespaces[name], labels) else { return Ok(()) };
+        let is_group = labels.get(rollup::RULE).is_some();
+        let expired = ranges::without(fit.left_out.iter().copied(), fit.missing.iter().copied());
+        if ranges::without(unused.missing, expired).iter().any(|range| count(samples, range) > 0) {
+            self.gaps.insert((name.to_owned(), if is_group { Gap::Groups } else { Gap::RolledUp }));
+        }
+        unused.dropped.iter().for_each(|range| samples.cut_out(0, 0, *range));
+        if is_group && Lane::of(span) == Lane::Samples && !samples.is_empty() {
+            let own = (self.target.read)(labels, span)?;
+            if rollups::remove_conflicts(samples, &own) {
+                self.gaps.insert((name.to_owned(), Gap::OtherGroups));
+            }
+        }
+        Ok(())
     }
 
     /// Removes from `rows` the summaries that would replace other samples of the target.
@@ -216,48 +245,15 @@ impl<'a> Writer<'a> {
 
     /// Writes rows as they are.
     pub fn append(&mut self, labels: &Labels, samples: &Samples) -> Result<()> {
-        let (id, labels) = (self.target.key.id(labels.as_bytes()), labels.as_bytes());
-        let (mut floats, mut histograms) = (0..0, samples.histograms.chunks(HISTOGRAMS_MAX));
-        loop {
-            floats = floats.end..samples.timestamps.len().min(floats.end + FLOATS_MAX);
-            let (histograms, batch) = (histograms.next().unwrap_or_default(), &mut self.batch);
-            if floats.is_empty() && histograms.is_empty() {
-                return Ok(());
-            }
-            batch.series.push(BatchSeries {
-                id,
-                checked: true,
-                labels_at: batch.bytes.len() as u32,
-                labels_len: labels.len() as u32,
-                floats_at: batch.timestamps.len() as u32,
-                floats_len: floats.len() as u32,
-                histograms_at: batch.histograms.len() as u32,
-                histograms_len: histograms.len() as u32,
-            });
-            batch.bytes.extend_from_slice(labels);
-            if !samples.starts.is_empty() {
-                batch.starts.resize(batch.timestamps.len(), 0);
-                batch.starts.extend_from_slice(&samples.starts[floats.clone()]);
-            }
-            batch.timestamps.extend_from_slice(&samples.timestamps[floats.clone()]);
-            batch.values.extend(samples.values[floats.clone()].iter().map(|value| value.to_bits()));
-            self.bytes += size_of::<BatchSeries>() + labels.len() + 16 * floats.len();
-            for &(timestamp, start, ref histogram) in histograms {
-                self.bytes += histogram.memory();
-                batch.histograms.push(HistogramRow { timestamp, start, histogram: (**histogram).clone() });
-            }
-            if self.bytes >= BATCH_BYTES {
-                self.flush()?;
-            }
+        if !samples.is_empty() {
+            self.bytes += self.batch.push(self.target.key.id(labels.as_bytes()), labels.as_bytes(), samples);
         }
+        if self.bytes >= BATCH_BYTES { self.flush() } else { Ok(()) }
     }
 
     /// Writes the pending rows.
     pub fn flush(&mut self) -> Result<()> {
-        let mut batch = std::mem::take(&mut self.batch);
-        if !batch.starts.is_empty() {
-            batch.starts.resize(batch.timestamps.len(), 0);
-        }
+        let batch = std::mem::take(&mut self.batch);
         if std::mem::take(&mut self.bytes) == 0 { Ok(()) } else { (self.target.write)(&Arc::new(batch)) }
     }
 }

@@ -22,6 +22,7 @@ impl Namespace {
         let details = NamespaceDetails {
             settings: self.details.settings.clone(),
             horizon: self.details.horizon.max(horizon),
+            rollups: self.details.rollups.clone(),
             ..Default::default()
         };
         Lifetimes::new(name, &fields, &details, now)
@@ -138,6 +139,7 @@ pub(crate) fn change(
     let current = &view.details.of(if is_new { namespace::DEFAULT } else { name }).settings;
     change.details.reset = current.keys().filter(|name| *name != LOSS).cloned().collect();
     change.details.set = saved.details.settings.clone();
+    change.details.rollups = saved.details.rollups.clone();
     change.details.horizon = saved.details.horizon.filter(|horizon| *horizon > i64::MIN);
     Some(change)
 }

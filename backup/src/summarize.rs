@@ -54,7 +54,8 @@ fn day<'a>(range: TimeRange, blocks: impl Iterator<Item = &'a Reader>, writer: &
     let _memory = writer.target.ledger.charge(Share::Maintenance, bytes as u64);
     for (labels, places) in all {
         let target = &writer.target.namespaces[namespace::of(labels.as_bytes())].target;
-        let wide = dedup::widen(range, target.dedup_ms.unwrap_or(0));
+        let dedup_ms = dedup::interval_for(&labels, target.dedup_ms);
+        let wide = dedup::widen(range, dedup_ms.unwrap_or(0));
         let mut parts = vec![Samples::default(); places.len()];
         for ((block, number), part) in places.into_iter().zip(&mut parts) {
             block.read(number, wide, part)?;
@@ -62,10 +63,13 @@ fn day<'a>(range: TimeRange, blocks: impl Iterator<Item = &'a Reader>, writer: &
         let mut rows = Samples::default();
         merge::merge(&parts.iter().collect::<Vec<_>>(), &mut rows);
         writer.filter.remove_deleted(&labels, wide, &mut rows);
+        let unused =
+            crate::rollups::unused(&writer.target.namespaces[namespace::of(labels.as_bytes())], &labels);
+        unused.iter().flat_map(|unused| &unused.dropped).for_each(|range| rows.cut_out(0, 0, *range));
         let mut summaries = Vec::new();
         for (number, &(resolution, expired_until)) in target.tiers.resolutions.iter().enumerate() {
             match number {
-                0 => downsample::summarize(resolution, &mut rows, range, target.dedup_ms, &mut summaries),
+                0 => downsample::summarize(resolution, &mut rows, range, dedup_ms, &mut summaries),
                 _ => summaries = downsample::coarsen(resolution, &summaries),
             }
             summaries.retain_mut(|summary| summary.supersedes(None));

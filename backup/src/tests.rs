@@ -47,7 +47,9 @@ fn labels(namespace: &str, number: i64) -> Labels {
 fn write(engine: &Engine, filter: &Filter, fill: impl FnOnce(&mut Writer) -> Result<()>) -> Result<()> {
     let write = |batch: &Arc<Batch>| Ok(engine.append_replicated(batch, None, engine.deleted()).map(drop)?);
     let tiers = Tiers { horizon: i64::MIN, resolutions: vec![(Resolution::DAY, i64::MIN)] };
-    let all = Lifetimes { oldest: i64::MIN, tiers, ..Lifetimes::default() };
+    let mut all = Lifetimes::default();
+    all.oldest = i64::MIN;
+    all.tiers = tiers;
     let namespaces = ["default", "team"]
         .map(|name| (name.to_owned(), Sides { saved: all.clone(), target: all.clone() }))
         .into();

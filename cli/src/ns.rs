@@ -12,8 +12,9 @@ const PATH: &str = "/api/v1/admin/namespaces";
 const TENANCY: &str = "/api/v1/admin/tenancy";
 const PURGE: &str = "/api/v1/admin/purge";
 
-/// The setting that takes a list of rules.
+/// The settings that take a list of rules.
 const RELABEL: &str = "write_relabel_configs";
+const ROLLUPS: &str = "rollups";
 
 /// Requested values by namespace and then by setting name.
 type Wanted = BTreeMap<String, BTreeMap<String, String>>;
@@ -97,6 +98,13 @@ fn ls(remote: &Remote) -> anyhow::Result<()> {
         details.extend(set.map(|(setting, value)| format!("{}: {setting}={value}", ns.name)));
         let replaced = |until| format!("{}: summaries have replaced the samples up to {until}", ns.name);
         details.extend(ns.downsampled_until.map(replaced));
+        for api::RolledUp { rule, after, until, is_former, .. } in &ns.rolled_up {
+            let former = if *is_former { "former " } else { "" };
+            details.push(format!(
+                "{}: the {former}rollup `{rule}` has replaced the raw samples from {after} to {until}",
+                ns.name
+            ));
+        }
         let elected =
             |(group, replica)| format!("{}: {group} is stored from the replica {replica:?}", ns.name);
         details.extend(ns.elected.into_iter().map(elected));
@@ -136,12 +144,22 @@ fn apply(remote: &Remote, wanted: &Wanted, dry_run: bool, yes: bool) -> anyhow::
         http::send("POST", &remote.url, PATH, &params, Some(&body))
     };
     let plan = post(true)?;
-    let api::NamespaceChanges { changes, created, hides, removes, warnings, summaries, relabeling, .. } =
-        read(&plan)?;
+    let api::NamespaceChanges {
+        changes,
+        created,
+        hides,
+        removes,
+        warnings,
+        summaries,
+        relabeling,
+        rollups,
+        ..
+    } = read(&plan)?;
     warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
     let told =
         changes.iter().any(|change| change.removes).then(|| hidden(&removes, &hides.unwrap_or_default()));
     if let Some(told) = told.as_ref().filter(|_| !dry_run && !yes) {
+        rollups.iter().flat_map(describe_rollup).for_each(|line| eprintln!("{line}"));
         eprintln!("{told}");
         bail!("nothing was changed. Preview with --dry-run, and confirm with --yes");
     }
@@ -172,6 +190,7 @@ fn apply(remote: &Remote, wanted: &Wanted, dry_run: bool, yes: bool) -> anyhow::
             table::bytes(bytes)
         );
     }
+    rollups.iter().flat_map(describe_rollup).for_each(|line| println!("{line}"));
     match relabeling {
         Some(preview) => print_preview(&preview),
         None if created.is_empty()
@@ -187,6 +206,26 @@ fn apply(remote: &Remote, wanted: &Wanted, dry_run: bool, yes: bool) -> anyhow::
         (false, false) => println!("applied; all nodes use the new settings within seconds"),
     }
     Ok(())
+}
+
+/// Returns the lines that describe the effect of a rollup rule.
+fn describe_rollup(preview: &api::RollupPreview) -> Vec<String> {
+    let api::RollupPreview { namespace, rule, series, groups, .. } = preview;
+    let [before, after] = [preview.bytes_before, preview.bytes_after].map(table::bytes);
+    let metrics = table::counted(preview.metrics, "metric", "metrics");
+    let groups = table::counted(*groups, "group", "groups");
+    let mut lines = vec![format!(
+        "{namespace}: the rollup `{rule}` turns {series} series of {metrics} into {groups}, and about {before} a day into {after}"
+    )];
+    lines.extend(preview.warnings.iter().map(|warning| format!("  warning: {warning}")));
+    lines.extend(preview.failing_rules.iter().map(|rule| format!("  this rule would fail: {rule}")));
+    lines.extend(
+        preview
+            .unanswered_queries
+            .iter()
+            .map(|query| format!("  this query would have no data beyond keep_raw: {query}")),
+    );
+    lines
 }
 
 /// Prints the effect of relabelling rules on the stored series.
@@ -207,9 +246,13 @@ fn print_preview(api::RelabelPreview { series, is_sample, rules, merged, unnamed
 /// Describes the data that changes hide, when it is deleted, and how to undo them.
 fn hidden(
     removes: &[api::Removal],
-    api::Hidden { amount, removed_after, is_downsampled }: &api::Hidden,
+    api::Hidden { amount, removed_after, is_downsampled, is_rolled_up }: &api::Hidden,
 ) -> String {
-    let action = if *is_downsampled { "summaries will replace" } else { "this hides" };
+    let action = match (is_downsampled, is_rolled_up) {
+        (true, _) => "summaries will replace",
+        (_, true) => "rollups will replace",
+        _ => "this hides",
+    };
     let end = format!("They are removed for good after {removed_after} of running time");
     let describe = |one: &api::Removal| {
         let undo = one.undo.as_deref().unwrap_or_default();

@@ -31,12 +31,12 @@ pub fn namespaces(remote: &Remote) -> anyhow::Result<()> {
 
 /// Prints the costs of the largest metrics and labels of a namespace, and its unread metrics.
 pub fn metrics(remote: &Remote, name: String, limit: usize) -> anyhow::Result<()> {
-    let path = InNamespace { namespace: Some(name) }.path("/api/v1/status/usage");
+    let path = InNamespace { namespace: Some(name.clone()) }.path("/api/v1/status/usage");
     let data = http::get(&remote.url, &path, &[("limit", limit.to_string())])?;
     if remote.output == Output::Json {
         return print_json(&data);
     }
-    let api::Usage { metrics, labels, unread } = read(&data)?;
+    let api::Usage { metrics, labels, unread, rollups } = read(&data)?;
     let metric = |one: api::MetricUsage| {
         vec![one.name, one.series.to_string(), bytes(one.bytes), seconds(one.query_seconds)]
     };
@@ -56,6 +56,19 @@ pub fn metrics(remote: &Remote, name: String, limit: usize) -> anyhow::Result<()
     println!();
     let header = ["LABEL", "SERIES", "VALUES", "SIZE", "QUERY TIME"];
     table::print(&header, &Vec::from_iter(labels.into_iter().map(label)))?;
+    if !rollups.is_empty() {
+        println!("\nrollups could shrink the old samples of these metrics; preview one with");
+        let api::RollupSuggestion { metric, without, .. } = &rollups[0];
+        let rule = serde_json::json!([{"metrics": metric.replace('.', r"\."), "without": without, "keep_raw": "2d"}]);
+        println!("sarsen ns apply {name} --dry-run rollups='{rule}'");
+        let row = |one: api::RollupSuggestion| {
+            vec![one.metric, one.without.join(", "), one.series.to_string(), one.groups.to_string()]
+        };
+        table::print(
+            &["METRIC", "WITHOUT", "SERIES", "GROUPS"],
+            &Vec::from_iter(rollups.into_iter().map(row)),
+        )?;
+    }
     let Some(unread) = unread else { return Ok(()) };
     println!(
         "\nnot read in the last {}: {} with {} series and {}",

@@ -46,6 +46,8 @@ conditions! {
     BackupFailing = "backup_failing",
     /// Rules fail on any node, or another node cannot deliver its alerts.
     RulesFailing = "rules_failing",
+    /// Raw samples stay, because their rollup fails.
+    RollupsFailing = "rollups_failing",
     /// The limits of a namespace have recently refused requests to this node.
     Throttled = "throttled",
     /// An Alertmanager does not take this node's alerts.

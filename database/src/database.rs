@@ -32,9 +32,10 @@ impl Database {
         let env = Arc::new(Environment { cluster, engine, resources });
         let catalog = Catalog::new(env.clone());
         let queries = Queries::new(env.clone(), catalog.clone());
-        let retention = Retention::new(env.clone(), catalog.clone());
+        let writes = Pipeline::new(env.clone(), catalog.clone(), queries.clone());
+        let retention = Retention::new(env.clone(), catalog.clone(), queries.clone(), writes.clone());
         Arc::new(Database {
-            writes: Pipeline::new(env.clone(), catalog.clone(), queries.clone()),
+            writes,
             usage: Usage::new(env.clone(), catalog.clone()),
             namespaces: Namespaces {
                 env: env.clone(),
@@ -81,6 +82,7 @@ impl Database {
             env.supervised("latency", writes, Pipeline::report_latency),
             env.supervised("expiry", retention, Retention::delete_expired_samples),
             env.supervised("horizons", retention, Retention::move_horizons),
+            env.supervised("rollups", retention, Retention::run_rollups),
             env.supervised("hidden samples", retention, Retention::count_hidden_samples),
             env.supervised("load", usage, Usage::follow_load),
             env.supervised("usage", usage, Usage::maintain),
@@ -106,6 +108,7 @@ impl Database {
             (Condition::WorkRestarted, self.env.resources.supervisor.message()),
             (Condition::BackupOverdue, self.cluster.overdue_backup()),
             (Condition::BackupFailing, self.cluster.failing_backup()),
+            (Condition::RollupsFailing, self.retention.failing_rollups()),
             (Condition::SettingsMissing, self.local.missing_settings()),
             (Condition::OpenNode, conditions::open_nodes(&self.env.cluster.view())),
         ];

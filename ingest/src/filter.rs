@@ -3,7 +3,7 @@
 use crate::pairs::labels_of;
 use crate::{Limits, Problems, Reason};
 use model::reserved::Reserved;
-use model::{Batch, Deletion, Labels, TimeRange, namespace};
+use model::{Batch, BatchSeries, Deletion, Labels, TimeRange, namespace};
 use std::sync::Arc;
 
 /// Removes everything that `deletions` would have removed if the batch had been stored before them. The batch must
@@ -27,27 +27,7 @@ pub fn remove_deleted(batch: &mut Batch, deletions: &[Arc<Deletion>], limits: &L
             None => return true,
         };
         let deleted = deleted_of(&labels);
-        let before = *one;
-        one.floats_len = 0;
-        one.histograms_len = 0;
-        for row in before.floats() {
-            if is_kept(&deleted, batch.timestamps[row]) {
-                let to = one.floats().end;
-                batch.timestamps.swap(row, to);
-                batch.values.swap(row, to);
-                if !batch.starts.is_empty() {
-                    batch.starts.swap(row, to);
-                }
-                one.floats_len += 1;
-            }
-        }
-        for row in before.histograms() {
-            if is_kept(&deleted, batch.histograms[row].timestamp) {
-                batch.histograms.swap(row, one.histograms().end);
-                one.histograms_len += 1;
-            }
-        }
-        has_removed |= one.floats_len < before.floats_len || one.histograms_len < before.histograms_len;
+        has_removed |= retain_rows(batch, one, |time| is_kept(&deleted, time)) > 0;
         one.floats_len + one.histograms_len > 0
     });
     batch.series = series;
@@ -56,6 +36,37 @@ pub fn remove_deleted(batch: &mut Batch, deletions: &[Arc<Deletion>], limits: &L
         !deletions.iter().any(|deletion| deletion.ends_namespace(namespace::unqualify(&one.family).0))
     });
     has_removed
+}
+
+/// Keeps the rows of `series` whose timestamp satisfies `is_kept`. Returns the number of the others.
+pub fn retain_rows(batch: &mut Batch, series: &mut BatchSeries, is_kept: impl Fn(i64) -> bool) -> u32 {
+    let before = *series;
+    series.floats_len = 0;
+    series.histograms_len = 0;
+    for row in before.floats() {
+        if is_kept(batch.timestamps[row]) {
+            let to = series.floats().end;
+            batch.timestamps.swap(row, to);
+            batch.values.swap(row, to);
+            if !batch.starts.is_empty() {
+                batch.starts.swap(row, to);
+            }
+            series.floats_len += 1;
+        }
+    }
+    for row in before.histograms() {
+        if is_kept(batch.histograms[row].timestamp) {
+            batch.histograms.swap(row, series.histograms().end);
+            series.histograms_len += 1;
+        }
+    }
+    before.floats_len + before.histograms_len - series.floats_len - series.histograms_len
+}
+
+/// Returns false if no series of `batch` has a label with this name or value. It is much faster than parsing the labels.
+pub fn may_have_label(batch: &Batch, name: &str) -> bool {
+    let finder = memchr::memmem::Finder::new(name);
+    batch.series.iter().any(|series| finder.find(batch.labels(series)).is_some())
 }
 
 /// Rejects the series that the database reads as its own state, if that state `is_in_use`.

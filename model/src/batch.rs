@@ -2,9 +2,14 @@
 //!
 //! A batch owns the decompressed request body, so labels are not copied and a reused batch does not allocate.
 
-use crate::{Exemplar, Histogram, Metadata, SeriesId};
+use crate::{Exemplar, Histogram, Metadata, Samples, SeriesId};
 use std::borrow::Cow;
 use std::ops::Range;
+
+/// Maximum number of floats and of histograms in one entry that [`Batch::push`] adds. An entry must fit into a frame
+/// between nodes.
+const FLOATS_MAX: usize = 16_384;
+const HISTOGRAMS_MAX: usize = 64;
 
 /// The samples of one request. Call `clear` to reuse it for the next request.
 #[derive(Clone, Debug, Default)]
@@ -85,6 +90,44 @@ impl Batch {
             + self.histograms.capacity() * size_of::<HistogramRow>()
             + self.metadata.capacity() * size_of::<Metadata>()
             + self.exemplars.capacity() * size_of::<Exemplar>()
+    }
+
+    /// Adds a series, whose canonical `labels` include their namespace. Returns the approximate size of the addition.
+    pub fn push(&mut self, id: SeriesId, labels: &[u8], samples: &Samples) -> usize {
+        let mut floats = 0..0;
+        let mut histograms = samples.histograms.chunks(HISTOGRAMS_MAX);
+        let mut bytes = samples.memory();
+        loop {
+            floats = floats.end..samples.timestamps.len().min(floats.end + FLOATS_MAX);
+            let histograms = histograms.next().unwrap_or_default();
+            if floats.is_empty() && histograms.is_empty() {
+                return bytes;
+            }
+            self.series.push(BatchSeries {
+                id,
+                checked: true,
+                labels_at: self.bytes.len() as u32,
+                labels_len: labels.len() as u32,
+                floats_at: self.timestamps.len() as u32,
+                floats_len: floats.len() as u32,
+                histograms_at: self.histograms.len() as u32,
+                histograms_len: histograms.len() as u32,
+            });
+            self.bytes.extend_from_slice(labels);
+            bytes += size_of::<BatchSeries>() + labels.len();
+            if !samples.starts.is_empty() {
+                self.starts.resize(self.timestamps.len(), 0);
+                self.starts.extend_from_slice(&samples.starts[floats.clone()]);
+            }
+            self.timestamps.extend_from_slice(&samples.timestamps[floats.clone()]);
+            self.values.extend(samples.values[floats.clone()].iter().map(|value| value.to_bits()));
+            if !self.starts.is_empty() {
+                self.starts.resize(self.timestamps.len(), 0);
+            }
+            for &(timestamp, start, ref histogram) in histograms {
+                self.histograms.push(HistogramRow { timestamp, start, histogram: (**histogram).clone() });
+            }
+        }
     }
 
     /// Returns the label bytes of a series.

@@ -90,3 +90,8 @@ pub fn thin(samples: &mut Samples, interval_ms: i64) {
     samples.starts.truncate(written[0]);
     samples.histograms.truncate(written[1]);
 }
+
+/// Returns the interval for one series of a namespace that has `interval_ms`. The samples of rollups are never thinned.
+pub fn interval_for(labels: &crate::Labels, interval_ms: Option<i64>) -> Option<i64> {
+    interval_ms.filter(|_| labels.get(crate::rollup::RULE).is_none())
+}

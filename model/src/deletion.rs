@@ -1,7 +1,7 @@
 //! Explicit deletion of series.
 
 use crate::downsample::{ROWS, Resolution, SAMPLES, TIMES};
-use crate::{Input, Labels, Lane, MatchOp, Matcher, TimeRange, namespace, varint};
+use crate::{Input, Labels, Lane, MatchOp, Matcher, TimeRange, namespace, rollup, varint};
 
 /// Deletes the existing samples in `range` of every series that matches at least one selector. Samples written after
 /// the deletion are kept, regardless of their timestamps.
@@ -24,7 +24,7 @@ pub enum DeletionKind<'a> {
     Namespace(&'a str),
     /// Stands for the deletions that a node without replicas has missed.
     Everything,
-    /// A retention expired rows. A range within [`Lane::Summaries`] expires exactly these rows.
+    /// A retention expired rows, or a rollup replaced them. A range within [`Lane::Summaries`] expires exactly these rows.
     Expiry,
 }
 
@@ -58,6 +58,7 @@ impl Deletion {
     pub fn kind(&self) -> DeletionKind<'_> {
         if [Deletion::EXPIRY_START, Deletion::SAMPLES_START].contains(&self.range.min.0)
             || Lane::of(self.range) == Lane::Summaries
+            || matches!(&self.selectors[..], [selector] if selector.contains(&rollup::raw()))
         {
             DeletionKind::Expiry
         } else if let [selector] = &self.selectors[..]

@@ -29,6 +29,7 @@ pub mod namespace;
 pub mod regex;
 pub mod replica;
 pub mod reserved;
+pub mod rollup;
 pub mod sealed;
 pub mod shards;
 pub mod sink;

@@ -71,6 +71,11 @@ impl Matcher {
         Matcher { name: name.into(), op: MatchOp::Equal, value: value.into(), regex: None }
     }
 
+    /// Creates the matcher `name!="value"`.
+    pub fn not_equal(name: impl Into<String>, value: impl Into<String>) -> Matcher {
+        Matcher { op: MatchOp::NotEqual, ..Matcher::equal(name, value) }
+    }
+
     /// Returns whether a label with this value satisfies the matcher.
     pub fn matches(&self, value: &str) -> bool {
         match (self.op, &self.regex) {

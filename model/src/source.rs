@@ -2,6 +2,7 @@
 
 use crate::downsample::{Resolution, Summary, Tiers};
 use crate::fragment::{Division, EachPart, Fragment, Part};
+use crate::rollup::Replacement;
 use crate::{Account, Error, Exemplar, Histogram, Labels, Matcher, Metadata, SeriesId, ShardSet, TimeRange};
 use std::sync::Arc;
 
@@ -26,6 +27,12 @@ pub trait Source: Send + Sync {
     fn delegate(&self, _fragment: &Fragment, parts: &[Part], each: EachPart<'_>) -> Result<(), Error> {
         let _ = (0..parts.len()).try_for_each(|index| each(index, None));
         Ok(())
+    }
+
+    /// Returns the rollups that have replaced samples of a selector in `range`. A source that wraps the source of a
+    /// namespace must pass this on.
+    fn replacements(&self, _selector: &[Matcher], _range: TimeRange) -> Result<Vec<Replacement>, Error> {
+        Ok(Vec::new())
     }
 
     /// Returns the label sets of the matching series, sorted.

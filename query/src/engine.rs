@@ -1,13 +1,17 @@
 //! The query engine: the entry points for instant and range queries, and their result types.
 
 use crate::annotations::{Annotations, Corrections};
-use crate::ast::{Expr, Kind};
+use crate::ast::{Expr, Kind, ValueType};
 use crate::eval::budget::Budget;
+use crate::eval::rollup::RollupInput;
+use crate::eval::rollup::plan::FindReplacements;
 use crate::eval::{self, ByStep, Evaluator, PlanNode, Series, Steps, TotalsOnly, Trace, strip_parens};
 use crate::{Points, parser};
 use model::histogram::FloatHistogram;
 use model::{Account, Labels, Source, Timestamp};
 use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// Settings shared by all queries of an engine.
@@ -65,6 +69,8 @@ pub struct Params {
     pub explain: bool,
     /// Whether to report per-step sample counts in [`Answer::by_step`].
     pub by_step: bool,
+    /// Whether to fail, instead of omitting the steps that rollups cannot answer.
+    pub needs_all_steps: bool,
     pub pacer: Pacer,
 }
 
@@ -186,8 +192,17 @@ impl Engine {
         params: &Params,
     ) -> Result<Answer, Error> {
         let expr = parser::parse_within(text, &params.account)??;
-        let evaluator = self.evaluator(source, text, &expr, params, Steps::once(at.0), 0);
-        let value = instant_value(&evaluator, &expr, at.0)?;
+        let mut evaluator = self.evaluator(source, text, &expr, params, Steps::once(at.0), 0);
+        let is_answered = plan_rollups(&mut evaluator, &expr)?.is_empty();
+        let value = match expr.value_type() {
+            ValueType::Scalar if !is_answered => Value::Scalar(at.0, f64::NAN),
+            ValueType::Vector if !is_answered => Value::Vector(Vec::new()),
+            // A range selector returns the samples that exist.
+            _ if !is_answered && matches!(strip_parens(&expr).kind, Kind::Subquery(_)) => {
+                Value::Matrix(Vec::new())
+            }
+            _ => instant_value(&evaluator, &expr, at.0)?,
+        };
         finish(evaluator, value)
     }
 
@@ -221,8 +236,41 @@ impl Engine {
         let steps = Steps { start: start.0, step: step_ms, count: count as usize };
         let mut evaluator = self.evaluator(source, text, &expr, params, steps, step_ms);
         evaluator.query_end = end.0;
-        let value = range_value(&evaluator, &expr, steps)?;
+        let unanswered = plan_rollups(&mut evaluator, &expr)?;
+        let value = range_value(&evaluator, &expr, steps, &unanswered)?;
         finish(evaluator, value)
+    }
+
+    /// Computes the stored series of a rollup's groups. Equal inputs give equal bits if there is only one thread.
+    ///
+    /// Fails if the source warns that samples may be missing.
+    pub fn roll_up(
+        &self,
+        source: &dyn Source,
+        input: &RollupInput,
+        params: &Params,
+    ) -> Result<BTreeMap<Labels, model::Samples>, Error> {
+        let nothing = Expr { kind: Kind::String(Vec::new()), span: Default::default() };
+        let evaluator = self.evaluator(source, "", &nothing, params, Steps::once(input.times.max.0), 0);
+        let series = evaluator.roll_up(input)?;
+        let (warnings, ..) = evaluator.annotations.into_inner().into_texts("");
+        warnings.into_iter().next().map_or(Ok(series), |warning| Err(Error::Execution(warning)))
+    }
+
+    /// Returns whether an instant query would have an answer with the rollups of `find`. Reads no samples.
+    pub fn is_answered(
+        &self,
+        source: &dyn Source,
+        text: &str,
+        at: Timestamp,
+        find: FindReplacements,
+    ) -> Result<bool, Error> {
+        let expr = parser::parse(text)?;
+        let params = Params::default();
+        // Durations may refer to the step of the query.
+        let evaluator =
+            self.evaluator(source, text, &expr, &params, Steps::once(at.0), self.options.subquery_step_ms);
+        Ok(evaluator.plan_rollups(&expr, find)?.unanswered.is_empty())
     }
 
     pub(crate) fn evaluator<'a>(
@@ -249,10 +297,25 @@ impl Engine {
             selected: Mutex::default(),
             piece: Mutex::default(),
             totals_only: TotalsOnly::of(expr),
+            replacements: Default::default(),
             trace: params.explain.then(Trace::default),
             by_step: params.by_step.then(|| ByStep::new(query)),
         }
     }
+}
+
+/// Prepares the use of rollups. Returns the indexes of the steps that have no answer.
+fn plan_rollups(evaluator: &mut Evaluator, expr: &Expr) -> Result<Vec<Range<usize>>, Error> {
+    let source = evaluator.source;
+    let plan = evaluator.plan_rollups(expr, &|selector, range| source.replacements(selector, range))?;
+    for (span, text) in plan.warnings {
+        if evaluator.params.needs_all_steps && !plan.unanswered.is_empty() {
+            return Err(Error::Execution(text));
+        }
+        evaluator.annotations.get_mut().warn(span, text);
+    }
+    evaluator.replacements = plan.replacements;
+    Ok(plan.unanswered)
 }
 
 fn finish(evaluator: Evaluator, value: Value) -> Result<Answer, Error> {
@@ -287,7 +350,12 @@ fn instant_value(evaluator: &Evaluator, expr: &Expr, at: i64) -> Result<Value, E
     })
 }
 
-fn range_value(evaluator: &Evaluator, expr: &Expr, steps: Steps) -> Result<Value, Error> {
+fn range_value(
+    evaluator: &Evaluator,
+    expr: &Expr,
+    steps: Steps,
+    unanswered: &[Range<usize>],
+) -> Result<Value, Error> {
     let wrong = |kind: &str| {
         let text =
             format!("invalid expression type {kind:?} for range query, must be Scalar or instant Vector");
@@ -298,13 +366,21 @@ fn range_value(evaluator: &Evaluator, expr: &Expr, steps: Steps) -> Result<Value
         Kind::String(_) => return wrong("string"),
         _ => {}
     }
+    let is_answered = |step: usize| !unanswered.iter().any(|steps| steps.contains(&step));
     match evaluator.eval(expr, steps)? {
         eval::Value::String(_) => wrong("string"),
         eval::Value::Scalar(column) => {
-            let points = steps.iter().zip(column).collect();
-            Ok(Value::Matrix(vec![(Labels::default(), points)]))
+            let points = steps.iter().zip(column).enumerate().filter(|(step, _)| is_answered(*step));
+            let points = points.map(|(_, point)| point).collect();
+            Ok(Value::Matrix(Vec::from_iter(
+                (0..steps.count).any(is_answered).then_some((Labels::default(), points)),
+            )))
         }
-        eval::Value::Vector(vector) => {
+        eval::Value::Vector(mut vector) => {
+            if !unanswered.is_empty() {
+                vector.iter_mut().for_each(|series| series.column.retain(is_answered));
+                vector.retain(|series| !series.column.is_empty());
+            }
             let mut series = final_names(vector)?;
             series.sort_by(|a, b| a.labels.cmp(&b.labels));
             let points = |series: Series| (series.labels, Points::of_column(steps, series.column));

@@ -20,5 +20,6 @@ pub use annotations::{APPROXIMATE, Corrections};
 pub use engine::{Answer, Engine, Error, Options, Pacer, Params, Point, Value};
 pub use eval::PlanNode;
 pub use eval::fragment::run_fragment;
+pub use eval::rollup::RollupInput;
 pub use functions::{Argument, FUNCTIONS, Function};
 pub use points::Points;

@@ -185,6 +185,14 @@ impl Source for Watched<'_> {
         self.source.delegate(fragment, parts, each)
     }
 
+    fn replacements(
+        &self,
+        selector: &[model::Matcher],
+        range: TimeRange,
+    ) -> Result<Vec<model::rollup::Replacement>, Error> {
+        self.source.replacements(selector, range)
+    }
+
     fn series(&self, query: &LabelQuery) -> Result<Limited<Labels>, Error> {
         self.source.series(query)
     }

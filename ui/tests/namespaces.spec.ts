@@ -56,3 +56,28 @@ test("a bound user sees the own namespace, and nothing of the cluster", async ({
   await expect(rows(page, "Largest metrics")).toContainText(["orders"]);
   await expect(page.getByRole("alert")).toHaveCount(0);
 });
+
+test("a rollup is suggested, previewed, applied and listed with its horizon", async ({ page, newNode }) => {
+  const node = await (await newNode({})).start();
+  const now = Date.now();
+  const pods = [...Array(120).keys()];
+  for (const time of [now - 20 * 3_600_000, now - 60_000, now]) {
+    await node.write(pods.map((pod) => `orders_total{job="shop",pod="p${pod}"} ${pod} ${time}`));
+  }
+  await fetch(`${node.url}/api/v1/query?query=topk(3,orders_total)`);
+  await open(page, node, "namespaces");
+  await expect(rows(page, "Suggested rollups")).toContainText(["orders_total"]);
+  await page.getByRole("textbox", { name: "Rollups" }).fill("[{metrics: orders_.*, without: [pod], keep_raw: 6h}]");
+  await button(page, "Review changes").click();
+  await expect(rows(page, "Effect of the rollups")).toContainText(["120 → 1"]);
+  await expect(page.getByText("topk(3,orders_total)")).toBeVisible();
+  await expect(page.getByText("Rollups will replace older raw samples.")).toBeVisible();
+  await inspect(page, "namespaces-rollup-preview");
+  await button(page, "Apply").click();
+  await expect(page.getByRole("dialog")).toHaveCount(0);
+
+  await fetch(`${node.url}/api/v1/admin/purge`, { method: "POST" });
+  await page.reload();
+  await expect(rows(page, "Raw samples that rollups have replaced")).toContainText(["orders_.* without (pod)"]);
+  await inspect(page, "namespaces-rollups");
+});

@@ -16,7 +16,6 @@ const FRESH_SEEDS: &str = "2000";
 /// The first seed of the histories, and the number that `cargo xtask test --full` runs.
 const FIRST_HISTORY: u64 = 30_000_000_000;
 const FULL_HISTORIES: &str = "1000";
-const KNOWN_FAILURES: &str = "tests/sim/scripts/known-failures.txt";
 
 #[derive(clap::Args)]
 pub struct Options {
@@ -29,9 +28,9 @@ pub struct Options {
     /// With --seed or --script: print everything that happens
     #[arg(long, requires = "one")]
     trace: bool,
-    /// With a history: print a short script that shows its failure, or the named problem
-    #[arg(long, requires = "one", conflicts_with = "trace", value_name = "PROBLEM")]
-    shrink: Option<Option<String>>,
+    /// With a history: print a short script that shows its failure
+    #[arg(long, requires = "one", conflicts_with = "trace")]
+    shrink: bool,
     /// Run histories of the whole database; --first counts from the first of their seeds
     #[arg(long, conflicts_with = "one")]
     histories: bool,
@@ -73,8 +72,8 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     if options.trace {
         command.arg("--trace");
     }
-    if let Some(problem) = &options.shrink {
-        command.arg("--shrink").args(problem);
+    if options.shrink {
+        command.arg("--shrink");
     }
     forward(&mut command)
 }
@@ -93,13 +92,6 @@ pub fn run_histories() -> Result<()> {
     let range = ["--first", &first, "--seeds", FULL_HISTORIES];
     println!("cargo xtask sim --histories {}", range.join(" "));
     must(simulator("dev").args(range))
-}
-
-/// Describes the problems that histories tolerate.
-pub fn known_failures() -> Result<Vec<String>> {
-    let text = fs::read_to_string(workspace::root().join(KNOWN_FAILURES)).context(KNOWN_FAILURES)?;
-    let names = text.lines().filter_map(|line| line.strip_prefix("## "));
-    Ok(names.map(|name| format!("sim::history::{name}: a known failure, see {KNOWN_FAILURES}")).collect())
 }
 
 /// Returns a `cargo run` command to which the simulator's arguments can be appended.

@@ -24,6 +24,11 @@ impl Worker {
                     let Some(change) = settings::change(&cluster.view(), restore, name, namespace) else {
                         continue;
                     };
+                    if namespace.details.has_rollups() {
+                        let require =
+                            || cluster.require_feature(cluster_core::state::ROLLUPS, "a restore of rollups");
+                        self.control.retry(|| Ok(self.control.wait(require())??))?;
+                    }
                     let is_atomic = self.control.wait(cluster.enable_atomic_changes())?;
                     self.change(if is_atomic { vec![change] } else { settings::resumable(change) })?;
                 }
@@ -162,6 +167,15 @@ fn describe(name: &str, gap: Gap) -> String {
         ),
         Gap::Summaries => format!(
             "summaries of `{name}` are missing, because it is not downsampled like the backup; add the backup's tiers to its `downsample` and restore again, or use --settings, or leave them out with --start"
+        ),
+        Gap::Groups => format!(
+            "rollups of `{name}` are missing, because it does not have the backup's horizons; use --settings, or restore into a new cluster"
+        ),
+        Gap::RolledUp => format!(
+            "raw samples of `{name}` are missing, because its rollups have replaced their time since the backup, and cannot take more; leave them out with --start, or restore into a new cluster"
+        ),
+        Gap::OtherGroups => format!(
+            "rollups of `{name}` are missing, because it has rolled up other samples of the same groups and intervals; delete those and restore again, or restore into a new cluster"
         ),
         Gap::Conflict => format!(
             "summaries of `{name}` are missing, because it has summarized other samples of the same series and intervals; delete those and restore again, or restore into a new cluster"

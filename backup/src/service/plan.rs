@@ -190,7 +190,7 @@ impl Service {
                     if wants_settings && view.has_data { self.find_hidden(&view, &saved)? } else { None };
                 if let Some(name) = hidden.filter(|_| request.settings) {
                     return Err(Error::Conflict(format!(
-                        "the backup's retention or downsampling would hide data that `{name}` already has; restore without --settings or into a new cluster, or first make that change with `sarsen ns apply {name}`"
+                        "the backup's retention, downsampling or rollups would hide data that `{name}` already has; restore without --settings or into a new cluster, or first make that change with `sarsen ns apply {name}`"
                     )));
                 }
                 restore.replaces_settings = wants_settings && hidden.is_none();
@@ -312,6 +312,7 @@ fn compare(view: &View, saved: &Settings, restore: &mut Restore) -> BTreeMap<Str
         }
         let data = match saved.details.current_horizon() > Some(i64::MIN) {
             _ if name == CLUSTER => "",
+            _ if !saved.details.rollups.is_empty() => "; gets samples, rollups and metadata",
             true => "; gets samples, summaries and metadata",
             false => "; gets samples and metadata",
         };

@@ -70,11 +70,13 @@ impl<'a> Target<'a> {
 
     /// Names the namespace's settings that can change or hide samples after their write has succeeded.
     pub fn lossy_settings(&self) -> Option<String> {
-        let api::Namespace { write_relabel_configs, dedup_interval, retention_rules, .. } = &self.settings;
+        let api::Namespace { write_relabel_configs, dedup_interval, retention_rules, rollups, .. } =
+            &self.settings;
         let all = [
             ("`write_relabel_configs`", write_relabel_configs),
             ("`dedup_interval`", dedup_interval),
             ("`retention_rules`", retention_rules),
+            ("`rollups`", rollups),
         ];
         let set: Vec<&str> = all.iter().filter(|(_, value)| value.is_some()).map(|(name, _)| *name).collect();
         (!set.is_empty()).then(|| set.join(" or "))

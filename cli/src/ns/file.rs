@@ -1,6 +1,6 @@
 //! The file that `sarsen ns apply -f` reads and `sarsen ns export` writes: a map from namespaces to their settings.
 
-use super::{RELABEL, Wanted};
+use super::{RELABEL, ROLLUPS, Wanted};
 use crate::{Output, print_json};
 use anyhow::{Context, anyhow, ensure};
 use common::yaml::{self, Entry, Value};
@@ -18,6 +18,7 @@ pub fn optional_settings(ns: &api::Namespace) -> impl Iterator<Item = (&str, Opt
     let known = [
         ("retention_rules", &ns.retention_rules),
         ("downsample", &ns.downsample),
+        (ROLLUPS, &ns.rollups),
         ("series_max", &ns.series_max),
         ("samples_per_second_max", &ns.samples_per_second_max),
         ("query_concurrency_max", &ns.query_concurrency_max),
@@ -104,6 +105,11 @@ pub fn from_file(file: &Path) -> anyhow::Result<Wanted> {
                     has_rule_lists = true;
                     continue;
                 }
+                Value::List(_) if setting == ROLLUPS => {
+                    has_rule_lists = true;
+                    continue;
+                }
+                Value::Empty if setting == ROLLUPS => Ok("off".to_owned()),
                 Value::Map(entries) if entries.is_empty() => continue,
                 Value::List(items) if items.is_empty() && LISTS[..2].contains(&setting) => {
                     Ok("off".to_owned())
@@ -117,11 +123,12 @@ pub fn from_file(file: &Path) -> anyhow::Result<Wanted> {
     }
     if has_rule_lists {
         for (namespace, lists) in yaml::parse::<BTreeMap<String, RuleLists>>(&name, &text)? {
+            let Some(settings) = wanted.get_mut(&namespace) else { continue };
             if let Some(rules) = lists.write_relabel_configs.0 {
-                wanted
-                    .entry(namespace)
-                    .or_default()
-                    .insert(RELABEL.to_owned(), serde_json::to_string(&rules)?);
+                settings.insert(RELABEL.to_owned(), serde_json::to_string(&crate::relabel::convert(rules))?);
+            }
+            if let Some(rules) = lists.rollups.0 {
+                settings.insert(ROLLUPS.to_owned(), serde_json::to_string(&rules)?);
             }
         }
     }
@@ -131,36 +138,37 @@ pub fn from_file(file: &Path) -> anyhow::Result<Wanted> {
 #[derive(serde::Deserialize)]
 struct RuleLists {
     #[serde(default)]
-    write_relabel_configs: RuleList,
+    write_relabel_configs: RuleList<crate::relabel::Rule>,
+    #[serde(default)]
+    rollups: RuleList<api::RollupRule>,
 }
 
-/// Relabelling rules, unless they are missing or given as a scalar.
+/// Rules, unless they are missing or given as a scalar.
 #[derive(Default)]
-struct RuleList(Option<Vec<api::RelabelRule>>);
+struct RuleList<R>(Option<Vec<R>>);
 
-impl<'de> Deserialize<'de> for RuleList {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<RuleList, D::Error> {
+impl<'de, R: Deserialize<'de>> Deserialize<'de> for RuleList<R> {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         from.deserialize_any(RuleList(None))
     }
 }
 
-impl<'de> Visitor<'de> for RuleList {
-    type Value = RuleList;
+impl<'de, R: Deserialize<'de>> Visitor<'de> for RuleList<R> {
+    type Value = Self;
 
     fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("a list of rules, or `off`")
     }
-    fn visit_bool<E>(self, _: bool) -> Result<RuleList, E> {
+    fn visit_bool<E>(self, _: bool) -> Result<Self, E> {
         Ok(self)
     }
-    fn visit_str<E>(self, _: &str) -> Result<RuleList, E> {
+    fn visit_str<E>(self, _: &str) -> Result<Self, E> {
         Ok(self)
     }
-    fn visit_unit<E>(self) -> Result<RuleList, E> {
+    fn visit_unit<E>(self) -> Result<Self, E> {
         Ok(RuleList(Some(Vec::new())))
     }
-    fn visit_seq<A: SeqAccess<'de>>(self, list: A) -> Result<RuleList, A::Error> {
-        Vec::deserialize(SeqAccessDeserializer::new(list))
-            .map(|rules| RuleList(Some(crate::relabel::convert(rules))))
+    fn visit_seq<A: SeqAccess<'de>>(self, list: A) -> Result<Self, A::Error> {
+        Vec::deserialize(SeqAccessDeserializer::new(list)).map(|rules| RuleList(Some(rules)))
     }
 }

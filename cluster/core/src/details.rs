@@ -2,11 +2,12 @@
 //!
 //! Settings are text, which the control plane does not interpret. A new setting therefore needs no new command or field,
 //! only a feature version that keeps older releases from ignoring it. A change of a setting whose name begins with
-//! `retention`, or of [`DOWNSAMPLE`], restarts the namespace's [grace period](crate::expiry).
+//! `retention`, of [`DOWNSAMPLE`] or of the rollups restarts the namespace's [grace period](crate::expiry).
 
 use crate::expiry::Round;
 use crate::layout;
 use crate::pairs::Election;
+use crate::rollups::Times;
 use crate::rules::RuleFile;
 use crate::wire::Plain;
 use model::downsample;
@@ -51,6 +52,9 @@ pub struct NamespaceDetails {
     /// The rule files by name.
     #[prost(btree_map = "string, message", tag = "10")]
     pub rules: BTreeMap<String, RuleFile>,
+    /// The time in which rollups have replaced raw samples, by the definition of their rule.
+    #[prost(btree_map = "string, message", tag = "11")]
+    pub rollups: BTreeMap<String, Times>,
 }
 
 /// Changes some details of one namespace, and keeps the others.
@@ -73,6 +77,9 @@ pub struct DetailsPatch {
     /// Removes the horizon unless the namespace is downsampled. Needs [`crate::state::ATOMIC_CHANGES`].
     #[prost(bool, tag = "9")]
     pub clears_horizon: bool,
+    /// Times to add to [`NamespaceDetails::rollups`]. Empty ones remove their rule. Needs [`crate::state::ROLLUPS`].
+    #[prost(btree_map = "string, message", tag = "11")]
+    pub rollups: BTreeMap<String, Times>,
 }
 
 impl DetailsPatch {
@@ -83,6 +90,11 @@ impl DetailsPatch {
 }
 
 impl NamespaceDetails {
+    /// Returns whether the namespace has rollup rules, or the results of former ones.
+    pub fn has_rollups(&self) -> bool {
+        !self.rollups.is_empty() || self.settings.contains_key(crate::rollups::SETTING)
+    }
+
     /// Returns the horizon if the namespace is downsampled now.
     pub fn current_horizon(&self) -> Option<i64> {
         self.horizon.filter(|_| self.settings.contains_key(DOWNSAMPLE))
@@ -106,6 +118,7 @@ impl Details {
             elections: BTreeMap::new(),
             horizon: None,
             rules: BTreeMap::new(),
+            rollups: BTreeMap::new(),
         };
         self.namespaces.get(namespace).unwrap_or(&NONE)
     }

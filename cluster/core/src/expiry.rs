@@ -86,9 +86,13 @@ impl Round {
     /// Returns the horizon that a namespace may have once its samples are summarized: the end of the last day that was
     /// expired throughout the previous round.
     pub fn horizon_due(&self, namespace: &str, retention_ms: i64) -> Option<i64> {
+        Some(floor_day(self.expired_at(namespace)?.saturating_sub(retention_ms)))
+    }
+
+    /// Returns a time that is a whole grace period ago, unless the settings of `namespace` have changed since.
+    pub fn expired_at(&self, namespace: &str) -> Option<i64> {
         let time_ms = self.previous_ms?.min(self.earliest_ms);
-        (!self.is_waiting(namespace) || planted(Mistake::SkipHorizonGrace))
-            .then(|| floor_day(time_ms.saturating_sub(retention_ms)))
+        (!self.is_waiting(namespace) || planted(Mistake::SkipHorizonGrace)).then_some(time_ms)
     }
 
     /// Returns whether data of `namespace` may be waiting for the grace period of a change.

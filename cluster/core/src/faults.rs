@@ -162,6 +162,10 @@ mistakes! {
     AgreeAlone,
     /// A horizon moves without waiting for a round after a change of the retention.
     SkipHorizonGrace,
+    /// A rollup replaces raw samples although its groups are not stored.
+    RecordUnwrittenRollup,
+    /// A deletion by a dropped label takes the groups that its selector happens to match.
+    DeleteSplitGroups,
     /// A read uses the local summaries of a series although another replica has other samples of it.
     TrustOwnSummaries,
     /// Summaries replace samples although the replicas that made them have different samples.

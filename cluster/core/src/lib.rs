@@ -14,6 +14,7 @@ pub mod peer;
 pub mod placement;
 pub mod probe;
 pub mod quorum;
+pub mod rollups;
 pub mod rules;
 pub mod safety;
 mod shares;

@@ -283,7 +283,7 @@ impl View {
         let mut names = differing(&self.namespaces, &old.namespaces, PartialEq::eq);
         if !Arc::ptr_eq(&self.details, &old.details) {
             names.extend(differing(&self.details.namespaces, &old.details.namespaces, |a, b| {
-                (&a.settings, a.horizon) == (&b.settings, b.horizon)
+                (&a.settings, a.horizon, &a.rollups) == (&b.settings, b.horizon, &b.rollups)
             }));
         }
         names.into_iter().collect()

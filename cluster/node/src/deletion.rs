@@ -5,7 +5,7 @@ use cluster_control::ControlError;
 use cluster_core::placement::NodeId;
 use cluster_core::state::tombstones::is_wipe;
 use cluster_core::state::{Command, DELETING, Fault, Outcome, RECORD_BYTES_MAX, Refusal};
-use cluster_core::view::Health;
+use cluster_core::view::{Health, View};
 use model::{Deletion, Matcher, TimeRange};
 
 /// Timeout for all live nodes to apply a deletion. Progress is polled every [`LOOK_MS`].
@@ -49,6 +49,26 @@ impl Node {
         // A node of an older release would make the deleted samples reappear.
         self.require_feature(DELETING, "deleting series").await?;
         let outcome = self.propose_as(token, Command::DeleteSeries { deletion }).await?;
+        self.await_outcome(outcome).await
+    }
+
+    /// Like [`Node::delete`], unless `namespace` has lost the [fingerprint](View::fingerprint) that it has in `view`.
+    pub async fn delete_if_unchanged(
+        &self,
+        view: &View,
+        namespace: &str,
+        deletion: &Deletion,
+    ) -> Result<(), Error> {
+        let command = Command::IfUnchanged {
+            namespace: namespace.to_owned(),
+            fingerprint: view.fingerprint(namespace),
+            patch: None,
+            deletion: Some(deletion.encode()),
+        };
+        self.await_outcome(self.propose(command).await?).await.map(drop)
+    }
+
+    async fn await_outcome(&self, outcome: Outcome) -> Result<Vec<String>, Error> {
         let Outcome::Record { id: number, .. } = outcome else {
             return Err(Refusal::invalid("BUG: a deletion has no number").into());
         };

@@ -55,11 +55,27 @@ impl Node {
             if is_done {
                 let patch =
                     DetailsPatch { namespace: name.to_owned(), horizon: Some(to), ..Default::default() };
-                self.propose(Command::PatchDetails { patch }).await?;
+                // A rollup that is committed meanwhile may have written samples that the summaries lack.
+                match view.details.of(name).has_rollups() {
+                    true => self.patch_if_unchanged(view, patch).await?,
+                    false => drop(self.propose(Command::PatchDetails { patch }).await?),
+                }
             }
             moves.push(HorizonMove { namespace: name.to_owned(), retention_ms, from, to, is_done });
         }
         Ok(moves)
+    }
+
+    /// Applies `patch`, unless its namespace has lost the [fingerprint](View::fingerprint) that it has in `view`.
+    ///
+    /// # Errors
+    /// Fails with a conflict if it has, and otherwise like [`Node::propose`].
+    pub async fn patch_if_unchanged(&self, view: &View, patch: DetailsPatch) -> Result<(), Error> {
+        let namespace = patch.namespace.clone();
+        let fingerprint = view.fingerprint(&namespace);
+        self.propose(Command::IfUnchanged { namespace, fingerprint, patch: Some(patch), deletion: None })
+            .await?;
+        Ok(())
     }
 
     /// Removes the horizon of a namespace that is no longer downsampled, after its summaries have been deleted. New tiers

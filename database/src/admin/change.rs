@@ -100,6 +100,7 @@ fn removes(setting: &str, before: &Config, after: &Config) -> bool {
             after.retention_rules.iter().any(|rule| retention::is_shorter(rule, &before.retentions()))
         }
         "downsample" => tiers::is_shorter(&before.downsample, &after.downsample),
+        "rollups" => after.rollups.iter().any(|one| one.replaces_more(&before.rollups)),
         _ => false,
     }
 }

@@ -3,7 +3,7 @@
 use crate::Error;
 use crate::lifecycle::expiry::pack;
 use crate::lifecycle::{Retention, survey};
-use crate::namespace::{Catalog, check_single};
+use crate::namespace::{Catalog, Config, check_single};
 use crate::read::{Queries, Reader, Scan, cardinality};
 use crate::resources::{Environment, Scope};
 use cluster_core::faults::{Mistake, planted};
@@ -11,6 +11,7 @@ use cluster_core::state::RECORD_BYTES_MAX;
 use ingest::otlp::deltas;
 use model::labels::METRIC_NAME;
 use model::reserved::{self, METRIC};
+use model::rollup::{self, Rollup};
 use model::{Deletion, Matcher, Samples, Share, Sink, TimeRange, namespace};
 use std::sync::Arc;
 use storage::Removal;
@@ -52,14 +53,17 @@ impl Deletions {
         range: TimeRange,
         mut found: api::Matched,
     ) -> Result<api::Matched, Error> {
-        let deletion = Deletion { number: 0, selectors: narrow(scope, selectors, range)?, range };
+        let selectors = narrow(scope, selectors, range)?;
         let name = scope.namespace.to_string();
         let namespace = self.catalog.resolve_all(&name).await?.remove(0);
+        let deletion = Deletion { number: 0, selectors: spare_groups(&namespace.config, &selectors), range };
+        let last_rows = last_rows(&namespace.config, &deletion);
         let before = Vec::from_iter(namespace.lifetimes(None).replaced_samples());
-        let after = [&before[..], &[deletion]].concat();
+        let after = [&before[..], &[deletion], &last_rows].concat();
         let removal =
-            Removal { before, after, horizon: namespace.horizon.unwrap_or(i64::MIN), replaced: None };
-        let survey = self.retention.measure(&[(name.clone(), removal)], false).await;
+            Removal { before, after, horizon: namespace.horizon.unwrap_or(i64::MIN), replaced: Vec::new() };
+        let mut survey = self.retention.measure(&[(name.clone(), removal)], false).await;
+        survey.warnings.extend(remaining_groups(&namespace.config, &selectors, range));
         let loss = &survey.losses[0];
         if !loss.is_estimate {
             found.series = found.series.max(loss.series as usize);
@@ -79,8 +83,12 @@ impl Deletions {
         selectors: &[Vec<Matcher>],
         range: TimeRange,
     ) -> Result<Vec<String>, Error> {
-        let own = narrow(scope, selectors, range)?;
+        let requested = narrow(scope, selectors, range)?;
         self.catalog.resolve(&scope.namespace).await?;
+        // A rollup rule may just have been added through another node.
+        self.env.cluster.catch_up().await?;
+        let namespace = self.catalog.resolve(&scope.namespace).await?;
+        let own = spare_groups(&namespace.config, &requested);
         let selectors = scope.narrow(selectors)?;
         let confine = |selector: Vec<Matcher>| namespace::confine(&scope.namespace, &selector);
         let mut alerts: Vec<_> = selectors.iter().map(|one| confine(reserved::alert_state_of(one))).collect();
@@ -110,18 +118,20 @@ impl Deletions {
         if groups.len() > DELETIONS_MAX || !is_complete && self.env.settings().sums_deltas {
             warnings.push(HELPERS_REMAIN.to_owned());
         }
-        let request = Deletion { number: 0, selectors: own, range };
+        let last_rows = last_rows(&namespace.config, &Deletion { number: 0, selectors: own, range });
+        let deletions =
+            groups.into_iter().take(DELETIONS_MAX).map(|selectors| Deletion { number: 0, selectors, range });
+        let request = Deletion { number: 0, selectors: requested, range };
         let mut id = command_id.map(<[u8]>::to_vec);
         let mut late = Vec::new();
-        for selectors in groups.into_iter().take(DELETIONS_MAX) {
-            late = self
-                .env
-                .cluster
-                .delete_for(id.as_deref(), &request, &Deletion { number: 0, selectors, range })
-                .await?;
+        for deletion in deletions.chain(last_rows) {
+            late = self.env.cluster.delete_for(id.as_deref(), &request, &deletion).await?;
             // Each deletion needs an id of its own.
             id.iter_mut().for_each(|id| id.push(0));
         }
+        // A horizon may have moved in the meantime.
+        let config = &self.catalog.find(&scope.namespace).unwrap_or(namespace).config;
+        warnings.extend(remaining_groups(config, &request.selectors, range));
         if !late.is_empty() {
             warnings.push(format!(
                 "the deletion is committed, but {} may return the samples until it is applied there",
@@ -139,6 +149,52 @@ impl Deletions {
         self.env.with_engine(|engine| engine.clean(&mut || true)).await?;
         Ok(self.env.cluster.await_deletions_erased().await)
     }
+}
+
+/// Excludes the groups of rollups of which `selectors` match only some inputs.
+fn spare_groups(config: &Config, selectors: &[Vec<Matcher>]) -> Vec<Vec<Matcher>> {
+    if planted(Mistake::DeleteSplitGroups) {
+        return selectors.to_vec();
+    }
+    selectors.iter().map(|selector| rollup::spare_split_groups(selector, config.rollup_rules())).collect()
+}
+
+/// Returns the deletions of the rows of groups whose interval begins within `deletion`, and ends after it.
+fn last_rows(config: &Config, deletion: &Deletion) -> Vec<Deletion> {
+    let end = deletion.range.max.0;
+    let of_rollup = |Rollup { rule, .. }: &Rollup| {
+        let range = TimeRange::new(end + 1, rule.interval.align(TimeRange::new(end, end)).max.0);
+        let selectors = deletion
+            .selectors
+            .iter()
+            .filter(|one| rule.may_concern(one) && !one.iter().any(|one| rule.is_split_by(one)));
+        let selectors = Vec::from_iter(selectors.map(|one| [one, &[rule.groups()][..]].concat()));
+        (range.min <= range.max && !selectors.is_empty()).then_some(Deletion { number: 0, selectors, range })
+    };
+    config
+        .rolled_up
+        .iter()
+        .filter(|one| one.overlaps(&TimeRange::new(end, end)))
+        .filter_map(of_rollup)
+        .collect()
+}
+
+/// Returns a warning for each rollup whose groups keep the share of the series that `selectors` match.
+fn remaining_groups(config: &Config, selectors: &[Vec<Matcher>], range: TimeRange) -> Vec<String> {
+    let warn = |rollup: &Rollup| {
+        let rule = &rollup.rule;
+        let label = &selectors
+            .iter()
+            .filter(|one| rule.may_concern(one))
+            .flatten()
+            .find(|one| rule.is_split_by(one))?
+            .name;
+        let horizon = common::time::print_rfc3339(rollup.horizon()?);
+        Some(format!(
+            "up to {horizon}, the samples stay in the totals of the rollup `{rule}`, which has dropped the label `{label}`; to delete whole groups, select by kept labels only"
+        ))
+    };
+    config.rolled_up.iter().filter(|one| one.overlaps(&range)).filter_map(warn).collect()
 }
 
 /// Returns whether the namespace is known to have no state of alerts.

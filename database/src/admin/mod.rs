@@ -7,6 +7,7 @@ mod deletion;
 mod namespaces;
 mod node;
 mod relabeling;
+mod rollups;
 mod shards;
 
 pub use change::Wanted;

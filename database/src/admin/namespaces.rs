@@ -1,7 +1,7 @@
 //! Lists, changes and deletes namespaces. The user sees a change first, and must confirm one that removes samples.
 
 use super::change::{Update, Wanted};
-use super::relabeling;
+use super::{relabeling, rollups};
 use crate::Error;
 use crate::lifecycle::{Retention, survey};
 use crate::namespace::config::{LIFETIMES, RELABEL};
@@ -9,7 +9,7 @@ use crate::namespace::{Catalog, Config, DEFAULT, SETTINGS, TENANCY, Tenancy, tie
 use crate::read::{Queries, Reader};
 use crate::resources::{Environment, Scope};
 use cluster_core::details::{CLUSTER, DOWNSAMPLE, DetailsPatch};
-use cluster_core::state::{Command, DETAILS};
+use cluster_core::state::{Command, DETAILS, ROLLUPS};
 use cluster_core::view::{Namespace, View};
 use common::setting::Setting;
 use common::time::print_rfc3339;
@@ -40,6 +40,7 @@ impl Namespaces {
                 serde_json::from_value(fields.into_iter().collect()).expect("BUG: a setting is not text");
             let elections = details.elections.iter().filter(|_| settings.ha_replica_label.is_some());
             api::Namespace {
+                rolled_up: rollups::describe(&Config::of(&view, name)),
                 downsampled_until: details
                     .current_horizon()
                     .filter(|time| *time > i64::MIN)
@@ -103,7 +104,9 @@ impl Namespaces {
 
     /// Fails if the cluster is not ready for the updates yet.
     async fn check_readiness(&self, answer: &api::NamespaceChanges) -> Result<(), Error> {
-        if !answer.created.is_empty() {
+        if answer.changes.iter().any(|one| one.setting == cluster_core::rollups::SETTING) {
+            self.env.cluster.require_feature(ROLLUPS, "`rollups`").await?;
+        } else if !answer.created.is_empty() {
             self.env.cluster.require_feature(DETAILS, "a second namespace").await?;
         } else if let Some(change) =
             answer.changes.iter().find(|one| !SETTINGS.contains(&one.setting.as_str()))
@@ -127,6 +130,7 @@ impl Namespaces {
             changed.iter().map(|([old, new], _)| (new.name.clone(), old.change_to(new))).collect();
         let survey = self.retention.measure(&plan, false).await;
         let mut is_downsampled = true;
+        let mut is_rolled_up = true;
         for (([_, new], update), loss) in changed.into_iter().zip(&survey.losses) {
             let Update { name, before, after, .. } = &*update;
             let is_undo = || {
@@ -159,6 +163,7 @@ impl Namespaces {
                     .for_each(|one| one.removes = LIFETIMES.contains(&&*one.setting));
             }
             if update.removing().next().is_some() {
+                is_rolled_up &= update.removing().eq(["rollups"]);
                 is_downsampled &= update.removing().eq(["retention"]) && new.is_downsampled();
                 answer.removes.push(api::Removal {
                     undo,
@@ -172,6 +177,7 @@ impl Namespaces {
             amount: survey.local,
             removed_after,
             is_downsampled,
+            is_rolled_up,
         });
         answer.warnings = survey.warnings;
         Ok(())
@@ -195,7 +201,7 @@ impl Namespaces {
         Ok(series.into_iter().chain((groups > 0).then(|| format!("{groups} groups of rules"))).collect())
     }
 
-    async fn read<T: Send + 'static>(
+    pub(super) async fn read<T: Send + 'static>(
         &self,
         name: &str,
         work: impl FnOnce(&Reader) -> Result<T, Error> + Send + 'static,

@@ -7,7 +7,7 @@ use crate::namespace::tiers::print_retention;
 use cluster_core::view::View;
 use cluster_node::HorizonMove;
 use common::time::print_rfc3339;
-use model::downsample::{DAY_MS, Tier, held_from};
+use model::downsample::{DAY_MS, Tier, floor_day, held_from};
 use model::{Deletion, Lane, TimeRange};
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,13 +19,15 @@ const INTERVAL_MAX: Duration = Duration::from_secs(60);
 const SUMMARY_SAMPLES: f64 = 15.0;
 
 impl Retention {
+    pub(super) fn horizon_interval(&self) -> Duration {
+        (self.env.settings().retention_grace / 24).clamp(INTERVAL_MIN, INTERVAL_MAX)
+    }
+
     /// Moves the horizons that are due, while this node leads.
     pub(crate) async fn move_horizons(self: Arc<Self>) {
         let mut logged = None;
         loop {
-            self.env
-                .sleep((self.env.settings().retention_grace / 24).clamp(INTERVAL_MIN, INTERVAL_MAX))
-                .await;
+            self.env.sleep(self.horizon_interval()).await;
             let view = self.env.cluster.view();
             let Some(round) = view.details.round.as_ref().filter(|_| view.leader == Some(view.me)) else {
                 continue;
@@ -48,8 +50,10 @@ impl Retention {
         due: impl Fn(&str, i64) -> Option<i64>,
     ) -> Result<Option<String>, Error> {
         // The summaries of a partly restored day would replace samples that are yet to come.
-        let due =
-            |name: &str, retention_ms| due(name, retention_ms).filter(|_| view.restore_of(name).is_none());
+        let due = |name: &str, retention_ms| {
+            let due = due(name, retention_ms).filter(|_| view.restore_of(name).is_none())?;
+            Some(due.min(floor_day(self.catalog.find(name)?.released_by_rollups())))
+        };
         let moves = self.env.cluster.move_horizons(view, due, |days| self.is_summarized(days)).await?;
         let mut expiries = Vec::new();
         let mut problem = None;
@@ -92,15 +96,20 @@ impl Retention {
         }
     }
 
-    /// Estimates the size of a namespace's `tiers`, from this node's active series and the size of its samples.
-    pub(crate) fn estimate_summaries(&self, namespace: &str, tiers: &[Tier]) -> Vec<api::TierEstimate> {
-        let series = self.env.engine.active_series_by_namespace().get(namespace).copied().unwrap_or(0);
+    /// Returns the average size of a sample in this node's blocks.
+    pub(crate) fn bytes_per_sample(&self) -> f64 {
         let blocks =
             self.env.engine.blocks().into_iter().filter(|block| Lane::of(block.span) == Lane::Samples);
         // The index dominates small blocks. Until there are enough samples, assume the usual byte each.
         let blocks = blocks.filter(|block| block.samples >= 100 * block.series);
         let (bytes, samples) = blocks.fold((1, 1), |sum, block| (sum.0 + block.bytes, sum.1 + block.samples));
-        let summary_bytes = SUMMARY_SAMPLES * bytes as f64 / samples as f64;
+        bytes as f64 / samples as f64
+    }
+
+    /// Estimates the size of a namespace's `tiers`, from this node's active series and the size of its samples.
+    pub(crate) fn estimate_summaries(&self, namespace: &str, tiers: &[Tier]) -> Vec<api::TierEstimate> {
+        let series = self.env.engine.active_series_by_namespace().get(namespace).copied().unwrap_or(0);
+        let summary_bytes = SUMMARY_SAMPLES * self.bytes_per_sample();
         let estimate = |tier: &Tier| {
             let period_ms = if tier.retention_ms == i64::MAX { 365 * DAY_MS } else { tier.retention_ms };
             api::TierEstimate {

@@ -1,10 +1,11 @@
-//! The ageing of stored data: flushes, compaction, horizons and expiry.
+//! The ageing of stored data: flushes, compaction, horizons, rollups and expiry.
 
 mod chores;
 pub(crate) mod expiry;
 mod horizon;
 mod purge;
 mod retention;
+mod rollup;
 mod shortened;
 pub(crate) mod survey;
 mod workers;

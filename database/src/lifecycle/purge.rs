@@ -5,7 +5,7 @@ use super::survey::{self, Question, Survey};
 use crate::Error;
 use crate::namespace::Namespace;
 use model::downsample::floor_day;
-use model::{Deletion, Lane, Replica, TimeRange};
+use model::{Deletion, Lane, Replica, TimeRange, rollup};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,6 +47,14 @@ impl Retention {
         let is_whole = snapshot.namespaces.iter().all(|one| is_chosen(one.name()));
         let now_ms = self.env.clock().now().0;
         let mut plan = self.plan(is_chosen, now_ms, None);
+        for (name, removal) in &mut plan {
+            removal.replaced.extend(
+                snapshot
+                    .get(name)
+                    .into_iter()
+                    .flat_map(|one| one.lifetimes(Some(now_ms)).due_for_rollups(|_| true)),
+            );
+        }
         let mut survey = self.measure(&plan, is_whole).await;
         let doubt = self
             .env
@@ -74,6 +82,27 @@ impl Retention {
             }),
         };
         let mut kept = Vec::new();
+        let mut rolled_up = None;
+        let with_rollups = snapshot.namespaces.iter().filter(|one| is_chosen(one.name()));
+        let with_rollups =
+            Vec::from_iter(with_rollups.filter(|one| one.config.rollup_rules().next().is_some()));
+        if !with_rollups.is_empty() {
+            require_leader()?;
+            for namespace in with_rollups {
+                if let Err(error) = Box::pin(self.roll_up(namespace, now_ms, true)).await {
+                    kept.push(format!(
+                        "some raw samples of `{}` are kept, because their rollup has failed: {error}",
+                        namespace.name()
+                    ));
+                }
+            }
+            // The rest of the purge concerns what the rollups have left.
+            plan.iter_mut().for_each(|(_, removal)| {
+                removal.replaced.retain(|one| !one.selectors[0].contains(&rollup::raw()))
+            });
+            rolled_up = Some(std::mem::replace(&mut survey, self.measure(&plan, is_whole).await));
+        }
+        let snapshot = self.catalog.snapshot();
         if snapshot.namespaces.iter().any(|one| is_chosen(one.name()) && one.horizon.is_some()) {
             require_leader()?;
             let summarize = Reclaim { summarizes: true, ..Reclaim::default() };
@@ -107,7 +136,8 @@ format!("some expired data of `{name}` is kept, because no majority of copies ha
         let is_direct = is_whole && (!cluster || survey.warnings.is_empty());
         let cut_off = self.env.engine.visible(TimeRange::ALL).min;
         let is_needed = |deletion: &&Deletion| !is_direct || deletion.range.max >= cut_off;
-        let cleans = plan.iter().flat_map(|(_, removal)| &removal.after).any(|one| is_needed(&one));
+        let cleans = rolled_up.is_some()
+            || plan.iter().flat_map(|(_, removal)| &removal.after).any(|one| is_needed(&one));
         let affected =
             plan.iter().zip(&survey.losses).filter(|(_, loss)| loss.series > 0 || loss.is_estimate);
         let deletions: Vec<_> =
@@ -128,6 +158,8 @@ format!("some expired data of `{name}` is kept, because no majority of copies ha
                 self.env.cluster.clear_horizon(name).await?;
             }
         }
+        let survey =
+            rolled_up.filter(|all| kept.is_empty() && all.losses.len() == plan.len()).unwrap_or(survey);
         let api::Amount { samples, bytes, .. } = survey.local;
 
         tracing::info!(namespace, samples, bytes, "purged expired samples on request");

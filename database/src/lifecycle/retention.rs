@@ -6,7 +6,9 @@
 use super::expiry;
 use crate::Error;
 use crate::namespace::{Catalog, is_replicated};
+use crate::read::Queries;
 use crate::resources::Environment;
+use crate::write::Pipeline;
 use cluster_core::expiry::Pacer;
 use cluster_core::state::Command;
 use cluster_core::view::View;
@@ -20,13 +22,20 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub struct Retention {
     pub(super) env: Arc<Environment>,
     pub(super) catalog: Arc<Catalog>,
+    pub(super) queries: Arc<Queries>,
+    pub(super) writes: Arc<Pipeline>,
     /// The warning about hidden data, after a hash of its causes.
     pub(super) warning: Mutex<Option<(u64, String)>>,
 }
 
 impl Retention {
-    pub(crate) fn new(env: Arc<Environment>, catalog: Arc<Catalog>) -> Arc<Retention> {
-        let retention = Arc::new(Retention { env, catalog, warning: Mutex::default() });
+    pub(crate) fn new(
+        env: Arc<Environment>,
+        catalog: Arc<Catalog>,
+        queries: Arc<Queries>,
+        writes: Arc<Pipeline>,
+    ) -> Arc<Retention> {
+        let retention = Arc::new(Retention { env, catalog, queries, writes, warning: Mutex::default() });
         retention.answer_peers();
         retention
     }
@@ -80,7 +89,9 @@ impl Retention {
         let longest_ms = |view: &View| view.retention_ms().unwrap_or(i64::MAX);
         let longest = longest_ms(view);
         let leads = view.leader == Some(view.me)
-            && snapshot.namespaces.iter().any(|one| !expiry::at(one, longest, 0).is_empty());
+            && snapshot.namespaces.iter().any(|one| {
+                one.config.rollup_rules().next().is_some() || !expiry::at(one, longest, 0).is_empty()
+            });
         let grace_ms = common::time::millis(self.env.settings().retention_grace).unsigned_abs();
         let round = view.details.round.as_ref();
         let now_ms = clock.cut_off(Some(0)).filter(|_| leads);

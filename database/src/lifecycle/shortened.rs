@@ -74,6 +74,7 @@ impl Retention {
         if !snapshot.has_several()
             && namespace.horizon.is_none()
             && namespace.config.retention_rules.is_empty()
+            && namespace.config.rollups.is_empty()
         {
             // The storage keeps this history itself.
             let Some(lowered) = lowered.and_then(|all| all.retention_ms) else { return Vec::new() };

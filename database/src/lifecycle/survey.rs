@@ -139,7 +139,7 @@ impl Retention {
                 before: decode(&one.before)?,
                 after,
                 horizon: one.horizon,
-                replaced: decode(&one.replaced)?.pop(),
+                replaced: decode(&one.replaced)?,
             };
             let losses = engine.measure(&removal, &shards, ROWS_MAX / removals.len() as u64);
             Some(Losses {
@@ -187,7 +187,7 @@ impl Retention {
             Survey { nodes: asked.map(|node| (*node, Loss::default())).collect(), ..Survey::default() };
         for removals in removals.chunks(REMOVALS_MAX) {
             let encode = |(name, one): &(String, Removal)| {
-                let lists = [&one.before[..], &one.after, one.replaced.as_slice()];
+                let lists = [&one.before[..], &one.after, &one.replaced];
                 let [before, after, replaced] = lists.map(|list| list.iter().map(Deletion::encode).collect());
                 EncodedRemoval { namespace: name.clone(), before, after, horizon: one.horizon, replaced }
             };

@@ -3,7 +3,7 @@
 //! The control plane stores [`SETTINGS`] in fields, and the others as text in their normal form.
 
 use super::retention::{self, Rule};
-use super::tiers;
+use super::{rollups, tiers};
 use api::RelabelRule;
 use cluster_core::details::NamespaceDetails;
 use cluster_core::namespaces::NamespaceChange;
@@ -13,13 +13,15 @@ use common::setting::{Durability, Retention, Setting};
 use ingest::pairs::PairLabels;
 use ingest::relabel::Program;
 use model::downsample::{Downsampling, Tier};
+use model::rollup::{self, Rollup};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The value that turns a setting off.
 pub(crate) const OFF: &str = "off";
 pub(crate) const RELABEL: &str = "write_relabel_configs";
 /// The settings that decide how long data is kept.
-pub(crate) const LIFETIMES: [&str; 3] = ["retention", "retention_rules", "downsample"];
+pub(crate) const LIFETIMES: [&str; 4] = ["retention", "retention_rules", "downsample", "rollups"];
 /// Names of the settings in a [`view::Namespace`].
 pub const SETTINGS: [&str; 4] = ["retention", "durability", "write_consistency", "read_consistency"];
 
@@ -31,11 +33,13 @@ macro_rules! settings {
             $($(#[$doc])* pub $name: $type,)+
             /// The stored settings that this release cannot parse, each with the reason. They have their defaults.
             pub invalid: Vec<(String, String)>,
+            /// The rollups that have replaced raw samples, also those of former rules.
+            pub rolled_up: Arc<[Rollup]>,
         }
 
         impl Default for Config {
             fn default() -> Config {
-                Config { $($name: $default,)+ invalid: Vec::new() }
+                Config { $($name: $default,)+ invalid: Vec::new(), rolled_up: Arc::default() }
             }
         }
 
@@ -71,6 +75,7 @@ settings! {
     /// Finest first.
     downsample: Vec<Tier> = Vec::new(), tiers::parse, tiers::print;
     retention_rules: Vec<Rule> = Vec::new(), retention::parse, retention::print;
+    rollups: Vec<rollups::Setting> = Vec::new(), rollups::parse, rollups::print;
     series_max: Option<u64> = None, limit, or_off;
     samples_per_second_max: Option<u64> = None, limit, or_off;
     query_concurrency_max: Option<u64> = None, limit, or_off;
@@ -98,11 +103,13 @@ impl Config {
     /// Parses the settings of a namespace. One that does not exist gets those with which it would be created.
     pub fn of(view: &View, name: &str) -> Config {
         let origin = if view.namespace_named(name).is_some() { name } else { super::DEFAULT };
-        Config::parse(view.namespaces.get(name).unwrap_or(&view.namespace()), view.details.of(origin))
+        let config =
+            Config::parse(view.namespaces.get(name).unwrap_or(&view.namespace()), view.details.of(origin));
+        if origin == name { config } else { Config { rolled_up: Arc::default(), ..config } }
     }
 
     pub fn parse(fields: &view::Namespace, details: &NamespaceDetails) -> Config {
-        let mut config = Config::from(fields);
+        let mut config = Config { rolled_up: rollups::recorded(details), ..Config::from(fields) };
         for (name, text) in &details.settings {
             if let Err(why) = config.set(name, text) {
                 config.invalid.push((name.clone(), why));
@@ -166,6 +173,16 @@ impl Config {
         format!("sarsen ns apply {}{arguments}", quote(namespace))
     }
 
+    /// Returns the current and the former rollup rules, each once.
+    pub fn rollup_rules(&self) -> impl Iterator<Item = &rollup::Rule> {
+        let former = self.rolled_up.iter().map(|one| &*one.rule).filter(|rule| !self.has_rollup_rule(rule));
+        self.rollups.iter().map(|one| &*one.rule).chain(former)
+    }
+
+    pub fn has_rollup_rule(&self, rule: &rollup::Rule) -> bool {
+        self.rollups.iter().any(|one| one.rule.id == rule.id)
+    }
+
     pub fn pair_labels(&self) -> Option<PairLabels> {
         Some(PairLabels { replica: self.ha_replica_label.clone()?, group: self.ha_group_labels.clone() })
     }
@@ -193,7 +210,8 @@ impl Config {
             Some(replica) => Err(format!(
                 "`{replica}` is both the `ha_replica_label` and one of the `ha_group_labels`; the replicas of a group must differ only in the former"
             )),
-            None => tiers::check(&self.downsample, self.retention_ms()),
+            None => tiers::check(&self.downsample, self.retention_ms())
+                .and(rollups::check(&self.rollups, self.retention_ms())),
         }
     }
 }

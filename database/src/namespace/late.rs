@@ -10,8 +10,6 @@ use std::collections::{HashSet, VecDeque};
 const MINUTE_MS: i64 = 60_000;
 /// Number of minutes that are remembered. The queues of a sender are at similar times.
 const MINUTES_MAX: usize = 4;
-/// Age from which a sample does not make its series active.
-const LATE_MS: i64 = 15 * MINUTE_MS;
 
 #[derive(Default)]
 pub(crate) struct LateSeries {
@@ -20,8 +18,8 @@ pub(crate) struct LateSeries {
 }
 
 impl LateSeries {
-    /// Removes the late series above `max` from `batch`.
-    pub fn limit(&mut self, batch: &mut Batch, max: u64, now_ms: i64, problems: &mut Problems) {
+    /// Removes the series above `max` from `batch` whose samples are all before `active_since`.
+    pub fn limit(&mut self, batch: &mut Batch, max: u64, active_since: i64, problems: &mut Problems) {
         let Batch { series, timestamps, values, histograms, .. } = batch;
         series.retain(|one| {
             let floats =
@@ -30,7 +28,7 @@ impl LateSeries {
                 .map(|row| timestamps[row])
                 .max(one.histograms().last().map(|row| histograms[row].timestamp));
             let is_admitted =
-                newest.is_none_or(|time| time >= now_ms - LATE_MS || self.admit(one, time / MINUTE_MS, max));
+                newest.is_none_or(|time| time >= active_since || self.admit(one, time / MINUTE_MS, max));
             if !is_admitted {
                 let reason = RejectReason::SeriesLimit;
                 let rows = one.floats_len + one.histograms_len;

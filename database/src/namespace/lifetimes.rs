@@ -10,13 +10,16 @@
 
 use super::config::Config;
 use super::retention::Rule;
+use super::rollups::Setting;
 use cluster_core::details::NamespaceDetails;
 use cluster_core::view::{self, View};
 use common::time::print_rfc3339;
 use model::downsample::{TIMES, Tiers, floor_day};
+use model::rollup::{self, PREDECESSOR_MS, Rollup};
 use model::time::without;
 use model::{Deletion, Lane, Matcher, TimeRange, namespace};
 use std::fmt;
+use std::sync::Arc;
 use storage::Removal;
 
 #[derive(Clone, Debug, Default)]
@@ -35,6 +38,10 @@ pub struct Lifetimes {
     pub expiries: Vec<Deletion>,
     /// The interval by which samples are deduplicated before they are summarized.
     pub dedup_ms: Option<i64>,
+    /// The rollups that have replaced raw samples.
+    pub rolled_up: Arc<[Rollup]>,
+    /// The rollup rules, each with the horizon that is due.
+    pub(crate) due_rollups: Vec<(Setting, i64)>,
 }
 
 impl Lifetimes {
@@ -44,7 +51,8 @@ impl Lifetimes {
         let tiers = downsampling.map(|one| one.visible(now)).unwrap_or_default();
         let cut_off = now.zip(config.retention_ms()).map(|(now, ms)| now.saturating_sub(ms));
         let expiry = |rule: &Rule| {
-            Some(Deletion::expiry(vec![rule.selector.clone()], now?.saturating_sub(rule.retention_ms)))
+            let selector = rollup::spare_split_groups(&rule.selector, config.rollup_rules());
+            Some(Deletion::expiry(vec![selector], now?.saturating_sub(rule.retention_ms)))
         };
         let rules: Vec<Deletion> = config.retention_rules.iter().filter_map(expiry).collect();
         let confine = |rule: &Deletion| Deletion {
@@ -61,6 +69,12 @@ impl Lifetimes {
             expiries: rules.iter().map(confine).collect(),
             summarized_until: horizon,
             dedup_ms: config.dedup_interval,
+            rolled_up: config.rolled_up.clone(),
+            due_rollups: config
+                .rollups
+                .iter()
+                .filter_map(|one| Some((one.clone(), one.due(now?)?)))
+                .collect(),
             cut_off,
             rules,
             tiers,
@@ -153,15 +167,37 @@ impl Lifetimes {
             removal
                 .after
                 .extend(is_partly_lost.then(|| Deletion::expiry_of_samples(self.all_series(), self.oldest)));
-            removal.replaced = Some(Deletion::expiry_of_samples(self.all_series(), due + 1));
+            removal.replaced.push(Deletion::expiry_of_samples(self.all_series(), due + 1));
         }
         removal
+    }
+
+    /// Returns the deletions of the raw samples that the chosen rules replace when their horizons catch up.
+    pub(crate) fn due_for_rollups(&self, is_chosen: impl Fn(&Setting) -> bool) -> Vec<Deletion> {
+        let deletion = |(Setting { rule, .. }, due): &(Setting, i64)| Deletion {
+            number: 0,
+            selectors: vec![namespace::confine(&self.name, &rule.inputs())],
+            range: TimeRange::new(self.first_for_rollups(rule), due.saturating_sub(PREDECESSOR_MS)),
+        };
+        let chosen = self.due_rollups.iter().filter(|(setting, _)| is_chosen(setting));
+        chosen.map(deletion).filter(|one| one.range.min <= one.range.max).collect()
+    }
+
+    /// Returns the earliest time that `rule` can still roll up. Older samples are summarized, or about to expire.
+    pub(crate) fn first_for_rollups(&self, rule: &rollup::Rule) -> i64 {
+        let after = match self.cut_off {
+            Some(cut_off) if !self.is_downsampled() => cut_off.saturating_add(2 * PREDECESSOR_MS),
+            _ => self.tiers.horizon,
+        };
+        rule.ceil(after.max(TIMES.min.0 - 1)) + 1
     }
 
     /// Returns the effect of other settings, which are evaluated at the same time.
     pub(crate) fn change_to(&self, new: &Lifetimes) -> Removal {
         let horizon = self.summarized_until.unwrap_or(i64::MIN);
-        let removal = Removal { before: self.hidden(), after: new.hidden(), horizon, replaced: None };
+        let before = Vec::from_iter(self.due_rollups.iter().map(|(setting, _)| setting.clone()));
+        let replaced = new.due_for_rollups(|setting| setting.replaces_more(&before));
+        let removal = Removal { before: self.hidden(), after: new.hidden(), horizon, replaced };
         if new.cut_off > self.cut_off || new.oldest > self.oldest {
             new.with_due_horizon(removal)
         } else {

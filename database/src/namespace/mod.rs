@@ -8,6 +8,7 @@ mod lifetimes;
 pub(crate) mod limits;
 pub(crate) mod reads;
 pub(crate) mod retention;
+pub(crate) mod rollups;
 pub(crate) mod selector;
 mod snapshot;
 mod tenant;

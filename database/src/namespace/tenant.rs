@@ -22,8 +22,20 @@ pub(crate) struct Tenant {
     pub is_throttled: AtomicBool,
     pub throttled_at: Mutex<Option<std::time::Duration>>,
     pub counters: Mutex<Counters>,
+    /// The outcome of this node's last run of the rollups.
+    pub rollups: Mutex<RollupStatus>,
     /// Recent settings with other lifetimes, each with the running time at which it ended.
     pub former: Mutex<Vec<(super::Config, u64)>>,
+}
+
+#[derive(Default)]
+pub(crate) struct RollupStatus {
+    /// The id of each rule whose work is done, with the horizon that was due.
+    pub finished: Vec<(String, i64)>,
+    /// The fingerprint of the namespace at the start of that work.
+    pub fingerprint: u64,
+    /// The time of the first of the failures since then, and the last error.
+    pub failure: Option<(std::time::Duration, String)>,
 }
 
 /// One node's part of an [`api::NamespaceUsage`].

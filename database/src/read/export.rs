@@ -5,7 +5,9 @@
 
 use super::{Reader, Scan, Summaries};
 use crate::Error;
-use model::{Labels, Matcher, Samples, Shard, ShardSet, TimeRange};
+use crate::namespace::rollups::describe;
+use model::rollup::Rollup;
+use model::{Labels, Matcher, Samples, Shard, ShardSet, Source, TimeRange};
 
 /// Maximum time range that is read from a shard at once.
 const WINDOW_MS: i64 = 24 * 3600 * 1000;
@@ -13,6 +15,10 @@ const WINDOW_MS: i64 = 24 * 3600 * 1000;
 /// A cursor like [`Scan`], which returns a series once for each part of the time range.
 pub struct Export {
     selectors: Vec<Vec<Matcher>>,
+    /// The selectors to export afterwards, each with its time. `None` until the rollups are known.
+    groups: Option<Vec<(Vec<Vec<Matcher>>, TimeRange)>>,
+    /// The series that describe the rollups. They come first, because an import needs them for the groups.
+    descriptions: Vec<(Labels, Samples)>,
     /// Stack of the remaining time ranges, each of one shard or of all.
     parts: Vec<(TimeRange, Option<Shard>)>,
     scan: Option<Scan>,
@@ -21,11 +27,41 @@ pub struct Export {
 impl Export {
     pub fn new(selectors: Vec<Vec<Matcher>>, range: TimeRange) -> Export {
         let parts = if range.min <= range.max { vec![(range, None)] } else { Vec::new() };
-        Export { selectors, parts, scan: None }
+        Export { selectors, groups: None, descriptions: Vec::new(), parts, scan: None }
+    }
+
+    /// Adds the groups that have replaced samples of the export.
+    fn add_rollups(&mut self, reader: &Reader) -> Result<(), Error> {
+        let groups = self.groups.insert(Vec::new());
+        let Some(&(range, _)) = self.parts.first() else { return Ok(()) };
+        let mut rollups = std::collections::BTreeMap::<String, Rollup>::new();
+        for selector in &self.selectors {
+            let whole = reader.source.replacements(selector, range)?.into_iter().filter(|one| !one.is_split);
+            rollups.extend(whole.map(|one| (one.rollup.rule.id.clone(), one.rollup)));
+        }
+        for Rollup { rule, times } in rollups.into_values() {
+            let selectors =
+                Vec::from_iter(self.selectors.iter().map(|one| [one, &[rule.groups()][..]].concat()));
+            for times in
+                times.iter().filter(|times| times.overlaps(&range)).map(|times| times.intersection(range))
+            {
+                let times = TimeRange::new(rule.floor(times.min.0 - 1) + 1, rule.ceil(times.max.0));
+                self.descriptions.push(describe(&rule, times));
+                groups.push((selectors.clone(), times));
+            }
+        }
+        Ok(())
     }
 
     /// Reads the next part of a series into `samples`, and returns its labels. Returns `None` at the end.
     pub fn next(&mut self, reader: &Reader, samples: &mut Samples) -> Result<Option<Labels>, Error> {
+        if self.groups.is_none() {
+            self.add_rollups(reader)?;
+        }
+        if let Some((labels, description)) = self.descriptions.pop() {
+            *samples = description;
+            return Ok(Some(labels));
+        }
         loop {
             if let Some(scan) = &mut self.scan
                 && let Some(labels) = scan.next(reader, samples)?
@@ -33,7 +69,14 @@ impl Export {
                 return Ok(Some(labels));
             }
             self.scan = None;
-            let Some((range, shard)) = self.parts.pop() else { return Ok(None) };
+            let Some((range, shard)) = self.parts.pop() else {
+                let Some((selectors, range)) = self.groups.as_mut().and_then(Vec::pop) else {
+                    return Ok(None);
+                };
+                self.selectors = selectors;
+                self.parts.push((range, None));
+                continue;
+            };
             let (min, max) = (range.min.0, range.max.0);
             if let Some(shard) = shard {
                 let mut scan =

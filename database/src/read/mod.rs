@@ -11,6 +11,7 @@ mod plan;
 mod queries;
 mod reader;
 mod result_cache;
+mod rollups;
 mod scan;
 
 pub use export::Export;

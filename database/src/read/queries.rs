@@ -66,7 +66,13 @@ impl Queries {
             .await
             .ok_or_else(late)??;
         self.env.cluster.before_read(self.env.remaining(deadline)).await.map_err(Error::from)?;
-        let plan = ReadPlan::new(scope, &namespaces, &self.catalog.snapshot(), self.env.clock());
+        let snapshot = self.catalog.snapshot();
+        // A horizon may have moved while the read was waiting.
+        let current = |old: &Arc<Namespace>| {
+            snapshot.get(old.name()).filter(|new| new.id == old.id).unwrap_or(old).clone()
+        };
+        let namespaces = Vec::from_iter(namespaces.iter().map(current));
+        let plan = ReadPlan::new(scope, &namespaces, &snapshot, self.env.clock());
         let permit = Arc::new(permit);
         let slice = self.env.resources.queries.slice;
         let pacer = slice.map(|slice| {
@@ -82,6 +88,8 @@ impl Queries {
             namespaces,
             env: self.env.clone(),
             results: self.results.clone(),
+            deleted: snapshot.view.deleted,
+            catalog: self.catalog.clone(),
         };
         let catalog = self.catalog.clone();
         let task = self.env.cluster.performer().run(Thread::Any, move || {

@@ -4,7 +4,7 @@ use super::plan::Restricted;
 use super::result_cache::{self, ResultCache};
 use crate::Error;
 use crate::namespace::limits::QUERY_SAMPLES;
-use crate::namespace::{Config, Namespace};
+use crate::namespace::{Catalog, Config, Namespace};
 use crate::resources::{Environment, Purpose, Scope, Settings};
 use cluster_node::ReadOptions;
 use model::{
@@ -38,6 +38,9 @@ pub struct Reader {
     pub(super) namespaces: Vec<Arc<Namespace>>,
     pub(crate) env: Arc<Environment>,
     pub(super) results: Arc<ResultCache>,
+    pub(super) catalog: Arc<Catalog>,
+    /// The number of the latest deletion when the read was planned.
+    pub(super) deleted: i64,
 }
 
 impl Reader {
@@ -111,8 +114,15 @@ impl Reader {
         let Environment { cluster, engine: storage, .. } = &*self.env;
         let plan = &self.source.plan;
         let Some(key) = plan.cache_key() else { return self.range(text, range, step_ms, params) };
-        let readable =
+        let mut readable =
             plan.cacheable(storage.visible(TimeRange { min: Timestamp::MIN, max: storage.clock().now() }));
+        // Steps that need rollups read beyond the samples whose digests are compared.
+        if plan.rolled_up().next().is_some()
+            && let Ok(Ok(expr)) = query::parser::parse_within(text, &self.account().nested())
+        {
+            let horizon = self.concerning(&expr.selectors()).filter_map(|rollup| rollup.horizon()).max();
+            readable.min.0 = readable.min.0.max(horizon.map_or(i64::MIN, |horizon| horizon + 1));
+        }
         let remaining =
             plan.scope.deadline.map_or(self.settings.query_timeout, |deadline| self.env.remaining(deadline));
         let timeout = Some(DIGESTS_TIMEOUT.min(remaining / 8));
@@ -162,7 +172,17 @@ impl Reader {
         let own =
             own.filter(|(max, _)| *max < options.samples_max).inspect(|(max, _)| options.samples_max = *max);
         let engine = query::Engine::new(options);
-        let params = Params { account: self.account().clone(), pacer: self.pacer.clone(), ..params };
+        let needs_all_steps = self.scope().purpose == Purpose::Rule;
+        let params =
+            Params { account: self.account().clone(), pacer: self.pacer.clone(), needs_all_steps, ..params };
+        let attempt = |engine, params| loop {
+            let answer = attempt(engine, params);
+            // The deletion may have taken raw samples that a rollup has replaced since the read was planned.
+            let snapshot = self.catalog.snapshot();
+            if snapshot.view.deleted == self.deleted || !self.source.follow_rollups(&snapshot) {
+                return answer;
+            }
+        };
         let answer = match (retry_after_damage(|_| Ok(attempt(&engine, &params)?)), own) {
             (
                 Err(Error::Data(model::Error::Limit { key: "limits.query_samples_max", .. })),

@@ -103,10 +103,19 @@ impl QueryLog {
         state.totals.retain(is_other);
     }
 
+    /// Returns the distinct recent queries of a namespace, costliest first.
+    pub(crate) fn expressions(&self, namespace: &str) -> Vec<String> {
+        let totals = self.0.lock().totals.list(Instant::now(), Some(&[namespace.to_owned()]));
+        let mut seen = std::collections::HashSet::new();
+        let queries = totals.into_iter().filter(|one| one.path.contains("/query")).map(|one| one.query);
+        queries.filter(|query| seen.insert(query.clone())).collect()
+    }
+
     /// Lists the queries that read nothing but the namespaces `only`, or all queries.
     pub fn list(&self, only: Option<&[String]>) -> api::Queries {
         let mut state = self.0.lock();
-        let costliest = state.totals.list(Instant::now(), only);
+        let mut costliest = state.totals.list(Instant::now(), only);
+        costliest.truncate(totals::LISTED_MAX);
         let running =
             state.running.values().filter(|running| is_within(&running.record.namespace, only)).map(
                 |running| QueryRecord {

@@ -34,6 +34,8 @@ pub struct Scope {
     pub prefetch: Option<Arc<Prefetch>>,
     /// The metrics that the reader writes itself. They are not deduplicated.
     pub own_metrics: Option<Arc<BTreeSet<String>>>,
+    /// The time at which retentions are applied, so that repeated reads agree. `None` selects the present.
+    pub as_of: Option<i64>,
 }
 
 /// The use of the series that a request reads.
@@ -68,6 +70,7 @@ impl Default for Scope {
             purpose: Purpose::Query,
             prefetch: None,
             own_metrics: None,
+            as_of: None,
         }
     }
 }

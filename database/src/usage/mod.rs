@@ -1,6 +1,7 @@
 //! The costs of namespaces. Each node counts its own requests and measures its own shards, and any node adds them up.
 
 mod report;
+mod suggestion;
 mod wire;
 
 use crate::namespace::reads::Read;

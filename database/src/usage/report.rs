@@ -1,7 +1,7 @@
 //! Combines the answers of all nodes into the costs of namespaces, metrics and labels.
 
-use super::Usage;
 use super::wire::Topic;
+use super::{Usage, suggestion};
 use crate::Error;
 use crate::namespace::reads::{ReadKey, UNREAD_MS};
 use crate::namespace::selector;
@@ -9,10 +9,13 @@ use crate::read::Reader;
 use crate::read::cardinality::count_hour;
 use model::labels::METRIC_NAME;
 use model::namespace::DEFAULT;
-use model::{Source, TimeRange};
+use model::{Matcher, Source, TimeRange};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+/// Maximum number of metrics that are examined for a rollup.
+const SUGGESTIONS_MAX: usize = 10;
 
 impl Usage {
     /// Returns the usage of the namespaces in `only`, or of all, and warnings.
@@ -120,7 +123,24 @@ impl Usage {
         let mut labels: Vec<api::LabelUsage> = census.names().map(label).collect();
         labels.sort_by(|a, b| (b.bytes, &a.name).cmp(&(a.bytes, &b.name)));
         labels.truncate(limit);
+        let config = self.catalog.find(namespace).map(|one| one.config.clone()).unwrap_or_default();
+        let is_candidate = |usage: &&api::MetricUsage| {
+            usage.series >= suggestion::SERIES_MIN
+                && !config.rollups.iter().any(|one| one.rule.has_metric(&usage.name))
+        };
+        let mut rollups = Vec::new();
+        for usage in
+            metrics.iter().map(|(usage, _)| usage).filter(is_candidate).take(SUGGESTIONS_MAX.min(limit))
+        {
+            let selectors = vec![vec![Matcher::equal(METRIC_NAME, &usage.name)]];
+            let query = reader.lookup(
+                selectors,
+                TimeRange::new(now_ms - 3_600_000, now_ms),
+                reader.settings.query.series_max,
+            );
+            rollups.extend(suggestion::suggest(&usage.name, &reader.source.series(&query)?.items));
+        }
         let metrics = metrics.into_iter().map(|(usage, _)| usage).take(limit).collect();
-        Ok((api::Usage { metrics, labels, unread }, warnings))
+        Ok((api::Usage { metrics, labels, unread, rollups }, warnings))
     }
 }

@@ -8,6 +8,7 @@ mod latency;
 mod origin;
 mod pairs;
 mod pipeline;
+mod rollups;
 mod series_limit;
 mod stages;
 mod suggestion;

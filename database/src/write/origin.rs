@@ -23,6 +23,8 @@ pub enum Origin {
     RuleState,
     /// Rows of a backup. Their labels are valid and name their namespaces.
     Restore,
+    /// The groups of a rollup. Their labels are valid and name their namespace.
+    Rollup,
     /// The node's own metrics.
     Own,
 }
@@ -47,6 +49,10 @@ pub(super) enum Stage {
     /// Requires summaries of the namespace's tiers.
     CheckTiers,
     Relabel,
+    /// Records the rollups that an export describes.
+    AdoptRollups,
+    /// Rejects the samples that a rollup would miss, and the groups that only the database may write.
+    ProtectRollups,
     /// Rejects series that would overwrite the database's state.
     ProtectState,
     /// Takes out the samples of replicas that cannot be stored without a check.
@@ -76,19 +82,44 @@ impl Origin {
         match self {
             Origin::Client => (
                 SENDER,
-                &[AddLabels, CheckClock, Relabel, ProtectState, SplitPairs, LimitLate, Charge, Assign],
+                &[
+                    AddLabels,
+                    CheckClock,
+                    Relabel,
+                    ProtectState,
+                    ProtectRollups,
+                    SplitPairs,
+                    LimitLate,
+                    Charge,
+                    Assign,
+                ],
             ),
-            Origin::Import => {
-                (SENDER, &[AddLabels, CheckClock, Relabel, SplitPairs, LimitLate, Charge, Assign])
-            }
+            Origin::Import => (
+                SENDER,
+                &[
+                    AddLabels,
+                    CheckClock,
+                    AdoptRollups,
+                    Relabel,
+                    ProtectRollups,
+                    SplitPairs,
+                    LimitLate,
+                    Charge,
+                    Assign,
+                ],
+            ),
             Origin::Summaries => (SENDER, &[AddLabels, CheckTiers, Relabel, Charge, Assign]),
-            Origin::Delta => (&[Queue], &[CheckClock, SplitPairs, LimitLate, Charge, Assign, RefuseDeleted]),
+            Origin::Delta => (
+                &[Queue],
+                &[CheckClock, ProtectRollups, SplitPairs, LimitLate, Charge, Assign, RefuseDeleted],
+            ),
             Origin::DeltaState => (&[Queue], &[CheckClock, Assign, RefuseDeleted]),
-            Origin::Failover => (&[], &[Assign, RefuseDeleted]),
-            Origin::Standby => (&[], &[Assign, DropDeleted]),
-            Origin::Rule => (&[Throttle, Queue], &[LimitLate, Charge, Assign, DropDeleted]),
+            Origin::Failover => (&[], &[ProtectRollups, Assign, RefuseDeleted]),
+            Origin::Standby => (&[], &[ProtectRollups, Assign, DropDeleted]),
+            Origin::Rule => (&[Throttle, Queue], &[ProtectRollups, LimitLate, Charge, Assign, DropDeleted]),
             Origin::RuleState => (&[Queue], &[Charge, Assign, DropDeleted]),
             Origin::Restore => (&[], &[DropDeleted]),
+            Origin::Rollup => (&[Queue], &[RefuseDeleted]),
             Origin::Own => (&[], &[]),
         }
     }

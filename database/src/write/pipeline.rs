@@ -162,11 +162,17 @@ impl Pipeline {
     ) -> Result<Appended, Error> {
         let settings = self.env.settings();
         let start = self.env.now();
+        let mut adopting = None;
         loop {
+            let namespace = adopting.as_deref().unwrap_or(namespace);
             let cause = match self.attempt(ticket, namespace, rows, &settings).await {
                 Ok(appended) => return Ok(appended),
                 Err(Interruption::Election(candidates)) => {
                     self.pairs.elect_first(namespace.name(), candidates).await?;
+                    continue;
+                }
+                Err(Interruption::Rollups(rollups)) => {
+                    adopting = Some(Box::pin(self.adopt_rollups(namespace.name(), rollups)).await?);
                     continue;
                 }
                 Err(Interruption::Failure(error)) => match error {
@@ -209,7 +215,7 @@ impl Pipeline {
         if !planted(Mistake::IgnoreFailedWrite) {
             durable?;
         }
-        if !matches!(ticket.origin, Origin::Own | Origin::Restore) {
+        if !matches!(ticket.origin, Origin::Own | Origin::Restore | Origin::Rollup) {
             self.env.resources.metrics.stored(&appended.stored);
         }
         Ok(appended)

@@ -10,6 +10,7 @@ use cluster_core::pairs::Elections;
 use cluster_node::{Accepted, Fence, SinkOptions};
 use ingest::{Counted, Limits, Problems, Stored, filter};
 use model::reserved::{RULE_FILE, RULE_GROUP, Reserved};
+use model::rollup::Rollup;
 use model::{Batch, Busy, Labels, Sink};
 use std::sync::Arc;
 
@@ -17,6 +18,8 @@ use std::sync::Arc;
 pub(super) enum Interruption {
     /// Nothing was stored, because these groups of replicas need their first election.
     Election(Elections),
+    /// Nothing was stored, because these rollups of an import are not recorded yet.
+    Rollups(Vec<Rollup>),
     Failure(Error),
 }
 
@@ -84,10 +87,24 @@ impl Pipeline {
                     }
                 }
                 Stage::ProtectState => self.protect_state(namespace, batch, &limits, &mut decoded.problems),
+                Stage::AdoptRollups => {
+                    let unknown = self.take_descriptions(namespace, batch, &limits)?;
+                    if !unknown.is_empty() {
+                        return Err(Interruption::Rollups(unknown));
+                    }
+                }
+                Stage::ProtectRollups => {
+                    self.protect_rollups(ticket.origin, namespace, batch, &limits, &mut decoded.problems)
+                }
                 Stage::SplitPairs => senders = self.pairs.split(namespace, batch, key, &limits)?,
                 Stage::LimitLate => {
                     if let Some(max) = namespace.config.series_max {
-                        namespace.tenant.late.lock().limit(batch, max, clock.now().0, &mut decoded.problems);
+                        namespace.tenant.late.lock().limit(
+                            batch,
+                            max,
+                            self.env.engine.active_since(),
+                            &mut decoded.problems,
+                        );
                     }
                 }
                 Stage::Charge if planted(Mistake::ShareRateLimit) => self
@@ -117,7 +134,7 @@ impl Pipeline {
             // Until a cluster's first write, shards are simply reassigned whenever a node joins. More nodes may be
             // about to join, so this must not be that write. Repair replicates the samples later.
             Origin::Own if !self.env.cluster.view().has_data => return self.env.engine.clone(),
-            Origin::Summaries | Origin::Restore => Accepted::Any,
+            Origin::Summaries | Origin::Restore | Origin::Rollup => Accepted::Any,
             _ => Accepted::Samples {
                 retention_ms: namespace.config.retention_ms(),
                 horizon: namespace.horizon.max(self.due_horizon(namespace)),

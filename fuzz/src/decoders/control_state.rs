@@ -69,6 +69,7 @@ fn commands() -> Vec<Command> {
     ]);
     all.push(Command::Delete { table: Table::Tombstones, id: 1, revision: 1 });
     let patch = DetailsPatch {
+        rollups: Default::default(),
         namespace: "default".to_owned(),
         set: [("dedup_interval".to_owned(), "15s".to_owned())].into(),
         reset: vec!["ha_group_labels".to_owned()],
@@ -88,6 +89,16 @@ fn commands() -> Vec<Command> {
     });
     all.push(Command::RaiseFeatures { version: cluster::state::ATOMIC_CHANGES });
     all.push(Command::ApplyNamespaces { changes: vec![cluster::namespaces::NamespaceChange::new("other")] });
+    all.push(Command::RaiseFeatures { version: cluster::state::ROLLUPS });
+    let rollups = [("rule".to_owned(), [model::TimeRange::new(1, 7_200_000)].into_iter().collect())].into();
+    let patch = DetailsPatch { namespace: name.clone(), rollups, ..DetailsPatch::default() };
+    all.push(Command::PatchDetails { patch: patch.clone() });
+    all.push(Command::IfUnchanged {
+        namespace: name.clone(),
+        fingerprint: 1,
+        patch: Some(patch),
+        deletion: None,
+    });
     all.push(Command::DeleteNamespace { name });
     let nodes = vec![cluster::loss::Id::of(&NodeId(1))];
     all.push(Command::AcceptLoss { loss: cluster::loss::Loss { nodes, at_ms: 7, epoch_min: 9 } });

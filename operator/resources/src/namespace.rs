@@ -72,6 +72,11 @@ pub struct NamespaceSpec {
     #[schemars(length(max = 256))]
     pub downsample: Option<String>,
 
+    /// Rollup rules, which replace old samples with aggregates across series, as the text of a YAML list, or `off`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 65536))]
+    pub rollups: Option<String>,
+
     /// Maximum number of active series, or 0 for no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(max = 2147483647))]

@@ -203,6 +203,7 @@ fn settings(spec: &NamespaceSpec) -> Settings {
         ("write_consistency", &spec.write_consistency),
         ("retention_rules", &spec.retention_rules),
         ("downsample", &spec.downsample),
+        ("rollups", &spec.rollups),
         ("series_max", &limit(spec.series_max)),
         ("samples_per_second_max", &limit(spec.samples_per_second_max)),
         ("query_concurrency_max", &limit(spec.query_concurrency_max)),

@@ -77,7 +77,11 @@ impl Evaluator<'_> {
     pub fn aggregate(&self, aggregate: &Aggregate, steps: Steps) -> Result<Vec<Series>, Error> {
         use AggregateOp::*;
         let choice = LabelChoice::new(&aggregate.grouping, !aggregate.without);
-        let mut vector = self.aggregate_by(aggregate, &choice, steps)?;
+        let from_samples = |steps| self.aggregate_by(aggregate, &choice, steps);
+        let mut vector = match self.replacements.is_empty() {
+            true => from_samples(steps)?,
+            false => self.aggregate_with_rollups(aggregate, &choice, steps, from_samples)?,
+        };
         if choice.keeps_name() && !matches!(aggregate.op, Topk | Bottomk | Limitk | LimitRatio) {
             // Grouping by `__name__` keeps the name, even if it was marked for removal.
             vector.iter_mut().for_each(|series| series.drop_name = false);

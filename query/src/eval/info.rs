@@ -129,7 +129,7 @@ impl Evaluator<'_> {
     }
 
     /// Returns the effective `@` and offset of the first selector in `expr`, including those of enclosing subqueries.
-    fn sampled_at(&self, expr: &Expr) -> Result<Option<(Option<At>, i64)>, Error> {
+    pub(super) fn sampled_at(&self, expr: &Expr) -> Result<Option<(Option<At>, i64)>, Error> {
         let first = |children: &mut dyn Iterator<Item = &Expr>| {
             children.map(|child| self.sampled_at(child)).find(|r| !matches!(r, Ok(None))).unwrap_or(Ok(None))
         };

@@ -36,7 +36,8 @@ impl<'a> LabelChoice<'a> {
         self.keep && self.names.is_empty()
     }
 
-    fn takes(&self, name: &[u8]) -> bool {
+    /// Returns whether the label with this name is selected.
+    pub fn takes(&self, name: &[u8]) -> bool {
         let listed =
             self.names.binary_search_by_key(&(name.len(), name), |it| (it.len(), it.as_bytes())).is_ok();
         if self.keep { listed } else { !listed && name != METRIC_NAME.as_bytes() }

@@ -28,6 +28,7 @@ mod outline;
 pub mod output;
 pub mod range_call;
 mod ratio;
+pub mod rollup;
 mod samples;
 mod scan;
 mod select;
@@ -53,8 +54,10 @@ use crate::ast::{At, Duration, Expr, Kind, Span, UnaryOp};
 use crate::engine::{Error, Options, Params};
 use budget::{Budget, Held};
 use model::histogram::FloatHistogram;
+use model::rollup::Replacement;
 use model::{SeriesSet, Source};
 use parking_lot::Mutex;
+use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -84,6 +87,8 @@ pub struct Evaluator<'a> {
     pub(crate) by_step: Option<ByStep>,
     /// The selectors that do not need histogram buckets.
     pub(crate) totals_only: TotalsOnly,
+    /// See [`rollup::plan::RollupPlan::replacements`].
+    pub(crate) replacements: HashMap<Span, Vec<Replacement>>,
 }
 
 /// Returns an execution error.

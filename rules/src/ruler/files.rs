@@ -20,6 +20,21 @@ impl Ruler {
         files.map(|(name, file)| (name.clone(), decode(file))).collect()
     }
 
+    /// Returns a description and the expression of each rule of a namespace.
+    pub fn expressions(&self, namespace: &str) -> Vec<(String, String)> {
+        let mut all = Vec::new();
+        for (file, groups) in self.files(namespace, None) {
+            for GroupSpec { name, rules, .. } in groups {
+                all.extend(
+                    rules
+                        .into_iter()
+                        .map(|rule| (format!("{}{} in {file}/{name}", rule.record, rule.alert), rule.expr)),
+                );
+            }
+        }
+        all
+    }
+
     /// Returns the files of a namespace, including all changes that were committed before the call.
     async fn current(&self, namespace: &str) -> Result<BTreeMap<String, RuleFile>, Error> {
         self.parts.cluster.catch_up().await?;

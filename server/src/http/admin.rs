@@ -117,7 +117,12 @@ pub async fn apply_namespaces(app: Shared, id: CommandId, mut params: Params) ->
         let settings = r#"settings have the form {"default":{"retention":"30d"}} or default.retention=30d"#;
         ApiError::bad_data(format!("{error} ({settings})"))
     })?;
-    let done = db.namespaces.apply(id.bytes(), &wanted, dry_run).await?;
+    let mut done = db.namespaces.apply(id.bytes(), &wanted, dry_run).await?;
+    if dry_run {
+        let rules_of =
+            |namespace: &str| app.ruler.get().map(|ruler| ruler.expressions(namespace)).unwrap_or_default();
+        done.rollups = db.namespaces.preview_rollups(&wanted, rules_of).await?;
+    }
     let changes = done.changes.iter().map(|one| format!("{}.{}={}", one.namespace, one.setting, one.to));
     let created = done.created.iter().map(|name| format!("created {name}"));
     Ok(with_changes(answer(&done), created.chain(changes).filter(|_| !dry_run)))

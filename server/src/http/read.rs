@@ -54,6 +54,10 @@ async fn begin(app: Arc<App>, request: Request<Body>) -> Result<Response, ApiErr
         let request = request.map_err(Error::from)?;
         let start = request.queries.iter().map(|query| query.range.min).min();
         let warning = start.and_then(|start| context.reader.approximation(start));
+        let rolled_up = request.queries.iter().find_map(|query| {
+            context.reader.rollup_warning(std::slice::from_ref(&query.matchers), query.range)
+        });
+        let warning = warning.into_iter().chain(rolled_up).reduce(|a, b| format!("{a}. Also, {b}"));
         match request.response_type().map_err(Error::from)? {
             ResponseType::Samples => {
                 let body = Content::Text(context.whole(samples(context, &request.queries)?)?);

@@ -239,6 +239,11 @@ impl Engine {
         self.admission.namespaces.counts.lock().refusal(namespace, false, series.min(bytes))
     }
 
+    /// Returns the oldest timestamp that makes a series active now.
+    pub fn active_since(&self) -> i64 {
+        self.admission.current_since(self.clock.now().0)
+    }
+
     /// Returns the number of active series, with one atomic load.
     pub fn active_series(&self) -> u64 {
         self.budget.active_series.load(Relaxed)

@@ -90,7 +90,9 @@ impl Engine {
             state.changed(now, Lane::Summaries.rows());
             state.summarized.job = None;
             // The summaries at the ends of the range are made again from the samples that remain.
-            if !deletion.is_expiry() && deletion.range.overlaps(&TIMES) {
+            if TIMES.contains(deletion.range.min.0)
+                || !deletion.is_expiry() && deletion.range.overlaps(&TIMES)
+            {
                 state.summarized.changed(deletion.range.intersection(TIMES));
             }
         }

@@ -26,8 +26,8 @@ pub struct Removal {
     pub after: Vec<Deletion>,
     /// The time up to which summaries count. Later ones are made again from their samples.
     pub horizon: i64,
-    /// Further samples that go, but only after they are summarized.
-    pub replaced: Option<Deletion>,
+    /// Further samples that go, but only after they are summarized or rolled up.
+    pub replaced: Vec<Deletion>,
 }
 
 /// The effect of a [`Removal`] on one copy of the data.
@@ -199,7 +199,7 @@ fn find(ranges: &[TimeRange], row: i64) -> (bool, i64) {
 impl Meter<'_> {
     fn series(&mut self, series: &Selected, ranges: &[TimeRange]) -> Result<Loss> {
         let Removal { before, after, replaced, horizon } = self.removal;
-        let lists = [&before[..], after, replaced.as_slice()];
+        let lists = [&before[..], after, replaced];
         let applies = |one: &Deletion| one.concerns(&series.labels);
         let kept = self.kept.entry(lists.into_iter().flatten().map(applies).collect());
         let kept = kept.or_insert_with(|| {

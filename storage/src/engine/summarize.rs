@@ -326,13 +326,10 @@ impl Buffers {
         let Some(first) = settings.tiers.first().filter(|_| range.min <= range.max) else {
             return Ok(summaries);
         };
+        let dedup_ms = dedup::interval_for(&series.labels, settings.dedup_ms);
         for slice in series.measure(range, &mut self.cursors)?.split(range) {
-            series.read(
-                dedup::widen(slice, settings.dedup_ms.unwrap_or(0)),
-                &mut self.cursors,
-                &mut self.rows,
-            )?;
-            downsample::summarize(first.resolution, &mut self.rows, slice, settings.dedup_ms, &mut summaries);
+            series.read(dedup::widen(slice, dedup_ms.unwrap_or(0)), &mut self.cursors, &mut self.rows)?;
+            downsample::summarize(first.resolution, &mut self.rows, slice, dedup_ms, &mut summaries);
         }
         Ok(summaries)
     }

@@ -23,7 +23,7 @@ fn main() -> ExitCode {
 fn run() -> Result<ExitCode> {
     let mut seed = None;
     let mut script = None;
-    let mut shrink = None;
+    let mut shrinks = false;
     let mut first = 0;
     let mut seeds = 1_000;
     let mut threads = 2;
@@ -45,7 +45,7 @@ fn run() -> Result<ExitCode> {
             "--threads" => threads = number()? as usize,
             "--trace" => trace = true,
             "--script" => script = Some(read_script(&args.next().context("--script takes a file")?)?),
-            "--shrink" => shrink = Some(args.next().unwrap_or_default()),
+            "--shrink" => shrinks = true,
             #[cfg(feature = "planted-bugs")]
             "--planted" => return Ok(planted(args.next().as_deref(), seeds)),
             #[cfg(feature = "planted-bugs")]
@@ -58,7 +58,7 @@ fn run() -> Result<ExitCode> {
                 );
             }
             _ => bail!(
-                "{arg} is unknown; there are --seed N, --script FILE, --trace, --shrink [PROBLEM], --first N, --seeds N and --threads N"
+                "{arg} is unknown; there are --seed N, --script FILE, --trace, --shrink, --first N, --seeds N and --threads N"
             ),
         }
     }
@@ -71,8 +71,8 @@ fn run() -> Result<ExitCode> {
         sim::trace::capture_log();
     }
     let script = script.or(seed.filter(|seed| *seed >= history::FIRST_SEED).map(history::generate));
-    if let Some(problem) = shrink {
-        return print_shrunk(script.context("--shrink needs a script, or the seed of a history")?, &problem);
+    if shrinks {
+        return print_shrunk(script.context("--shrink needs a script, or the seed of a history")?);
     } else if let Some(script) = script {
         return print(&history::run(&script, trace));
     } else if let Some(seed) = seed {
@@ -92,10 +92,9 @@ fn read_script(path: &str) -> Result<Script> {
     std::fs::read_to_string(path).map_err(Into::into).and_then(|text| text.parse()).context(path.to_owned())
 }
 
-/// Prints a short script that shows `problem`, or else the failure of `script`.
-fn print_shrunk(script: Script, problem: &str) -> Result<ExitCode> {
-    let (script, message) = history::shrink(script, Some(problem).filter(|name| !name.is_empty()))
-        .context("the history does not fail in this way")?;
+/// Prints a short script that shows the failure of `script`.
+fn print_shrunk(script: Script) -> Result<ExitCode> {
+    let (script, message) = history::shrink(script).context("the history does not fail in this way")?;
     print!("# {message}\n{script}");
     Ok(ExitCode::SUCCESS)
 }
@@ -135,9 +134,6 @@ fn print(report: &Report) -> Result<ExitCode> {
         println!("{events} events: {effects:?}");
     }
     report.remarks.iter().for_each(|remark| println!("note: {remark}"));
-    for known in report.findings.iter().filter(|finding| history::is_known(finding.problem)) {
-        println!("known failure {:?}: {}", known.problem, known.message);
-    }
     report.violation.iter().for_each(|violation| println!("FAILED {violation}"));
     Ok(if report.violation.is_none() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

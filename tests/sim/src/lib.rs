@@ -85,8 +85,8 @@ pub struct Report {
     pub delegated: u64,
     /// How often each operation and check of a [`history`] took effect.
     pub effects: history::Effects,
-    /// The problems that a [`history`] has found, including known ones.
-    pub findings: Vec<history::Finding>,
+    /// The class of the violation, if the model of a history has found it.
+    pub problem: Option<history::Problem>,
     /// The steps of a history that were refused or had no effect.
     pub remarks: Vec<String>,
     /// Number of nodes removed by departures.

@@ -135,6 +135,8 @@ planted! {
     replica_without_labels_does_not_count: Cluster(AcknowledgeBeforeLabels);
     a_horizon_needs_the_summaries_of_a_majority: Cluster(AgreeAlone);
     a_horizon_waits_for_the_grace_period: Cluster(SkipHorizonGrace);
+    raw_samples_stay_until_their_groups_are_stored: Cluster(RecordUnwrittenRollup);
+    deletion_by_dropped_label_keeps_groups: Cluster(DeleteSplitGroups);
     summaries_of_other_samples_are_not_read: Cluster(TrustOwnSummaries);
     a_horizon_waits_for_equal_samples: Cluster(AgreeOnAnySamples);
     a_failed_write_is_not_acknowledged: Cluster(IgnoreFailedWrite);

@@ -37,7 +37,7 @@ pub struct Tally {
     /// Number of results of fragments that went into an answer.
     pub delegated: u64,
     pub effects: history::Effects,
-    /// The seeds of the histories that have found each problem, including known ones.
+    /// The seeds of the histories that have found each problem.
     pub findings: BTreeMap<Problem, BTreeSet<u64>>,
     /// Number of runs with several namespaces and retentions in which a node left, or blocks were copied.
     pub moved_namespaces: u64,
@@ -66,8 +66,8 @@ impl Tally {
         for (effect, count) in &report.effects {
             *self.effects.entry(effect.clone()).or_default() += count;
         }
-        for finding in &report.findings {
-            self.findings.entry(finding.problem).or_default().insert(report.seed);
+        if let Some(problem) = report.problem {
+            self.findings.entry(problem).or_default().insert(report.seed);
         }
         let has_moved = report.removed + report.imported > 0;
         self.moved_namespaces += u64::from(has_moved && Swarm::of(report.seed).work.namespaces > 1);
@@ -83,10 +83,9 @@ impl fmt::Display for Tally {
         let Tally { seeds, events, faults, removed, epochs, acknowledged, delegated, .. } = self;
         if !self.effects.is_empty() {
             for (problem, seeds) in &self.findings {
-                let state = if history::is_known(*problem) { "known" } else { "NEW" };
                 writeln!(
                     f,
-                    "{state} {problem:?} in {} histories: {:?}",
+                    "{problem:?} in {} histories: {:?}",
                     seeds.len(),
                     Vec::from_iter(seeds.iter().take(3))
                 )?;

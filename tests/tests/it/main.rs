@@ -26,6 +26,7 @@ mod protocols;
 mod released;
 mod remote_write;
 mod repair;
+mod rollups;
 mod rules;
 mod security;
 mod series_limit;

@@ -90,7 +90,7 @@ fn bytes_a_sample(server: &Server) -> Result<f64> {
 }
 
 /// Returns the name and size of every file under `dir`. Skips files that are deleted during the walk.
-fn files(dir: &Path) -> Result<Vec<(String, u64)>> {
+pub fn files(dir: &Path) -> Result<Vec<(String, u64)>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(dir).with_context(|| format!("listing {}", dir.display()))?.flatten() {
         match entry.metadata() {

@@ -11,6 +11,7 @@ mod load;
 mod protocols;
 mod queries;
 mod restart;
+mod rollups;
 mod server;
 mod table;
 
@@ -73,6 +74,8 @@ enum Part {
     Cluster,
     /// A fixed rate on three nodes behind nginx, across flushes and the loss of a node
     Endurance,
+    /// Size, query time and CPU cost of a rollup of 100 pods over 30 days
+    Rollups,
 }
 
 /// State shared by all parts of a benchmark run.
@@ -161,6 +164,9 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     }
     if wants(Part::Endurance) {
         endurance::measure(&bench, &mut table)?;
+    }
+    if wants(Part::Rollups) {
+        rollups::measure(&bench, &mut table)?;
     }
     let queries = wants(Part::Queries).then(|| queries::measure(&bench)).transpose()?;
     for table in (!table.is_empty()).then(|| table.to_string()).into_iter().chain(queries) {

@@ -75,9 +75,6 @@ pub fn run(options: &Options) -> Result<ExitCode> {
 
     let mut tally = Tally::default();
     let tests = environment.provide_for(tests, &mut tally)?;
-    if tests.iter().any(|test| test.name.starts_with("sim::history::")) {
-        tally.known_failures = crate::sim::known_failures()?;
-    }
     let is_now = |test: &&Test| !(is_whole && tiers::is_release_only(test));
     runner.run(&tests.iter().filter(is_now).cloned().collect::<Vec<_>>(), &environment, &mut tally)?;
     if is_whole {

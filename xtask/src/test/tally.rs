@@ -15,8 +15,7 @@ pub struct Tally {
     failed: usize,
     /// Skipped tests, each with the reason.
     skipped: Vec<String>,
-    /// Checks that are skipped on every machine, because they are known to fail.
-    pub known_failures: Vec<String>,
+
     /// Names of the failed tests.
     failures: Vec<String>,
     /// The first lines of each panic. They are repeated, because a long log is often read only from its end.
@@ -115,7 +114,7 @@ impl Tally {
                 self.fail(format!("{test} (with CI=true, a skipped test fails)"));
             }
         }
-        self.skipped.iter().chain(&self.known_failures).for_each(|test| println!("SKIPPED  {test}"));
+        self.skipped.iter().for_each(|test| println!("SKIPPED  {test}"));
         if self.failed > 0 {
             self.panics.iter().for_each(|line| println!("{line}"));
         }

@@ -28,6 +28,14 @@ impl State {
             }
             Command::ApplyNamespaces { changes } => self.apply_namespaces(changes),
             Command::DeleteNamespace { name } => self.delete_namespace(name),
+            Command::IfUnchanged { namespace, fingerprint, patch, deletion } => {
+                self.require_unchanged(namespace, *fingerprint)?;
+                match (patch, deletion) {
+                    (Some(patch), None) => self.patch_details(patch),
+                    (None, Some(deletion)) => self.delete_series(deletion),
+                    _ => Err(Refusal::invalid("a conditional command has either a patch or a deletion")),
+                }
+            }
             Command::AdvanceExpiry { step } => self.advance_expiry(step),
             Command::AdoptPlacement { from_epoch, placement } => self.adopt(*from_epoch, placement),
             Command::MoveShards { from_epoch, changes } => self.move_shards(*from_epoch, changes),

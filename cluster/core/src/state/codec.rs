@@ -152,6 +152,7 @@ layout! {
         25 => CreateNamespace { patch },
         26 => AdvanceExpiry { step },
         27 => ApplyNamespaces { changes },
+        28 => IfUnchanged { namespace, fingerprint: Fixed, patch, deletion },
         35 => PatchRules { patch },
         40 => AcceptLoss { loss },
         45 => ChangeBackups { change },

@@ -61,6 +61,13 @@ pub enum Command {
     ApplyNamespaces { changes: Vec<crate::namespaces::NamespaceChange> },
     /// Removes a namespace, and deletes its series.
     DeleteNamespace { name: String },
+    /// Applies a patch or an encoded deletion, unless the namespace has lost its [fingerprint](crate::view::View::fingerprint).
+    IfUnchanged {
+        namespace: String,
+        fingerprint: u64,
+        patch: Option<DetailsPatch>,
+        deletion: Option<Vec<u8>>,
+    },
     /// Counts running time towards the removal of expired samples.
     AdvanceExpiry { step: crate::expiry::Step },
     /// Replaces the placement without moving data. Returns [`Outcome::Epoch`].

@@ -3,6 +3,7 @@
 use super::*;
 use crate::details::{CLUSTER, DOWNSAMPLE, DetailsPatch};
 use crate::pairs::{Election, GROUPS_MAX};
+use crate::rollups::{self, Times};
 use model::downsample::floor_day;
 use prost::Message;
 
@@ -10,6 +11,25 @@ impl State {
     pub(super) fn require_details(&self) -> Result<(), Refusal> {
         if self.feature_version < DETAILS {
             return Err(Refusal::invalid(format!("these settings need feature version {DETAILS}")));
+        }
+        Ok(())
+    }
+
+    fn require_rollups(&self) -> Result<(), Refusal> {
+        if self.feature_version < ROLLUPS {
+            return Err(Refusal::invalid(format!("rollups need feature version {ROLLUPS}")));
+        }
+        Ok(())
+    }
+
+    pub(super) fn require_unchanged(&self, namespace: &str, fingerprint: u64) -> Result<(), Refusal> {
+        self.require_rollups()?;
+        let retention_ms = self.namespaces.get(namespace).map(|one| one.retention_ms);
+        if rollups::fingerprint(&self.details, namespace, retention_ms, self.deleted()) != fingerprint {
+            return Err(Refusal::new(
+                Fault::Conflict,
+                format!("the namespace {namespace:?} has changed meanwhile"),
+            ));
         }
         Ok(())
     }
@@ -30,7 +50,9 @@ impl State {
 
     pub(super) fn change_details_within_limit(&mut self, patch: &DetailsPatch) -> Result<Outcome, Refusal> {
         let elections = &self.details.of(&patch.namespace).elections;
-        let grows = !patch.set.is_empty() || patch.elect.keys().any(|group| !elections.contains_key(group));
+        let grows = !patch.set.is_empty()
+            || patch.rollups.keys().any(|rule| !self.details.of(&patch.namespace).rollups.contains_key(rule))
+            || patch.elect.keys().any(|group| !elections.contains_key(group));
         if grows && self.details_bytes() + patch.encoded_len() > DETAILS_BYTES_MAX {
             return Err(too_large());
         }
@@ -50,14 +72,33 @@ impl State {
             let text = format!("the name of a group or replica has at most {TEXT_BYTES_MAX} bytes");
             return Err(Refusal::invalid(text));
         }
-        let is_retention =
-            |(name, _): &(&String, &String)| name.starts_with("retention") || *name == DOWNSAMPLE;
+        if !patch.rollups.is_empty() || patch.set.contains_key(rollups::SETTING) {
+            self.require_rollups()?;
+        }
+        let mut rolled_up = before.rollups.clone();
+        for (rule, added) in &patch.rollups {
+            let known = rolled_up.remove(rule).unwrap_or_default();
+            if added.ranges().next().is_some() {
+                rolled_up.insert(rule.clone(), Times::from_iter(known.ranges().chain(added.ranges())));
+            }
+        }
+        if rolled_up.iter().map(|(rule, times)| rule.len() + times.encoded_len()).sum::<usize>()
+            > RECORD_BYTES_MAX
+        {
+            let text = format!(
+                "the current and former rollup rules of a namespace have at most {RECORD_BYTES_MAX} bytes; delete the metrics of former rules, and run `sarsen ns purge`"
+            );
+            return Err(Refusal::new(Fault::Limit, text));
+        }
+        let is_retention = |(name, _): &(&String, &String)| {
+            name.starts_with("retention") || [DOWNSAMPLE, rollups::SETTING].contains(&name.as_str())
+        };
         if !settings.iter().filter(is_retention).eq(before.settings.iter().filter(is_retention)) {
             self.mark_retention_changed(namespace);
         }
         let Details { namespaces, terms_given, backups, .. } = Arc::make_mut(&mut self.details);
         let details = namespaces.entry(namespace.clone()).or_default();
-        if patch.horizon > details.horizon {
+        if patch.horizon > details.horizon || rolled_up != details.rollups {
             backups.iter_mut().for_each(|backups| backups.begin_again());
         }
         if settings.contains_key(DOWNSAMPLE) {
@@ -66,6 +107,7 @@ impl State {
             details.horizon = None;
         }
         details.settings = settings;
+        details.rollups = rolled_up;
         for (group, candidate) in elect {
             if details.elections.get(group).map_or(0, |current| current.term) == candidate.term {
                 *terms_given += 1;

@@ -877,6 +877,7 @@ fn the_golden_bytes_of_feature_version_3_read_as_they_did() {
         \x10\x01";
     let election = Election { replica: "b".to_owned(), term: 0, handover_ms: -1_000, settled_ms: 2_000 };
     let patch = DetailsPatch {
+        rollups: Default::default(),
         namespace: "default".to_owned(),
         set: [("dedup_interval".to_owned(), "15s".to_owned())].into(),
         reset: vec!["ha_group_labels".to_owned()],

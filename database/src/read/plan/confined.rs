@@ -5,8 +5,9 @@ use crate::namespace::reads::ReadKey;
 use model::downsample::{Downsampled, Resolution, Summary, Tiers};
 use model::fragment::{Division, EachPart, Fragment, Part};
 use model::namespace::{self, DEFAULT, LABEL};
+use model::rollup::{self, Replacement, Rollup};
 use model::{
-    Clock, Deletion, Error, Exemplar, LabelQuery, Labels, Limited, Matcher, Metadata, Samples, Selection,
+    Account, Deletion, Error, Exemplar, LabelQuery, Labels, Limited, Matcher, Metadata, Samples, Selection,
     SeriesId, SeriesSet, Source, TimeRange, Timestamp,
 };
 use parking_lot::Mutex;
@@ -27,8 +28,8 @@ pub(super) struct Expired {
 impl Expired {
     /// Returns the samples that reads must hide now. While the clock is in doubt, there are none. Storage hides those of a
     /// namespace that `is_alone`.
-    pub fn of(namespace: &Namespace, is_alone: bool, clock: &Clock) -> Expired {
-        let lifetimes = namespace.lifetimes(clock.cut_off(Some(0)));
+    pub fn of(namespace: &Namespace, is_alone: bool, now: Option<i64>) -> Expired {
+        let lifetimes = namespace.lifetimes(now);
         let oldest = lifetimes.cut_off.filter(|_| !is_alone && !lifetimes.is_downsampled());
         Expired { oldest, rules: lifetimes.rules.into(), tiers: lifetimes.tiers }
     }
@@ -59,18 +60,65 @@ pub(super) struct Confined {
     source: Arc<dyn Source>,
     /// The metrics and labels that were selected so far.
     pub reads: Mutex<BTreeSet<ReadKey>>,
+    /// The namespace's rollups. They are updated if a horizon moves during a query.
+    pub rolled_up: Mutex<Arc<[Rollup]>>,
+    account: Account,
 }
 
 impl Confined {
-    pub fn new(namespace: String, expired: Expired, source: Arc<dyn Source>) -> Confined {
+    pub fn new(part: &super::Part, source: Arc<dyn Source>, account: Account) -> Confined {
+        let namespace = part.namespace.name.to_string();
+        let expired = part.expired.clone();
         let source = Arc::new(Downsampled { stored: source, tiers: expired.tiers.clone() });
-        Confined { namespace, expired, source, reads: Mutex::default() }
+        Confined {
+            namespace,
+            expired,
+            source,
+            reads: Mutex::default(),
+            rolled_up: Mutex::new(part.rolled_up.clone()),
+            account,
+        }
+    }
+
+    /// Returns a selector that matches groups only if it names their rule, and then only whole ones.
+    fn hide_groups(&self, selector: &[Matcher]) -> Vec<Matcher> {
+        match rollup::is_named_in(selector) {
+            true => self.whole_groups(selector),
+            false => [selector, &[rollup::raw()]].concat(),
+        }
+    }
+
+    fn whole_groups(&self, selector: &[Matcher]) -> Vec<Matcher> {
+        rollup::spare_split_groups(selector, self.rolled_up.lock().iter().map(|one| &*one.rule))
+    }
+
+    /// Looks up names or values. The kept labels of groups count, so that dashboards find their old series.
+    fn strings(
+        &self,
+        query: &LabelQuery,
+        hidden: &[&str],
+        find: impl Fn(&LabelQuery) -> Result<Limited<String>, Error>,
+    ) -> Result<Limited<String>, Error> {
+        let mut query = self.lookup(query);
+        if self.rolled_up.lock().is_empty() {
+            return find(&query);
+        }
+        query.selectors.iter_mut().for_each(|selector| *selector = self.whole_groups(selector));
+        let limit = query.limit.unwrap_or(usize::MAX);
+        let mut found = find(&LabelQuery {
+            limit: query.limit.map(|limit| limit.saturating_add(hidden.len())),
+            ..query
+        })?;
+        found.items.retain(|item| !hidden.contains(&item.as_str()));
+        found.truncated |= found.items.len() > limit;
+        found.items.truncate(limit);
+        Ok(found)
     }
 
     fn selection(&self, selection: &Selection) -> Selection {
         let Selection { matchers, range, .. } = selection;
         self.reads.lock().extend(ReadKey::of(matchers));
-        let matchers = namespace::confine(&self.namespace, matchers);
+        let matchers = self.hide_groups(&namespace::confine(&self.namespace, matchers));
         Selection { matchers, range: self.expired.clip(*range), ..selection.clone() }
     }
 
@@ -114,8 +162,45 @@ impl Source for Confined {
         self.source.delegate(fragment, parts, each)
     }
 
+    fn replacements(&self, selector: &[Matcher], range: TimeRange) -> Result<Vec<Replacement>, Error> {
+        let rolled_up = self.rolled_up.lock().clone();
+        let mut found = Vec::new();
+        for rollup in rolled_up.iter().filter(|one| one.overlaps(&range) && one.rule.may_concern(selector)) {
+            let rule = &rollup.rule;
+            let (splitting, mut whole): (Vec<_>, Vec<_>) =
+                selector.iter().cloned().partition(|one| rule.is_split_by(one));
+            whole.push(rule.groups());
+            // A row has the timestamp of the end of its interval.
+            let range = rule.interval.align(range);
+            let query = LabelQuery {
+                selectors: vec![whole],
+                range,
+                limit: None,
+                shards: None,
+                account: self.account.clone(),
+            };
+            let Limited { items: mut dropped, warnings, .. } =
+                self.source.label_names(&self.lookup(&query))?;
+            if !dropped.is_empty() || !warnings.is_empty() {
+                dropped.retain(|label| rule.drops(label));
+                found.push(Replacement {
+                    rollup: rollup.clone(),
+                    tenant: Vec::new(),
+                    dropped,
+                    is_split: !splitting.is_empty(),
+                });
+            }
+        }
+        Ok(found)
+    }
+
     fn series(&self, query: &LabelQuery) -> Result<Limited<Labels>, Error> {
-        let found = self.source.series(&self.lookup(query))?;
+        let mut stored = self.lookup(query);
+        if !self.rolled_up.lock().is_empty() {
+            stored.selectors.resize(stored.selectors.len().max(1), Vec::new());
+            stored.selectors.iter_mut().for_each(|selector| *selector = self.hide_groups(selector));
+        }
+        let found = self.source.series(&stored)?;
         let is_kept = |labels: &Labels| self.expired.clip_for(labels, query.range).min <= query.range.max;
         Ok(Limited {
             items: found.items.into_iter().map(namespace::strip).filter(is_kept).collect(),
@@ -125,7 +210,9 @@ impl Source for Confined {
 
     fn label_names(&self, query: &LabelQuery) -> Result<Limited<String>, Error> {
         let limit = query.limit.map(|limit| limit.saturating_add(usize::from(self.namespace != DEFAULT)));
-        let mut found = self.source.label_names(&LabelQuery { limit, ..self.lookup(query) })?;
+        let query = LabelQuery { limit, ..query.clone() };
+        let mut found =
+            self.strings(&query, &[rollup::RULE, rollup::FIELD], |query| self.source.label_names(query))?;
         found.items.retain(|name| name != LABEL);
         Ok(found)
     }
@@ -134,7 +221,7 @@ impl Source for Confined {
         if name == LABEL {
             Ok(Limited::default())
         } else {
-            self.source.label_values(name, &self.lookup(query))
+            self.strings(query, &[rollup::PLACEHOLDER], |query| self.source.label_values(name, query))
         }
     }
 

@@ -4,6 +4,7 @@ use super::prefetched::metric;
 use model::dedup::{thin, widen};
 use model::downsample::{Resolution, Summary, Tiers};
 use model::fragment::{Division, EachPart, Fragment, Part};
+use model::rollup::{self, Replacement};
 use model::{
     Error, Exemplar, LabelQuery, Labels, Limited, Matcher, Metadata, Samples, Selection, SeriesId, SeriesSet,
     Source, TimeRange,
@@ -36,10 +37,13 @@ pub(super) fn deduplicate(
 
 impl Deduplicated {
     fn is_exempt(&self, selection: &Selection) -> bool {
-        self.exempt
-            .as_ref()
-            .zip(metric(&selection.matchers))
-            .is_some_and(|(exempt, name)| exempt.contains(name))
+        // Groups are selected apart from raw series.
+        selection.matchers.iter().any(|one| one.name == rollup::RULE && !one.matches_missing())
+            || self
+                .exempt
+                .as_ref()
+                .zip(metric(&selection.matchers))
+                .is_some_and(|(exempt, name)| exempt.contains(name))
     }
 }
 
@@ -71,6 +75,10 @@ impl Source for Deduplicated {
 
     fn delegate(&self, fragment: &Fragment, parts: &[Part], each: EachPart<'_>) -> Result<(), Error> {
         self.inner.delegate(fragment, parts, each)
+    }
+
+    fn replacements(&self, selector: &[Matcher], range: TimeRange) -> Result<Vec<Replacement>, Error> {
+        self.inner.replacements(selector, range)
     }
 
     fn series(&self, query: &LabelQuery) -> Result<Limited<Labels>, Error> {

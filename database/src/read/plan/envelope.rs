@@ -82,6 +82,8 @@ impl ReadPlan {
             expired: Expired { oldest, rules, tiers },
             dedup_ms,
             consistency: Consistency::Majority,
+            // The asking node reads the groups itself.
+            rolled_up: Arc::default(),
         };
         let scope = Scope {
             filters: fragment.filters.clone(),

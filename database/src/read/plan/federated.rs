@@ -2,6 +2,7 @@
 
 use super::union;
 use model::downsample::{Resolution, Summary, Tiers};
+use model::rollup::Replacement;
 use model::{
     Error, Exemplar, LabelQuery, Labels, Limited, Matcher, Metadata, Samples, Selection, SeriesId, SeriesSet,
     Source, TimeRange,
@@ -68,6 +69,17 @@ impl Source for Federated {
             }
         }
         union(sets, selection.series_max)
+    }
+
+    fn replacements(&self, selector: &[Matcher], range: TimeRange) -> Result<Vec<Replacement>, Error> {
+        let mut all = Vec::new();
+        for (name, source) in &self.0 {
+            if let Some(selector) = untag(selector, name) {
+                let tag = |one| Replacement { tenant: vec![Matcher::equal(TENANT, name)], ..one };
+                all.extend(source.replacements(&selector, range)?.into_iter().map(tag));
+            }
+        }
+        Ok(all)
     }
 
     fn series(&self, query: &LabelQuery) -> Result<Limited<Labels>, Error> {

@@ -23,6 +23,7 @@ use cluster_node::{Node, ReadOptions};
 use confined::{Confined, Expired};
 use federated::Federated;
 use model::downsample::{DAY_MS, Tiers};
+use model::rollup::Rollup;
 use model::{Clock, Matcher, Source, TimeRange};
 use prefetched::Prefetched;
 use std::sync::Arc;
@@ -39,6 +40,7 @@ struct Part {
     expired: Expired,
     dedup_ms: Option<i64>,
     consistency: Consistency,
+    rolled_up: Arc<[Rollup]>,
 }
 
 /// Plans with equal keys read the same samples within [`ReadPlan::cacheable`].
@@ -82,7 +84,12 @@ impl ReadPlan {
         }
         let part = |namespace: &Arc<Namespace>| Part {
             namespace: namespace.id.clone(),
-            expired: Expired::of(namespace, !all.has_several(), clock),
+            expired: Expired::of(
+                namespace,
+                !all.has_several(),
+                scope.as_of.or_else(|| clock.cut_off(Some(0))),
+            ),
+            rolled_up: namespace.config.rolled_up.clone(),
             dedup_ms: namespace.config.dedup_interval.filter(|_| scope.purpose != Purpose::State),
             consistency: scope.consistency.unwrap_or(namespace.config.read_consistency),
         };
@@ -93,9 +100,8 @@ impl ReadPlan {
     pub fn open(self, stored: impl Fn(Consistency) -> Arc<dyn Source>) -> Restricted {
         let mut parts = Vec::new();
         let mut named = Vec::new();
-        for Part { namespace, expired, dedup_ms, consistency, .. } in &self.parts {
-            let confined =
-                Arc::new(Confined::new(namespace.name.to_string(), expired.clone(), stored(*consistency)));
+        for part @ Part { namespace, dedup_ms, consistency, .. } in &self.parts {
+            let confined = Arc::new(Confined::new(part, stored(*consistency), self.scope.account.clone()));
             named.push((
                 namespace.name.to_string(),
                 dedup::deduplicate(confined.clone(), *dedup_ms, self.scope.own_metrics.clone()),
@@ -154,6 +160,11 @@ impl ReadPlan {
             }
         }
         all
+    }
+
+    /// Returns the rollups of all parts.
+    pub(super) fn rolled_up(&self) -> impl Iterator<Item = &Rollup> {
+        self.parts.iter().flat_map(|part| part.rolled_up.iter())
     }
 
     /// Returns the strictest consistency level of all parts.

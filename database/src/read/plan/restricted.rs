@@ -2,11 +2,13 @@
 
 use super::ReadPlan;
 use super::confined::Confined;
+use crate::namespace::Snapshot;
 use crate::namespace::reads::ReadKey;
 use model::downsample::{Resolution, Summary, Tiers};
 use model::fragment::{Division, EachPart, Fragment, Part};
 use model::labels::METRIC_NAME;
 use model::namespace::FAMILY_SUFFIXES;
+use model::rollup::Replacement;
 use model::{
     Error, Exemplar, LabelQuery, Labels, Limited, Matcher, Metadata, Samples, Selection, SeriesId, SeriesSet,
     Source, TimeRange, Timestamp,
@@ -23,6 +25,18 @@ pub(crate) struct Restricted {
 }
 
 impl Restricted {
+    /// Takes the rollups from a later snapshot. Returns whether any has changed.
+    pub fn follow_rollups(&self, snapshot: &Snapshot) -> bool {
+        let mut has_changed = false;
+        for (part, confined) in self.plan.parts.iter().zip(&self.parts) {
+            let Some(namespace) = snapshot.get(&part.namespace.name) else { continue };
+            let new = &namespace.config.rolled_up;
+            let old = std::mem::replace(&mut *confined.rolled_up.lock(), new.clone());
+            has_changed |= !old.iter().map(|one| &one.times).eq(new.iter().map(|one| &one.times));
+        }
+        has_changed
+    }
+
     /// Removes and returns the metrics and labels that were selected so far, for each part.
     pub fn take_reads(&self) -> Vec<BTreeSet<ReadKey>> {
         self.parts.iter().map(|part| std::mem::take(&mut *part.reads.lock())).collect()
@@ -74,6 +88,17 @@ impl Source for Restricted {
 
     fn delegate(&self, fragment: &Fragment, parts: &[Part], each: EachPart<'_>) -> Result<(), Error> {
         self.source.delegate(&self.plan.enclose(fragment)?, parts, each)
+    }
+
+    fn replacements(&self, selector: &[Matcher], range: TimeRange) -> Result<Vec<Replacement>, Error> {
+        if self.plan.scope.is_everything() {
+            return self.source.replacements(selector, range);
+        }
+        let mut all = Vec::new();
+        for selector in self.plan.scope.narrow(&[selector.to_vec()])? {
+            all.extend(self.source.replacements(&selector, range)?);
+        }
+        Ok(all)
     }
 
     fn series(&self, query: &LabelQuery) -> Result<Limited<Labels>, Error> {

@@ -16,7 +16,7 @@ const PERIOD: Duration = Duration::from_secs(3600);
 /// Maximum number of distinct queries per period.
 const QUERIES_MAX: usize = 200;
 /// Maximum number of queries that are listed.
-const LISTED_MAX: usize = 50;
+pub(super) const LISTED_MAX: usize = 50;
 
 /// The entries of one period, by namespace, path and query.
 type Period = HashMap<(String, String, String), Entry>;
@@ -87,7 +87,7 @@ impl Totals {
         }
         let mut totals: Vec<_> = totals.into_values().collect();
         totals.sort_by(|a, b| b.seconds.total_cmp(&a.seconds));
-        totals.truncate(LISTED_MAX);
+
         totals
     }
 

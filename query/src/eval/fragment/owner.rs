@@ -62,6 +62,7 @@ pub fn run_fragment(
         ..Options::default()
     });
     let params = Params {
+        needs_all_steps: false,
         lookback_ms: None,
         pacer: Default::default(),
         account: account.clone(),

@@ -7,6 +7,7 @@ mod operators;
 mod order;
 mod permuted;
 mod queries;
+mod rollups;
 
 use crate::parser::series;
 use crate::{Answer, Engine, Error, Options, Params, Point, Value};
@@ -94,8 +95,9 @@ impl SeriesSet for Memory {
     fn read(&self, index: usize, range: TimeRange, into: &mut Samples) -> Result<(), model::Error> {
         into.clear();
         let samples = &self.0[index].1;
-        for (time, value) in samples.timestamps.iter().zip(&samples.values) {
+        for (at, (time, value)) in samples.timestamps.iter().zip(&samples.values).enumerate() {
             if range.contains(*time) {
+                into.starts.extend(samples.starts.get(at));
                 into.timestamps.push(*time);
                 into.values.push(*value);
             }

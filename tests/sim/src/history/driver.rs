@@ -5,7 +5,7 @@ use super::namespaces::{Tenant, Undo};
 use super::reference::{MINUTE, Read, SECOND};
 use super::script::{Cluster, Script, Step, settings};
 use super::writes::Sender;
-use super::{Effects, Finding, Problem, is_known};
+use super::{Effects, Finding, Problem};
 use crate::Report;
 use crate::checks::{Check, unequal};
 use crate::faults::Action;
@@ -43,7 +43,7 @@ macro_rules! effects {
 effects! {
     Write, LateWrite, RepeatedWrite, Import, FailedWrite, Rejection, Throttling, Relabeling, PairWrite, Failover, Deltas,
     Creation, Recreation, Shortening, Undo, Drop, Deletion, Purge, HorizonMove, Expiry,
-    Read, SummaryRead, Query, CacheHit, Fragment, Recording, LateTurn, Page, Resolution,
+    Read, SummaryRead, Rollup, RollupRead, Query, CacheHit, Fragment, Recording, LateTurn, Page, Resolution,
     Backup, ScheduledBackup, Prune, Restore, BucketFault, LostObject, Replacement, Replication, AcceptedLoss, Rebuild
 }
 
@@ -125,11 +125,11 @@ pub(super) struct Driver {
     /// The last time at which a node doubted its clock.
     doubted_at: i64,
     effects: Effects,
-    findings: Vec<Finding>,
+    problem: Option<Problem>,
     remarks: Vec<String>,
 }
 
-/// Runs a script until its end, or until a failure that is not known.
+/// Runs a script until its end, or until a failure.
 pub fn run(script: &Script, with_text: bool) -> Report {
     let outside = Arc::<Outside>::default();
     let (world, view) = start(script.cluster, &outside, 0, with_text);
@@ -148,7 +148,7 @@ pub fn run(script: &Script, with_text: bool) -> Report {
         disturbed_ms: None,
         doubted_at: 0,
         effects: Effects::new(),
-        findings: Vec::new(),
+        problem: None,
         remarks: Vec::new(),
     };
     driver.follow_settings();
@@ -159,7 +159,7 @@ pub fn run(script: &Script, with_text: bool) -> Report {
     }
     driver.finish();
     let simulated_ms = (driver.now() - EPOCH_MS) as u64;
-    let Driver { world, effects, findings, remarks, .. } = driver;
+    let Driver { world, effects, problem, remarks, .. } = driver;
     let env = world.into_env();
     Report {
         seed: script.cluster.seed,
@@ -168,7 +168,7 @@ pub fn run(script: &Script, with_text: bool) -> Report {
         trace: env.trace.into_text(),
         simulated_ms,
         effects,
-        findings,
+        problem,
         remarks,
         ..Report::default()
     }
@@ -437,15 +437,12 @@ impl Driver {
     }
 
     pub fn report(&mut self, finding: Finding) {
-        if !self.is_running() || self.findings.iter().any(|known| known.problem == finding.problem) {
-            return;
+        if self.is_running() {
+            self.world
+                .env
+                .violated(finding.problem.check(), format!("{:?}: {}", finding.problem, finding.message));
+            self.problem = Some(finding.problem);
         }
-        let text = format!("{:?}: {}", finding.problem, finding.message);
-        match is_known(finding.problem) {
-            true => self.world.env.note(format_args!("== known failure {text}")),
-            false => self.world.env.violated(finding.problem.check(), text),
-        }
-        self.findings.push(finding);
     }
 
     /// Reports that something has not completed long after the faults.

@@ -144,7 +144,10 @@ impl Driver {
         for (ns, before) in before {
             let Ok((found, read)) = self.scan(&ns, 0) else { continue };
             for (key, sample) in &mut self.model(&ns).samples {
-                let owed = before.model.owed(*key, read).filter(|promise| promise.forms.contains_key(&RAW));
+                let owed = before
+                    .model
+                    .owed(*key, read)
+                    .filter(|promise| promise.forms.contains_key(&RAW) && !key.0.is_shadow());
                 if let (Fate::May, Some(promise), None) = (&sample.fate, owed, found.get(key)) {
                     sample.fate = Fate::Lost(promise.clone());
                 }

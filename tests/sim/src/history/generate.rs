@@ -39,6 +39,7 @@ enum Feature {
     Namespaces,
     Retention,
     Tiers,
+    Rollups,
     Limits,
     Relabeling,
     Deletions,
@@ -53,11 +54,12 @@ enum Feature {
 }
 
 /// The features, each with the percentage of seeds that use it and its weight among their steps.
-const FEATURES: [(Feature, u64, usize); 15] = [
+const FEATURES: [(Feature, u64, usize); 16] = [
     (Feature::Basics, 100, 9),
     (Feature::Namespaces, 60, 1),
     (Feature::Retention, 50, 2),
     (Feature::Tiers, 50, 3),
+    (Feature::Rollups, 40, 3),
     (Feature::Limits, 30, 2),
     (Feature::Relabeling, 25, 1),
     (Feature::Deletions, 60, 2),
@@ -94,6 +96,9 @@ pub fn generate(seed: u64) -> Script {
     for ns in generator.namespaces() {
         generator.set(ns, String::new());
         generator.write(ns);
+        if generator.features.contains(&Feature::Rollups) && generator.rng.percent(70) {
+            generator.roll_up(ns);
+        }
         if generator.features.contains(&Feature::Tiers) && generator.rng.percent(70) {
             generator.downsample(ns);
         }
@@ -164,6 +169,31 @@ impl Generator {
             "off",
         ]);
         format!("retention={};downsample={tiers}", self.pick(&["2d", "2d", "5d"]))
+    }
+
+    fn rollups(&mut self) -> String {
+        let labels = self.pick(&[r#""without":["id"]"#, r#""without":["id"]"#, r#""by":["cluster"]"#]);
+        let interval = self.pick(&["1h", "1h", "1m"]);
+        let keep_raw = self.pick(&["1d", "1d", "6h", "3d"]);
+        format!(r#"rollups=[{{"metrics":"m",{labels},"interval":"{interval}","keep_raw":"{keep_raw}"}}]"#)
+    }
+
+    /// Imports three days of samples that have predecessors, and rolls them up.
+    fn roll_up(&mut self, ns: &str) {
+        let every = Span(50 * MINUTE);
+        self.steps.push(Step::Write {
+            ns: ns.into(),
+            series: 3,
+            count: 80,
+            every,
+            ago: Span(0),
+            value: 20,
+            replica: None,
+            import: true,
+        });
+        let rollups = self.rollups();
+        self.set(ns, rollups);
+        self.summarize(ns);
     }
 
     /// Imports two weeks of history, and downsamples it.
@@ -240,6 +270,16 @@ impl Generator {
                 return self.shorten(name, tiers);
             }
             (Feature::Tiers, _) => {
+                self.summarize(name);
+                Step::Read { ns }
+            }
+            (Feature::Rollups, 0..4) => {
+                let rollups = if self.rng.percent(20) { "rollups=off".to_owned() } else { self.rollups() };
+                return self.shorten(name, rollups);
+            }
+            (Feature::Rollups, 4) => return self.roll_up(name),
+            (Feature::Rollups, _) => {
+                self.maybe(50, Step::Skip { time: Span(30 * HOUR) });
                 self.summarize(name);
                 Step::Read { ns }
             }

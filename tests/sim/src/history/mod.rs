@@ -16,6 +16,7 @@ mod namespaces;
 mod problem;
 mod reads;
 mod reference;
+mod rollups;
 mod script;
 mod shrink;
 #[cfg(test)]
@@ -24,7 +25,7 @@ mod writes;
 
 pub use driver::run;
 pub use generate::generate;
-pub use problem::{Finding, Problem, is_known};
+pub use problem::{Finding, Problem};
 pub use script::Script;
 pub use shrink::shrink;
 

@@ -2,7 +2,7 @@
 
 use super::Problem;
 use super::driver::{Driver, Effect, Failure};
-use super::is_known;
+
 use super::reference::{HOUR, Key, MINUTE, Namespace, SECOND, Series, Settings};
 use super::script::Step;
 use crate::program::server::{GRACE_MS, Server};
@@ -28,6 +28,8 @@ pub(super) struct Tenant {
     pub has_own_series: bool,
     /// Each retention, by the time at which it was set.
     retentions: BTreeMap<i64, i64>,
+    /// The last time at which `keep_raw` changed.
+    pub keep_raw_since: i64,
     elected: Option<String>,
 }
 
@@ -40,10 +42,11 @@ pub(super) struct Undo {
 
 fn settings_in(view: &View, ns: &str) -> Option<Settings> {
     let details = view.details.of(ns);
-    Some(
-        Settings::new(view.namespace_named(ns)?.retention(), details.horizon, !details.rules.is_empty())
-            .with(&details.settings),
-    )
+    let mut settings =
+        Settings::new(view.namespace_named(ns)?.retention(), details.horizon, !details.rules.is_empty());
+    let times = model::time::without(details.rollups.values().flat_map(|times| times.ranges()), []);
+    settings.rolled_up = times.iter().map(|times| times.min.0..=times.max.0).collect();
+    Some(settings.with(&details.settings))
 }
 
 /// Returns the time of the samples of which a preview says that nothing remains. It names whole seconds.
@@ -98,14 +101,13 @@ impl Driver {
             if new.horizon > self.tenant(&ns).horizon_max && !is_restoring {
                 self.check_horizon(&ns, new.horizon);
             }
+            self.check_rollup_horizon(&ns, old.as_ref(), &new);
             if let Some(old) = old.filter(|_| is_restoring) {
                 let model = self.model(&ns);
                 let is_hidden = |key: &Key| {
                     new.hides(*key, now)
                         && old.keeps(*key, now)
-                        && model
-                            .promise(*key)
-                            .is_some_and(|one| one.is_visible(*key, &old, now) && !is_known(one.problem))
+                        && model.promise(*key).is_some_and(|one| one.is_visible(*key, &old, now))
                 };
                 let hidden = model.samples.keys().copied().find(is_hidden);
                 self.expect(hidden.is_none(), Problem::RestoreHidesOwnSamples, || {
@@ -114,13 +116,17 @@ impl Driver {
             }
             let tenant = self.tenant(&ns);
             tenant.retentions.insert(now, new.retention);
-            tenant.has_own_series |= new.has_rules;
+            tenant.has_own_series |=
+                new.has_rules || new.keep_raw < new.retention || !new.rolled_up.is_empty();
             tenant.horizon_max = tenant.horizon_max.max(new.horizon);
             tenant.model.change(
                 new,
                 if is_restoring { Problem::RestoreHidesOwnSamples } else { Problem::WrongSummary },
                 now,
             );
+            let is_current =
+                !is_restoring && !matches!(self.step, Some(Step::Delete { .. } | Step::AcceptLoss { .. }));
+            self.model(&ns).roll_up(is_current, now);
         }
     }
 
@@ -268,11 +274,8 @@ impl Driver {
         if self.insist(delete(false)).is_ok() {
             let amount = before.measure(|_| true, began, self.now());
             let has_rules = before.settings.last().is_some_and(|settings| settings.has_rules);
-            let is_visible = before.samples.keys().any(|key| {
-                before
-                    .owed(*key, self.circumstances(began))
-                    .is_some_and(|promise| !super::is_known(promise.problem))
-            });
+            let is_visible =
+                before.samples.keys().any(|key| before.owed(*key, self.circumstances(began)).is_some());
             let problem = if is_visible { Problem::WrongPreview } else { Problem::DropSkipsConfirmation };
             self.expect(
                 !has_rules && amount.visible + amount.hidden + amount.summarized == 0,
@@ -291,7 +294,8 @@ impl Driver {
         let text = format!(
             "{{__name__=~'{}',id=~'{}'}}",
             metric.as_deref().unwrap_or(".+"),
-            id.map_or(".+".into(), |id| id.to_string())
+            // The second alternative matches no series, but it does match the placeholder of groups.
+            id.map_or(".+".into(), |id| format!("{id}|[^0-9]+"))
         );
         let Ok(selector) = database::parse_selector(&text) else { return };
         let matches = |series: Series| {
@@ -320,7 +324,14 @@ impl Driver {
             |(series, time): Key| matches(series) && (range.contains(&time) || named.contains(&time));
         let most = self.model(ns).measure(is_named, began, read.ended).most;
         // Without a name, the selector also matches the series of rules.
-        let is_wrong = counted < amount.visible && !read.may_hide || counted > most && metric.is_some();
+        // So does any selector those of groups.
+        let has_groups = self
+            .model(ns)
+            .settings
+            .iter()
+            .any(|one| one.keep_raw < one.retention || !one.rolled_up.is_empty());
+        let is_wrong = counted < amount.visible && !read.may_hide
+            || counted > most && metric.is_some() && !(has_groups && id.is_none());
         let problem = match amount.summarized {
             _ if is_wrong => Problem::WrongPreview,
             0 => Problem::DeletionPreviewOmitsHidden,
@@ -352,10 +363,10 @@ impl Driver {
             Err(Failure::Refused(_)) => return,
         };
         let now = self.now();
-        self.model(ns).delete(matches, range.clone(), start..=now);
+        self.model(ns).delete(matches, id.is_some(), range.clone(), start..=now);
         self.backups
             .saved_since(ns, began)
-            .for_each(|saved| saved.delete(matches, range.clone(), i64::MIN..=now));
+            .for_each(|saved| saved.delete(matches, id.is_some(), range.clone(), i64::MIN..=now));
         self.count_if(least > 0, Effect::Deletion);
     }
 
@@ -398,7 +409,12 @@ impl Driver {
             } else {
                 Problem::PurgeTouchesOtherNamespaces
             };
-            model.purge(now, |key| name == ns && (is_named(key.1) || !is_hidden(key)));
+            model.purge(now, |key| {
+                name == ns
+                    && (is_named(key.1)
+                        || key.0.is_shadow() && !preview.removes.is_empty()
+                        || !is_hidden(key))
+            });
             let Some(settings) = model.settings.last().cloned() else { continue };
             model.revise(|key, promise| {
                 if settings.hides(key, now) {

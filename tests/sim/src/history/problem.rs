@@ -2,12 +2,9 @@
 
 use crate::checks::Check;
 
-/// Each section has the name of a problem that is not fixed yet, and a script that shows it.
-pub(super) const KNOWN_FAILURES: &str = include_str!("../../scripts/known-failures.txt");
-
 macro_rules! problems {
     ($($check:ident { $($(#[$doc:meta])* $name:ident,)+ })+) => {
-        /// A class of failures. The classes are narrow, so that a known one hides no other.
+        /// A class of failures.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Problem { $($($(#[$doc])* $name,)+)+ }
 
@@ -90,6 +87,10 @@ problems! {
         HorizonTooEarly,
         WrongSummary,
         FinerTierLosesHistory,
+        /// The groups of a rollup lack a sample that they have replaced, or have one that was never stored.
+        WrongRollup,
+        /// A query that a rollup cannot answer has a result there, or no warning.
+        RollupGivesWrongNumber,
         WrongDeltaTotal,
         DeltaOmitsFirstPoint,
         DeltaRestartsAfterPause,
@@ -112,9 +113,4 @@ problems! {
 pub struct Finding {
     pub problem: Problem,
     pub message: String,
-}
-
-/// Returns whether the problem is in the list of known failures. A history continues after such a finding.
-pub fn is_known(problem: Problem) -> bool {
-    KNOWN_FAILURES.contains(&format!("\n## {problem:?}\n"))
 }

@@ -2,6 +2,7 @@
 
 use super::Problem;
 use super::driver::{Driver, Effect, Failure};
+use super::reference::rollup::INPUT;
 use super::reference::{Aggregate, Found, Key, MINUTE, RAW, Read, SCRAPE, SECOND, Series, Settings, WINDOW};
 use crate::network::Machine;
 use database::{Reader, Scan};
@@ -46,7 +47,7 @@ fn scan(reader: &Reader) -> Result<Found, database::Error> {
 }
 
 /// Treats an answer that warns of missing data as a failure.
-fn complete(found: Found, warnings: &[String]) -> Result<Found, database::Error> {
+pub(super) fn complete(found: Found, warnings: &[String]) -> Result<Found, database::Error> {
     warnings.first().map_or(Ok(found), |warning| Err(database::Error::Conflict(warning.clone())))
 }
 
@@ -107,7 +108,7 @@ impl Driver {
         if self.model(ns).settings.iter().any(|settings| !settings.tiers.is_empty()) {
             self.read_summaries(ns)?;
         }
-        Ok(())
+        self.read_rollups(ns)
     }
 
     fn read_summaries(&mut self, ns: &str) -> Result<(), Failure> {
@@ -171,6 +172,7 @@ impl Driver {
         ns: &str,
         Query { aggregate, metric, from, is_summed, is_cached }: Query,
     ) -> Result<(), Failure> {
+        let before = self.model(ns).settings.clone();
         let began = self.now();
         let steps = TimeRange::new(from / WINDOW * WINDOW, began / WINDOW * WINDOW + WINDOW);
         let outer = if is_summed { "sum" } else { "" };
@@ -182,13 +184,21 @@ impl Driver {
             let points = matrix.iter().flat_map(|(labels, points)| {
                 points.floats().map(|(time, value)| ((series_of(labels, metric), time), value))
             });
-            complete(points.collect(), &answer.warnings)
+            let (unanswered, others): (Vec<_>, Vec<_>) =
+                answer.warnings.into_iter().partition(|text| text.contains("the rollup `m "));
+            Ok((complete(points.collect(), &others)?, unanswered.len()))
         };
         let name = ns.to_owned();
-        let found = self.call(self.node, async move |server| server.read(&name, work).await)?;
+        let (mut found, warnings) =
+            self.call(self.node, async move |server| server.read(&name, work).await)?;
+        let is_unanswered =
+            (metric == INPUT).then(|| self.check_unanswered(ns, &before, steps, &mut found, warnings, began));
         let group = |(series, time): Key| {
             let point = if is_summed { Series { metric, id: 0, replica: None } } else { series };
-            (series.metric == metric && steps.contains(time)).then_some((point, time))
+            (series.metric == metric
+                && steps.contains(time)
+                && !is_unanswered.as_ref().is_some_and(|overlaps| overlaps(time)))
+            .then_some((point, time))
         };
         let read = self.circumstances(began);
         self.model(ns).age(read.ended);

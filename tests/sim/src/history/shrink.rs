@@ -4,21 +4,22 @@ use super::script::{Cluster, Script, Step};
 use crate::Report;
 use crate::suite::guard;
 
-/// Returns the names and messages of the problems that a script shows. The one that ends it comes last.
-pub(super) fn failures(script: &Script) -> Vec<(String, String)> {
-    let Report { findings, violation, .. } = guard(0, || super::run(script, false));
-    let other = violation.filter(|_| findings.iter().all(|one| super::is_known(one.problem)));
-    let findings = findings.into_iter().map(|one| (format!("{:?}", one.problem), one.message));
-    findings.chain(other.map(|one| (format!("{:?}", one.check), one.message))).collect()
+/// Returns the name and the message of the failure that a script shows.
+fn failure(script: &Script) -> Option<(String, String)> {
+    let Report { problem, violation, .. } = guard(0, || super::run(script, false));
+    let violation = violation?;
+    Some((
+        problem.map_or(format!("{:?}", violation.check), |problem| format!("{problem:?}")),
+        violation.to_string(),
+    ))
 }
 
-/// Shrinks a script that shows the named problem, or else its last one. Also returns the description of the failure.
-pub fn shrink(script: Script, problem: Option<&str>) -> Option<(Script, String)> {
-    let (name, _) =
-        failures(&script).into_iter().rfind(|(name, _)| problem.is_none_or(|problem| problem == name))?;
-    let message = |script: &Script| Some(failures(script).into_iter().find(|(other, _)| *other == name)?.1);
+/// Shrinks a script that fails. Also returns the description of the failure.
+pub fn shrink(script: Script) -> Option<(Script, String)> {
+    let (name, _) = failure(&script)?;
+    let message = |script: &Script| Some(failure(script).filter(|(other, _)| *other == name)?.1);
     let script = reduce(script, |script| message(script).is_some());
-    let message = format!("{name}: {}", message(&script)?);
+    let message = message(&script)?;
     Some((script, message))
 }
 

@@ -1,7 +1,5 @@
-//! Runs generated histories, saved scripts and the known failures.
+//! Runs generated histories and saved scripts.
 
-use super::problem::KNOWN_FAILURES;
-use super::shrink::failures;
 use super::*;
 use crate::suite::{describe, run_all};
 use crate::tests::setting;
@@ -43,8 +41,7 @@ fn histories_keep_the_promises_and_use_every_operation() {
         println!("seeds {seeds:?}");
         let tally = run_all(seeds.clone(), 2, false, || ());
         if let Some(failure) = tally.failures.first() {
-            let (script, message) =
-                shrink(generate(failure.seed), None).expect("the failure is not repeatable");
+            let (script, message) = shrink(generate(failure.seed)).expect("the failure is not repeatable");
             panic!("{}\n# {message}\n{script}\n{tally}", describe(failure));
         }
         println!("{tally}");
@@ -66,22 +63,10 @@ fn a_seed_and_its_printed_script_give_the_same_trace() {
 #[test]
 fn saved_scripts_pass() {
     let files = folder().read_dir().unwrap().map(|entry| entry.unwrap().file_name());
-    for file in files.filter(|file| file != "known-failures.txt") {
+    for file in files {
         if let Some(violation) = run(&saved(&file), false).violation {
             panic!("{}: {violation}", file.display());
         }
-    }
-}
-
-#[test]
-fn known_failures_still_fail() {
-    for section in KNOWN_FAILURES.split("\n## ").skip(1) {
-        let (name, script) = section.split_once('\n').unwrap();
-        let shows = |script| failures(&script).iter().any(|(problem, _)| problem == name);
-        assert!(
-            variants(script.parse().unwrap()).any(shows),
-            "{name} is fixed: move its script to a file of its own"
-        );
     }
 }
 
@@ -93,7 +78,7 @@ fn shrinking_keeps_only_the_steps_that_cause_the_failure() {
     let script =
         format!("Cluster nodes=3 seed=1\nSet ns=a to=\n{write}Flush\nSkip time=1d\n{delete}Backup\n");
     cluster_core::faults::plant(Some(cluster_core::faults::Mistake::PreviewOneSeries));
-    let (shrunk, _) = shrink(script.parse().unwrap(), None).unwrap();
+    let (shrunk, _) = shrink(script.parse().unwrap()).unwrap();
     assert_eq!(shrunk.to_string(), format!("Cluster nodes=1 seed=1\n{write}{delete}"));
 }
 

@@ -104,8 +104,10 @@ impl Driver {
         }
         let Ok(rejected) = *outcome else { return self.count_if(true, Effect::FailedWrite) };
         let horizon = self.tenant(ns).horizon_max;
-        let may_reject = |time: i64| time <= horizon || all.iter().any(|one| one.may_reject(now - time));
-        let most = rows.iter().filter(|((_, time), _)| may_reject(*time)).count();
+        let may_reject = |key @ (_, time): Key| {
+            time <= horizon || all.iter().any(|one| one.may_reject(now - time) || one.may_be_closed(key, now))
+        };
+        let most = rows.iter().filter(|(key, _)| may_reject(*key)).count();
         self.expect(rejected <= most, Problem::ValidSampleRejected, || {
             format!("{rejected} samples in `{ns}`, at most {most} may be")
         });
@@ -118,7 +120,7 @@ impl Driver {
                 continue;
             };
             let is_of_pair = series.replica != sent.replica;
-            if may_reject(time) && (rejected > 0 || is_of_pair) || is_of_pair && !is_calm {
+            if may_reject((sent, time)) && (rejected > 0 || is_of_pair) || is_of_pair && !is_calm {
                 continue;
             }
             let (since, problem) = match (is_of_pair, sent.metric) {

@@ -28,6 +28,13 @@ fn a_namespace_is_downsampled() {
 }
 
 #[test]
+fn rollup_is_previewed_and_set() {
+    let mut terminal = Terminal::new();
+    terminal.check("sarsen server", "");
+    terminal.run(Page::open("docs/operate/rollups.md").rest());
+}
+
+#[test]
 fn series_are_counted_and_deleted() {
     let (mut terminal, mut page) = (Terminal::new(), Page::open("docs/operate/deletion.md"));
     terminal.run(page.through("sarsen server"));

@@ -8,6 +8,7 @@ import { link } from "../../lib/route";
 import { Card } from "../../parts/Card";
 import { Pending, Warnings } from "../../parts/Notice";
 import { type Column, Table } from "../../parts/Table";
+import { RollupSuggestions } from "./Rollups";
 
 function figure<Row>(title: string, order: (row: Row) => number, print = count): Column<Row> {
   return { title, numeric: true, order, cell: (row) => print(order(row)) };
@@ -55,7 +56,7 @@ export function Costs({ costs }: { costs: Loaded<Answer<NamespaceUsage[]>> }) {
 export function MetricCosts({ name }: { name: string }) {
   const usage = useLoad((signal) => api.usage(name, signal), [name]);
   if (!usage.data) return <Pending of={usage} />;
-  const { metrics, labels, unread } = usage.data.data;
+  const { metrics, labels, unread, rollups } = usage.data.data;
   return (
     <>
       <Warnings of={usage.data} />
@@ -75,7 +76,8 @@ export function MetricCosts({ name }: { name: string }) {
           columns={[named("Label"), SERIES, figure("Values", (row) => row.values), SIZE, QUERY_TIME]}
         />
       </Card>
-      {unread && (
+      {rollups.length > 0 && <RollupSuggestions name={name} suggestions={rollups} />}
+{unread && (
         <Card
           title={`Unread metrics of ${name}`}
           aside={

@@ -12,11 +12,12 @@ import { Dialog } from "../../parts/Dialog";
 import { Failure, Notice, Pending } from "../../parts/Notice";
 import { Table } from "../../parts/Table";
 import { IsAdmin } from "../../shell/user";
+import { RolledUpTimes, RollupEffects } from "./Rollups";
 
 const CONSISTENCIES = { one: "one copy", majority: "a majority", all: "all copies" };
 const DURABILITIES = { fsync: "after fsync", interval: "immediately; a power failure can lose 200 ms" };
 
-type Setting = Exclude<keyof Namespace, "name" | "elected" | "downsampled_until">;
+type Setting = Exclude<keyof Namespace, "name" | "elected" | "downsampled_until" | "rolled_up">;
 
 export function Settings({ namespace, onApplied }: { namespace: Namespace; onApplied: () => void }) {
   // Send only the edited settings, so that concurrent changes to other settings are kept.
@@ -64,7 +65,8 @@ export function Settings({ namespace, onApplied }: { namespace: Namespace; onApp
           {text("dedup_interval", "Deduplication interval")}
           {text("downsample", "Downsampling", "off, or 5m:1y,1h:5y")}
           {text("retention_rules", "Series that expire sooner", 'off. Example: {env="dev"}:7d', "textarea")}
-          {text(
+          {text("rollups", "Rollups", "off. Example: [{metrics: http_.*, without: [pod], keep_raw: 2d}]", "textarea")}
+{text(
             "write_relabel_configs",
             "Relabelling rules",
             "off. Example: [{action: labeldrop, regex: pod}]",
@@ -84,7 +86,8 @@ export function Settings({ namespace, onApplied }: { namespace: Namespace; onApp
           )}
         </fieldset>
       </form>
-      {deleting && <Delete name={namespace.name} onClose={() => setDeleting(false)} onDeleted={onApplied} />}
+      {namespace.rolled_up && <RolledUpTimes times={namespace.rolled_up} />}
+{deleting && <Delete name={namespace.name} onClose={() => setDeleting(false)} onDeleted={onApplied} />}
       {reviewing && (
         <Review name={namespace.name} edits={edits} onClose={() => setReviewing(false)} onApplied={finish} />
       )}
@@ -101,7 +104,7 @@ export function Review(props: {
   const { name, edits } = props;
   const preview = useLoad(() => api.applyNamespace(name, edits, true), [name, edits]);
   const action = useAction(props.onApplied);
-  const { changes, created, hides, removes, summaries, relabeling } = preview.data ?? {};
+  const { changes, created, hides, removes, summaries, relabeling, rollups } = preview.data ?? {};
   const apply = (
     <button
       class="primary"
@@ -127,7 +130,8 @@ export function Review(props: {
         />
       )}
       {relabeling && <Relabeling {...relabeling} />}
-      {summaries?.map((tier) => (
+      {rollups && <RollupEffects previews={rollups} />}
+{summaries?.map((tier) => (
         <small>
           {tier.period} of {tier.resolution} summaries will take about {bytes(tier.bytes)} on this node.
         </small>
@@ -139,7 +143,7 @@ export function Review(props: {
             title={
               hides.is_downsampled
                 ? "Summaries will replace older samples."
-                : "Older samples are hidden immediately."
+                : hides.is_rolled_up ? "Rollups will replace older raw samples." : "Older samples are hidden immediately."
             }
           >
             The cluster has {one.is_estimate && "about "}

@@ -1,4 +1,4 @@
-//! Compares answers with the model. A broken promise is withdrawn, so that a history can continue after a known failure.
+//! Compares answers with the model.
 
 use super::{Fate, HOUR, Key, Namespace, Promise, RAW, SCRAPE, Series};
 use crate::history::{Finding, Problem};
@@ -73,7 +73,7 @@ impl Namespace {
         }
         let before = self.clone();
         self.revise(|key @ (series, time), promise| {
-            if before.owed(key, read).is_none() || !promise.forms.contains_key(&RAW) {
+            if series.is_shadow() || before.owed(key, read).is_none() || !promise.forms.contains_key(&RAW) {
                 return true;
             }
             let is_of_pair = promise.is_of_pair();
@@ -141,9 +141,9 @@ impl Namespace {
                     value > aggregate.of(allowed().map(|values| *values.end())),
                 ),
             };
-            let is_specific = |problem: &Problem| (crate::history::is_known(*problem), *problem);
+
             let problem = match (lacks, exceeds) {
-                (true, _) => owed().map(|(_, promise)| promise.problem).max_by_key(is_specific),
+                (true, _) => owed().map(|(_, promise)| promise.problem).max(),
                 (_, true) => keys.iter().find_map(|key| self.forbidden(*key, read)),
                 _ => continue,
             };

@@ -7,6 +7,7 @@
 
 mod answers;
 mod namespace;
+pub mod rollup;
 mod settings;
 
 pub use answers::{Aggregate, Found, Read, WINDOW};

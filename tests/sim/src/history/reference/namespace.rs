@@ -1,7 +1,8 @@
 //! The samples of one namespace, and the effect of each operation on them.
 
+use super::rollup::{INPUT, INTERVAL_MAX};
 use super::{Key, SCRAPE, Series, Settings, WINDOW};
-use crate::history::{Problem, is_known};
+use crate::history::Problem;
 use crate::program::server::GRACE_MS;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -24,8 +25,8 @@ pub struct Sample {
     /// The least and the greatest value that was sent.
     pub values: RangeInclusive<u32>,
     /// The last times at which a write and a deletion of the sample were running.
-    sent_at: i64,
-    deleted_at: i64,
+    pub(super) sent_at: i64,
+    pub(super) deleted_at: i64,
 }
 
 #[derive(Clone, Debug)]
@@ -60,9 +61,9 @@ impl Promise {
         self.forms.keys().any(|resolution| settings.shows(key, *resolution, now))
     }
 
-    /// Names the operation that has to keep the sample, unless a known failure may have lost it already.
+    /// Names the operation that has to keep the sample.
     pub fn blame(&mut self, problem: Problem) {
-        if !is_known(self.problem) && !self.is_of_pair() {
+        if !self.is_of_pair() {
             self.problem = problem;
         }
     }
@@ -121,6 +122,7 @@ impl Namespace {
 
     /// Gives up the forms that have been hidden for the grace period.
     pub fn age(&mut self, now: i64) {
+        self.roll_up(false, now);
         let Some(settings) = self.settings.last().cloned() else { return };
         self.revise(|key, promise| {
             promise.forms.retain(|resolution, visible_at| {
@@ -168,12 +170,23 @@ impl Namespace {
     /// Records a deletion that ran `during` some time. Behind the horizon it may take whole intervals.
     pub fn delete(
         &mut self,
-        matches: impl Fn(Series) -> bool,
+        is_selected: impl Fn(Series) -> bool,
+        splits_groups: bool,
         range: RangeInclusive<i64>,
         during: RangeInclusive<i64>,
     ) {
+        let is_input = |series: Series| is_selected(Series { metric: INPUT, ..series });
+        let matches = |series: Series| {
+            if series.is_shadow() { !splits_groups && is_input(series) } else { is_selected(series) }
+        };
+        // A rollup that was committed meanwhile may have followed the deletion.
+        self.revise(|(series, _), promise| {
+            !series.is_shadow() || !is_input(series) || promise.since < *during.start()
+        });
         self.revise(|(series, time), promise| {
-            let reach = if promise.is_of_pair() {
+            let reach = if series.is_shadow() {
+                WINDOW + INTERVAL_MAX
+            } else if promise.is_of_pair() {
                 SCRAPE
             } else if promise.forms.contains_key(&RAW) {
                 0
@@ -217,6 +230,7 @@ impl Namespace {
     /// Returns the content of a backup that `began` at some time and ends now.
     pub fn backup(&self, began: i64, now: i64) -> Namespace {
         let mut saved = self.clone();
+        saved.roll_up(false, now);
         saved.purge(now, |_| true);
         saved.revise(|_, promise| promise.since < began && !promise.is_of_pair());
         saved
@@ -234,7 +248,9 @@ impl Namespace {
     pub fn fits(&self, saved: &Namespace) -> bool {
         self.settings.last().is_some_and(|own| {
             own.series_max.is_none()
-                && saved.settings.iter().all(|one| one.is_like(own) && one.horizon <= own.horizon)
+                && saved.settings.iter().all(|one| {
+                    one.is_like(own) && one.horizon <= own.horizon && one.rolled_up == own.rolled_up
+                })
         })
     }
 
@@ -310,10 +326,10 @@ impl Namespace {
     pub fn measure(&mut self, matches: impl Fn(Key) -> bool, began: i64, now: i64) -> Amount {
         self.age(now);
         let mut amount = Amount::default();
-        for (key, sample) in self.samples.iter().filter(|(key, _)| matches(**key)) {
+        for (key, sample) in self.samples.iter().filter(|(key, _)| !key.0.is_shadow() && matches(**key)) {
             amount.most += u64::from(!matches!(sample.fate, Fate::Gone(_)));
             match self.promise(*key).filter(|promise| promise.since < began) {
-                Some(promise) if is_known(promise.problem) || promise.is_of_pair() => {}
+                Some(promise) if promise.is_of_pair() => {}
                 Some(promise) if !promise.forms.contains_key(&RAW) => amount.summarized += 1,
                 Some(_) if self.settings.iter().all(|one| one.shows(*key, RAW, now)) => amount.visible += 1,
                 Some(_) => amount.hidden += 1,

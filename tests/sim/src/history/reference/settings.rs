@@ -2,6 +2,7 @@
 
 use super::{DAY, HOUR, Key, MINUTE, RAW, Series};
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 const FOREVER: i64 = 100_000 * DAY;
 /// Time around the end of a retention in which a sample may be visible or hidden. Clocks jump by up to an hour.
@@ -16,6 +17,11 @@ pub struct Settings {
     pub tiers: BTreeMap<i64, i64>,
     /// The time up to which summaries replace the samples. The database chooses when it moves.
     pub horizon: i64,
+    /// The rollup rule of `m`, and its `keep_raw`.
+    rollup: Option<[serde_json::Value; 2]>,
+    pub keep_raw: i64,
+    /// The times that rollups have replaced. The database chooses when they grow.
+    pub rolled_up: Vec<RangeInclusive<i64>>,
     pub has_pairs: bool,
     pub has_rules: bool,
     /// Whether relabelling drops the id 1, and whether it turns the id 2 of `m` into 3.
@@ -37,10 +43,11 @@ fn duration(text: &str) -> i64 {
 
 impl Settings {
     /// The settings that the model knows.
-    pub const NAMES: [&str; 8] = [
+    pub const NAMES: [&str; 9] = [
         "retention",
         "retention_rules",
         "downsample",
+        "rollups",
         "ha_replica_label",
         "write_relabel_configs",
         "series_max",
@@ -54,6 +61,9 @@ impl Settings {
             selector_retention: FOREVER,
             tiers: BTreeMap::new(),
             horizon: horizon.unwrap_or(i64::MIN),
+            rollup: None,
+            keep_raw: FOREVER,
+            rolled_up: Vec::new(),
             has_pairs: false,
             has_rules,
             drops: false,
@@ -76,6 +86,11 @@ impl Settings {
                 "downsample" => {
                     self.tiers = pairs().map(|(step, kept)| (duration(step), duration(kept))).collect()
                 }
+                "rollups" => {
+                    let rule = &serde_json::from_str::<serde_json::Value>(text).unwrap_or_default()[0];
+                    self.rollup = rule.is_object().then(|| [rule["by"].clone(), rule["interval"].clone()]);
+                    self.keep_raw = rule["keep_raw"].as_str().map_or(FOREVER, duration);
+                }
                 "ha_replica_label" => self.has_pairs = text != "off",
                 "write_relabel_configs" => {
                     self.drops = text.contains("drop");
@@ -91,9 +106,15 @@ impl Settings {
         self
     }
 
-    /// Returns whether the settings are equal, apart from the horizon and the rules.
+    /// Returns whether the settings are equal, apart from the horizons and the rules.
     pub fn is_like(&self, other: &Settings) -> bool {
-        *other == Settings { horizon: other.horizon, has_rules: other.has_rules, ..self.clone() }
+        *other
+            == Settings {
+                horizon: other.horizon,
+                rolled_up: other.rolled_up.clone(),
+                has_rules: other.has_rules,
+                ..self.clone()
+            }
     }
 
     /// Returns the series that stores a sender's series, unless it is dropped.
@@ -104,6 +125,16 @@ impl Settings {
             id,
             replica: replica.filter(|_| !self.has_pairs),
         })
+    }
+
+    pub fn is_rolled_up(&self, time: i64) -> bool {
+        self.rolled_up.iter().any(|times| times.contains(&time))
+    }
+
+    /// Returns whether a rollup may reject a sample.
+    pub fn may_be_closed(&self, (series, time): Key, now: i64) -> bool {
+        series.metric == super::rollup::INPUT
+            && (now - time > self.keep_raw - MARGIN || self.is_rolled_up(time))
     }
 
     /// Returns whether a sample of this age may be rejected.
@@ -119,7 +150,11 @@ impl Settings {
             (_, true) => return None,
             (_, false) => *self.tiers.get(&resolution)?,
         };
-        Some(lifetime.min(if series.id == 0 { self.selector_retention } else { FOREVER }))
+        Some(lifetime.min(if series.id == 0 && !series.is_shadow() {
+            self.selector_retention
+        } else {
+            FOREVER
+        }))
     }
 
     /// Returns whether a sample that is stored at this resolution is certainly visible.

@@ -1,0 +1,421 @@
+//! One change of a namespace's rollups, under one state of the control plane.
+//!
+//! ```text
+//! find the first day with raw samples ─► compute ─► compare with the stored groups ─► equal: move the horizon
+//!                                           ▲                 │ missing rows: write them
+//!                                           └─────────────────┘ other rows: delete the metric's groups of that day
+//! ```
+//!
+//! Writes of that day have been refused for a grace period, so the second comparison normally succeeds.
+
+use crate::Error;
+use crate::lifecycle::Retention;
+use crate::namespace::config::LIFETIMES;
+use crate::namespace::{Namespace, Snapshot};
+use crate::read::{Reader, Scan};
+use crate::resources::{Purpose, Scope};
+use crate::write::{Origin, Ticket};
+use cluster_core::details::DetailsPatch;
+use cluster_core::faults::{Mistake, planted};
+use cluster_core::quorum::Consistency;
+use cluster_core::rollups::Times;
+use common::time::print_rfc3339;
+use model::downsample::{DAY_MS, TIMES, floor_day};
+use model::labels::METRIC_NAME;
+use model::rollup::{PREDECESSOR_MS, Rollup, Rule, whole_days};
+use model::time::without;
+use model::{
+    Batch, Deletion, Labels, Matcher, Reservation, Samples, Share, Sink, Source, TimeRange, merge, namespace,
+};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Number of comparisons of one day before its step fails.
+const PASSES_MAX: usize = 3;
+/// Size at which a batch of rows is written.
+const BATCH_BYTES: usize = 1 << 20;
+
+pub(super) struct Step {
+    retention: Arc<Retention>,
+    snapshot: Arc<Snapshot>,
+    namespace: Arc<Namespace>,
+    ticket: Ticket,
+    /// The time at which all reads apply the retentions.
+    now_ms: i64,
+}
+
+/// The result of comparing computed rows with the stored ones.
+#[derive(Default)]
+struct Comparison {
+    /// The timestamp of the first computed row.
+    first: Option<i64>,
+    /// The computed rows that are not stored.
+    missing: Vec<Batch>,
+    /// Whether a stored row is not among the computed ones.
+    has_others: bool,
+    _memory: Option<Reservation>,
+}
+
+/// Returns the rows of `computed` that are not `stored`, or `None` if `stored` has other rows.
+fn missing_rows(computed: &Samples, stored: &Samples) -> Option<Samples> {
+    let mut missing = Samples::default();
+    let mut floats = stored.timestamps.iter().zip(&stored.values).peekable();
+    for (time, value) in computed.timestamps.iter().zip(&computed.values) {
+        if floats.next_if(|known| known.0 == time && known.1.to_bits() == value.to_bits()).is_none() {
+            merge::push_float(&mut missing, *time, *value, 0);
+        }
+    }
+    let mut histograms = stored.histograms.iter().peekable();
+    for row in &computed.histograms {
+        if histograms.next_if(|known| known.0 == row.0 && known.2.cmp_conflict(&row.2).is_eq()).is_none() {
+            missing.histograms.push(row.clone());
+        }
+    }
+    (floats.next().is_none() && histograms.next().is_none()).then_some(missing)
+}
+
+/// Fails if a read warns that data may be missing.
+fn require_complete(warnings: &[String]) -> Result<(), Error> {
+    warnings.first().map_or(Ok(()), |warning| Err(Error::Conflict(warning.clone())))
+}
+
+fn compare(
+    reader: &Reader,
+    name: &str,
+    rule: &Rule,
+    metric: &str,
+    times: TimeRange,
+) -> Result<Comparison, Error> {
+    let mut computed: BTreeMap<Labels, Samples> = reader.roll_up(rule, metric, times)?;
+    let memory = reader
+        .account()
+        .reserve(computed.iter().map(|(labels, rows)| 2 * (labels.memory() + rows.memory()) as u64).sum())?;
+    let starts = computed.values().flat_map(|rows| {
+        rows.timestamps.first().into_iter().chain(rows.histograms.first().map(|row| &row.0))
+    });
+    let first = starts.min().copied();
+    let mut scan =
+        Scan::new(&[vec![Matcher::equal(METRIC_NAME, metric), rule.groups()]], times, usize::MAX, None);
+    let mut stored = Samples::default();
+    while let Some(labels) = scan.next(reader, &mut stored)? {
+        let Some(missing) = computed.get(&labels).and_then(|rows| missing_rows(rows, &stored)) else {
+            return Ok(Comparison { has_others: true, ..Comparison::default() });
+        };
+        computed.insert(labels, missing);
+    }
+    require_complete(scan.warnings())?;
+    let mut missing = Vec::<Batch>::new();
+    let mut bytes = BATCH_BYTES;
+    for (labels, rows) in computed.iter().filter(|(_, rows)| !rows.is_empty()) {
+        if bytes >= BATCH_BYTES {
+            missing.push(Batch::default());
+            bytes = 0;
+        }
+        let labels = [&namespace::prefix(name), labels.as_bytes()].concat();
+        bytes += missing
+            .last_mut()
+            .map_or(0, |batch| batch.push(reader.env.engine.key().id(&labels), &labels, rows));
+    }
+    Ok(Comparison { first, missing, has_others: false, _memory: Some(memory) })
+}
+
+/// Returns whether a smaller read may succeed.
+fn is_too_large(error: &Error) -> bool {
+    matches!(error, Error::Timeout { .. } | Error::Data(model::Error::Limit { .. }))
+}
+
+impl Step {
+    /// Fails if the lifetimes are no longer those of `planned`, or if a restore may be adding samples.
+    pub async fn begin(retention: &Arc<Retention>, planned: &Namespace) -> Result<Step, Error> {
+        retention.env.cluster.catch_up().await?;
+        let name = planned.name();
+        let ticket = retention.writes.ticket(
+            Origin::Rollup,
+            Scope {
+                namespace: name.to_owned().into(),
+                consistency: Some(Consistency::Majority),
+                ..Scope::default()
+            },
+        );
+        let snapshot = retention.catalog.snapshot();
+        let is_same = |one: &&Arc<Namespace>| {
+            one.id == planned.id
+                && one.config.differences(&planned.config).all(|setting| !LIFETIMES.contains(&setting))
+        };
+        let Some(namespace) = snapshot.get(name).filter(is_same).cloned() else {
+            return Err(Error::Conflict("the settings have changed meanwhile".to_owned()));
+        };
+        if snapshot.view.restore_of(name).is_some() {
+            return Err(Error::Conflict("a restore is running".to_owned()));
+        }
+        Ok(Step {
+            retention: retention.clone(),
+            now_ms: retention.env.clock().now().0,
+            snapshot,
+            namespace,
+            ticket,
+        })
+    }
+
+    fn name(&self) -> &str {
+        self.namespace.name()
+    }
+
+    /// Returns whether this node knows that the step cannot be committed.
+    pub fn is_outdated(&self) -> bool {
+        self.retention.env.cluster.view().fingerprint(self.name())
+            != self.snapshot.view.fingerprint(self.name())
+    }
+
+    /// Reads all acknowledged samples, in the namespace's turn at the query gate.
+    async fn read<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Reader) -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        let Retention { catalog, queries, .. } = &*self.retention;
+        let needs_all = self.namespace.config.write_consistency == Consistency::One;
+        let scope = Scope {
+            namespace: self.name().to_owned().into(),
+            consistency: Some(if needs_all { Consistency::All } else { Consistency::Majority }),
+            account: catalog.account(self.name(), Share::Queries),
+            purpose: Purpose::Rule,
+            as_of: Some(self.now_ms),
+            ..Scope::default()
+        };
+        let account = scope.account.clone();
+        let work = |reader: &Reader| {
+            let outcome = work(reader);
+            reader.forget_reads();
+            outcome
+        };
+        // Work that has missed its deadline would otherwise go on.
+        queries.run(scope, work).await.inspect_err(|_| account.cancel())
+    }
+
+    /// Returns the metrics that may have samples of `selectors` in `range`.
+    async fn metrics(&self, selectors: Vec<Vec<Matcher>>, range: TimeRange) -> Result<Vec<String>, Error> {
+        self.read(move |reader| {
+            let query = model::LabelQuery { limit: None, ..reader.lookup(selectors, range, 0) };
+            let found = reader.source.label_values(METRIC_NAME, &query)?;
+            require_complete(&found.warnings).map(|()| found.items)
+        })
+        .await
+    }
+
+    /// Returns the first day of `range`, or the part of it, that may have samples of `selectors` or follow one `within_ms`.
+    async fn first_day(
+        &self,
+        selectors: &[Vec<Matcher>],
+        range: TimeRange,
+        within_ms: i64,
+    ) -> Result<Option<TimeRange>, Error> {
+        let mut pending = Vec::from_iter((range.min <= range.max).then_some(range));
+        while let Some(range) = pending.pop() {
+            if self
+                .metrics(selectors.to_vec(), TimeRange::new(range.min.0 - within_ms, range.max.0))
+                .await?
+                .is_empty()
+            {
+                continue;
+            }
+            let [first, last] = [range.min.0, range.max.0].map(|time| floor_day(time - 1));
+            if first == last {
+                return Ok(Some(range));
+            }
+            let middle = floor_day(first.midpoint(last)) + DAY_MS;
+            pending.extend([TimeRange::new(middle + 1, range.max.0), TimeRange::new(range.min.0, middle)]);
+        }
+        Ok(None)
+    }
+
+    /// Rolls up the first day that has raw samples up to `due`. Returns false if there is none.
+    pub async fn advance(&self, rule: &Arc<Rule>, due: i64) -> Result<bool, Error> {
+        let recorded = self.namespace.config.rolled_up.iter().find(|one| one.rule.id == rule.id);
+        let replaced = recorded.map(|one| one.times.clone()).unwrap_or_default();
+        let first = self.namespace.lifetimes(Some(self.now_ms)).first_for_rollups(rule);
+        let open = Some(TimeRange::new(first, due)).filter(|open| open.min <= open.max);
+        // An earlier attempt may have left groups, and a sample counts until the end of the lookback.
+        let selectors = [rule.inputs(), vec![rule.groups()]];
+        let lookback_ms = self.retention.env.settings().query.lookback_ms;
+        for gap in without(open, replaced.iter().copied()) {
+            let mut rest = gap;
+            while let Some(day) = self.first_day(&selectors, rest, lookback_ms).await? {
+                rest.min.0 = day.max.0 + 1;
+                let Some(first_row) = self.verify(rule, &selectors, day, lookback_ms).await? else {
+                    continue;
+                };
+                let continues = replaced.iter().any(|times| times.max.0 + 1 == gap.min.0);
+                let times = TimeRange::new(
+                    if continues { gap.min.0 } else { rule.floor(first_row - 1) + 1 },
+                    day.max.0,
+                );
+                self.record(rule, Times::from_iter([times])).await?;
+                tracing::info!(
+                    namespace = self.name(),
+                    rule = rule.to_string(),
+                    until = print_rfc3339(times.max.0),
+                    "a rollup has replaced raw samples"
+                );
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Makes the stored groups of `day` equal to those of its raw samples. Returns the time of their first row.
+    async fn verify(
+        &self,
+        rule: &Arc<Rule>,
+        selectors: &[Vec<Matcher>],
+        day: TimeRange,
+        lookback_ms: i64,
+    ) -> Result<Option<i64>, Error> {
+        for _ in 0..PASSES_MAX {
+            let mut first = None;
+            let mut is_verified = true;
+            for metric in
+                self.metrics(selectors.to_vec(), TimeRange::new(day.min.0 - lookback_ms, day.max.0)).await?
+            {
+                let mut pending = vec![day];
+                while let Some(times) = pending.pop() {
+                    let inputs = (self.name().to_owned(), rule.clone(), metric.clone());
+                    let intervals = (times.max.0 - times.min.0 + 1) / rule.interval.ms();
+                    let comparison = match self
+                        .read(move |reader| compare(reader, &inputs.0, &inputs.1, &inputs.2, times))
+                        .await
+                    {
+                        Err(error) if intervals > 1 && is_too_large(&error) => {
+                            let middle = times.min.0 + intervals / 2 * rule.interval.ms();
+                            pending.extend([
+                                TimeRange::new(middle, times.max.0),
+                                TimeRange::new(times.min.0, middle - 1),
+                            ]);
+                            continue;
+                        }
+                        comparison => comparison?,
+                    };
+                    if comparison.has_others {
+                        // A greater value would win over a corrected one. The deletion outdates this step.
+                        self.delete(vec![Matcher::equal(METRIC_NAME, &metric), rule.groups()], day).await?;
+                        return Err(Error::Conflict(format!(
+                            "the raw samples of {metric} have changed during their rollup"
+                        )));
+                    }
+                    first = first.into_iter().chain(comparison.first).min();
+                    if !planted(Mistake::RecordUnwrittenRollup) {
+                        is_verified &= comparison.missing.is_empty();
+                        self.write(&comparison.missing).await?;
+                    }
+                }
+            }
+            if is_verified {
+                return Ok(first);
+            }
+        }
+        Err(Error::Conflict(format!(
+            "the groups of `{rule}` up to {} keep changing",
+            print_rfc3339(day.max.0)
+        )))
+    }
+
+    async fn write(&self, batches: &[Batch]) -> Result<(), Error> {
+        for batch in batches {
+            // Another node may have finished this day, and deleted the raw samples that the rows were computed from.
+            if self.is_outdated() {
+                return Err(Error::Conflict("the namespace has changed during its rollup".to_owned()));
+            }
+            let stored = self.retention.writes.write_batch(&self.ticket, batch).await?;
+            if let Some(problem) = stored.problems.messages().first() {
+                return Err(Error::Conflict(format!("groups are rejected: {}", problem.message)));
+            }
+        }
+        Ok(())
+    }
+
+    async fn record(&self, rule: &Rule, times: Times) -> Result<(), Error> {
+        let rollups = [(rule.definition.clone(), times)].into();
+        let patch = DetailsPatch { namespace: self.name().to_owned(), rollups, ..DetailsPatch::default() };
+        Ok(self.retention.env.cluster.patch_if_unchanged(&self.snapshot.view, patch).await?)
+    }
+
+    async fn delete(&self, selector: Vec<Matcher>, range: TimeRange) -> Result<(), Error> {
+        let deletion =
+            Deletion { number: 0, selectors: vec![namespace::confine(self.name(), &selector)], range };
+        Ok(self
+            .retention
+            .env
+            .cluster
+            .delete_if_unchanged(&self.snapshot.view, self.name(), &deletion)
+            .await?)
+    }
+
+    /// Deletes the samples of `selector` in `range`, but no summary that also covers other times. Returns whether there
+    /// were any.
+    async fn delete_within(&self, selector: Vec<Matcher>, range: TimeRange) -> Result<bool, Error> {
+        let horizon = self.namespace.horizon.unwrap_or(i64::MIN);
+        let days = whole_days(range);
+        let mut rest = TimeRange {
+            min: if range.min.0 <= horizon { days.min } else { range.min },
+            max: if range.max.0 <= horizon { days.max } else { range.max },
+        };
+        while let Some(day) = self.first_day(std::slice::from_ref(&selector), rest, 0).await? {
+            let selectors = [selector.clone()];
+            // The index may list series without such samples.
+            let has_samples = move |reader: &Reader| {
+                let mut shards =
+                    (0..reader.env.cluster.view().shards()).map(|shard| model::Shard(shard as u16));
+                shards.try_fold(false, |is_found, shard| {
+                    let mut scan =
+                        Scan::new(&selectors, day, usize::MAX, Some([shard].into_iter().collect()));
+                    Ok(is_found || scan.next(reader, &mut Samples::default())?.is_some())
+                })
+            };
+            if self.read(has_samples).await? {
+                return self
+                    .delete(selector, rest.intersection(TimeRange::new(day.min.0, i64::MAX)))
+                    .await
+                    .map(|()| true);
+            }
+            rest.min.0 = day.max.0 + 1;
+        }
+        Ok(false)
+    }
+
+    /// Removes one thing that is no longer needed: replaced raw samples, unverified groups of a former rule, or a former
+    /// rule whose groups are gone. Returns false if there is none.
+    pub async fn clean_up(&self, is_purge: bool) -> Result<bool, Error> {
+        let config = &self.namespace.config;
+        for rollup @ Rollup { rule, times } in config.rolled_up.iter() {
+            for range in rollup.obsolete() {
+                if self.delete_within(rule.inputs(), range).await? {
+                    return Ok(true);
+                }
+            }
+            if config.has_rollup_rule(rule) {
+                continue;
+            }
+            for range in without([TIMES], times.iter().copied()) {
+                if self.delete_within(vec![rule.groups()], range).await? {
+                    return Ok(true);
+                }
+            }
+            let is_expired = rollup.horizon()
+                < Some(
+                    self.namespace
+                        .lifetimes(Some(self.now_ms))
+                        .oldest
+                        .saturating_sub(DAY_MS + PREDECESSOR_MS),
+                );
+            // Groups that a change of the settings hides can come back during the grace period.
+            let is_settled =
+                self.snapshot.view.details.round.as_ref().is_some_and(|round| !round.is_waiting(self.name()));
+            if (is_expired || is_purge)
+                && is_settled
+                && self.metrics(vec![vec![rule.groups()]], TIMES).await?.is_empty()
+            {
+                return self.record(rule, Times::default()).await.map(|()| true);
+            }
+        }
+        Ok(false)
+    }
+}

@@ -1,0 +1,172 @@
+//! Keeps writes out of the time that rollups replace, and takes over the rollups of an export.
+
+use super::{Origin, Pipeline};
+use crate::Error;
+use crate::namespace::Namespace;
+use crate::namespace::rollups::{DESCRIPTION, from_description};
+use crate::read::{Reader, Scan};
+use crate::resources::{Purpose, Scope};
+use cluster_core::details::DetailsPatch;
+use cluster_core::quorum::Consistency;
+use cluster_core::state::ROLLUPS;
+use common::time::print_rfc3339;
+use ingest::pairs::labels_of;
+use ingest::{Limits, Problems, Reason, filter};
+use model::rollup::{RULE, Rollup, Rule};
+use model::time::without;
+use model::{Batch, Labels, Matcher, RejectReason, Samples, Share, TimeRange};
+use std::sync::Arc;
+
+impl Pipeline {
+    /// Returns the times in which each rule accepts no raw samples.
+    fn closed_times<'a>(&self, origin: Origin, namespace: &'a Namespace) -> Vec<(&'a Rule, TimeRange)> {
+        let view = self.env.cluster.view();
+        let mut closed = Vec::new();
+        for setting in &namespace.config.rollups {
+            let Some(keep_raw_ms) = setting.keep_raw_ms else { continue };
+            // The horizon may move to its due time at any moment, even if this node's clock is not confirmed.
+            let due = view
+                .details
+                .round
+                .as_ref()
+                .and_then(|round| setting.due(round.expired_at(namespace.name())?));
+            let oldest = self.env.clock().bounds(Some(keep_raw_ms), 0).0;
+            closed.push((
+                &*setting.rule,
+                TimeRange::new(i64::MIN, due.unwrap_or(i64::MIN).max(oldest.saturating_sub(1))),
+            ));
+        }
+        for rollup in namespace.config.rolled_up.iter() {
+            // An export has the raw samples that stay as predecessors.
+            let times =
+                if origin == Origin::Import { rollup.obsolete().collect() } else { rollup.times.clone() };
+            closed.extend(times.into_iter().map(|times| (&*rollup.rule, times)));
+        }
+        closed
+    }
+
+    pub(super) fn protect_rollups(
+        &self,
+        origin: Origin,
+        namespace: &Namespace,
+        batch: &mut Batch,
+        limits: &Limits,
+        problems: &mut Problems,
+    ) {
+        if origin != Origin::Import && namespace.config.rollup_rules().next().is_none() {
+            return;
+        }
+        let closed = self.closed_times(origin, namespace);
+        let latest = closed.iter().map(|(_, times)| times.max.0).max().unwrap_or(i64::MIN);
+        let mut times = batch.timestamps.iter().chain(batch.histograms.iter().map(|row| &row.timestamp));
+        if times.all(|time| *time > latest) && !filter::may_have_label(batch, RULE) {
+            return;
+        }
+        let mut series = std::mem::take(&mut batch.series);
+        series.retain_mut(|one| {
+            let Some(labels) = labels_of(batch, one, limits) else { return true };
+            let rows = one.floats_len + one.histograms_len;
+            if let Some(id) = labels.get(RULE) {
+                let known = namespace.config.rolled_up.iter().find(|known| known.rule.id == id && origin == Origin::Import);
+                let is_replaced = |time| known.is_some_and(|known| known.overlaps(&TimeRange::new(time, time)));
+                if let rejected @ 1.. = filter::retain_rows(batch, one, is_replaced) {
+                    problems.add(Reason::InvalidLabels, rejected.into(), || {
+                        format!("the label {RULE} of {labels} is reserved for rollups; to import them, send the first lines of their export first")
+                    });
+                }
+            }
+            let name = labels.metric_name().filter(|_| labels.get(RULE).is_none());
+            for (rule, times) in closed.iter().filter(|(rule, _)| name.is_some_and(|name| rule.has_metric(name))) {
+                if let rejected @ 1.. = filter::retain_rows(batch, one, |time| !times.contains(time)) {
+                    problems.add(Reason::Rejected(RejectReason::TooOld), rejected.into(), || {
+                        let until = print_rfc3339(times.max.0);
+                        format!("out of bounds: the rollup `{rule}` takes no raw samples up to {until}, by its `keep_raw` or its horizon, for series {labels}; import history before you set the rule, or into another namespace")
+                    });
+                }
+            }
+            rows == 0 || one.floats_len + one.histograms_len > 0
+        });
+        batch.series = series;
+    }
+
+    /// Removes the series that describe rollups from `batch`. Returns the times that are not recorded yet.
+    pub(super) fn take_descriptions(
+        &self,
+        namespace: &Namespace,
+        batch: &mut Batch,
+        limits: &Limits,
+    ) -> Result<Vec<Rollup>, Error> {
+        let mut unknown = Vec::new();
+        if !filter::may_have_label(batch, DESCRIPTION) {
+            return Ok(unknown);
+        }
+        let is_description =
+            |labels: &Labels| labels.metric_name() == Some(DESCRIPTION) && labels.get(RULE).is_some();
+        for series in std::mem::take(&mut batch.series) {
+            let Some(labels) = labels_of(batch, &series, limits).filter(is_description) else {
+                batch.series.push(series);
+                continue;
+            };
+            for row in series.floats() {
+                let rollup =
+                    from_description(&labels, batch.timestamps[row], f64::from_bits(batch.values[row]));
+                let Some(Rollup { rule, times }) =
+                    rollup.filter(|one| one.horizon() <= Some(self.env.clock().now().0))
+                else {
+                    return Err(Error::Invalid(format!(
+                        "{labels} does not describe a rollup of the past; import rollups as they were exported, and without `extra_label`"
+                    )));
+                };
+                let known = namespace.config.rolled_up.iter().filter(|one| one.rule.id == rule.id);
+                let times = without(times, known.flat_map(|one| one.times.iter().copied()));
+                unknown.extend((!times.is_empty()).then_some(Rollup { rule, times }));
+            }
+        }
+        Ok(unknown)
+    }
+
+    /// Records the rollups of an import, unless they would hide samples. Returns the changed namespace.
+    pub(super) async fn adopt_rollups(
+        &self,
+        name: &str,
+        rollups: Vec<Rollup>,
+    ) -> Result<Arc<Namespace>, Error> {
+        let cluster = &self.env.cluster;
+        cluster.require_feature(ROLLUPS, "an import of rollups").await?;
+        cluster.catch_up().await?;
+        let view = cluster.view();
+        let mut patch = DetailsPatch { namespace: name.to_owned(), ..DetailsPatch::default() };
+        for Rollup { rule, times } in rollups {
+            let known = view.details.of(name).rollups.get(&rule.definition).cloned().unwrap_or_default();
+            let added = patch.rollups.entry(rule.definition.clone()).or_default();
+            *added = added.ranges().chain(times.iter().copied()).collect();
+            let scope = Scope {
+                namespace: name.to_owned().into(),
+                account: self.catalog.account(name, Share::Queries),
+                consistency: Some(Consistency::Majority),
+                purpose: Purpose::State,
+                ..Scope::default()
+            };
+            let check = move |reader: &Reader| {
+                let other_groups =
+                    [&rule.names[..], &[Matcher::not_equal(RULE, ""), Matcher::not_equal(RULE, &rule.id)]]
+                        .concat();
+                for times in without(times, known.ranges()) {
+                    let mut scan = Scan::new(&[rule.inputs(), other_groups.clone()], times, usize::MAX, None);
+                    if scan.next(reader, &mut Samples::default())?.is_some() {
+                        let [after, until] = [times.min.0 - 1, times.max.0].map(print_rfc3339);
+                        return Err(Error::Conflict(format!(
+                            "the imported rollup `{rule}` would hide the samples that its metrics have from {after} to {until}; import it into another namespace, or delete those samples"
+                        )));
+                    }
+                }
+                reader.forget_reads();
+                Ok(())
+            };
+            self.queries.run(scope, check).await?;
+        }
+        cluster.propose(cluster_core::state::Command::PatchDetails { patch }).await?;
+        cluster.catch_up().await?;
+        self.catalog.resolve(name).await
+    }
+}

@@ -1,0 +1,219 @@
+//! Rollups: aggregates across series, which replace old raw samples.
+//!
+//! ```text
+//! raw      m{job="a", pod="a-1"}, m{job="a", pod="a-2"}, …
+//! stored   m{job="a", pod="<aggregated>", __sarsen_rollup__="<id of the rule>", __sarsen_field__="increase"}, …
+//! ```
+//!
+//! Each field of a group is an ordinary series with one sample at the end of each interval, so storage, replication,
+//! retention and downsampling need to know nothing about it. `docs/decisions/0018-rollups.md` has the reasons.
+//!
+//! Invariant: within [`Rollup::times`] only the groups count, and outside of them only the raw samples.
+
+use crate::downsample::{DAY_MS, Resolution, floor_day};
+use crate::labels::{self, METRIC_NAME};
+use crate::{Labels, MatchOp, Matcher, TimeRange};
+use std::sync::Arc;
+
+/// The label of a group's series that holds [`Rule::id`].
+pub const RULE: &str = "__sarsen_rollup__";
+/// The label of a group's series that holds its [`Field`].
+pub const FIELD: &str = "__sarsen_field__";
+/// The value of a dropped label.
+pub const PLACEHOLDER: &str = "<aggregated>";
+/// The labels that no rule drops.
+pub const ALWAYS_KEPT: [&str; 5] = [METRIC_NAME, "__type__", "__unit__", "le", "quantile"];
+/// Time before an interval in which a sample's predecessor is looked for. This much raw data stays behind a horizon.
+pub const PREDECESSOR_MS: i64 = 3_600_000;
+/// Minimum step of a horizon.
+const WINDOW_MS: i64 = 2 * 3_600_000;
+
+/// An aggregate of a group in one interval.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Field {
+    /// Number of series that an instant selector returns at the end of the interval.
+    Count,
+    /// Sum of their values.
+    Sum,
+    Min,
+    Max,
+    /// Sum of the increases of the samples since their predecessors.
+    Increase,
+    /// 1 if `Sum` or `Increase` is missing, because the values cannot be added.
+    Irregular,
+}
+
+impl Field {
+    pub const ALL: [Field; 6] =
+        [Field::Count, Field::Sum, Field::Min, Field::Max, Field::Increase, Field::Irregular];
+
+    /// Returns the value of the label [`FIELD`].
+    pub fn name(self) -> &'static str {
+        ["count", "sum", "min", "max", "increase", "irregular"][self as usize]
+    }
+
+    /// Returns the field that a series stores, or `None` for a raw series.
+    pub fn of(labels: &Labels) -> Option<Field> {
+        let name = labels.get(FIELD)?;
+        Field::ALL.into_iter().find(|field| field.name() == name)
+    }
+}
+
+/// The metrics to aggregate, and how. Any change of these gives a rule with another id.
+#[derive(Debug)]
+pub struct Rule {
+    pub id: String,
+    /// The text from which the control plane and exports restore the rule.
+    pub definition: String,
+    /// The regular expression for metric names, as the user wrote it.
+    pub metrics: String,
+    /// Matchers for the metric names. They exclude those of earlier rules.
+    pub names: Vec<Matcher>,
+    pub labels: Vec<String>,
+    /// Whether `labels` are the kept ones, and not the dropped ones.
+    pub is_by: bool,
+    pub interval: Resolution,
+}
+
+impl Rule {
+    pub fn drops(&self, label: &str) -> bool {
+        let is_internal =
+            [crate::namespace::LABEL, crate::namespace::TENANT_LABEL, RULE, FIELD].contains(&label);
+        !is_internal
+            && !ALWAYS_KEPT.contains(&label)
+            && self.labels.iter().any(|one| one == label) != self.is_by
+    }
+
+    pub fn has_metric(&self, name: &str) -> bool {
+        self.names.iter().all(|matcher| matcher.matches(name))
+    }
+
+    /// Returns false if `selector` names a metric that the rule does not have.
+    pub fn may_concern(&self, selector: &[Matcher]) -> bool {
+        let mut names = selector.iter().filter(|one| one.name == METRIC_NAME && one.op == MatchOp::Equal);
+        names.all(|name| self.has_metric(&name.value))
+    }
+
+    /// Returns whether `matcher` can tell the values of a dropped label apart, and so select only a part of a group.
+    pub fn is_split_by(&self, matcher: &Matcher) -> bool {
+        let is_pattern = matcher.regex().is_some() && [".*", ".+"].contains(&&*matcher.value);
+        self.drops(&matcher.name) && !matcher.value.is_empty() && !is_pattern
+    }
+
+    /// Returns the labels of the group of a raw series.
+    pub fn group(&self, raw: &Labels) -> Labels {
+        let mut bytes = Vec::with_capacity(raw.as_bytes().len());
+        for (name, value) in raw.iter() {
+            let value = if self.drops(name) { PLACEHOLDER } else { value };
+            labels::push(&mut bytes, name.as_bytes(), value.as_bytes());
+        }
+        Labels::from_canonical(&bytes)
+    }
+
+    /// Returns the matcher for the series of the rule's groups.
+    pub fn groups(&self) -> Matcher {
+        Matcher::equal(RULE, &self.id)
+    }
+
+    /// Returns the selector for the rule's raw series.
+    pub fn inputs(&self) -> Vec<Matcher> {
+        [&self.names[..], &[raw()]].concat()
+    }
+
+    /// Rounds a time down to a possible horizon.
+    pub fn floor(&self, time: i64) -> i64 {
+        time.saturating_sub(time.rem_euclid(WINDOW_MS.max(self.interval.ms())))
+    }
+
+    /// Rounds a time up to a possible horizon.
+    pub fn ceil(&self, time: i64) -> i64 {
+        self.floor(time.saturating_add(WINDOW_MS.max(self.interval.ms()) - 1))
+    }
+}
+
+/// Formats the rule as in `istio_.* without (instance, pod)`.
+impl std::fmt::Display for Rule {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(
+            f,
+            "{} {} ({})",
+            self.metrics,
+            if self.is_by { "by" } else { "without" },
+            self.labels.join(", ")
+        )
+    }
+}
+
+/// A rule with the time in which its groups have replaced the raw samples.
+#[derive(Clone, Debug)]
+pub struct Rollup {
+    pub rule: Arc<Rule>,
+    /// Sorted, disjoint and not adjacent. There is more than one only after a restore, an import or a long pause.
+    pub times: Vec<TimeRange>,
+}
+
+impl Rollup {
+    /// Returns the end of the replaced time.
+    pub fn horizon(&self) -> Option<i64> {
+        self.times.last().map(|times| times.max.0)
+    }
+
+    pub fn overlaps(&self, range: &TimeRange) -> bool {
+        self.times.iter().any(|times| times.overlaps(range))
+    }
+
+    /// Returns the time of the raw samples that are no longer needed, even as predecessors.
+    pub fn obsolete(&self) -> impl Iterator<Item = TimeRange> {
+        self.times.iter().map(|times| TimeRange::new(times.min.0, times.max.0 - PREDECESSOR_MS))
+    }
+}
+
+/// A rollup that has replaced samples of a selector.
+#[derive(Clone, Debug)]
+pub struct Replacement {
+    pub rollup: Rollup,
+    /// Matchers that restrict the rollup to the series of its namespace, if a source has several.
+    pub tenant: Vec<Matcher>,
+    /// The dropped labels that the selected groups have.
+    pub dropped: Vec<String>,
+    /// Whether the selector, or the scope of the request, selects only a part of a group.
+    pub is_split: bool,
+}
+
+impl Replacement {
+    /// Returns whether a series is an input or a group of the rollup.
+    pub fn has(&self, labels: &Labels) -> bool {
+        let matches = |matcher: &Matcher| matcher.matches(labels.get(&matcher.name).unwrap_or_default());
+        self.tenant.iter().all(matches)
+            && match labels.get(RULE) {
+                Some(id) => id == self.rollup.rule.id,
+                None => self.rollup.rule.names.iter().all(matches),
+            }
+    }
+}
+
+/// Returns the matcher for all series that are not those of groups.
+pub fn raw() -> Matcher {
+    Matcher::equal(RULE, "")
+}
+
+/// Returns whether `selector` has a matcher for [`RULE`]. Only such a selector reads groups.
+pub fn is_named_in(selector: &[Matcher]) -> bool {
+    selector.iter().any(|matcher| matcher.name == RULE)
+}
+
+/// Excludes from `selector` the groups of which it would select only some inputs. It would take the others with them.
+pub fn spare_split_groups<'a>(
+    selector: &[Matcher],
+    rules: impl IntoIterator<Item = &'a Rule>,
+) -> Vec<Matcher> {
+    let is_split =
+        |rule: &&Rule| rule.may_concern(selector) && selector.iter().any(|one| rule.is_split_by(one));
+    let spared = rules.into_iter().filter(is_split).map(|rule| Matcher::not_equal(RULE, &rule.id));
+    selector.iter().cloned().chain(spared).collect()
+}
+
+/// Returns the whole days in `range`, as summaries count them. The result may be empty.
+pub fn whole_days(range: TimeRange) -> TimeRange {
+    TimeRange::new(floor_day(range.min.0.saturating_add(DAY_MS - 2)) + 1, floor_day(range.max.0))
+}
