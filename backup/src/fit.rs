@@ -9,6 +9,8 @@ use model::{Deletion, Lane, Matcher, TimeRange, namespace};
 pub(crate) struct Sides {
     pub saved: Lifetimes,
     pub target: Lifetimes,
+    /// False if the backup's settings are unknown. `saved` is then a copy of `target`.
+    pub has_settings: bool,
 }
 
 /// What a restore does with the rows of a series.
@@ -27,7 +29,7 @@ pub(crate) struct Fit {
 impl Sides {
     /// Returns the fit of a series. `applies` tells whether an expiry concerns it.
     pub fn fit(&self, applies: impl Fn(&Deletion) -> bool) -> Fit {
-        let Sides { saved, target } = self;
+        let Sides { saved, target, .. } = self;
         let expired = |side: &Lifetimes| -> Vec<TimeRange> {
             side.expiries.iter().filter(|one| applies(one)).flat_map(Deletion::rows).collect()
         };

@@ -82,6 +82,8 @@ pub(crate) enum Gap {
     Conflict,
     /// The target has not recorded the backup's rollups.
     Groups,
+    /// Groups were restored without settings.
+    HiddenGroups,
     /// A rollup of the target has replaced the time of raw samples.
     RolledUp,
     /// The target has other rows for the same groups.
@@ -203,7 +205,14 @@ impl<'a> Writer<'a> {
         let is_group = labels.get(rollup::RULE).is_some();
         let expired = ranges::without(fit.left_out.iter().copied(), fit.missing.iter().copied());
         if ranges::without(unused.missing, expired).iter().any(|range| count(samples, range) > 0) {
-            self.gaps.insert((name.to_owned(), if is_group { Gap::Groups } else { Gap::RolledUp }));
+            self.gaps.insert((
+                name.to_owned(),
+                match (is_group, self.target.namespaces[name].has_settings) {
+                    (true, true) => Gap::Groups,
+                    (true, false) => Gap::HiddenGroups,
+                    (false, _) => Gap::RolledUp,
+                },
+            ));
         }
         unused.dropped.iter().for_each(|range| samples.cut_out(0, 0, *range));
         if is_group && Lane::of(span) == Lane::Samples && !samples.is_empty() {

@@ -2,7 +2,7 @@
 
 use crate::fit::Sides;
 use crate::ranges::{gaps, without};
-use database::namespace::Lifetimes;
+use database::namespace::{DESCRIPTION, Lifetimes};
 use model::downsample::Resolution;
 use model::rollup::{self, RULE, Rollup};
 use model::{Labels, Matcher, Samples, TimeRange, namespace};
@@ -26,19 +26,17 @@ fn rows(times: impl IntoIterator<Item = TimeRange>) -> Vec<TimeRange> {
 }
 
 /// Returns `None` if rollups do not concern the series.
-pub(crate) fn unused(Sides { saved, target }: &Sides, labels: &Labels) -> Option<Unused> {
+pub(crate) fn unused(Sides { saved, target, has_settings }: &Sides, labels: &Labels) -> Option<Unused> {
     let id = labels.get(RULE);
     let concerns = |one: &&Rollup| match id {
-        Some(id) => one.rule.id == id,
+        Some(id) => one.rule.id == id || id == DESCRIPTION,
         None => one.rule.has_metric(labels.metric_name().unwrap_or_default()),
     };
     let [in_saved, in_target] = [saved, target]
         .map(|side| Vec::from_iter(side.rolled_up.iter().filter(concerns).flat_map(|one| one.times.clone())));
     Some(match id {
-        // Without the backup's settings, any of its groups may count.
-        Some(_) if saved.rolled_up.is_empty() && in_target.is_empty() => {
-            Unused { dropped: vec![TimeRange::ALL], missing: vec![TimeRange::ALL] }
-        }
+        // Without the backup's settings, the stored descriptions bring back the horizons, once a rule is set.
+        Some(_) if !has_settings => Unused { dropped: Vec::new(), missing: rows(gaps(in_target)) },
         Some(_) => Unused {
             dropped: rows(gaps(without(in_saved.clone(), gaps(in_target.clone())))),
             missing: rows(without(in_saved, in_target)),

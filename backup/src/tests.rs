@@ -51,7 +51,7 @@ fn write(engine: &Engine, filter: &Filter, fill: impl FnOnce(&mut Writer) -> Res
     all.oldest = i64::MIN;
     all.tiers = tiers;
     let namespaces = ["default", "team"]
-        .map(|name| (name.to_owned(), Sides { saved: all.clone(), target: all.clone() }))
+        .map(|name| (name.to_owned(), Sides { saved: all.clone(), target: all.clone(), has_settings: true }))
         .into();
     let target = Target {
         key: engine.key(),

@@ -312,6 +312,8 @@ impl Clock {
                 evidence.confirm(now, running);
                 return Ok(());
             }
+            // From now on there is data that a jump would expire.
+            evidence.base.get_or_insert(Base { wall: now, running, kept: false });
             evidence.record_off_clock_write(namespace, now, running, newest, tolerance_ms)
         };
         self.with(look).unwrap_or(Ok(()))
@@ -579,6 +581,15 @@ mod tests {
             corrected.error.store(step * MINUTE, Relaxed);
             assert_eq!(corrected.clock.standing(), ClockTrust::Confirmed, "small corrections are usual");
         }
+    }
+
+    #[test]
+    fn jump_after_a_backfill_is_doubted() {
+        let machine = Machine::new(0);
+        machine.write(DAY);
+        assert_eq!(machine.clock.standing(), ClockTrust::Unconfirmed);
+        machine.error.store(YEAR, Relaxed);
+        assert_eq!(machine.clock.doubt(), Some(Doubt::Elapsed(YEAR)));
     }
 
     #[test]

@@ -67,7 +67,9 @@ test("a rollup is suggested, previewed, applied and listed with its horizon", as
   await fetch(`${node.url}/api/v1/query?query=topk(3,orders_total)`);
   await open(page, node, "namespaces");
   await expect(rows(page, "Suggested rollups")).toContainText(["orders_total"]);
-  await page.getByRole("textbox", { name: "Rollups" }).fill("[{metrics: orders_.*, without: [pod], keep_raw: 6h}]");
+  await page
+    .getByRole("textbox", { name: "Rollups" })
+    .fill("[{metrics: orders_.*, without: [pod], keep_raw: 6h}]");
   await button(page, "Review changes").click();
   await expect(rows(page, "Effect of the rollups")).toContainText(["120 → 1"]);
   await expect(page.getByText("topk(3,orders_total)")).toBeVisible();
@@ -78,6 +80,8 @@ test("a rollup is suggested, previewed, applied and listed with its horizon", as
 
   await fetch(`${node.url}/api/v1/admin/purge`, { method: "POST" });
   await page.reload();
-  await expect(rows(page, "Raw samples that rollups have replaced")).toContainText(["orders_.* without (pod)"]);
+  await expect(rows(page, "Raw samples that rollups have replaced")).toContainText([
+    "orders_.* without (pod)",
+  ]);
   await inspect(page, "namespaces-rollups");
 });

@@ -106,10 +106,10 @@ impl Worker {
         let now = parts.clock.cut_off(Some(0));
         let sides = |(name, fields): (&str, _)| {
             let target = Lifetimes::new(name, fields, view.details.of(name), now);
-            let saved = saved
-                .and_then(|saved| saved.namespaces.get(name))
-                .map_or(target.clone(), |saved| saved.lifetimes(name, None, now));
-            (name.to_owned(), Sides { saved, target })
+            let saved = saved.and_then(|saved| saved.namespaces.get(name));
+            let has_settings = saved.is_some();
+            let saved = saved.map_or(target.clone(), |saved| saved.lifetimes(name, None, now));
+            (name.to_owned(), Sides { saved, target, has_settings })
         };
         let namespaces = view.namespaces_in_use().map(sides).collect();
         let target = Target {
@@ -170,6 +170,9 @@ fn describe(name: &str, gap: Gap) -> String {
         ),
         Gap::Groups => format!(
             "rollups of `{name}` are missing, because it does not have the backup's horizons; use --settings, or restore into a new cluster"
+        ),
+        Gap::HiddenGroups => format!(
+            "rollups of `{name}` are restored without their settings, and hidden; set the original's `rollups` and run `sarsen ns purge`. Groups of times in which `{name}` has raw samples of its own are lost"
         ),
         Gap::RolledUp => format!(
             "raw samples of `{name}` are missing, because its rollups have replaced their time since the backup, and cannot take more; leave them out with --start, or restore into a new cluster"

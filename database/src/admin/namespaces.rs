@@ -91,6 +91,11 @@ impl Namespaces {
             updates.push(update);
         }
         self.measure(&view, &mut updates, &mut answer).await?;
+        let has_lifetimes =
+            |one: &&Update| one.differences.iter().any(|one| LIFETIMES.contains(&&*one.setting));
+        answer.warnings.extend(
+            updates.iter().filter(has_lifetimes).flat_map(|one| rollups::retention_warnings(&one.after)),
+        );
         answer.changes = updates.iter().flat_map(|one| one.differences.clone()).collect();
         // A command with an id is recorded even if it changes nothing now, so that its repetition changes nothing either.
         if !dry_run && (!answer.changes.is_empty() || !answer.created.is_empty() || command_id.is_some()) {

@@ -20,6 +20,7 @@ pub struct LocalNode {
 pub(crate) struct Unclaimed {
     namespaces: Vec<String>,
     has_summaries: bool,
+    has_rollups: bool,
 }
 
 impl LocalNode {
@@ -30,10 +31,11 @@ impl LocalNode {
     /// Looks for data that lacks its settings, on a node that was started on a snapshot.
     pub async fn check_snapshot(&self) -> Result<(), Error> {
         let shards = self.shards();
-        let namespaces = self.env.blocking("snapshot", move || shards.namespaces()).await??;
+        let find = move || Ok::<_, model::Error>((shards.namespaces()?, shards.has_rollups()?));
+        let (namespaces, has_rollups) = self.env.blocking("snapshot", find).await??;
         let has_summaries =
             self.blocks().iter().any(|block| model::Lane::of(block.span) == model::Lane::Summaries);
-        *self.unclaimed.lock() = Unclaimed { namespaces, has_summaries };
+        *self.unclaimed.lock() = Unclaimed { namespaces, has_summaries, has_rollups };
         Ok(())
     }
 
@@ -41,10 +43,15 @@ impl LocalNode {
     /// the warning, so it names no namespace.
     pub(crate) fn missing_settings(&self) -> Option<String> {
         let view = self.env.cluster.view();
-        let Unclaimed { namespaces, has_summaries } = &mut *self.unclaimed.lock();
+        let Unclaimed { namespaces, has_summaries, has_rollups } = &mut *self.unclaimed.lock();
         namespaces.retain(|name| view.namespace_named(name).is_none());
         *has_summaries &= view.details.namespaces.values().all(|one| one.horizon.is_none());
-        let hidden = [(!namespaces.is_empty()).then_some("namespaces"), has_summaries.then_some("summaries")];
+        *has_rollups &= view.details.namespaces.values().all(|one| one.rollups.is_empty());
+        let hidden = [
+            (!namespaces.is_empty()).then_some("namespaces"),
+            has_summaries.then_some("summaries"),
+            has_rollups.then_some("rollups"),
+        ];
         let hidden = hidden.into_iter().flatten().collect::<Vec<_>>().join(" and ");
         (!hidden.is_empty()).then(|| format!("this node was started on a snapshot, which has no settings, so its {hidden} are hidden; repeat the original's `sarsen ns apply` commands"))
     }

@@ -8,15 +8,15 @@ use crate::namespace::rollups::Setting;
 use crate::read::{Reader, Scan};
 use common::time::print_rfc3339;
 use model::downsample::{DAY_MS, TIMES};
-use model::rollup::{Replacement, Rollup};
+use model::rollup::{PREDECESSOR_MS, Replacement, Rollup, Rule};
 use model::{Labels, Matcher, Samples, ShardSet, TimeRange, Timestamp};
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::hash::BuildHasher;
 
 /// The ages up to which series count. The next is tried if there are none.
-const AGES_MS: [i64; 3] = [3_600_000, DAY_MS, 30 * DAY_MS];
-/// Number of series whose samples are counted.
-const SAMPLED_SERIES: u64 = 200;
+const AGES_MS: [i64; 3] = [3 * 3_600_000, DAY_MS, 30 * DAY_MS];
+/// Number of metrics whose scrape interval is measured. Their average stands for the others.
+const MEASURED_METRICS: usize = 500;
 /// Size of the fields of one group in one interval, by the benchmark `rollups`.
 const INTERVAL_BYTES: f64 = 8.0;
 /// Maximum number of rules and of queries that a preview lists.
@@ -42,13 +42,11 @@ pub(super) fn describe(config: &Config) -> Vec<api::RolledUp> {
 #[derive(Default)]
 struct Census {
     series: u64,
-    metrics: BTreeSet<String>,
+    /// The number of series of each metric, and the labels of one.
+    metrics: BTreeMap<String, (u64, Labels)>,
     labels: BTreeSet<String>,
     /// The hashes of the groups.
     groups: HashSet<u64>,
-    /// The number of gaps between the samples of some series, and their total length.
-    gaps: u64,
-    gaps_ms: i64,
 }
 
 impl Census {
@@ -58,30 +56,53 @@ impl Census {
         let mut samples = Samples::default();
         for shard in ShardSet::all(reader.env.cluster.view().shards()).iter() {
             let mut scan = Scan::new(&[rule.inputs()], range, usize::MAX, Some(ShardSet::from_iter([shard])));
-            scan.labels_only = census.series >= SAMPLED_SERIES;
+            scan.labels_only = true;
             while let Some(labels) = scan.next(reader, &mut samples)? {
-                census.add(&labels, &rule.group(&labels), &samples);
-                scan.labels_only = census.series >= SAMPLED_SERIES;
+                census.add(&labels, &rule.group(&labels));
                 memory
-                    .cover(24 * census.groups.len() + 128 * (census.metrics.len() + census.labels.len()))?;
+                    .cover(24 * census.groups.len() + 512 * (census.metrics.len() + census.labels.len()))?;
             }
         }
         reader.forget_reads();
         Ok(census)
     }
 
-    fn add(&mut self, labels: &Labels, group: &Labels, samples: &Samples) {
+    fn add(&mut self, labels: &Labels, group: &Labels) {
+        self.metrics
+            .entry(labels.metric_name().unwrap_or_default().to_owned())
+            .or_insert_with(|| (0, labels.clone()))
+            .0 += 1;
         self.series += 1;
         if self.groups.insert(self.groups.hasher().hash_one(group)) {
-            self.metrics.extend(labels.metric_name().map(str::to_owned));
             self.labels.extend(labels.iter().map(|(name, _)| name.to_owned()));
         }
-        let times = || samples.timestamps.iter().chain(samples.histograms.iter().map(|row| &row.0));
-        if let Some((first, last)) = times().min().zip(times().max()) {
-            self.gaps += times().count() as u64 - 1;
-            self.gaps_ms += last - first;
-        }
     }
+}
+
+/// Returns the median time between the samples of a series since `start_ms`.
+fn scrape_interval_ms(reader: &Reader, labels: &Labels, start_ms: i64) -> Result<Option<i64>, Error> {
+    let selector = labels.iter().map(|(name, value)| Matcher::equal(name, value)).collect();
+    let mut samples = Samples::default();
+    Scan::new(&[selector], TimeRange::new(start_ms, i64::MAX), usize::MAX, None)
+        .next(reader, &mut samples)?;
+    samples.timestamps.extend(samples.histograms.iter().map(|row| row.0));
+    samples.timestamps.sort_unstable();
+    let mut gaps = Vec::from_iter(samples.timestamps.array_windows().map(|[a, b]| b - a));
+    gaps.sort_unstable();
+    Ok(gaps.get(gaps.len() / 2).copied())
+}
+
+/// Returns a warning for each retention rule that cannot apply to the groups of a rollup.
+pub(super) fn retention_warnings(config: &Config) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for selector in config.retention_rules.iter().map(|one| &one.selector) {
+        let is_split =
+            |rule: &&Rule| rule.may_concern(selector) && selector.iter().any(|one| rule.is_split_by(one));
+        warnings.extend(config.rollup_rules().filter(is_split).map(|rule| {
+            format!("the retention rule {} selects by a label that the rollup `{rule}` drops, so its samples stay in the totals", crate::namespace::selector::print(selector))
+        }));
+    }
+    warnings
 }
 
 /// Returns the preview of one rule. `rules` are names with expressions, and `queries` are expressions.
@@ -95,13 +116,24 @@ fn preview(
     let rule = &setting.rule;
     let now_ms = reader.env.clock().now().0;
     let mut census = Census::default();
+    let mut start_ms = now_ms;
     for age_ms in AGES_MS {
         if census.series == 0 {
-            census = Census::take(reader, setting, TimeRange::new(now_ms - age_ms, i64::MAX))?;
+            start_ms = now_ms - age_ms;
+            census = Census::take(reader, setting, TimeRange::new(start_ms, i64::MAX))?;
         }
     }
     let groups = census.groups.len() as u64;
-    let samples_per_day = census.gaps as f64 * DAY_MS as f64 / census.gaps_ms.max(1) as f64;
+    let mut measured = Vec::new();
+    for (name, (series, labels)) in census.metrics.iter().take(MEASURED_METRICS) {
+        measured.extend(
+            scrape_interval_ms(reader, labels, start_ms.min(now_ms - DAY_MS))?
+                .map(|ms| (name, *series as f64, ms)),
+        );
+    }
+    reader.forget_reads();
+    let samples: f64 = measured.iter().map(|(_, series, ms)| series * DAY_MS as f64 / *ms as f64).sum();
+    let samples_per_day = samples / measured.iter().map(|(_, series, _)| series).sum::<f64>().max(1.0);
     let mut preview = api::RollupPreview {
         rule: rule.to_string(),
         metrics: census.metrics.len() as u64,
@@ -121,8 +153,21 @@ fn preview(
     } else if !absent.is_empty() {
         preview.warnings.push(format!("no series has the label {}", absent.join(" or ")));
     }
+    let limits = [
+        (PREDECESSOR_MS, "their increase would be 0"),
+        (reader.settings.query.lookback_ms, "their sums and counts may have gaps"),
+    ];
+    for (limit_ms, effect) in limits {
+        let sparse = shorten(
+            measured.iter().filter(|(.., ms)| *ms > limit_ms).map(|(name, ..)| (*name).clone()).collect(),
+        );
+        let limit = common::time::print_duration_ms(limit_ms);
+        preview.warnings.extend((!sparse.is_empty()).then(|| format!("the samples of {} are over {limit} apart, so {effect}; leave them out with an earlier rule that has no `keep_raw`", sparse.join(", "))));
+    }
     if 10 * groups > census.series {
-        preview.warnings.push("the groups are more than a tenth of the series, so their five fields save little; drop more labels".to_owned());
+        preview.warnings.push(
+            "the groups are more than a tenth of the series, so their five fields  save little".to_owned(),
+        );
     }
     let Some(keep_raw_ms) = setting.keep_raw_ms else {
         preview.warnings.push("without `keep_raw`, raw samples stay, and nothing is rolled up".to_owned());
@@ -134,7 +179,7 @@ fn preview(
         let names = || selector.iter().filter(|one| one.name == model::labels::METRIC_NAME);
         let is_named = names().any(|one| one.op == model::MatchOp::Equal) && rule.may_concern(selector);
         let is_selected =
-            is_named || census.metrics.iter().any(|metric| names().all(|one| one.matches(metric)));
+            is_named || census.metrics.keys().any(|metric| names().all(|one| one.matches(metric)));
         Ok(Vec::from_iter(is_selected.then(|| Replacement {
             rollup: rollup.clone(),
             tenant: Vec::new(),

@@ -104,6 +104,15 @@ impl Shards {
 
     /// Returns the namespaces other than `default` that have local series.
     pub fn namespaces(&self) -> Result<Vec<String>, Error> {
+        self.values(namespace::LABEL)
+    }
+
+    /// Returns whether any local series belongs to a rollup.
+    pub(super) fn has_rollups(&self) -> Result<bool, Error> {
+        Ok(!self.values(model::rollup::RULE)?.is_empty())
+    }
+
+    fn values(&self, label: &str) -> Result<Vec<String>, Error> {
         let selectors = vec![vec![namespace::any()]];
         let query = LabelQuery {
             selectors,
@@ -112,7 +121,7 @@ impl Shards {
             shards: None,
             account: Default::default(),
         };
-        Ok(self.engine.label_values(namespace::LABEL, &query)?.items)
+        Ok(self.engine.label_values(label, &query)?.items)
     }
 
     /// Returns the local block files. One may stand in for a majority only if its digest proves that.

@@ -46,6 +46,8 @@ impl Retention {
         let snapshot = self.catalog.snapshot();
         let is_whole = snapshot.namespaces.iter().all(|one| is_chosen(one.name()));
         let now_ms = self.env.clock().now().0;
+        // The clock may be right again by the end of the measurement.
+        let doubt = self.env.clock().doubt();
         let mut plan = self.plan(is_chosen, now_ms, None);
         for (name, removal) in &mut plan {
             removal.replaced.extend(
@@ -56,10 +58,8 @@ impl Retention {
             );
         }
         let mut survey = self.measure(&plan, is_whole).await;
-        let doubt = self
-            .env
-            .clock()
-            .doubt()
+        let doubt = doubt
+            .or_else(|| self.env.clock().doubt())
             .map(|doubt| doubt.to_string())
             .or(survey.doubt.take().filter(|_| cluster));
         if let Some(doubt) = doubt.filter(|_| !trust_clock) {

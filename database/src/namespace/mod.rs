@@ -2,6 +2,7 @@
 
 mod catalog;
 pub(crate) mod config;
+pub(crate) mod description;
 mod engine;
 mod late;
 mod lifetimes;
@@ -18,6 +19,7 @@ pub use catalog::{Catalog, Tenancy};
 pub(crate) use catalog::{TENANCY, check_single};
 pub(crate) use config::Config;
 pub use config::{SETTINGS, get};
+pub use description::DESCRIPTION;
 pub use engine::{configure_engine, is_replicated, storage_settings};
 pub use lifetimes::Lifetimes;
 pub use model::namespace::DEFAULT;

@@ -5,16 +5,14 @@ use super::tiers::print_retention;
 use api::RollupRule;
 use cluster_core::details::NamespaceDetails;
 use common::setting::{Retention, Setting as _};
-use model::downsample::{Resolution, TIMES};
+use model::downsample::Resolution;
 use model::labels::METRIC_NAME;
 use model::reserved::Reserved;
-use model::rollup::{ALWAYS_KEPT, RULE, Rollup, Rule};
-use model::{Labels, MatchOp, Matcher, Samples, SeriesKey, TimeRange};
+use model::rollup::{ALWAYS_KEPT, Rollup, Rule};
+use model::{MatchOp, Matcher, SeriesKey};
 use std::sync::Arc;
 
 const RULES_MAX: usize = 50;
-/// The metric name of the series that [`describe`] returns.
-pub(crate) const DESCRIPTION: &str = "sarsen_rollup";
 
 /// A rule of the setting.
 #[derive(Clone, Debug)]
@@ -155,32 +153,6 @@ pub(crate) fn from_definition(definition: &str) -> Option<Arc<Rule>> {
     (excluded.len() < RULES_MAX)
         .then(|| compile(&rule, excluded).ok())?
         .filter(|rule| rule.definition == definition)
-}
-
-/// Returns the series that tells an import that `rule` has replaced `times`.
-pub(crate) fn describe(rule: &Rule, times: TimeRange) -> (Labels, Samples) {
-    let labels =
-        Labels::default().with(METRIC_NAME, DESCRIPTION).with(RULE, &rule.id).with("rule", &rule.definition);
-    (
-        labels,
-        Samples {
-            timestamps: vec![times.max.0],
-            values: vec![(times.min.0 - 1) as f64],
-            ..Samples::default()
-        },
-    )
-}
-
-/// Undoes [`describe`] for one sample. Returns `None` if it is invalid.
-pub(crate) fn from_description(labels: &Labels, timestamp: i64, value: f64) -> Option<Rollup> {
-    let rule = from_definition(labels.get("rule")?)?;
-    let times = TimeRange::new((value as i64).checked_add(1)?, timestamp);
-    let is_aligned = [times.min.0 - 1, times.max.0].iter().all(|time| rule.floor(*time) == *time);
-    let is_valid = is_aligned
-        && times.min <= times.max
-        && TIMES.hull(times) == TIMES
-        && describe(&rule, times).0 == *labels;
-    is_valid.then(|| Rollup { rule, times: vec![times] })
 }
 
 /// Returns the rollups that have replaced samples of a namespace.

@@ -5,8 +5,8 @@
 
 use super::{Reader, Scan, Summaries};
 use crate::Error;
-use crate::namespace::rollups::describe;
-use model::rollup::Rollup;
+use crate::namespace::description::Description;
+use model::rollup::{self, Rollup};
 use model::{Labels, Matcher, Samples, Shard, ShardSet, Source, TimeRange};
 
 /// Maximum time range that is read from a shard at once.
@@ -18,7 +18,7 @@ pub struct Export {
     /// The selectors to export afterwards, each with its time. `None` until the rollups are known.
     groups: Option<Vec<(Vec<Vec<Matcher>>, TimeRange)>>,
     /// The series that describe the rollups. They come first, because an import needs them for the groups.
-    descriptions: Vec<(Labels, Samples)>,
+    descriptions: Vec<Description>,
     /// Stack of the remaining time ranges, each of one shard or of all.
     parts: Vec<(TimeRange, Option<Shard>)>,
     scan: Option<Scan>,
@@ -35,18 +35,23 @@ impl Export {
         let groups = self.groups.insert(Vec::new());
         let Some(&(range, _)) = self.parts.first() else { return Ok(()) };
         let mut rollups = std::collections::BTreeMap::<String, Rollup>::new();
-        for selector in &self.selectors {
+        let raw = || self.selectors.iter().filter(|one| !rollup::is_named_in(one));
+        for selector in raw() {
             let whole = reader.source.replacements(selector, range)?.into_iter().filter(|one| !one.is_split);
             rollups.extend(whole.map(|one| (one.rollup.rule.id.clone(), one.rollup)));
         }
         for Rollup { rule, times } in rollups.into_values() {
-            let selectors =
-                Vec::from_iter(self.selectors.iter().map(|one| [one, &[rule.groups()][..]].concat()));
+            let selectors = Vec::from_iter(raw().map(|one| [one, &[rule.groups()][..]].concat()));
             for times in
                 times.iter().filter(|times| times.overlaps(&range)).map(|times| times.intersection(range))
             {
                 let times = TimeRange::new(rule.floor(times.min.0 - 1) + 1, rule.ceil(times.max.0));
-                self.descriptions.push(describe(&rule, times));
+                self.descriptions.push(Description::new(
+                    &rule,
+                    times,
+                    reader.env.cluster.view().cluster,
+                    &reader.scope().namespace,
+                ));
                 groups.push((selectors.clone(), times));
             }
         }
@@ -58,9 +63,9 @@ impl Export {
         if self.groups.is_none() {
             self.add_rollups(reader)?;
         }
-        if let Some((labels, description)) = self.descriptions.pop() {
-            *samples = description;
-            return Ok(Some(labels));
+        if let Some(description) = self.descriptions.pop() {
+            *samples = description.sample();
+            return Ok(Some(description.labels()));
         }
         loop {
             if let Some(scan) = &mut self.scan

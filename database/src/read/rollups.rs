@@ -1,16 +1,20 @@
 //! The reads that concern the groups of rollups.
 
-use super::Reader;
 use super::reader::retry_after_damage;
+use super::{Reader, Scan};
 use crate::Error;
+use crate::namespace::description::Description;
 use common::time::print_rfc3339;
 use model::rollup::{Replacement, Rollup, Rule};
-use model::{Labels, Matcher, Samples, TimeRange};
+use model::{Labels, Matcher, Samples, ShardSet, TimeRange};
 use query::{Params, RollupInput};
 use std::collections::BTreeMap;
 
 /// Maximum number of samples that a rollup holds in memory, unless it computes a single interval. They take 150 MB.
 const SAMPLES_MAX: u64 = 4_000_000;
+
+/// Number of descriptions of one range that are read besides the latest.
+const RECENT_DESCRIPTIONS: usize = 3;
 
 impl Reader {
     /// Returns the rollups that may have replaced samples of `selectors`.
@@ -30,6 +34,36 @@ impl Reader {
         (!all.is_empty()).then(|| {
             format!("raw samples are missing, because rollups have replaced them: {}", all.join(", "))
         })
+    }
+
+    /// Returns the stored descriptions of rollups, those that end first at the front.
+    pub(crate) fn descriptions(&self) -> Result<Vec<Description>, Error> {
+        let mut scan = Scan::new(&[Description::selector()], TimeRange::ALL, usize::MAX, None);
+        let mut samples = Samples::default();
+        let mut all = Vec::new();
+        while let Some(labels) = scan.next(self, &mut samples)? {
+            let mut rows = samples.timestamps.iter().zip(&samples.values);
+            while let Some((time, after)) = rows.next() {
+                // A later sample with the same start includes this one. Keep a few, because the latest may be premature.
+                if rows.clone().nth(RECENT_DESCRIPTIONS).is_none_or(|later| later.1 != after) {
+                    all.extend(Description::parse(&labels, *time, *after));
+                }
+            }
+        }
+        all.sort_by_key(|one| one.times.max);
+        Ok(all)
+    }
+
+    /// Returns whether any series of `selector` has samples in `range`. The index may list series that have none.
+    pub(crate) fn has_samples(&self, selector: &[Matcher], range: TimeRange) -> Result<bool, Error> {
+        for shard in ShardSet::all(self.env.cluster.view().shards()).iter() {
+            let mut scan =
+                Scan::new(&[selector.to_vec()], range, usize::MAX, Some(ShardSet::from_iter([shard])));
+            if scan.next(self, &mut Samples::default())?.is_some() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Returns the stored series of the groups of one metric, in whole intervals of `rule`.

@@ -165,7 +165,7 @@ impl Pipeline {
         let mut adopting = None;
         loop {
             let namespace = adopting.as_deref().unwrap_or(namespace);
-            let cause = match self.attempt(ticket, namespace, rows, &settings).await {
+            let cause = match self.attempt(ticket, namespace, rows, &settings, adopting.is_some()).await {
                 Ok(appended) => return Ok(appended),
                 Err(Interruption::Election(candidates)) => {
                     self.pairs.elect_first(namespace.name(), candidates).await?;
@@ -195,6 +195,7 @@ impl Pipeline {
         namespace: &Namespace,
         rows: &mut Rows<'_>,
         settings: &Settings,
+        has_adopted: bool,
     ) -> Result<Appended, Interruption> {
         let start = self.env.now();
         let permit = match ticket.origin.needs(Admission::Queue) {
@@ -205,7 +206,7 @@ impl Pipeline {
         };
         let limits = Limits { account: ticket.scope.account.nested(), ..settings.ingest.clone() };
         let is_large = rows.is_large;
-        let append = AssertUnwindSafe(|| self.append(ticket, namespace, rows, limits));
+        let append = AssertUnwindSafe(|| self.append(ticket, namespace, rows, limits, has_adopted));
         let mut appended = block_if(is_large, || catch_unwind(append)).map_err(|_| Error::Panicked)??;
         drop(permit);
         let durable = self.in_time(settings.write_timeout, appended.stored.wait(rows.batch)).await;

@@ -3,18 +3,18 @@
 use super::{Origin, Pipeline};
 use crate::Error;
 use crate::namespace::Namespace;
-use crate::namespace::rollups::{DESCRIPTION, from_description};
-use crate::read::{Reader, Scan};
+use crate::namespace::description::{self, DESCRIPTION, Description};
+use crate::read::Reader;
 use crate::resources::{Purpose, Scope};
 use cluster_core::details::DetailsPatch;
 use cluster_core::quorum::Consistency;
-use cluster_core::state::ROLLUPS;
+use cluster_core::state::{Command, ROLLUPS};
 use common::time::print_rfc3339;
 use ingest::pairs::labels_of;
 use ingest::{Limits, Problems, Reason, filter};
-use model::rollup::{RULE, Rollup, Rule};
+use model::rollup::{FIELD, RULE, Rule};
 use model::time::without;
-use model::{Batch, Labels, Matcher, RejectReason, Samples, Share, TimeRange};
+use model::{Batch, Matcher, RejectReason, Share, TimeRange};
 use std::sync::Arc;
 
 impl Pipeline {
@@ -66,7 +66,7 @@ impl Pipeline {
         series.retain_mut(|one| {
             let Some(labels) = labels_of(batch, one, limits) else { return true };
             let rows = one.floats_len + one.histograms_len;
-            if let Some(id) = labels.get(RULE) {
+            if let Some(id) = labels.get(RULE).filter(|id| origin != Origin::Import || *id != DESCRIPTION) {
                 let known = namespace.config.rolled_up.iter().find(|known| known.rule.id == id && origin == Origin::Import);
                 let is_replaced = |time| known.is_some_and(|known| known.overlaps(&TimeRange::new(time, time)));
                 if let rejected @ 1.. = filter::retain_rows(batch, one, is_replaced) {
@@ -80,7 +80,7 @@ impl Pipeline {
                 if let rejected @ 1.. = filter::retain_rows(batch, one, |time| !times.contains(time)) {
                     problems.add(Reason::Rejected(RejectReason::TooOld), rejected.into(), || {
                         let until = print_rfc3339(times.max.0);
-                        format!("out of bounds: the rollup `{rule}` takes no raw samples up to {until}, by its `keep_raw` or its horizon, for series {labels}; import history before you set the rule, or into another namespace")
+                        format!("out of bounds: the rollup `{rule}` takes no raw samples up to {until}, by its `keep_raw` or its horizon, for series {labels}; write older samples to another namespace")
                     });
                 }
             }
@@ -89,57 +89,54 @@ impl Pipeline {
         batch.series = series;
     }
 
-    /// Removes the series that describe rollups from `batch`. Returns the times that are not recorded yet.
-    pub(super) fn take_descriptions(
+    /// Returns the descriptions of rollups in `batch`.
+    pub(super) fn find_descriptions(
         &self,
         namespace: &Namespace,
-        batch: &mut Batch,
+        batch: &Batch,
         limits: &Limits,
-    ) -> Result<Vec<Rollup>, Error> {
-        let mut unknown = Vec::new();
-        if !filter::may_have_label(batch, DESCRIPTION) {
-            return Ok(unknown);
-        }
-        let is_description =
-            |labels: &Labels| labels.metric_name() == Some(DESCRIPTION) && labels.get(RULE).is_some();
-        for series in std::mem::take(&mut batch.series) {
-            let Some(labels) = labels_of(batch, &series, limits).filter(is_description) else {
-                batch.series.push(series);
+    ) -> Result<Vec<Description>, Error> {
+        let mut all = Vec::new();
+        let candidates =
+            if filter::may_have_label(batch, description::METRIC) { &batch.series[..] } else { &[] };
+        for series in candidates {
+            let Some(labels) =
+                labels_of(batch, series, limits).filter(|one| one.get(RULE) == Some(DESCRIPTION))
+            else {
                 continue;
             };
+            if !namespace.config.write_relabel_configs.is_empty() {
+                return Err(Error::Invalid(
+                    "groups of rollups cannot be relabelled; set `write_relabel_configs` after the import"
+                        .to_owned(),
+                ));
+            }
             for row in series.floats() {
-                let rollup =
-                    from_description(&labels, batch.timestamps[row], f64::from_bits(batch.values[row]));
-                let Some(Rollup { rule, times }) =
-                    rollup.filter(|one| one.horizon() <= Some(self.env.clock().now().0))
-                else {
-                    return Err(Error::Invalid(format!(
-                        "{labels} does not describe a rollup of the past; import rollups as they were exported, and without `extra_label`"
-                    )));
-                };
-                let known = namespace.config.rolled_up.iter().filter(|one| one.rule.id == rule.id);
-                let times = without(times, known.flat_map(|one| one.times.iter().copied()));
-                unknown.extend((!times.is_empty()).then_some(Rollup { rule, times }));
+                let found =
+                    Description::parse(&labels, batch.timestamps[row], f64::from_bits(batch.values[row]));
+                all.push(found.filter(|one| one.times.max <= self.env.clock().now()).ok_or_else(|| {
+                    Error::Invalid(format!("{labels} does not describe a rollup of the past; import rollups as they were exported, and without `extra_label`"))
+                })?);
             }
         }
-        Ok(unknown)
+        Ok(all)
     }
 
-    /// Records the rollups of an import, unless they would hide samples. Returns the changed namespace.
+    /// Records the rollups of an import, unless they would hide or mix with other samples. Returns the changed namespace.
     pub(super) async fn adopt_rollups(
         &self,
         name: &str,
-        rollups: Vec<Rollup>,
+        descriptions: Vec<Description>,
     ) -> Result<Arc<Namespace>, Error> {
         let cluster = &self.env.cluster;
         cluster.require_feature(ROLLUPS, "an import of rollups").await?;
         cluster.catch_up().await?;
         let view = cluster.view();
         let mut patch = DetailsPatch { namespace: name.to_owned(), ..DetailsPatch::default() };
-        for Rollup { rule, times } in rollups {
+        for Description { rule, times, source } in descriptions {
             let known = view.details.of(name).rollups.get(&rule.definition).cloned().unwrap_or_default();
             let added = patch.rollups.entry(rule.definition.clone()).or_default();
-            *added = added.ranges().chain(times.iter().copied()).collect();
+            *added = added.ranges().chain([times]).collect();
             let scope = Scope {
                 namespace: name.to_owned().into(),
                 account: self.catalog.account(name, Share::Queries),
@@ -148,24 +145,29 @@ impl Pipeline {
                 ..Scope::default()
             };
             let check = move |reader: &Reader| {
-                let other_groups =
-                    [&rule.names[..], &[Matcher::not_equal(RULE, ""), Matcher::not_equal(RULE, &rule.id)]]
+                let is_foreign = |one: &Description| {
+                    one.rule.id == rule.id && one.source != source && one.times.overlaps(&times)
+                };
+                let mut has_others = reader.descriptions()?.iter().any(is_foreign);
+                let groups =
+                    [&rule.names[..], &[Matcher::not_equal(FIELD, ""), Matcher::not_equal(RULE, &rule.id)]]
                         .concat();
-                for times in without(times, known.ranges()) {
-                    let mut scan = Scan::new(&[rule.inputs(), other_groups.clone()], times, usize::MAX, None);
-                    if scan.next(reader, &mut Samples::default())?.is_some() {
-                        let [after, until] = [times.min.0 - 1, times.max.0].map(print_rfc3339);
-                        return Err(Error::Conflict(format!(
-                            "the imported rollup `{rule}` would hide the samples that its metrics have from {after} to {until}; import it into another namespace, or delete those samples"
-                        )));
-                    }
+                for times in without([times], known.ranges()) {
+                    has_others |=
+                        reader.has_samples(&rule.inputs(), times)? || reader.has_samples(&groups, times)?;
                 }
                 reader.forget_reads();
-                Ok(())
+                let [after, until] = [times.min.0 - 1, times.max.0].map(print_rfc3339);
+                match has_others {
+                    true => Err(Error::Conflict(format!(
+                        "the imported rollup `{rule}` would hide the samples or groups that its metrics have from {after} to {until}; import it into another namespace"
+                    ))),
+                    false => Ok(()),
+                }
             };
             self.queries.run(scope, check).await?;
         }
-        cluster.propose(cluster_core::state::Command::PatchDetails { patch }).await?;
+        cluster.propose(Command::PatchDetails { patch }).await?;
         cluster.catch_up().await?;
         self.catalog.resolve(name).await
     }

@@ -4,13 +4,14 @@ use super::origin::Stage;
 use super::pairs::Senders;
 use super::{Origin, Pipeline, Rows, Ticket};
 use crate::Error;
+use crate::namespace::description::Description;
 use crate::namespace::{Namespace, tiers};
 use cluster_core::faults::{Mistake, planted};
 use cluster_core::pairs::Elections;
 use cluster_node::{Accepted, Fence, SinkOptions};
 use ingest::{Counted, Limits, Problems, Stored, filter};
 use model::reserved::{RULE_FILE, RULE_GROUP, Reserved};
-use model::rollup::Rollup;
+
 use model::{Batch, Busy, Labels, Sink};
 use std::sync::Arc;
 
@@ -18,8 +19,8 @@ use std::sync::Arc;
 pub(super) enum Interruption {
     /// Nothing was stored, because these groups of replicas need their first election.
     Election(Elections),
-    /// Nothing was stored, because these rollups of an import are not recorded yet.
-    Rollups(Vec<Rollup>),
+    /// Nothing was stored, because an import must first adopt these rollups.
+    Rollups(Vec<Description>),
     Failure(Error),
 }
 
@@ -46,6 +47,7 @@ impl Pipeline {
         namespace: &Namespace,
         rows: &mut Rows,
         limits: Limits,
+        has_adopted: bool,
     ) -> Result<Appended, Interruption> {
         let mut cursor = ticket.deletions.clone();
         let deletions = cursor.advance(i64::MAX);
@@ -87,10 +89,11 @@ impl Pipeline {
                     }
                 }
                 Stage::ProtectState => self.protect_state(namespace, batch, &limits, &mut decoded.problems),
+                Stage::AdoptRollups if has_adopted => {}
                 Stage::AdoptRollups => {
-                    let unknown = self.take_descriptions(namespace, batch, &limits)?;
-                    if !unknown.is_empty() {
-                        return Err(Interruption::Rollups(unknown));
+                    let found = self.find_descriptions(namespace, batch, &limits)?;
+                    if !found.is_empty() {
+                        return Err(Interruption::Rollups(found));
                     }
                 }
                 Stage::ProtectRollups => {

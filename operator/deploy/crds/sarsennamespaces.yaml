@@ -109,6 +109,12 @@ spec:
                 description: Selectors with shorter retentions, in the syntax of `sarsen ns apply`.
                 maxLength: 65536
                 type: string
+              rollups:
+                description: >-
+                  Rollup rules, which replace old samples with aggregates across series, as the
+                  text of a YAML list, or `off`.
+                maxLength: 65536
+                type: string
               ruleNamespaceSelector:
                 description: >-
                   Label selector for the Kubernetes namespaces of the PrometheusRules. An empty

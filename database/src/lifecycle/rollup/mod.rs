@@ -26,6 +26,7 @@ const FAILING_AFTER: Duration = Duration::from_secs(60);
 #[derive(Clone, Copy)]
 enum Work<'a> {
     Advance { rule: &'a Arc<Rule>, due: i64 },
+    Recover,
     CleanUp { is_purge: bool },
 }
 
@@ -118,16 +119,18 @@ impl Retention {
         if is_finished && !is_purge {
             return Ok(());
         }
+        while self.with_step(namespace, time_ms, Work::Recover).await? {}
         let mut outcome = Ok(());
         for setting in rules {
             let Some(due) = setting.due(time_ms) else { continue };
             let advanced = async {
                 for count in 1.. {
-                    if !self.with_step(namespace, Work::Advance { rule: &setting.rule, due }).await? {
+                    if !self.with_step(namespace, time_ms, Work::Advance { rule: &setting.rule, due }).await?
+                    {
                         break;
                     }
                     if count % STEPS_PER_DELETION == 0 {
-                        self.delete_obsolete(namespace, false).await?;
+                        self.delete_obsolete(namespace, time_ms, false).await?;
                     }
                 }
                 Ok(())
@@ -135,25 +138,36 @@ impl Retention {
             // A rule that fails does not hold up the others.
             outcome = outcome.and(advanced.await);
         }
-        outcome.and(self.delete_obsolete(namespace, is_purge).await)?;
+        outcome.and(self.delete_obsolete(namespace, time_ms, is_purge).await)?;
         let mut status = namespace.tenant.rollups.lock();
         status.finished = due;
         status.fingerprint = fingerprint;
         Ok(())
     }
 
-    async fn delete_obsolete(self: &Arc<Self>, namespace: &Namespace, is_purge: bool) -> Result<(), Error> {
-        while self.with_step(namespace, Work::CleanUp { is_purge }).await? {}
+    async fn delete_obsolete(
+        self: &Arc<Self>,
+        namespace: &Namespace,
+        time_ms: i64,
+        is_purge: bool,
+    ) -> Result<(), Error> {
+        while self.with_step(namespace, time_ms, Work::CleanUp { is_purge }).await? {}
         Ok(())
     }
 
     /// Runs `work` under the current state, and again if that changes meanwhile. Returns whether it changed anything.
-    async fn with_step(self: &Arc<Self>, namespace: &Namespace, work: Work<'_>) -> Result<bool, Error> {
+    async fn with_step(
+        self: &Arc<Self>,
+        namespace: &Namespace,
+        time_ms: i64,
+        work: Work<'_>,
+    ) -> Result<bool, Error> {
         let mut conflicts = 0;
         loop {
-            let step = Step::begin(self, namespace).await?;
+            let step = Step::begin(self, namespace, time_ms).await?;
             let outcome = match work {
                 Work::Advance { rule, due } => step.advance(rule, due).await,
+                Work::Recover => step.recover().await,
                 Work::CleanUp { is_purge } => step.clean_up(is_purge).await,
             };
             match outcome {

@@ -11,6 +11,7 @@
 use crate::Error;
 use crate::lifecycle::Retention;
 use crate::namespace::config::LIFETIMES;
+use crate::namespace::description::Description;
 use crate::namespace::{Namespace, Snapshot};
 use crate::read::{Reader, Scan};
 use crate::resources::{Purpose, Scope};
@@ -40,8 +41,9 @@ pub(super) struct Step {
     snapshot: Arc<Snapshot>,
     namespace: Arc<Namespace>,
     ticket: Ticket,
-    /// The time at which all reads apply the retentions.
     now_ms: i64,
+    /// The time at which reads apply the retentions. Unlike `now_ms`, more than one reading of a clock has confirmed it.
+    as_of: i64,
 }
 
 /// The result of comparing computed rows with the stored ones.
@@ -126,7 +128,7 @@ fn is_too_large(error: &Error) -> bool {
 
 impl Step {
     /// Fails if the lifetimes are no longer those of `planned`, or if a restore may be adding samples.
-    pub async fn begin(retention: &Arc<Retention>, planned: &Namespace) -> Result<Step, Error> {
+    pub async fn begin(retention: &Arc<Retention>, planned: &Namespace, as_of: i64) -> Result<Step, Error> {
         retention.env.cluster.catch_up().await?;
         let name = planned.name();
         let ticket = retention.writes.ticket(
@@ -148,13 +150,12 @@ impl Step {
         if snapshot.view.restore_of(name).is_some() {
             return Err(Error::Conflict("a restore is running".to_owned()));
         }
-        Ok(Step {
-            retention: retention.clone(),
-            now_ms: retention.env.clock().now().0,
-            snapshot,
-            namespace,
-            ticket,
-        })
+        let now_ms = retention
+            .env
+            .clock()
+            .cut_off(Some(0))
+            .ok_or_else(|| Error::Conflict("this node doubts its clock".to_owned()))?;
+        Ok(Step { retention: retention.clone(), now_ms, as_of, snapshot, namespace, ticket })
     }
 
     fn name(&self) -> &str {
@@ -179,7 +180,7 @@ impl Step {
             consistency: Some(if needs_all { Consistency::All } else { Consistency::Majority }),
             account: catalog.account(self.name(), Share::Queries),
             purpose: Purpose::Rule,
-            as_of: Some(self.now_ms),
+            as_of: Some(self.as_of),
             ..Scope::default()
         };
         let account = scope.account.clone();
@@ -349,36 +350,22 @@ impl Step {
             .await?)
     }
 
-    /// Deletes the samples of `selector` in `range`, but no summary that also covers other times. Returns whether there
-    /// were any.
-    async fn delete_within(&self, selector: Vec<Matcher>, range: TimeRange) -> Result<bool, Error> {
+    /// Returns `range` from the first day that has samples of `selector`, without the summaries that also cover other times.
+    async fn occupied(&self, selector: &[Matcher], range: TimeRange) -> Result<Option<TimeRange>, Error> {
         let horizon = self.namespace.horizon.unwrap_or(i64::MIN);
         let days = whole_days(range);
         let mut rest = TimeRange {
             min: if range.min.0 <= horizon { days.min } else { range.min },
             max: if range.max.0 <= horizon { days.max } else { range.max },
         };
-        while let Some(day) = self.first_day(std::slice::from_ref(&selector), rest, 0).await? {
-            let selectors = [selector.clone()];
-            // The index may list series without such samples.
-            let has_samples = move |reader: &Reader| {
-                let mut shards =
-                    (0..reader.env.cluster.view().shards()).map(|shard| model::Shard(shard as u16));
-                shards.try_fold(false, |is_found, shard| {
-                    let mut scan =
-                        Scan::new(&selectors, day, usize::MAX, Some([shard].into_iter().collect()));
-                    Ok(is_found || scan.next(reader, &mut Samples::default())?.is_some())
-                })
-            };
-            if self.read(has_samples).await? {
-                return self
-                    .delete(selector, rest.intersection(TimeRange::new(day.min.0, i64::MAX)))
-                    .await
-                    .map(|()| true);
+        while let Some(day) = self.first_day(&[selector.to_vec()], rest, 0).await? {
+            let own = selector.to_vec();
+            if self.read(move |reader| reader.has_samples(&own, day)).await? {
+                return Ok(Some(TimeRange { min: day.min, ..rest }));
             }
             rest.min.0 = day.max.0 + 1;
         }
-        Ok(false)
+        Ok(None)
     }
 
     /// Removes one thing that is no longer needed: replaced raw samples, unverified groups of a former rule, or a former
@@ -386,34 +373,58 @@ impl Step {
     pub async fn clean_up(&self, is_purge: bool) -> Result<bool, Error> {
         let config = &self.namespace.config;
         for rollup @ Rollup { rule, times } in config.rolled_up.iter() {
-            for range in rollup.obsolete() {
-                if self.delete_within(rule.inputs(), range).await? {
-                    return Ok(true);
+            for (times, obsolete) in times.iter().zip(rollup.obsolete()) {
+                if let Some(range) = self.occupied(&rule.inputs(), obsolete).await? {
+                    self.describe(rule, *times).await?;
+                    return self.delete(rule.inputs(), range).await.map(|()| true);
                 }
             }
             if config.has_rollup_rule(rule) {
                 continue;
             }
             for range in without([TIMES], times.iter().copied()) {
-                if self.delete_within(vec![rule.groups()], range).await? {
-                    return Ok(true);
+                if let Some(range) = self.occupied(&[rule.groups()], range).await? {
+                    return self.delete(vec![rule.groups()], range).await.map(|()| true);
                 }
             }
-            let is_expired = rollup.horizon()
-                < Some(
-                    self.namespace
-                        .lifetimes(Some(self.now_ms))
-                        .oldest
-                        .saturating_sub(DAY_MS + PREDECESSOR_MS),
-                );
-            // Groups that a change of the settings hides can come back during the grace period.
-            let is_settled =
-                self.snapshot.view.details.round.as_ref().is_some_and(|round| !round.is_waiting(self.name()));
-            if (is_expired || is_purge)
-                && is_settled
+            let oldest = self.namespace.lifetimes(Some(self.as_of)).oldest;
+            if (is_purge || rollup.horizon() < Some(oldest.saturating_sub(DAY_MS)))
                 && self.metrics(vec![vec![rule.groups()]], TIMES).await?.is_empty()
             {
-                return self.record(rule, Times::default()).await.map(|()| true);
+                let descriptions =
+                    [Description::selector(), vec![Matcher::equal("rule", &rule.definition)]].concat();
+                match self.occupied(&descriptions, TIMES).await? {
+                    Some(_) => self.delete(descriptions, TIMES).await?,
+                    None => self.record(rule, Times::default()).await?,
+                }
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Stores the description of replaced `times`, so that a snapshot has it.
+    async fn describe(&self, rule: &Arc<Rule>, times: TimeRange) -> Result<(), Error> {
+        let description = Description::new(rule, times, self.snapshot.view.cluster, self.name());
+        let labels = [&namespace::prefix(self.name()), description.labels().as_bytes()].concat();
+        let mut batch = Batch::default();
+        batch.push(self.retention.env.engine.key().id(&labels), &labels, &description.sample());
+        self.write(&[batch]).await
+    }
+
+    /// Records a rollup that only its description knows, as on a node that was started on a snapshot. Its groups would
+    /// otherwise count as unverified, and be deleted. Returns false if there is none.
+    pub async fn recover(&self) -> Result<bool, Error> {
+        for Description { rule, times, .. } in self.read(Reader::descriptions).await? {
+            let known = self.namespace.config.rolled_up.iter().filter(|one| one.rule.id == rule.id);
+            for unknown in without([times], known.flat_map(|one| one.times.iter().copied())) {
+                // Raw samples that still exist are rolled up again.
+                let obsolete = TimeRange::new(unknown.min.0, unknown.max.0 - PREDECESSOR_MS);
+                if self.occupied(&rule.inputs(), obsolete).await?.is_none()
+                    && self.occupied(&[rule.groups()], unknown).await?.is_some()
+                {
+                    return self.record(&rule, Times::from_iter([unknown])).await.map(|()| true);
+                }
             }
         }
         Ok(false)

@@ -222,7 +222,9 @@ impl Evaluator<'_> {
             replacements,
             group: &|labels| choice.labels(labels).retain_names(is_kept),
         };
-        let mut totals = Totals::default();
+        // Even a missing value is uncertain between the ends of two intervals.
+        let is_approximate = width.is_none() && ends.iter().any(|end| end % interval_ms != 0);
+        let mut totals = Totals { is_approximate, ..Totals::default() };
         let is_added = shape.fields.iter().any(|field| matches!(field, Field::Sum | Field::Increase));
         let fields = shape.fields.iter().copied().chain(is_added.then_some(Field::Irregular));
         let fields =

@@ -149,7 +149,7 @@ impl Driver {
         self.count_if(true, Effect::HorizonMove);
     }
 
-    /// Forgets the earlier settings if all nodes use the newest.
+    /// Forgets the earlier settings if all nodes use the newest, and would do so after a power failure.
     pub fn settle(&mut self) {
         let is_settled = |driver: &Driver, ns: &String| {
             let nodes = 0..driver.cluster.nodes;
@@ -157,7 +157,7 @@ impl Driver {
                 driver.world.slots[node]
                     .process
                     .as_ref()
-                    .filter(|_| !driver.world.is_paused(node))
+                    .filter(|process| !driver.world.is_paused(node) && process.is_raft_log_synced())
                     .and_then(|process| process.view())
             });
             views.all(|view| view.is_some_and(|view| settings_in(view, ns) == settings_in(&driver.view, ns)))

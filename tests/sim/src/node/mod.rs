@@ -96,6 +96,11 @@ impl Process {
         out.disk.settle(out.disk.position());
     }
 
+    /// Returns whether the Raft log has no pending writes. A node acts on a commit index before that is synced.
+    pub(crate) fn is_raft_log_synced(&self) -> bool {
+        self.queues.get(&Thread::RaftLog).is_none_or(VecDeque::is_empty)
+    }
+
     /// Starts a task. Unlike those of the node, it need not be `Send`.
     pub(super) fn spawn(&mut self, task: impl Future<Output = ()> + 'static) {
         self.executor.spawn(Box::pin(task));

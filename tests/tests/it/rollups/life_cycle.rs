@@ -36,6 +36,10 @@ fn dry_run_lists_sizes_rules_and_queries_and_changes_nothing() {
         Series::new(&labels).sample(now - MINUTE, 1.0).sample(now, 2.0)
     };
     assert_eq!(write(client, &Vec::from_iter((0..200).map(pod))).0, 204);
+    let rare = Series::named("http_rare", "pod", "a").sample(now - 3 * HOUR, 1.0).sample(now - HOUR, 2.0);
+    assert_eq!(write(client, &[rare]).0, 204);
+    let sparse = sarsen(client, &["ns", "apply", &format!("rollups={RULE}"), "--dry-run"]).unwrap();
+    assert!(sparse.contains("the samples of http_rare are over 1h apart"), "{sparse}");
     let usage = sarsen(client, &["ns", "usage", "default"]).unwrap();
     assert!(usage.contains(r#""metrics":"http_total""#) && usage.contains("instance, pod"), "{usage}");
 
@@ -159,7 +163,8 @@ fn deletion_takes_whole_groups_by_kept_labels_and_warns_of_dropped_ones() {
         let answer = delete(&client, "http_total{pod!='1'}", dry_run);
         assert!(answer.body.contains("stay in the totals of the rollup"), "{answer:?}");
     }
-    set(&client, "default.retention_rules", "{pod!='1'}:7h");
+    let applied = sarsen(&client, &["ns", "apply", "retention_rules={pod!='1'}:7h", "--yes"]).unwrap();
+    assert!(applied.contains("stay in the totals"), "{applied}");
     sarsen(&client, &["ns", "purge", "--yes"]).unwrap();
     assert_eq!(query(&client, period, "sum(http_total)", &[]), before);
 }
@@ -188,6 +193,55 @@ fn export_carries_groups_rules_and_horizons_and_import_hides_no_samples() {
         let expected = period.range(&client, text, "5m").unwrap();
         assert_eq!(period.range(&client.in_namespace("copy"), text, "5m"), Ok(expected));
     }
+
+    // The groups of two sources cannot be added, and relabelling would see only their placeholders.
+    set(&client, "all.rollups", RULE);
+    period.purge(&client);
+    let other = client.in_namespace("all").form("/api/v1/export", &[("match[]", "http_total")]).unwrap();
+    assert_eq!(import("copy", &other.body).status, 409);
+    set(
+        &client,
+        "relabelled.write_relabel_configs",
+        "[{action: keep, source_labels: [pod], regex: '[0-9]'}]",
+    );
+    assert!(import("relabelled", &export.body).body.contains("cannot be relabelled"));
+}
+
+#[test]
+fn snapshot_brings_back_its_groups_once_a_rule_is_set() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut cluster, client, period) = rolled_up(dir.path());
+    let snapshot = client.data("/api/v1/admin/tsdb/snapshot", &[]).unwrap();
+    let path = snapshot["path"].as_str().unwrap();
+    let new = start(dir.path(), 1, "1d");
+    let restored = &new.nodes[0].client;
+    let error = sarsen(restored, &["backup", "restore", "--snapshots", path, "--yes"]).unwrap_err();
+    assert!(error.contains("set the original's `rollups`"), "{error}");
+    cluster.nodes[0].terminate();
+    let home = tempfile::tempdir().unwrap();
+    disk::Vfs::rename(&disk::RealVfs, Path::new(path), &home.path().join("data")).unwrap();
+    let started = tests::process::Sarsen::start(home.path());
+    assert!(started.client.await_condition("settings_missing", true).contains("rollups"));
+    for client in [restored, &started.client] {
+        set(client, "all.retention", "forever");
+        set(client, "default.rollups", RULE);
+        period.purge(client);
+        period.assert_matches_oracle(client);
+    }
+}
+
+#[test]
+fn purge_reopens_the_time_of_a_former_rule_whose_groups_are_deleted() {
+    let dir = tempfile::tempdir().unwrap();
+    let (_cluster, client, period) = rolled_up(dir.path());
+    let old = [Series::named("http_total", "pod", "a").sample(period.start + HOUR, 1.0)];
+    set(&client, "default.rollups", "off");
+    period.purge(&client);
+    assert_eq!(write(&client, &old).0, 400);
+    let deleted = client.form("/api/v1/admin/tsdb/delete_series", &[("match[]", "{__name__=~'http_.*'}")]);
+    assert_eq!(deleted.unwrap().status, 204);
+    period.purge(&client);
+    assert_eq!(write(&client, &old).0, 204);
 }
 
 #[test]

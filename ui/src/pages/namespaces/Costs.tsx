@@ -77,7 +77,7 @@ export function MetricCosts({ name }: { name: string }) {
         />
       </Card>
       {rollups.length > 0 && <RollupSuggestions name={name} suggestions={rollups} />}
-{unread && (
+      {unread && (
         <Card
           title={`Unread metrics of ${name}`}
           aside={

@@ -12,7 +12,10 @@ export function RolledUpTimes({ times }: { times: RolledUp[] }) {
       label="Raw samples that rollups have replaced"
       rows={times}
       columns={[
-        { title: "Rollup", cell: (row) => <span class="series">{row.rule + (row.is_former ? " (former)" : "")}</span> },
+        {
+          title: "Rollup",
+          cell: (row) => <span class="series">{row.rule + (row.is_former ? " (former)" : "")}</span>,
+        },
         { title: "Interval", cell: (row) => row.interval },
         { title: "Replaces from", cell: (row) => row.after },
         { title: "Up to", cell: (row) => row.until },
@@ -42,7 +45,11 @@ export function RollupEffects({ previews }: { previews: RollupPreview[] }) {
         columns={[
           { title: "Rollup", cell: (row) => <span class="series">{row.rule}</span> },
           { title: "Series", numeric: true, cell: (row) => `${count(row.series)} → ${count(row.groups)}` },
-          { title: "Size of a day", numeric: true, cell: (row) => `${bytes(row.bytes_before)} → ${bytes(row.bytes_after)}` },
+          {
+            title: "Size of a day",
+            numeric: true,
+            cell: (row) => `${bytes(row.bytes_before)} → ${bytes(row.bytes_after)}`,
+          },
         ]}
       />
       {previews.flatMap((row) =>
@@ -53,7 +60,10 @@ export function RollupEffects({ previews }: { previews: RollupPreview[] }) {
         )),
       )}
       <List title="These rules would fail." items={all((row) => row.failing_rules)} />
-      <List title="These queries would have no data beyond keep_raw." items={all((row) => row.unanswered_queries)} />
+      <List
+        title="These queries would have no data beyond keep_raw."
+        items={all((row) => row.unanswered_queries)}
+      />
     </>
   );
 }

@@ -65,8 +65,13 @@ export function Settings({ namespace, onApplied }: { namespace: Namespace; onApp
           {text("dedup_interval", "Deduplication interval")}
           {text("downsample", "Downsampling", "off, or 5m:1y,1h:5y")}
           {text("retention_rules", "Series that expire sooner", 'off. Example: {env="dev"}:7d', "textarea")}
-          {text("rollups", "Rollups", "off. Example: [{metrics: http_.*, without: [pod], keep_raw: 2d}]", "textarea")}
-{text(
+          {text(
+            "rollups",
+            "Rollups",
+            "off. Example: [{metrics: http_.*, without: [pod], keep_raw: 2d}]",
+            "textarea",
+          )}
+          {text(
             "write_relabel_configs",
             "Relabelling rules",
             "off. Example: [{action: labeldrop, regex: pod}]",
@@ -87,7 +92,7 @@ export function Settings({ namespace, onApplied }: { namespace: Namespace; onApp
         </fieldset>
       </form>
       {namespace.rolled_up && <RolledUpTimes times={namespace.rolled_up} />}
-{deleting && <Delete name={namespace.name} onClose={() => setDeleting(false)} onDeleted={onApplied} />}
+      {deleting && <Delete name={namespace.name} onClose={() => setDeleting(false)} onDeleted={onApplied} />}
       {reviewing && (
         <Review name={namespace.name} edits={edits} onClose={() => setReviewing(false)} onApplied={finish} />
       )}
@@ -131,7 +136,7 @@ export function Review(props: {
       )}
       {relabeling && <Relabeling {...relabeling} />}
       {rollups && <RollupEffects previews={rollups} />}
-{summaries?.map((tier) => (
+      {summaries?.map((tier) => (
         <small>
           {tier.period} of {tier.resolution} summaries will take about {bytes(tier.bytes)} on this node.
         </small>
@@ -143,7 +148,9 @@ export function Review(props: {
             title={
               hides.is_downsampled
                 ? "Summaries will replace older samples."
-                : hides.is_rolled_up ? "Rollups will replace older raw samples." : "Older samples are hidden immediately."
+                : hides.is_rolled_up
+                  ? "Rollups will replace older raw samples."
+                  : "Older samples are hidden immediately."
             }
           >
             The cluster has {one.is_estimate && "about "}

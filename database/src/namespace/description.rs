@@ -1,0 +1,56 @@
+//! The samples that tell which time a rollup has replaced. They travel with the groups in exports and snapshots, which
+//! have no control state. `docs/format/rollups.md` has the format.
+
+use super::rollups::from_definition;
+use model::downsample::TIMES;
+use model::labels::METRIC_NAME;
+use model::rollup::{RULE, Rule};
+use model::{Labels, Matcher, Samples, TimeRange};
+use std::sync::Arc;
+
+pub(crate) const METRIC: &str = "sarsen_rollup";
+/// The value of [`RULE`] in a description. It hides the series like those of groups.
+pub const DESCRIPTION: &str = "description";
+
+#[derive(Clone)]
+pub(crate) struct Description {
+    pub rule: Arc<Rule>,
+    pub times: TimeRange,
+    /// The cluster and the namespace that the groups come from.
+    pub source: String,
+}
+
+impl Description {
+    /// Describes the groups of a namespace in this `cluster`.
+    pub fn new(rule: &Arc<Rule>, times: TimeRange, cluster: u128, namespace: &str) -> Description {
+        Description { rule: rule.clone(), times, source: format!("{cluster:032x}/{namespace}") }
+    }
+
+    /// Returns the selector for all descriptions.
+    pub fn selector() -> Vec<Matcher> {
+        vec![Matcher::equal(METRIC_NAME, METRIC), Matcher::equal(RULE, DESCRIPTION)]
+    }
+
+    pub fn labels(&self) -> Labels {
+        let labels = Labels::default().with(METRIC_NAME, METRIC).with(RULE, DESCRIPTION);
+        labels.with("rule", &self.rule.definition).with("source", &self.source)
+    }
+
+    pub fn sample(&self) -> Samples {
+        Samples {
+            timestamps: vec![self.times.max.0],
+            values: vec![(self.times.min.0 - 1) as f64],
+            ..Samples::default()
+        }
+    }
+
+    /// Returns `None` if the sample is not a valid description.
+    pub fn parse(labels: &Labels, timestamp: i64, value: f64) -> Option<Description> {
+        let rule = from_definition(labels.get("rule")?)?;
+        let times = TimeRange::new((value as i64).checked_add(1)?, timestamp);
+        let is_aligned = [times.min.0 - 1, times.max.0].iter().all(|time| rule.floor(*time) == *time);
+        let found = Description { rule, times, source: labels.get("source")?.to_owned() };
+        (is_aligned && times.min <= times.max && TIMES.hull(times) == TIMES && found.labels() == *labels)
+            .then_some(found)
+    }
+}
