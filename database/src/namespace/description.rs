@@ -31,6 +31,11 @@ impl Description {
         vec![Matcher::equal(METRIC_NAME, METRIC), Matcher::equal(RULE, DESCRIPTION)]
     }
 
+    /// Returns the matcher for all series but descriptions.
+    pub fn others() -> Matcher {
+        Matcher::not_equal(RULE, DESCRIPTION)
+    }
+
     pub fn labels(&self) -> Labels {
         let labels = Labels::default().with(METRIC_NAME, METRIC).with(RULE, DESCRIPTION);
         labels.with("rule", &self.rule.definition).with("source", &self.source)

@@ -168,7 +168,7 @@ pub(super) fn check(settings: &[Setting], retention_ms: Option<i64>) -> Result<(
     let retention_ms = retention_ms.unwrap_or(i64::MAX);
     match settings.iter().find(|one| one.keep_raw_ms.is_some_and(|keep_raw_ms| keep_raw_ms >= retention_ms)) {
         Some(Setting { rule, keep_raw_ms }) => Err(format!(
-            "the rollup `{rule}` has a `keep_raw` of {}, but `retention` keeps samples only for {}; rollups last as long as `retention` and `downsample` say, so raise `retention` or lower `keep_raw`",
+            "the rollup `{rule}` has a `keep_raw` of {}, but `retention` keeps samples only for {}; rollups last as long as `retention` and `downsample` say, so raise `retention` or lower the rule's `keep_raw`",
             print_retention(keep_raw_ms.unwrap_or(i64::MAX)),
             print_retention(retention_ms),
         )),

@@ -105,7 +105,7 @@ impl QueryLog {
 
     /// Returns the distinct recent queries of a namespace, costliest first.
     pub(crate) fn expressions(&self, namespace: &str) -> Vec<String> {
-        let totals = self.0.lock().totals.list(Instant::now(), Some(&[namespace.to_owned()]));
+        let totals = self.0.lock().totals.all(Instant::now(), Some(&[namespace.to_owned()]));
         let mut seen = std::collections::HashSet::new();
         let queries = totals.into_iter().filter(|one| one.path.contains("/query")).map(|one| one.query);
         queries.filter(|query| seen.insert(query.clone())).collect()
@@ -114,8 +114,7 @@ impl QueryLog {
     /// Lists the queries that read nothing but the namespaces `only`, or all queries.
     pub fn list(&self, only: Option<&[String]>) -> api::Queries {
         let mut state = self.0.lock();
-        let mut costliest = state.totals.list(Instant::now(), only);
-        costliest.truncate(totals::LISTED_MAX);
+        let costliest = state.totals.list(Instant::now(), only);
         let running =
             state.running.values().filter(|running| is_within(&running.record.namespace, only)).map(
                 |running| QueryRecord {

@@ -107,7 +107,7 @@ impl Pipeline {
             };
             if !namespace.config.write_relabel_configs.is_empty() {
                 return Err(Error::Invalid(
-                    "groups of rollups cannot be relabelled; set `write_relabel_configs` after the import"
+                    "groups of rollups cannot be relabelled; set the namespace's `write_relabel_configs` after the import"
                         .to_owned(),
                 ));
             }

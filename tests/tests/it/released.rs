@@ -22,6 +22,7 @@
 //! `format-3-single` has feature version 3: namespaces, an elected replica, summaries without their samples, rules with
 //! a pending and a firing alert, a backup with a schedule, later deletions, and a snapshot.
 //! `format-4-single` is `553c19ac-single` after an atomic change of namespaces, which is still in the Raft log.
+//! `format-6-single` has a rollup whose raw samples are gone, and later raw samples.
 //!
 //! `553c19ac-features` has three nodes with namespaces, a pair, rules and summaries without their samples, and a backup
 //! folder. Its keys are `NAMESPACE QUERY @HOURS`.
@@ -390,6 +391,12 @@ fn a_node_of_format_3_restores_its_alerts_and_its_record_of_reads() {
 #[ignore = "needs root"]
 fn a_node_of_format_4_replays_its_atomic_change_of_namespaces() {
     is_gone_on_with("format-4-single");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_node_of_format_6_answers_from_its_rollups() {
+    is_gone_on_with("format-6-single");
 }
 
 #[test]

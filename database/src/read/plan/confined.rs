@@ -1,6 +1,7 @@
 //! A source that has only one namespace, as its clients see it: without the namespace's label and expired samples.
 
 use crate::namespace::Namespace;
+use crate::namespace::description::Description;
 use crate::namespace::reads::ReadKey;
 use model::downsample::{Downsampled, Resolution, Summary, Tiers};
 use model::fragment::{Division, EachPart, Fragment, Part};
@@ -103,7 +104,14 @@ impl Confined {
         if self.rolled_up.lock().is_empty() {
             return find(&query);
         }
-        query.selectors.iter_mut().for_each(|selector| *selector = self.whole_groups(selector));
+        if query.selectors.is_empty() {
+            query.selectors.push(Vec::new());
+        }
+        for selector in &mut query.selectors {
+            let is_explicit = rollup::is_named_in(selector);
+            *selector = self.whole_groups(selector);
+            selector.extend((!is_explicit).then(Description::others));
+        }
         let limit = query.limit.unwrap_or(usize::MAX);
         let mut found = find(&LabelQuery {
             limit: query.limit.map(|limit| limit.saturating_add(hidden.len())),

@@ -16,7 +16,7 @@ const PERIOD: Duration = Duration::from_secs(3600);
 /// Maximum number of distinct queries per period.
 const QUERIES_MAX: usize = 200;
 /// Maximum number of queries that are listed.
-pub(super) const LISTED_MAX: usize = 50;
+const LISTED_MAX: usize = 50;
 
 /// The entries of one period, by namespace, path and query.
 type Period = HashMap<(String, String, String), Entry>;
@@ -68,6 +68,13 @@ impl Totals {
 
     /// Returns the queries with the most total time, highest first.
     pub fn list(&mut self, now: Instant, only: Option<&[String]>) -> Vec<QueryTotal> {
+        let mut totals = self.all(now, only);
+        totals.truncate(LISTED_MAX);
+        totals
+    }
+
+    /// Like [`Totals::list`], without a limit.
+    pub fn all(&mut self, now: Instant, only: Option<&[String]>) -> Vec<QueryTotal> {
         self.advance(now);
         let mut totals: HashMap<_, QueryTotal> = HashMap::new();
         let entries =
@@ -87,7 +94,6 @@ impl Totals {
         }
         let mut totals: Vec<_> = totals.into_values().collect();
         totals.sort_by(|a, b| b.seconds.total_cmp(&a.seconds));
-
         totals
     }
 

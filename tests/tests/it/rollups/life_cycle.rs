@@ -140,6 +140,9 @@ fn groups_are_never_shown_as_series_nor_to_a_filter_on_a_dropped_label() {
             "{body}"
         );
     }
+    let list = |path| client.get(path).unwrap().json()["data"].to_string();
+    assert!(!list("/api/v1/label/__name__/values").contains("sarsen_rollup\""));
+    assert!(!list("/api/v1/labels").contains("source"));
     let jobs = client
         .get(&format!("/api/v1/label/job/values?match[]=http_total&end={}", period.start / 1000 + 7200));
     assert_eq!(jobs.unwrap().json()["data"], serde_json::json!(["0", "1"]));
