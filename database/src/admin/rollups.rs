@@ -18,7 +18,7 @@ const AGES_MS: [i64; 3] = [3 * 3_600_000, DAY_MS, 30 * DAY_MS];
 /// Number of metrics whose scrape interval is measured. Their average stands for the others.
 const MEASURED_METRICS: usize = 500;
 /// Size of the fields of one group in one interval, by the benchmark `rollups`.
-const INTERVAL_BYTES: f64 = 8.0;
+const INTERVAL_BYTES: f64 = 4.6;
 /// Maximum number of rules and of queries that a preview lists.
 const LISTED_MAX: usize = 20;
 
