@@ -24,8 +24,8 @@ pub struct Retention {
     pub(super) catalog: Arc<Catalog>,
     pub(super) queries: Arc<Queries>,
     pub(super) writes: Arc<Pipeline>,
-    /// The warning about hidden data, after a hash of its causes.
-    pub(super) warning: Mutex<Option<(u64, String)>>,
+    /// The warning about hidden data, after its causes.
+    pub(super) warning: Mutex<Option<(super::shortened::Causes, String)>>,
 }
 
 impl Retention {

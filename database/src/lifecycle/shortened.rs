@@ -4,7 +4,8 @@ use super::{Retention, survey};
 use crate::namespace::{Config, Lifetimes, Namespace, Snapshot};
 use common::setting::{self, Bytes, Setting};
 use common::time::{millis, print_duration_ms, print_rfc3339};
-use std::hash::{DefaultHasher, Hash, Hasher};
+
+use model::Timestamp;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::{Amount, Loss, LoweredLimits, Removal};
@@ -15,6 +16,27 @@ const RECOUNT: Duration = Duration::from_secs(60);
 /// Maximum number of namespaces that the warning describes.
 const NAMESPACES_MAX: usize = 3;
 
+/// Everything that the warning depends on, apart from time.
+#[derive(Clone, PartialEq)]
+pub(super) struct Causes {
+    /// The namespaces that have changed lately.
+    namespaces: Vec<Version>,
+    former_retention_ms: Option<Option<i64>>,
+    /// The former size limit, and the time before which data exceeds the new one.
+    former_bytes: Option<(Option<u64>, Timestamp)>,
+    cleaned: i64,
+}
+
+/// A namespace that is compared by identity. Holding it keeps a later version from getting the same address.
+#[derive(Clone)]
+struct Version(Arc<Namespace>);
+
+impl PartialEq for Version {
+    fn eq(&self, other: &Version) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
 impl Retention {
     /// Returns the warning, unless it is outdated.
     pub(crate) fn condition(&self) -> Option<String> {
@@ -22,19 +44,20 @@ impl Retention {
         (Some(causes) == self.causes()).then_some(text)
     }
 
-    /// Returns a hash of everything that the warning depends on, apart from time, or `None` if nothing has changed lately.
-    fn causes(&self) -> Option<u64> {
+    /// Returns `None` if nothing has changed lately.
+    fn causes(&self) -> Option<Causes> {
         let snapshot = self.catalog.snapshot();
         let lowered = self.env.engine.shortened();
-        let mut hasher = DefaultHasher::new();
+
         let changed =
             snapshot.namespaces.iter().filter(|one| !self.former(&snapshot, one, lowered).is_empty());
-        let count = changed.inspect(|one| Arc::as_ptr(one).hash(&mut hasher)).count();
-        let limits = lowered.map(|one| {
-            (one.retention_ms.map(|limit| limit.was), one.bytes.map(|limit| (limit.was, limit.before.0)))
-        });
-        (limits, self.env.engine.cleaned()).hash(&mut hasher);
-        (count > 0 || lowered.is_some()).then(|| hasher.finish())
+        let namespaces = Vec::from_iter(changed.cloned().map(Version));
+        (!namespaces.is_empty() || lowered.is_some()).then(|| Causes {
+            namespaces,
+            former_retention_ms: lowered.and_then(|all| all.retention_ms).map(|limit| limit.was),
+            former_bytes: lowered.and_then(|all| all.bytes).map(|limit| (limit.was, limit.before)),
+            cleaned: self.env.engine.cleaned(),
+        })
     }
 
     pub(crate) async fn count_hidden_samples(self: Arc<Self>) {
@@ -42,7 +65,7 @@ impl Retention {
         loop {
             let causes = self.causes();
             if causes.is_some() && (causes != counted.0 || self.env.now() >= counted.1 + RECOUNT) {
-                counted = (causes, self.env.now());
+                counted = (causes.clone(), self.env.now());
                 let retention = self.clone();
                 let text = self
                     .env
