@@ -4,6 +4,7 @@ use crate::sink::KEY;
 use ingest::remote_write::{Protocol, Seen, decode};
 use ingest::{Limits, Reason};
 use model::histogram::{Counts, ResetHint, Span};
+use model::namespace::QUALIFIER;
 use model::{Batch, Histogram, MetricType};
 use proptest::prelude::*;
 use prost::Message;
@@ -415,7 +416,9 @@ fn families(request: &v1::WriteRequest) -> Vec<model::Metadata> {
             let says_nothing = metadata.metric_type == MetricType::Unknown
                 && metadata.help.is_empty()
                 && metadata.unit.is_empty();
-            (!metadata.family.is_empty() && !says_nothing).then_some(metadata)
+            // A name that begins with the qualifier would belong to another namespace.
+            let is_valid = !metadata.family.is_empty() && !metadata.family.starts_with(QUALIFIER);
+            (is_valid && !says_nothing).then_some(metadata)
         })
         .collect()
 }
@@ -424,7 +427,7 @@ fn families(request: &v1::WriteRequest) -> Vec<model::Metadata> {
 
 fn text() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![
-        4 => prop::sample::select(vec!["__name__", "job", "instance", "up", "a", ""]).prop_map(|s| s.as_bytes().to_vec()),
+        4 => prop::sample::select(vec!["__name__", "job", "instance", "up", "a", "", "\0a"]).prop_map(|s| s.as_bytes().to_vec()),
         2 => "[a-z_é.]{0,40}".prop_map(String::into_bytes),
         1 => prop::collection::vec(any::<u8>(), 0..200),
     ]
