@@ -100,6 +100,12 @@ impl Rule {
         self.drops(&matcher.name) && !matcher.value.is_empty() && !is_pattern
     }
 
+    /// Returns the dropped label by which `selector` selects only a part of a group, if it does.
+    pub fn splitting_label<'a>(&self, selector: &'a [Matcher]) -> Option<&'a str> {
+        let matcher = selector.iter().find(|one| self.is_split_by(one))?;
+        self.may_concern(selector).then_some(&matcher.name)
+    }
+
     /// Returns the labels of the group of a raw series.
     pub fn group(&self, raw: &Labels) -> Labels {
         let mut bytes = Vec::with_capacity(raw.as_bytes().len());
@@ -207,10 +213,8 @@ pub fn spare_split_groups<'a>(
     selector: &[Matcher],
     rules: impl IntoIterator<Item = &'a Rule>,
 ) -> Vec<Matcher> {
-    let is_split =
-        |rule: &&Rule| rule.may_concern(selector) && selector.iter().any(|one| rule.is_split_by(one));
-    let spared = rules.into_iter().filter(is_split).map(|rule| Matcher::not_equal(RULE, &rule.id));
-    selector.iter().cloned().chain(spared).collect()
+    let split = rules.into_iter().filter(|rule| rule.splitting_label(selector).is_some());
+    selector.iter().cloned().chain(split.map(|rule| Matcher::not_equal(RULE, &rule.id))).collect()
 }
 
 /// Returns the whole days in `range`, as summaries count them. The result may be empty.

@@ -167,7 +167,7 @@ fn last_rows(config: &Config, deletion: &Deletion) -> Vec<Deletion> {
         let selectors = deletion
             .selectors
             .iter()
-            .filter(|one| rule.may_concern(one) && !one.iter().any(|one| rule.is_split_by(one)));
+            .filter(|one| rule.may_concern(one) && rule.splitting_label(one).is_none());
         let selectors = Vec::from_iter(selectors.map(|one| [one, &[rule.groups()][..]].concat()));
         (range.min <= range.max && !selectors.is_empty()).then_some(Deletion { number: 0, selectors, range })
     };
@@ -183,12 +183,7 @@ fn last_rows(config: &Config, deletion: &Deletion) -> Vec<Deletion> {
 fn remaining_groups(config: &Config, selectors: &[Vec<Matcher>], range: TimeRange) -> Vec<String> {
     let warn = |rollup: &Rollup| {
         let rule = &rollup.rule;
-        let label = &selectors
-            .iter()
-            .filter(|one| rule.may_concern(one))
-            .flatten()
-            .find(|one| rule.is_split_by(one))?
-            .name;
+        let label = selectors.iter().find_map(|one| rule.splitting_label(one))?;
         let horizon = common::time::print_rfc3339(rollup.horizon()?);
         Some(format!(
             "up to {horizon}, the samples stay in the totals of the rollup `{rule}`, which has dropped the label `{label}`; to delete whole groups, select by kept labels only"

@@ -8,7 +8,7 @@ use crate::namespace::rollups::Setting;
 use crate::read::{Reader, Scan};
 use common::time::print_rfc3339;
 use model::downsample::{DAY_MS, TIMES};
-use model::rollup::{PREDECESSOR_MS, Replacement, Rollup, Rule};
+use model::rollup::{PREDECESSOR_MS, Replacement, Rollup};
 use model::{Labels, Matcher, Samples, ShardSet, TimeRange, Timestamp};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::hash::BuildHasher;
@@ -96,9 +96,8 @@ fn scrape_interval_ms(reader: &Reader, labels: &Labels, start_ms: i64) -> Result
 pub(super) fn retention_warnings(config: &Config) -> Vec<String> {
     let mut warnings = Vec::new();
     for selector in config.retention_rules.iter().map(|one| &one.selector) {
-        let is_split =
-            |rule: &&Rule| rule.may_concern(selector) && selector.iter().any(|one| rule.is_split_by(one));
-        warnings.extend(config.rollup_rules().filter(is_split).map(|rule| {
+        let split = config.rollup_rules().filter(|rule| rule.splitting_label(selector).is_some());
+        warnings.extend(split.map(|rule| {
             format!("the retention rule {} selects by a label that the rollup `{rule}` drops, so its samples stay in the totals", crate::namespace::selector::print(selector))
         }));
     }
@@ -166,7 +165,7 @@ fn preview(
     }
     if 10 * groups > census.series {
         preview.warnings.push(
-            "the groups are more than a tenth of the series, so their five fields  save little".to_owned(),
+            "the groups are more than a tenth of the series, so their five fields save little".to_owned(),
         );
     }
     let Some(keep_raw_ms) = setting.keep_raw_ms else {
@@ -185,7 +184,7 @@ fn preview(
             tenant: Vec::new(),
             dropped:
                 census.labels.iter().chain(&rule.labels).filter(|label| rule.drops(label)).cloned().collect(),
-            is_split: selector.iter().any(|one| rule.is_split_by(one)),
+            is_split: rule.splitting_label(selector).is_some(),
         })))
     };
     let engine = query::Engine::new(reader.settings.query.clone());

@@ -52,7 +52,8 @@ impl Answer {
     }
 
     /// Adds a `Warning` header, for formats that have no place for warnings.
-    pub fn with_warning(mut self, warning: Option<String>) -> Answer {
+    pub fn with_warnings(mut self, warnings: impl IntoIterator<Item = String>) -> Answer {
+        let warning = warnings.into_iter().reduce(|all, one| format!("{all}. Also, {one}"));
         if let Some(Ok(value)) = warning.map(|text| HeaderValue::try_from(format!("299 - \"{text}\""))) {
             self.headers.insert(header::WARNING, value);
         }

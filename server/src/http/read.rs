@@ -57,17 +57,17 @@ async fn begin(app: Arc<App>, request: Request<Body>) -> Result<Response, ApiErr
         let rolled_up = request.queries.iter().find_map(|query| {
             context.reader.rollup_warning(std::slice::from_ref(&query.matchers), query.range)
         });
-        let warning = warning.into_iter().chain(rolled_up).reduce(|a, b| format!("{a}. Also, {b}"));
+        let warnings = warning.into_iter().chain(rolled_up);
         match request.response_type().map_err(Error::from)? {
             ResponseType::Samples => {
                 let body = Content::Text(context.whole(samples(context, &request.queries)?)?);
                 let mut answer = Answer::new("application/x-protobuf", body);
                 answer.headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("snappy"));
-                Ok(answer.with_warning(warning))
+                Ok(answer.with_warnings(warnings))
             }
             ResponseType::StreamedXorChunks => {
                 let stream = Stream { queries: request.queries, ..Stream::default() };
-                Ok(Answer::new(STREAM, Content::Pieces(Box::new(stream))).with_warning(warning))
+                Ok(Answer::new(STREAM, Content::Pieces(Box::new(stream))).with_warnings(warnings))
             }
         }
     })

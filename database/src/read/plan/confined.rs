@@ -100,17 +100,12 @@ impl Confined {
         hidden: &[&str],
         find: impl Fn(&LabelQuery) -> Result<Limited<String>, Error>,
     ) -> Result<Limited<String>, Error> {
-        let mut query = self.lookup(query);
+        let query = self.lookup_with_rollups(query, |selector| {
+            let others = (!rollup::is_named_in(selector)).then(Description::others);
+            self.whole_groups(selector).into_iter().chain(others).collect()
+        });
         if self.rolled_up.lock().is_empty() {
             return find(&query);
-        }
-        if query.selectors.is_empty() {
-            query.selectors.push(Vec::new());
-        }
-        for selector in &mut query.selectors {
-            let is_explicit = rollup::is_named_in(selector);
-            *selector = self.whole_groups(selector);
-            selector.extend((!is_explicit).then(Description::others));
         }
         let limit = query.limit.unwrap_or(usize::MAX);
         let mut found = find(&LabelQuery {
@@ -142,6 +137,20 @@ impl Confined {
         };
         let range = self.expired.clip(*range);
         LabelQuery { selectors, range, limit: *limit, shards: shards.clone(), account: account.clone() }
+    }
+
+    /// Like [`Confined::lookup`]. If the namespace has rollups, there is at least one selector, and each is rewritten.
+    fn lookup_with_rollups(
+        &self,
+        query: &LabelQuery,
+        rewrite: impl Fn(&[Matcher]) -> Vec<Matcher>,
+    ) -> LabelQuery {
+        let mut query = self.lookup(query);
+        if !self.rolled_up.lock().is_empty() {
+            query.selectors.resize(query.selectors.len().max(1), Vec::new());
+            query.selectors.iter_mut().for_each(|selector| *selector = rewrite(selector));
+        }
+        query
     }
 
     fn set(&self, set: Box<dyn SeriesSet>) -> Box<dyn SeriesSet> {
@@ -203,11 +212,7 @@ impl Source for Confined {
     }
 
     fn series(&self, query: &LabelQuery) -> Result<Limited<Labels>, Error> {
-        let mut stored = self.lookup(query);
-        if !self.rolled_up.lock().is_empty() {
-            stored.selectors.resize(stored.selectors.len().max(1), Vec::new());
-            stored.selectors.iter_mut().for_each(|selector| *selector = self.hide_groups(selector));
-        }
+        let stored = self.lookup_with_rollups(query, |selector| self.hide_groups(selector));
         let found = self.source.series(&stored)?;
         let is_kept = |labels: &Labels| self.expired.clip_for(labels, query.range).min <= query.range.max;
         Ok(Limited {
