@@ -364,7 +364,10 @@ mod tests {
         let (mut client, _) = ask_for_large_answer().await;
         let (mut piece, mut seen) = (vec![0; 64 << 10], 0);
         while seen < BYTES {
+            // A paused clock jumps to the deadline whenever both sides wait for the kernel.
+            tokio::time::resume();
             let read = client.read(&mut piece).await.unwrap();
+            tokio::time::pause();
             assert!(read > 0, "cut after {seen} bytes");
             seen += read;
             tokio::time::sleep(Duration::from_secs(1)).await;

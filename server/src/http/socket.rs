@@ -194,9 +194,9 @@ mod tests {
             let mut socket = Socket::new(stream, Client::default(), 16 << 10);
             if reads {
                 let mut got = vec![0; answer.len()];
-                let (written, read) = tokio::join!(socket.write_all(&answer), client.read_exact(&mut got));
-                written.unwrap();
-                read.unwrap();
+                // A paused clock jumps to the deadline whenever both sides wait for the kernel.
+                tokio::time::resume();
+                tokio::try_join!(socket.write_all(&answer), client.read_exact(&mut got)).unwrap();
                 assert!(got == answer);
             } else {
                 let error = socket.write_all(&answer).await.unwrap_err();
