@@ -75,14 +75,26 @@ impl Process {
         self.log.text()
     }
 
-    /// Waits until `ready` returns true. Panics with the process's output if it exits first or the wait times out.
+    /// Waits until `ready` returns true. Panics with the process's output if it exits first or the wait times out. The
+    /// timeout restarts whenever a node reports progress in opening its data.
     pub fn await_ready(&mut self, mut ready: impl FnMut() -> bool) {
-        until(&format!("{} to be ready", self.name), BOUND, || {
-            if let Some(status) = self.child.try_wait().expect("a child can be waited for") {
-                panic!("{} ended with {status}:\n{}", self.name, self.output());
-            }
-            if ready() { Ok(()) } else { Err(format!("not ready; its output:\n{}", self.output())) }
-        });
+        let progress = |output: &str| output.matches("msg=opening").count();
+        let mut is_ready = false;
+        while !is_ready {
+            let before = progress(&self.output());
+            until(&format!("{} to be ready", self.name), BOUND, || {
+                if let Some(status) = self.child.try_wait().expect("a child can be waited for") {
+                    panic!("{} ended with {status}:\n{}", self.name, self.output());
+                }
+                is_ready = ready();
+                let output = self.output();
+                if is_ready || progress(&output) > before {
+                    Ok(())
+                } else {
+                    Err(format!("not ready; its output:\n{output}"))
+                }
+            });
+        }
     }
 
     /// Waits until the process exits.
