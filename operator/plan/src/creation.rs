@@ -166,7 +166,7 @@ pub fn advance(draft: &mut Draft) {
         return;
     }
     // Do not create a second database while an instance of the abandoned first attempt may still come back.
-    if instances().any(|instance| creates(instance) && is_abandoned(instance)) && !is_over(draft) {
+    if instances().any(was_in_it) && !is_over(draft) {
         return;
     }
     let mut groups = draft.spec.groups.iter();

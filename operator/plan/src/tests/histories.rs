@@ -350,9 +350,14 @@ fn history(seed: u64) {
     let quiet = dice.below(30);
     let rate = 1 + dice.below(6);
     let mut old = world.observe();
+    // Whether a fault took the volume that a shard was moving to, after another of its volumes was lost. The operator
+    // cannot stop such a move in time.
+    let mut is_second_loss = false;
     for moment in 0..TROUBLED + quiet {
         if moment >= quiet && dice.one_in(rate) {
+            let was_safe = !world.moves_onto_lost_volume();
             trouble(&mut world, &mut dice);
+            is_second_loss |= was_safe && world.moves_onto_lost_volume();
         }
         // Start a drill before the faults begin, so that they can overlap with it.
         if moment == quiet / 2 && dice.one_in(2) {
@@ -379,6 +384,9 @@ fn history(seed: u64) {
     }
     let why = world.is_healthy().unwrap_err();
     let decided = plan(&world.observe());
+    if is_second_loss && decided.deferrals.iter().any(|deferral| deferral.message.contains("accept-loss")) {
+        return;
+    }
     panic!("not healthy: {why}\n{:#?}\n{:#?}\n{:#?}", decided.actions, decided.deferrals, world);
 }
 
@@ -424,6 +432,16 @@ fn settle(world: &mut World, dice: &mut Dice, old: &Observed) {
             "{name} was not deleted: {claim:?}"
         );
     }
+}
+
+#[test]
+fn creation_waits_for_an_unreachable_member_after_the_claim_of_the_creator_is_gone() {
+    history(189_472_269_520_128);
+}
+
+#[test]
+fn a_second_lost_volume_during_a_move_is_reported() {
+    history(189_472_269_522_755);
 }
 
 #[test]

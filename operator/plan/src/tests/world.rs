@@ -236,6 +236,19 @@ impl World {
             })
     }
 
+    /// Returns whether a shard will lack an intact majority once its move has finished.
+    pub fn moves_onto_lost_volume(&self) -> bool {
+        (0..self.db.shards.len()).any(|shard| {
+            let has = |node: &String| self.db.shards[shard].iter().any(|copy| copy.node == *node);
+            let waiting =
+                self.db.replacing.iter().filter(|(old, (new, _))| {
+                    has(old) && !has(new) && self.is_up(new) && !self.is_intact(new)
+                });
+            let displaced = self.displaced(shard) + waiting.count();
+            displaced > 0 && self.intact(shard, None) < self.majority() + displaced
+        })
+    }
+
     /// Counts the intact replicas that the shard's move will give up for nodes that still run on a deleted volume.
     fn displaced(&self, shard: usize) -> usize {
         let copies = &self.db.shards[shard];
