@@ -14,7 +14,7 @@ use super::draft::Draft;
 use super::evidence::{Kind, Remedy, is_unanswered, pinned, trouble};
 use super::gates;
 use super::instances::{Instance, Role};
-use super::observed::{Health, Leaving, NodeState};
+use super::observed::{Health, Leaving, NodeState, TroubleKind};
 use super::{removal, storage};
 use std::collections::BTreeSet;
 
@@ -101,12 +101,13 @@ pub fn advance(draft: &mut Draft) {
     }
 }
 
-/// Deletes the pod of an instance whose machine was rebuilt, if that machine now holds the volume of another instance.
-/// The database may need the other instance before it can replace this one.
+/// Deletes the pod of an instance whose volume is no longer on its machine, if that machine holds the volume of another
+/// instance. The database may need the other instance before it can replace this one.
 fn make_way(draft: &mut Draft, old: &Instance) {
-    let is_rebuilt =
-        draft.evidence[old.name].kind == Kind::MachineGone && !draft.instances.machine_is_away(old);
-    let is_dead = is_rebuilt && old.is_down() && old.pod.is_some_and(|pod| !pod.deleting);
+    let Some(pod) = old.pod.filter(|pod| !pod.deleting) else { return };
+    let lacks_volume = draft.evidence[old.name].kind == Kind::MachineGone
+        || pod.trouble.as_ref().is_some_and(|trouble| trouble.kind == TroubleKind::VolumeMissing);
+    let is_dead = lacks_volume && old.is_down() && !draft.instances.machine_is_away(old);
     let displaced = draft.instances.displaced_by(old).map(|other| other.name);
     let displaced = displaced.filter(|other| !draft.evidence.contains_key(other));
     if let Some(other) = displaced.filter(|_| is_dead && !draft.is_disruptive()) {

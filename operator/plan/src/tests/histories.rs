@@ -445,6 +445,11 @@ fn a_second_lost_volume_during_a_move_is_reported() {
 }
 
 #[test]
+fn a_pod_without_its_volume_leaves_the_machine_to_a_voter() {
+    history(260_102_178_394_534);
+}
+
+#[test]
 fn random_histories_lose_no_data_and_end_healthy() {
     let number = |name| std::env::var(name).ok().and_then(|text: String| text.parse::<u64>().ok());
     // Use different seeds in each run, unless `SEED` is set.

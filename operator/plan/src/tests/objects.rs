@@ -58,11 +58,11 @@ impl World {
     /// Returns the reason that the pod's container does not run.
     pub fn obstacle(&self, pod: &Pod) -> Option<TroubleKind> {
         match pod.containers_ready {
-            _ if self.objects.all_crash => Some(TroubleKind::Crash),
-            true => None,
+            true => self.objects.all_crash.then_some(TroubleKind::Crash),
             _ if self.objects.is_stale("ConfigMap") => Some(TroubleKind::Mount),
             _ if self.objects.unpullable.contains(&pod.hash) => Some(TroubleKind::Image),
             _ if self.lacks_secret() => Some(TroubleKind::Start),
+            _ if self.objects.all_crash => Some(TroubleKind::Crash),
             _ => self.objects.crashing.contains(&pod.hash).then_some(TroubleKind::Crash),
         }
     }
