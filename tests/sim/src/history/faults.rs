@@ -171,6 +171,7 @@ impl Driver {
         for (ns, tenant) in std::mem::take(&mut self.tenants) {
             // A restore may bring these series back.
             self.tenant(&ns).has_own_series = tenant.has_own_series;
+            self.tenant(&ns).may_have_groups = tenant.may_have_groups;
         }
         self.follow_settings();
         self.count_if(true, Effect::Rebuild);

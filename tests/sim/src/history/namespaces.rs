@@ -26,6 +26,8 @@ pub(super) struct Tenant {
     pub samples_sent: usize,
     /// Whether rules or deltas may have stored series that the model lacks.
     pub has_own_series: bool,
+    /// Whether groups may be stored. Like purged samples, they can outlast their rule in a block that has newer rows.
+    pub may_have_groups: bool,
     /// Each retention, by the time at which it was set.
     retentions: BTreeMap<i64, i64>,
     /// The last time at which `keep_raw` changed.
@@ -116,8 +118,8 @@ impl Driver {
             }
             let tenant = self.tenant(&ns);
             tenant.retentions.insert(now, new.retention);
-            tenant.has_own_series |=
-                new.has_rules || new.keep_raw < new.retention || !new.rolled_up.is_empty();
+            tenant.may_have_groups |= new.keep_raw < new.retention || !new.rolled_up.is_empty();
+            tenant.has_own_series |= new.has_rules || tenant.may_have_groups;
             tenant.horizon_max = tenant.horizon_max.max(new.horizon);
             tenant.model.change(
                 new,
@@ -325,11 +327,7 @@ impl Driver {
         let most = self.model(ns).measure(is_named, began, read.ended).most;
         // Without a name, the selector also matches the series of rules.
         // So does any selector those of groups.
-        let has_groups = self
-            .model(ns)
-            .settings
-            .iter()
-            .any(|one| one.keep_raw < one.retention || !one.rolled_up.is_empty());
+        let has_groups = self.tenant(ns).may_have_groups;
         let is_wrong = counted < amount.visible && !read.may_hide
             || counted > most && metric.is_some() && !(has_groups && id.is_none());
         let problem = match amount.summarized {
