@@ -37,9 +37,10 @@ impl Pipeline {
             ));
         }
         for rollup in namespace.config.rolled_up.iter() {
-            // An export has the raw samples that stay as predecessors.
-            let times =
-                if origin == Origin::Import { rollup.obsolete().collect() } else { rollup.times.clone() };
+            // An export has the raw samples that stay as predecessors. It is imported before its rule is set.
+            let takes_predecessors =
+                origin == Origin::Import && !namespace.config.has_rollup_rule(&rollup.rule);
+            let times = if takes_predecessors { rollup.obsolete().collect() } else { rollup.times.clone() };
             closed.extend(times.into_iter().map(|times| (&*rollup.rule, times)));
         }
         closed
