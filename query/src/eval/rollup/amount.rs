@@ -29,7 +29,6 @@ impl Amount {
                 }
             }
             (Some(total), Some(other)) => total.add_scaled(other, 1.0),
-            (total @ None, Some(Amount::Float(other))) => *total = Some(Amount::Float(*other)),
             (total, other) => *total = other.cloned(),
         }
     }

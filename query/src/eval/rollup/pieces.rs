@@ -33,15 +33,6 @@ impl Piece {
     }
 }
 
-/// Appends a piece. A float is written in place, because copying it through the stack stalls the processor.
-#[inline(always)]
-fn push_piece(pieces: &mut Vec<Piece>, after: i64, end: i64, amount: &Amount) {
-    match amount {
-        Amount::Float(value) => pieces.push(Piece { after, end, amount: Amount::Float(*value) }),
-        _ => pieces.push(Piece { after, end, amount: amount.clone() }),
-    }
-}
-
 /// The data of one series, and the buffers for its pieces.
 #[derive(Default)]
 pub(super) struct Input {
@@ -146,10 +137,10 @@ impl Input {
             }
             let amount = match (field, value) {
                 (_, None) | (Field::Min | Field::Max, Some(Amount::Histogram(_))) => return,
-                (Field::Count, _) => &Amount::Float(1.0),
-                (_, Some(value)) => value,
+                (Field::Count, _) => Amount::Float(1.0),
+                (_, Some(value)) => value.clone(),
             };
-            push_piece(&mut self.pieces, time - 1, end, amount);
+            self.pieces.push(Piece { after: time - 1, end, amount });
         };
         for summary in &self.summaries {
             let [first, last, _] = values_of(summary);
@@ -212,7 +203,11 @@ impl Input {
             else {
                 continue;
             };
-            push_piece(&mut self.pieces, stamp.time - 1, stamp.time, &increase(before, *stamp, value));
+            self.pieces.push(Piece {
+                after: stamp.time - 1,
+                end: stamp.time,
+                amount: increase(before, *stamp, value),
+            });
             before = Some((*stamp, value));
         }
     }
@@ -325,8 +320,7 @@ impl<'a> Window<'a> {
             Amount::merge(&mut self.entered, Some(&piece.amount), field);
         }
         self.suffixes.truncate(self.middle - self.from);
-        let mut total = None;
-        Amount::merge(&mut total, self.entered.as_ref(), field);
+        let mut total = self.entered.clone();
         Amount::merge(&mut total, self.suffixes.last().and_then(Option::as_ref), field);
 
         // If the window lies inside one piece, `to` is that piece, and is less than `from`.
