@@ -79,8 +79,13 @@ impl Node {
     pub async fn await_deletion(&self, number: i64) -> Vec<String> {
         let performer = &self.shared.performer;
         let end_ms = performer.now_ms() + MADE_WITHIN_MS;
+        let mut view = self.view();
         loop {
-            let late = self.still_deleting(number);
+            // Keep the first view that has the deletion. While shards move, no report may ever have the latest epoch.
+            if view.deleted < number {
+                view = self.view();
+            }
+            let late = self.still_deleting(&view, number);
             if late.is_empty() || performer.now_ms() >= end_ms {
                 return late;
             }
@@ -105,8 +110,7 @@ impl Node {
     }
 
     /// Returns the addresses of the nodes that may still answer without deletion `number`.
-    fn still_deleting(&self, number: i64) -> Vec<String> {
-        let view = self.view();
+    fn still_deleting(&self, view: &View, number: i64) -> Vec<String> {
         let health = self.shared.health.lock().clone();
         let seen = |node: NodeId| health.nodes.iter().find(|(other, _)| *other == node).map(|(_, seen)| seen);
         let may_lack = |node: &NodeId| match *node == view.me {

@@ -63,6 +63,26 @@ fn concurrent_changes_of_different_settings_all_apply() {
 }
 
 #[test]
+fn a_deletion_does_not_wait_for_later_epochs() {
+    let dir = folder();
+    let cluster = Cluster::start_with(dir.path(), 3, &deleting());
+    let node = &cluster.nodes[1];
+    let delete = || post(node, DELETE, None, &Value::Null);
+    let epoch = || node.status().expect("a status")["epoch"].as_u64().expect("an epoch");
+    thread::scope(|scope| {
+        let first = scope.spawn(delete);
+        // Each deletion begins an epoch, as each move of a shard does.
+        while !first.is_finished() {
+            let before = epoch();
+            scope.spawn(delete);
+            until("the next epoch", BOUND, || (epoch() > before).then_some(()).ok_or(before.to_string()));
+        }
+        let answer = first.join().unwrap();
+        assert_eq!(answer.status, 204, "{answer:?}");
+    });
+}
+
+#[test]
 fn a_command_that_is_repeated_with_its_id_applies_once() {
     let dir = folder();
     let cluster = Cluster::start_with(dir.path(), 3, &deleting());
