@@ -67,7 +67,7 @@ fn a_deletion_does_not_wait_for_later_epochs() {
     let dir = folder();
     let cluster = Cluster::start_with(dir.path(), 3, &deleting());
     let node = &cluster.nodes[1];
-    let delete = || post(node, DELETE, None, &Value::Null);
+    let delete = || post(node, DELETE, None, &json!({}));
     let epoch = || node.status().expect("a status")["epoch"].as_u64().expect("an epoch");
     thread::scope(|scope| {
         let first = scope.spawn(delete);
@@ -75,7 +75,9 @@ fn a_deletion_does_not_wait_for_later_epochs() {
         while !first.is_finished() {
             let before = epoch();
             scope.spawn(delete);
-            until("the next epoch", BOUND, || (epoch() > before).then_some(()).ok_or(before.to_string()));
+            until("the next epoch", BOUND, || {
+                (epoch() > before || first.is_finished()).then_some(()).ok_or(before.to_string())
+            });
         }
         let answer = first.join().unwrap();
         assert_eq!(answer.status, 204, "{answer:?}");
