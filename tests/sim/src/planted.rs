@@ -11,7 +11,8 @@ use cluster_core::faults::Mistake::*;
 use rules::faults::Mistake::*;
 use storage::faults::Mistake::*;
 
-const SEEDS_MAX: u64 = 200;
+/// Maximum number of seeds to search. The rarest bugs show in one of several hundred.
+const SEEDS_MAX: u64 = 2_000;
 
 /// Returns the name of the check and the seed that catch a bug, from `planted.md`.
 fn documented(mistake: Mistake) -> (&'static str, Option<u64>) {
