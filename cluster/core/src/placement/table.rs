@@ -118,6 +118,11 @@ impl Placement {
         self.changed.get(usize::from(shard.0)).copied().unwrap_or(0)
     }
 
+    /// Returns the epoch of the last change of any shard.
+    pub fn last_change(&self) -> u64 {
+        self.changed.iter().copied().max().unwrap_or(0)
+    }
+
     pub fn phase(&self, shard: Shard) -> Phase {
         let replicas = self.replicas(shard);
         let coming = |r: &&Replica| matches!(r.state, ReplicaState::Initializing { .. });

@@ -46,7 +46,8 @@ pub struct History {
     nodes: BTreeMap<NodeId, Presence>,
     leader: Debounced<Option<NodeId>>,
     verdict: Debounced<(Safety, EventLevel)>,
-    epoch: Debounced<u64>,
+    /// The epoch of the last change of any shard. A deletion also begins an epoch, but moves nothing.
+    moved: Debounced<u64>,
 }
 
 /// The state of a node that the history keeps in addition to the last view.
@@ -98,7 +99,7 @@ impl History {
             nodes: BTreeMap::new(),
             leader: Debounced::new(None),
             verdict: Debounced::new(None),
-            epoch: Debounced::new(Some(view.epoch())),
+            moved: Debounced::new(Some(view.placement.last_change())),
             view,
         }
     }
@@ -211,15 +212,16 @@ impl History {
     /// Reports the end of shard moves, unless a job reports it.
     fn observe_placement(&mut self, before: &View, has_planned_moves: bool) -> Option<Event> {
         let view = &self.view;
+        let moved = view.placement.last_change();
         if before.jobs != view.jobs || view.jobs.values().any(Job::is_active) {
-            self.epoch.recorded = Some(view.epoch());
+            self.moved.recorded = Some(moved);
         }
         let is_moving = || has_planned_moves || view.placement.moving().next().is_some();
-        if self.epoch.recorded == Some(view.epoch()) || is_moving() {
-            self.epoch.pending = None;
+        if self.moved.recorded == Some(moved) || is_moving() {
+            self.moved.pending = None;
             return None;
         }
-        if !self.epoch.settles(view.epoch(), self.now.ms, SETTLE_MS) {
+        if !self.moved.settles(moved, self.now.ms, SETTLE_MS) {
             return None;
         }
         let (held, shards) = (view.held_by(view.me).len(), view.shards());

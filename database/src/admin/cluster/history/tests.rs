@@ -95,6 +95,13 @@ fn a_healthy_join_is_not_a_warning() {
 }
 
 #[test]
+fn an_epoch_without_moves_is_not_an_event() {
+    let mut node = Observer::settled(3);
+    node.view.placement = node.view.placement.change(&[]).unwrap();
+    assert_eq!(node.run(8_000), NOTHING);
+}
+
+#[test]
 fn a_joined_node_that_stays_unreachable_is_a_warning() {
     let mut node = Observer::starting(3);
     node.peer(3).obstacle = Some(Obstacle::Unreachable);
