@@ -15,9 +15,18 @@ pub struct Times {
     /// The first and the last millisecond of each range, in order.
     #[prost(sint64, repeated, tag = "1")]
     bounds: Vec<i64>,
+    /// Whether an import added the latest of them. Its predecessors may still be arriving.
+    #[prost(bool, tag = "2")]
+    pub is_imported: bool,
 }
 
 impl Times {
+    /// Returns these times with `added`, whose origin the result has.
+    #[must_use]
+    pub fn with(&self, added: &Times) -> Times {
+        Times { is_imported: added.is_imported, ..self.ranges().chain(added.ranges()).collect() }
+    }
+
     pub fn ranges(&self) -> impl Iterator<Item = TimeRange> {
         self.bounds
             .chunks_exact(2)
@@ -30,7 +39,10 @@ impl Times {
 impl FromIterator<TimeRange> for Times {
     fn from_iter<I: IntoIterator<Item = TimeRange>>(ranges: I) -> Times {
         let joined = model::time::without(ranges, []);
-        Times { bounds: joined.iter().flat_map(|range| [range.min.0, range.max.0]).collect() }
+        Times {
+            bounds: joined.iter().flat_map(|range| [range.min.0, range.max.0]).collect(),
+            is_imported: false,
+        }
     }
 }
 

@@ -38,8 +38,10 @@ impl Pipeline {
         }
         for rollup in namespace.config.rolled_up.iter() {
             // An export has the raw samples that stay as predecessors. It is imported before its rule is set.
-            let takes_predecessors =
-                origin == Origin::Import && !namespace.config.has_rollup_rule(&rollup.rule);
+            let recorded = view.details.of(namespace.name()).rollups.get(&rollup.rule.definition);
+            let takes_predecessors = origin == Origin::Import
+                && recorded.is_some_and(|times| times.is_imported)
+                && !namespace.config.has_rollup_rule(&rollup.rule);
             let times = if takes_predecessors { rollup.obsolete().collect() } else { rollup.times.clone() };
             closed.extend(times.into_iter().map(|times| (&*rollup.rule, times)));
         }
@@ -138,6 +140,7 @@ impl Pipeline {
             let known = view.details.of(name).rollups.get(&rule.definition).cloned().unwrap_or_default();
             let added = patch.rollups.entry(rule.definition.clone()).or_default();
             *added = added.ranges().chain([times]).collect();
+            added.is_imported = true;
             let scope = Scope {
                 namespace: name.to_owned().into(),
                 account: self.catalog.account(name, Share::Queries),

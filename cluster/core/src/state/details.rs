@@ -3,7 +3,7 @@
 use super::*;
 use crate::details::{CLUSTER, DOWNSAMPLE, DetailsPatch};
 use crate::pairs::{Election, GROUPS_MAX};
-use crate::rollups::{self, Times};
+use crate::rollups;
 use model::downsample::floor_day;
 use prost::Message;
 
@@ -79,7 +79,7 @@ impl State {
         for (rule, added) in &patch.rollups {
             let known = rolled_up.remove(rule).unwrap_or_default();
             if added.ranges().next().is_some() {
-                rolled_up.insert(rule.clone(), Times::from_iter(known.ranges().chain(added.ranges())));
+                rolled_up.insert(rule.clone(), known.with(added));
             }
         }
         if rolled_up.iter().map(|(rule, times)| rule.len() + times.encoded_len()).sum::<usize>()

@@ -234,6 +234,35 @@ fn snapshot_brings_back_its_groups_once_a_rule_is_set() {
 }
 
 #[test]
+fn import_is_refused_up_to_the_horizon_of_a_former_rule() {
+    let dir = tempfile::tempdir().unwrap();
+    let (_cluster, client, period) = rolled_up(dir.path());
+    set(&client, "default.rollups", "off");
+    let status_at = |time: i64| {
+        let line = serde_json::json!({
+            "metric": {"__name__": "http_total", "pod": "imported"},
+            "values": [1],
+            "timestamps": [time],
+        });
+        let imported = client.send("POST", "/api/v1/import", &[], line.to_string().as_bytes()).unwrap();
+        let body = v1::request(&[Series::named("http_total", "pod", "written").sample(time, 1.0)]).snappy();
+        // The default user agent of the test client is that of `sarsen import`.
+        let written = client.send("POST", "/api/v1/write", &[("user-agent", "Prometheus")], &body).unwrap();
+        assert_eq!(
+            imported.status,
+            written.status,
+            "{} minutes before the end",
+            (period.end - time) / MINUTE
+        );
+        imported.status
+    };
+    let mut statuses =
+        Vec::from_iter((period.start + HOUR / 2..period.end).step_by(HOUR as usize).map(status_at));
+    statuses.dedup();
+    assert_eq!(statuses, [400, 204]);
+}
+
+#[test]
 fn purge_reopens_the_time_of_a_former_rule_whose_groups_are_deleted() {
     let dir = tempfile::tempdir().unwrap();
     let (_cluster, client, period) = rolled_up(dir.path());
