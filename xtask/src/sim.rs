@@ -1,6 +1,7 @@
 //! `cargo xtask sim`: runs seeds of the cluster simulator (see `docs/design/simulation.md`).
 
 use crate::process::{forward, must};
+use crate::test::FEATURES_PACKAGE;
 use crate::{peers, workspace};
 use anyhow::{Context, Result};
 use std::fs;
@@ -91,7 +92,9 @@ pub fn run_histories() -> Result<()> {
     let first = (FIRST_HISTORY + (RandomState::new().hash_one(0) >> 32)).to_string();
     let range = ["--first", &first, "--seeds", FULL_HISTORIES];
     println!("cargo xtask sim --histories {}", range.join(" "));
-    must(simulator("dev").args(range))
+    // With the features of the tests, only the simulator's `main` is left to compile.
+    must(workspace::cargo().arg("build").args(SIMULATOR).args(["--package", FEATURES_PACKAGE]))?;
+    must(Command::new(workspace::target_dir()?.join("debug/examples/sim")).args(range))
 }
 
 /// Returns a `cargo run` command to which the simulator's arguments can be appended.
