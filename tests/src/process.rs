@@ -87,12 +87,11 @@ impl Process {
                     panic!("{} ended with {status}:\n{}", self.name, self.output());
                 }
                 is_ready = ready();
-                let output = self.output();
-                if is_ready || progress(&output) > before {
-                    Ok(())
-                } else {
-                    Err(format!("not ready; its output:\n{output}"))
+                if is_ready {
+                    return Ok(());
                 }
+                let output = self.output();
+                (progress(&output) > before).then_some(()).ok_or(format!("not ready; its output:\n{output}"))
             });
         }
     }

@@ -167,7 +167,7 @@ fn last_rows(config: &Config, deletion: &Deletion) -> Vec<Deletion> {
         let selectors = deletion
             .selectors
             .iter()
-            .filter(|one| rule.may_concern(one) && rule.splitting_label(one).is_none());
+            .filter(|one| rule.may_concern(one) && !one.iter().any(|matcher| rule.is_split_by(matcher)));
         let selectors = Vec::from_iter(selectors.map(|one| [one, &[rule.groups()][..]].concat()));
         (range.min <= range.max && !selectors.is_empty()).then_some(Deletion { number: 0, selectors, range })
     };

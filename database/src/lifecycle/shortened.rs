@@ -4,7 +4,6 @@ use super::{Retention, survey};
 use crate::namespace::{Config, Lifetimes, Namespace, Snapshot};
 use common::setting::{self, Bytes, Setting};
 use common::time::{millis, print_duration_ms, print_rfc3339};
-
 use model::Timestamp;
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,7 +47,6 @@ impl Retention {
     fn causes(&self) -> Option<Causes> {
         let snapshot = self.catalog.snapshot();
         let lowered = self.env.engine.shortened();
-
         let changed =
             snapshot.namespaces.iter().filter(|one| !self.former(&snapshot, one, lowered).is_empty());
         let namespaces = Vec::from_iter(changed.cloned().map(Version));
