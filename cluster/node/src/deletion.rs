@@ -37,6 +37,24 @@ impl Node {
         request: &Deletion,
         deletion: &Deletion,
     ) -> Result<Vec<String>, Error> {
+        self.await_outcome(self.commit_deletion(id, request, deletion).await?).await
+    }
+
+    /// Like [`Node::delete`], for several deletions. Nodes apply them in order, so it waits only for the last.
+    pub async fn delete_all(&self, deletions: &[Deletion]) -> Result<Vec<String>, Error> {
+        let Some((last, others)) = deletions.split_last() else { return Ok(Vec::new()) };
+        for deletion in others {
+            self.commit_deletion(None, deletion, deletion).await?;
+        }
+        self.delete_for(None, last, last).await
+    }
+
+    async fn commit_deletion(
+        &self,
+        id: Option<&[u8]>,
+        request: &Deletion,
+        deletion: &Deletion,
+    ) -> Result<Outcome, Error> {
         let token = id.map(|id| self.token(id, &Command::DeleteSeries { deletion: request.encode() }));
         let deletion = deletion.encode();
         if deletion.len() > RECORD_BYTES_MAX {
@@ -48,8 +66,7 @@ impl Node {
         self.catch_up().await?;
         // A node of an older release would make the deleted samples reappear.
         self.require_feature(DELETING, "deleting series").await?;
-        let outcome = self.propose_as(token, Command::DeleteSeries { deletion }).await?;
-        self.await_outcome(outcome).await
+        self.propose_as(token, Command::DeleteSeries { deletion }).await
     }
 
     /// Like [`Node::delete`], unless `namespace` has lost the [fingerprint](View::fingerprint) that it has in `view`.

@@ -48,13 +48,11 @@ impl Retention {
 
     /// Deletes expired rows on all nodes.
     pub(crate) async fn expire(&self, expiries: Vec<Deletion>) -> Result<(), Error> {
-        for Deletion { selectors, range, .. } in expiry::combine(expiries) {
-            let rules = selectors.len();
-            self.env.cluster.delete(None, selectors, range).await?;
-            if Lane::of(range) == Lane::Samples {
-                let before = common::time::print_rfc3339(range.max.0.saturating_add(1));
-                tracing::info!(rules, before, "deleted expired samples");
-            }
+        let deletions = expiry::combine(expiries);
+        self.env.cluster.delete_all(&deletions).await?;
+        for deletion in deletions.iter().filter(|one| Lane::of(one.range) == Lane::Samples) {
+            let before = common::time::print_rfc3339(deletion.range.max.0.saturating_add(1));
+            tracing::info!(rules = deletion.selectors.len(), before, "deleted expired samples");
         }
         Ok(())
     }
