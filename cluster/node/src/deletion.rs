@@ -6,31 +6,21 @@ use cluster_core::placement::NodeId;
 use cluster_core::state::tombstones::is_wipe;
 use cluster_core::state::{Command, DELETING, Fault, Outcome, RECORD_BYTES_MAX, Refusal};
 use cluster_core::view::{Health, View};
-use model::{Deletion, Matcher, TimeRange};
+use model::Deletion;
 
 /// Timeout for all live nodes to apply a deletion. Progress is polled every [`LOOK_MS`].
 const MADE_WITHIN_MS: u64 = 10_000;
 const LOOK_MS: u64 = 50;
 
 impl Node {
-    /// Deletes, on all nodes, the existing samples in `range` of the series that match any selector. A node that is
-    /// down deletes them before it serves requests again. See [`Node::propose_once`] for `id`.
+    /// Deletes, on all nodes, the existing samples that `deletion` selects. A node that is down deletes them before it
+    /// serves requests again. `id` identifies `request`, from which a repetition may derive another `deletion`; see
+    /// [`Node::propose_once`].
     ///
     /// Waits a while for the live nodes to apply the deletion, and returns the addresses of those that have not.
     ///
     /// # Errors
     /// Fails if the deletion is not known to be committed, or if a node does not support deletions.
-    pub async fn delete(
-        &self,
-        id: Option<&[u8]>,
-        selectors: Vec<Vec<Matcher>>,
-        range: TimeRange,
-    ) -> Result<Vec<String>, Error> {
-        let deletion = Deletion { number: 0, selectors, range };
-        self.delete_for(id, &deletion, &deletion).await
-    }
-
-    /// Like [`Node::delete`], for a `deletion` that was derived from `request`. A repeated request may derive another.
     pub async fn delete_for(
         &self,
         id: Option<&[u8]>,
@@ -40,7 +30,7 @@ impl Node {
         self.await_outcome(self.commit_deletion(id, request, deletion).await?).await
     }
 
-    /// Like [`Node::delete`], for several deletions. Nodes apply them in order, so it waits only for the last.
+    /// Like [`Node::delete_for`], for several deletions. Nodes apply them in order, so it waits only for the last.
     pub async fn delete_all(&self, deletions: &[Deletion]) -> Result<Vec<String>, Error> {
         let Some((last, others)) = deletions.split_last() else { return Ok(Vec::new()) };
         for deletion in others {
@@ -69,7 +59,7 @@ impl Node {
         self.propose_as(token, Command::DeleteSeries { deletion }).await
     }
 
-    /// Like [`Node::delete`], unless `namespace` has lost the [fingerprint](View::fingerprint) that it has in `view`.
+    /// Like [`Node::delete_for`], unless `namespace` has lost the [fingerprint](View::fingerprint) that it has in `view`.
     pub async fn delete_if_unchanged(
         &self,
         view: &View,

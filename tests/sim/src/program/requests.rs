@@ -61,9 +61,18 @@ impl Api {
                 self.read(Wanted { what: Some(what), which, range, consistency, partial: false }).await
             }
             ClientRequest::Query(query) => super::queries::ask(&self.host, &self.node, query).await,
-            ClientRequest::Delete { which, range: (min, max) } => answer(
-                self.node.delete(None, vec![self.matchers(which).await], TimeRange::new(min, max)).await,
-            ),
+            ClientRequest::Delete { which, range: (min, max) } => {
+                let selectors = vec![self.matchers(which).await];
+                answer(
+                    self.node
+                        .delete_all(&[model::Deletion {
+                            number: 0,
+                            selectors,
+                            range: TimeRange::new(min, max),
+                        }])
+                        .await,
+                )
+            }
             ClientRequest::Operate(order) => operate(&self.host, &self.node, order).await,
             ClientRequest::AcceptLoss { nodes, dry_run } => {
                 let plan = if dry_run {
