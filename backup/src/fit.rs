@@ -38,6 +38,13 @@ impl Sides {
             true => without([TimeRange::new(target.oldest, i64::MAX)], [Lane::Summaries.rows()]),
             false => vec![TimeRange::new(held_from(target.tiers.horizon), i64::MAX)],
         };
+        // After its own horizon, the backup's summaries may be outdated. Those that the target needs are made anew.
+        let ahead = Some(TimeRange::new(saved.tiers.horizon + 1, target.tiers.horizon))
+            .filter(|times| times.min <= times.max);
+        let outdated = ahead.into_iter().flat_map(|times| {
+            target.tiers.resolutions.iter().flat_map(move |(resolution, _)| resolution.exact_rows(times))
+        });
+        let written = without(written, outdated);
         let samples = saved.tiers.sampled(TimeRange::ALL);
         let replaced = TimeRange::new(i64::MIN, saved.tiers.horizon);
         let summaries =
