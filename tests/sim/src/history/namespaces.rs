@@ -229,7 +229,12 @@ impl Driver {
                 .promise(key)
                 .is_some_and(|one| one.is_visible(key, new, read.ended) && new.keeps(key, read.ended))
         };
-        let may_go = |key| !stays(key) && !before.settings[0].hides(key, began);
+        // Until the change is committed, the horizon may pass expired samples that have only the old tiers.
+        let old = &before.settings[0];
+        let has_other_source =
+            old.tiers.keys().next().zip(new.tiers.keys().next()).is_some_and(|(old, new)| old != new);
+        let may_be_replaced = |(_, time): Key| has_other_source && read.ended - time > old.retention;
+        let may_go = |key| (!stays(key) || may_be_replaced(key)) && !old.hides(key, began);
         let most = self.model(ns).measure(may_go, began, read.ended).most;
         let is_plausible =
             counted <= Some(most) || !preview.warnings.is_empty() || self.tenant(ns).has_own_series;
