@@ -55,7 +55,7 @@ fn histories() -> Command {
         "-p",
         FEATURES_PACKAGE,
     ]);
-    cargo.args(["--tests", "tests::histories::", "--", "--nocapture"]).env("HISTORIES", HISTORIES);
+    cargo.args(["--tests", "tests::histories::random_", "--", "--nocapture"]).env("HISTORIES", HISTORIES);
     cargo
 }
 
