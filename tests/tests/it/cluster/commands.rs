@@ -4,6 +4,7 @@ use super::*;
 use serde_json::{Value, json};
 use tests::client::Response;
 use tests::distance::Distance;
+use tests::process::BOUND;
 use tests::until::until;
 
 const NAMESPACES: &str = "/api/v1/admin/namespaces";
@@ -33,7 +34,7 @@ fn apply_at_once(cluster: &Cluster, settings: [(&str, &str); 3]) {
 }
 
 fn await_settings(node: &Member, settings: &[(&str, &str)]) {
-    until(&format!("the settings {settings:?}"), BOUND, || {
+    until(&format!("the settings {settings:?}"), PATIENCE, || {
         let found = node.client.get(NAMESPACES)?.json()["data"][0].take();
         if settings.iter().all(|(name, value)| found[name] == *value) {
             Ok(())

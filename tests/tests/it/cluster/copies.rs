@@ -123,7 +123,7 @@ fn a_fork_in_the_wrong_place_is_refused_and_changes_nothing() {
 
     let mut waiting = copy_of(dir.path(), 1, &[format!("127.0.0.1:{}", tests::process::free_port())], &flags);
     waiting.spawn();
-    until("the advice", BOUND, || {
+    until("the advice", PATIENCE, || {
         let ready = waiting.client.get("/-/ready")?.body;
         if ready.contains("exactly one of the copies without --join") { Ok(()) } else { Err(ready) }
     });

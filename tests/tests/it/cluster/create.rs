@@ -6,6 +6,7 @@ use std::fs;
 use std::path::Path;
 use tests::client::Response;
 use tests::namespaces::{inside, run};
+use tests::process::BOUND;
 use tests::until::until;
 
 const TOKEN: &str = "a-token-that-all-of-them-have";

@@ -110,7 +110,7 @@ fn an_old_backup_of_a_directory_is_refused() {
         cluster.nodes[1].start();
         cluster.await_safe();
         // The cluster records how often each node has started, which reveals an outdated copy of a data directory.
-        until("the start to be agreed on", BOUND, || {
+        until("the start to be agreed on", PATIENCE, || {
             let status = cluster.nodes[0].status()?;
             let nodes = status["nodes"].as_array().ok_or("no nodes")?;
             let node = nodes.iter().find(|node| node["address"] == *cluster.nodes[1].address);
@@ -133,7 +133,7 @@ fn an_old_copy_is_refused_although_the_start_after_it_was_never_agreed_on() {
     // Keep the cluster from recording node 1's next start: a lone node has no leader, and two nodes need at least a
     // second to elect one.
     cluster.nodes[2].kill();
-    until("there to be no leader", BOUND, || {
+    until("there to be no leader", PATIENCE, || {
         let status = cluster.nodes[0].status()?;
         if status["leader"].is_null() { Ok(()) } else { Err(status.to_string()) }
     });
@@ -173,7 +173,7 @@ fn a_part_of_a_directory_that_is_missing_is_fetched_from_the_copies() {
         check_all(&loads, &cluster.clients());
         let said = cluster.nodes[1].process.as_ref().expect("it runs").output();
         assert!(said.contains("missing"), "{part}: {said}");
-        until("the copy to be whole", BOUND, || {
+        until("the copy to be whole", PATIENCE, || {
             let status = cluster.nodes[1].status()?;
             let damage = cluster.nodes[1].client.get("/metrics")?.body;
             let damage =
@@ -271,7 +271,7 @@ fn reads_go_on_and_a_node_starts_when_other_programs_have_filled_the_disk() {
         reads(node);
     }
     RealVfs.remove(&ballast).expect("a file can be removed");
-    until("writes to go on", BOUND, || match import(node, "kept 2\n") {
+    until("writes to go on", PATIENCE, || match import(node, "kept 2\n") {
         Ok(204) => Ok(()),
         other => Err(format!("{other:?}")),
     });

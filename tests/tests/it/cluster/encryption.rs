@@ -6,6 +6,7 @@ use std::os::fd::FromRawFd;
 use std::path::Path;
 use tests::certificates::{Authority, save};
 use tests::namespaces::inside;
+use tests::process::BOUND;
 use tests::random::Random;
 use tests::until::until;
 

@@ -51,7 +51,7 @@ fn a_prometheus_writes_to_one_node_and_all_answer_as_a_single_node_does() {
         Ok(all.values().map(Vec::len).sum())
     };
     for client in &clients {
-        until("the same samples everywhere", BOUND, || match (count(client)?, count(&alone.client)?) {
+        until("the same samples everywhere", PATIENCE, || match (count(client)?, count(&alone.client)?) {
             (a, b) if a == b => Ok(()),
             (a, b) => Err(format!("{a} and {b}")),
         });
@@ -79,7 +79,7 @@ fn a_prometheus_writes_to_one_node_and_all_answer_as_a_single_node_does() {
         }
         let metadata =
             |client: &Client| client.get("/api/v1/metadata?metric=node_load1").expect("an answer").json();
-        until("metadata everywhere", BOUND, || match (metadata(client), metadata(&alone.client)) {
+        until("metadata everywhere", PATIENCE, || match (metadata(client), metadata(&alone.client)) {
             (a, b) if a == b && a["data"]["node_load1"].is_array() => Ok(()),
             (a, b) => Err(format!("{a} and {b}")),
         });
@@ -104,7 +104,7 @@ fn every_sample_of_a_prometheus_with_a_stray_url_parameter_is_read_back() {
     config += &format!("remote_write: [{{url: '{url}', queue_config: {{batch_send_deadline: 1s}}}}]\n");
     let prometheus = peers::prometheus_with(dir.path(), port, &config, &[]);
     let await_result = |client: &Client, query: &str| {
-        until(query, BOUND, || {
+        until(query, PATIENCE, || {
             let found = client.instant(query, now().as_secs_f64())?;
             if found.is_empty() { Err(prometheus.process.output()) } else { Ok(()) }
         });
@@ -118,7 +118,7 @@ fn every_sample_of_a_prometheus_with_a_stray_url_parameter_is_read_back() {
     let samples =
         |client: &Client| client.instant("{job='compared'}[10m]", end).map(|all| format!("{all:?}"));
     for client in &clients {
-        until("the samples that Prometheus has", BOUND, || {
+        until("the samples that Prometheus has", PATIENCE, || {
             match (samples(client)?, samples(&prometheus.client)?) {
                 (ours, theirs) if ours == theirs && ours.contains("go_goroutines") => Ok(()),
                 (ours, theirs) => Err(format!("{} and {} bytes", ours.len(), theirs.len())),
@@ -180,7 +180,7 @@ fn exemplars_that_come_to_any_node_are_found_at_every_node_also_when_one_is_gone
         (traces == [Some("0"), Some("1"), Some("2")]).then_some(answer.clone()).ok_or(answer.to_string())
     };
     for client in &clients {
-        until("exemplars everywhere", BOUND, || ask(client).map(drop));
+        until("exemplars everywhere", PATIENCE, || ask(client).map(drop));
         assert_eq!(ask(client).expect("as before").get("warnings"), None);
     }
     cluster.nodes[2].kill();

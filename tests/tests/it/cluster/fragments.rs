@@ -46,7 +46,7 @@ fn ask(node: &Member, query: &str, time: &str, more: &[(&str, &str)]) -> (Value,
 fn await_owners(node: &Member, peers: &[Member], time: &str) -> [Value; 4] {
     let expected = |owner: &String| owner == "this node" || peers.iter().any(|peer| peer.address == *owner);
     QUERIES.map(|query| {
-        tests::until::until("fragments on all peers", BOUND, || {
+        tests::until::until("fragments on all peers", PATIENCE, || {
             let (result, owners) = ask(node, query, time, &[]);
             let remote = owners.iter().filter(|owner| *owner != "this node").count();
             let others = peers.iter().filter(|peer| peer.address != node.address).count();
@@ -112,7 +112,7 @@ impl Panel<'_> {
             let metrics = self.node.client.get("/metrics").expect("metrics").body;
             metrics.lines().find(|line| line.starts_with("sarsen_query_cache_hits_total ")).map(str::to_owned)
         };
-        tests::until::until("a cache hit", BOUND, || {
+        tests::until::until("a cache hit", PATIENCE, || {
             let (before, result) = (hits(), self.refresh());
             if hits() == before { Err(format!("{before:?}")) } else { Ok(result) }
         })
@@ -125,7 +125,7 @@ fn cached_steps_of_fragments_follow_late_and_deleted_samples() {
     let settings = Settings { environment: vec![("SARSEN_HTTP_DELETE_SERIES", "yes".into())] };
     let cluster = Cluster::start_with(dir.path(), 4, &settings);
     let (panel, other) = (Panel::fill(&cluster.nodes[0]), &cluster.nodes[1]);
-    tests::until::until("fragments on peers", BOUND, || {
+    tests::until::until("fragments on peers", PATIENCE, || {
         let explained = panel.ask(&[("explain", "1")])["explain"].to_string();
         if explained.contains(&other.address) { Ok(()) } else { Err(explained) }
     });
@@ -150,7 +150,7 @@ fn fragments_read_the_summaries_that_have_replaced_samples() {
     fill_from(&cluster.nodes[0], end - DAY / 2 + 1);
     let time = (end / 1000).to_string();
     let expected = await_owners(&cluster.nodes[0], &cluster.nodes, &time);
-    cluster.await_healed(end - DAY, end, BOUND);
+    cluster.await_healed(end - DAY, end, PATIENCE);
     for node in &mut cluster.nodes {
         node.client.drain();
         node.terminate();
@@ -160,7 +160,8 @@ fn fragments_read_the_summaries_that_have_replaced_samples() {
     let (admin, path) = (&cluster.nodes[0].client, "/api/v1/admin/namespaces");
     admin.data(path, &[("default.retention", "2d"), ("default.downsample", "1h:1y")]).unwrap();
     for node in &cluster.nodes {
-        tests::until::until("the horizon", BOUND, || {
+        // It takes several timers, and two passes of a low-priority thread.
+        tests::until::until("the horizon", tests::process::BOUND, || {
             let listed = node.client.get(path)?;
             listed.body.contains("downsampled_until").then_some(()).ok_or(listed.body)
         });
@@ -184,7 +185,7 @@ fn fragments_read_only_their_namespace_and_obey_its_retention() {
     admin.data("/api/v1/admin/namespaces", &[("a.retention_rules", "{g='1'}:1h")]).unwrap();
     for (client, count) in [(admin.in_namespace("a"), "1000"), (admin, "1500")] {
         cluster.nodes[0].client = client;
-        tests::until::until("fragments on all peers", BOUND, || {
+        tests::until::until("fragments on all peers", PATIENCE, || {
             let (result, owners) =
                 ask(&cluster.nodes[0], "count(last_over_time(m_total[1d] offset -1m))", &time, &[]);
             assert_eq!(result[0]["value"][1], count);
@@ -219,7 +220,7 @@ fn the_shards_of_an_older_node_are_aggregated_by_the_asked_node() {
     cluster.nodes[3].terminate();
     cluster.nodes[3].run(None).start();
     assert_eq!(await_owners(&cluster.nodes[0], &cluster.nodes, &time), mixed);
-    tests::until::until("a second namespace", BOUND, create);
+    tests::until::until("a second namespace", PATIENCE, create);
 }
 
 #[test]
@@ -234,7 +235,7 @@ pub fn check_deduplication(cluster: &Cluster, owners: usize) {
     let start = yesterday() / 60_000 * 60_000 + 2000;
     fill_from(node, start);
     let time = fill_from(node, start + 1000);
-    tests::until::until("fragments on the peers", BOUND, || {
+    tests::until::until("fragments on the peers", PATIENCE, || {
         let (result, ran_on) = ask(node, "sum(count_over_time(m_total[1d]))", &time, &[]);
         assert_eq!(result[0]["value"][1], "4500");
         let remote = ran_on.iter().filter(|owner| *owner != "this node").count();

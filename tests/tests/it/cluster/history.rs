@@ -16,7 +16,7 @@ fn log(node: &Member) -> Vec<String> {
 
 /// Waits until the node's log has lines that contain each of `story`, in that order.
 fn await_story(node: &Member, story: &[String]) {
-    until(&format!("the log to tell {story:#?}"), BOUND, || {
+    until(&format!("the log to tell {story:#?}"), PATIENCE * 4, || {
         let log = log(node);
         let mut lines = log.iter();
         let is_told = story.iter().all(|words| lines.any(|line| line.contains(words)));

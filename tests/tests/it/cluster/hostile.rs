@@ -106,7 +106,7 @@ fn who_is_no_peer_or_sends_no_frames_is_refused_counted_logged_once_and_changes_
             hello
                 .send(&first.address, message, *announced)
                 .unwrap_or_else(|error| panic!("{reason}: {error}"));
-            until(&format!("{reason} to be counted"), BOUND, || match count(reason) - counted {
+            until(&format!("{reason} to be counted"), PATIENCE, || match count(reason) - counted {
                 1.0 => Ok(()),
                 more => Err(format!("{more} more")),
             });
@@ -136,7 +136,7 @@ fn a_node_with_a_wrong_token_is_refused_counted_and_told_what_to_do() {
     assert!(said.contains("token") && said.contains("--join-token"), "{said}");
     assert!(!dir.path().join("stranger/data/join-token").exists(), "a wrong token is not kept");
     let client = &cluster.nodes[0].client;
-    until("the refusal to be counted", BOUND, || {
+    until("the refusal to be counted", PATIENCE, || {
         match metric(client, "sarsen_cluster_connections_refused_total", "token") {
             count if count >= 1.0 => Ok(()),
             count => Err(format!("{count} refusals")),

@@ -2,6 +2,7 @@
 
 use super::*;
 use serde_json::Value;
+use tests::process::BOUND;
 use tests::until::until;
 
 const TOKEN: &str = "a-token-that-all-of-them-have";

@@ -8,7 +8,7 @@ type Request<'a> = (&'a str, &'a str, &'a str);
 
 /// Sends a request, retrying on 503, and returns the successful response. `sent` runs before each response is read.
 fn ask(node: &Member, (method, path, body): Request<'_>, sent: impl Fn()) -> String {
-    let (status, text) = until(&format!("an answer to {method} {path}"), BOUND, || {
+    let (status, text) = until(&format!("an answer to {method} {path}"), PATIENCE, || {
         let request = node.client.begin(method, &format!("/api/v1/admin/{path}"), "", body.as_bytes());
         sent();
         let (status, text) = request?.answer()?;
@@ -54,7 +54,7 @@ fn a_change_of_a_namespace_keeps_the_setting_that_another_node_has_just_changed(
     let cluster = Cluster::start(dir.path(), 3);
     let longer = ("POST", "namespaces", r#"{"default":{"retention":"999d"}}"#);
     ask_after(&cluster, longer, ("POST", "namespaces", r#"{"default":{"read_consistency":"one"}}"#));
-    let default = until("the second change to be known", BOUND, || {
+    let default = until("the second change to be known", PATIENCE, || {
         let default = cluster.nodes[0].client.get("/api/v1/admin/namespaces")?.json()["data"][0].clone();
         if default["read_consistency"] == "one" { Ok(default) } else { Err(default.to_string()) }
     });

@@ -3,7 +3,7 @@
 use super::*;
 use serde_json::{Value, json};
 use std::process::{Command, Stdio};
-use tests::process::binary;
+use tests::process::{BOUND, binary};
 use tests::until::until;
 
 /// The exit code of a node that was permanently removed.

@@ -17,7 +17,7 @@ fn without_a_majority_writes_and_reads_are_503_and_name_shards_and_nodes_until_i
     let client = clients[0].clone();
     let body = v1::request(&loads[0].samples(50_000)).snappy();
     let write = || client.send("POST", "/api/v1/write", &[], &body);
-    let refused = until("writes to be refused", BOUND, || match write()? {
+    let refused = until("writes to be refused", PATIENCE, || match write()? {
         answer if answer.status == 503 => Ok(answer),
         answer => Err(format!("{answer:?}")),
     });
@@ -48,7 +48,7 @@ fn without_a_majority_writes_and_reads_are_503_and_name_shards_and_nodes_until_i
     cluster.nodes[0].await_safety("unavailable");
 
     cluster.nodes[1].start();
-    until("writes to be taken again", BOUND, || match write()? {
+    until("writes to be taken again", PATIENCE, || match write()? {
         answer if answer.status == 204 => Ok(()),
         answer => Err(format!("{answer:?}")),
     });
@@ -72,7 +72,7 @@ fn consistency_is_chosen_by_request_and_by_namespace() {
     assert!(bad.status == 400 && bad.body.contains("`one`, `majority` or `all`"), "{bad:?}");
 
     cluster.nodes[2].kill();
-    let all = until("a write to all to be refused", BOUND, || {
+    let all = until("a write to all to be refused", PATIENCE, || {
         match write("", &[("X-Sarsen-Consistency", "all")]) {
             answer if answer.status == 503 => Ok(answer),
             answer => Err(format!("{answer:?}")),
@@ -87,13 +87,13 @@ fn consistency_is_chosen_by_request_and_by_namespace() {
     };
     let applied = apply("all");
     assert_eq!(applied.status, 200, "{applied:?}");
-    until("the namespace to be followed", BOUND, || match write("", &[]) {
+    until("the namespace to be followed", PATIENCE, || match write("", &[]) {
         answer if answer.status == 503 => Ok(()),
         answer => Err(format!("{answer:?}")),
     });
     assert_eq!(write("?consistency=majority", &[]).status, 204, "a request may say otherwise");
     assert_eq!(apply("majority").status, 200);
-    until("the namespace to be followed", BOUND, || match write("", &[]) {
+    until("the namespace to be followed", PATIENCE, || match write("", &[]) {
         answer if answer.status == 204 => Ok(()),
         answer => Err(format!("{answer:?}")),
     });

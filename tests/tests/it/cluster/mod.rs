@@ -31,7 +31,6 @@ use tempfile::TempDir;
 use tests::client::Client;
 use tests::cluster::{Cluster, Member, Settings};
 use tests::load::{Load, PATIENCE, under_load};
-use tests::process::BOUND;
 use tests::random::now_ms;
 
 fn folder() -> TempDir {
@@ -50,7 +49,7 @@ fn repaired_every(interval: &str) -> Settings {
 
 /// Writes samples in the text format, and retries while the node answers 503.
 fn import(node: &Member, text: &str) {
-    tests::until::until("a write", BOUND, || {
+    tests::until::until("a write", PATIENCE, || {
         let answer = node.client.send("POST", "/api/v1/import/prometheus", &[], text.as_bytes())?;
         assert!([204, 503].contains(&answer.status), "{answer:?}");
         if answer.status == 204 { Ok(()) } else { Err(answer.body) }
@@ -62,7 +61,7 @@ fn progress(loads: &[Load], more: i64) {
     let targets: Vec<i64> = loads.iter().map(|load| load.acknowledged() + more).collect();
     for (load, target) in loads.iter().zip(targets) {
         for request in load.acknowledged()..target {
-            tests::until::until("the next write to be acknowledged", BOUND, || {
+            tests::until::until("the next write to be acknowledged", PATIENCE, || {
                 let is_done = load.acknowledged() > request;
                 if is_done { Ok(()) } else { Err(format!("writer {} is at request {request}", load.name)) }
             });

@@ -70,7 +70,7 @@ fn one_node_with_data_becomes_three_under_load_and_no_write_or_query_fails() {
             },
         );
         let before = rounds.load(Ordering::Relaxed);
-        tests::until::until("writes to go on", BOUND, || match rounds.load(Ordering::Relaxed) {
+        tests::until::until("writes to go on", PATIENCE, || match rounds.load(Ordering::Relaxed) {
             now if now > before => Ok(()),
             now => Err(format!("{now} requests")),
         });

@@ -51,7 +51,7 @@ fn id(at: &Member, address: &str) -> String {
 
 /// Waits until the node at `address` holds `shards` shards and no shard is moving.
 fn settles(at: &Member, address: &str, shards: u64) {
-    until(&format!("{address} to hold {shards} shards"), BOUND, || {
+    until(&format!("{address} to hold {shards} shards"), PATIENCE, || {
         let node = listed(at, address)?;
         let moving = at.status()?["shards"]["moving"].as_u64();
         match (node["shards"].as_u64() == Some(shards), moving) {
@@ -143,7 +143,7 @@ fn nodes_are_drained_filled_removed_and_replaced_and_every_sample_is_there() {
     let mut lost = cluster.nodes.remove(1);
     let (old, new) = (id(&cluster.nodes[0], &lost.address), id(&cluster.nodes[0], &cluster.nodes[2].address));
     lost.kill();
-    until("the loss to be noticed", BOUND, || {
+    until("the loss to be noticed", PATIENCE, || {
         match listed(&cluster.nodes[0], &lost.address)?["state"].as_str() {
             Some("down") => Ok(()),
             state => Err(format!("it is {state:?}")),
@@ -169,7 +169,7 @@ fn request_operation(node: &Member, operation: &str, body: &Value) -> (u16, Valu
 }
 
 fn await_down(at: &Member, address: &str) -> Value {
-    until("the death to be noticed", BOUND, || {
+    until("the death to be noticed", PATIENCE, || {
         let node = listed(at, address)?;
         let unheard = node["seen_by"] == serde_json::json!({ "count": 0, "of": 3 });
         if node["state"] == "down" && unheard { Ok(node) } else { Err(node.to_string()) }
@@ -187,11 +187,11 @@ fn an_operator_heals_repeats_itself_and_gives_up_what_dies_on_the_way() {
     settles(&cluster.nodes[0], &address, 48);
     let settled = serde_json::json!({ "initializing": 0, "available": 48, "leaving": 0 });
     // Copy progress comes from the leader's last report, so it may lag.
-    until("nothing to be left to copy", BOUND, || {
+    until("nothing to be left to copy", PATIENCE, || {
         let node = listed(&cluster.nodes[1], &address)?;
         if node["copies"] == settled && node["filling"].is_null() { Ok(()) } else { Err(node.to_string()) }
     });
-    until("all to hear all, and the epoch to be told", BOUND, || {
+    until("all to hear all, and the epoch to be told", PATIENCE, || {
         let status = cluster.nodes[1].status()?;
         let all = status["nodes"].as_array().ok_or("no nodes")?;
         let well = |node: &&Value| {
@@ -279,7 +279,7 @@ fn a_pause_and_a_lease_hold_the_autopilot_back_and_every_node_says_so() {
     let address = cluster.nodes[2].address.clone();
     cluster.nodes[2].kill();
     for node in &cluster.nodes[..2] {
-        until("the pause to hold the loss back", BOUND, || {
+        until("the pause to hold the loss back", PATIENCE, || {
             let status = node.status()?;
             let held = status["autopilot"]["held"].as_str().unwrap_or_default();
             if held.contains("autopilot resume") { Ok(()) } else { Err(status["autopilot"].to_string()) }
@@ -294,7 +294,7 @@ fn a_pause_and_a_lease_hold_the_autopilot_back_and_every_node_says_so() {
         );
     }
     says(&cluster.nodes[0], &["cluster", "autopilot", "resume"]);
-    until("the node to be lost", BOUND, || match &listed(&cluster.nodes[1], &address)?["state"] {
+    until("the node to be lost", PATIENCE, || match &listed(&cluster.nodes[1], &address)?["state"] {
         state if state == "lost" => Ok(()),
         state => Err(state.to_string()),
     });

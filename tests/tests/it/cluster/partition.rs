@@ -77,7 +77,7 @@ fn the_majority_goes_on_the_minority_refuses_and_all_heals_by_itself() {
         under_load(&loads, &majority, random.number(), || progress(&loads, 100));
         // The isolated node rejects both, and reports that it is unavailable.
         let body = v1::request(&loads[0].samples(loads[0].acknowledged() - 1)).snappy();
-        until("the minority to refuse writes", BOUND, || {
+        until("the minority to refuse writes", PATIENCE, || {
             match clients[alone].send("POST", "/api/v1/write", &[], &body)? {
                 answer if answer.status == 503 && answer.body.contains("shard") => Ok(()),
                 answer => Err(format!("{answer:?}")),

@@ -5,6 +5,7 @@ use super::*;
 use serde_json::{Value, json};
 use tests::alertmanager::Alertmanager;
 use tests::namespaces::inside;
+use tests::process::BOUND;
 use tests::random::now;
 use tests::until::until;
 

@@ -4,7 +4,7 @@ use super::*;
 use serde_json::{Value, json};
 use std::fs;
 use std::path::PathBuf;
-use tests::process::binary;
+use tests::process::{BOUND, binary};
 use tests::random::Random;
 use tests::until::until;
 
@@ -59,7 +59,7 @@ fn a_cluster_of_the_previous_release_is_upgraded_under_load() {
         progress(&loads, 20);
         check_all(&loads, &cluster.clients());
         roll(&mut cluster, &loads, |node| node.run(None));
-        until("a second namespace", BOUND, || create(&cluster));
+        until("a second namespace", PATIENCE, || create(&cluster));
     });
     let second = cluster.nodes[1].client.in_namespace("second");
     assert_eq!(second.data("/api/v1/labels", &[]), Ok(json!([])));
@@ -71,7 +71,7 @@ fn a_cluster_of_the_previous_release_is_upgraded_under_load() {
 
 /// Sends a request until it succeeds.
 fn send(client: &Client, method: &str, path: &str, body: &str) {
-    until(path, BOUND, || {
+    until(path, PATIENCE, || {
         let answer = client.send(method, path, &[], body.as_bytes())?;
         (answer.status < 300).then_some(()).ok_or(answer.body)
     });
@@ -83,7 +83,8 @@ fn write(client: &Client, namespace: &str, text: &str) {
 
 /// Returns the values of an instant query. Retries errors, but not wrong results.
 fn values(client: &Client, namespace: &str, query: &str, time_ms: i64) -> Vec<f64> {
-    let result = until(query, BOUND, || client.in_namespace(namespace).instant(query, time_ms as f64 / 1e3));
+    let result =
+        until(query, PATIENCE, || client.in_namespace(namespace).instant(query, time_ms as f64 / 1e3));
     result.into_values().flatten().map(|(_, value)| value).collect()
 }
 
