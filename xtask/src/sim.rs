@@ -52,13 +52,10 @@ pub struct Options {
 pub fn run(options: &Options) -> Result<ExitCode> {
     let mut command = if options.tuned {
         Command::new(build_tuned()?)
+    } else if options.seed.is_some() || options.script.is_some() || options.histories {
+        debug_simulator()?
     } else {
-        // Single seeds and histories run in the tests' profile, with debug assertions.
-        simulator(if options.seed.is_some() || options.script.is_some() || options.histories {
-            "dev"
-        } else {
-            "sim"
-        })
+        optimised_simulator()
     };
     let first =
         if options.histories && options.first < FIRST_HISTORY { FIRST_HISTORY } else { 0 } + options.first;
@@ -84,7 +81,7 @@ pub fn run_fresh_seeds() -> Result<()> {
     let first = (RandomState::new().hash_one(0) >> 32).to_string();
     let range = ["--first", &first, "--seeds", FRESH_SEEDS];
     println!("cargo xtask sim {}", range.join(" "));
-    must(simulator("sim").args(range))
+    must(optimised_simulator().args(range))
 }
 
 /// Runs a random range of histories in the tests' build.
@@ -92,15 +89,19 @@ pub fn run_histories() -> Result<()> {
     let first = (FIRST_HISTORY + (RandomState::new().hash_one(0) >> 32)).to_string();
     let range = ["--first", &first, "--seeds", FULL_HISTORIES];
     println!("cargo xtask sim --histories {}", range.join(" "));
-    // With the features of the tests, only the simulator's `main` is left to compile.
+    must(debug_simulator()?.args(range))
+}
+
+/// Builds the simulator with debug assertions, and with the features of the tests, so that it shares their build.
+fn debug_simulator() -> Result<Command> {
     must(workspace::cargo().arg("build").args(SIMULATOR).args(["--package", FEATURES_PACKAGE]))?;
-    must(Command::new(workspace::target_dir()?.join("debug/examples/sim")).args(range))
+    Ok(Command::new(workspace::target_dir()?.join("debug/examples/sim")))
 }
 
 /// Returns a `cargo run` command to which the simulator's arguments can be appended.
-fn simulator(profile: &str) -> Command {
+fn optimised_simulator() -> Command {
     let mut cargo = workspace::cargo();
-    cargo.args(["run", "--profile", profile]).args(SIMULATOR).arg("--");
+    cargo.args(["run", "--profile", "sim"]).args(SIMULATOR).arg("--");
     cargo
 }
 
