@@ -368,8 +368,8 @@ impl Step {
         Ok(None)
     }
 
-    /// Removes one thing that is no longer needed: replaced raw samples, unverified groups of a former rule, or a former
-    /// rule whose groups are gone. Returns false if there is none.
+    /// Removes one thing that is no longer needed: replaced raw samples, unverified groups of a former rule, or, in a
+    /// purge, a former rule whose groups are gone. Returns false if there is none.
     pub async fn clean_up(&self, is_purge: bool) -> Result<bool, Error> {
         let config = &self.namespace.config;
         for rollup @ Rollup { rule, times } in config.rolled_up.iter() {
@@ -387,10 +387,8 @@ impl Step {
                     return self.delete(vec![rule.groups()], range).await.map(|()| true);
                 }
             }
-            let oldest = self.namespace.lifetimes(Some(self.as_of)).oldest;
-            if (is_purge || rollup.horizon() < Some(oldest.saturating_sub(DAY_MS)))
-                && self.metrics(vec![vec![rule.groups()]], TIMES).await?.is_empty()
-            {
+            // Expired groups stay on disk for an unknown time, and need their rule. Only a purge removes them at once.
+            if is_purge && self.metrics(vec![vec![rule.groups()]], TIMES).await?.is_empty() {
                 let descriptions =
                     [Description::selector(), vec![Matcher::equal("rule", &rule.definition)]].concat();
                 match self.occupied(&descriptions, TIMES).await? {
