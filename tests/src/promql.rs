@@ -53,6 +53,26 @@ impl Query {
         }
         all
     }
+
+    /// Returns the subexpressions at all levels.
+    pub fn operands(&self) -> Vec<&Query> {
+        self.parts.iter().flat_map(|part| [part].into_iter().chain(part.operands())).collect()
+    }
+
+    /// Returns the expression with every operand rounded, so that errors in their last digits have no effect.
+    pub fn with_rounded_operands(&self) -> Query {
+        // The step is irrational and differs by level, so that no exact result lies halfway between two multiples.
+        let step = (self.operands().len() as f64 / 7.0).exp() / 10_000.0;
+        let round = |part: &Query| {
+            let pattern = match part.kind {
+                Kind::Scalar => format!("scalar(round(vector(?), {step}))"),
+                Kind::Floats => format!("round(?, {step})"),
+                Kind::Histograms => "?".to_owned(),
+            };
+            Query::new(part.kind, pattern, vec![part.with_rounded_operands()])
+        };
+        Query::new(self.kind, &self.pattern, self.parts.iter().map(round).collect())
+    }
 }
 
 impl fmt::Display for Query {

@@ -127,18 +127,27 @@ fn error_kind(error: &str) -> Option<&'static str> {
     ERRORS.into_iter().find(|kind| error.starts_with("422: ") && error.contains(kind))
 }
 
+fn ask(client: &Client, text: &str, times: (i64, i64)) -> Result<Vec<(String, Vec<f64>)>, String> {
+    let [start, end] = [times.0, times.1].map(|ms| (ms as f64 / 1e3).to_string());
+    let parameters = [("query", text), ("start", &start), ("end", &end), ("step", "90")];
+    normal(client.data("/api/v1/query_range", &parameters))
+}
+
+/// Returns whether a difference only amplifies the tolerated error of an operand, as `x ^ NaN` does at 1: an operand
+/// differs in its last digits, and the answers agree once the operands are rounded.
+fn is_rounding_error(clients: [&Client; 2], query: &Query, times: (i64, i64)) -> bool {
+    let is_inexact = |operand: &Query| {
+        let [ours, theirs] = clients.map(|client| format!("{:?}", ask(client, &operand.to_string(), times)));
+        ours != theirs && compare(clients, operand, times).is_ok_and(|series| series > 0)
+    };
+    query.operands().into_iter().any(is_inexact)
+        && compare(clients, &query.with_rounded_operands(), times).is_ok()
+}
+
 /// Returns the number of series on which both servers agree, or a description of their difference.
 fn compare(clients: [&Client; 2], query: &Query, times: (i64, i64)) -> Result<usize, String> {
-    let seconds = |ms: i64| (ms as f64 / 1e3).to_string();
     let text = query.to_string();
-    let ask = |client: &Client| {
-        let (start, end) = (seconds(times.0), seconds(times.1));
-        normal(client.data(
-            "/api/v1/query_range",
-            &[("query", &text), ("start", &start), ("end", &end), ("step", "90")],
-        ))
-    };
-    match clients.map(ask) {
+    match clients.map(|client| ask(client, &text, times)) {
         // Prometheus 3 rejects an ambiguous match even if a comparison would drop the duplicates; 2.42 does not.
         [Err(ours), theirs]
             if error_kind(&ours) == Some(ERRORS[2])
@@ -257,7 +266,8 @@ fn compare_random(random: &mut Random, clients: [&Client; 2], times: (i64, i64),
         while let Some(simpler) = query.simpler().into_iter().find_map(fails) {
             (query, found) = simpler;
         }
-        panic!("{found}");
+        assert!(is_rounding_error(clients, &query, times), "{found}");
+        println!("differs by the rounding error of an operand: {query}");
     }
     println!("{nonempty} of {count} answers had series");
     nonempty
