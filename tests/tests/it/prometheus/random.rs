@@ -140,8 +140,11 @@ fn is_rounding_error(clients: [&Client; 2], query: &Query, times: (i64, i64)) ->
         let [ours, theirs] = clients.map(|client| format!("{:?}", ask(client, &operand.to_string(), times)));
         ours != theirs && compare(clients, operand, times).is_ok_and(|series| series > 0)
     };
+    // `compare` also accepts some errors, which would prove nothing here.
+    let rounded = query.with_rounded_operands();
     query.operands().into_iter().any(is_inexact)
-        && compare(clients, &query.with_rounded_operands(), times).is_ok()
+        && clients.iter().all(|client| ask(client, &rounded.to_string(), times).is_ok())
+        && compare(clients, &rounded, times).is_ok()
 }
 
 /// Returns the number of series on which both servers agree, or a description of their difference.
