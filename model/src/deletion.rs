@@ -99,6 +99,16 @@ impl Deletion {
                 && self.resolutions().any(|resolution| resolution.rows(self.range).overlaps(rows))
     }
 
+    /// Returns the time whose summaries must be made again. An interval that the range ends in loses its summary, but
+    /// keeps some samples.
+    pub fn outdated_summaries(&self) -> Option<TimeRange> {
+        self.resolutions().next()?;
+        let times = self.range.intersection(TIMES);
+        // Expiries recur, and must not cause all history to be summarized again.
+        let first = if self.range.min.0 == Deletion::EXPIRY_START { times.max } else { times.min };
+        Some(TimeRange::new(first.0, times.max.0))
+    }
+
     /// Returns the parts of the range that are deleted as they are. An open end does not reach into the summaries.
     fn own_rows(&self) -> impl Iterator<Item = TimeRange> {
         let parts = [SAMPLES, TimeRange::new(ROWS.max.0 + 1, i64::MAX), ROWS]

@@ -91,6 +91,13 @@ pub fn selects(selector: &[Matcher], labels: &Labels) -> bool {
         && (split(labels.as_bytes()).0.is_empty() || is_named_in(selector))
 }
 
+/// Returns whether `selector` may select series of `namespace`.
+pub fn may_select(selector: &[Matcher], namespace: &str) -> bool {
+    let label = matcher(namespace).value;
+    (label.is_empty() || is_named_in(selector))
+        && selector.iter().all(|matcher| matcher.name != LABEL || matcher.matches(&label))
+}
+
 /// Converts a client's selector to one for the stored series of `namespace`. For the client, no series has [`LABEL`].
 pub fn confine(namespace: &str, selector: &[Matcher]) -> Vec<Matcher> {
     let mut confined: Vec<Matcher> = selector.iter().filter(|one| one.name != LABEL).cloned().collect();

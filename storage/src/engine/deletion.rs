@@ -20,7 +20,7 @@ use super::Engine;
 use crate::faults::{Mistake, planted};
 use crate::shard::{Change, ShardStore};
 use crate::{Result, block, wal};
-use model::downsample::TIMES;
+
 use model::{Deletion, Lane};
 use std::sync::Arc;
 
@@ -79,6 +79,7 @@ impl Engine {
     fn delete_in(&self, shard: &ShardStore, new: &[Arc<Deletion>]) -> Result<()> {
         // Abort block copies from other nodes. They may contain deleted series, and cannot be filtered until complete.
         self.discard_imports(shard, None)?;
+        let outdated = Vec::from_iter(new.iter().filter_map(|deletion| self.summaries.outdated_by(deletion)));
         let now = self.clock.now().0;
         let mut state = shard.state.lock();
         let mut has_empty = false;
@@ -89,12 +90,9 @@ impl Engine {
             state.changed(now, deletion.range);
             state.changed(now, Lane::Summaries.rows());
             state.summarized.job = None;
-            // The summaries at the ends of the range are made again from the samples that remain.
-            if TIMES.contains(deletion.range.min.0)
-                || !deletion.is_expiry() && deletion.range.overlaps(&TIMES)
-            {
-                state.summarized.changed(deletion.range.intersection(TIMES));
-            }
+        }
+        for times in outdated {
+            state.summarized.changed(times);
         }
         let dropped = if has_empty { state.head.drop_idle() } else { 0 };
         self.count_head(&mut state, dropped);

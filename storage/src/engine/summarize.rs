@@ -19,7 +19,7 @@ use crate::faults::{Mistake, planted};
 use crate::shard::{Change, ShardStore};
 use crate::{Error, Result, block};
 use model::downsample::{self, DAY_MS, Downsampling, Resolution, Summary, TIMES, floor_day};
-use model::{Digest, Lane, Pressure, Samples, SeriesKey, Share, TimeRange, dedup, namespace};
+use model::{Deletion, Digest, Lane, Pressure, Samples, SeriesKey, Share, TimeRange, dedup, namespace};
 use parking_lot::{Mutex, RwLock};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -86,6 +86,13 @@ impl Summaries {
         let is_current = now.hash_of(&names) == settings.hash_of(&names);
         self.seen.lock().extend(names);
         is_current
+    }
+
+    /// Returns the time that must be summarized again after `deletion`.
+    pub fn outdated_by(&self, deletion: &Deletion) -> Option<TimeRange> {
+        let may_select =
+            |name: &String| deletion.selectors.iter().any(|selector| namespace::may_select(selector, name));
+        deletion.outdated_summaries().filter(|_| self.settings().namespaces.keys().any(may_select))
     }
 
     /// Returns the longest retention of the summaries at `resolution`.

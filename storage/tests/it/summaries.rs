@@ -185,6 +185,37 @@ fn summaries_from_another_replica_are_kept_flushed_and_deleted_like_samples() {
 }
 
 #[test]
+fn an_interval_that_a_deletion_ends_in_is_summarized_again() {
+    let end = START + DAY_MS + 5 * HOUR + HOUR / 2;
+    let selectors = vec![vec![Matcher::equal("i", "0")]];
+    let of_range =
+        |min, max| Deletion { number: 0, selectors: selectors.clone(), range: TimeRange::new(min, max) };
+    for deletion in
+        [Deletion::expiry(selectors.clone(), end), of_range(i64::MIN, end), of_range(end, i64::MAX)]
+    {
+        let engine = world(&CrashVfs::new()).open();
+        (0..3).for_each(|day| write_day(&engine, 0, day));
+        settle(&engine);
+        assert!(is_summarized(&engine, START + 3 * DAY_MS));
+        delete(&engine, deletion.clone());
+        assert!(!is_summarized(&engine, START + 3 * DAY_MS), "{deletion:?}");
+        settle(&engine);
+        assert_eq!(summarized(&engine, NOW), sampled(&engine), "{deletion:?}");
+    }
+}
+
+#[test]
+fn an_expiry_that_takes_no_summaries_leaves_the_days_summarized() {
+    let engine = world(&CrashVfs::new()).open();
+    write_day(&engine, 0, 1);
+    settle(&engine);
+    let end = START + DAY_MS + 5 * HOUR + HOUR / 2;
+    delete(&engine, Deletion::expiry(vec![vec![namespace::matcher("other")]], end));
+    delete(&engine, Deletion::expiry_of_samples(vec![vec![namespace::matcher(DEFAULT)]], end));
+    assert!(is_summarized(&engine, START + 3 * DAY_MS));
+}
+
+#[test]
 fn only_the_namespaces_that_ask_for_it_are_summarized() {
     let engine = world(&CrashVfs::new()).open();
     let other = Labels::from_canonical(&[&namespace::prefix("other"), labels("m", 0).as_bytes()].concat());

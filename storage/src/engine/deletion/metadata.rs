@@ -21,16 +21,12 @@ fn families_of<'a>(namespace: &'a str, name: &'a str) -> impl Iterator<Item = st
 /// Returns whether a selector of `deletion` can match series of the family with this qualified name.
 fn may_match(deletion: &Deletion, family: &str) -> bool {
     let (namespace, family) = namespace::unqualify(family);
-    let label = namespace::matcher(namespace).value;
-    let admits = |selector: &[Matcher], name: &str, value: &str| {
-        selector.iter().all(|matcher| matcher.name != name || matcher.matches(value))
+    let admits = |selector: &[Matcher], name: &str| {
+        selector.iter().all(|matcher| matcher.name != METRIC_NAME || matcher.matches(name))
     };
     deletion.selectors.iter().any(|selector| {
-        (label.is_empty() || namespace::is_named_in(selector))
-            && admits(selector, namespace::LABEL, &label)
-            && FAMILY_SUFFIXES
-                .iter()
-                .any(|suffix| admits(selector, METRIC_NAME, &format!("{family}{suffix}")))
+        namespace::may_select(selector, namespace)
+            && FAMILY_SUFFIXES.iter().any(|suffix| admits(selector, &format!("{family}{suffix}")))
     })
 }
 
