@@ -75,6 +75,14 @@ impl Process {
         self.log.text()
     }
 
+    /// Waits until the output contains `text`, and returns it. A process may answer before it has written a line.
+    pub fn await_output(&self, text: &str) -> String {
+        until(&format!("{text:?} in the output of {}", self.name), BOUND, || {
+            let output = self.output();
+            if output.contains(text) { Ok(output) } else { Err(output) }
+        })
+    }
+
     /// Waits until `ready` returns true. Panics with the process's output if it exits first or the wait times out. The
     /// timeout restarts whenever a node reports progress in opening its data.
     pub fn await_ready(&mut self, mut ready: impl FnMut() -> bool) {

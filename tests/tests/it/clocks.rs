@@ -179,10 +179,7 @@ fn a_retention_that_was_mistyped_for_some_seconds_removes_nothing_and_says_how_t
     let told = told.and_then(|one| one["text"].as_str()).unwrap_or_default();
     assert!(told.contains("20 samples") || told.contains("21 samples"), "{status}");
     assert!(told.contains("`sarsen ns apply default retention=forever`"), "{told}");
-    assert!(
-        node.process.output().contains("sarsen ns apply default retention=forever"),
-        "the log says it, too"
-    );
+    node.process.await_output("sarsen ns apply default retention=forever");
 }
 
 #[test]

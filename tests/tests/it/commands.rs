@@ -138,7 +138,7 @@ fn node_serves_during_its_shutdown_delay() {
     let dir = tempfile::tempdir().unwrap();
     let mut node = Sarsen::start_with(dir.path(), free_port(), &["--shutdown-delay=1h", "--log-level=info"]);
     node.process.signal(libc::SIGTERM);
-    until("the signal", BOUND, || node.process.output().find("shutdown_delay").ok_or(String::new()));
+    node.process.await_output("shutdown_delay");
     run(dir.path(), &node.client, "query instant 1 --time 2026-12-20").unwrap();
     assert!(node.process.terminate().success());
 }

@@ -258,9 +258,7 @@ fn a_killed_import_resumes_unless_the_target_has_lost_the_samples() {
         writes_left.store(3, Relaxed);
         let import =
             Process::start("import", &mut command(dir.path(), from, &to, &[]), &dir.path().join(log));
-        until("a retry", BOUND, || {
-            if import.output().contains("retrying") { Ok(()) } else { Err(import.output()) }
-        });
+        import.await_output("retrying");
         assert!(!import.output().contains("resuming"), "{}", import.output());
         assert_eq!(count(&history(&target.client)), 3 * 8 * 240);
     };

@@ -190,9 +190,7 @@ fn alerts_reach_a_protected_alertmanager_although_another_is_down() {
     let arguments =
         ["--rule-files", &rules, "--alertmanager-urls", &urls, "--alertmanager-config-file", &credentials];
     let sarsen = Sarsen::start_with(dir.path(), free_port(), &arguments);
-    until("the refusal to be logged", BOUND, || {
-        Some(sarsen.process.output()).filter(|log| log.contains("HTTP 401")).ok_or(String::new())
-    });
+    sarsen.process.await_output("HTTP 401");
     save(dir.path().join("password"), "secret\n");
     let alert =
         until("the alert", BOUND, || alertmanager.notified().pop().ok_or_else(|| sarsen.process.output()));

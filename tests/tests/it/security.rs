@@ -59,10 +59,7 @@ impl Case {
     }
 
     fn await_log(&self, text: &str) {
-        until(text, BOUND, || {
-            let log = self.node.process.output();
-            if log.contains(text) { Ok(()) } else { Err(log) }
-        });
+        self.node.process.await_output(text);
     }
 
     /// Replaces the web configuration, and waits until the node has applied it by itself.

@@ -36,9 +36,7 @@ fn own_up(client: &Client) -> Result<f64, String> {
 fn an_empty_folder_becomes_a_node_that_prints_its_urls_and_answers_about_itself_at_once() {
     let dir = folder();
     let sarsen = Sarsen::start(dir.path());
-    let url = format!("http://127.0.0.1:{}", sarsen.port);
-    let output = sarsen.process.output();
-    assert!(output.contains(&url), "no {url} in:\n{output}");
+    sarsen.process.await_output(&format!("http://127.0.0.1:{}", sarsen.port));
 
     // The node scrapes itself every 15 s, and for the first time at startup.
     let value = until("the node's own metrics", Duration::from_secs(5), || own_up(&sarsen.client));

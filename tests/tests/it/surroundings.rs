@@ -167,10 +167,7 @@ fn a_hangup_reads_the_configuration_again() {
     configure("zone: elsewhere\nlimits:\n  query_timeout: 7s\n");
     sarsen.process.signal(libc::SIGHUP);
     until("the new timeout", BOUND, || shows("query_timeout: \\\"7s"));
-    until("the key that needs a restart to be named", BOUND, || {
-        let output = sarsen.process.output();
-        if output.contains("keys=zone") { Ok(()) } else { Err(output) }
-    });
+    sarsen.process.await_output("keys=zone");
 
     configure("limits:\n  query_timeout: soon\n");
     let reload = || sarsen.client.send("POST", "/-/reload", &[], &[]).expect("an answer");

@@ -171,8 +171,7 @@ fn a_part_of_a_directory_that_is_missing_is_fetched_from_the_copies() {
         cluster.nodes[1].start();
         // Query results must be complete immediately, and the replica must be complete eventually.
         check_all(&loads, &cluster.clients());
-        let said = cluster.nodes[1].process.as_ref().expect("it runs").output();
-        assert!(said.contains("missing"), "{part}: {said}");
+        cluster.nodes[1].process.as_ref().expect("it runs").await_output("missing");
         until("the copy to be whole", PATIENCE, || {
             let status = cluster.nodes[1].status()?;
             let damage = cluster.nodes[1].client.get("/metrics")?.body;

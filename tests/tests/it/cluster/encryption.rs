@@ -64,7 +64,7 @@ fn no_name_is_on_the_wire_unless_encryption_is_turned_off() {
             let client = &cluster.nodes[0].client;
             client.await_condition("unencrypted", are_seen);
             assert!(client.await_condition("unauthenticated", true).contains("web_config_file"));
-            assert!(log(&cluster.nodes[0]).contains("10.78.0.2:7420 has no authentication"));
+            await_logged(&cluster.nodes[0], "10.78.0.2:7420 has no authentication");
         });
         assert!(wire.len() > 50_000, "only {} bytes were captured", wire.len());
         for name in names {
@@ -77,14 +77,8 @@ fn no_name_is_on_the_wire_unless_encryption_is_turned_off() {
     }
 }
 
-fn log(node: &Member) -> String {
-    node.process.as_ref().expect("the node runs").output()
-}
-
 fn await_logged(node: &Member, text: &str) {
-    until(&format!("{text:?} in the log"), BOUND, || {
-        if log(node).contains(text) { Ok(()) } else { Err(log(node)) }
-    });
+    node.process.as_ref().expect("the node runs").await_output(text);
 }
 
 /// Writes certificate files to `dir` and returns settings for a node that trusts `trusted` and is signed by `signer`.

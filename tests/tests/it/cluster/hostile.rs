@@ -112,12 +112,13 @@ fn who_is_no_peer_or_sends_no_frames_is_refused_counted_logged_once_and_changes_
             });
         }
     }
-    let log = first.process.as_ref().expect("it runs").output();
+    let process = first.process.as_ref().expect("it runs");
     for (reason, ..) in &attempts {
         let told = format!("msg=\"refused a peer\" from=127.0.0.1 reason={reason} ");
+        let log = process.await_output(&told);
         assert_eq!(log.matches(&told).count(), 1, "{told}\n{log}");
     }
-    assert!(log.contains("speaks protocol 7 between nodes, but this node speaks 1"), "{log}");
+    process.await_output("speaks protocol 7 between nodes, but this node speaks 1");
     assert_eq!(facts(), before);
     assert_eq!(first.digests(0, now_ms()).expect("an answer"), digests);
     let more = [Load::new("b", 20, yesterday(), 1_000)];

@@ -74,10 +74,7 @@ impl Node {
     }
 
     fn await_log(&self, text: &str) {
-        until(text, BOUND, || {
-            let log = self.sarsen.process.output();
-            if log.contains(text) { Ok(()) } else { Err(log) }
-        });
+        self.sarsen.process.await_output(text);
     }
 }
 
