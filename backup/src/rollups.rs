@@ -25,6 +25,15 @@ fn rows(times: impl IntoIterator<Item = TimeRange>) -> Vec<TimeRange> {
     times.into_iter().flat_map(of_range).collect()
 }
 
+/// Returns the rows that show any part of `times` in `side`.
+fn showing(side: &Lifetimes, times: Vec<TimeRange>) -> Vec<TimeRange> {
+    let summaries = times
+        .iter()
+        .flat_map(|times| side.tiers.resolutions.iter().flat_map(|(one, _)| one.exact_rows(*times)));
+    let samples = times.iter().map(|times| times.intersection(model::Lane::Samples.rows()));
+    without(summaries, gaps(side.summaries())).into_iter().chain(samples).collect()
+}
+
 /// Returns `None` if rollups do not concern the series.
 pub(crate) fn unused(Sides { saved, target, has_settings }: &Sides, labels: &Labels) -> Option<Unused> {
     let id = labels.get(RULE);
@@ -39,7 +48,7 @@ pub(crate) fn unused(Sides { saved, target, has_settings }: &Sides, labels: &Lab
         Some(_) if !has_settings => Unused { dropped: Vec::new(), missing: rows(gaps(in_target)) },
         Some(_) => Unused {
             dropped: rows(gaps(without(in_saved.clone(), gaps(in_target.clone())))),
-            missing: rows(without(in_saved, in_target)),
+            missing: showing(saved, without(in_saved, in_target)),
         },
         None if in_target.is_empty() && in_saved.is_empty() => return None,
         None => {
@@ -48,7 +57,7 @@ pub(crate) fn unused(Sides { saved, target, has_settings }: &Sides, labels: &Lab
                 .flat_map(|side| side.rolled_up.iter().filter(concerns).flat_map(Rollup::obsolete));
             // Predecessors are of no use without their rollup, and would keep a later restore from bringing it.
             let dropped = rows(obsolete.chain(without(in_saved.clone(), in_target.clone())));
-            Unused { dropped, missing: rows(without(in_target, in_saved)) }
+            Unused { dropped, missing: showing(saved, without(in_target, in_saved)) }
         }
     })
 }
