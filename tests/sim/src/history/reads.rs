@@ -301,7 +301,9 @@ impl Driver {
             (0..RULE_WINDOW / SCRAPE).all(is_on_time)
                 && turns.filter(|(_, count)| !count.is_nan()).count() == 2
         });
-        let late = last.map(|last| (last + LATE_MAX - window.end, if_late));
+        // A series is no longer late once another sender has continued it.
+        let waits_until = |last: i64| model.continued_by_pair_at(series, last).min(last + LATE_MAX);
+        let late = last.map(|last| (waits_until(last) - window.end, if_late));
         self.count_if(late.is_some() && last < Some(window.end - SCRAPE), Effect::LateTurn);
         for (delay, problem) in [(RULE_OFFSET / 2, Problem::RuleMissesSamples)].into_iter().chain(late) {
             let least =

@@ -80,10 +80,9 @@ impl Driver {
         let model = self.model(&request.ns);
         for settings in model.settings.clone() {
             for ((series, time), values) in &request.rows {
-                settings
-                    .route(*series)
-                    .into_iter()
-                    .for_each(|series| model.send((series, *time), values.clone(), now));
+                if let Some(stored) = settings.route(*series) {
+                    model.send((stored, *time), values.clone(), stored.replica != series.replica, now);
+                }
             }
         }
     }
