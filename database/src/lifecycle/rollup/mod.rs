@@ -27,7 +27,15 @@ const FAILING_AFTER: Duration = Duration::from_secs(60);
 enum Work<'a> {
     Advance { rule: &'a Arc<Rule>, due: i64 },
     Recover,
-    CleanUp { is_purge: bool },
+    CleanUp,
+}
+
+/// The plan that all steps of one run follow.
+#[derive(Clone, Copy)]
+struct Run<'a> {
+    namespace: &'a Namespace,
+    time_ms: i64,
+    is_purge: bool,
 }
 
 impl Retention {
@@ -119,18 +127,18 @@ impl Retention {
         if is_finished && !is_purge {
             return Ok(());
         }
-        while self.with_step(namespace, time_ms, Work::Recover).await? {}
+        let run = Run { namespace, time_ms, is_purge };
+        while self.with_step(run, Work::Recover).await? {}
         let mut outcome = Ok(());
         for setting in rules {
             let Some(due) = setting.due(time_ms) else { continue };
             let advanced = async {
                 for count in 1.. {
-                    if !self.with_step(namespace, time_ms, Work::Advance { rule: &setting.rule, due }).await?
-                    {
+                    if !self.with_step(run, Work::Advance { rule: &setting.rule, due }).await? {
                         break;
                     }
                     if count % STEPS_PER_DELETION == 0 {
-                        self.delete_obsolete(namespace, time_ms, false).await?;
+                        self.delete_obsolete(run).await?;
                     }
                 }
                 Ok(())
@@ -138,37 +146,27 @@ impl Retention {
             // A rule that fails does not hold up the others.
             outcome = outcome.and(advanced.await);
         }
-        outcome.and(self.delete_obsolete(namespace, time_ms, is_purge).await)?;
+        outcome.and(self.delete_obsolete(run).await)?;
         let mut status = namespace.tenant.rollups.lock();
         status.finished = due;
         status.fingerprint = fingerprint;
         Ok(())
     }
 
-    async fn delete_obsolete(
-        self: &Arc<Self>,
-        namespace: &Namespace,
-        time_ms: i64,
-        is_purge: bool,
-    ) -> Result<(), Error> {
-        while self.with_step(namespace, time_ms, Work::CleanUp { is_purge }).await? {}
+    async fn delete_obsolete(self: &Arc<Self>, run: Run<'_>) -> Result<(), Error> {
+        while self.with_step(run, Work::CleanUp).await? {}
         Ok(())
     }
 
     /// Runs `work` under the current state, and again if that changes meanwhile. Returns whether it changed anything.
-    async fn with_step(
-        self: &Arc<Self>,
-        namespace: &Namespace,
-        time_ms: i64,
-        work: Work<'_>,
-    ) -> Result<bool, Error> {
+    async fn with_step(self: &Arc<Self>, run: Run<'_>, work: Work<'_>) -> Result<bool, Error> {
         let mut conflicts = 0;
         loop {
-            let step = Step::begin(self, namespace, time_ms).await?;
+            let step = Step::begin(self, run).await?;
             let outcome = match work {
                 Work::Advance { rule, due } => step.advance(rule, due).await,
                 Work::Recover => step.recover().await,
-                Work::CleanUp { is_purge } => step.clean_up(is_purge).await,
+                Work::CleanUp => step.clean_up().await,
             };
             match outcome {
                 Err(error) => {

@@ -8,6 +8,7 @@
 //!
 //! Writes of that day have been refused for a grace period, so the second comparison normally succeeds.
 
+use super::Run;
 use crate::Error;
 use crate::lifecycle::Retention;
 use crate::namespace::config::LIFETIMES;
@@ -44,6 +45,7 @@ pub(super) struct Step {
     now_ms: i64,
     /// The time at which reads apply the retentions. Unlike `now_ms`, more than one reading of a clock has confirmed it.
     as_of: i64,
+    is_purge: bool,
 }
 
 /// The result of comparing computed rows with the stored ones.
@@ -127,8 +129,9 @@ fn is_too_large(error: &Error) -> bool {
 }
 
 impl Step {
-    /// Fails if the lifetimes are no longer those of `planned`, or if a restore may be adding samples.
-    pub async fn begin(retention: &Arc<Retention>, planned: &Namespace, as_of: i64) -> Result<Step, Error> {
+    /// Fails if the lifetimes are no longer those of `run`, or if a restore may be adding samples.
+    pub async fn begin(retention: &Arc<Retention>, run: Run<'_>) -> Result<Step, Error> {
+        let Run { namespace: planned, time_ms: as_of, is_purge } = run;
         retention.env.cluster.catch_up().await?;
         let name = planned.name();
         let ticket = retention.writes.ticket(
@@ -155,7 +158,7 @@ impl Step {
             .clock()
             .cut_off(Some(0))
             .ok_or_else(|| Error::Conflict("this node doubts its clock".to_owned()))?;
-        Ok(Step { retention: retention.clone(), now_ms, as_of, snapshot, namespace, ticket })
+        Ok(Step { retention: retention.clone(), now_ms, as_of, is_purge, snapshot, namespace, ticket })
     }
 
     fn name(&self) -> &str {
@@ -166,6 +169,17 @@ impl Step {
     pub fn is_outdated(&self) -> bool {
         self.retention.env.cluster.view().fingerprint(self.name())
             != self.snapshot.view.fingerprint(self.name())
+    }
+
+    /// Fails if a new grace period has begun during the run, as after an accepted loss, or a change that was undone.
+    fn check_grace_period(&self) -> Result<(), Error> {
+        let view = self.retention.env.cluster.view();
+        if !self.is_purge
+            && view.details.round.as_ref().and_then(|round| round.expired_at(self.name())).is_none()
+        {
+            return Err(Error::Conflict("a new grace period has begun".to_owned()));
+        }
+        Ok(())
     }
 
     /// Reads all acknowledged samples, in the namespace's turn at the query gate.
@@ -250,6 +264,7 @@ impl Step {
                     if continues { gap.min.0 } else { rule.floor(first_row - 1) + 1 },
                     day.max.0,
                 );
+                self.check_grace_period()?;
                 self.record(rule, Times::from_iter([times])).await?;
                 tracing::info!(
                     namespace = self.name(),
@@ -370,7 +385,7 @@ impl Step {
 
     /// Removes one thing that is no longer needed: replaced raw samples, unverified groups of a former rule, or, in a
     /// purge, a former rule whose groups are gone. Returns false if there is none.
-    pub async fn clean_up(&self, is_purge: bool) -> Result<bool, Error> {
+    pub async fn clean_up(&self) -> Result<bool, Error> {
         let config = &self.namespace.config;
         for rollup @ Rollup { rule, times } in config.rolled_up.iter() {
             for (times, obsolete) in times.iter().zip(rollup.obsolete()) {
@@ -388,7 +403,7 @@ impl Step {
                 }
             }
             // Expired groups stay on disk for an unknown time, and need their rule. Only a purge removes them at once.
-            if is_purge && self.metrics(vec![vec![rule.groups()]], TIMES).await?.is_empty() {
+            if self.is_purge && self.metrics(vec![vec![rule.groups()]], TIMES).await?.is_empty() {
                 let descriptions =
                     [Description::selector(), vec![Matcher::equal("rule", &rule.definition)]].concat();
                 match self.occupied(&descriptions, TIMES).await? {
