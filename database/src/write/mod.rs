@@ -4,6 +4,7 @@
 //! Invariants: one function reaches a sink, and the database never undoes a deletion by itself.
 
 mod deltas;
+mod horizons;
 mod latency;
 mod origin;
 mod pairs;

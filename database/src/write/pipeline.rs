@@ -205,6 +205,7 @@ impl Pipeline {
             false => None,
         };
         let limits = Limits { account: ticket.scope.account.nested(), ..settings.ingest.clone() };
+        let horizons = self.known_horizons(ticket.origin, namespace);
         let is_large = rows.is_large;
         let append = AssertUnwindSafe(|| self.append(ticket, namespace, rows, limits, has_adopted));
         let mut appended = block_if(is_large, || catch_unwind(append)).map_err(|_| Error::Panicked)??;
@@ -215,6 +216,9 @@ impl Pipeline {
         }
         if !planted(Mistake::IgnoreFailedWrite) {
             durable?;
+        }
+        if let Some(known) = horizons {
+            Box::pin(self.confirm_horizons(ticket.origin, namespace.name(), known, rows.batch)).await?;
         }
         if !matches!(ticket.origin, Origin::Own | Origin::Restore | Origin::Rollup) {
             self.env.resources.metrics.stored(&appended.stored);

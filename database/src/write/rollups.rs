@@ -19,7 +19,11 @@ use std::sync::Arc;
 
 impl Pipeline {
     /// Returns the times in which each rule accepts no raw samples.
-    fn closed_times<'a>(&self, origin: Origin, namespace: &'a Namespace) -> Vec<(&'a Rule, TimeRange)> {
+    pub(super) fn closed_times<'a>(
+        &self,
+        origin: Origin,
+        namespace: &'a Namespace,
+    ) -> Vec<(&'a Rule, TimeRange)> {
         let view = self.env.cluster.view();
         let mut closed = Vec::new();
         for setting in &namespace.config.rollups {

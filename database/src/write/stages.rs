@@ -140,19 +140,11 @@ impl Pipeline {
             Origin::Summaries | Origin::Restore | Origin::Rollup => Accepted::Any,
             _ => Accepted::Samples {
                 retention_ms: namespace.config.retention_ms(),
-                horizon: namespace.horizon.max(self.due_horizon(namespace)),
+                horizon: self.due_horizon(namespace),
             },
         };
         let consistency = ticket.scope.consistency.or(Some(namespace.config.write_consistency));
         self.env.cluster.sink_with(SinkOptions { consistency, accepted, fence })
-    }
-
-    /// Returns the time to which the horizon may move at any moment. An unconfirmed clock would admit earlier samples,
-    /// and they could miss their summary.
-    fn due_horizon(&self, namespace: &Namespace) -> Option<i64> {
-        let retention_ms =
-            namespace.config.retention_ms().filter(|_| !namespace.config.downsample.is_empty())?;
-        self.env.cluster.view().details.round.as_ref()?.horizon_due(namespace.name(), retention_ms)
     }
 
     fn protect_state(
