@@ -234,17 +234,18 @@ impl Driver {
         let has_other_source =
             old.tiers.keys().next().zip(new.tiers.keys().next()).is_some_and(|(old, new)| old != new);
         let may_be_replaced = |(_, time): Key| has_other_source && read.ended - time > old.retention;
-        let may_go = |key| (!stays(key) || may_be_replaced(key)) && !old.hides(key, began);
+        // A copy that is being repaired may have only one tier so far, and the estimate is that of the worst copy.
+        let is_estimate = preview.removes.iter().any(|one| one.is_estimate);
+        let may_lack_tier = |(_, time): Key| is_estimate && time <= old.horizon;
+        let may_go =
+            |key| (!stays(key) || may_be_replaced(key) || may_lack_tier(key)) && !old.hides(key, began);
         let most = self.model(ns).measure(may_go, began, read.ended).most;
         let is_plausible =
             counted <= Some(most) || !preview.warnings.is_empty() || self.tenant(ns).has_own_series;
         self.expect(is_plausible, Problem::WrongPreview, || {
             format!("a change of `{ns}` previews {counted:?} of at most {most}")
         });
-        if amount.visible + amount.summarized == 0
-            || !preview.warnings.is_empty()
-            || preview.removes.iter().any(|one| one.is_estimate)
-        {
+        if amount.visible + amount.summarized == 0 || !preview.warnings.is_empty() || is_estimate {
             return;
         }
         let problem = match counted {
