@@ -11,7 +11,7 @@ use crate::annotations::Notes;
 use crate::ast::{Binary, BinaryOp, Cardinality, Matching, Span};
 use crate::engine::{Error, Point};
 use model::Labels;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 /// Applies an operator to two floats. Returns `None` if a comparison is false.
 #[inline]
@@ -255,7 +255,7 @@ impl Evaluator<'_> {
             let group = &mut groups[group];
             (if side { &mut group.one } else { &mut group.many }).push(series.0);
         }
-        let mut run = Matcher {
+        let matcher = || Matcher {
             evaluator: self,
             operator,
             span,
@@ -271,10 +271,13 @@ impl Evaluator<'_> {
             sources: Vec::new(),
             choice: &choice,
         };
-        for (number, group) in groups.iter().enumerate() {
-            self.check_canceled()?;
-            run.group(number, group)?;
-        }
+        let run = match matcher().run(&groups) {
+            // Several groups may be faulty, and their order depends on how an aggregation was split.
+            Err(Error::Execution(_)) => {
+                matcher().run(BTreeMap::from_iter(index).into_values().map(|group| &groups[group]))?
+            }
+            outcome => outcome?,
+        };
         let mut output = run.output.finish();
         if steps.count == 1 {
             // The result keeps the order of the "many" side.
@@ -344,6 +347,14 @@ enum Side {
 }
 
 impl Matcher<'_> {
+    fn run<'g>(mut self, groups: impl IntoIterator<Item = &'g MatchGroup>) -> Result<Self, Error> {
+        for (number, group) in groups.into_iter().enumerate() {
+            self.evaluator.check_canceled()?;
+            self.group(number, group)?;
+        }
+        Ok(self)
+    }
+
     fn group(&mut self, number: usize, group: &MatchGroup) -> Result<(), Error> {
         let mut slots: HashMap<(Side, Side), usize> = HashMap::new();
         let one_to_one = self.matching.cardinality == Cardinality::OneToOne;

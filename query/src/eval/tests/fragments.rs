@@ -391,6 +391,17 @@ fn only_aggregations_of_independent_series_are_delegated() {
 }
 
 #[test]
+fn a_match_with_several_faulty_groups_fails_alike_in_fragments() {
+    let memory = (0..40).fold(fleet(), |memory, i| memory.load(&format!(r#"e{{i="{i}"}} {i}+{i}x7"#)));
+    for aggregation in [r#"count_values by (__name__) ("v", ?)"#, "sum by (__name__, i) (?)"] {
+        let side = aggregation.replace('?', r#"{__name__=~"e|f"}"#);
+        let query = format!("{side} + {side}");
+        assert!(ask(&memory, Way::Whole, &Options::default(), &query, false).0.is_err());
+        assert!(check(&memory, &query, false) > 0);
+    }
+}
+
+#[test]
 fn the_compensation_of_sums_survives_the_network() {
     // Multiples of 2^60 are exact, but lose the ones that are added to them.
     let values =
