@@ -20,8 +20,7 @@ use super::Engine;
 use crate::faults::{Mistake, planted};
 use crate::shard::{Change, ShardStore};
 use crate::{Result, block, wal};
-
-use model::{Deletion, Lane};
+use model::{Deletion, Lane, TimeRange};
 use std::sync::Arc;
 
 impl Engine {
@@ -40,8 +39,9 @@ impl Engine {
                 self.wal.append(&log, &record)?;
             }
             self.wal.commit(&log)?;
+            let outdated = Vec::from_iter(new.iter().filter_map(|one| self.summaries.outdated_by(one)));
             for shard in &self.shards {
-                self.delete_in(shard, &new)?;
+                self.delete_in(shard, &new, &outdated)?;
             }
             self.delete_metadata(&new)?;
         }
@@ -76,10 +76,9 @@ impl Engine {
         Ok(())
     }
 
-    fn delete_in(&self, shard: &ShardStore, new: &[Arc<Deletion>]) -> Result<()> {
+    fn delete_in(&self, shard: &ShardStore, new: &[Arc<Deletion>], outdated: &[TimeRange]) -> Result<()> {
         // Abort block copies from other nodes. They may contain deleted series, and cannot be filtered until complete.
         self.discard_imports(shard, None)?;
-        let outdated = Vec::from_iter(new.iter().filter_map(|deletion| self.summaries.outdated_by(deletion)));
         let now = self.clock.now().0;
         let mut state = shard.state.lock();
         let mut has_empty = false;
@@ -92,7 +91,7 @@ impl Engine {
             state.summarized.job = None;
         }
         for times in outdated {
-            state.summarized.changed(times);
+            state.summarized.changed(*times);
         }
         let dropped = if has_empty { state.head.drop_idle() } else { 0 };
         self.count_head(&mut state, dropped);
