@@ -276,16 +276,16 @@ fn five_thousand_namespaces_take_little_more_memory_than_one() {
         let before = node.process.cpu();
         (1..ROUNDS).for_each(|_| round());
         let appending = node.process.cpu() - before;
-// A single reading may include memory that the allocator has yet to return.
-let mut readings = Vec::new();
+        // A single reading may include memory that the allocator has yet to return.
+        let mut readings = Vec::new();
         for n in 0..NAMESPACES {
             let found = client(n).instant(&format!("m{{number='{}'}}", n * SERIES), now_ms() as f64 / 1e3);
             assert_eq!(found.unwrap().len(), 1);
-readings.push(node.process.memory());
-}
-readings.sort_unstable();
-let memory = readings[readings.len() / 2];
-let querying = node.process.cpu() - before - appending;
+            readings.push(node.process.memory());
+        }
+        readings.sort_unstable();
+        let memory = readings[readings.len() / 2];
+        let querying = node.process.cpu() - before - appending;
         println!(
             "{namespaces} namespaces: {} MiB; CPU: {before:?} to create, {appending:?} to append, {querying:?} to query",
             memory >> 20
