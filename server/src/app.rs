@@ -20,6 +20,9 @@ use tokio::time::{Instant, sleep};
 
 const CONDITIONS_INTERVAL: std::time::Duration = std::time::Duration::from_secs(3);
 
+/// The startup step until the first report of progress.
+const FIRST_STEP: &str = "opening";
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Phase {
     /// The HTTP listener is up, but the database is not open yet.
@@ -147,7 +150,7 @@ impl App {
             started: Instant::now(),
             started_at: crate::time::now().0,
             phase: RwLock::new(Phase::Starting {
-                step: "opening".to_string(),
+                step: FIRST_STEP.to_string(),
                 done_bytes: 0,
                 total_bytes: 0,
             }),
@@ -163,10 +166,10 @@ impl App {
     /// Returns the current phase. `Waiting` and `DiskFailed` are derived from the cluster node and the engine.
     pub fn phase(&self) -> Phase {
         let phase = self.phase.read().clone();
+        let waits = || self.node().is_some_and(|node| node.facts().waits);
         match phase {
-            Phase::Starting { step, .. } if self.node().is_some_and(|node| node.facts().waits) => {
-                Phase::Waiting { why: step }
-            }
+            // The search for a cluster has begun only once it has reported a step.
+            Phase::Starting { step, .. } if step != FIRST_STEP && waits() => Phase::Waiting { why: step },
             Phase::Ready => match self.opened().and_then(|db| db.local.disk_failure()) {
                 Some(why) => Phase::DiskFailed { why },
                 None => Phase::Ready,
