@@ -3,6 +3,7 @@
 use crate::Error;
 use crate::lifecycle::expiry::pack;
 use crate::lifecycle::{Retention, survey};
+use crate::namespace::description::Description;
 use crate::namespace::{Catalog, Config, check_single};
 use crate::read::{Queries, Reader, Scan, cardinality};
 use crate::resources::{Environment, Scope};
@@ -56,7 +57,8 @@ impl Deletions {
         let selectors = narrow(scope, selectors, range)?;
         let name = scope.namespace.to_string();
         let namespace = self.catalog.resolve_all(&name).await?.remove(0);
-        let deletion = Deletion { number: 0, selectors: spare_groups(&namespace.config, &selectors), range };
+        let deletion =
+            Deletion { number: 0, selectors: spare_rollups(&namespace.config, &selectors, range)?, range };
         let last_rows = last_rows(&namespace.config, &deletion);
         let before = Vec::from_iter(namespace.lifetimes(None).replaced_samples());
         let after = [&before[..], &[deletion], &last_rows].concat();
@@ -88,7 +90,7 @@ impl Deletions {
         // A rollup rule may just have been added through another node.
         self.env.cluster.catch_up().await?;
         let namespace = self.catalog.resolve(&scope.namespace).await?;
-        let own = spare_groups(&namespace.config, &requested);
+        let own = spare_rollups(&namespace.config, &requested, range)?;
         let selectors = scope.narrow(selectors)?;
         let confine = |selector: Vec<Matcher>| namespace::confine(&scope.namespace, &selector);
         let mut alerts: Vec<_> = selectors.iter().map(|one| confine(reserved::alert_state_of(one))).collect();
@@ -151,12 +153,28 @@ impl Deletions {
     }
 }
 
-/// Excludes the groups of rollups of which `selectors` match only some inputs.
-fn spare_groups(config: &Config, selectors: &[Vec<Matcher>]) -> Vec<Vec<Matcher>> {
+/// Excludes the descriptions of rollups, and the groups of which `selectors` match only some inputs.
+fn spare_rollups(
+    config: &Config,
+    selectors: &[Vec<Matcher>],
+    range: TimeRange,
+) -> Result<Vec<Vec<Matcher>>, Error> {
     if planted(Mistake::DeleteSplitGroups) {
-        return selectors.to_vec();
+        return Ok(selectors.to_vec());
     }
-    selectors.iter().map(|selector| rollup::spare_split_groups(selector, config.rollup_rules())).collect()
+    let spare = |selector: &Vec<Matcher>| {
+        Description::spare(rollup::spare_split_groups(selector, config.rollup_rules()))
+    };
+    let spared = Vec::from_iter(selectors.iter().map(spare));
+    if fits(&spared, range) {
+        Ok(spared)
+    } else if config.rollup_rules().next().is_none() {
+        Ok(selectors.to_vec())
+    } else {
+        Err(Error::Invalid(
+            "the deletion is too large with the matchers that protect rollups; split the request".to_owned(),
+        ))
+    }
 }
 
 /// Returns the deletions of the rows of groups whose interval begins within `deletion`, and ends after it.

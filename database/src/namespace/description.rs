@@ -5,7 +5,7 @@ use super::rollups::from_definition;
 use model::downsample::TIMES;
 use model::labels::METRIC_NAME;
 use model::rollup::{RULE, Rule};
-use model::{Labels, Matcher, Samples, TimeRange};
+use model::{Labels, Matcher, Samples, TimeRange, namespace};
 use std::sync::Arc;
 
 pub(crate) const METRIC: &str = "sarsen_rollup";
@@ -34,6 +34,18 @@ impl Description {
     /// Returns the matcher for all series but descriptions.
     pub fn others() -> Matcher {
         Matcher::not_equal(RULE, DESCRIPTION)
+    }
+
+    /// Excludes descriptions from the selector of a removal, unless it asks for them. Groups that stay need them.
+    pub fn spare(mut selector: Vec<Matcher>) -> Vec<Matcher> {
+        let may_match = |matcher: &Matcher| match &*matcher.name {
+            METRIC_NAME => matcher.matches(METRIC),
+            RULE => matcher.matches(DESCRIPTION) && matcher.value != DESCRIPTION,
+            "rule" | "source" | namespace::LABEL => true,
+            _ => matcher.matches_missing(),
+        };
+        selector.extend(selector.iter().all(may_match).then(Description::others));
+        selector
     }
 
     pub fn labels(&self) -> Labels {

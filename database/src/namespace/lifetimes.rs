@@ -9,6 +9,7 @@
 //! Stored rows that it does not show are hidden, until the grace period or a purge removes them.
 
 use super::config::Config;
+use super::description::Description;
 use super::retention::Rule;
 use super::rollups::Setting;
 use cluster_core::details::NamespaceDetails;
@@ -52,7 +53,7 @@ impl Lifetimes {
         let cut_off = now.zip(config.retention_ms()).map(|(now, ms)| now.saturating_sub(ms));
         let expiry = |rule: &Rule| {
             let selector = rollup::spare_split_groups(&rule.selector, config.rollup_rules());
-            Some(Deletion::expiry(vec![selector], now?.saturating_sub(rule.retention_ms)))
+            Some(Deletion::expiry(vec![Description::spare(selector)], now?.saturating_sub(rule.retention_ms)))
         };
         let rules: Vec<Deletion> = config.retention_rules.iter().filter_map(expiry).collect();
         let confine = |rule: &Deletion| Deletion {
