@@ -4,6 +4,7 @@
 use crate::fit::{Fit, Sides};
 use crate::{Error, Result};
 use crate::{conflicts, ranges, rollups};
+use database::namespace::DESCRIPTION;
 use model::downsample::Resolution;
 use model::{
     Batch, Deletion, Labels, Lane, Ledger, Reservation, Samples, SeriesKey, Share, TimeRange, namespace,
@@ -114,6 +115,10 @@ fn count(samples: &Samples, range: &TimeRange) -> u64 {
     (rows(&|time| time <= range.max.0) - rows(&|time| time < range.min.0)) as u64
 }
 
+fn is_description(labels: &Labels) -> bool {
+    labels.get(rollup::RULE) == Some(DESCRIPTION)
+}
+
 impl<'a> Writer<'a> {
     pub fn new(target: &'a Target<'a>, filter: &'a Filter) -> Writer<'a> {
         // A slice of a series, the batch, its copy, and its frames.
@@ -132,8 +137,12 @@ impl<'a> Writer<'a> {
         }
     }
 
+    /// Groups are selected whole or not at all. Their descriptions come with any series of their namespace.
     pub fn selects(&self, labels: &Labels) -> bool {
-        self.filter.selection.concerns(labels)
+        self.filter.selection.selectors.iter().any(|selector| match is_description(labels) {
+            true => namespace::may_select(selector, namespace::of(labels.as_bytes())),
+            false => namespace::selects(selector, labels) && !rollup::is_split(labels, selector),
+        })
     }
 
     /// Restores the selected rows of a block.
@@ -168,6 +177,16 @@ impl<'a> Writer<'a> {
             self.gaps.extend((!samples.is_empty()).then(|| (name.to_owned(), Gap::Namespace)));
             return Ok(());
         };
+        // A description that the user has not selected is neither counted nor missed.
+        if is_description(labels) && !self.filter.selection.concerns(labels) {
+            let unused = rollups::unused(&self.target.namespaces[name], labels)
+                .into_iter()
+                .flat_map(|one| one.dropped);
+            for range in unused.chain(fit.dropped.iter().copied()).chain([Lane::Summaries.rows()]) {
+                samples.cut_out(0, 0, range);
+            }
+            return self.append(labels, samples);
+        }
         self.remove_unused(labels, span, &fit, samples)?;
         for range in fit.missing.iter().filter(|range| count(samples, range) > 0) {
             self.gaps.insert((

@@ -1,11 +1,12 @@
 //! Fits the raw samples and the groups of a backup to the rollups of the target. No I/O.
 
+use crate::control::shorten;
 use crate::fit::Sides;
 use crate::ranges::{gaps, without};
 use database::namespace::{DESCRIPTION, Lifetimes};
 use model::downsample::Resolution;
 use model::rollup::{self, RULE, Rollup};
-use model::{Labels, Matcher, Samples, TimeRange, namespace};
+use model::{Deletion, Labels, Matcher, Samples, TimeRange, namespace};
 
 /// The rows of a series that a restore must not write as they are.
 pub(crate) struct Unused {
@@ -60,6 +61,17 @@ pub(crate) fn unused(Sides { saved, target, has_settings }: &Sides, labels: &Lab
             Unused { dropped, missing: showing(saved, without(in_target, in_saved)) }
         }
     })
+}
+
+/// Returns a warning for each rollup of whose groups `selection` selects only some inputs.
+pub(crate) fn left_out(saved: &Lifetimes, selection: &Deletion) -> Vec<String> {
+    let warn = |Rollup { rule, .. }: &Rollup| {
+        let label = selection.selectors.iter().find_map(|one| rule.splitting_label(one))?;
+        Some(shorten(&format!(
+            "totals are left out, because a rollup has dropped the label `{label}`; to restore whole groups of `{rule}`, select by kept labels only"
+        )))
+    };
+    saved.rolled_up.iter().filter(|one| one.overlaps(&selection.range)).filter_map(warn).collect()
 }
 
 /// Removes the rows of a group for which the target has others. Returns whether there were any.

@@ -96,8 +96,7 @@ impl Rule {
 
     /// Returns whether `matcher` can tell the values of a dropped label apart, and so select only a part of a group.
     pub fn is_split_by(&self, matcher: &Matcher) -> bool {
-        let is_pattern = matcher.regex().is_some() && [".*", ".+"].contains(&&*matcher.value);
-        self.drops(&matcher.name) && !matcher.value.is_empty() && !is_pattern
+        self.drops(&matcher.name) && tells_values_apart(matcher)
     }
 
     /// Returns the dropped label by which `selector` selects only a part of a group, if it does.
@@ -196,6 +195,17 @@ impl Replacement {
                 None => self.rollup.rule.names.iter().all(matches),
             }
     }
+}
+
+fn tells_values_apart(matcher: &Matcher) -> bool {
+    let is_pattern = matcher.regex().is_some() && [".*", ".+"].contains(&&*matcher.value);
+    !matcher.value.is_empty() && !is_pattern
+}
+
+/// Returns whether `labels` are those of a group of which `selector` may select only some inputs.
+pub fn is_split(labels: &Labels, selector: &[Matcher]) -> bool {
+    labels.get(RULE).is_some()
+        && selector.iter().any(|one| labels.get(&one.name) == Some(PLACEHOLDER) && tells_values_apart(one))
 }
 
 /// Returns the matcher for all series that are not those of groups.

@@ -4,7 +4,7 @@ use super::{Service, describe, name, rate};
 use crate::format::{Manifest, Namespace, Settings};
 use crate::repository::Repository;
 use crate::snapshots::Snapshots;
-use crate::{Error, Result, fit, settings};
+use crate::{Error, Result, fit, rollups, settings};
 use cluster_core::backups::{Job, PROBLEMS_MAX, Restore, Task};
 use cluster_core::details::CLUSTER;
 use cluster_core::view::View;
@@ -194,6 +194,12 @@ impl Service {
                     )));
                 }
                 restore.replaces_settings = wants_settings && hidden.is_none();
+                let selection = selection(request)?;
+                for (name, saved) in &saved.namespaces {
+                    restore
+                        .warnings
+                        .extend(rollups::left_out(&saved.lifetimes(name, None, None), &selection));
+                }
                 description.namespaces = compare(&view, &saved, &mut restore);
             }
         }

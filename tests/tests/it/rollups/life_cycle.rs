@@ -233,6 +233,59 @@ fn snapshot_brings_back_its_groups_once_a_rule_is_set() {
     }
 }
 
+/// Restores a snapshot of `source` into a new cluster, with more `arguments`, and brings back its groups.
+fn restore_snapshot(dir: &Path, source: &Client, period: Period, arguments: &[&str]) -> Cluster {
+    let snapshot = source.data("/api/v1/admin/tsdb/snapshot", &[]).unwrap();
+    let new = start(dir, 1, "1d");
+    let client = &new.nodes[0].client;
+    let restore = ["backup", "restore", "--snapshots", snapshot["path"].as_str().unwrap(), "--yes"];
+    let error = sarsen(client, &[&restore, arguments].concat()).unwrap_err();
+    assert!(error.contains("set the original's `rollups`"), "{error}");
+    set(client, "default.rollups", RULE);
+    period.purge(client);
+    new
+}
+
+#[test]
+fn groups_in_a_snapshot_outlast_the_removal_of_other_series() {
+    let removals: [&[&str]; 3] = [
+        &["delete", "{__name__=~'sarsen_.*'}", "--yes"],
+        &["delete", "{__sarsen_rollup__!='', job!~'0|1'}", "--yes"],
+        &["ns", "apply", "retention_rules={__name__!~'http_.*'}:1h", "--yes"],
+    ];
+    for removal in removals {
+        let dir = tempfile::tempdir().unwrap();
+        let (_cluster, client, period) = rolled_up(dir.path());
+        sarsen(&client, removal).unwrap();
+        period.purge(&client);
+        let new = restore_snapshot(dir.path(), &client, period, &[]);
+        assert_eq!(period.compare(&new.nodes[0].client, &client.in_namespace("all")), Ok(()), "{removal:?}");
+    }
+}
+
+#[test]
+fn restore_with_a_selector_takes_whole_groups_with_their_descriptions() {
+    let dir = tempfile::tempdir().unwrap();
+    let (_cluster, client, period) = rolled_up(dir.path());
+    let location = dir.path().join("backups");
+    let location = location.to_str().unwrap();
+    sarsen(&client, &["backup", "create", location]).unwrap();
+    let new = start(dir.path(), 1, "1d");
+    let target = &new.nodes[0].client;
+    let restore = |selector| sarsen(target, &["backup", "restore", location, "--match", selector, "--yes"]);
+
+    for selector in ["http_total{pod!='0'}", "http_total{pod='0'}"] {
+        let output = restore(selector).unwrap();
+        assert!(output.contains("has dropped the label `pod`"), "{output}");
+        assert_eq!(query(target, period, "count(http_total)", &[])["data"]["result"], serde_json::json!([]));
+    }
+    let selector = "{__name__=~'http_.*', pod=~'.+'}";
+    let output = restore(selector).unwrap();
+    assert!(!output.contains("dropped"), "{output}");
+    let copy = restore_snapshot(dir.path(), target, period, &["--match", selector]);
+    assert_eq!(period.compare(&copy.nodes[0].client, &client.in_namespace("all")), Ok(()));
+}
+
 #[test]
 fn import_is_refused_up_to_the_horizon_of_a_former_rule() {
     let dir = tempfile::tempdir().unwrap();
