@@ -96,7 +96,7 @@ pub(crate) fn hidden(
     before: &Lifetimes,
     after: &Lifetimes,
 ) -> Vec<(Vec<Matcher>, Vec<TimeRange>)> {
-    let of_rollup = |Rollup { rule, times }: &Rollup| {
+    let of_rollup = |Rollup { rule, times, .. }: &Rollup| {
         let known =
             before.rolled_up.iter().filter(|one| one.rule.id == rule.id).flat_map(|one| one.times.clone());
         let added = without(times.clone(), known);

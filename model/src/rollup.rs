@@ -155,9 +155,22 @@ pub struct Rollup {
     pub rule: Arc<Rule>,
     /// Sorted, disjoint and not adjacent. There is more than one only after a restore, an import or a long pause.
     pub times: Vec<TimeRange>,
+    /// The time up to which an import has brought only summaries of the groups.
+    pub summarized_until: Option<i64>,
 }
 
 impl Rollup {
+    pub fn new(rule: Arc<Rule>, times: Vec<TimeRange>) -> Rollup {
+        Rollup { rule, times, summarized_until: None }
+    }
+
+    /// Returns the parts of `sampled`, a time that is read from samples, in which the groups have only summaries.
+    pub fn unreadable(&self, sampled: TimeRange) -> Vec<TimeRange> {
+        let Some(until) = self.summarized_until else { return Vec::new() };
+        let range = sampled.intersection(TimeRange::new(i64::MIN, until));
+        self.times.iter().map(|times| times.intersection(range)).filter(|one| one.min <= one.max).collect()
+    }
+
     /// Returns the end of the replaced time.
     pub fn horizon(&self) -> Option<i64> {
         self.times.last().map(|times| times.max.0)
@@ -183,9 +196,22 @@ pub struct Replacement {
     pub dropped: Vec<String>,
     /// Whether the selector, or the scope of the request, selects only a part of a group.
     pub is_split: bool,
+    /// See [`Rollup::unreadable`].
+    pub unreadable: Vec<TimeRange>,
 }
 
 impl Replacement {
+    /// Returns a replacement with whole groups, all of which can be read.
+    pub fn new(rollup: Rollup) -> Replacement {
+        Replacement {
+            rollup,
+            tenant: Vec::new(),
+            dropped: Vec::new(),
+            is_split: false,
+            unreadable: Vec::new(),
+        }
+    }
+
     /// Returns whether a series is an input or a group of the rollup.
     pub fn has(&self, labels: &Labels) -> bool {
         let matches = |matcher: &Matcher| matcher.matches(labels.get(&matcher.name).unwrap_or_default());

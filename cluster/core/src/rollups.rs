@@ -18,13 +18,20 @@ pub struct Times {
     /// Whether an import added the latest of them. Its predecessors may still be arriving.
     #[prost(bool, tag = "2")]
     pub is_imported: bool,
+    /// The time up to which an import has brought only summaries of the groups.
+    #[prost(sint64, optional, tag = "3")]
+    pub summarized_until: Option<i64>,
 }
 
 impl Times {
     /// Returns these times with `added`, whose origin the result has.
     #[must_use]
     pub fn with(&self, added: &Times) -> Times {
-        Times { is_imported: added.is_imported, ..self.ranges().chain(added.ranges()).collect() }
+        Times {
+            is_imported: added.is_imported,
+            summarized_until: self.summarized_until.max(added.summarized_until),
+            ..self.ranges().chain(added.ranges()).collect()
+        }
     }
 
     pub fn ranges(&self) -> impl Iterator<Item = TimeRange> {
@@ -41,7 +48,7 @@ impl FromIterator<TimeRange> for Times {
         let joined = model::time::without(ranges, []);
         Times {
             bounds: joined.iter().flat_map(|range| [range.min.0, range.max.0]).collect(),
-            is_imported: false,
+            ..Times::default()
         }
     }
 }

@@ -23,7 +23,7 @@ const INTERVAL_BYTES: f64 = 4.6;
 const LISTED_MAX: usize = 20;
 
 pub(super) fn describe(config: &Config) -> Vec<api::RolledUp> {
-    let of_rollup = |Rollup { rule, times }: &Rollup| {
+    let of_rollup = |Rollup { rule, times, .. }: &Rollup| {
         let describe = |times: &TimeRange| api::RolledUp {
             rule: rule.to_string(),
             interval: rule.interval.to_string(),
@@ -173,18 +173,17 @@ fn preview(
         return Ok(preview);
     };
     let horizon = now_ms.saturating_sub(keep_raw_ms).max(TIMES.min.0);
-    let rollup = Rollup { rule: rule.clone(), times: vec![TimeRange::new(TIMES.min.0, horizon)] };
+    let rollup = Rollup::new(rule.clone(), vec![TimeRange::new(TIMES.min.0, horizon)]);
     let find = |selector: &[Matcher], _| {
         let names = || selector.iter().filter(|one| one.name == model::labels::METRIC_NAME);
         let is_named = names().any(|one| one.op == model::MatchOp::Equal) && rule.may_concern(selector);
         let is_selected =
             is_named || census.metrics.keys().any(|metric| names().all(|one| one.matches(metric)));
         Ok(Vec::from_iter(is_selected.then(|| Replacement {
-            rollup: rollup.clone(),
-            tenant: Vec::new(),
             dropped:
                 census.labels.iter().chain(&rule.labels).filter(|label| rule.drops(label)).cloned().collect(),
             is_split: rule.splitting_label(selector).is_some(),
+            ..Replacement::new(rollup.clone())
         })))
     };
     let engine = query::Engine::new(reader.settings.query.clone());

@@ -2,6 +2,7 @@
 //! have no control state. `docs/format/rollups.md` has the format.
 
 use super::rollups::from_definition;
+use cluster_core::rollups::Times;
 use model::downsample::TIMES;
 use model::labels::METRIC_NAME;
 use model::rollup::{RULE, Rule};
@@ -11,6 +12,7 @@ use std::sync::Arc;
 pub(crate) const METRIC: &str = "sarsen_rollup";
 /// The value of [`RULE`] in a description. It hides the series like those of groups.
 pub const DESCRIPTION: &str = "description";
+const SUMMARIZED_UNTIL: &str = "summarized_until";
 
 #[derive(Clone)]
 pub(crate) struct Description {
@@ -18,12 +20,22 @@ pub(crate) struct Description {
     pub times: TimeRange,
     /// The cluster and the namespace that the groups come from.
     pub source: String,
+    /// The time up to which an export has only summaries of the groups.
+    pub summarized_until: Option<i64>,
 }
 
 impl Description {
     /// Describes the groups of a namespace in this `cluster`.
     pub fn new(rule: &Arc<Rule>, times: TimeRange, cluster: u128, namespace: &str) -> Description {
-        Description { rule: rule.clone(), times, source: format!("{cluster:032x}/{namespace}") }
+        let source = format!("{cluster:032x}/{namespace}");
+        Description { rule: rule.clone(), times, source, summarized_until: None }
+    }
+
+    /// Returns the control state for a `part` of the described time.
+    pub fn record_of(&self, part: TimeRange) -> Times {
+        let mut times = Times::from_iter([part]);
+        times.summarized_until = self.summarized_until;
+        times
     }
 
     /// Returns the selector for all descriptions.
@@ -41,7 +53,7 @@ impl Description {
         let may_match = |matcher: &Matcher| match &*matcher.name {
             METRIC_NAME => matcher.matches(METRIC),
             RULE => matcher.matches(DESCRIPTION) && matcher.value != DESCRIPTION,
-            "rule" | "source" | namespace::LABEL => true,
+            "rule" | "source" | SUMMARIZED_UNTIL | namespace::LABEL => true,
             _ => matcher.matches_missing(),
         };
         selector.extend(selector.iter().all(may_match).then(Description::others));
@@ -50,7 +62,11 @@ impl Description {
 
     pub fn labels(&self) -> Labels {
         let labels = Labels::default().with(METRIC_NAME, METRIC).with(RULE, DESCRIPTION);
-        labels.with("rule", &self.rule.definition).with("source", &self.source)
+        let labels = labels.with("rule", &self.rule.definition).with("source", &self.source);
+        match self.summarized_until {
+            Some(time) => labels.with(SUMMARIZED_UNTIL, &time.to_string()),
+            None => labels,
+        }
     }
 
     pub fn sample(&self) -> Samples {
@@ -66,7 +82,11 @@ impl Description {
         let rule = from_definition(labels.get("rule")?)?;
         let times = TimeRange::new((value as i64).checked_add(1)?, timestamp);
         let is_aligned = [times.min.0 - 1, times.max.0].iter().all(|time| rule.floor(*time) == *time);
-        let found = Description { rule, times, source: labels.get("source")?.to_owned() };
+        let summarized_until = labels
+            .get(SUMMARIZED_UNTIL)
+            .and_then(|text| text.parse().ok())
+            .filter(|time| times.contains(*time));
+        let found = Description { rule, times, source: labels.get("source")?.to_owned(), summarized_until };
         (is_aligned && times.min <= times.max && TIMES.hull(times) == TIMES && found.labels() == *labels)
             .then_some(found)
     }

@@ -158,7 +158,11 @@ pub(crate) fn from_definition(definition: &str) -> Option<Arc<Rule>> {
 /// Returns the rollups that have replaced samples of a namespace.
 pub(super) fn recorded(details: &NamespaceDetails) -> Arc<[Rollup]> {
     let rollup = |(definition, times): (&String, &cluster_core::rollups::Times)| {
-        Some(Rollup { rule: from_definition(definition)?, times: times.ranges().collect() })
+        Some(Rollup {
+            rule: from_definition(definition)?,
+            times: times.ranges().collect(),
+            summarized_until: times.summarized_until,
+        })
     };
     details.rollups.iter().filter_map(rollup).collect()
 }

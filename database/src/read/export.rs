@@ -40,18 +40,24 @@ impl Export {
             let whole = reader.source.replacements(selector, range)?.into_iter().filter(|one| !one.is_split);
             rollups.extend(whole.map(|one| (one.rollup.rule.id.clone(), one.rollup)));
         }
-        for Rollup { rule, times } in rollups.into_values() {
+        for Rollup { rule, times, summarized_until } in rollups.into_values() {
+            let summarized_until = summarized_until.max(reader.source.plan.summarized_until());
             let selectors = Vec::from_iter(raw().map(|one| [one, &[rule.groups()][..]].concat()));
             for times in
                 times.iter().filter(|times| times.overlaps(&range)).map(|times| times.intersection(range))
             {
                 let times = TimeRange::new(rule.floor(times.min.0 - 1) + 1, rule.ceil(times.max.0));
-                self.descriptions.push(Description::new(
-                    &rule,
-                    times,
-                    reader.env.cluster.view().cluster,
-                    &reader.scope().namespace,
-                ));
+                self.descriptions.push(Description {
+                    summarized_until: summarized_until
+                        .min(Some(times.max.0))
+                        .filter(|time| times.contains(*time)),
+                    ..Description::new(
+                        &rule,
+                        times,
+                        reader.env.cluster.view().cluster,
+                        &reader.scope().namespace,
+                    )
+                });
                 groups.push((selectors.clone(), times));
             }
         }

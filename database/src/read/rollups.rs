@@ -78,13 +78,7 @@ impl Reader {
             options.samples_max = options.samples_max.min(SAMPLES_MAX);
         }
         let others = self.source.plan.rolled_up().filter(|one| one.rule.id != rule.id);
-        let replacement = |one: &Rollup| Replacement {
-            rollup: one.clone(),
-            tenant: Vec::new(),
-            dropped: Vec::new(),
-            is_split: false,
-        };
-        let others = Vec::from_iter(others.map(replacement));
+        let others = Vec::from_iter(others.cloned().map(Replacement::new));
         let input =
             RollupInput { rule, metric, times, others: &others, shards: self.env.cluster.view().shards() };
         let params =

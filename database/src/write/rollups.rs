@@ -140,10 +140,12 @@ impl Pipeline {
         cluster.catch_up().await?;
         let view = cluster.view();
         let mut patch = DetailsPatch { namespace: name.to_owned(), ..DetailsPatch::default() };
-        for Description { rule, times, source } in descriptions {
+        for description in descriptions {
+            let record = description.record_of(description.times);
+            let Description { rule, times, source, .. } = description;
             let known = view.details.of(name).rollups.get(&rule.definition).cloned().unwrap_or_default();
             let added = patch.rollups.entry(rule.definition.clone()).or_default();
-            *added = added.ranges().chain([times]).collect();
+            *added = added.with(&record);
             added.is_imported = true;
             let scope = Scope {
                 namespace: name.to_owned().into(),

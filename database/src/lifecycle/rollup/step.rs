@@ -387,7 +387,7 @@ impl Step {
     /// purge, a former rule whose groups are gone. Returns false if there is none.
     pub async fn clean_up(&self) -> Result<bool, Error> {
         let config = &self.namespace.config;
-        for rollup @ Rollup { rule, times } in config.rolled_up.iter() {
+        for rollup @ Rollup { rule, times, .. } in config.rolled_up.iter() {
             for (times, obsolete) in times.iter().zip(rollup.obsolete()) {
                 if let Some(range) = self.occupied(&rule.inputs(), obsolete).await? {
                     self.describe(rule, *times).await?;
@@ -428,15 +428,16 @@ impl Step {
     /// Records a rollup that only its description knows, as on a node that was started on a snapshot. Its groups would
     /// otherwise count as unverified, and be deleted. Returns false if there is none.
     pub async fn recover(&self) -> Result<bool, Error> {
-        for Description { rule, times, .. } in self.read(Reader::descriptions).await? {
+        for description in self.read(Reader::descriptions).await? {
+            let Description { rule, times, .. } = &description;
             let known = self.namespace.config.rolled_up.iter().filter(|one| one.rule.id == rule.id);
-            for unknown in without([times], known.flat_map(|one| one.times.iter().copied())) {
+            for unknown in without([*times], known.flat_map(|one| one.times.iter().copied())) {
                 // Raw samples that still exist are rolled up again.
                 let obsolete = TimeRange::new(unknown.min.0, unknown.max.0 - PREDECESSOR_MS);
                 if self.occupied(&rule.inputs(), obsolete).await?.is_none()
                     && self.occupied(&[rule.groups()], unknown).await?.is_some()
                 {
-                    return self.record(&rule, Times::from_iter([unknown])).await.map(|()| true);
+                    return self.record(rule, description.record_of(unknown)).await.map(|()| true);
                 }
             }
         }

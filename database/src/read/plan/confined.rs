@@ -24,6 +24,8 @@ pub(super) struct Expired {
     pub rules: Arc<[Deletion]>,
     /// The summaries that replace expired samples.
     pub tiers: Tiers,
+    /// The time that is still kept as samples. Only rollups need it.
+    pub sampled: Option<TimeRange>,
 }
 
 impl Expired {
@@ -32,7 +34,12 @@ impl Expired {
     pub fn of(namespace: &Namespace, is_alone: bool, now: Option<i64>) -> Expired {
         let lifetimes = namespace.lifetimes(now);
         let oldest = lifetimes.cut_off.filter(|_| !is_alone && !lifetimes.is_downsampled());
-        Expired { oldest, rules: lifetimes.rules.into(), tiers: lifetimes.tiers }
+        Expired {
+            oldest,
+            sampled: lifetimes.samples(),
+            rules: lifetimes.rules.into(),
+            tiers: lifetimes.tiers,
+        }
     }
 
     fn clip(&self, range: TimeRange) -> TimeRange {
@@ -187,6 +194,11 @@ impl Source for Confined {
             let (splitting, mut whole): (Vec<_>, Vec<_>) =
                 selector.iter().cloned().partition(|one| rule.is_split_by(one));
             whole.push(rule.groups());
+            let unreadable = self
+                .expired
+                .sampled
+                .map(|sampled| rollup.unreadable(sampled.intersection(range)))
+                .unwrap_or_default();
             // A row has the timestamp of the end of its interval.
             let range = rule.interval.align(range);
             let query = LabelQuery {
@@ -198,13 +210,13 @@ impl Source for Confined {
             };
             let Limited { items: mut dropped, warnings, .. } =
                 self.source.label_names(&self.lookup(&query))?;
-            if !dropped.is_empty() || !warnings.is_empty() {
+            if !dropped.is_empty() || !warnings.is_empty() || !unreadable.is_empty() {
                 dropped.retain(|label| rule.drops(label));
                 found.push(Replacement {
-                    rollup: rollup.clone(),
-                    tenant: Vec::new(),
                     dropped,
                     is_split: !splitting.is_empty(),
+                    unreadable,
+                    ..Replacement::new(rollup.clone())
                 });
             }
         }

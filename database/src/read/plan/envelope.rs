@@ -79,7 +79,7 @@ impl ReadPlan {
 
         let part = Part {
             namespace: NamespaceId { name: namespace.into(), generation: 0 },
-            expired: Expired { oldest, rules, tiers },
+            expired: Expired { oldest, rules, tiers, sampled: None },
             dedup_ms,
             consistency: Consistency::Majority,
             // The asking node reads the groups itself.

@@ -41,7 +41,11 @@ impl Reach {
 
     /// Returns the indexes of the steps that need samples which `rollup` has replaced.
     pub fn affected(&self, rollup: &Rollup) -> impl Iterator<Item = Range<usize>> {
-        rollup.times.iter().map(|times| self.needing(*times)).filter(|steps| !steps.is_empty())
+        self.affected_by(&rollup.times)
+    }
+
+    fn affected_by(&self, times: &[TimeRange]) -> impl Iterator<Item = Range<usize>> {
+        times.iter().map(|times| self.needing(*times)).filter(|steps| !steps.is_empty())
     }
 }
 
@@ -212,10 +216,16 @@ impl Planner<'_> {
         let mut replacements = (self.find)(matchers, reach.times())?;
         let choice = aggregate.map(|aggregate| LabelChoice::new(&aggregate.grouping, !aggregate.without));
         let mut unanswered = Vec::new();
-        replacements.retain(|Replacement { rollup, dropped, is_split, .. }| {
+        replacements.retain(|Replacement { rollup, dropped, is_split, unreadable, .. }| {
             let Some(horizon) = rollup.horizon().filter(|_| reach.affected(rollup).next().is_some()) else {
                 return false;
             };
+            let waiting = Vec::from_iter(reach.affected_by(unreadable));
+            if let Some(until) = rollup.summarized_until.filter(|_| !waiting.is_empty()) {
+                let text = format!("no data up to {}, where the imported rollup `{}` has only summaries: they answer once the namespace has the original's `downsample` and `retention`, and its horizon has passed that time", rfc3339(until), rollup.rule);
+                self.plan.warnings.push((span, text));
+                unanswered.extend(waiting);
+            }
             let reason = match &choice {
                 _ if *is_split => "the request filters by a dropped label".to_owned(),
                 None => "it answers only sum(rate(…)), sum(increase(…)), sum(irate(…)), min(min_over_time(…)), max(max_over_time(…)), and sum, count, avg, group, min and max of a selector".to_owned(),

@@ -38,7 +38,7 @@ impl RolledUp {
             samples.restrict(TimeRange::new(HORIZON - PREDECESSOR_MS + 1, i64::MAX));
         }
         stored.0.extend(groups);
-        RolledUp(stored, Rollup { rule, times: vec![times] })
+        RolledUp(stored, Rollup::new(rule, vec![times]))
     }
 
     fn of(lines: &[&str]) -> RolledUp {
@@ -71,12 +71,8 @@ impl Source for RolledUp {
     fn replacements(&self, selector: &[Matcher], _: TimeRange) -> Result<Vec<Replacement>, model::Error> {
         let rule = &self.1.rule;
         let is_split = selector.iter().any(|one| rule.is_split_by(one));
-        let found = Replacement {
-            rollup: self.1.clone(),
-            tenant: Vec::new(),
-            dropped: rule.labels.clone(),
-            is_split,
-        };
+        let found =
+            Replacement { dropped: rule.labels.clone(), is_split, ..Replacement::new(self.1.clone()) };
         Ok(Vec::from_iter(rule.may_concern(selector).then_some(found)))
     }
 

@@ -357,13 +357,9 @@ fn restore_brings_back_rollups_and_reports_raw_samples_behind_a_horizon() {
     period.assert_matches_oracle(target);
 }
 
-#[test]
-fn groups_are_downsampled_and_outlive_the_retention() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut cluster = start(dir.path(), 1, "1s");
+/// Gives `default` on the only node a rollup and a short retention, and waits until it reads summaries.
+fn downsample(cluster: &mut Cluster, period: Period) {
     let client = &cluster.nodes[0].client.clone();
-    let period = Period::last(3 * DAY / HOUR);
-    period.fill(client);
     let settings =
         [("default.retention", "1d"), ("default.downsample", "30m:forever"), ("default.rollups", RULE)];
     client.data(NAMESPACES, &settings).unwrap();
@@ -377,5 +373,48 @@ fn groups_are_downsampled_and_outlive_the_retention() {
         listed.contains("downsampled_until").then_some(()).ok_or(listed)
     });
     period.purge(client);
+}
+
+#[test]
+fn groups_are_downsampled_and_outlive_the_retention() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = start(dir.path(), 1, "1s");
+    let client = &cluster.nodes[0].client.clone();
+    let period = Period::last(3 * DAY / HOUR);
+    period.fill(client);
+    downsample(&mut cluster, period);
     period.assert_matches_oracle(client);
+}
+
+#[test]
+fn imported_summaries_of_groups_give_a_warning_until_they_answer() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut source = start(dir.path(), 1, "1s");
+    let original = &source.nodes[0].client.clone();
+    let period = Period::last(3 * DAY / HOUR);
+    period.fill(original);
+    downsample(&mut source, period);
+    let export = original.form("/api/v1/export", &[("match[]", "http_total")]).unwrap();
+
+    let mut target = start(dir.path(), 1, "1s");
+    let copy = &target.nodes[0].client.clone();
+    copy.data(NAMESPACES, &[("default.retention", "30d"), ("default.downsample", "30m:forever")]).unwrap();
+    let imported = copy.send("POST", "/api/v1/import", &[], export.body.as_bytes()).unwrap();
+    assert_eq!(imported.status, 204, "{imported:?}");
+    let total = "sum(increase(http_total[3d]))";
+    for (text, time) in [(total, period.end), ("sum(http_total) or vector(0)", period.start + 3 * HOUR)] {
+        let time = (time / 1000).to_string();
+        let answer = copy.form("/api/v1/query", &[("query", text), ("time", &time)]).unwrap().json();
+        assert_eq!(answer["data"]["result"], serde_json::json!([]), "{answer}");
+        assert!(answer["warnings"].to_string().contains("(pod)` has only summaries"), "{answer}");
+    }
+    let recent = Period { start: period.end - 20 * HOUR, ..period };
+    let rate = "sum by (job) (rate(http_total[1h]))";
+    assert_eq!(recent.range(copy, rate, "5m"), Ok(recent.range(original, rate, "5m").unwrap()));
+
+    downsample(&mut target, period);
+    for text in [total, rate] {
+        let expected = period.range(original, text, "5m").unwrap();
+        assert_eq!(until("the imported summaries", BOUND, || period.range(copy, text, "5m")), expected);
+    }
 }
