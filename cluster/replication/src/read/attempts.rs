@@ -1,9 +1,9 @@
 //! Retry policy for reads during a placement change.
 
 /// Maximum number of attempts for a read that encounters a different placement epoch.
-const ATTEMPTS: u32 = 4;
+const ATTEMPTS: u32 = 6;
 
-/// Delay before a retry.
+/// Delay before the first retry. It doubles, because a busy node may need seconds to store a new placement.
 const AGAIN_AFTER_MS: u64 = 100;
 
 /// The attempt counter and deadline of one read.
@@ -31,9 +31,10 @@ impl Attempts {
     /// Records a finished attempt. Returns the delay before the next one, or `None` if the result is final.
     /// `is_behind` means that the attempt failed because a replica has a different placement.
     pub fn again_after_ms(&mut self, is_behind: bool, now_ms: u64) -> Option<u64> {
+        let delay_ms = AGAIN_AFTER_MS << self.made.min(ATTEMPTS);
         self.made += 1;
-        let is_time = self.deadline_ms.saturating_sub(now_ms) > AGAIN_AFTER_MS;
-        (is_behind && is_time && self.made < ATTEMPTS).then_some(AGAIN_AFTER_MS)
+        let is_time = self.deadline_ms.saturating_sub(now_ms) > delay_ms;
+        (is_behind && is_time && self.made < ATTEMPTS).then_some(delay_ms)
     }
 }
 
@@ -53,8 +54,17 @@ mod tests {
             count
         };
         assert_eq!(
-            [tries(false, 10_000), tries(true, 10_000), tries(true, 250), tries(true, 0)],
-            [1, 4, 3, 1]
+            [tries(false, 10_000), tries(true, 10_000), tries(true, 350), tries(true, 0)],
+            [1, 6, 3, 1]
         );
+    }
+
+    #[test]
+    fn a_read_outlasts_a_placement_that_arrives_seconds_late() {
+        let mut attempts = Attempts::until(30_000);
+        let mut now_ms = 0;
+        while now_ms < 3_000 {
+            now_ms += attempts.again_after_ms(true, now_ms).expect("the read is retried");
+        }
     }
 }

@@ -57,7 +57,10 @@ fn a_cluster_of_the_previous_release_is_upgraded_under_load() {
         join(&mut cluster, Some(&old));
         cluster.await_safe();
         progress(&loads, 20);
-        check_all(&loads, &cluster.clients());
+        check_all(&loads, &[0, 3].map(|new| cluster.nodes[new].client.clone()));
+        for old in [1, 2, 4] {
+            check_old_node(&loads[0], &cluster.nodes[old].client);
+        }
         roll(&mut cluster, &loads, |node| node.run(None));
         until("a second namespace", PATIENCE, || create(&cluster));
     });
@@ -67,6 +70,15 @@ fn a_cluster_of_the_previous_release_is_upgraded_under_load() {
     assert_eq!(second.data("/api/v1/labels", &[]), Ok(json!(["__name__"])));
     cluster.await_healed(start, loads[0].end(), BOUND);
     check_all(&loads, &cluster.clients());
+}
+
+/// Like [`check_all`], while shards move. The previous release waits only 300 ms for a placement, so that error is retried.
+fn check_old_node(load: &Load, client: &Client) {
+    let checked = until("a read under the current placement", PATIENCE, || match load.check(client) {
+        Err(error) if error.starts_with("503") && error.contains(" placement ") => Err(error),
+        result => Ok(result),
+    });
+    assert_eq!(checked, Ok(()), "{}", client.base());
 }
 
 /// Sends a request until it succeeds.
