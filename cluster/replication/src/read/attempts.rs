@@ -1,6 +1,7 @@
 //! Retry policy for reads during a placement change.
 
-/// Maximum number of attempts for a read that encounters a different placement epoch.
+/// Maximum number of attempts under one placement. Moves change it every second, so that all attempts of a slow read
+/// may be stale. Only the deadline limits those.
 const ATTEMPTS: u32 = 6;
 
 /// Delay before the first retry. It doubles, because a busy node may need seconds to store a new placement.
@@ -10,12 +11,15 @@ const AGAIN_AFTER_MS: u64 = 100;
 #[derive(Clone, Copy, Debug)]
 pub struct Attempts {
     made: u32,
+    /// The epoch of the last attempt, and the number of attempts under it.
+    epoch: u64,
+    made_in_epoch: u32,
     deadline_ms: u64,
 }
 
 impl Attempts {
     pub fn until(deadline_ms: u64) -> Attempts {
-        Attempts { made: 0, deadline_ms }
+        Attempts { made: 0, epoch: 0, made_in_epoch: 0, deadline_ms }
     }
 
     /// Returns the number of finished attempts.
@@ -28,13 +32,15 @@ impl Attempts {
         self.deadline_ms
     }
 
-    /// Records a finished attempt. Returns the delay before the next one, or `None` if the result is final.
+    /// Records an attempt that was made under `epoch`. Returns the delay before the next one, or `None` if the result is final.
     /// `is_behind` means that the attempt failed because a replica has a different placement.
-    pub fn again_after_ms(&mut self, is_behind: bool, now_ms: u64) -> Option<u64> {
-        let delay_ms = AGAIN_AFTER_MS << self.made.min(ATTEMPTS);
+    pub fn again_after_ms(&mut self, is_behind: bool, epoch: u64, now_ms: u64) -> Option<u64> {
         self.made += 1;
+        self.made_in_epoch = if epoch == self.epoch { self.made_in_epoch + 1 } else { 1 };
+        self.epoch = epoch;
+        let delay_ms = AGAIN_AFTER_MS << (self.made_in_epoch - 1);
         let is_time = self.deadline_ms.saturating_sub(now_ms) > delay_ms;
-        (is_behind && is_time && self.made < ATTEMPTS).then_some(delay_ms)
+        (is_behind && is_time && self.made_in_epoch < ATTEMPTS).then_some(delay_ms)
     }
 }
 
@@ -47,7 +53,7 @@ mod tests {
         let tries = |is_behind: bool, deadline_ms: u64| {
             let mut attempts = Attempts::until(deadline_ms);
             let (mut now_ms, mut count) = (0, 1);
-            while let Some(after_ms) = attempts.again_after_ms(is_behind, now_ms) {
+            while let Some(after_ms) = attempts.again_after_ms(is_behind, 7, now_ms) {
                 now_ms += after_ms;
                 count += 1;
             }
@@ -64,7 +70,15 @@ mod tests {
         let mut attempts = Attempts::until(30_000);
         let mut now_ms = 0;
         while now_ms < 3_000 {
-            now_ms += attempts.again_after_ms(true, now_ms).expect("the read is retried");
+            now_ms += attempts.again_after_ms(true, 7, now_ms).expect("the read is retried");
         }
+    }
+
+    #[test]
+    fn a_read_is_retried_until_its_deadline_while_the_placement_changes() {
+        let mut attempts = Attempts::until(30_000);
+        let last_second =
+            (1..).find(|second| attempts.again_after_ms(true, *second, second * 1000).is_none());
+        assert_eq!(last_second, Some(30));
     }
 }

@@ -326,7 +326,8 @@ impl<R: Reader> ClientRead<R> {
 
     /// If all selects or lookups are done, records the peers' latencies and decides whether to retry.
     fn end_attempt(&mut self, now_ms: u64, effects: &mut Vec<Effect>) {
-        if !matches!(self.stage, Stage::Reading(_)) || !self.readers.iter().all(R::is_done) {
+        let Stage::Reading(view) = &self.stage else { return };
+        if !self.readers.iter().all(R::is_done) {
             return;
         }
         let PeerStats { hedge_delay, load } = &mut *self.shared.0.lock();
@@ -338,7 +339,7 @@ impl<R: Reader> ClientRead<R> {
             let silence = if asked.heard_ms == asked.since_ms { now_ms - asked.since_ms } else { 0 };
             hedge_delay.note(asked.silence_ms.max(silence));
         }
-        let again = self.attempts.again_after_ms(self.readers.iter().any(R::is_behind), now_ms);
+        let again = self.attempts.again_after_ms(self.readers.iter().any(R::is_behind), view.epoch(), now_ms);
         self.stage = again.map_or(Stage::Over, |after_ms| Stage::Waiting(now_ms + after_ms));
         effects.push(Effect::Cancel);
     }
