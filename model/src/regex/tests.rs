@@ -249,11 +249,12 @@ fn a_table_of_states_is_small_or_none() {
 #[test]
 fn a_long_expression_is_compiled_or_refused_in_bounded_time() {
     // Linear work takes a small fraction of this. Quadratic work would be billions of steps.
-    const BOUND: std::time::Duration = std::time::Duration::from_secs(30);
+    const CPU_SECONDS_MAX: i64 = 30;
+    let cpu_seconds = || rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime).tv_sec;
     for text in ["[", "[[:a]", "[:", "{", "a{1", "(?i)", "|", "(?:", "\\Q", "[^é]", "(?i)[B-\\x{10FFFF}]"] {
-        let (done, result) = std::sync::mpsc::channel();
-        std::thread::spawn(move || done.send(Anchored::new(&text.repeat(100_000 / text.len())).is_ok()));
-        assert!(result.recv_timeout(BOUND).is_ok(), "{text} panics or takes too long");
+        let start = cpu_seconds();
+        drop(Anchored::new(&text.repeat(100_000 / text.len())));
+        assert!(cpu_seconds() - start < CPU_SECONDS_MAX, "{text} takes too long");
     }
 }
 
