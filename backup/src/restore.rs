@@ -4,7 +4,7 @@
 use crate::fit::{Fit, Sides};
 use crate::{Error, Result};
 use crate::{conflicts, ranges, rollups};
-use database::namespace::DESCRIPTION;
+use database::namespace::{DESCRIPTION, Description};
 use model::downsample::Resolution;
 use model::{
     Batch, Deletion, Labels, Lane, Ledger, Reservation, Samples, SeriesKey, Share, TimeRange, namespace,
@@ -40,6 +40,11 @@ impl Filter {
 
     pub fn may_select(&self, rows: TimeRange) -> bool {
         self.selection.overlaps(&rows)
+    }
+
+    /// Returns the last selected time.
+    pub fn end(&self) -> i64 {
+        self.selection.range.max.0
     }
 
     /// Removes the rows outside the selected time from `samples`, which lie within `span`.
@@ -170,6 +175,12 @@ impl<'a> Writer<'a> {
 
     /// Restores the selected ones of a selected series' `samples`, which lie within `span`.
     pub fn series(&mut self, labels: &Labels, span: TimeRange, samples: &mut Samples) -> Result<()> {
+        if is_description(labels) {
+            let own = namespace::strip(labels.clone());
+            let rows = samples.timestamps.iter().zip(&samples.values);
+            let all = rows.filter_map(|(time, after)| Description::parse(&own, *time, *after));
+            self.describe_end(namespace::of(labels.as_bytes()), all)?;
+        }
         self.filter.keep_selected(span, samples);
         self.filter.remove_deleted(labels, span, samples);
         let name = namespace::of(labels.as_bytes());
@@ -177,15 +188,8 @@ impl<'a> Writer<'a> {
             self.gaps.extend((!samples.is_empty()).then(|| (name.to_owned(), Gap::Namespace)));
             return Ok(());
         };
-        // A description that the user has not selected is neither counted nor missed.
         if is_description(labels) && !self.filter.selection.concerns(labels) {
-            let unused = rollups::unused(&self.target.namespaces[name], labels)
-                .into_iter()
-                .flat_map(|one| one.dropped);
-            for range in unused.chain(fit.dropped.iter().copied()).chain([Lane::Summaries.rows()]) {
-                samples.cut_out(0, 0, range);
-            }
-            return self.append(labels, samples);
+            return self.append_description(labels, samples);
         }
         self.remove_unused(labels, span, &fit, samples)?;
         for range in fit.missing.iter().filter(|range| count(samples, range) > 0) {
@@ -208,6 +212,28 @@ impl<'a> Writer<'a> {
         self.remove_conflicts(labels, samples)?;
         self.samples += count(samples, &TimeRange::ALL)
             - fit.left_out.iter().map(|range| count(samples, range)).sum::<u64>();
+        self.append(labels, samples)
+    }
+
+    /// Describes the selected part of a rollup's time that goes on after the selection. Its own description lies at its
+    /// end, and is therefore not selected. `all` has the descriptions of one rule in the namespace `name`.
+    pub fn describe_end(&mut self, name: &str, mut all: impl Iterator<Item = Description>) -> Result<()> {
+        let Some(part) = all.find_map(|one| one.cut_at(self.filter.end())) else { return Ok(()) };
+        let labels = part.labels_in(name);
+        let mut sample = part.sample();
+        self.filter.keep_selected(part.times, &mut sample);
+        self.filter.remove_deleted(&labels, part.times, &mut sample);
+        if self.selects(&labels) { self.append_description(&labels, &mut sample) } else { Ok(()) }
+    }
+
+    /// Writes descriptions that the user has not selected. They are neither counted nor missed.
+    fn append_description(&mut self, labels: &Labels, samples: &mut Samples) -> Result<()> {
+        let Some(fit) = self.fit(labels) else { return Ok(()) };
+        let sides = &self.target.namespaces[namespace::of(labels.as_bytes())];
+        let unused = rollups::unused(sides, labels).into_iter().flat_map(|one| one.dropped);
+        for range in unused.chain(fit.dropped.iter().copied()).chain([Lane::Summaries.rows()]) {
+            samples.cut_out(0, 0, range);
+        }
         self.append(labels, samples)
     }
 

@@ -6,8 +6,13 @@ use crate::restore::{Filter, Writer};
 use crate::{Error, Result};
 use cluster_core::backups::Totals;
 use database::Shards;
+use database::namespace::Description;
 use disk::RealVfs;
-use model::{Digest, Lane, Ledger, Metadata, Samples, Shard, ShardSet, Share, Source, TimeRange, Timestamp};
+use model::downsample::TIMES;
+use model::{
+    Digest, Lane, Ledger, Matcher, Metadata, Samples, Shard, ShardSet, Share, Source, TimeRange, Timestamp,
+    namespace,
+};
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
@@ -113,14 +118,28 @@ impl Snapshots {
                 .filter(|_| !lacks.contains(shard));
             damage.for_each(|what| totals.note(&shorten(&format!("{dir}: {what}"))));
         }
+        // Returns false if the rows are damaged.
+        let mut restore = |one: &Snapshot, selector: &[Matcher], range| match read(
+            &Shards::of_engine(one.engine.clone()),
+            shard,
+            selector,
+            range,
+            writer,
+            control,
+        ) {
+            Err(Error::Data(error @ model::Error::Corrupt { .. })) => {
+                totals.note(&shorten(&one.damage(error)));
+                Ok(false)
+            }
+            result => result.map(|()| true),
+        };
         let mut rest = ranges::union(spans);
         while let Some(range) = rest.pop() {
             control.check()?;
             // Replicas are mostly equal, and one of them is enough.
             let mut seen = vec![Some(Digest::default())];
             for one in self.0.iter().filter(|_| filter.may_select(range)) {
-                let shards = Shards::of_engine(one.engine.clone());
-                let digest = shards.digest(shard, range).ok().flatten();
+                let digest = Shards::of_engine(one.engine.clone()).digest(shard, range).ok().flatten();
                 if digest.is_some() && seen.contains(&digest) {
                     continue;
                 }
@@ -128,13 +147,15 @@ impl Snapshots {
                     rest.extend(ranges::halves(range));
                     break;
                 }
-                match read(&shards, shard, range, writer, control) {
-                    Err(Error::Data(error @ model::Error::Corrupt { .. })) => {
-                        totals.note(&shorten(&one.damage(error)))
-                    }
-                    result => result.map(|()| seen.push(digest))?,
+                if restore(one, &[], range)? {
+                    seen.push(digest);
                 }
             }
+        }
+        // The descriptions of the selected groups may lie after the selection.
+        let later = TimeRange::new(filter.end().saturating_add(1), i64::MAX).intersection(TIMES);
+        for one in self.0.iter().filter(|_| later.min <= later.max) {
+            restore(one, &Description::selector(), later)?;
         }
         Ok(totals)
     }
@@ -149,12 +170,14 @@ impl Snapshot {
 fn read(
     shards: &Shards,
     shard: Shard,
+    selector: &[Matcher],
     range: TimeRange,
     writer: &mut Writer,
     control: &Control,
 ) -> Result<()> {
     let account = shards.ledger().account(Share::Maintenance);
-    let select = || match shards.select(shard, range, &account) {
+    let matchers = [selector, &[namespace::any()]].concat();
+    let select = || match shards.select_matching(shard, matchers.clone(), range, &account) {
         Err(error @ model::Error::Corrupt { .. }) => Ok(Err(error)),
         set => Ok(Ok(set?)),
     };

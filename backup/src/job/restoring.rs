@@ -9,7 +9,8 @@ use cluster_core::backups::{Job, Restore, Totals};
 use cluster_core::faults::{Mistake, planted};
 use cluster_core::namespaces::NamespaceChange;
 use cluster_core::view::View;
-use database::namespace::Lifetimes;
+use database::namespace::{Description, Lifetimes};
+use model::rollup::Rollup;
 use model::{Batch, Labels, Samples, Shard};
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -99,10 +100,13 @@ impl Worker {
             true => Ok(Samples::default()),
             false => control.retry(|| Ok(self.shards.read_series(labels, rows)?)),
         };
-        let (saved, deferred) = match opened {
-            Opened::Reading(.., manifest, saved) => (saved.as_ref().ok(), &manifest.deletions[..]),
-            _ => (None, &[][..]),
+        let (saved, deferred, source) = match opened {
+            Opened::Reading(.., manifest, saved) => {
+                (saved.as_ref().ok(), &manifest.deletions[..], &*manifest.cluster)
+            }
+            _ => (None, &[][..], ""),
         };
+        let source = u128::from_str_radix(source, 16).unwrap_or_default();
         let now = parts.clock.cut_off(Some(0));
         let sides = |(name, fields): (&str, _)| {
             let target = Lifetimes::new(name, fields, view.details.of(name), now);
@@ -133,6 +137,13 @@ impl Worker {
             }
             _ => self.read(opened, shard, Some(&mut writer))?,
         };
+        // Objects after the selection are not fetched, so the settings stand in for the descriptions in them.
+        for (name, sides) in target.namespaces.iter().filter(|(_, sides)| sides.has_settings && shard == 0) {
+            for Rollup { rule, times, .. } in sides.saved.rolled_up.iter() {
+                let all = times.iter().map(|times| Description::new(rule, *times, source, name));
+                writer.describe_end(name, all)?;
+            }
+        }
         if !planted(Mistake::DropLastBatch) {
             writer.flush()?;
         }

@@ -14,8 +14,9 @@ pub(crate) const METRIC: &str = "sarsen_rollup";
 pub const DESCRIPTION: &str = "description";
 const SUMMARIZED_UNTIL: &str = "summarized_until";
 
+/// A time that a rule has replaced.
 #[derive(Clone)]
-pub(crate) struct Description {
+pub struct Description {
     pub rule: Arc<Rule>,
     pub times: TimeRange,
     /// The cluster and the namespace that the groups come from.
@@ -29,6 +30,12 @@ impl Description {
     pub fn new(rule: &Arc<Rule>, times: TimeRange, cluster: u128, namespace: &str) -> Description {
         let source = format!("{cluster:032x}/{namespace}");
         Description { rule: rule.clone(), times, source, summarized_until: None }
+    }
+
+    /// Returns the part up to the last possible horizon at or before `end`, if the time goes on after `end`.
+    pub fn cut_at(self, end: i64) -> Option<Description> {
+        let times = TimeRange::new(self.times.min.0, self.rule.floor(end));
+        (end < self.times.max.0 && times.min <= times.max).then_some(Description { times, ..self })
     }
 
     /// Returns the control state for a `part` of the described time.
@@ -67,6 +74,11 @@ impl Description {
             Some(time) => labels.with(SUMMARIZED_UNTIL, &time.to_string()),
             None => labels,
         }
+    }
+
+    /// Returns the labels under which the namespace `name` stores the description.
+    pub fn labels_in(&self, name: &str) -> Labels {
+        Labels::from_canonical(&[&namespace::prefix(name), self.labels().as_bytes()].concat())
     }
 
     pub fn sample(&self) -> Samples {

@@ -19,7 +19,7 @@ pub use catalog::{Catalog, Tenancy};
 pub(crate) use catalog::{TENANCY, check_single};
 pub(crate) use config::Config;
 pub use config::{SETTINGS, get};
-pub use description::DESCRIPTION;
+pub use description::{DESCRIPTION, Description};
 pub use engine::{configure_engine, is_replicated, storage_settings};
 pub use lifetimes::Lifetimes;
 pub use model::namespace::DEFAULT;

@@ -419,9 +419,10 @@ impl Step {
     /// Stores the description of replaced `times`, so that a snapshot has it.
     async fn describe(&self, rule: &Arc<Rule>, times: TimeRange) -> Result<(), Error> {
         let description = Description::new(rule, times, self.snapshot.view.cluster, self.name());
-        let labels = [&namespace::prefix(self.name()), description.labels().as_bytes()].concat();
+        let labels = description.labels_in(self.name());
+        let id = self.retention.env.engine.key().id(labels.as_bytes());
         let mut batch = Batch::default();
-        batch.push(self.retention.env.engine.key().id(&labels), &labels, &description.sample());
+        batch.push(id, labels.as_bytes(), &description.sample());
         self.write(&[batch]).await
     }
 

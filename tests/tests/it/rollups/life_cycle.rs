@@ -287,6 +287,34 @@ fn restore_with_a_selector_takes_whole_groups_with_their_descriptions() {
 }
 
 #[test]
+fn restore_that_ends_before_the_horizon_describes_its_groups() {
+    let dir = tempfile::tempdir().unwrap();
+    let (_cluster, client, period) = rolled_up(dir.path());
+    let end = (period.start + 12 * HOUR) / (2 * HOUR) * (2 * HOUR);
+    let restored = Period { end, ..period };
+    let oracle = &client.in_namespace("all");
+    let later = Series::named("http_total", "pod", "own").sample(end + 40 * MINUTE, 1.0);
+    for end in [end, end + 30 * MINUTE] {
+        let until = ["--end", &(end / 1000).to_string()];
+        let new = restore_snapshot(dir.path(), &client, period, &until);
+        let target = &new.nodes[0].client;
+        assert_eq!(restored.compare(target, oracle), Ok(()));
+        // The time after the end stays open.
+        set(target, "default.rollups", "off");
+        assert_eq!(write(target, std::slice::from_ref(&later)).0, 204);
+    }
+
+    let location = dir.path().join("backups");
+    let location = location.to_str().unwrap();
+    sarsen(&client, &["backup", "create", location]).unwrap();
+    let new = start(dir.path(), 1, "1d");
+    let target = &new.nodes[0].client;
+    sarsen(target, &["backup", "restore", location, "--end", &(end / 1000).to_string(), "--yes"]).unwrap();
+    let copy = restore_snapshot(dir.path(), target, period, &[]);
+    assert_eq!(restored.compare(&copy.nodes[0].client, oracle), Ok(()));
+}
+
+#[test]
 fn import_is_refused_up_to_the_horizon_of_a_former_rule() {
     let dir = tempfile::tempdir().unwrap();
     let (_cluster, client, period) = rolled_up(dir.path());
