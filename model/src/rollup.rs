@@ -184,6 +184,15 @@ impl Rollup {
     pub fn obsolete(&self) -> impl Iterator<Item = TimeRange> {
         self.times.iter().map(|times| TimeRange::new(times.min.0, times.max.0 - PREDECESSOR_MS))
     }
+
+    /// Returns the selector and the time of the raw samples that this rollup has kept only as predecessors for the
+    /// `times` of the `next` rule. Returns `None` unless those begin at one of its horizons.
+    pub fn predecessors_for(&self, next: &Rule, times: TimeRange) -> Option<(Vec<Matcher>, TimeRange)> {
+        let horizon = self.times.iter().map(|own| own.max.0).find(|max| max + 1 == times.min.0)?;
+        let mut selector = next.inputs();
+        selector.extend(self.rule.names.iter().filter(|one| !next.names.contains(one)).cloned());
+        Some((selector, TimeRange::new(horizon - PREDECESSOR_MS + 1, horizon)))
+    }
 }
 
 /// A rollup that has replaced samples of a selector.

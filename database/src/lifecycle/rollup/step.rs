@@ -389,9 +389,14 @@ impl Step {
         let config = &self.namespace.config;
         for rollup @ Rollup { rule, times, .. } in config.rolled_up.iter() {
             for (times, obsolete) in times.iter().zip(rollup.obsolete()) {
-                if let Some(range) = self.occupied(&rule.inputs(), obsolete).await? {
-                    self.describe(rule, *times).await?;
-                    return self.delete(rule.inputs(), range).await.map(|()| true);
+                let inherited = config.rolled_up.iter().filter_map(|one| one.predecessors_for(rule, *times));
+                for (selector, range) in
+                    Vec::from_iter([(rule.inputs(), obsolete)].into_iter().chain(inherited))
+                {
+                    if let Some(range) = self.occupied(&selector, range).await? {
+                        self.describe(rule, *times).await?;
+                        return self.delete(selector, range).await.map(|()| true);
+                    }
                 }
             }
             if config.has_rollup_rule(rule) {

@@ -315,6 +315,28 @@ fn restore_that_ends_before_the_horizon_describes_its_groups() {
 }
 
 #[test]
+fn changed_rule_removes_the_predecessors_of_the_former_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let (_cluster, client, period) = rolled_up(dir.path());
+    let raw = |metric: &str| {
+        let found = client.instant(&format!("{metric}[30h]"), ((period.end - 6 * HOUR) / 1000) as f64);
+        found.unwrap().into_values().flatten().count()
+    };
+    let predecessors = raw("http_bucket");
+    set(&client, "default.rollups", "[{metrics: http_total, without: [pod, instance], keep_raw: 1h}]");
+    period.purge(&client);
+    assert_eq!(raw("http_total"), 0);
+    // No rule continues this metric, so windows across its horizon still need them.
+    assert_eq!(raw("http_bucket"), predecessors);
+    // More samples become due every two hours.
+    until("a purge that has nothing to remove", BOUND, || {
+        let removes = client.data("/api/v1/admin/purge", &[])?["removes"].to_string();
+        (removes == "[]").then_some(()).ok_or(removes)
+    });
+    period.assert_matches_oracle(&client);
+}
+
+#[test]
 fn import_is_refused_up_to_the_horizon_of_a_former_rule() {
     let dir = tempfile::tempdir().unwrap();
     let (_cluster, client, period) = rolled_up(dir.path());
