@@ -57,19 +57,24 @@ impl Amount {
         }
     }
 
-    /// Returns the increase of a counter that had the value `before`, or `None` if it was reset or has changed its type.
+    /// Returns the increase of a counter that had the value `before`. It is irregular after a change of type, because
+    /// nothing tells whether the counter was also reset.
     #[inline]
-    pub fn since(&self, before: &Amount) -> Option<Amount> {
+    pub fn since(&self, before: &Amount) -> Amount {
         match (self, before) {
             (Amount::Float(now), Amount::Float(before)) => {
-                (now >= before).then_some(Amount::Float(now - before))
+                Amount::Float(if now >= before { now - before } else { *now })
             }
-            (Amount::Histogram(now), Amount::Histogram(old)) if !now.was_reset_since(old) => {
-                let mut difference = self.clone();
-                difference.add_scaled(before, -1.0);
-                Some(difference)
+            (Amount::Histogram(now), Amount::Histogram(old))
+                if now.layout.is_custom() == old.layout.is_custom() =>
+            {
+                let mut increase = self.clone();
+                if !now.was_reset_since(old) {
+                    increase.add_scaled(before, -1.0);
+                }
+                increase
             }
-            _ => None,
+            _ => Amount::Irregular,
         }
     }
 

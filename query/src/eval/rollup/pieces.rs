@@ -183,7 +183,7 @@ impl Input {
                 Some((stamp, _)) if use_starts && is_restart(stamp.time, stamp.start, time, start) => {
                     value.clone()
                 }
-                Some((_, before)) => value.since(before).unwrap_or_else(|| value.clone()),
+                Some((_, before)) => value.since(before),
                 None if use_starts && start != 0 && start < time && is_recent(start) => value.clone(),
                 None => value.zero(),
             }

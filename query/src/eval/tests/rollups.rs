@@ -299,6 +299,24 @@ fn incompatible_values_give_a_warning_instead_of_a_partial_sum() {
 }
 
 #[test]
+fn change_of_type_between_intervals_gives_a_warning_instead_of_a_reset() {
+    let types = [
+        "1000",
+        "{{count:1000 buckets:[1000]}}",
+        "{{schema:-53 count:1000 custom_values:[1] buckets:[1000]}}",
+    ];
+    for before in types {
+        for after in types.into_iter().filter(|after| *after != before) {
+            let rolled_up = RolledUp::of(&[&format!("m{{pod='a'}} {before}x60 {after}x60")]);
+            let answer = rolled_up.at("sum(increase(m[5m]))", 65);
+            assert!(matches!(answer.value, Value::Vector(vector) if vector.is_empty()), "{before} {after}");
+            assert!(answer.warnings[0].contains("`m without (pod)`"), "{:?}", answer.warnings);
+            assert_eq!(rolled_up.value("count(sum(increase(m[5m])))", 66), 1.0);
+        }
+    }
+}
+
+#[test]
 fn unanswerable_queries_get_a_warning_and_no_number() {
     let raw = load(&["m{job='a',pod='a'} 0+1x300", "m{job='a',pod='b'} 0+2x300", "n{job='a',pod='a'} 1x300"]);
     let rolled_up = RolledUp::new(&raw, MINUTE, Options::default());
