@@ -1,7 +1,7 @@
 //! Tracks the shards that this node no longer replicates, and schedules the deletion of their local data.
 
 use cluster_core::placement::Phase;
-use cluster_core::view::{Health, View};
+use cluster_core::view::{Health, Obstacle, Peer, View};
 use model::Shard;
 use std::collections::BTreeMap;
 
@@ -17,6 +17,15 @@ pub fn is_given_up(view: &View, shard: Shard, since: u64) -> bool {
         && placement.phase(shard) == Phase::Settled
         && !replicas.is_empty()
         && replicas.iter().all(|replica| replica.node != view.me)
+}
+
+/// Returns whether a node has opened its data, answers probes and reports no damage.
+///
+/// A full disk does not count against it, because full nodes would wait for each other to free space.
+fn is_intact(peer: &Peer) -> bool {
+    let is_serving =
+        matches!(peer.obstacle, None | Some(Obstacle::SeriesLimit | Obstacle::PartlyUnreachable));
+    peer.health == Health::Up && is_serving && !peer.is_damaged
 }
 
 /// For each shard that was given up: the epoch of that change, and the time at which its deletion is due.
@@ -36,15 +45,15 @@ impl GivenUp {
         self.0 = given_up.collect();
     }
 
-    /// Returns the shards that are due for deletion, and reschedules them. A shard is kept while any of its replicas is
-    /// not up, because a manual repair may still need this copy.
+    /// Returns the shards that are due for deletion, and reschedules them. A shard is kept unless all its holders are
+    /// [intact](is_intact), because this copy may have rows that they have lost.
     pub fn due(&mut self, now_ms: u64, view: &View, after_ms: u64) -> Vec<(Shard, u64)> {
-        let up = |shard: Shard| {
+        let is_held = |shard: Shard| {
             let mut nodes =
                 view.placement.replicas(shard).iter().map(|replica| view.nodes.get(&replica.node));
-            nodes.all(|node| node.is_some_and(|node| node.health == Health::Up))
+            nodes.all(|node| node.is_some_and(is_intact))
         };
-        let due = self.0.iter_mut().filter(|(shard, (_, due_ms))| *due_ms <= now_ms && up(**shard));
+        let due = self.0.iter_mut().filter(|(shard, (_, due_ms))| *due_ms <= now_ms && is_held(**shard));
         due.map(|(shard, (since, due_ms))| {
             *due_ms = now_ms + after_ms.min(AGAIN_MS);
             (*shard, *since)

@@ -19,8 +19,9 @@
 //! `docs/format/bootstrap.md` describes the messages.
 //!
 //! Bootstrap also deletes the local data of a shard that this node has given up, once the shard is no longer moving, a
-//! delay of some minutes has passed, and all its replicas are up. The node may get the shard back at any time and then
-//! rely on its local data, so no view may be accepted between the last check and the deletion ([`Report::Forget`]).
+//! delay of some minutes has passed, and all its replicas are up and report no damage. The node may get the shard back
+//! at any time and then rely on its local data, so no view may be accepted between the last check and the deletion
+//! ([`Report::Forget`]).
 //! Everything deleted was therefore written under an older placement, and any new work as a replica comes afterwards.
 //! Rows that arrive late under an old placement belong to no replica, and the next periodic deletion removes them.
 //!

@@ -3,7 +3,7 @@ mod network;
 
 use super::*;
 use cluster_core::placement::{Change, NodeId};
-use cluster_core::view::Health;
+use cluster_core::view::{Health, Obstacle, Peer};
 use disk::Rng;
 use model::{Digest, Error, Replica as _, SealedBlocks, Shard, TimeRange};
 use network::{ALL, Net, SHARDS};
@@ -397,6 +397,34 @@ fn what_was_given_up_is_forgotten_when_others_hold_it_for_good_and_are_there() {
     assert!(has(&net));
     net.run(61_000);
     assert!(!has(&net));
+}
+
+#[test]
+fn a_given_up_shard_is_kept_until_every_holder_reports_intact_data() {
+    let mut net = Net::with_copies(16, 3);
+    let coming = net.bring_copies();
+    net.populate(2, 0);
+    net.run_until_filled(coming.len());
+    let shard = coming[0];
+    net.change(Change::Cancel { shard, since: net.view.placement.changed(shard) });
+    let healthy = (*net.view).clone();
+    let mut is_kept_while = |change: &dyn Fn(&mut Peer)| {
+        let mut view = healthy.clone();
+        let holder = view.placement.replicas(shard)[0].node;
+        change(view.nodes.get_mut(&holder).unwrap());
+        net.show(view);
+        net.run(100_000);
+        net.me.digest(shard, TimeRange::ALL).unwrap() != Digest::default()
+    };
+    assert!(is_kept_while(&|peer| peer.is_damaged = true));
+    for obstacle in [Obstacle::Starting, Obstacle::Behind, Obstacle::Unreachable, Obstacle::Stalled] {
+        assert!(is_kept_while(&|peer| peer.obstacle = Some(obstacle)), "{obstacle:?}");
+    }
+    // Full nodes must not wait for each other to free space.
+    assert!(!is_kept_while(&|peer| {
+        peer.is_read_only = true;
+        peer.obstacle = Some(Obstacle::SeriesLimit);
+    }));
 }
 
 #[test]
