@@ -12,14 +12,16 @@
 
 use super::compact::{Compacted, Merge};
 use super::read::{Cursors, Selected};
-use super::summarized::{FILE, Saved, Summarized};
+use super::summarized::{FILE, Saved, Summarized, times_of};
 use super::writer::BlockWriter;
 use super::{Engine, Options};
 use crate::faults::{Mistake, planted};
 use crate::shard::{Change, ShardStore};
 use crate::{Error, Result, block};
 use model::downsample::{self, DAY_MS, Downsampling, Resolution, Summary, TIMES, floor_day};
-use model::{Deletion, Digest, Lane, Pressure, Samples, SeriesKey, Share, TimeRange, dedup, namespace};
+use model::{
+    Deletion, Digest, Lane, Pressure, Replica, Samples, SeriesKey, Share, TimeRange, dedup, namespace,
+};
 use parking_lot::{Mutex, RwLock};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -134,9 +136,17 @@ impl Engine {
         days: TimeRange,
         hash: u64,
     ) -> std::result::Result<Option<Digest>, model::Error> {
+        // Samples that come back behind the horizon would never be summarized. Ahead of it, summaries are made again.
+        let horizon = self.summaries.settings().namespaces.values().map(|one| one.horizon).max();
+        let is_input = |rows: TimeRange| {
+            rows.overlaps(&days)
+                || times_of(rows)
+                    .any(|times| times.overlaps(&days) && Some(times.min.max(days.min).0) <= horizon)
+        };
         let is_summarized = || {
+            let is_damaged = self.damage().iter().any(|one| one.shard == shard.number && is_input(one.range));
             let settings = self.summaries.settings.read();
-            settings.hash == hash && shard.state.lock().is_summarized(days)
+            !is_damaged && settings.hash == hash && shard.state.lock().is_summarized(days)
         };
         if !is_summarized() {
             return Ok(None);

@@ -114,6 +114,23 @@ fn a_day_is_summarized_once_it_has_ended_and_only_once() {
 }
 
 #[test]
+fn a_day_with_damaged_samples_is_not_summarized() {
+    let world = world(&CrashVfs::new());
+    let engine = world.open();
+    write_day(&engine, 0, 0);
+    write_day(&engine, 0, 4);
+    engine.flush_all().unwrap();
+    let block = engine.blocks().into_iter().max_by_key(|block| block.span.min).unwrap();
+    drop(engine);
+    let file = world.vfs.open(&block.path, disk::OpenMode::Write).unwrap();
+    file.write_all_at(&vec![0xaa; block.bytes as usize], 0).unwrap();
+    let engine = world.open();
+    settle(&engine);
+    assert!(is_summarized(&engine, START + 2 * DAY_MS));
+    assert!(!is_summarized(&engine, START + 5 * DAY_MS));
+}
+
+#[test]
 fn samples_stay_until_the_horizon_has_passed_them_however_short_the_retention() {
     let engine = world(&CrashVfs::new()).open();
     (0..4).for_each(|day| write_day(&engine, 0, day));
