@@ -5,7 +5,7 @@
 //! ```
 //!
 //! Exemplars and partial imports are cleaned by the deletion itself. The other steps, except for `quarantine/`, also
-//! happen in the background. Snapshots are never changed.
+//! happen in the background. Snapshots are never changed, and a file in `quarantine/` is never removed here.
 //!
 //! Cleaning frees space, so it may use the disk reserve, down to [`Engine::free_floor`].
 //!
@@ -16,6 +16,7 @@ use super::flush::{Maintained, Maintenance};
 use super::{Engine, quarantine};
 use crate::shard::ShardStore;
 use crate::{Error, Result, block};
+use model::Deletion;
 use std::sync::Arc;
 
 /// Determines whether a block is rewritten when a copy of it would not fit on the disk.
@@ -32,7 +33,8 @@ impl Engine {
     /// [`Engine::compact`].
     ///
     /// # Errors
-    /// Fails on a disk error, and with [`Error::Refused`] if there is too little space. Finished work is kept.
+    /// Fails on a disk error, and with [`Error::Refused`] if there is too little space, or if a quarantined file may have
+    /// samples that a user has deleted. Finished work is kept.
     pub fn clean(&self, go_on: &mut dyn FnMut() -> bool) -> Result<Compacted> {
         let _one_at_a_time = self.tasks.compaction.lock();
         let (applied, mut done) = (self.deleted.read().applied(), Compacted::default());
@@ -52,8 +54,18 @@ impl Engine {
                 }
             }
         }
-        self.clean_other_files(&mut self.tasks.maintenance.lock())?;
-        if self.cleaned() >= applied {
+        let quarantined = self.clean_other_files(&mut self.tasks.maintenance.lock())?;
+        if quarantined.iter().any(|deletion| !deletion.is_expiry()) {
+            return refused(format!(
+                "damaged files in `{}` may contain deleted samples, and the only copy of others; clean again after they are repaired, or after you have accepted their loss",
+                quarantine::FOLDER
+            ));
+        }
+        let is_rest_clean = || {
+            !self.deleted.read().is_logged()
+                && !self.map_blocks(|block| block.deletions().is_empty()).contains(&false)
+        };
+        if self.cleaned() >= applied || !quarantined.is_empty() && is_rest_clean() {
             return Ok(done);
         }
         let free = self.dir.free_bytes()?;
@@ -114,7 +126,8 @@ impl Engine {
         self.merge(shard, &[block], go_on, done)
     }
 
-    fn clean_other_files(&self, maintenance: &mut Maintenance) -> Result<()> {
+    /// Returns the deletions that may affect quarantined files.
+    fn clean_other_files(&self, maintenance: &mut Maintenance) -> Result<Vec<Arc<Deletion>>> {
         self.sweep(maintenance)?;
         self.check_free_space(maintenance)?;
         self.quarantine(maintenance)?;
@@ -122,31 +135,33 @@ impl Engine {
         if is_logged && self.has_room_to_flush()? {
             self.flush_everything(maintenance, &mut Maintained::default())?;
         }
-        self.clean_quarantine()?;
+        let quarantined = self.check_quarantine()?;
         self.forget_deletions()?;
-        self.check_free_space(maintenance)
+        self.check_free_space(maintenance).map(|()| quarantined)
     }
 
-    /// Removes the quarantined files that may contain deleted samples. A damaged file cannot be rewritten, so it stays
-    /// only if its time range or its intact index shows that no deletion affects it.
-    fn clean_quarantine(&self) -> Result<()> {
+    /// Marks a quarantined file as clean if its time range or its intact index shows that no deletion affects it. Returns
+    /// the deletions of the other files, which cannot be rewritten and stay until they are replaced.
+    fn check_quarantine(&self) -> Result<Vec<Arc<Deletion>>> {
         let mut deletion_state = self.deleted.write();
+        let mut remaining = Vec::new();
         for file in quarantine::list(&self.dir)? {
             let mut pending = deletion_state.pending(file.id);
             pending.retain(|deletion| deletion.overlaps(&file.range));
             let is_unaffected = pending.is_empty() || {
                 let opened = self.blocks.open(&file.path);
-                match opened.and_then(|block| block.with_deletions(pending.into()).hides_any()) {
+                match opened.and_then(|block| block.with_deletions(pending.clone().into()).hides_any()) {
                     Ok(hides_any) => !hides_any,
                     Err(Error::Corrupt { .. }) => false,
                     Err(error) => return Err(error),
                 }
             };
-            if !is_unaffected {
-                quarantine::remove(&self.dir, &file.path)?;
+            if is_unaffected {
+                deletion_state.release(file.id);
+            } else {
+                remaining.extend(pending);
             }
-            deletion_state.release(file.id);
         }
-        Ok(())
+        Ok(remaining)
     }
 }

@@ -175,7 +175,7 @@ fn destroy(vfs: &dyn Vfs, blocks: &[storage::block::Meta]) {
 }
 
 #[test]
-fn cleaning_removes_only_the_quarantined_files_that_a_deletion_may_affect() {
+fn cleaning_fails_until_the_quarantined_files_that_a_deletion_may_affect_are_replaced() {
     let vfs = CrashVfs::new();
     let world = world(&vfs);
     let engine = world.open();
@@ -191,9 +191,28 @@ fn cleaning_removes_only_the_quarantined_files_that_a_deletion_may_affect() {
     engine.flush_all().unwrap();
     engine.maintain().unwrap();
     assert_eq!((quarantined(), engine.cleaned()), (2, 0));
+    assert!(engine.clean(&mut || true).unwrap_err().to_string().contains("damaged"));
+    assert_eq!((quarantined(), engine.cleaned()), (2, 0));
+    let affected = engine.damage().into_iter().find(|damage| damage.range.contains(5)).unwrap();
+    engine.mark_repaired(affected.number).unwrap();
     engine.clean(&mut || true).unwrap();
     assert_eq!((quarantined(), engine.cleaned(), leaks(&vfs)), (1, 1, vec![]));
-    assert_eq!(engine.stats().suspect.len(), 2, "the loss is still reported");
+}
+
+#[test]
+fn cleaning_after_an_expiry_keeps_quarantined_files() {
+    let vfs = CrashVfs::new();
+    let world = world(&vfs);
+    let engine = world.open();
+    write(&engine, &labels("m", 0), &[(5, 1.0)]);
+    engine.flush_all().unwrap();
+    destroy(&vfs, &engine.blocks());
+    drop(engine);
+    let engine = world.open();
+    let expiry = Deletion::expiry(vec![vec![model::namespace::matcher("other")]], 10);
+    engine.delete(1, &[Arc::new(Deletion { number: 1, ..expiry })]).unwrap();
+    engine.clean(&mut || true).unwrap();
+    assert_eq!(vfs.list(Path::new("/data/quarantine")).unwrap().len(), 1);
 }
 
 /// Simulates a power failure at every point of a deletion and of cleaning.
@@ -214,9 +233,13 @@ fn after_a_crash_a_deletion_counts_as_cleaned_only_if_no_file_has_the_value() {
         world.open()
     };
     let vfs = vfs.journal().crash(vfs.operations(), Survivors::Everything).vfs;
+    let clean = |engine: &Engine| {
+        engine.damage().iter().for_each(|damage| engine.mark_repaired(damage.number).unwrap());
+        engine.clean(&mut || true).unwrap();
+    };
     let engine = restart(&vfs);
     delete(&engine);
-    engine.clean(&mut || true).unwrap();
+    clean(&engine);
     let mut cleaned = [0, 0];
     for crash in vfs.journal().states(&Exploration { subsets_max: 8, samples: 2, seed: 5 }) {
         let engine = restart(&crash.vfs);
@@ -228,10 +251,9 @@ fn after_a_crash_a_deletion_counts_as_cleaned_only_if_no_file_has_the_value() {
         // A node reapplies known deletions before it serves.
         delete(&engine);
         assert_hidden(&engine, &crash.to_string());
-        engine.clean(&mut || true).unwrap();
+        clean(&engine);
         assert_eq!(leaks(&crash.vfs), [""; 0], "{crash}");
         assert_hidden(&engine, &crash.to_string());
-        assert_eq!(engine.stats().suspect.len(), 1, "{crash}");
     }
     assert!(cleaned[0] > 10 && cleaned[1] > 0, "{cleaned:?}");
 }
