@@ -2,7 +2,7 @@
 //! that went back to an earlier state.
 //!
 //! A backup continues the *lineage* of its parent, the last one that the cluster knows it has made. It begins a new
-//! lineage if another backup has already continued the parent, or if the same nodes have other addresses. A cluster
+//! lineage if another backup may have continued the parent, or if the same nodes have other addresses. A cluster
 //! prunes only its own lineage. Names increase within one, whatever the clocks say.
 
 use crate::format::{Manifest, Name};
@@ -49,7 +49,14 @@ pub(crate) fn parent(repository: &Repository, view: &View) -> Result<Option<(Nam
         .or(ended.iter().min().cloned());
     let mut continued = Vec::new();
     for name in repository.names()?.into_iter().rev() {
+        let is_own = ended.contains(&name) || Some(&name) < forgotten_before.as_ref();
         let manifest = match repository.manifest(&name) {
+            // A copy may have continued the lineage with it.
+            Err(Error::Damaged { .. })
+                if !is_own && !known.contains(&name) && name.source() == Name::new(0, view.key).source() =>
+            {
+                return Ok(None);
+            }
             Err(Error::Damaged { .. }) => None,
             manifest => manifest?,
         };
@@ -57,7 +64,7 @@ pub(crate) fn parent(repository: &Repository, view: &View) -> Result<Option<(Nam
         else {
             continue;
         };
-        if ended.contains(&name) || Some(&name) < forgotten_before.as_ref() {
+        if is_own {
             let stayed: Vec<bool> = manifest
                 .nodes
                 .iter()

@@ -1,4 +1,7 @@
 //! Removes backups, and then the blocks that no remaining backup refers to.
+//!
+//! The blocks of a source are removed only while a backup of it is listed, because an empty listing proves nothing. A
+//! removed backup therefore keeps its other objects until its blocks are gone, so that a later prune can continue.
 
 use crate::control::shorten;
 use crate::format::{Manifest, Name, Object};
@@ -114,6 +117,7 @@ pub(crate) fn run(
         })?;
     }
     let mut kept = Vec::new();
+    let mut remains = Vec::new();
     for listed @ (name, manifest) in &all {
         if locked.contains(name) && matches!(policy, Policy::Named(_)) && chosen.contains(name) {
             totals
@@ -123,19 +127,23 @@ pub(crate) fn run(
             kept.push(listed);
             continue;
         }
-        // The manifest goes first, so that no backup is ever listed with parts missing.
         let own = store.list(&name.file(""))?;
-        let (first, rest) =
+        let (first, rest): (Vec<_>, _) =
             own.into_iter().partition(|object| object.location.filename() == Some("manifest"));
+        // The read and the listing must agree that a backup is unfinished.
+        if !chosen.contains(name) && !first.is_empty() {
+            kept.push(listed);
+            continue;
+        }
+        // The manifest goes first, so that no backup is ever listed with parts missing.
         remove(first, totals)?;
-        totals.removed += u64::from(chosen.contains(name));
-        remove(rest, totals)?;
+        remains.push((name, rest));
     }
 
+    let mut sources = BTreeSet::from_iter(all.iter().map(|(name, _)| name.source()));
     // A running backup may be about to refer to any block of its source.
-    for source in
-        store.folders("blocks")?.iter().filter(|source| locked.iter().all(|name| name.source() != *source))
-    {
+    sources.retain(|source| locked.iter().all(|name| name.source() != *source));
+    for source in sources {
         for shard in store.folders(&format!("blocks/{source}"))?.iter().filter_map(|shard| shard.parse().ok())
         {
             repository.renew()?;
@@ -169,6 +177,10 @@ pub(crate) fn run(
             });
             remove(unused, totals)?;
         }
+    }
+    for (name, rest) in remains {
+        remove(rest, totals)?;
+        totals.removed += u64::from(chosen.contains(name));
     }
     Ok(())
 }

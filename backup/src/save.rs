@@ -72,8 +72,8 @@ impl Save<'_> {
             }
         }
 
+        saver.note_damage();
         let Saver { mut objects, mut totals, .. } = saver;
-        self.shards.damage(shard).iter().for_each(|what| totals.note(&shorten(what)));
         let listed = control.retry(|| repository.blocks(name, number))?;
         for object in &mut objects {
             // The coordinator reports an object that is missing.
@@ -111,8 +111,14 @@ impl Save<'_> {
 }
 
 impl Saver<'_> {
-    fn digest(&self, range: TimeRange) -> Result<Option<Digest>> {
+    /// Lists the damage as a problem. It is called before each read, because damage may be repaired before the end.
+    fn note_damage(&mut self) {
+        self.save.shards.damage(self.shard).iter().for_each(|what| self.totals.note(&shorten(what)));
+    }
+
+    fn digest(&mut self, range: TimeRange) -> Result<Option<Digest>> {
         self.save.repository.store.control.check()?;
+        self.note_damage();
         Ok(self.save.shards.digest(self.shard, range)?)
     }
 
@@ -121,9 +127,10 @@ impl Saver<'_> {
         let Some(span) = objects.iter().map(Object::span).reduce(TimeRange::hull) else { return Ok(()) };
         let sum = Some(objects.iter().map(Object::digest).sum());
         let middle = split_point(objects, ranges::windows);
+        let control = &self.save.repository.store.control;
         // Part of a window has to be scanned, so it is compared only when there is no other way.
         for range in [ranges::windows(span)].into_iter().chain(middle.is_none().then_some(span)) {
-            if self.save.repository.store.control.retry(|| self.digest(range))? == sum {
+            if control.retry(|| self.digest(range))? == sum {
                 self.objects.extend(objects);
                 unchanged.push(range);
                 return Ok(());
@@ -154,6 +161,7 @@ impl Saver<'_> {
         if length >= ENCODED_MS_MAX {
             return Ok(false);
         }
+        self.note_damage();
         let meta = match self.encode(range) {
             Err(Error::Data(model::Error::Limit { .. })) if length >= ENCODED_MS_MIN => return Ok(false),
             meta => meta?,

@@ -376,6 +376,112 @@ fn a_prune_spares_locked_backups_and_the_blocks_of_unreadable_ones() {
     assert_eq!(world.restored(&repository, &names[2]).unwrap(), digest(&engine));
 }
 
+/// Prunes with a policy that chooses no backup, and returns the number of problems.
+fn sweep(world: &World) -> usize {
+    let mut totals = Totals::default();
+    prune::run(&world.open(None).unwrap(), 9, &[], &Policy::Keep { newest: None, count: 1 }, &mut totals)
+        .unwrap();
+    totals.problems.len()
+}
+
+#[test]
+fn a_prune_keeps_the_blocks_if_no_backup_is_listed() {
+    let world = World::new();
+    let engine = sample(&world, 1);
+    let repository = world.open(None).unwrap();
+    let (name, _) = world.save(&repository, &engine);
+    let folder = world.dir.path().join("backups/backups");
+    let away = world.dir.path().join("away");
+    disk::Vfs::rename(&disk::RealVfs, &folder, &away).unwrap();
+    sweep(&world);
+    disk::Vfs::rename(&disk::RealVfs, &away, &folder).unwrap();
+    assert_eq!(world.restored(&repository, &name).unwrap(), digest(&engine));
+
+    prune::run(&repository, 9, &[], &Policy::Named(name.to_string()), &mut Totals::default()).unwrap();
+    assert_eq!(files(&world.dir.path().join("backups")).len(), 2, "only the marker and the lock stay");
+}
+
+#[test]
+fn a_prune_keeps_a_backup_whose_manifest_is_listed_but_not_found() {
+    let world = World::new();
+    let (name, _) = world.save(&world.open(None).unwrap(), &sample(&world, 1));
+    // A folder is not found as an object, but its file is listed.
+    let manifest = world.dir.path().join("backups").join(name.file("manifest"));
+    disk::Vfs::remove(&disk::RealVfs, &manifest).unwrap();
+    std::fs::create_dir(&manifest).unwrap();
+    std::fs::write(manifest.join("manifest"), "").unwrap();
+    let before = files(&world.dir.path().join("backups"));
+    assert_eq!(sweep(&world), 1);
+    assert!(before.iter().all(|file| file.exists()));
+}
+
+#[test]
+fn an_unreadable_later_backup_of_a_copy_ends_the_lineage() {
+    let world = World::new();
+    let repository = world.open(None).unwrap();
+    let placement = cluster::placement::Placement::empty(1).unwrap();
+    let mut view = cluster::view::View::at_rest(1, cluster::placement::NodeId(1), &[], 1, placement);
+    let [own, later] = [0, 1].map(|number| Name::new(NOW as u64 + number, view.key));
+    let stage = cluster::backups::Stage::Finished.into();
+    let last = Some(cluster::backups::Job { backup: own.to_string(), stage, ..Default::default() });
+    Arc::make_mut(&mut view.details).backups = Some(cluster::backups::Backups { last, ..Default::default() });
+    let manifest = Manifest { cluster: format!("{:032x}", view.cluster), ..Manifest::default() };
+    repository.store.put_message(&own.file("manifest"), &manifest).unwrap();
+    let parent_after_damage = |name: &Name| {
+        repository.store.put(&name.file("manifest"), [Ok(b"?".to_vec())].into_iter()).unwrap();
+        crate::lineage::parent(&repository, &view).unwrap().map(|(name, _)| name)
+    };
+    assert_eq!(parent_after_damage(&Name::new(NOW as u64 + 1, SeriesKey([7; 4]))), Some(own));
+    assert_eq!(parent_after_damage(&later), None);
+}
+
+/// Returns an engine that has lost the block of its first hour, and has a later hour.
+fn damaged(world: &World, now: Arc<dyn Fn() -> Timestamp + Send + Sync>) -> Arc<Engine> {
+    let options = storage::Options::new(world.dir.path().join("damaged"), database::random);
+    let options = storage::Options { shards: 1, ..options };
+    let engine = Engine::open(Arc::new(disk::RealVfs), options, now, &|_| ()).unwrap();
+    fill(&engine, minutes(0..1));
+    engine.flush_all().unwrap();
+    for block in engine.blocks() {
+        std::fs::write(&block.path, vec![0xaa; block.bytes as usize]).unwrap();
+    }
+    engine.scrub_step(u64::MAX).unwrap();
+    engine.maintain().unwrap();
+    fill(&engine, minutes(50..51));
+    engine
+}
+
+#[test]
+fn damage_that_ends_during_a_backup_is_still_its_problem() {
+    let world = World::new();
+    let repository = world.open(None).unwrap();
+    // The engine reads its clock for each selection, and the first one ends the damage.
+    let to_repair = Arc::new(parking_lot::Mutex::new(None::<(Arc<Engine>, u64)>));
+    let pending = to_repair.clone();
+    let now = move || {
+        let repair = pending.lock().take();
+        repair.into_iter().for_each(|(engine, number)| engine.mark_repaired(number).unwrap());
+        Timestamp(NOW)
+    };
+    let engine = damaged(&world, Arc::new(now));
+    engine.set_retention_and_durability(Some(1000 * HOUR), storage::Durability::Fsync);
+    let number = engine.damage()[0].number;
+    *to_repair.lock() = Some((engine.clone(), number));
+    let (_, totals) = world.save(&repository, &engine);
+    assert_eq!((engine.damage().len(), totals.problems.len()), (0, 1));
+}
+
+#[test]
+fn a_restore_does_not_take_a_damaged_time_for_empty() {
+    let world = World::new();
+    let shards = Shards::of_engine(damaged(&world, Arc::new(|| Timestamp(NOW))));
+    let may_have_rows = |hour: i64| {
+        let rows = [TimeRange::new(START + hour * HOUR, START + (hour + 1) * HOUR)];
+        crate::service::plan::may_have_rows(&shards, &[namespace::any()], &rows).unwrap()
+    };
+    assert_eq!([0, 40, 50].map(may_have_rows), [true, false, true]);
+}
+
 #[test]
 fn names_increase_although_the_clock_goes_back() {
     let placement = cluster::placement::Placement::empty(1).unwrap();

@@ -1,6 +1,6 @@
 //! Takes requests, and runs this node's part of the jobs and of the schedule.
 
-mod plan;
+pub(crate) mod plan;
 mod probe;
 
 use crate::control::Control;

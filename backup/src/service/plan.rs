@@ -8,6 +8,7 @@ use crate::{Error, Result, fit, rollups, settings};
 use cluster_core::backups::{Job, PROBLEMS_MAX, Restore, Task};
 use cluster_core::details::CLUSTER;
 use cluster_core::view::View;
+use database::Shards;
 use database::namespace::Lifetimes;
 use model::downsample::DAY_MS;
 use model::{Deletion, Lane, Matcher, Samples, Shard, Share, TimeRange, namespace};
@@ -190,7 +191,7 @@ impl Service {
                     if wants_settings && view.has_data { self.find_hidden(&view, &saved)? } else { None };
                 if let Some(name) = hidden.filter(|_| request.settings) {
                     return Err(Error::Conflict(format!(
-                        "the backup's retention, downsampling or rollups would hide data that `{name}` already has; restore without --settings or into a new cluster, or first make that change with `sarsen ns apply {name}`"
+                        "the backup's retention, downsampling or rollups would hide data that `{name}` already has, or may have in damaged files; restore without --settings or into a new cluster, or first make that change with `sarsen ns apply {name}`"
                     )));
                 }
                 restore.replaces_settings = wants_settings && hidden.is_none();
@@ -239,7 +240,11 @@ impl Service {
             return Ok(false);
         }
         let oldest = (manifest.started_ms as i64 - BACKLOG_MS).max(self.now_ms() as i64 - NEW_MS_MAX);
-        Ok(!self.has_rows(&[namespace::any()], &[TimeRange::new(i64::MIN, oldest)])?)
+        Ok(!may_have_rows(
+            &self.parts.database.local.shards(),
+            &[namespace::any()],
+            &[TimeRange::new(i64::MIN, oldest)],
+        )?)
     }
 
     /// Returns a namespace that has data which the `saved` settings would hide.
@@ -250,39 +255,41 @@ impl Service {
             for (matchers, rows) in
                 fit::hidden(name, &before, &saved.lifetimes(name, view.details.of(name).horizon, now))
             {
-                if self.has_rows(&matchers, &rows)? {
+                if may_have_rows(&self.parts.database.local.shards(), &matchers, &rows)? {
                     return Ok(Some(name));
                 }
             }
         }
         Ok(None)
     }
+}
 
-    /// Returns whether a matching series has any of the sorted `rows`.
-    fn has_rows(&self, matchers: &[Matcher], rows: &[TimeRange]) -> Result<bool> {
-        let shards = self.parts.database.local.shards();
-        let mut samples = Samples::default();
-        for rows in rows.chunk_by(|a, b| Lane::of(*a) == Lane::of(*b)) {
-            for shard in 0..shards.count() {
-                let account = shards.ledger().account(Share::Maintenance);
-                let set = shards.select_matching(
-                    Shard(shard as u16),
-                    matchers.to_vec(),
-                    rows[0].hull(rows[rows.len() - 1]),
-                    &account,
-                )?;
-                for (index, range) in
-                    (0..set.len()).flat_map(|index| rows.iter().map(move |range| (index, *range)))
-                {
-                    set.read(index, range, &mut samples)?;
-                    if !samples.is_empty() {
-                        return Ok(true);
-                    }
+/// Returns false if a complete read shows that no matching series has any of the sorted `rows`.
+pub(crate) fn may_have_rows(shards: &Shards, matchers: &[Matcher], rows: &[TimeRange]) -> Result<bool> {
+    let mut samples = Samples::default();
+    for rows in rows.chunk_by(|a, b| Lane::of(*a) == Lane::of(*b)) {
+        for shard in 0..shards.count() {
+            let account = shards.ledger().account(Share::Maintenance);
+            let set = shards.select_matching(
+                Shard(shard as u16),
+                matchers.to_vec(),
+                rows[0].hull(rows[rows.len() - 1]),
+                &account,
+            )?;
+            if !set.warnings().is_empty() {
+                return Ok(true);
+            }
+            for (index, range) in
+                (0..set.len()).flat_map(|index| rows.iter().map(move |range| (index, *range)))
+            {
+                set.read(index, range, &mut samples)?;
+                if !samples.is_empty() {
+                    return Ok(true);
                 }
             }
         }
-        Ok(false)
     }
+    Ok(false)
 }
 
 /// Describes what happens to each namespace, and adds a warning to `restore` for each surprise.
