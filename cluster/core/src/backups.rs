@@ -8,7 +8,8 @@
 //! same work while they disagree about a third. All work is idempotent, and the first report counts.
 //!
 //! Invariant: no horizon moves between the first shard of a backup and its end, and every deletion in that time is in
-//! [`Job::deletions`]. Otherwise another attempt begins, which reuses the objects of the previous one.
+//! [`Job::deletions`]. Otherwise another attempt begins, which reuses the objects of the previous one. An imported
+//! rollup is exempt, because it replaces no samples.
 
 use crate::layout;
 use crate::placement::NodeId;
@@ -25,8 +26,10 @@ const ENDED_MAX: usize = 4;
 pub const PROBLEMS_MAX: usize = 10;
 /// Maximum total size of [`Backups::deletions`].
 const DELETIONS_BYTES_MAX: usize = 256 << 10;
-/// Number of restarts after which a backup records deletions, so that they cannot delay it forever.
+/// Number of restarts after which a backup records deletions and horizons wait for it, so that it cannot starve.
 pub const RESTARTS_MAX: u32 = 2;
+/// Maximum age of a backup that horizons wait for.
+const HOLD_MS_MAX: u64 = 24 * 3_600_000;
 /// Maximum delay before a scheduled backup that has failed is retried.
 const RETRY_MS: u64 = 15 * 60_000;
 /// The setting of the cluster that changes whenever a loss of samples is accepted.
@@ -342,6 +345,17 @@ fn preferred(view: &View, first: &str, is_able: impl Fn(NodeId) -> bool) -> Opti
 }
 
 impl View {
+    /// Returns the running backup if it has restarted [`RESTARTS_MAX`] times.
+    pub fn restarted_backup(&self) -> Option<&Job> {
+        let (_, job) = self.details.backups.as_ref()?.running(Task::Create)?;
+        (job.attempt >= RESTARTS_MAX).then_some(job)
+    }
+
+    /// Returns whether the horizons of summaries and rollups wait for a backup at the time `now_ms`.
+    pub fn backup_holds_horizons(&self, now_ms: i64) -> bool {
+        self.restarted_backup().is_some_and(|job| now_ms.abs_diff(job.started_ms as i64) < HOLD_MS_MAX)
+    }
+
     /// Returns the options of the restore that is running, if it covers `namespace`.
     pub fn restore_of(&self, namespace: &str) -> Option<&Restore> {
         let (_, job) = self.details.backups.as_ref()?.running(Task::Restore)?;

@@ -15,7 +15,7 @@ pub struct Times {
     /// The first and the last millisecond of each range, in order.
     #[prost(sint64, repeated, tag = "1")]
     bounds: Vec<i64>,
-    /// Whether an import added the latest of them. Its predecessors may still be arriving.
+    /// Whether an import or a stored description added the latest of them. Its predecessors may still be arriving.
     #[prost(bool, tag = "2")]
     pub is_imported: bool,
     /// The time up to which an import has brought only summaries of the groups.
@@ -74,6 +74,13 @@ pub(crate) fn fingerprint(
     bytes.extend([retention_ms.unwrap_or(0), deleted as u64, restore].into_iter().flat_map(u64::to_le_bytes));
     bytes.extend(loss.into_iter().flat_map(|epoch| epoch.bytes()));
     SeriesKey([0; 4]).hash(&bytes).0 as u64
+}
+
+impl NamespaceDetails {
+    /// Returns [`Times::is_imported`] for the rule with this definition.
+    pub fn is_imported(&self, definition: &str) -> bool {
+        self.rollups.get(definition).is_some_and(|times| times.is_imported)
+    }
 }
 
 impl View {

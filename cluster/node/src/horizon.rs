@@ -1,10 +1,11 @@
 //! Moves the horizon of a downsampled namespace: the time up to which summaries replace its samples.
 
 use super::{Error, Node, ReadOptions};
+use cluster_control::ControlError;
 use cluster_core::details::DetailsPatch;
 use cluster_core::faults::{Mistake, planted};
 use cluster_core::quorum::Consistency;
-use cluster_core::state::Command;
+use cluster_core::state::{Command, Fault};
 use cluster_core::view::View;
 use cluster_replication::read;
 use model::TimeRange;
@@ -34,7 +35,8 @@ impl Node {
     }
 
     /// Moves the horizon of each namespace in `view` to the time that `due` returns for its name and retention, if the
-    /// days up to it are [summarized](Node::is_summarized).
+    /// days up to it are [summarized](Node::is_summarized). A namespace with rollups that has changed since `view` is
+    /// skipped, so that it does not hold up the others.
     ///
     /// # Errors
     /// Fails if `is_summarized` does, or if a move is not known to be committed.
@@ -56,9 +58,17 @@ impl Node {
                 let patch =
                     DetailsPatch { namespace: name.to_owned(), horizon: Some(to), ..Default::default() };
                 // A rollup that is committed meanwhile may have written samples that the summaries lack.
-                match view.details.of(name).has_rollups() {
-                    true => self.patch_if_unchanged(view, patch).await?,
-                    false => drop(self.propose(Command::PatchDetails { patch }).await?),
+                let outcome = match view.details.of(name).has_rollups() {
+                    true => self.patch_if_unchanged(view, patch).await,
+                    false => self.propose(Command::PatchDetails { patch }).await.map(drop),
+                };
+                match outcome {
+                    Err(Error::Control(ControlError::Refused(refusal)))
+                        if refusal.fault == Fault::Conflict =>
+                    {
+                        continue;
+                    }
+                    outcome => outcome?,
                 }
             }
             moves.push(HorizonMove { namespace: name.to_owned(), retention_ms, from, to, is_done });

@@ -44,12 +44,16 @@ impl Node {
 
     /// Returns whether changes are atomic, and tries to raise the feature version for that. This prevents a downgrade.
     pub async fn enable_atomic_changes(&self) -> bool {
+        self.enable_feature(ATOMIC_CHANGES).await
+    }
+
+    /// Returns whether the cluster has a feature version, and tries to raise it for that. This prevents a downgrade.
+    pub async fn enable_feature(&self, version: u32) -> bool {
         let view = self.view();
-        let is_enabled =
-            self.shared.state().await.is_ok_and(|state| state.feature_version() >= ATOMIC_CHANGES);
+        let is_enabled = self.shared.state().await.is_ok_and(|state| state.feature_version() >= version);
         is_enabled
             || view.nodes.keys().all(|node| view.answers(*node))
-                && self.require_feature(ATOMIC_CHANGES, "an atomic change").await.is_ok()
+                && self.require_feature(version, "this change").await.is_ok()
     }
 }
 

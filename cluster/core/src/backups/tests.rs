@@ -154,3 +154,21 @@ fn deletions_restart_a_backup_only_twice_and_the_others_are_remembered() {
     apply(&mut all, 1, outdated, Event::Finished(())).unwrap();
     assert_eq!(all.deletions, [b"late"]);
 }
+
+#[test]
+fn horizons_wait_at_most_a_day_for_a_backup_that_has_restarted_twice() {
+    let holds = |all: &Backups, now_ms: u64| {
+        let mut view = View::at_rest(1, NodeId(1), &[], 1, Placement::empty(1).unwrap());
+        std::sync::Arc::make_mut(&mut view.details).backups = Some(all.clone());
+        view.backup_holds_horizons(now_ms as i64)
+    };
+    let mut all = Backups::default();
+    apply(&mut all, 0, 0, Event::Start(job(Task::Create, "a").into())).unwrap();
+    for _ in 0..RESTARTS_MAX {
+        assert!(!holds(&all, 1));
+        all.begin_again();
+    }
+    assert!(holds(&all, 1) && !holds(&all, HOLD_MS_MAX));
+    apply(&mut all, 1, RESTARTS_MAX, Event::Finished(())).unwrap();
+    assert!(!holds(&all, 1));
+}

@@ -96,9 +96,12 @@ impl State {
         if !settings.iter().filter(is_retention).eq(before.settings.iter().filter(is_retention)) {
             self.mark_retention_changed(namespace);
         }
+        // An import replaces no samples, so the shards that a backup has saved still match the horizons.
+        let is_import = self.feature_version >= IMPORTS_DURING_BACKUPS
+            && patch.rollups.values().all(|added| added.is_imported);
         let Details { namespaces, terms_given, backups, .. } = Arc::make_mut(&mut self.details);
         let details = namespaces.entry(namespace.clone()).or_default();
-        if patch.horizon > details.horizon || rolled_up != details.rollups {
+        if patch.horizon > details.horizon || rolled_up != details.rollups && !is_import {
             backups.iter_mut().for_each(|backups| backups.begin_again());
         }
         if settings.contains_key(DOWNSAMPLE) {

@@ -44,7 +44,7 @@ use std::sync::Arc;
 /// Number of results kept for deduplication. Proposers retry for seconds, and there are a few commands per second.
 pub const TOKENS_MAX: usize = 1024;
 /// Highest feature version that this binary supports.
-pub const FEATURES: u32 = 6;
+pub const FEATURES: u32 = 7;
 /// Feature version of a new cluster. The first request that needs a higher one raises it, if all nodes support it.
 const FEATURES_AT_FIRST: u32 = 1;
 /// Minimum feature version for deleting series.
@@ -55,6 +55,8 @@ pub const DETAILS: u32 = 3;
 pub const ATOMIC_CHANGES: u32 = 4;
 /// Minimum feature version for rollups, and for [`Command::IfUnchanged`].
 pub const ROLLUPS: u32 = 6;
+/// Minimum feature version at which an import of rollups does not restart a backup.
+pub const IMPORTS_DURING_BACKUPS: u32 = 7;
 /// The feature version to which [`Command::AcceptLoss`] raises the cluster.
 const ACCEPTING_LOSS: u32 = 3;
 /// Maximum number of nodes, excluding permanently removed ones.
