@@ -43,12 +43,7 @@ impl Database {
                 queries: queries.clone(),
                 retention: retention.clone(),
             },
-            deletions: Deletions {
-                env: env.clone(),
-                catalog: catalog.clone(),
-                queries: queries.clone(),
-                retention: retention.clone(),
-            },
+            deletions: Deletions { env: env.clone(), catalog: catalog.clone(), queries: queries.clone() },
             cluster: Cluster::new(env.clone()),
             local: LocalNode { env: env.clone(), unclaimed: Default::default() },
             env,

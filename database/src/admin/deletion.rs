@@ -2,10 +2,9 @@
 
 use crate::Error;
 use crate::lifecycle::expiry::pack;
-use crate::lifecycle::{Retention, survey};
 use crate::namespace::description::Description;
 use crate::namespace::{Catalog, Config, check_single};
-use crate::read::{Queries, Reader, Scan, cardinality};
+use crate::read::{Queries, Reader, Scan, cardinality, survey};
 use crate::resources::{Environment, Scope};
 use cluster_core::faults::{Mistake, planted};
 use cluster_core::state::RECORD_BYTES_MAX;
@@ -41,7 +40,6 @@ pub struct Deletions {
     pub(crate) env: Arc<Environment>,
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) queries: Arc<Queries>,
-    pub(crate) retention: Arc<Retention>,
 }
 
 impl Deletions {
@@ -64,7 +62,7 @@ impl Deletions {
         let after = [&before[..], &[deletion], &last_rows].concat();
         let removal =
             Removal { before, after, horizon: namespace.horizon.unwrap_or(i64::MIN), replaced: Vec::new() };
-        let mut survey = self.retention.measure(&[(name.clone(), removal)], false).await;
+        let mut survey = self.env.measure(&[(name.clone(), removal)], false).await;
         survey.warnings.extend(remaining_groups(&namespace.config, &selectors, range));
         let loss = &survey.losses[0];
         if !loss.is_estimate {

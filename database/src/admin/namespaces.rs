@@ -3,10 +3,10 @@
 use super::change::{Update, Wanted};
 use super::{relabeling, rollups};
 use crate::Error;
-use crate::lifecycle::{Retention, survey};
+use crate::lifecycle::Retention;
 use crate::namespace::config::{LIFETIMES, RELABEL};
 use crate::namespace::{Catalog, Config, DEFAULT, SETTINGS, TENANCY, Tenancy, tiers};
-use crate::read::{Queries, Reader};
+use crate::read::{Queries, Reader, survey};
 use crate::resources::{Environment, Scope};
 use cluster_core::details::{CLUSTER, DOWNSAMPLE, DetailsPatch};
 use cluster_core::state::{Command, DETAILS, ROLLUPS};
@@ -133,7 +133,7 @@ impl Namespaces {
             updates.iter_mut().filter_map(|one| Some((one.lifetimes(view, now_ms)?, one))).collect();
         let plan: Vec<_> =
             changed.iter().map(|([old, new], _)| (new.name.clone(), old.change_to(new))).collect();
-        let survey = self.retention.measure(&plan, false).await;
+        let survey = self.env.measure(&plan, false).await;
         let mut is_downsampled = true;
         let mut is_rolled_up = true;
         for (([_, new], update), loss) in changed.into_iter().zip(&survey.losses) {
@@ -192,13 +192,16 @@ impl Namespaces {
     async fn contents(&self, name: &str) -> Result<Vec<String>, Error> {
         let removal =
             Removal { after: vec![Deletion::of_namespace(name)], horizon: i64::MAX, ..Removal::default() };
-        let loss = self.retention.measure(&[(name.to_owned(), removal)], false).await.losses[0];
-        // A node that does not answer may have the only samples.
-        let has_series = |reader: &Reader| {
-            Ok(!reader.label_names(&reader.lookup(Vec::new(), TimeRange::ALL, 1))?.items.is_empty())
-        };
-        let series = match loss.series {
-            0 => self.read(name, has_series).await?.then(|| "series".to_owned()),
+        let loss = self.env.measure(&[(name.to_owned(), removal)], false).await.losses[0];
+        let series = match (loss.series, self.catalog.find(name)) {
+            (0, None) => None,
+            // A copy that is damaged or does not answer may have the only samples.
+            (0, Some(namespace)) => {
+                match self.env.has_stored_samples(&namespace, &[Vec::new()], TimeRange::ALL).await {
+                    Ok(is_found) => is_found.then(|| "series".to_owned()),
+                    Err(_) => Some("damaged or unreachable copies that may hold series".to_owned()),
+                }
+            }
             _ => Some(format!("series ({})", survey::describe(name, &loss))),
         };
         let groups: usize =

@@ -125,6 +125,17 @@ mod tests {
     }
 
     #[test]
+    fn tiers_that_cannot_be_parsed_keep_all_samples_and_summaries() {
+        let mut one = namespace("a", "retention", "1d");
+        one.horizon = Some(19_000 * DAY_MS);
+        one.config.invalid.push(("downsample".into(), "unknown resolution".into()));
+        assert_eq!(at(&one, i64::MAX, 20_000 * DAY_MS), []);
+        assert_eq!(one.downsampling().map(|held| held.horizon), one.horizon);
+        one.config.set("downsample", "off").unwrap();
+        assert_eq!(at(&one, i64::MAX, 20_000 * DAY_MS).len(), 2);
+    }
+
+    #[test]
     fn postponed_deletions_are_due_in_the_next_round() {
         let one = namespace("a", "downsample", "1h:1y");
         let now_ms = 20_000 * DAY_MS;

@@ -29,7 +29,9 @@ impl Retention {
         loop {
             self.env.sleep(self.horizon_interval()).await;
             let view = self.env.cluster.view();
-            let Some(round) = view.details.round.as_ref().filter(|_| view.leader == Some(view.me)) else {
+            let may_move =
+                view.leader == Some(view.me) && !view.backup_holds_horizons(self.env.clock().now().0);
+            let Some(round) = view.details.round.as_ref().filter(|_| may_move) else {
                 continue;
             };
             let due = |name: &str, retention_ms| round.horizon_due(name, retention_ms);
@@ -52,7 +54,8 @@ impl Retention {
         // The summaries of a partly restored day would replace samples that are yet to come.
         let due = |name: &str, retention_ms| {
             let due = due(name, retention_ms).filter(|_| view.restore_of(name).is_none())?;
-            Some(due.min(floor_day(self.catalog.find(name)?.released_by_rollups())))
+            let namespace = self.catalog.find(name).filter(|one| !one.config.has_unknown_tiers())?;
+            Some(due.min(floor_day(namespace.released_by_rollups())))
         };
         let moves = self.env.cluster.move_horizons(view, due, |days| self.is_summarized(days)).await?;
         let mut expiries = Vec::new();

@@ -7,7 +7,6 @@ mod purge;
 mod retention;
 mod rollup;
 mod shortened;
-pub(crate) mod survey;
 mod workers;
 
 pub use chores::Chore;

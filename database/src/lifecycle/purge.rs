@@ -1,11 +1,13 @@
 //! Removes hidden data without waiting for the grace period: plan, measure, run.
 
 use super::Retention;
-use super::survey::{self, Question, Survey};
 use crate::Error;
 use crate::namespace::Namespace;
+use crate::read::survey::{self, Question, Reclaim, Survey};
+use cluster_node::Subject;
 use model::downsample::floor_day;
 use model::{Deletion, Lane, Replica, TimeRange, rollup};
+use prost::Message;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,23 +18,19 @@ const CONTROL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for another node to free the space.
 const RECLAIM_TIMEOUT_MS: u64 = 60_000;
 
-/// The part of a purge that each node does itself.
-#[derive(Clone, Copy, prost::Message)]
-pub(super) struct Reclaim {
-    /// If set, the storage ends its grace period for all namespaces, provided that it has this retention.
-    #[prost(uint64, optional, tag = "1")]
-    retention_ms: Option<u64>,
-    #[prost(bool, tag = "2")]
-    trusts_clock: bool,
-    /// Whether blocks with deleted rows are rewritten.
-    #[prost(bool, tag = "3")]
-    cleans: bool,
-    /// Whether the summaries that are due are written.
-    #[prost(bool, tag = "4")]
-    summarizes: bool,
-}
-
 impl Retention {
+    pub(super) fn answer_peers(self: &Arc<Self>) {
+        let weak = Arc::downgrade(self);
+        self.env.cluster.answer_about(Subject::Removals, move |question| {
+            let retention = weak.upgrade()?;
+            let question = Question::decode(question).ok()?;
+            let mut answer = retention.env.answer(&question)?;
+            let failure = question.reclaim.and_then(|reclaim| retention.reclaim(reclaim).err());
+            answer.failure = failure.map(|error| error.to_string());
+            Some(answer.encode_to_vec())
+        });
+    }
+
     /// Removes the hidden data of one namespace or of all, unless it is a dry run.
     pub async fn purge(self: &Arc<Self>, request: api::PurgeRequest) -> Result<api::Purged, Error> {
         let api::PurgeRequest { dry_run, trust_clock, namespace, cluster } = request;
@@ -57,7 +55,7 @@ impl Retention {
                     .flat_map(|one| one.lifetimes(Some(now_ms)).due_for_rollups(|_| true)),
             );
         }
-        let mut survey = self.measure(&plan, is_whole).await;
+        let mut survey = self.env.measure(&plan, is_whole).await;
         let doubt = doubt
             .or_else(|| self.env.clock().doubt())
             .map(|doubt| doubt.to_string())
@@ -100,7 +98,7 @@ impl Retention {
             plan.iter_mut().for_each(|(_, removal)| {
                 removal.replaced.retain(|one| !one.selectors[0].contains(&rollup::raw()))
             });
-            rolled_up = Some(std::mem::replace(&mut survey, self.measure(&plan, is_whole).await));
+            rolled_up = Some(std::mem::replace(&mut survey, self.env.measure(&plan, is_whole).await));
         }
         let snapshot = self.catalog.snapshot();
         if snapshot.namespaces.iter().any(|one| is_chosen(one.name()) && one.horizon.is_some()) {
@@ -120,7 +118,7 @@ impl Retention {
                 let rows = |loss: &Loss| loss.samples + loss.summaries;
                 let expected: BTreeMap<_, _> =
                     previewed.iter().map(|(name, _)| name).zip(survey.losses.iter().map(rows)).collect();
-                survey = self.measure(&plan, is_whole).await;
+                survey = self.env.measure(&plan, is_whole).await;
                 let partial = plan
                     .iter()
                     .zip(&survey.losses)
@@ -217,7 +215,8 @@ format!("some expired data of `{name}` is kept, because no majority of copies ha
         let retention = self.clone();
         let own = self.env.blocking("purge", move || retention.reclaim(reclaim));
         let (own, answers) =
-            futures_util::future::join(own, self.ask(others.clone(), &question, RECLAIM_TIMEOUT_MS)).await;
+            futures_util::future::join(own, self.env.ask(others.clone(), &question, RECLAIM_TIMEOUT_MS))
+                .await;
         for node in others {
             let failure = answers
                 .get(&node)
@@ -230,7 +229,7 @@ format!("some expired data of `{name}` is kept, because no majority of copies ha
     }
 
     /// Blocks.
-    pub(super) fn reclaim(
+    fn reclaim(
         &self,
         Reclaim { retention_ms, trusts_clock, cleans, summarizes }: Reclaim,
     ) -> Result<(), Error> {

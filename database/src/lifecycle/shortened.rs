@@ -1,7 +1,8 @@
 //! Warns about data that a change of the settings hides, while the change can still be undone.
 
-use super::{Retention, survey};
+use super::Retention;
 use crate::namespace::{Config, Lifetimes, Namespace, Snapshot};
+use crate::read::survey;
 use common::setting::{self, Bytes, Setting};
 use common::time::{millis, print_duration_ms, print_rfc3339};
 use model::Timestamp;
@@ -155,7 +156,7 @@ impl Retention {
                 ..Removal::default()
             },
         };
-        let shards = self.shards_of(self.env.cluster.me());
+        let shards = self.env.shards_of(self.env.cluster.me());
         let losses = self.env.engine.measure(&removal, &shards, survey::ROWS_MAX / 10);
         let loss = Some(Loss::of_parts(losses.into_values(), shards.len()))
             .filter(|loss| loss.lost + loss.summaries > 0)?;

@@ -5,7 +5,7 @@
 use super::retention::{self, Rule};
 use super::{rollups, tiers};
 use api::RelabelRule;
-use cluster_core::details::NamespaceDetails;
+use cluster_core::details::{DOWNSAMPLE, NamespaceDetails};
 use cluster_core::namespaces::NamespaceChange;
 use cluster_core::quorum::Consistency;
 use cluster_core::view::{self, View};
@@ -53,6 +53,7 @@ macro_rules! settings {
                     $(stringify!($name) => self.$name = $parse(text.trim()).map_err(invalid)?,)+
                     _ => return Err(format!("unknown setting `{name}`; a namespace has {}", Self::NAMES.join(", "))),
                 }
+                self.invalid.retain(|(setting, _)| setting != name);
                 Ok(())
             }
 
@@ -187,9 +188,19 @@ impl Config {
         Some(PairLabels { replica: self.ha_replica_label.clone()?, group: self.ha_group_labels.clone() })
     }
 
+    /// Returns the level at which a read sees every acknowledged sample.
+    pub fn complete_consistency(&self) -> Consistency {
+        if self.write_consistency == Consistency::One { Consistency::All } else { Consistency::Majority }
+    }
+
+    /// Returns whether this release cannot parse `downsample`. Samples and summaries then stay as they are.
+    pub fn has_unknown_tiers(&self) -> bool {
+        self.invalid.iter().any(|(setting, _)| setting == DOWNSAMPLE)
+    }
+
     /// Returns `None` unless the namespace is downsampled.
     pub fn downsampling(&self, horizon: Option<i64>) -> Option<Downsampling> {
-        let horizon = horizon.filter(|_| !self.downsample.is_empty())?;
+        let horizon = horizon.filter(|_| !self.downsample.is_empty() || self.has_unknown_tiers())?;
         Some(Downsampling { tiers: self.downsample.clone(), horizon, dedup_ms: self.dedup_interval })
     }
 

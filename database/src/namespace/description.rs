@@ -41,6 +41,7 @@ impl Description {
     /// Returns the control state for a `part` of the described time.
     pub fn record_of(&self, part: TimeRange) -> Times {
         let mut times = Times::from_iter([part]);
+        times.is_imported = true;
         times.summarized_until = self.summarized_until;
         times
     }

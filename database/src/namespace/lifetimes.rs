@@ -50,7 +50,9 @@ impl Lifetimes {
     pub(crate) fn at(name: &str, config: &Config, horizon: Option<i64>, now: Option<i64>) -> Lifetimes {
         let downsampling = config.downsampling(horizon.or(Some(i64::MIN)));
         let tiers = downsampling.map(|one| one.visible(now)).unwrap_or_default();
-        let cut_off = now.zip(config.retention_ms()).map(|(now, ms)| now.saturating_sub(ms));
+        let is_known = !config.has_unknown_tiers();
+        let cut_off =
+            now.zip(config.retention_ms()).filter(|_| is_known).map(|(now, ms)| now.saturating_sub(ms));
         let expiry = |rule: &Rule| {
             let selector = rollup::spare_split_groups(&rule.selector, config.rollup_rules());
             Some(Deletion::expiry(vec![Description::spare(selector)], now?.saturating_sub(rule.retention_ms)))
@@ -68,7 +70,7 @@ impl Lifetimes {
                 .map(|(_, after)| after + 1)
                 .fold(cut_off.unwrap_or(i64::MIN), i64::min),
             expiries: rules.iter().map(confine).collect(),
-            summarized_until: horizon,
+            summarized_until: horizon.filter(|_| is_known),
             dedup_ms: config.dedup_interval,
             rolled_up: config.rolled_up.clone(),
             due_rollups: config

@@ -13,6 +13,7 @@ mod reader;
 mod result_cache;
 mod rollups;
 mod scan;
+pub(crate) mod survey;
 
 pub use export::Export;
 pub(crate) use plan::ReadPlan;
@@ -20,4 +21,5 @@ pub use plan::fragment_runner;
 pub use queries::Queries;
 pub use reader::Reader;
 pub use result_cache::CACHED_SAMPLES_MIN;
+pub(crate) use rollups::require_complete;
 pub use scan::{Scan, Summaries};

@@ -6,7 +6,7 @@ use crate::Error;
 use crate::namespace::description::Description;
 use common::time::print_rfc3339;
 use model::rollup::{Replacement, Rollup, Rule};
-use model::{Labels, Matcher, Samples, ShardSet, TimeRange};
+use model::{Labels, Limited, Matcher, Samples, ShardSet, TimeRange};
 use query::{Params, RollupInput};
 use std::collections::BTreeMap;
 
@@ -15,6 +15,11 @@ const SAMPLES_MAX: u64 = 4_000_000;
 
 /// Number of descriptions of one range that are read besides the latest.
 const RECENT_DESCRIPTIONS: usize = 3;
+
+/// Fails if a read warns that data may be missing.
+pub(crate) fn require_complete(warnings: &[String]) -> Result<(), Error> {
+    warnings.first().map_or(Ok(()), |warning| Err(Error::Conflict(warning.clone())))
+}
 
 impl Reader {
     /// Returns the rollups that may have replaced samples of `selectors`.
@@ -37,7 +42,7 @@ impl Reader {
     }
 
     /// Returns the stored descriptions of rollups, those that end first at the front.
-    pub(crate) fn descriptions(&self) -> Result<Vec<Description>, Error> {
+    pub(crate) fn descriptions(&self) -> Result<Limited<Description>, Error> {
         let mut scan = Scan::new(&[Description::selector()], TimeRange::ALL, usize::MAX, None);
         let mut samples = Samples::default();
         let mut all = Vec::new();
@@ -51,7 +56,7 @@ impl Reader {
             }
         }
         all.sort_by_key(|one| one.times.max);
-        Ok(all)
+        Ok(Limited { items: all, truncated: false, warnings: scan.warnings().to_vec() })
     }
 
     /// Returns whether any series of `selector` has samples in `range`. The index may list series that have none.

@@ -8,7 +8,7 @@ use crate::read::Reader;
 use crate::resources::{Purpose, Scope};
 use cluster_core::details::DetailsPatch;
 use cluster_core::quorum::Consistency;
-use cluster_core::state::{Command, ROLLUPS};
+use cluster_core::state::{Command, IMPORTS_DURING_BACKUPS, ROLLUPS};
 use common::time::print_rfc3339;
 use ingest::pairs::labels_of;
 use ingest::{Limits, Problems, Reason, filter};
@@ -42,9 +42,8 @@ impl Pipeline {
         }
         for rollup in namespace.config.rolled_up.iter() {
             // An export has the raw samples that stay as predecessors. It is imported before its rule is set.
-            let recorded = view.details.of(namespace.name()).rollups.get(&rollup.rule.definition);
             let takes_predecessors = origin == Origin::Import
-                && recorded.is_some_and(|times| times.is_imported)
+                && view.details.of(namespace.name()).is_imported(&rollup.rule.definition)
                 && !namespace.config.has_rollup_rule(&rollup.rule);
             let times = if takes_predecessors { rollup.obsolete().collect() } else { rollup.times.clone() };
             closed.extend(times.into_iter().map(|times| (&*rollup.rule, times)));
@@ -139,46 +138,59 @@ impl Pipeline {
         cluster.require_feature(ROLLUPS, "an import of rollups").await?;
         cluster.catch_up().await?;
         let view = cluster.view();
+        let namespace = self.catalog.resolve(name).await?;
+        let scope = Scope {
+            namespace: name.to_owned().into(),
+            account: self.catalog.account(name, Share::Queries),
+            consistency: Some(Consistency::Majority),
+            purpose: Purpose::State,
+            ..Scope::default()
+        };
+        let read = |reader: &Reader| reader.descriptions().inspect(|_| reader.forget_reads());
+        let stored = self.queries.run(scope, read).await?.items;
         let mut patch = DetailsPatch { namespace: name.to_owned(), ..DetailsPatch::default() };
-        for description in descriptions {
-            let record = description.record_of(description.times);
-            let Description { rule, times, source, .. } = description;
-            let known = view.details.of(name).rollups.get(&rule.definition).cloned().unwrap_or_default();
+        let mut adopted = Vec::new();
+        for description @ Description { rule, times, source, .. } in &descriptions {
             let added = patch.rollups.entry(rule.definition.clone()).or_default();
-            *added = added.with(&record);
-            added.is_imported = true;
-            let scope = Scope {
-                namespace: name.to_owned().into(),
-                account: self.catalog.account(name, Share::Queries),
-                consistency: Some(Consistency::Majority),
-                purpose: Purpose::State,
-                ..Scope::default()
+            *added = added.with(&description.record_of(*times));
+            let known = view.details.of(name).rollups.get(&rule.definition).cloned().unwrap_or_default();
+            let is_foreign = |one: &Description| {
+                one.rule.id == rule.id && one.source != *source && one.times.overlaps(times)
             };
-            let check = move |reader: &Reader| {
-                let is_foreign = |one: &Description| {
-                    one.rule.id == rule.id && one.source != source && one.times.overlaps(&times)
-                };
-                let mut has_others = reader.descriptions()?.iter().any(is_foreign);
-                let groups =
-                    [&rule.names[..], &[Matcher::not_equal(FIELD, ""), Matcher::not_equal(RULE, &rule.id)]]
-                        .concat();
-                for times in without([times], known.ranges()) {
-                    has_others |=
-                        reader.has_samples(&rule.inputs(), times)? || reader.has_samples(&groups, times)?;
+            let mut has_others = stored.iter().any(is_foreign);
+            let groups =
+                [&rule.names[..], &[Matcher::not_equal(FIELD, ""), Matcher::not_equal(RULE, &rule.id)]]
+                    .concat();
+            let selectors = [rule.inputs(), groups];
+            for times in without([*times], known.ranges()) {
+                if view.restore_of(name).is_some() {
+                    let message = "rollups cannot be imported while a restore adds samples".to_owned();
+                    return Err(Error::Overloaded { message, key: "busy", retry_after_s: 5 });
                 }
-                reader.forget_reads();
-                let [after, until] = [times.min.0 - 1, times.max.0].map(print_rfc3339);
-                match has_others {
-                    true => Err(Error::Conflict(format!(
-                        "the imported rollup `{rule}` would hide the samples or groups that its metrics have from {after} to {until}; import it into another namespace"
-                    ))),
-                    false => Ok(()),
-                }
-            };
-            self.queries.run(scope, check).await?;
+                has_others = has_others || self.env.has_stored_samples(&namespace, &selectors, times).await?;
+                adopted.push((rule, times));
+            }
+            if has_others {
+                let [after, until] = bounds(*times);
+                return Err(Error::Conflict(format!(
+                    "the imported rollup `{rule}` would hide the samples or groups that its metrics have from {after} to {until}, counting expired ones until they are purged; import it into another namespace"
+                )));
+            }
+        }
+        if view.restarted_backup().is_some() {
+            cluster.enable_feature(IMPORTS_DURING_BACKUPS).await;
         }
         cluster.propose(Command::PatchDetails { patch }).await?;
+        for (rule, times) in adopted {
+            let [after, until] = bounds(times);
+            tracing::info!(namespace = name, rule = rule.to_string(), after, until, "a rollup was imported");
+        }
         cluster.catch_up().await?;
         self.catalog.resolve(name).await
     }
+}
+
+/// Formats the exclusive start and the inclusive end of `times`.
+fn bounds(times: TimeRange) -> [String; 2] {
+    [times.min.0 - 1, times.max.0].map(print_rfc3339)
 }

@@ -3,4 +3,5 @@
 mod deletions;
 mod namespaces;
 mod node;
+mod rollups;
 mod supervision;

@@ -78,3 +78,15 @@ async fn the_end_of_the_disk_is_kept_for_smaller_namespaces() {
     .await;
     node.write(&node.db.writes.ticket(Origin::Client, scope("default")), &["m"], &[1]).await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn namespace_whose_series_are_unreadable_is_not_deleted_as_empty() {
+    let node = Node::start().await;
+    node.db.namespaces.delete(None, "team", false).await.unwrap();
+    node.set("retention", "30d").await;
+    node.write(&node.ticket(Origin::Client), &["m"], &[-1]).await.unwrap();
+    node.damage(-1);
+    let result = node.db.namespaces.delete(None, "team", false).await;
+    assert!(matches!(&result, Err(Error::Conflict(why)) if why.contains("--yes")), "{result:?}");
+    node.db.namespaces.delete(None, "team", true).await.unwrap();
+}

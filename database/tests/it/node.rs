@@ -21,6 +21,9 @@ const SPEED: u64 = 20;
 pub struct Node {
     pub db: Arc<Database>,
     pub key: SeriesKey,
+    pub cluster: Arc<cluster::node::Node>,
+    pub engine: Arc<storage::Engine>,
+    vfs: Arc<disk::CrashVfs>,
     _workers: database::Workers,
 }
 
@@ -101,7 +104,7 @@ impl Node {
         let start = Instant::now();
         let running = Arc::new(move || start.elapsed().as_millis() as u64 * SPEED);
         let clock = Clock::new(Arc::new(|| Timestamp(NOW)), running, 3_600_000);
-        let engine = storage::Engine::open(vfs, options, clock.clone(), &|_| ()).unwrap();
+        let engine = storage::Engine::open(vfs.clone(), options, clock.clone(), &|_| ()).unwrap();
         let resources = Resources {
             settings: Box::new(move || {
                 hook();
@@ -115,8 +118,10 @@ impl Node {
             metrics: Default::default(),
             supervisor: Supervisor::new(clock),
         };
-        let db = Database::new(boot.serve(engine.clone()).await.unwrap(), engine, Arc::new(resources));
-        let node = Node { key: SeriesKey::of_cluster(cluster), _workers: db.start_workers(), db };
+        let key = SeriesKey::of_cluster(cluster);
+        let cluster = boot.serve(engine.clone()).await.unwrap();
+        let db = Database::new(cluster.clone(), engine.clone(), Arc::new(resources));
+        let node = Node { key, cluster, engine, vfs, _workers: db.start_workers(), db };
         node.set("retention", "30d").await;
         node
     }
@@ -129,6 +134,24 @@ impl Node {
     pub async fn recreate_team(&self) {
         self.db.namespaces.delete(None, "team", true).await.unwrap();
         self.set("retention", "30d").await;
+    }
+
+    /// Purges `team`, and returns the reasons why data is kept.
+    pub async fn purge(&self) -> Vec<String> {
+        let request = api::PurgeRequest { namespace: Some("team".into()), ..Default::default() };
+        self.db.retention.purge(request).await.unwrap().kept
+    }
+
+    /// Flushes, and overwrites the blocks that have samples at `time`, so that the engine sets them aside.
+    pub fn damage(&self, time: i64) {
+        self.engine.flush_all().unwrap();
+        for block in self.engine.blocks().iter().filter(|block| block.span.contains(NOW + time)) {
+            let file = disk::Vfs::open(&*self.vfs, &block.path, disk::OpenMode::Write).unwrap();
+            file.write_all_at(&vec![0xaa; block.bytes as usize], 0).unwrap();
+        }
+        self.engine.scrub_step(u64::MAX).unwrap();
+        self.engine.maintain().unwrap();
+        assert!(!model::Replica::damage(&*self.engine).is_empty());
     }
 
     pub fn ticket(&self, origin: Origin) -> Ticket {
@@ -162,9 +185,14 @@ impl Node {
 
     /// Returns the metric name and the sample times of each series of `team`, sorted.
     pub async fn stored(&self) -> Vec<String> {
-        let read = |reader: &Reader| {
-            let mut scan =
-                Scan::new(&[database::parse_selector("{__name__!=''}").unwrap()], TimeRange::ALL, 100, None);
+        self.matching("{__name__!=''}").await
+    }
+
+    /// Like [`Node::stored`], for the series of `selector`.
+    pub async fn matching(&self, selector: &str) -> Vec<String> {
+        let selectors = [database::parse_selector(selector).unwrap()];
+        let read = move |reader: &Reader| {
+            let mut scan = Scan::new(&selectors, TimeRange::ALL, 100, None);
             let mut samples = Samples::default();
             let mut found = Vec::new();
             while let Some(labels) = scan.next(reader, &mut samples)? {

@@ -6,10 +6,11 @@
 use super::Engine;
 use super::read::{Cursors, Selected};
 use super::summarized::times_of;
+use crate::shard::ShardStore;
 use crate::{Result, postings};
-use model::downsample::{self, DAY_MS, Resolution, TIMES, floor_day};
+use model::downsample::{self, DAY_MS, Resolution, Summary, TIMES, floor_day};
 use model::time::gaps;
-use model::{Deletion, Lane, Samples, Shard, ShardSet, Share, TimeRange};
+use model::{Deletion, Lane, Matcher, Replica, Samples, Shard, ShardSet, Share, TimeRange};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Number of series that are read whatever their size.
@@ -124,12 +125,7 @@ impl Engine {
         all
     }
 
-    fn measure_shard(
-        &self,
-        shard: &crate::shard::ShardStore,
-        meter: &mut Meter,
-        rows_max: u64,
-    ) -> Result<Loss> {
+    fn measure_shard(&self, shard: &ShardStore, meter: &mut Meter, rows_max: u64) -> Result<Loss> {
         let removal = meter.removal;
         let mut selectors = Vec::from_iter(removal.causes().flat_map(|one| &one.selectors));
         selectors.dedup();
@@ -137,22 +133,7 @@ impl Engine {
             self.view_shard(shard, TimeRange::ALL, |head| Vec::from_iter(head.spans().iter()));
         spans.extend(blocks.iter().map(|block| block.meta().span));
         let ranges = removal.rows(&spans);
-        let is_needed = |span: TimeRange| ranges.iter().any(|range| range.overlaps(&span));
-        let mut all = Vec::new();
-        let mut collector = self.collector(TimeRange::ALL, true, &mut all);
-        let (head, blocks) = self.view_shard(shard, TimeRange::ALL, |head| {
-            let mut selectors = selectors.iter().filter(|_| head.spans().iter().any(is_needed));
-            selectors.try_for_each(|selector| collector.head(head, postings::resolve(&head.index, selector)?))
-        });
-        head?;
-        for block in blocks.iter().filter(|block| is_needed(block.meta().span)) {
-            let mut numbers = BTreeSet::new();
-            for selector in &selectors {
-                numbers.extend(block.select(selector)?);
-            }
-            meter.rows += LOOKUP_ROWS * numbers.len() as u64;
-            collector.block_series(block, numbers, |_| true)?;
-        }
+        let mut all = self.select_stored(shard, &selectors, &ranges, &mut meter.rows)?;
         let _memory = self
             .budget
             .ledger
@@ -167,6 +148,98 @@ impl Engine {
             }
         }
         Ok(Loss::of_parts(parts.into_iter(), all.len()))
+    }
+
+    /// Returns for each of `shards` whether a series of `selectors` has a sample in `times`, including hidden ones and
+    /// those that summaries keep. Omits the shards for which an error or damage leaves that unknown.
+    pub fn has_samples(
+        &self,
+        selectors: &[Vec<Matcher>],
+        times: TimeRange,
+        shards: &ShardSet,
+    ) -> BTreeMap<Shard, bool> {
+        let selectors = Vec::from_iter(selectors);
+        let mut ranges = vec![times.intersection(Lane::Samples.rows())];
+        ranges.extend(Resolution::all().map(|resolution| resolution.rows(times)));
+        // Damage may be repaired during the search, or be found by it.
+        let mut damage = self.damage();
+        let search = |shard| Some((shard, self.search(shard, &selectors, &ranges, times).ok()?));
+        let mut all: BTreeMap<Shard, bool> = self
+            .wanted(Some(shards))
+            .filter_map(search)
+            .map(|(shard, found)| (shard.number, found))
+            .collect();
+        damage.extend(self.damage());
+        damage.retain(|damage| ranges.iter().any(|range| range.overlaps(&damage.range)));
+        all.retain(|shard, is_found| *is_found || damage.iter().all(|damage| damage.shard != *shard));
+        all
+    }
+
+    fn search(
+        &self,
+        shard: &ShardStore,
+        selectors: &[&Vec<Matcher>],
+        ranges: &[TimeRange],
+        times: TimeRange,
+    ) -> Result<bool> {
+        let all = self.select_stored(shard, selectors, ranges, &mut 0)?;
+        let bytes = all.iter().map(Selected::memory).sum::<usize>() as u64;
+        let _memory = self.budget.ledger.charge(Share::Maintenance, bytes);
+        let keeps_sample = |summary: &Summary| {
+            let ends = [summary.first.time, summary.last.time].into_iter().take(summary.count as usize);
+            ends.chain(summary.stale).any(|time| times.contains(time))
+        };
+        let mut cursors = Cursors::default();
+        let mut rows = Samples::default();
+        for (series, range) in all.iter().flat_map(|series| ranges.iter().map(move |range| (series, *range)))
+        {
+            let resolution = Resolution::of_row(range.min.0);
+            for slice in series.measure(range, &mut cursors)?.split(range) {
+                let Some(resolution) = resolution else {
+                    series.read(slice, &mut cursors, &mut rows)?;
+                    if rows.is_empty() {
+                        continue;
+                    }
+                    return Ok(true);
+                };
+                // A group of summaries is decoded whole.
+                let groups = resolution.times(slice).map_or(slice, |times| resolution.rows(times));
+                series.read(groups, &mut cursors, &mut rows)?;
+                let mut summaries = Vec::new();
+                resolution.decode(&rows, times, &mut summaries);
+                if summaries.iter().any(keeps_sample) {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    /// Returns the series of `selectors` that may have rows in `ranges`, including hidden ones. Adds the work to `rows`.
+    fn select_stored(
+        &self,
+        shard: &ShardStore,
+        selectors: &[&Vec<Matcher>],
+        ranges: &[TimeRange],
+        rows: &mut u64,
+    ) -> Result<Vec<Selected>> {
+        let is_needed = |span: TimeRange| ranges.iter().any(|range| range.overlaps(&span));
+        let mut all = Vec::new();
+        let mut collector = self.collector(TimeRange::ALL, true, &mut all);
+        let (head, blocks) = self.view_shard(shard, TimeRange::ALL, |head| {
+            let mut selectors = selectors.iter().filter(|_| head.spans().iter().any(is_needed));
+            selectors.try_for_each(|selector| collector.head(head, postings::resolve(&head.index, selector)?))
+        });
+        head?;
+        for block in blocks.iter().filter(|block| is_needed(block.meta().span)) {
+            let mut numbers = BTreeSet::new();
+            for selector in selectors {
+                numbers.extend(block.select(selector)?);
+            }
+            *rows += LOOKUP_ROWS * numbers.len() as u64;
+            collector.block_series(block, numbers, |_| true)?;
+        }
+        Ok(all)
     }
 }
 

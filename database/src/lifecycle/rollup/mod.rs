@@ -65,11 +65,12 @@ impl Retention {
         loop {
             let snapshot = self.catalog.snapshot();
             let Some(namespace) = snapshot.get(&id.name).filter(|one| one.id == *id) else { return };
-            let outcome =
-                match snapshot.view.details.round.as_ref().and_then(|round| round.expired_at(&id.name)) {
-                    Some(time_ms) => self.roll_up(namespace, time_ms, false).await,
-                    None => Ok(()),
-                };
+            let is_held = snapshot.view.backup_holds_horizons(self.env.clock().now().0);
+            let round = snapshot.view.details.round.as_ref().filter(|_| !is_held);
+            let outcome = match round.and_then(|round| round.expired_at(&id.name)) {
+                Some(time_ms) => self.roll_up(namespace, time_ms, false).await,
+                None => Ok(()),
+            };
             let failure = outcome.err().map(|error| error.to_string());
             {
                 let known = &mut namespace.tenant.rollups.lock().failure;

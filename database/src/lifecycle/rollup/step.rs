@@ -14,7 +14,7 @@ use crate::lifecycle::Retention;
 use crate::namespace::config::LIFETIMES;
 use crate::namespace::description::Description;
 use crate::namespace::{Namespace, Snapshot};
-use crate::read::{Reader, Scan};
+use crate::read::{Reader, Scan, require_complete};
 use crate::resources::{Purpose, Scope};
 use crate::write::{Origin, Ticket};
 use cluster_core::details::DetailsPatch;
@@ -76,11 +76,6 @@ fn missing_rows(computed: &Samples, stored: &Samples) -> Option<Samples> {
         }
     }
     (floats.next().is_none() && histograms.next().is_none()).then_some(missing)
-}
-
-/// Fails if a read warns that data may be missing.
-fn require_complete(warnings: &[String]) -> Result<(), Error> {
-    warnings.first().map_or(Ok(()), |warning| Err(Error::Conflict(warning.clone())))
 }
 
 fn compare(
@@ -171,9 +166,13 @@ impl Step {
             != self.snapshot.view.fingerprint(self.name())
     }
 
-    /// Fails if a new grace period has begun during the run, as after an accepted loss, or a change that was undone.
-    fn check_grace_period(&self) -> Result<(), Error> {
+    /// Fails if a backup holds the horizons, or if a new grace period has begun during the run, as after an accepted
+    /// loss, or a change that was undone.
+    fn check_may_advance(&self) -> Result<(), Error> {
         let view = self.retention.env.cluster.view();
+        if !self.is_purge && view.backup_holds_horizons(self.now_ms) {
+            return Err(Error::Conflict("a backup is running".to_owned()));
+        }
         if !self.is_purge
             && view.details.round.as_ref().and_then(|round| round.expired_at(self.name())).is_none()
         {
@@ -188,10 +187,9 @@ impl Step {
         work: impl FnOnce(&Reader) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
         let Retention { catalog, queries, .. } = &*self.retention;
-        let needs_all = self.namespace.config.write_consistency == Consistency::One;
         let scope = Scope {
             namespace: self.name().to_owned().into(),
-            consistency: Some(if needs_all { Consistency::All } else { Consistency::Majority }),
+            consistency: Some(self.namespace.config.complete_consistency()),
             account: catalog.account(self.name(), Share::Queries),
             purpose: Purpose::Rule,
             as_of: Some(self.as_of),
@@ -264,7 +262,7 @@ impl Step {
                     if continues { gap.min.0 } else { rule.floor(first_row - 1) + 1 },
                     day.max.0,
                 );
-                self.check_grace_period()?;
+                self.check_may_advance()?;
                 self.record(rule, Times::from_iter([times])).await?;
                 tracing::info!(
                     namespace = self.name(),
@@ -312,7 +310,8 @@ impl Step {
                     };
                     if comparison.has_others {
                         // A greater value would win over a corrected one. The deletion outdates this step.
-                        self.delete(vec![Matcher::equal(METRIC_NAME, &metric), rule.groups()], day).await?;
+                        self.discard_groups(vec![Matcher::equal(METRIC_NAME, &metric), rule.groups()], day)
+                            .await?;
                         return Err(Error::Conflict(format!(
                             "the raw samples of {metric} have changed during their rollup"
                         )));
@@ -365,6 +364,13 @@ impl Step {
             .await?)
     }
 
+    /// Deletes groups outside of the recorded times, unless a description may show that they have replaced raw samples.
+    async fn discard_groups(&self, selector: Vec<Matcher>, range: TimeRange) -> Result<(), Error> {
+        let descriptions = self.read(Reader::descriptions).await?;
+        require_complete(&descriptions.warnings)?;
+        if self.recover_from(descriptions.items).await? { Ok(()) } else { self.delete(selector, range).await }
+    }
+
     /// Returns `range` from the first day that has samples of `selector`, without the summaries that also cover other times.
     async fn occupied(&self, selector: &[Matcher], range: TimeRange) -> Result<Option<TimeRange>, Error> {
         let horizon = self.namespace.horizon.unwrap_or(i64::MIN);
@@ -388,7 +394,10 @@ impl Step {
     pub async fn clean_up(&self) -> Result<bool, Error> {
         let config = &self.namespace.config;
         for rollup @ Rollup { rule, times, .. } in config.rolled_up.iter() {
-            for (times, obsolete) in times.iter().zip(rollup.obsolete()) {
+            // Anyone who may write can describe a rollup. That proves no replacement, and is no order to delete.
+            let is_ordered = !self.snapshot.view.details.of(self.name()).is_imported(&rule.definition)
+                || config.rollups.iter().any(|one| one.rule.id == rule.id && one.keep_raw_ms.is_some());
+            for (times, obsolete) in times.iter().zip(rollup.obsolete()).filter(|_| is_ordered) {
                 let inherited = config.rolled_up.iter().filter_map(|one| one.predecessors_for(rule, *times));
                 for (selector, range) in
                     Vec::from_iter([(rule.inputs(), obsolete)].into_iter().chain(inherited))
@@ -402,9 +411,9 @@ impl Step {
             if config.has_rollup_rule(rule) {
                 continue;
             }
-            for range in without([TIMES], times.iter().copied()) {
+            for range in without(is_ordered.then_some(TIMES), times.iter().copied()) {
                 if let Some(range) = self.occupied(&[rule.groups()], range).await? {
-                    return self.delete(vec![rule.groups()], range).await.map(|()| true);
+                    return self.discard_groups(vec![rule.groups()], range).await.map(|()| true);
                 }
             }
             // Expired groups stay on disk for an unknown time, and need their rule. Only a purge removes them at once.
@@ -434,7 +443,11 @@ impl Step {
     /// Records a rollup that only its description knows, as on a node that was started on a snapshot. Its groups would
     /// otherwise count as unverified, and be deleted. Returns false if there is none.
     pub async fn recover(&self) -> Result<bool, Error> {
-        for description in self.read(Reader::descriptions).await? {
+        self.recover_from(self.read(Reader::descriptions).await?.items).await
+    }
+
+    async fn recover_from(&self, descriptions: Vec<Description>) -> Result<bool, Error> {
+        for description in descriptions {
             let Description { rule, times, .. } = &description;
             let known = self.namespace.config.rolled_up.iter().filter(|one| one.rule.id == rule.id);
             for unknown in without([*times], known.flat_map(|one| one.times.iter().copied())) {
