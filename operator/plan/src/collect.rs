@@ -156,8 +156,12 @@ fn pod_is_gone(draft: &mut Draft, instance: &Instance, why: &str) -> bool {
     false
 }
 
+/// Deletes a PVC that [may be deleted](may_be_deleted), once any data on it has been rebuilt elsewhere.
 fn delete_claim(draft: &mut Draft, instance: &Instance, why: &str) {
-    if !draft.is_disruptive() {
+    let used = instance.claim.filter(|claim| claim.contents != Contents::Nothing && !claim.deleting);
+    let rebuilt =
+        draft.observed.database.as_ref().zip(used).map(|(database, claim)| gates::rebuilt(database, claim));
+    if draft.may(instance.name, rebuilt) && !draft.is_disruptive() {
         draft.delete_claim(instance, why);
     }
 }

@@ -6,7 +6,7 @@
 
 use super::instances::{Instance, Instances, Role};
 use super::observed::{
-    Claim, ClaimPhase, Contents, Health, Host, Machine, Membership, Node, Observed, TroubleKind, Volume,
+    Claim, ClaimPhase, Contents, Health, Host, Machine, Membership, Node, Observed, Pod, TroubleKind, Volume,
 };
 use super::{problems, removal, restore};
 use operator_resources::{FailurePolicy, Span, names};
@@ -152,10 +152,16 @@ pub fn is_unanswered(observed: &Observed, instances: &Instances, instance: &Inst
 }
 
 /// Returns whether a PVC records that its volume is destroyed, and not merely unreachable, or the user has given it up.
-pub fn is_gone_for_good(claim: &Claim) -> bool {
+///
+/// A node that reports errors or unexpected files on its volume is replaced, but the volume may still hold its samples.
+pub fn is_gone_for_good(claim: &Claim, pod: Option<&Pod>) -> bool {
+    let trouble = pod.and_then(|pod| pod.trouble.as_ref()).map(|trouble| trouble.kind);
+    let is_mounted =
+        matches!(trouble, Some(TroubleKind::Wiped | TroubleKind::Foreign | TroubleKind::DiskFailed));
     let kinds = [Kind::OutOfService, Kind::VolumeLost, Kind::MachineGone, Kind::VolumeUnreachable];
-    claim.replace
-        || claim.suspect.as_ref().is_some_and(|suspect| kinds.map(Kind::word).contains(&&*suspect.why))
+    let is_lost =
+        claim.suspect.as_ref().is_some_and(|suspect| kinds.map(Kind::word).contains(&&*suspect.why));
+    claim.replace || (is_lost && !is_mounted)
 }
 
 /// Returns whether the pod that showed the loss of the volume was deleted for the instance's replacement.

@@ -2,7 +2,9 @@
 
 use super::action::Reason;
 use super::instances::{Instance, Instances, Role};
-use super::observed::{Copy, CopyState, Database, Health, Node, NodeState, Observed, Verdict};
+use super::observed::{
+    Claim, Copy, CopyState, Database, Health, Impairment, Leaving, Node, NodeState, Observed, Verdict,
+};
 use operator_resources::{ClusterSpec, FailureMode, Topology};
 use std::collections::BTreeSet;
 
@@ -84,6 +86,26 @@ pub fn settled(database: &Database, node: &str) -> Gate {
     match moving.count() {
         0 => Ok(()),
         n => Err((Reason::Busy, format!("waiting for {n} shards of the instance to finish moving"))),
+    }
+}
+
+/// Checks that other nodes have the data of a removed node's PVC. The removal alone proves nothing, because a silent
+/// node is removed before its replicas are rebuilt.
+pub fn rebuilt(database: &Database, claim: &Claim) -> Gate {
+    let is_short = |copies: &&Vec<Copy>| {
+        if claim.leaving == Some(Leaving::Abandoned) {
+            // The next replacement may need this volume, so wait only for the moves off this node.
+            return copies.iter().any(|copy| claim.node_id.as_ref() == Some(&copy.node));
+        }
+        let is_intact = |copy: &&Copy| database.nodes[&copy.node].impairment == Impairment::None;
+        database.live(copies).filter(is_intact).count() < database.factor
+    };
+    match database.shards.iter().filter(is_short).count() {
+        0 => Ok(()),
+        n => Err((
+            Reason::Busy,
+            format!("the claim is kept until {n} shards have all their copies on healthy nodes"),
+        )),
     }
 }
 

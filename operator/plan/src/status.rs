@@ -477,8 +477,10 @@ impl StatusBuilder<'_, '_> {
         }
         if observed.database.is_none() && !observed.status.cluster_id.is_empty() {
             let mut used =
-                observed.claims.values().filter(|claim| claim.is_used() && claim.stays()).peekable();
-            if used.peek().is_some() && used.all(is_gone_for_good) {
+                observed.claims.iter().filter(|(_, claim)| claim.is_used() && claim.stays()).peekable();
+            if used.peek().is_some()
+                && used.all(|(name, claim)| is_gone_for_good(claim, observed.pods.get(name)))
+            {
                 let fix =
                     format!("start again from a backup with `kubectl sarsen restore {}`", observed.name);
                 return say("Unavailable", self.with_cause(format!("all volumes are lost: {fix}")));

@@ -67,7 +67,10 @@ async fn lost_instances(connection: &Connection, name: &str) -> Result<Vec<Strin
     for (instance, claim) in claims.iter().filter(|(_, claim)| claim.is_used()) {
         // A network volume outlives its machine, which only the operator's list of replacements shows.
         let is_listed = observed.status.replacements.iter().any(|it| it.old == *instance);
-        if !(claim.deleting || claim.replace || is_listed && is_gone_for_good(claim)) {
+        if !(claim.deleting
+            || claim.replace
+            || is_listed && is_gone_for_good(claim, observed.pods.get(instance)))
+        {
             bail!(
                 "nothing was changed: the volume of {instance} may still have data. If it is lost for good: kubectl annotate pvc {} {}=true",
                 names::claim(instance),

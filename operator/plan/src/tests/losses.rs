@@ -4,7 +4,7 @@ use super::super::*;
 use super::spec;
 use super::story::{Change, Input, Story, commits, defers, deleted, deleted_pods, is_quiet, newcomers, node};
 use super::world::TICK;
-use operator_resources::{FailureMode, Grace, Span};
+use operator_resources::{DeletePolicy, FailureMode, Grace, Span};
 use std::sync::Arc;
 
 /// The instance that is lost.
@@ -530,6 +530,79 @@ fn no_claim_goes_that_the_placement_does_not_call_gone() {
     };
     let done = story.steps(100);
     assert_eq!((commits(&done), deleted(&done)), (vec![true], vec![]));
+}
+
+/// Runs until the claim of `VICTIM` is deleted, and asserts that all its copies were rebuilt before.
+fn assert_claim_outlasts_rebuild(story: &mut Story) {
+    story.until("the deletion of the claim", |_, done| deleted(done).contains(&VICTIM));
+    let database = story.observe().database.unwrap();
+    assert!(database.shards.iter().all(|copies| database.live(copies).count() >= 3), "{:?}", database.shards);
+}
+
+#[test]
+fn a_claim_is_kept_until_the_copies_are_rebuilt_even_if_its_replacement_is_lost() {
+    let mut story = settled();
+    story.destroy(VICTIM);
+    story.until("the commit", |_, done| !commits(done).is_empty());
+    story.destroy(HEIR);
+    assert_claim_outlasts_rebuild(&mut story);
+}
+
+#[test]
+fn the_claim_of_an_instance_lost_during_scale_in_is_kept_until_the_copies_are_rebuilt() {
+    let mut spec = spec(2);
+    spec.storage.delete_policy = DeletePolicy::Delete;
+    let mut story = Story::settled(spec, 3);
+    story.power(VICTIM, false);
+    story.steps(2);
+    story.world.spec.groups[1].nodes = 1;
+    assert_claim_outlasts_rebuild(&mut story);
+}
+
+#[test]
+fn a_replaced_claim_is_kept_while_another_node_is_impaired() {
+    let mut story = settled();
+    story.destroy(VICTIM);
+    story.seen = |observed| node(observed, "db-a-1").unwrap().impairment = Impairment::Partial;
+    assert_eq!(deleted(&story.steps(100)), [""; 0]);
+    assert!(defers(&story.step(), VICTIM, Reason::Busy));
+    story.seen = |_| {};
+    assert_eq!(deleted(&story.until_well()), [VICTIM]);
+}
+
+#[test]
+fn an_abandoned_claim_is_kept_while_the_placement_lists_its_node() {
+    let mut story = settled();
+    story.destroy(VICTIM);
+    story.until("the commit", |_, done| !commits(done).is_empty());
+    story.claim(VICTIM).leaving = Some(Leaving::Abandoned);
+    // A removed node stays in the placement until its moves end.
+    story.seen = |observed| {
+        let node = observed.claims.get(VICTIM).expect("the claim is kept").node_id.clone().unwrap();
+        observed.database.as_mut().unwrap().shards[0].push(Copy { node, state: CopyState::Leaving });
+    };
+    assert_eq!(deleted(&story.steps(100)), [""; 0]);
+    story.seen = |_| {};
+    assert_eq!(deleted(&story.until_well()), [VICTIM]);
+}
+
+#[test]
+fn volumes_whose_nodes_fail_to_start_are_not_reported_as_lost_for_good() {
+    for kind in [TroubleKind::DiskFailed, TroubleKind::Wiped, TroubleKind::Foreign] {
+        let mut observed = settled().observe();
+        observed.database = None;
+        for pod in observed.pods.values_mut() {
+            pod.containers_ready = false;
+            pod.trouble = Some(Trouble { kind, message: "it says so".into() });
+        }
+        for claim in observed.claims.values_mut() {
+            claim.suspect = Some(Suspect { why: "VolumeLost".into(), since: 0 });
+        }
+        let advises_restore = |observed: &Observed| plan(observed).status.message.contains("sarsen restore");
+        assert!(!advises_restore(&observed), "{kind:?}");
+        observed.claims.values_mut().for_each(|claim| claim.replace = true);
+        assert!(advises_restore(&observed), "{kind:?}");
+    }
 }
 
 #[test]
