@@ -25,7 +25,7 @@
 //! `format-6-single` has a rollup whose raw samples are gone, and later raw samples.
 //!
 //! `553c19ac-features` has three nodes with namespaces, a pair, rules and summaries without their samples, and a backup
-//! folder. Its keys are `NAMESPACE QUERY @HOURS`.
+//! folder. `8211c75c-features` also has rollups without their raw samples. Their keys are `NAMESPACE QUERY @HOURS`.
 
 use disk::{RealVfs, Vfs};
 use serde_json::{Map, Value, json};
@@ -272,11 +272,24 @@ fn a_cluster_of_553c19ac_keeps_its_data() {
     is_gone_on_with("553c19ac-cluster");
 }
 
-/// Asserts that a node has the recorded results, the settings and the rules of `553c19ac-features`.
-fn check_features(client: &Client) {
-    let recorded = recorded("553c19ac-features");
+#[test]
+#[ignore = "needs root"]
+fn a_node_of_8211c75c_keeps_its_data() {
+    is_gone_on_with("8211c75c-single");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_cluster_of_8211c75c_keeps_its_data() {
+    is_gone_on_with("8211c75c-cluster");
+}
+
+/// Asserts that a node has the recorded results, the settings and the rules of a `COMMIT-features` fixture.
+fn check_features(release: &str, client: &Client) {
+    let recorded = recorded(release);
+    let has_rollups = release != "553c19ac-features";
     let answers = recorded["answers"].as_object().expect("answers");
-    assert_eq!(answers.len(), 21);
+    assert_eq!(answers.len(), if has_rollups { 27 } else { 21 });
     for (question, wanted) in answers {
         let (namespace, rest) = question.split_once(' ').expect("a namespace");
         let (query, hours) = rest.rsplit_once(" @").expect("a time");
@@ -286,13 +299,17 @@ fn check_features(client: &Client) {
         let found = client.in_namespace(namespace).data("/api/v1/query", &fields).expect(question);
         assert_eq!(sorted(&found["result"]), sorted(wanted), "{question} at {}", client.url());
     }
-    let settings = json!({"data": [
-        {"name": "default", "retention": "forever"},
-        {"name": "history", "retention": "30d", "downsample": "1h:forever"},
-        {"name": "paired", "ha_replica_label": "__replica__"},
-        {"name": "team-a", "retention_rules": "{env=\"dev\"}:50y", "series_max": "1000"},
-    ]});
-    assert_eq!(compare(client, "/api/v1/admin/namespaces", &settings), Ok(()));
+    let mut settings = vec![
+        json!({"name": "default", "retention": "forever"}),
+        json!({"name": "history", "retention": "30d", "downsample": "1h:forever"}),
+        json!({"name": "paired", "ha_replica_label": "__replica__"}),
+        json!({"name": "team-a", "retention_rules": "{env=\"dev\"}:50y", "series_max": "1000"}),
+    ];
+    if has_rollups {
+        let rollups = r#"[{"metrics":"calls_total","without":["pod"],"interval":"1m","keep_raw":"2d"}]"#;
+        settings.push(json!({"name": "rolled", "rollups": rollups}));
+    }
+    assert_eq!(compare(client, "/api/v1/admin/namespaces", &json!({"data": settings})), Ok(()));
     // Evaluation pauses for minutes after an outage, so only the listing is checked.
     until("the rules", BOUND, || {
         let rules = client.in_namespace("team-a").get("/api/v1/rules")?.body;
@@ -300,33 +317,42 @@ fn check_features(client: &Client) {
     });
 }
 
-#[test]
-#[ignore = "needs root"]
-fn a_cluster_of_553c19ac_keeps_its_namespaces_summaries_and_rules() {
+fn check_features_across_restart(release: &str) {
     if !inside() {
         return;
     }
     run("ip link set lo up");
     let dir = tempfile::tempdir().unwrap();
-    let mut cluster = start(dir.path(), "553c19ac-features", &Settings::default()).cluster;
+    let mut cluster = start(dir.path(), release, &Settings::default()).cluster;
     cluster.await_safe();
-    cluster.clients().iter().for_each(check_features);
+    cluster.clients().iter().for_each(|client| check_features(release, client));
     cluster.nodes.iter_mut().for_each(Member::terminate);
     cluster.nodes.iter_mut().for_each(Member::spawn);
     cluster.nodes.iter_mut().for_each(Member::await_ready);
     cluster.await_safe();
-    cluster.clients().iter().for_each(check_features);
+    cluster.clients().iter().for_each(|client| check_features(release, client));
 }
 
 #[test]
 #[ignore = "needs root"]
-fn a_cluster_of_553c19ac_continues_and_prunes_its_backups() {
+fn a_cluster_of_553c19ac_keeps_its_namespaces_summaries_and_rules() {
+    check_features_across_restart("553c19ac-features");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_cluster_of_8211c75c_keeps_its_namespaces_summaries_rollups_and_rules() {
+    check_features_across_restart("8211c75c-features");
+}
+
+/// Adds a backup to that of the release, prunes the older one, and restores the newer one.
+fn check_next_backup(release: &str) {
     if !inside() {
         return;
     }
     run("ip link set lo up");
     let dir = tempfile::tempdir().unwrap();
-    let cluster = start(dir.path(), "553c19ac-features", &Settings::default()).cluster;
+    let cluster = start(dir.path(), release, &Settings::default()).cluster;
     cluster.await_safe();
     let backup = |client: &Client, arguments: &[&str]| -> Value {
         let mut command = Command::new(binary());
@@ -340,20 +366,41 @@ fn a_cluster_of_553c19ac_continues_and_prunes_its_backups() {
     let mut node = Member::new(&dir.path().join("restored"), &Settings::default(), &[], None);
     node.start();
     backup(&node.client, &["restore"]);
-    check_features(&node.client);
+    check_features(release, &node.client);
 }
 
 #[test]
-fn a_backup_of_553c19ac_restores_its_namespaces_summaries_and_rules() {
+#[ignore = "needs root"]
+fn a_cluster_of_553c19ac_continues_and_prunes_its_backups() {
+    check_next_backup("553c19ac-features");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_cluster_of_8211c75c_continues_and_prunes_its_backups() {
+    check_next_backup("8211c75c-features");
+}
+
+fn check_restore(release: &str) {
     let dir = tempfile::tempdir().unwrap();
-    unpack(dir.path(), "553c19ac-features");
+    unpack(dir.path(), release);
     let mut node = Member::new(&dir.path().join("restored"), &Settings::default(), &[], None);
     node.start();
     let mut restore = Command::new(binary());
     restore.args(["backup", "restore", "--url", node.client.url()]).arg(dir.path().join("backup"));
     let output = restore.output().unwrap();
     assert!(output.status.success(), "{output:?}");
-    check_features(&node.client);
+    check_features(release, &node.client);
+}
+
+#[test]
+fn a_backup_of_553c19ac_restores_its_namespaces_summaries_and_rules() {
+    check_restore("553c19ac-features");
+}
+
+#[test]
+fn a_backup_of_8211c75c_restores_its_namespaces_summaries_rollups_and_rules() {
+    check_restore("8211c75c-features");
 }
 
 /// The fixture is `5c43fb3-single` after `--fork test`, with control state version 2 and node file format 3.
