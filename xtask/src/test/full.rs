@@ -12,7 +12,9 @@ use std::path::PathBuf;
 use std::process::Command;
 
 /// The commit of the latest release. Its nodes must run in one cluster with those of this build.
-pub const PREVIOUS_RELEASE: &str = "553c19ac";
+pub const PREVIOUS_RELEASE: &str = "8211c75c";
+/// The commit of the last release without deduplication, rollups and atomic changes of namespaces.
+pub const OLDER_RELEASE: &str = "553c19ac";
 /// The commit of the last release without namespaces, query fragments and shard lists in snapshots.
 pub const EARLY_RELEASE: &str = "5c43fb3";
 /// Number of random event sequences on which the operator's planner is tested.
@@ -82,7 +84,7 @@ pub fn released(commit: &str, variable: &str) -> Result<PathBuf> {
     fs::create_dir_all(&source)?;
     let mut git = workspace::at_root(Command::new("git"));
     output(git.args(["archive", commit, "--output"]).arg(&archive)).context(Missing(
-        "a release's commit; run `git fetch --unshallow`, or set SARSEN_OLD_BIN and SARSEN_EARLY_BIN",
+        "a release's commit; run `git fetch --unshallow`, or set SARSEN_OLD_BIN, SARSEN_OLDER_BIN and SARSEN_EARLY_BIN",
     ))?;
     must(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(&source))?;
     println!("building the release {commit} (once)");

@@ -45,6 +45,7 @@ fn parse(reason: &str) -> Result<Vec<Need>> {
             "test data `rules`" => &[Need::TestData("rules")],
             "test data `otlp`" => &[Need::TestData("otlp")],
             "the previous release" => &[Need::Release(full::PREVIOUS_RELEASE, "SARSEN_OLD_BIN")],
+            "an older release" => &[Need::Release(full::OLDER_RELEASE, "SARSEN_OLDER_BIN")],
             "an early release" => &[Need::Release(full::EARLY_RELEASE, "SARSEN_EARLY_BIN")],
             "the xtask program" => &[],
             "kube-apiserver" => &[Need::Kubernetes],

@@ -1,4 +1,4 @@
-//! Tests a mixed cluster of the previous release and this build.
+//! Tests a mixed cluster of a release and this build.
 
 use super::*;
 use serde_json::{Value, json};
@@ -31,10 +31,25 @@ fn previous_release() -> PathBuf {
     path
 }
 
+/// Returns the binary of a release that has namespaces and query fragments, but no deduplication or rollups.
+fn older_release() -> PathBuf {
+    std::env::var_os("SARSEN_OLDER_BIN").expect("SARSEN_OLDER_BIN is set").into()
+}
+
 #[test]
 #[ignore = "needs the previous release"]
 fn a_cluster_of_the_previous_release_is_upgraded_under_load() {
-    let (dir, old) = (folder(), previous_release());
+    upgrade_under_load(previous_release(), |load, client| assert_eq!(load.check(client), Ok(())));
+}
+
+#[test]
+#[ignore = "needs an older release"]
+fn a_cluster_of_an_older_release_is_upgraded_under_load() {
+    upgrade_under_load(older_release(), check_older_node);
+}
+
+fn upgrade_under_load(old: PathBuf, check_old_node: fn(&Load, &Client)) {
+    let dir = folder();
     let mut cluster = Cluster { nodes: Vec::new(), token: TOKEN.into() };
     let join = |cluster: &mut Cluster, program: Option<&PathBuf>| {
         let peers: Vec<_> = cluster.nodes.iter().map(|node| node.address.clone()).collect();
@@ -72,8 +87,8 @@ fn a_cluster_of_the_previous_release_is_upgraded_under_load() {
     check_all(&loads, &cluster.clients());
 }
 
-/// Like [`check_all`], while shards move. The previous release waits only 300 ms for a placement, so that error is retried.
-fn check_old_node(load: &Load, client: &Client) {
+/// Like [`check_all`], while shards move. The older release waits only 300 ms for a placement, so that error is retried.
+fn check_older_node(load: &Load, client: &Client) {
     let checked = until("a read under the current placement", PATIENCE, || match load.check(client) {
         Err(error) if error.starts_with("503") && error.contains(" placement ") => Err(error),
         result => Ok(result),
@@ -153,6 +168,21 @@ fn summarize_history(cluster: &mut Cluster, end: i64) {
     send(&clients[0], "POST", "/api/v1/admin/purge", "");
 }
 
+/// Writes the values 1 to 288 for two pods to `rolled` in the two days before `end`, and replaces them with a rollup.
+fn roll_up(clients: &[Client], end: i64) {
+    let sample = |pod, n| format!("m{{pod=\"{pod}\"}} {n} {}\n", end - 2 * DAY + 10 * MINUTE * n);
+    let text: String = (1..=288).flat_map(|n| ["a", "b"].map(|pod| sample(pod, n))).collect();
+    write(&clients[0], "rolled", &text);
+    let settings = json!({"rolled": {"rollups": "[{metrics: m, without: [pod], keep_raw: 2d}]"}});
+    send(&clients[0], "POST", NAMESPACES, &settings.to_string());
+    await_settings(clients, "rolled", |own| own["rollups"].is_string());
+    send(&clients[0], "POST", "/api/v1/admin/purge", "");
+    until("the removal of the raw samples", BOUND, || {
+        let raw = clients[0].in_namespace("rolled").instant("m[2d]", end as f64 / 1e3)?;
+        raw.is_empty().then_some(()).ok_or(format!("{} series remain", raw.len()))
+    });
+}
+
 /// Waits until the rules have recorded a new turn and all earlier ones. Returns the first turn and the alert's start.
 fn await_rules(client: &Client) -> (f64, String) {
     let after = now_ms() as f64 / 1e3;
@@ -169,8 +199,17 @@ fn await_rules(client: &Client) -> (f64, String) {
 #[test]
 #[ignore = "needs the previous release"]
 fn namespaces_pairs_rules_and_summaries_survive_an_upgrade_under_load() {
+    upgrade_with_features(previous_release(), true);
+}
+
+#[test]
+#[ignore = "needs an older release"]
+fn namespaces_pairs_rules_and_summaries_of_an_older_release_survive_an_upgrade_under_load() {
+    upgrade_with_features(older_release(), false);
+}
+
+fn upgrade_with_features(old: PathBuf, has_rollups: bool) {
     let dir = folder();
-    let old = previous_release();
     let mut cluster = Cluster { nodes: Vec::new(), token: TOKEN.into() };
     for number in 0..3 {
         let peers: Vec<_> = cluster.nodes.iter().map(|node| node.address.clone()).collect();
@@ -185,11 +224,15 @@ fn namespaces_pairs_rules_and_summaries_survive_an_upgrade_under_load() {
     let settings = json!({
         "history": {"downsample": "30m:forever"},
         "paired": {"ha_replica_label": "replica"},
+        "rolled": {"retention": "30d"},
         "team": {"retention": "30d"},
     });
     send(&clients[0], "POST", NAMESPACES, &settings.to_string());
     let history_end = now_ms() / DAY * DAY - 6 * DAY;
     summarize_history(&mut cluster, history_end);
+    if has_rollups {
+        roll_up(&clients, history_end);
+    }
     let team: Vec<_> = clients.iter().map(|client| client.in_namespace("team")).collect();
     send(&team[0], "POST", "/config/v1/rules/file", GROUP);
     let rules = await_rules(&clients[0]);
@@ -211,6 +254,9 @@ fn namespaces_pairs_rules_and_summaries_survive_an_upgrade_under_load() {
             scrapes.push(time as f64);
             assert_eq!(values(client, "paired", "m[1d]", time), scrapes);
             assert_eq!(values(client, "history", "sum_over_time(m[2d])", history_end), [288.0 * 289.0 / 2.0]);
+            if has_rollups {
+                assert_eq!(values(client, "rolled", "sum(m)", history_end), [2.0 * 288.0]);
+            }
             assert_eq!(await_rules(client), rules);
         }
         await_settings(&clients, "paired", |own| own["elected"]["{cluster=\"eu\"}"].is_string());
@@ -237,11 +283,22 @@ fn namespaces_pairs_rules_and_summaries_survive_an_upgrade_under_load() {
 #[test]
 #[ignore = "needs the previous release"]
 fn mixed_releases_answer_queries_beside_writes() {
+    query_beside_writes(previous_release(), 3);
+}
+
+#[test]
+#[ignore = "needs an older release"]
+fn an_older_release_answers_queries_but_gets_no_fragments_that_need_deduplication() {
+    query_beside_writes(older_release(), 2);
+}
+
+/// Adds a node that runs `program` to three new nodes. `owners` peers must evaluate the fragments of a deduplicated query.
+fn query_beside_writes(program: PathBuf, owners: usize) {
     let dir = folder();
     let mut cluster = Cluster::start(dir.path(), 3);
     let join = [cluster.nodes[0].address.clone()];
     let mut old = Member::new(&dir.path().join("old"), &Settings::default(), &join, Some(&cluster.token));
-    old.run(Some(previous_release())).start();
+    old.run(Some(program)).start();
     cluster.nodes.push(old);
     cluster.await_safe();
     // The older node must take part in every request.
@@ -249,5 +306,5 @@ fn mixed_releases_answer_queries_beside_writes() {
     let flags = "--series 4000 --rate 8000 --batch 200 --duration 10s --churn 4s --query-every 10ms";
     let (report, _) = crate::bench::bench(0, &urls.collect::<Vec<_>>().join(","), flags);
     assert_eq!((&report["compared"]["correct"], &report["retries"]), (&80_000.into(), &0.into()));
-    super::fragments::check_deduplication(&cluster, 2);
+    super::fragments::check_deduplication(&cluster, owners);
 }
