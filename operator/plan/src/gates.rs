@@ -92,8 +92,13 @@ pub fn settled(database: &Database, node: &str) -> Gate {
 /// Checks that other nodes have the data of a removed node's PVC. The removal alone proves nothing, because a silent
 /// node is removed before its replicas are rebuilt.
 pub fn rebuilt(database: &Database, claim: &Claim) -> Gate {
+    let is_abandoned = claim.leaving == Some(Leaving::Abandoned);
+    if database.has_gaps && !is_abandoned {
+        let message = "the claim is kept, because it may have the samples of a gap; see `sarsen status`";
+        return Err((Reason::Busy, message.into()));
+    }
     let is_short = |copies: &&Vec<Copy>| {
-        if claim.leaving == Some(Leaving::Abandoned) {
+        if is_abandoned {
             // The next replacement may need this volume, so wait only for the moves off this node.
             return copies.iter().any(|copy| claim.node_id.as_ref() == Some(&copy.node));
         }

@@ -408,6 +408,8 @@ pub struct Database {
     pub has_leader: bool,
     /// Whether a write may have been acknowledged. The nodes commit this flag before they acknowledge the first write.
     pub has_data: bool,
+    /// Whether damaged disks may have lost samples, and no administrator has accepted that.
+    pub has_gaps: bool,
     /// The replication factor.
     pub factor: usize,
     /// Nodes by ID.

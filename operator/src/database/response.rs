@@ -104,6 +104,7 @@ pub fn database(
         epoch: status.epoch,
         has_leader: status.leader.is_some(),
         has_data: status.has_data != Some(false),
+        has_gaps: !status.gaps.is_empty(),
         factor: usize::from(status.replication_factor),
         nodes: status.nodes.into_iter().filter_map(node).collect(),
         gone: gone.collect(),

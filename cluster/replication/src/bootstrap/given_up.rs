@@ -46,12 +46,12 @@ impl GivenUp {
     }
 
     /// Returns the shards that are due for deletion, and reschedules them. A shard is kept unless all its holders are
-    /// [intact](is_intact), because this copy may have rows that they have lost.
+    /// [intact](is_intact) and it has no open gap, because this copy may have rows that they have lost.
     pub fn due(&mut self, now_ms: u64, view: &View, after_ms: u64) -> Vec<(Shard, u64)> {
         let is_held = |shard: Shard| {
             let mut nodes =
                 view.placement.replicas(shard).iter().map(|replica| view.nodes.get(&replica.node));
-            nodes.all(|node| node.is_some_and(is_intact))
+            nodes.all(|node| node.is_some_and(is_intact)) && view.open_gaps().all(|gap| gap.shard() != shard)
         };
         let due = self.0.iter_mut().filter(|(shard, (_, due_ms))| *due_ms <= now_ms && is_held(**shard));
         due.map(|(shard, (since, due_ms))| {

@@ -100,6 +100,7 @@ impl World {
             epoch: self.db.epoch,
             has_leader: self.has_leader(),
             has_data: self.let_in,
+            has_gaps: false,
             factor: self.full(),
             nodes: self.db.nodes.iter().map(node).collect(),
             gone: self.db.gone.clone(),

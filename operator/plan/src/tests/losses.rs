@@ -571,6 +571,16 @@ fn a_replaced_claim_is_kept_while_another_node_is_impaired() {
 }
 
 #[test]
+fn a_replaced_claim_is_kept_while_the_database_has_gaps() {
+    let mut story = settled();
+    story.destroy(VICTIM);
+    story.seen = |observed| observed.database.as_mut().unwrap().has_gaps = true;
+    assert_eq!(deleted(&story.steps(100)), [""; 0]);
+    story.seen = |_| {};
+    assert_eq!(deleted(&story.until_well()), [VICTIM]);
+}
+
+#[test]
 fn an_abandoned_claim_is_kept_while_the_placement_lists_its_node() {
     let mut story = settled();
     story.destroy(VICTIM);

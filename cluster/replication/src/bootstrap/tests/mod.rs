@@ -2,13 +2,15 @@ mod message;
 mod network;
 
 use super::*;
+use cluster_core::gaps::{Gap, Gaps};
 use cluster_core::placement::{Change, NodeId};
 use cluster_core::view::{Health, Obstacle, Peer};
 use disk::Rng;
-use model::{Digest, Error, Replica as _, SealedBlocks, Shard, TimeRange};
+use model::{Damage, Digest, Error, Replica as _, SealedBlocks, Shard, TimeRange};
 use network::{ALL, Net, SHARDS};
 use proptest::prelude::*;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 fn is_whole(filled: &[Filled]) -> bool {
     filled.len() == ALL.len() && filled.iter().all(|filled| filled.missed == 0 && filled.failure.is_none())
@@ -425,6 +427,26 @@ fn a_given_up_shard_is_kept_until_every_holder_reports_intact_data() {
         peer.is_read_only = true;
         peer.obstacle = Some(Obstacle::SeriesLimit);
     }));
+}
+
+#[test]
+fn a_given_up_shard_is_kept_until_its_gap_is_accepted() {
+    let mut net = Net::with_copies(16, 3);
+    let coming = net.bring_copies();
+    net.populate(2, 0);
+    net.run_until_filled(coming.len());
+    let shard = coming[0];
+    net.change(Change::Cancel { shard, since: net.view.placement.changed(shard) });
+    let damage = Damage { number: 1, shard, range: TimeRange::ALL, what: String::new() };
+    let mut gap = Gap::new(net.view.placement.replicas(shard)[0].node, &damage);
+    for is_accepted in [false, true] {
+        gap.is_accepted = is_accepted;
+        let mut view = (*net.view).clone();
+        Arc::make_mut(&mut view.details).gaps = Some(Gaps { given: 1, all: [(1, gap)].into() });
+        net.show(view);
+        net.run(100_000);
+        assert_eq!(net.me.digest(shard, TimeRange::ALL).unwrap() == Digest::default(), is_accepted);
+    }
 }
 
 #[test]
