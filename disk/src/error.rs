@@ -76,12 +76,12 @@ impl Error {
         matches!(self, Error::Io { source, .. } if matches!(source.raw_os_error(), Some(libc::EMFILE | libc::ENFILE)))
     }
 
-    /// Returns whether the error means that a file's contents are lost: the disk cannot read them, or the file is gone.
-    /// A lack of file descriptors, memory or permissions is not a loss, because the contents are unaffected.
-    pub fn is_loss(&self) -> bool {
-        let passing = [libc::EMFILE, libc::ENFILE, libc::ENOMEM, libc::EAGAIN, libc::EACCES, libc::EPERM];
+    /// Returns whether the device or its file system failed, as opposed to a lack of file descriptors, memory or
+    /// permissions. Neither says anything about the contents of the file.
+    pub fn is_device_error(&self) -> bool {
+        let of_process = [libc::EMFILE, libc::ENFILE, libc::ENOMEM, libc::EAGAIN, libc::EACCES, libc::EPERM];
         match self {
-            Error::Io { source, .. } => !source.raw_os_error().is_some_and(|code| passing.contains(&code)),
+            Error::Io { source, .. } => !source.raw_os_error().is_some_and(|code| of_process.contains(&code)),
             _ => false,
         }
     }

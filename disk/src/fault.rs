@@ -58,6 +58,8 @@ pub enum Fault {
     Enospc,
     /// Too many open files. The operation has no effect.
     Emfile,
+    /// Permission is denied. The operation has no effect.
+    Eacces,
     /// A read succeeds but is short. A write stores half of its bytes and then fails because the disk is full.
     Short,
     /// One bit of the data read or written is flipped, and no error is returned.
@@ -248,6 +250,7 @@ fn error<T>(fault: Fault, op: &'static str, path: &Path) -> Result<T> {
     let code = match fault {
         Fault::Enospc | Fault::Short => libc::ENOSPC,
         Fault::Emfile => libc::EMFILE,
+        Fault::Eacces => libc::EACCES,
         Fault::Eio | Fault::Flip => libc::EIO,
     };
     Err(Error::Io { op, path: path.to_owned(), source: io::Error::from_raw_os_error(code) })

@@ -54,7 +54,7 @@ pub use lane::Lane;
 pub use matcher::{MatchOp, Matcher};
 pub use memory::{Account, Ledger, Pressure, Reservation, Share};
 pub use metadata::{Metadata, MetricType};
-pub use replica::{Arrival, Damage, Forgotten, Replica};
+pub use replica::{Arrival, BlockPage, Damage, Forgotten, Recovery, Replica};
 pub use sealed::{BLOCK_PAGE, Import, SealedBlock, SealedBlocks};
 pub use shards::ShardSet;
 pub use sink::{Appended, Durable, RejectReason, Rejection, Sink, Written, combine_durable};

@@ -104,8 +104,25 @@ pub trait Replica: Sink + Source {
     /// Appends the canonical labels of a series to `into`. Returns `false` if the series is not in memory.
     fn labels_of(&self, id: SeriesId, into: &mut Vec<u8>) -> bool;
 
-    /// Returns the ranges in which samples may be missing because of corruption. Reads skip the damaged bytes.
+    /// Returns the ranges for which this replica may lack samples, or cannot read them at present.
     fn damage(&self) -> Vec<Damage>;
+
+    /// Reads the quarantined file of the damage record `number` again, and stores the samples that have become readable.
+    /// Clears the record if all lost samples are verified to be back, from whatever source.
+    fn recover(&self, _number: u64) -> Result<Recovery, Error> {
+        Ok(Recovery::Lacks(Vec::new()))
+    }
+
+    /// Returns this page of each local file that may be a copy of its block, even a damaged one, without verification.
+    fn read_page(&self, _page: &BlockPage) -> Vec<Vec<u8>> {
+        Vec::new()
+    }
+
+    /// Writes `bytes` into the quarantined file of the damage record `number`, if they have the checksum of `page`.
+    /// Returns whether they do.
+    fn restore_page(&self, _number: u64, _page: &BlockPage, _bytes: &[u8]) -> Result<bool, Error> {
+        Ok(false)
+    }
 
     /// Returns whether the replica currently rejects writes because its disk is nearly full or has failed.
     fn is_read_only(&self) -> bool {
@@ -117,7 +134,8 @@ pub trait Replica: Sink + Source {
         false
     }
 
-    /// Clears the damage record `number`. Call this once its range has been durably refetched from other replicas.
+    /// Clears the damage record `number`, and deletes its quarantined file. Call this once its range has been durably
+    /// refetched from enough undamaged replicas, or an administrator has accepted the loss.
     fn mark_repaired(&self, number: u64) -> Result<(), Error>;
 
     /// Drops all data of a shard, which immediately becomes invisible to reads. It is removed from disk later, so a
@@ -153,13 +171,45 @@ pub struct Forgotten {
     pub blocks: u64,
 }
 
-/// A time range of a shard in which samples may be missing because of corruption.
+/// A time range of a shard for which a replica may lack samples, or cannot read them at present.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
-    /// Identifies the record for [`Replica::mark_repaired`]. Stable across restarts.
+    /// Identifies the record for [`Replica::mark_repaired`], or is [`Damage::PENDING`]. Stable across restarts.
     pub number: u64,
     pub shard: Shard,
     pub range: TimeRange,
     /// Description with the file, the offset, and the expected and actual data.
     pub what: String,
+}
+
+impl Damage {
+    /// The number of all damage that is [pending](Damage::is_pending).
+    pub const PENDING: u64 = u64::MAX;
+
+    /// Returns whether a read has failed in a block that is still in use. The replica reads it again or quarantines it.
+    /// Until then it has no record, and lacks no sample: a read of the range is either complete or fails.
+    pub fn is_pending(&self) -> bool {
+        self.number == Damage::PENDING
+    }
+}
+
+/// The result of [`Replica::recover`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Recovery {
+    /// All samples are back, and the record is cleared.
+    Complete,
+    /// Samples may still be missing. Has the bad pages of the quarantined file, if they are known.
+    Lacks(Vec<BlockPage>),
+}
+
+/// A page of a block file. Replicas that write the same samples to a block get the same pages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BlockPage {
+    pub shard: Shard,
+    /// Time range that the block covers.
+    pub range: TimeRange,
+    /// Length of the file.
+    pub file_bytes: u64,
+    /// Offset of the page in bytes.
+    pub at: u64,
 }

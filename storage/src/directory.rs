@@ -40,8 +40,15 @@ impl Directory {
         Error::Refused { dir: self.path.clone(), why: why.into() }
     }
 
-    /// Reads the small checksummed state file `name` and parses its body.
+    /// Reads the small checksummed state file `name` and parses its body. It is corrupt only if two reads say so.
     pub fn read_note<T>(&self, name: &str, parse: fn(&str) -> Option<T>) -> Result<Note<T>> {
+        match self.read_note_once(name, parse)? {
+            Note::Corrupt => self.read_note_once(name, parse),
+            note => Ok(note),
+        }
+    }
+
+    fn read_note_once<T>(&self, name: &str, parse: fn(&str) -> Option<T>) -> Result<Note<T>> {
         let Some(bytes) = note::read(&*self.vfs, &self.path.join(name))? else { return Ok(Note::Missing) };
         let text = std::str::from_utf8(&bytes).ok();
         let body = text.and_then(|text| note::parse(&format!("sarsen {name}"), text));

@@ -65,11 +65,20 @@ pub struct Options {
     /// Whether to record the end of the log in a file next to its directory, so that recovery can detect missing final
     /// segments or a missing directory.
     pub reach: bool,
+    /// Whether recovery reports a page that cannot be read as corrupt, and continues. Otherwise it fails, because the
+    /// page may be readable later.
+    pub skips_unreadable: bool,
 }
 
 impl Default for Options {
     fn default() -> Options {
-        Options { segment_bytes: 64 << 20, pending_bytes_max: 64 << 20, preallocate: true, reach: false }
+        Options {
+            segment_bytes: 64 << 20,
+            pending_bytes_max: 64 << 20,
+            preallocate: true,
+            reach: false,
+            skips_unreadable: false,
+        }
     }
 }
 
@@ -220,9 +229,10 @@ impl Log {
     pub fn read(
         vfs: Arc<dyn Vfs>,
         dir: &Path,
+        options: Options,
         visit: &mut dyn FnMut(Record<'_>),
     ) -> Result<(Log, Recovered), Error> {
-        let home = LogDir::new(vfs, dir, Options::default());
+        let home = LogDir::new(vfs, dir, options);
         Ok(Log::opened(home.clone(), recovery::recover(&home, Access::Read, visit)?))
     }
 

@@ -196,8 +196,12 @@ fn places(
 
 fn find(home: &LogDir, place: SegmentId) -> Result<SegmentFile, Error> {
     let path = home.path(place);
-    let mut bytes = FileBytes::new(home.vfs.open(&path, OpenMode::Read)?)?;
-    let header = match Header::decode(bytes.at(0, HEADER_BYTES as usize)?) {
+    let mut bytes = FileBytes::new(home.vfs.open(&path, OpenMode::Read)?, home.options.skips_unreadable)?;
+    let mut read_header = || {
+        bytes.clear();
+        bytes.at(0, HEADER_BYTES as usize).map(Header::decode)
+    };
+    let header = match read_header()?.map_or_else(read_header, |header| Ok(Some(header)))? {
         Some(header) if header.version != VERSION => {
             return Err(Error::Version { path, found: header.version, known: VERSION });
         }

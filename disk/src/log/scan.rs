@@ -9,6 +9,8 @@
 //!   the segment is **torn**, including intact frames of that commit, so the recovered records are a prefix of the
 //!   appended records.
 //!
+//! A frame counts as invalid only if a fresh read gives the same result.
+//!
 //! Memory use is one read buffer plus the longest record. Time is linear in the segment size, regardless of the damage.
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
@@ -30,6 +32,8 @@ pub(super) trait Bytes {
     fn at(&mut self, offset: u64, len: usize) -> Result<&[u8], Error>;
     /// Returns the buffered bytes at `offset`, reading more if there are none. Empty only at the end of the segment.
     fn some(&mut self, offset: u64) -> Result<&[u8], Error>;
+    /// Discards the buffered bytes.
+    fn clear(&mut self) {}
 }
 
 impl Bytes for &[u8] {
@@ -45,20 +49,21 @@ impl Bytes for &[u8] {
     }
 }
 
-/// A buffered segment file. An unreadable page reads as zeros, which fail every checksum, so a bad sector loses only
-/// the records on that page and not the whole log.
+/// A buffered segment file. With [`super::Options::skips_unreadable`], an unreadable page reads as zeros, which fail
+/// every checksum, so a bad sector loses only the records on that page and not the whole log.
 pub(super) struct FileBytes {
     file: Box<dyn File>,
     len: u64,
     window: Vec<u8>,
     start: u64,
+    skips_unreadable: bool,
     unreadable: Option<(u64, Error)>,
 }
 
 impl FileBytes {
-    pub fn new(file: Box<dyn File>) -> vfs::Result<FileBytes> {
+    pub fn new(file: Box<dyn File>, skips_unreadable: bool) -> vfs::Result<FileBytes> {
         let len = file.len()?;
-        Ok(FileBytes { file, len, window: Vec::new(), start: 0, unreadable: None })
+        Ok(FileBytes { file, len, window: Vec::new(), start: 0, skips_unreadable, unreadable: None })
     }
 
     /// Returns the offset and error of the last page that could not be read.
@@ -66,7 +71,7 @@ impl FileBytes {
         self.unreadable
     }
 
-    fn fill(&mut self, offset: u64, len: usize) {
+    fn fill(&mut self, offset: u64, len: usize) -> Result<(), Error> {
         self.start = offset;
         let wanted =
             usize::try_from(self.len.saturating_sub(offset)).unwrap_or(usize::MAX).min(len.max(WINDOW_BYTES));
@@ -79,11 +84,12 @@ impl FileBytes {
                 Ok(0) => break,
                 Ok(n) => done += n,
                 Err(error) => {
-                    // Retry with a single page, and skip that page if the retry fails too.
+                    // Retry with a single page.
                     let page = usize::try_from(PAGE_BYTES - at % PAGE_BYTES).unwrap_or(1).min(rest.len());
                     let first = rest.get_mut(..page).unwrap_or_default();
                     match self.file.read_at(first, at) {
                         Ok(n) if n > 0 => done += n,
+                        _ if !self.skips_unreadable => return Err(error),
                         _ => {
                             first.fill(0);
                             done += page;
@@ -93,6 +99,7 @@ impl FileBytes {
                 }
             }
         }
+        Ok(())
     }
 
     fn held(&self, offset: u64) -> &[u8] {
@@ -108,16 +115,19 @@ impl Bytes for FileBytes {
     fn at(&mut self, offset: u64, len: usize) -> Result<&[u8], Error> {
         let there = usize::try_from(self.len.saturating_sub(offset)).unwrap_or(usize::MAX).min(len);
         if self.held(offset).len() < there {
-            self.fill(offset, there);
+            self.fill(offset, there)?;
         }
         let held = self.held(offset);
         Ok(held.get(..there).unwrap_or(held))
     }
     fn some(&mut self, offset: u64) -> Result<&[u8], Error> {
         if self.held(offset).is_empty() {
-            self.fill(offset, 0);
+            self.fill(offset, 0)?;
         }
         Ok(self.held(offset))
+    }
+    fn clear(&mut self) {
+        self.window.clear();
     }
 }
 
@@ -161,9 +171,14 @@ pub(super) fn walk(
     // All bytes below this offset were durable. For the last segment this takes a search, done only on damage.
     let mut durable = (known_durable == u64::MAX).then_some(known_durable);
     let mut offset = HEADER_BYTES;
+    let mut reread = None;
     while offset < frames.limit {
         let (frame, payload) = match frames.read(offset)? {
             Read::Whole(frame, payload) => (frame, payload),
+            _ if reread.replace(offset) != Some(offset) => {
+                frames.bytes.clear();
+                continue;
+            }
             damage => {
                 let known_next = match damage {
                     Read::Payload(frame) => Some(offset + frame.bytes()),

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 
 fn options() -> Options {
-    Options { segment_bytes: 64 << 10, pending_bytes_max: 1 << 20, preallocate: true, reach: false }
+    Options { segment_bytes: 64 << 10, pending_bytes_max: 1 << 20, preallocate: true, ..Options::default() }
 }
 
 fn read_all(vfs: Arc<dyn Vfs>, dir: &Path) -> Vec<Vec<u8>> {

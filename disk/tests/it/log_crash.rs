@@ -181,7 +181,7 @@ fn explore(name: &str, options: &Options, steps: &[Step], exploration: &Explorat
 }
 
 fn options(segment_bytes: u64, preallocate: bool) -> Options {
-    Options { segment_bytes, pending_bytes_max: 1 << 20, preallocate, reach: false }
+    Options { segment_bytes, pending_bytes_max: 1 << 20, preallocate, ..Options::default() }
 }
 
 const EXPLORATION: Exploration = Exploration { subsets_max: 128, samples: 150, seed: 0x5a25 };

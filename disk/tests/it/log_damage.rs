@@ -47,7 +47,8 @@ fn write(commits: &[Vec<usize>], segment_bytes: u64, close: bool) -> Written {
 }
 
 fn write_on(vfs: CrashVfs, commits: &[Vec<usize>], segment_bytes: u64, close: bool) -> Written {
-    let options = Options { segment_bytes, pending_bytes_max: 1 << 20, preallocate: true, reach: false };
+    let options =
+        Options { segment_bytes, pending_bytes_max: 1 << 20, preallocate: true, ..Options::default() };
     let (log, _, _) = open(&vfs, &options).unwrap();
     let mut numbers = Vec::new();
     for (commit, lengths) in commits.iter().enumerate() {

@@ -13,7 +13,7 @@ use std::task::{Context, Poll, Wake, Waker};
 const DIR: &str = "/log";
 
 fn options() -> Options {
-    Options { segment_bytes: 4 << 10, pending_bytes_max: 16 << 10, preallocate: true, reach: false }
+    Options { segment_bytes: 4 << 10, pending_bytes_max: 16 << 10, preallocate: true, ..Options::default() }
 }
 
 fn open(vfs: &FaultVfs<CrashVfs>) -> Result<(Log, Vec<Vec<u8>>), Error> {
@@ -156,9 +156,32 @@ fn recovery_copes_with_short_reads() {
 }
 
 #[test]
-fn an_unreadable_sector_costs_its_records_and_an_unreadable_end_is_not_cut() {
+fn recovery_takes_neither_a_read_error_nor_one_bad_read_for_damage() {
     let vfs = FaultVfs::new(CrashVfs::new());
-    let options = Options { segment_bytes: 1 << 20, ..options() };
+    let options = Options { segment_bytes: 16 << 10, ..options() };
+    let reopen = || {
+        let recovered = Log::recover(Arc::new(vfs.clone()), Path::new(DIR), options.clone(), &mut |_| ());
+        recovered.map(|(log, found)| (log, (found.records, found.corrupt, found.torn)))
+    };
+    let (log, _) = reopen().unwrap();
+    for n in 0..100u8 {
+        let position = log.append(&[n; 1000]).unwrap();
+        log.commit(position).unwrap();
+    }
+    drop(log);
+    vfs.add(Rule::new(Operation::Read, Fault::Eio).path("0000000000000002").bytes(5_000..5_001));
+    assert!(matches!(reopen(), Err(Error::Io { .. })));
+    for nth in 1..=7 {
+        vfs.clear();
+        vfs.add(Rule::new(Operation::Read, Fault::Flip).path(".log").nth(nth));
+        assert_eq!(reopen().unwrap().1, (100, Vec::new(), None), "read {nth}");
+    }
+}
+
+#[test]
+fn a_skipped_sector_costs_its_records_and_an_unreadable_end_is_not_cut() {
+    let vfs = FaultVfs::new(CrashVfs::new());
+    let options = Options { segment_bytes: 1 << 20, skips_unreadable: true, ..options() };
     let reopen = |numbers: &mut Vec<u8>| {
         let mut visit = |record: disk::log::Record<'_>| numbers.push(record.payload[0]);
         Log::recover(Arc::new(vfs.clone()), Path::new(DIR), options.clone(), &mut visit)

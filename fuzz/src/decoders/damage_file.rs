@@ -13,8 +13,12 @@ const TITLE: &str = "sarsen damage\n";
 fn open(vfs: &CrashVfs) -> Arc<Engine> {
     let mut options = Options::new("/data", || 7);
     options.shards = 2;
-    options.wal =
-        LogOptions { segment_bytes: 1 << 16, pending_bytes_max: 1 << 20, preallocate: false, reach: false };
+    options.wal = LogOptions {
+        segment_bytes: 1 << 16,
+        pending_bytes_max: 1 << 20,
+        preallocate: false,
+        ..LogOptions::default()
+    };
     let clock = Arc::new(|| Timestamp(1_000_000_000_000));
     Engine::open(Arc::new(vfs.clone()), options, clock, &|_| {}).expect("damage is no reason to refuse")
 }

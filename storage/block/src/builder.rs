@@ -59,6 +59,11 @@ pub struct Staged<'a> {
 }
 
 impl Staged<'_> {
+    /// Returns the path that [`Staged::publish`] gives the block.
+    pub fn path(&self) -> &Path {
+        &self.meta.path
+    }
+
     /// Durably gives the block its name.
     pub fn publish(self) -> Result<Meta> {
         self.file.rename(&self.meta.path)?;

@@ -41,10 +41,14 @@ pub enum Mistake {
     ExpireUnsummarized,
     /// A replica does not report the series of its latest appends to a reader that lacks them.
     OmitArrivals,
+    /// A quarantined file that cannot be opened is deleted.
+    DropUnreadable,
+    /// The intact series of a damaged block are not salvaged.
+    SkipSalvage,
 }
 
 impl Mistake {
-    pub const ALL: [Mistake; 18] = [
+    pub const ALL: [Mistake; 20] = [
         Mistake::TrustSender,
         Mistake::ShowUnsynced,
         Mistake::DropByOwnClock,
@@ -63,6 +67,8 @@ impl Mistake {
         Mistake::SummariesIgnoreHead,
         Mistake::ExpireUnsummarized,
         Mistake::OmitArrivals,
+        Mistake::DropUnreadable,
+        Mistake::SkipSalvage,
     ];
 }
 

@@ -37,20 +37,15 @@ pub(super) struct Tail {
 }
 
 impl Tail {
-    /// Reads and verifies the tail. Unreadable or missing data is reported as corruption, like a checksum failure.
+    /// Reads and verifies the tail. Missing data is reported as corruption, like a checksum failure.
     pub fn read(files: &Files, path: &Path) -> Result<Tail> {
         let corrupt = |(offset, what)| Error::Corrupt { path: path.into(), offset, what };
-        let file = match files.open_uncached(path) {
-            Err(e) if e.is_loss() => return Err(corrupt((0, unreadable(&e)))),
-            file => file?,
-        };
+        let file = files.open_uncached(path)?;
         let read = |at: usize, len: usize| {
             let mut bytes = vec![0; len];
-            match file.read_exact_at(&mut bytes, at as u64) {
-                Ok(true) => Ok(bytes),
-                Ok(false) => Err(corrupt((at as u64, ENDS_EARLY.into()))),
-                Err(e) if e.is_loss() => Err(corrupt((at as u64, unreadable(&e)))),
-                Err(e) => Err(e.into()),
+            match file.read_exact_at(&mut bytes, at as u64)? {
+                true => Ok(bytes),
+                false => Err(corrupt((at as u64, ENDS_EARLY.into()))),
             }
         };
         let len = file.len()? as usize;
@@ -65,16 +60,7 @@ impl Tail {
     }
 }
 
-/// Retries a failed read once, because a disk, cable or memory error may be transient.
-pub(super) fn retry_once<T>(mut read: impl FnMut() -> Result<T>) -> Result<T> {
-    read().or_else(|_| read())
-}
-
 const ENDS_EARLY: &str = "unexpected end of file";
-
-fn unreadable(e: &disk::Error) -> String {
-    format!("the file cannot be read: {e}")
-}
 
 impl Reader {
     /// Returns a verified byte range of a section.
@@ -124,7 +110,7 @@ impl Reader {
             match self.checked(together.clone()) {
                 Ok(bytes) => return Ok(LoadedPages { at: together.start, bytes }),
                 Err(e) if together == exact => return Err(e),
-                // The corruption may be outside the wanted pages, so try those alone.
+                // The failure may be outside the wanted pages, so try those alone.
                 Err(_) => {}
             }
         }
@@ -143,34 +129,18 @@ impl Reader {
         if let Some(bytes) = self.files.cached(self.pages, &pages) {
             return Ok(bytes);
         }
-        if self.damaged().is_some() && self.bad.lock().contains(&pages) {
-            return Err(self.corrupt(pages.start, "this page is known to be damaged"));
-        }
-        let read = || {
+        self.check_known(&pages)?;
+        let bytes = self.attempt(pages.clone(), || {
             let file = self.file()?;
-            filled(pages.len(), |into| match planted(Mistake::BelieveTheDisk) {
+            let read = filled(pages.len(), |into| match planted(Mistake::BelieveTheDisk) {
                 true => self.read_at(&*file, pages.start, into),
                 false => self.read_pages(&*file, pages.start, into),
-            })
-        };
-        match retry_once(read) {
-            Ok(bytes) => {
-                self.files.keep(self.pages, pages, &bytes);
-                Ok(bytes)
-            }
-            Err(e) => {
-                if matches!(e, Error::Corrupt { .. }) {
-                    self.bad.lock().push(pages);
-                }
-                Err(self.found(e))
-            }
-        }
-    }
-
-    /// Forgets the failed page ranges so that they are read again. The file may have been restored, or the disk may
-    /// have recovered.
-    pub fn clear_bad_pages(&self) {
-        self.bad.lock().clear();
+            });
+            // The next read opens the file again.
+            read.inspect_err(|_| self.files.close(self.pages))
+        })?;
+        self.files.keep(self.pages, pages, &bytes);
+        Ok(bytes)
     }
 
     /// Fills `into` with the pages at offset `start` and verifies their checksums.
@@ -181,10 +151,9 @@ impl Reader {
 
     /// Fills `into` from offset `at`, without verification.
     pub(super) fn read_at(&self, file: &dyn File, at: usize, into: &mut [u8]) -> Result<()> {
-        match file.read_exact_at(into, at as u64) {
-            Ok(true) => Ok(()),
-            Ok(false) => Err(self.defect(at, ENDS_EARLY)),
-            Err(e) => Err(self.failed(at, e)),
+        match file.read_exact_at(into, at as u64)? {
+            true => Ok(()),
+            false => Err(self.defect(at, ENDS_EARLY)),
         }
     }
 
@@ -196,11 +165,12 @@ impl Reader {
         Ok(())
     }
 
-    /// Converts an I/O error, reporting it as corruption if it indicates data loss.
-    fn failed(&self, at: usize, e: disk::Error) -> Error {
-        // A file that was deleted intentionally is not data loss.
-        let is_loss = e.is_loss() && !(e.is_not_found() && self.detached.get().is_some());
-        if is_loss { self.defect(at, unreadable(&e)) } else { e.into() }
+    /// Converts an error of opening the file. A missing file is a defect, unless it was deleted intentionally.
+    fn open_error(&self, error: disk::Error) -> Error {
+        match error.is_not_found() && self.detached.get().is_none() {
+            true => self.defect(0, "the file is missing"),
+            false => error.into(),
+        }
     }
 
     fn file(&self) -> Result<Arc<dyn File>> {
@@ -212,14 +182,14 @@ impl Reader {
             Err(e) => match self.detached.get() {
                 // Another thread deleted the file in the meantime, but kept a handle open for running queries.
                 Some(Some(file)) => Ok(file.clone()),
-                _ => Err(self.failed(0, e)),
+                _ => Err(self.open_error(e)),
             },
         }
     }
 
     /// Reopens the file by its path, bypassing cached handles.
     pub(super) fn reopen_file(&self) -> Result<Box<dyn File>> {
-        self.files.open_uncached(&self.meta().path).map_err(|e| self.failed(0, e))
+        self.files.open_uncached(&self.meta().path).map_err(|e| self.open_error(e))
     }
 
     /// Keeps the file open for queries that still use this reader. Call it after the block was removed from the shard's

@@ -3,10 +3,11 @@
 use super::column::Column;
 use super::cursor::LabelCursor;
 use super::extras::Extras;
+use super::failures::{Failure, confirm};
 use super::files::Files;
 use super::format::{Footer, PAGE, Section};
 use super::index::{BareNames, PostingsRef, SEPARATOR, key};
-use super::pages::{Tail, retry_once};
+use super::pages::Tail;
 use super::samples::{LoadedPages, SampleCursor};
 use super::tombstones::Tombstones;
 use super::{Meta, lists};
@@ -21,16 +22,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::Path;
-use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, OnceLock};
-
-/// Number of blocks found damaged in this process.
-static FOUND_DAMAGED: AtomicU64 = AtomicU64::new(0);
-
-/// Returns the number of blocks found damaged in this process. While it is unchanged, callers need not rescan blocks.
-pub fn found_damaged() -> u64 {
-    FOUND_DAMAGED.load(SeqCst)
-}
 
 /// An open block. It is cheap to keep, because it holds only its footer and checksums, and no file handle.
 ///
@@ -48,12 +40,10 @@ pub struct Reader {
     pub(super) hidden: Tombstones,
     /// Set before the file is deleted or renamed. Holds the open file if a query still uses it.
     pub(super) detached: OnceLock<Option<Arc<dyn File>>>,
-    /// Page ranges that failed to read. They are not retried, because a disk takes seconds to fail on a bad sector.
-    pub(super) bad: Mutex<Vec<Range<usize>>>,
+    /// The reads that have failed. Shared by readers of the same file that differ only in their deletions.
+    pub(super) failures: Arc<Mutex<Vec<Failure>>>,
     /// Set when the FST has passed its own checksum.
     pub(super) fst_verified: OnceLock<()>,
-    /// Description of the first corruption found.
-    pub(super) damaged: OnceLock<String>,
 }
 
 /// Size breakdown of a block, for display.
@@ -82,7 +72,7 @@ impl Reader {
 
     /// Opens a block file without checking its name.
     pub fn open_as(files: &Arc<Files>, path: &Path) -> Result<Reader> {
-        let tail = retry_once(|| Tail::read(files, path))?;
+        let tail = confirm(|| Tail::read(files, path))?;
         let number = files.number();
         Ok(Reader {
             meta: tail.footer.meta(path, tail.len),
@@ -93,9 +83,8 @@ impl Reader {
             pages: number,
             hidden: Tombstones::default(),
             detached: OnceLock::new(),
-            bad: Mutex::default(),
+            failures: Arc::default(),
             fst_verified: OnceLock::new(),
-            damaged: OnceLock::new(),
         })
     }
 
@@ -117,12 +106,6 @@ impl Reader {
         let Meta { id, range, span, samples, bytes, digest, .. } = self.meta;
         let (tail_bytes, seal) = (bytes - self.footer.body_len() as u64, self.footer.seal());
         SealedBlock { id, range, span, samples, bytes, tail_bytes, seal, digest }
-    }
-
-    /// Returns the first corruption found in this block, if any. The engine takes damaged blocks out of use.
-    #[inline]
-    pub fn damaged(&self) -> Option<&str> {
-        self.damaged.get().map(String::as_str)
     }
 
     #[inline]
@@ -389,22 +372,15 @@ impl Reader {
         self.malformed(Section::Labels, 0, "a label that is not UTF-8")
     }
 
+    /// Marks the block as corrupt, for a defect that another read cannot change.
     #[cold]
     pub(super) fn corrupt(&self, offset: usize, what: impl Into<String>) -> Error {
-        self.found(self.defect(offset, what))
+        self.record(0..0, self.defect(offset, what))
     }
 
     /// Creates a corruption error without marking the block as damaged, because a retry may succeed.
     pub(super) fn defect(&self, offset: usize, what: impl Into<String>) -> Error {
         Error::Corrupt { path: self.meta.path.clone(), offset: offset as u64, what: what.into() }
-    }
-
-    /// Marks the block as damaged if `error` is a corruption error.
-    pub(super) fn found(&self, error: Error) -> Error {
-        if matches!(error, Error::Corrupt { .. }) && self.damaged.set(error.to_string()).is_ok() {
-            FOUND_DAMAGED.fetch_add(1, SeqCst);
-        }
-        error
     }
 
     /// Marks the block as damaged and returns an error for bytes that pass their checksum but cannot be decoded.

@@ -459,11 +459,28 @@ fn a_disk_that_gives_a_sector_up_is_not_asked_for_ever_and_what_lies_around_it_i
     let mut samples = Samples::default();
     for _ in 0..3 {
         let error = reader.read(1, TimeRange::ALL, &mut samples).unwrap_err();
-        assert!(matches!(&error, Error::Corrupt { offset, .. } if *offset == 2 * page), "{error}");
+        assert!(matches!(&error, Error::Disk(disk::Error::Io { .. })), "{error}");
     }
     assert_eq!(vfs.injected(), 2, "it is asked twice, since it may have erred");
-    assert!(reader.damaged().is_some_and(|why| why.contains("cannot be read")));
     reader.read(2, TimeRange::ALL, &mut samples).unwrap();
+    reader.retry();
+    assert!(matches!(reader.problem(), Some(Problem::Unreadable(_))));
+    vfs.clear();
+    reader.retry();
+    assert_eq!(reader.problem(), None);
+    reader.read(1, TimeRange::ALL, &mut samples).unwrap();
+}
+
+#[test]
+fn one_bad_read_after_an_io_error_is_no_corruption() {
+    let folder = tempfile::tempdir().unwrap();
+    let meta = write_to(folder.path(), &several_pages());
+    let vfs = FaultVfs::new(RealVfs);
+    let reader = Reader::open(&Files::new(Arc::new(vfs.clone()), 0), &meta.path).unwrap();
+    vfs.add(Rule::new(Operation::Read, Fault::Eio).nth(1));
+    vfs.add(Rule::new(Operation::Read, Fault::Flip).nth(2));
+    read_everything(&reader).unwrap();
+    assert_eq!((vfs.injected(), reader.problem()), (2, None));
 }
 
 #[test]

@@ -5,7 +5,6 @@ use super::samples::SampleCursor;
 use crate::Result;
 use crate::postings::resolve;
 use model::{Deletion, Samples, TimeRange};
-use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
@@ -29,9 +28,8 @@ impl Reader {
             pages: self.pages,
             hidden: Tombstones { deletions, series: OnceLock::new() },
             detached: OnceLock::new(),
-            bad: Mutex::new(self.bad.lock().clone()),
+            failures: self.failures.clone(),
             fst_verified: self.fst_verified.clone(),
-            damaged: self.damaged.clone(),
         }
     }
 

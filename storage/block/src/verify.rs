@@ -3,12 +3,11 @@
 use super::format::{Footer, PAGE, Section};
 use super::index::key;
 use super::order;
-use super::pages::retry_once;
 use super::reader::Reader;
 use super::samples::SampleCursor;
 use super::windows::WindowDigests;
 use crate::Result;
-use disk::File;
+use disk::{File, OpenMode};
 use model::{Labels, Samples, SeriesKey, TimeRange};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -31,7 +30,7 @@ impl Reader {
     ///
     /// Bypasses the cache, so that the disk is really read and no cached page is evicted.
     pub fn verify_some(&self, from: usize, bytes_max: u64) -> Result<(u64, bool)> {
-        let file = retry_once(|| self.reopen_file()).map_err(|e| self.found(e))?;
+        let file = self.attempt(0..0, || self.reopen_file())?;
         let body = self.footer().body_len();
         let mut buffer = vec![0; PAGE.min(body)];
         let mut start = from - from % PAGE;
@@ -40,15 +39,14 @@ impl Reader {
                 return Ok(((start - from) as u64, false));
             }
             let page = &mut buffer[..PAGE.min(body - start)];
-            retry_once(|| self.read_pages(&*file, start, page)).map_err(|e| self.found(e))?;
+            self.attempt(start..start + page.len(), || self.read_pages(&*file, start, page))?;
             start += page.len();
         }
         let mut tail = vec![0; self.meta().bytes as usize - body];
-        retry_once(|| self.read_at(&*file, body, &mut tail)).map_err(|e| self.found(e))?;
+        self.attempt(0..0, || self.read_at(&*file, body, &mut tail).and_then(|()| self.verify_tail(&tail)))?;
         if file.len()? != self.meta().bytes {
             return Err(self.corrupt(body, "the file's length has changed since it was opened"));
         }
-        self.verify_tail(&tail)?;
         Ok((self.meta().bytes.saturating_sub(from as u64), true))
     }
 
@@ -60,6 +58,12 @@ impl Reader {
             return Ok(false);
         }
         let from = at as usize;
+        let is_tail = from == body && at + into.len() as u64 == len;
+        let pages = if from < body {
+            from - from % PAGE..(from + into.len()).next_multiple_of(PAGE).min(body)
+        } else {
+            0..0
+        };
         let read = || {
             self.read_at(file, from, into)?;
             let mut start = from.next_multiple_of(PAGE);
@@ -69,12 +73,32 @@ impl Reader {
                 self.check(start, page)?;
                 start = end;
             }
-            Ok(())
+            if is_tail { self.verify_tail(into) } else { Ok(()) }
         };
-        retry_once(read).map_err(|e| self.found(e))?;
-        if from == body && at + into.len() as u64 == len {
-            self.verify_tail(into)?;
-        }
+        self.attempt(pages, read)?;
+        Ok(true)
+    }
+
+    /// Returns the offsets of the pages that cannot be read or fail their checksums.
+    pub fn bad_pages(&self) -> Result<Vec<u64>> {
+        let file = self.reopen_file()?;
+        let body = self.footer().body_len();
+        let mut buffer = vec![0; PAGE.min(body)];
+        let is_bad = |at: &usize| self.read_pages(&*file, *at, &mut buffer[..PAGE.min(body - at)]).is_err();
+        Ok((0..body).step_by(PAGE).filter(is_bad).map(|at| at as u64).collect())
+    }
+
+    /// Durably overwrites the page at offset `at` with the start of `bytes`, if that has the page's checksum. Returns
+    /// whether it does. Only for files that are out of use.
+    pub fn restore_page(&self, at: u64, bytes: &[u8]) -> Result<bool> {
+        let start = at as usize;
+        let len = self.footer().body_len().saturating_sub(start).min(PAGE);
+        let is_intact =
+            |page: &&[u8]| len > 0 && start.is_multiple_of(PAGE) && self.check(start, page).is_ok();
+        let Some(page) = bytes.get(..len).filter(is_intact) else { return Ok(false) };
+        let file = self.files.vfs().open(&self.meta().path, OpenMode::Write)?;
+        file.write_all_at(page, at)?;
+        file.sync_data()?;
         Ok(true)
     }
 
@@ -83,7 +107,7 @@ impl Reader {
         if crc32fast::hash(checksums) != self.footer().checksums || footer != Footer::encode(self.footer()) {
             let body = self.footer().body_len();
             return Err(
-                self.corrupt(body, "the checksums or the footer have changed since the file was opened")
+                self.defect(body, "the checksums or the footer have changed since the file was opened")
             );
         }
         Ok(())

@@ -86,6 +86,17 @@ impl BlockStore {
         block::Reader::open(&self.files, path).map(Arc::new)
     }
 
+    /// Opens the new block at `path` if `publish`, which gives it that name, succeeds. After an error the file is deleted,
+    /// because a restart would load it without the deletions that were made in between.
+    pub fn adopt(
+        &self,
+        path: &Path,
+        publish: impl FnOnce() -> Result<block::Meta>,
+    ) -> Result<Arc<block::Reader>> {
+        let opened = publish().and_then(|_| self.open(path));
+        opened.inspect_err(|_| _ = self.obsolete.lock().insert(path.to_owned(), Disposal::Delete))
+    }
+
     /// Schedules the deletion of blocks that never entered a shard's list.
     pub fn discard<'a>(&self, blocks: impl IntoIterator<Item = &'a Arc<block::Reader>>) {
         for block in blocks {
@@ -98,12 +109,9 @@ impl BlockStore {
         self.obsolete.lock().remove(path);
     }
 
-    /// Returns the ids of the obsolete files, and then of those in quarantine.
-    pub fn unlisted_ids(&self) -> Result<Vec<u128>> {
+    pub fn obsolete_ids(&self) -> Vec<u128> {
         let id = |path: &PathBuf| block::Header::id_of_file_name(path.file_name()?.to_str()?);
-        let mut ids: Vec<u128> = self.obsolete.lock().keys().filter_map(id).collect();
-        ids.extend(quarantine::list(&self.dir)?.iter().map(|file| file.id));
-        Ok(ids)
+        self.obsolete.lock().keys().filter_map(id).collect()
     }
 
     /// Applies `change` and runs `also` under one shard lock, so that reads see both or neither. Returns `None` and

@@ -89,7 +89,7 @@ impl Engine {
         done: &mut Compacted,
     ) -> Result<Merge> {
         let mut blocks = shard.blocks();
-        blocks.retain(|block| !block.deletions().is_empty() && block.damaged().is_none());
+        blocks.retain(|block| !block.deletions().is_empty() && block.problem().is_none());
         blocks.sort_by_key(|block| block.meta().bytes);
         // Consume the list, so that each block's reader is dropped once it is rewritten. An open reader keeps the old
         // file's disk space in use.
@@ -145,14 +145,15 @@ impl Engine {
     fn check_quarantine(&self) -> Result<Vec<Arc<Deletion>>> {
         let mut deletion_state = self.deleted.write();
         let mut remaining = Vec::new();
-        for file in quarantine::list(&self.dir)? {
+        for file in self.damage.files() {
             let mut pending = deletion_state.pending(file.id);
             pending.retain(|deletion| deletion.overlaps(&file.range));
             let is_unaffected = pending.is_empty() || {
-                let opened = self.blocks.open(&file.path);
+                let opened = block::Reader::open_as(&self.blocks.files, &file.path(&self.dir));
                 match opened.and_then(|block| block.with_deletions(pending.clone().into()).hides_any()) {
                     Ok(hides_any) => !hides_any,
                     Err(Error::Corrupt { .. }) => false,
+                    Err(Error::Disk(error)) if error.is_not_found() => true,
                     Err(error) => return Err(error),
                 }
             };

@@ -166,7 +166,7 @@ impl Engine {
             self.is_quiet(&state).then(|| (state.blocks.to_vec(), state.head.spans().clone()))?
         };
         let full = self.blocks.full.lock();
-        blocks.retain(|block| block.damaged().is_none() && !full.contains(&block.meta().id));
+        blocks.retain(|block| block.problem().is_none() && !full.contains(&block.meta().id));
         drop(full);
         let candidate = |block: &Arc<block::Reader>| {
             let meta = block.meta();

@@ -1,7 +1,7 @@
 //! The contents list: a manifest of the files that a data directory must have, so that startup detects missing ones.
 //!
 //! ```text
-//! <dir>/contents   the WAL's id, its first required segment, and the name of every block
+//! <dir>/contents   the WAL's id, its first required segment, and the name and digest of every block
 //!
 //! flush    write blocks ─▶ update contents ─▶ log checkpoint and LISTED marker ─▶ delete WAL segments
 //! removal  unlist blocks from the shard ─▶ update contents ─▶ delete the files
@@ -17,18 +17,19 @@
 //! The WAL itself tracks the segments after the first ([`disk::log::Options::reach`]).
 
 use super::Engine;
-use super::damage::{Finding, Ledger, block_source};
+use super::damage::{Finding, Ledger, block_source, parse_digest, render_digest};
 use crate::directory::Directory;
 use crate::{Result, block, wal};
 use disk::log::{Log, SegmentNumber};
-use model::{Shard, TimeRange};
+use model::{Digest, Shard, TimeRange};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashSet};
-use std::fmt::Write;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
 pub(super) const FILE: &str = "contents";
+/// The first line since blocks have digests. Older releases take such a file for corrupt, and write a new one.
+const FORMAT: &str = "format = 2\n";
 
 pub(super) type Blocks = [Arc<block::Reader>];
 
@@ -48,7 +49,16 @@ struct Written {
 pub(super) struct List {
     log: u64,
     first: SegmentNumber,
-    blocks: Vec<(Shard, String)>,
+    blocks: Vec<Listed>,
+}
+
+/// A block in the contents file.
+#[derive(Debug, PartialEq, Eq)]
+struct Listed {
+    shard: Shard,
+    name: String,
+    /// The time span and the digest of its samples, if known. They can prove that a lost block is restored.
+    digest: Option<(TimeRange, Digest)>,
 }
 
 /// The files actually found in a data directory.
@@ -63,43 +73,54 @@ pub(super) struct Found<'a> {
     pub removable: i64,
 }
 
-fn render<'a>(
-    log: u64,
-    first: SegmentNumber,
-    blocks: impl Iterator<Item = (Shard, std::borrow::Cow<'a, str>)>,
-) -> String {
-    let mut body = format!("log = {log:016x}\nfirst = {}\n", first.0);
-    for (shard, name) in blocks {
-        // Writing to a `String` cannot fail.
-        let _ = writeln!(body, "{}/{name}", shard.0);
-    }
-    body
-}
-
 /// Writes the file manifest of `dir`: the WAL id, its first required segment, and the blocks of every shard.
 pub(super) fn write(
     dir: &Directory,
     (log, first): (u64, SegmentNumber),
     blocks: &[Arc<Blocks>],
 ) -> Result<()> {
-    let names = blocks.iter().enumerate().flat_map(|(shard, blocks)| {
-        blocks.iter().map(move |block| (Shard(shard as u16), block.meta().file_name()))
-    });
-    dir.write_note(FILE, &render(log, first, names))
+    let listed = |(shard, block): (u16, &Arc<block::Reader>)| {
+        let span = block.meta().span;
+        let digest = block.digest(span).map(|digest| (span, digest));
+        Listed { shard: Shard(shard), name: block.meta().file_name().into_owned(), digest }
+    };
+    let blocks =
+        (0..=u16::MAX).zip(blocks).flat_map(|(shard, all)| all.iter().map(move |block| (shard, block)));
+    let list = List { log, first, blocks: blocks.map(listed).collect() };
+    dir.write_note(FILE, &format!("{FORMAT}{}", list.render()))
 }
 
 impl List {
+    fn render(&self) -> String {
+        let mut body = format!("log = {:016x}\nfirst = {}\n", self.log, self.first.0);
+        for Listed { shard, name, digest } in &self.blocks {
+            let digest = digest.map(|digest| format!(" {}", render_digest(&digest))).unwrap_or_default();
+            body += &format!("{}/{name}{digest}\n", shard.0);
+        }
+        body
+    }
+
     fn parse(body: &str) -> Option<List> {
+        let body = body.strip_prefix(FORMAT).unwrap_or(body);
         let mut lines = body.lines();
         let log = u64::from_str_radix(lines.next()?.strip_prefix("log = ")?, 16).ok()?;
         let first = SegmentNumber(lines.next()?.strip_prefix("first = ")?.parse().ok()?);
         let block = |line: &str| {
-            let (shard, name) = line.split_once('/')?;
-            Some((Shard(shard.parse().ok()?), name.to_owned()))
+            let (path, digest) = line.split_once(' ').unwrap_or((line, ""));
+            let (shard, name) = path.split_once('/')?;
+            Some(Listed {
+                shard: Shard(shard.parse().ok()?),
+                name: name.to_owned(),
+                digest: parse_digest(digest),
+            })
         };
         let list = List { log, first, blocks: lines.map(block).collect::<Option<_>>()? };
-        let names = list.blocks.iter().map(|(shard, name)| (*shard, name.as_str().into()));
-        (render(list.log, list.first, names) == body).then_some(list)
+        (list.render() == body).then_some(list)
+    }
+
+    /// Returns the time span and the digest of a listed block's samples, if known.
+    pub fn digest_of(&self, shard: Shard, name: &str) -> Option<(TimeRange, Digest)> {
+        self.blocks.iter().find(|block| block.shard == shard && block.name == name)?.digest
     }
 
     /// Reads the file manifest of `dir`. Returns `None` if it is corrupt or absent. It is absent if an older version
@@ -125,12 +146,10 @@ impl List {
             }
             _ => format!("the log {:016x} from its segment {} on", self.log, self.first.0),
         };
-        Some(Finding {
-            shard: None,
-            range: TimeRange::ALL,
-            source: format!("log/{:016x}/from-{}", self.log, self.first.0),
-            what: format!("{what} in wal/: missing, with the samples that were in no block yet"),
-        })
+        Some(Finding::anywhere(
+            format!("log/{:016x}/from-{}", self.log, self.first.0),
+            format!("{what} in wal/: missing, with the samples that were in no block yet"),
+        ))
     }
 
     /// Returns one damage report for each shard with missing blocks.
@@ -143,24 +162,33 @@ impl List {
             .iter()
             .map(|(shard, path)| (*shard, path.file_name().unwrap_or_default().to_string_lossy()));
         let there: HashSet<(Shard, std::borrow::Cow<'_, str>)> = opened.chain(unreadable).collect();
-        let mut missing: BTreeMap<Shard, (TimeRange, u64, &str)> = BTreeMap::new();
-        for (shard, name) in &self.blocks {
+        let mut missing: BTreeMap<Shard, Vec<(&Listed, TimeRange)>> = BTreeMap::new();
+        for block @ Listed { shard, name, .. } in &self.blocks {
             let range = block::Header::range_of_file_name(name).unwrap_or(TimeRange::ALL);
-            if there.contains(&(*shard, name.as_str().into()))
-                || range.max.0 < found.removable
-                || found.ledger.has_entry(&block_source(*shard, name))
+            if !there.contains(&(*shard, name.as_str().into()))
+                && range.max.0 >= found.removable
+                && !found.ledger.has_entry(&block_source(*shard, name))
             {
-                continue;
+                missing.entry(*shard).or_default().push((block, range));
             }
-            let (all, count, _) = missing.entry(*shard).or_insert((range, 0, name));
-            *all = all.hull(range);
-            *count += 1;
         }
-        let finding = |(shard, (range, count, first)): (Shard, (TimeRange, u64, &str))| Finding {
-            shard: Some(shard),
-            range,
-            source: format!("blocks/{}/{count}/{first}", shard.0),
-            what: format!("{count} blocks of shard {} in blocks/: missing, the first is {first}", shard.0),
+        let finding = |(shard, blocks): (Shard, Vec<(&Listed, TimeRange)>)| {
+            let count = blocks.len();
+            let first = &blocks[0].0.name;
+            Finding {
+                shard: Some(shard),
+                range: blocks.iter().fold(blocks[0].1, |all, (_, range)| all.hull(*range)),
+                source: format!("blocks/{}/{count}/{first}", shard.0),
+                what: format!(
+                    "{count} blocks of shard {} in blocks/: missing, the first is {first}",
+                    shard.0
+                ),
+                digests: blocks
+                    .iter()
+                    .map(|(block, _)| block.digest)
+                    .collect::<Option<_>>()
+                    .unwrap_or_default(),
+            }
         };
         missing.into_iter().map(finding).collect()
     }
@@ -173,7 +201,7 @@ pub(super) fn missing_segments((first, last): (SegmentNumber, SegmentNumber), so
         "the log's segments {} to {} in wal/: missing, with the samples that were in no block yet",
         first.0, last.0
     );
-    Finding { shard: None, range: TimeRange::ALL, source, what }
+    Finding::anywhere(source, what)
 }
 
 /// Returns the error message for a directory with missing files and no replica, including the possible fixes.
@@ -188,6 +216,16 @@ pub(super) fn refusal(missing: &[&str]) -> String {
          missing files, or remove the file `{FILE}` in this directory to accept the loss and start with the remaining data",
         missing[..missing.len().min(SHOWN)].join("; ")
     )
+}
+
+/// Adds the possible fixes to the error of a WAL page that cannot be read.
+pub(super) fn explain_unreadable(error: disk::Error) -> disk::Error {
+    let disk::Error::Io { op: op @ "read", path, source } = error else { return error };
+    let advice = format!(
+        "{source}; the log may have samples that no other node has, so nothing was changed. Start again when the disk \
+         reads, or remove the file `{FILE}` in the data directory to start without the unreadable pages"
+    );
+    disk::Error::Io { op, path, source: std::io::Error::new(source.kind(), advice) }
 }
 
 impl Engine {
@@ -248,10 +286,13 @@ mod tests {
     fn the_format_page_shows_the_text_that_is_written_and_it_is_read_back() {
         let dir = Directory::in_memory();
         let name = "-1000-999-0-00000000000000000000000000000007.block";
-        let body = render(0x0123_4567_89ab_cdef, SegmentNumber(7), [(Shard(3), name.into())].into_iter());
-        dir.write_note(FILE, &body).unwrap();
-        let list = List::open(&dir).unwrap().unwrap();
-        assert_eq!((list.first, &*list.blocks), (SegmentNumber(7), &[(Shard(3), name.to_owned())][..]));
+        let digest = Some((TimeRange::new(-990, 985), Digest(0x5f0c)));
+        let blocks = vec![Listed { shard: Shard(3), name: name.to_owned(), digest }];
+        let list = List { log: 0x0123_4567_89ab_cdef, first: SegmentNumber(7), blocks };
+        dir.write_note(FILE, &format!("{FORMAT}{}", list.render())).unwrap();
+        assert_eq!(List::open(&dir).unwrap(), Some(list));
+        let released = List::parse(&format!("log = 0123456789abcdef\nfirst = 7\n3/{name}\n")).unwrap();
+        assert_eq!(released.blocks, [Listed { shard: Shard(3), name: name.to_owned(), digest: None }]);
         let text = dir.text_of(FILE);
         let page = include_str!("../../../docs/format/contents.md");
         assert!(page.contains(&text), "docs/format/contents.md does not show:\n{text}");

@@ -1,33 +1,38 @@
-//! The damage ledger: records where samples may be missing because of corruption, until they are repaired.
+//! The damage ledger: records where samples may be missing, until they are verified to be back.
 //!
 //! ```text
-//! a page is corrupt    ─▶ mark the block ─▶ record ─▶ salvage to a new block ─▶ move the file to quarantine/
-//! a block cannot open  ─▶ record ─▶ move the file to quarantine/
-//! the WAL has a hole   ─▶ record for all shards and all time
-//! repaired             ─▶ close the entry ─▶ delete the file in quarantine/
+//! a read of a block fails ─▶ pending: the block stays, and is retried
+//! it is corrupt, or stays unreadable ─▶ salvage to a new block ─▶ record ─▶ move the file to quarantine/
+//! a block cannot open ─▶ record ─▶ move the file to quarantine/
+//! the WAL has a hole ─▶ record for all shards and all time
+//! the samples are back ─▶ close the entry ─▶ delete the file in quarantine/
 //! ```
 //!
 //! Invariants:
 //! * Damage is recorded durably in the file `damage` before the damaged file is moved, so after any crash either the
 //!   corrupt bytes or the record is found.
+//! * Every file in `quarantine/` that is still needed has an entry.
 //! * A repaired WAL entry is kept while the WAL still has the hole, so that a restart does not report it again.
-//! * An entry gets a new number when its block is quarantined. Otherwise a repair that compared the block's stored
+//! * A block gets a new entry in the step that takes it out of use. Otherwise a repair that compared the block's stored
 //!   digests, which predate the corruption, could close the entry.
 //! * A torn WAL tail is not damage.
+//!
+//! Lock order: shard ▸ ledger.
 
-use super::quarantine;
+use super::quarantine::{self, Quarantined};
+use crate::Result;
+use crate::block::{self, Problem};
 use crate::directory::Directory;
 use crate::note::Note;
 use crate::shard::ShardStore;
-use crate::{Result, block};
-use model::{Damage, ShardSet, TimeRange};
+use model::{Damage, Digest, ShardSet, TimeRange};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
 const FILE: &str = "damage";
-/// Maximum number of recorded damage locations. Beyond it, the unrepaired entries collapse into one for all shards and
-/// all time.
+/// Maximum number of entries without a quarantined file. Beyond it, the unrepaired ones collapse into one for all shards
+/// and all time.
 const ENTRIES_MAX: usize = 4096;
 /// Exclusive upper bound of entry numbers. A 64-bit damage id consists of an entry number and a 16-bit shard number.
 const NUMBERS_MAX: u64 = 1 << 48;
@@ -43,13 +48,17 @@ enum Shards {
 
 /// One damaged location. It is *open* until it is repaired for all of its shards.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Entry {
+pub(super) struct Entry {
     number: u64,
     shards: Shards,
     range: TimeRange,
     /// Deduplication key without spaces, such as `block/<shard>/<file>` or `log/<segment>/<from>-<to>`.
     source: String,
     what: String,
+    /// See [`Finding::digests`].
+    pub digests: Vec<(TimeRange, Digest)>,
+    /// Digest of the samples that this process last salvaged from the quarantined file.
+    pub salvaged: Digest,
 }
 
 /// All unrepaired damage, plus repaired holes that are still in the WAL.
@@ -68,11 +77,55 @@ pub(crate) struct Finding {
     pub range: TimeRange,
     pub source: String,
     pub what: String,
+    /// Time ranges of the shard, each with the digest that it has when the lost samples are back. Empty if unknown.
+    pub digests: Vec<(TimeRange, Digest)>,
+}
+
+impl Finding {
+    /// Returns damage that may affect any shard and time.
+    pub fn anywhere(source: String, what: String) -> Finding {
+        Finding { shard: None, range: TimeRange::ALL, source, what, digests: Vec::new() }
+    }
+
+    /// Returns the damage of a block file that is taken out of use because of `error`.
+    pub fn of_block(
+        shard: model::Shard,
+        file: &str,
+        error: &str,
+        digest: Option<(TimeRange, Digest)>,
+    ) -> Finding {
+        Finding {
+            shard: Some(shard),
+            range: block::Header::range_of_file_name(file).unwrap_or(TimeRange::ALL),
+            source: block_source(shard, file),
+            what: format!(
+                "{error}; the file stays in `quarantine/` until it is repaired, or restored from a backup"
+            ),
+            digests: digest.into_iter().collect(),
+        }
+    }
 }
 
 /// Returns the ledger key of a damaged block.
 pub(super) fn block_source(shard: model::Shard, file: &str) -> String {
     format!("block/{}/{file}", shard.0)
+}
+
+/// Returns the shard in a [`Damage::number`].
+pub(super) fn shard_of(number: u64) -> model::Shard {
+    model::Shard(number as u16)
+}
+
+/// Formats a time range and its digest for a state file.
+pub(super) fn render_digest((range, digest): &(TimeRange, Digest)) -> String {
+    format!("{} {} {:032x}", range.min, range.max, digest.0)
+}
+
+pub(super) fn parse_digest(text: &str) -> Option<(TimeRange, Digest)> {
+    let mut fields = text.splitn(3, ' ');
+    let range = TimeRange::new(fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
+    let digest = Digest(u128::from_str_radix(fields.next()?, 16).ok()?);
+    (range.min <= range.max).then_some((range, digest))
 }
 
 impl Shards {
@@ -120,6 +173,8 @@ impl Entry {
             range: (min <= max).then(|| TimeRange::new(min, max))?,
             source: field()?.to_owned(),
             what: field()?.to_owned(),
+            digests: Vec::new(),
+            salvaged: Digest::default(),
         })
     }
 }
@@ -127,9 +182,10 @@ impl Entry {
 impl Ledger {
     fn render(&self) -> String {
         let mut body = format!("next = {}\n", self.next);
-        for Entry { number, shards, range, source, what } in &self.entries {
+        for Entry { number, shards, range, source, what, digests, .. } in &self.entries {
             let shards = shards.render();
             body += &format!("{number} {shards} {} {} {source} {what}\n", range.min, range.max);
+            body.extend(digests.iter().map(|digest| format!("digest {}\n", render_digest(digest))));
         }
         body
     }
@@ -137,7 +193,13 @@ impl Ledger {
     fn parse(body: &str) -> Option<Ledger> {
         let (first, rest) = body.split_once('\n')?;
         let next = first.strip_prefix("next = ")?.parse().ok()?;
-        let entries: Vec<Entry> = rest.lines().map(Entry::parse).collect::<Option<_>>()?;
+        let mut entries: Vec<Entry> = Vec::new();
+        for line in rest.lines() {
+            match line.strip_prefix("digest ") {
+                Some(digest) => entries.last_mut()?.digests.push(parse_digest(digest)?),
+                None => entries.push(Entry::parse(line)?),
+            }
+        }
         // Numbers must be unique: of two entries with the same number, only one could be closed.
         let numbered = entries.is_sorted_by(|a, b| a.number < b.number)
             && entries.last().is_none_or(|last| last.number < next)
@@ -148,23 +210,22 @@ impl Ledger {
 
     /// Loads the ledger of `dir`. If the file is corrupt, all data is reported as possibly damaged.
     pub fn open(dir: &Directory) -> Result<Ledger> {
-        let parsed = match dir.read_note(FILE, Ledger::parse)? {
-            Note::Missing => Some(Ledger::default()),
-            note => note.valid(),
-        };
-        Ok(parsed.unwrap_or_else(|| {
-            let mut ledger = Ledger::default();
-            ledger.add(Finding {
-                shard: None,
-                range: TimeRange::ALL,
-                source: FILE.to_owned(),
-                what: format!(
-                    "{} (the list of known damage) is corrupt, so any data may be incomplete",
-                    dir.path.join(FILE).display()
-                ),
-            });
-            ledger
-        }))
+        let mut ledger = Ledger::default();
+        match dir.read_note(FILE, Ledger::parse)? {
+            Note::Valid(found) => ledger = found,
+            Note::Missing => {}
+            Note::Corrupt => {
+                let what = format!("{} (the list of known damage) is corrupt", dir.path.join(FILE).display());
+                ledger.add(Finding::anywhere(
+                    FILE.to_owned(),
+                    format!("{what}, so any data may be incomplete"),
+                ));
+                for (file, _) in quarantine::list(dir)? {
+                    ledger.add(Finding::of_block(file.shard, &file.name, &what, None));
+                }
+            }
+        }
+        Ok(ledger)
     }
 
     /// Writes the ledger if it has unsaved changes.
@@ -187,17 +248,14 @@ impl Ledger {
             return;
         }
         self.dirty = true;
-        if self.entries.len() >= ENTRIES_MAX {
+        let has_file = |entry: &Entry| quarantined(&entry.source).is_some();
+        let is_full = || self.entries.iter().filter(|entry| !has_file(entry)).count() >= ENTRIES_MAX;
+        if quarantined(&finding.source).is_none() && is_full() {
             // Collapse the entries into one for all shards and all time. Repair then compares all data with the peers.
-            self.entries.retain(|entry| !entry.is_open());
-            self.entries.truncate(ENTRIES_MAX / 2);
-            self.add(Finding {
-                shard: None,
-                range: TimeRange::ALL,
-                source: format!("many/{}", self.next),
-                what: format!("more than {ENTRIES_MAX} damaged locations; the latest: {}", finding.what),
-            });
-            return;
+            let mut room = 0..ENTRIES_MAX / 2;
+            self.entries.retain(|entry| has_file(entry) || !entry.is_open() && room.next().is_some());
+            let what = format!("more than {ENTRIES_MAX} damaged locations; the latest: {}", finding.what);
+            return self.add(Finding::anywhere(format!("many/{}", self.next), what));
         }
         let mut what: String = finding.what.chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
         while what.len() > WHAT_MAX {
@@ -211,13 +269,15 @@ impl Ledger {
             range: finding.range,
             source: finding.source,
             what,
+            digests: finding.digests,
+            salvaged: Digest::default(),
         });
         self.next += 1;
     }
 
     /// Adds one entry for all time of several shards, unless one with the same source exists.
     pub fn add_shards(&mut self, shards: ShardSet, source: &str, what: String) {
-        self.add(Finding { shard: None, range: TimeRange::ALL, source: source.to_owned(), what });
+        self.add(Finding::anywhere(source.to_owned(), what));
         if let Some(entry) = self.entries.iter_mut().find(|entry| entry.source == source) {
             entry.shards = Shards::Only(shards);
         }
@@ -272,81 +332,103 @@ impl Ledger {
         all
     }
 
-    /// Deletes quarantined files that have no entry, which a crash during repair can leave behind.
+    /// Returns the quarantined files of all entries. A file may be missing, or not moved yet.
+    fn files(&self) -> Vec<Quarantined> {
+        self.entries.iter().filter_map(|entry| quarantined(&entry.source)).collect()
+    }
+
+    /// Deletes the quarantined files that have no entry. A crash during repair can leave them behind, and so does an
+    /// administrator who removes the ledger to accept the loss.
     pub fn sweep_quarantine(&self, dir: &Directory) -> Result<()> {
-        let folder = dir.path.join(quarantine::FOLDER);
-        let wanted: Vec<String> = self.entries.iter().filter_map(|e| quarantined_name(&e.source)).collect();
-        for file in dir.list(&folder)? {
-            // If the damage records were themselves corrupt, keep all quarantined files: none is known to be repaired.
-            if !self.has_entry(FILE) && !wanted.contains(&file.name) {
-                dir.vfs.remove(&folder.join(&file.name))?;
-            }
+        let wanted = self.files();
+        for (file, _) in quarantine::list(dir)?.iter().filter(|(file, _)| !wanted.contains(file)) {
+            dir.vfs.remove(&file.path(dir))?;
         }
         Ok(())
     }
 
-    /// Marks the entry and shard encoded in `number` as repaired. Returns the name of the quarantined file if it can
-    /// now be deleted.
-    fn mark_repaired(&mut self, number: u64, shards: u32) -> Option<String> {
-        let (number, shard) = (number >> 16, model::Shard(number as u16));
-        let at = self.entries.iter().position(|entry| entry.number == number)?;
+    /// Returns the position of the entry that is open for the [`Damage::number`] `number`.
+    fn position(&self, number: u64) -> Option<usize> {
+        self.entries
+            .iter()
+            .position(|entry| entry.number == number >> 16 && entry.shards.contains(shard_of(number)))
+    }
+
+    /// Marks the entry and shard encoded in `number` as repaired. Returns the quarantined file if it can now be deleted.
+    fn mark_repaired(&mut self, number: u64, shards: u32) -> Option<Quarantined> {
+        let at = self.position(number)?;
         let entry = &mut self.entries[at];
-        if !entry.shards.contains(shard) {
-            return None;
-        }
-        let left =
-            (0..shards).map(|s| model::Shard(s as u16)).filter(|s| *s != shard && entry.shards.contains(*s));
+        let all = ShardSet::all(shards);
+        let left = all.iter().filter(|shard| *shard != shard_of(number) && entry.shards.contains(*shard));
         entry.shards = Shards::Only(left.collect());
         self.dirty = true;
-        if entry.is_open() {
-            return None;
-        }
-        let file = quarantined_name(&entry.source);
         // Keep the entry for WAL damage even after repair, because the corrupt range may remain in the WAL for some
         // time.
-        if file.is_some() || !entry.source.starts_with("log/") {
-            self.entries.remove(at);
+        if entry.is_open() || entry.source.starts_with("log/") {
+            return None;
         }
-        file
+        quarantined(&self.entries.remove(at).source)
     }
 }
 
-/// Returns the file name in quarantine if `source` is a block.
-fn quarantined_name(source: &str) -> Option<String> {
-    let (shard, file) = source.strip_prefix("block/")?.split_once('/')?;
-    Some(format!("{shard}.{file}"))
+/// Returns the file in quarantine if `source` is a block.
+fn quarantined(source: &str) -> Option<Quarantined> {
+    let (shard, name) = source.strip_prefix("block/")?.split_once('/')?;
+    Quarantined::parse(shard, name)
 }
 
-/// The ledger of an open engine, which also picks up the blocks that reads and scrubs find damaged.
+/// The ledger of an open engine, together with the pending damage of its blocks.
 pub(super) struct DamageLog {
     dir: Directory,
     shards: u32,
     ledger: Mutex<Ledger>,
-    /// Value of [`block::found_damaged`] at the last scan for damaged blocks.
-    scanned: AtomicU64,
+    /// Value of [`block::failed_reads`] at the last scan that found no block with a problem.
+    clean_at: AtomicU64,
 }
-
-type Damaged<'a> = (&'a ShardStore, Arc<block::Reader>);
 
 impl DamageLog {
     pub fn new(dir: &Directory, shards: u32, ledger: Ledger) -> DamageLog {
-        DamageLog { dir: dir.clone(), shards, ledger: Mutex::new(ledger), scanned: u64::MAX.into() }
+        DamageLog { dir: dir.clone(), shards, ledger: Mutex::new(ledger), clean_at: u64::MAX.into() }
     }
 
-    /// See [`model::Replica::damage`]. Records newly damaged blocks; maintenance quarantines them later. Every read
-    /// calls this, so it scans the shards only after new damage was found.
+    /// See [`model::Replica::damage`].
     pub fn list(&self, shards: &[ShardStore]) -> Vec<Damage> {
-        let found = block::found_damaged();
-        if self.scanned.load(SeqCst) != found {
-            self.record(&damaged_blocks(shards));
-            self.scanned.store(found, SeqCst);
-        }
-        self.ledger.lock().damages(self.shards)
+        // Pending damage becomes an entry, so reading them in that order cannot miss any.
+        let mut all = self.pending(shards);
+        all.extend(self.ledger.lock().damages(self.shards));
+        all
     }
 
-    /// Returns the description of each unrepaired entry.
-    pub fn descriptions(&self) -> Vec<String> {
-        self.ledger.lock().entries.iter().filter(|e| e.is_open()).map(|e| e.what.clone()).collect()
+    /// Returns the damage of the blocks that are still in use. Every read calls this, so it scans the shards only after
+    /// a read has failed.
+    fn pending(&self, shards: &[ShardStore]) -> Vec<Damage> {
+        let failed = block::failed_reads();
+        if self.clean_at.load(SeqCst) == failed {
+            return Vec::new();
+        }
+        let damage = |(shard, block, problem): (&ShardStore, Arc<block::Reader>, Problem)| Damage {
+            number: Damage::PENDING,
+            shard: shard.number,
+            range: block.meta().span,
+            what: match problem {
+                Problem::Unreadable(error) => {
+                    format!("{error}; the block is unchanged, and the read will be retried")
+                }
+                Problem::Corrupt(error) => error,
+            },
+        };
+        let pending: Vec<Damage> = failing_blocks(shards).into_iter().map(damage).collect();
+        if pending.is_empty() {
+            self.clean_at.store(failed, SeqCst);
+        }
+        pending
+    }
+
+    /// Returns the description of all pending damage, and of each unrepaired entry.
+    pub fn descriptions(&self, shards: &[ShardStore]) -> Vec<String> {
+        let mut all: Vec<String> = self.pending(shards).into_iter().map(|damage| damage.what).collect();
+        all.extend(self.ledger.lock().entries.iter().filter(|e| e.is_open()).map(|e| e.what.clone()));
+        all
     }
 
     /// See [`Ledger::warnings`].
@@ -354,18 +436,32 @@ impl DamageLog {
         self.ledger.lock().warnings(visible, asked)
     }
 
-    /// Adds damaged blocks to the ledger. If saving fails, they stay in memory and are saved later.
-    pub fn record(&self, damaged: &[Damaged<'_>]) {
-        damaged.iter().for_each(|(shard, block)| self.ledger.lock().add(finding(shard, block)));
-        // Saving always fails on a read-only engine.
-        let _ = self.save();
+    /// See [`Ledger::files`].
+    pub fn files(&self) -> Vec<Quarantined> {
+        self.ledger.lock().files()
     }
 
-    /// Gives a block's entry a new number, so that a repair started under the old number cannot close it.
-    pub fn renew(&self, shard: &ShardStore, block: &block::Reader) {
-        let (finding, mut ledger) = (finding(shard, block), self.ledger.lock());
+    /// Returns the open entry of a [`Damage::number`], and its quarantined file if it has one.
+    pub fn get(&self, number: u64) -> Option<(Entry, Option<Quarantined>)> {
+        let ledger = self.ledger.lock();
+        let entry = &ledger.entries[ledger.position(number)?];
+        Some((entry.clone(), quarantined(&entry.source)))
+    }
+
+    /// Adds the entry of a block under a new number, in place of any earlier one. For `salvaged`, see [`Entry`].
+    pub fn replace(&self, finding: Finding, salvaged: Digest) {
+        let mut ledger = self.ledger.lock();
         ledger.remove(&finding.source);
         ledger.add(finding);
+        ledger.entries.last_mut().expect("BUG: an entry was not added").salvaged = salvaged;
+    }
+
+    /// Sets [`Entry::salvaged`].
+    pub fn note_salvaged(&self, number: u64, salvaged: Digest) {
+        let mut ledger = self.ledger.lock();
+        if let Some(at) = ledger.position(number) {
+            ledger.entries[at].salvaged = salvaged;
+        }
     }
 
     pub fn save(&self) -> Result<()> {
@@ -383,13 +479,10 @@ impl DamageLog {
         let file = {
             let mut ledger = self.ledger.lock();
             let file = ledger.mark_repaired(number, self.shards);
-            // Force a rescan: a damaged block that was not quarantined yet must be reported again.
-            self.scanned.store(u64::MAX, SeqCst);
             ledger.save(&self.dir)?;
             file
         };
-        let folder = self.dir.path.join(quarantine::FOLDER);
-        file.map_or(Ok(()), |file| quarantine::remove(&self.dir, &folder.join(file)))
+        file.map_or(Ok(()), |file| quarantine::remove(&self.dir, &file.path(&self.dir)))
     }
 
     /// Treats the entries whose time range ends before the retention `cut_off` as repaired.
@@ -404,23 +497,16 @@ impl DamageLog {
     }
 }
 
-pub(super) fn damaged_blocks(shards: &[ShardStore]) -> Vec<Damaged<'_>> {
-    let mut damaged = Vec::new();
+/// Returns the blocks in use that have a problem.
+pub(super) fn failing_blocks(shards: &[ShardStore]) -> Vec<(&ShardStore, Arc<block::Reader>, Problem)> {
+    let mut failing = Vec::new();
     for shard in shards {
         let state = shard.state.lock();
-        damaged.extend(state.blocks.iter().filter(|b| b.damaged().is_some()).map(|b| (shard, b.clone())));
+        failing.extend(
+            state.blocks.iter().filter_map(|b| b.problem().map(|problem| (shard, b.clone(), problem))),
+        );
     }
-    damaged
-}
-
-/// The advice that ends the error message for a damaged block.
-pub(super) const BLOCK_ADVICE: &str = "missing from query results until repair fetches them from other replicas, or you restore the file from a backup and restart the server (to accept the loss, remove the file `damage`)";
-
-fn finding(shard: &ShardStore, block: &block::Reader) -> Finding {
-    let (meta, error) = (block.meta(), block.damaged().unwrap_or_default());
-    let what = format!("{error}; the block's unreadable samples are {BLOCK_ADVICE}");
-    let source = block_source(shard.number, &meta.file_name());
-    Finding { shard: Some(shard.number), range: meta.range, source, what }
+    failing
 }
 
 #[cfg(test)]
@@ -435,6 +521,7 @@ mod tests {
             range,
             source: source.to_owned(),
             what: "it is\ndamaged".to_owned(),
+            digests: Vec::new(),
         }
     }
 
@@ -455,7 +542,7 @@ mod tests {
         );
         assert_eq!(again.damages(4).len(), 5);
         // A repaired block's entry is removed. A repaired WAL entry stays while the WAL has the hole.
-        assert_eq!(again.mark_repaired(3, 4).as_deref(), Some("3.a.block"));
+        assert_eq!(again.mark_repaired(3, 4), Quarantined::parse("3", "a.block"));
         assert_eq!(again.mark_repaired(3, 4), None);
         for damage in again.damages(4) {
             again.mark_repaired(damage.number, 4);
@@ -479,6 +566,12 @@ mod tests {
         let ledger = Ledger::open(&dir).unwrap();
         assert_eq!(ledger.damages(8).len(), 8);
         assert_eq!(ledger.warnings(TimeRange::new(5, 5), None).len(), 1);
+
+        // A quarantined file gets its entry back.
+        let file = Quarantined::parse("3", "a.block").unwrap();
+        dir.vfs.create_dir_all(&dir.path.join(quarantine::FOLDER)).unwrap();
+        dir.vfs.open(&file.path(&dir), OpenMode::Create).unwrap();
+        assert_eq!(Ledger::open(&dir).unwrap().files(), [file]);
     }
 
     #[test]
@@ -501,14 +594,15 @@ mod tests {
     }
 
     #[test]
-    fn too_many_damages_become_one_of_everything() {
+    fn too_many_entries_collapse_except_those_of_quarantined_files() {
         let mut ledger = Ledger::default();
+        ledger.add(finding(Some(1), "block/1/a.block"));
         for i in 0..=ENTRIES_MAX {
-            ledger.add(finding(Some(1), &format!("block/1/{i}.block")));
+            ledger.add(finding(Some(1), &format!("log/1/{i}")));
         }
         assert_eq!(
             ledger.damages(2).iter().map(|d| (d.shard.0, d.range)).collect::<Vec<_>>(),
-            [(0, TimeRange::ALL), (1, TimeRange::ALL)]
+            [(1, TimeRange::new(-1_000, 999)), (0, TimeRange::ALL), (1, TimeRange::ALL)]
         );
     }
 
@@ -541,6 +635,7 @@ mod tests {
         let page_3 = "-1000-999-0-00000000000000000000000000000007.block";
         let mut block = finding(Some(3), &block_source(model::Shard(3), page_3));
         block.what = "the page fails its checksum".to_owned();
+        block.digests.push((TimeRange::new(-990, 985), Digest(0x5f0c)));
         ledger.add(block);
         let mut log = finding(None, "log/12/4096-8192");
         log.range = TimeRange::ALL;

@@ -46,7 +46,7 @@ impl Engine {
             self.delete_metadata(&new)?;
         }
         self.exemplars.delete(upto, &new)?;
-        let after = deletion_state.after(upto, &new, &self.shards, &self.blocks, &self.wal)?;
+        let after = deletion_state.after(upto, &new, self)?;
         after.write(&self.dir)?;
         *deletion_state = after;
         Ok(())
@@ -55,9 +55,7 @@ impl Engine {
     /// Returns the deletion state to write into a snapshot of the current blocks.
     pub(super) fn deletions_for_snapshot(&self) -> Result<DeletionState> {
         let deletion_state = self.deleted.read();
-        Ok(deletion_state
-            .after(deletion_state.applied(), &[], &self.shards, &self.blocks, &self.wal)?
-            .for_snapshot())
+        Ok(deletion_state.after(deletion_state.applied(), &[], self)?.for_snapshot())
     }
 
     /// Drops fully applied deletions from the `deletions` state file, because their selectors may contain sensitive
@@ -67,8 +65,7 @@ impl Engine {
             return Ok(());
         }
         let mut deletion_state = self.deleted.write();
-        let after =
-            deletion_state.after(deletion_state.applied(), &[], &self.shards, &self.blocks, &self.wal)?;
+        let after = deletion_state.after(deletion_state.applied(), &[], self)?;
         if after != *deletion_state {
             after.write(&self.dir)?;
             *deletion_state = after;

@@ -423,6 +423,26 @@ impl Engine {
         Ok(digest)
     }
 
+    /// Returns the digest that `range` would have if the shard's blocks were `blocks`.
+    pub(super) fn digest_with(
+        &self,
+        shard: &shard::ShardStore,
+        blocks: &[Arc<Reader>],
+        range: TimeRange,
+    ) -> crate::Result<Digest> {
+        let mut all = Vec::new();
+        let mut collector = self.collector(range, false, &mut all);
+        collector.head_yielding(&mut shard.state.lock(), |head| Ok(head.slots().collect()))?;
+        for block in blocks.iter().filter(|block| block.meta().span.overlaps(&range)) {
+            collector.block(block, |_| true)?;
+        }
+        let mut places = Cursors::default();
+        let mut samples = Samples::default();
+        all.iter()
+            .map(|series| Ok(series.digest(range, &mut places, &mut samples)?.unwrap_or_default()))
+            .sum()
+    }
+
     /// See [`model::Replica::series_digests`].
     pub(super) fn series_digests_of(
         &self,

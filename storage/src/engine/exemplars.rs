@@ -72,10 +72,14 @@ fn read(record: &[u8]) -> Option<(i64, Vec<Exemplar>)> {
     Some((varint::unzigzag(deleted), exemplar::decode(exemplars)?))
 }
 
+/// Returns the options of the exemplar log. Exemplars are best effort, so a bad sector must not prevent a start.
+fn log_options() -> log::Options {
+    log::Options { preallocate: false, skips_unreadable: true, ..log::Options::default() }
+}
+
 /// Opens or creates the exemplar log in `dir`.
 fn open(dir: &Directory, visit: &mut dyn FnMut(log::Record<'_>)) -> Result<Arc<Log>> {
-    let options = log::Options { preallocate: false, ..log::Options::default() };
-    Ok(Arc::new(Log::recover(dir.vfs.clone(), &dir.path.join(FOLDER), options, visit)?.0))
+    Ok(Arc::new(Log::recover(dir.vfs.clone(), &dir.path.join(FOLDER), log_options(), visit)?.0))
 }
 
 fn length(log: &Log) -> u64 {
@@ -114,7 +118,7 @@ impl Exemplars {
                 }
             };
             if is_read_only {
-                Log::read(dir.vfs.clone(), &folder, &mut visit)?;
+                Log::read(dir.vfs.clone(), &folder, log_options(), &mut visit)?;
             } else {
                 journal = Journal::Open(open(dir, &mut visit)?);
             }

@@ -22,7 +22,7 @@ use crate::wal::{self, RowsWriter};
 use crate::{Result, block};
 use disk::log::SegmentNumber;
 use model::{Labels, Lane, Samples, SeriesId, Shard, Share, TimeRange, Timestamp};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -54,11 +54,19 @@ pub(super) struct Maintenance {
     /// Wall-clock time of the WAL rotation for the last completed flush, or of startup. Used to estimate the age of the
     /// WAL.
     log_since: Timestamp,
+    /// By id, the uptime since which each unreadable block has failed every retry.
+    pub unreadable_since_ms: BTreeMap<u128, u64>,
 }
 
 impl Maintenance {
     pub fn new(generation: u32, now: Timestamp) -> Maintenance {
-        Maintenance { generation, pending: None, flushed: i64::MIN, log_since: now }
+        Maintenance {
+            generation,
+            pending: None,
+            flushed: i64::MIN,
+            log_since: now,
+            unreadable_since_ms: BTreeMap::new(),
+        }
     }
 
     /// Returns the number of a new WAL generation. Each generation logs series labels anew, so that older segments can
@@ -163,7 +171,7 @@ impl Engine {
         // Expire first to free space. A failed step does not stop the others.
         let expired = self.expire(&maintenance, &mut done).map(drop);
         let looked = self.check_free_space(&mut maintenance);
-        let quarantined = self.quarantine(&maintenance);
+        let quarantined = self.quarantine(&mut maintenance);
         let flushed = self.flush_due(&mut maintenance, &mut done);
         let listed = self.list_contents(None);
         let forgotten = self.forget_deletions();

@@ -46,6 +46,7 @@ mod recovery;
 mod removal;
 mod replica;
 mod retention;
+mod salvage;
 mod scrub;
 mod sealed;
 mod selection;
@@ -228,7 +229,7 @@ impl Engine {
             blocks_merged: count(&c.blocks_merged),
             merged_bytes: count(&c.merged_bytes),
             summary_days: self.summary_days(),
-            suspect: self.damage.descriptions(),
+            suspect: self.damage.descriptions(&self.shards),
             ..self.wal.stats()
         };
         for shard in &self.shards {

@@ -32,6 +32,8 @@ pub struct Options {
     pub block_window_ms: i64,
     /// Uptime without a new block before a shard is compacted. Backfills write to the same windows repeatedly.
     pub compaction_quiet_ms: u64,
+    /// Uptime for which a block must stay unreadable before it is quarantined, so that repair replaces it.
+    pub unreadable_grace_ms: u64,
     /// The node's memory budget. The engine counts its memory there, and derives the limits of its heads and its
     /// background work from it.
     pub ledger: Ledger,
@@ -86,6 +88,7 @@ impl Options {
             future_max_ms: 10 * 60_000,
             block_window_ms: 2 * 3_600_000,
             compaction_quiet_ms: 10 * 60_000,
+            unreadable_grace_ms: 5 * 60_000,
             ledger: Ledger::unlimited(),
             series_max: 10_000_000,
             head_bytes_max: 4 << 30,

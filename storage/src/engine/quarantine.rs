@@ -1,28 +1,55 @@
-//! Salvages the readable series of damaged blocks, and keeps their files until the damage is repaired.
+//! Takes blocks that are corrupt, or stay unreadable, out of use. Their files are kept in `quarantine/` until their
+//! samples are verified to be back.
 //!
 //! See [`super::damage`] for the order of the steps.
 
+use super::Engine;
 use super::blocks::Disposal;
+use super::damage::{self, Finding};
 use super::flush::Maintenance;
-use super::{Engine, damage};
+use crate::block::{self, Problem};
 use crate::directory::Directory;
+use crate::faults::{Mistake, planted};
 use crate::shard::{Change, ShardStore};
-use crate::{Error, Result, block};
-use disk::if_exists;
-use model::{Labels, Samples, TimeRange};
+use crate::{Error, Result};
+use disk::{OpenMode, if_exists};
+use model::{BLOCK_PAGE, BlockPage, Digest, Recovery, Replica, Shard, TimeRange};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 pub(super) const FOLDER: &str = "quarantine";
+/// Maximum number of files from which a peer gets the same page.
+const COPIES_MAX: usize = 8;
 
+/// A block file that belongs in quarantine.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Quarantined {
-    pub path: PathBuf,
+    pub shard: Shard,
+    /// The name that the file had as a block.
+    pub name: String,
     pub id: u128,
     pub range: TimeRange,
 }
 
+impl Quarantined {
+    /// Returns `None` if `shard` is not a number. A file whose name is not that of a block has the id 0 and covers all
+    /// time.
+    pub fn parse(shard: &str, name: &str) -> Option<Quarantined> {
+        Some(Quarantined {
+            shard: Shard(shard.parse().ok()?),
+            name: name.to_owned(),
+            id: block::Header::id_of_file_name(name).unwrap_or_default(),
+            range: block::Header::range_of_file_name(name).unwrap_or(TimeRange::ALL),
+        })
+    }
+
+    pub fn path(&self, dir: &Directory) -> PathBuf {
+        dir.path.join(FOLDER).join(format!("{}.{}", self.shard.0, self.name))
+    }
+}
+
 /// Durably moves a block file to quarantine. The damage may be that the file is missing.
-pub(super) fn add(dir: &Directory, shard: model::Shard, path: &Path) -> Result<()> {
+pub(super) fn add(dir: &Directory, shard: Shard, path: &Path) -> Result<()> {
     let folder = dir.path.join(FOLDER);
     dir.vfs.create_dir_all(&folder)?;
     let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -34,14 +61,13 @@ pub(super) fn add(dir: &Directory, shard: model::Shard, path: &Path) -> Result<(
     Ok(())
 }
 
-pub(super) fn list(dir: &Directory) -> Result<Vec<Quarantined>> {
-    let folder = dir.path.join(FOLDER);
+/// Returns the block files in the folder, each with its length.
+pub(super) fn list(dir: &Directory) -> Result<Vec<(Quarantined, u64)>> {
     let file = |entry: &disk::Entry| {
-        let (_shard, name) = entry.name.split_once('.')?;
-        let range = block::Header::range_of_file_name(name).unwrap_or(TimeRange::ALL);
-        Some(Quarantined { path: folder.join(&entry.name), id: block::Header::id_of_file_name(name)?, range })
+        let (shard, name) = entry.name.split_once('.')?;
+        Some((Quarantined::parse(shard, name)?, entry.len))
     };
-    Ok(dir.list(&folder)?.iter().filter_map(file).collect())
+    Ok(dir.list(&dir.path.join(FOLDER))?.iter().filter_map(file).collect())
 }
 
 /// Durably deletes a quarantined file, if it exists.
@@ -53,78 +79,136 @@ pub(super) fn remove(dir: &Directory, path: &Path) -> Result<()> {
 }
 
 impl Engine {
-    /// Replaces damaged blocks with copies of their readable series, and quarantines their files. Also drops the
-    /// records of damage to data that has expired.
-    pub(super) fn quarantine(&self, maintenance: &Maintenance) -> Result<()> {
-        self.damage.expire(self.retention.removable())?;
-        let damaged = damage::damaged_blocks(&self.shards);
-        if damaged.is_empty() {
-            return Ok(());
-        }
-        self.damage.record(&damaged);
-        // The record of the damage must be durable before any block is replaced.
-        self.damage.save()?;
-        for (shard, block) in damaged {
-            // Hold off series deletions until the recovered block has replaced the damaged one.
-            let _deleted = self.deleted.read();
-            let salvaged = self.salvage(shard, &block)?;
-            let change = Change {
-                remove: vec![block.clone()],
-                add: salvaged.iter().cloned().collect(),
-                differs: Some(block.meta().span),
-            };
-            match self.blocks.change(shard, change, Disposal::Quarantine(shard.number), |_| ()) {
-                Some(()) => self.damage.renew(shard, &block),
-                None => self.blocks.discard(&salvaged),
-            }
-        }
-        self.sweep(maintenance)
-    }
-
-    /// Writes a new block with the readable series of a damaged block. Returns `None` if there are none.
-    fn salvage(&self, shard: &ShardStore, damaged: &block::Reader) -> Result<Option<Arc<block::Reader>>> {
-        let meta = damaged.meta();
-        let mut builder = self.blocks.builder(shard.number, meta.range, meta.level)?;
-        damaged.clear_bad_pages();
-        // Match deletions against each series' labels, because the index may be corrupt.
-        let deletions: Vec<_> =
-            damaged.deletions().iter().map(|deletion| (deletion, deletion.rows())).collect();
-        let damaged = &damaged.with_deletions(Arc::default());
-        let (mut cursor, mut reading) = (damaged.cursor(), block::SampleCursor::default());
-        let (mut samples, mut last) = (Samples::default(), None::<Labels>);
-        for series in 0..damaged.series_count() {
-            let Some(labels) = intact(cursor.labels(series))? else { continue };
-            let Some(slices) = intact(reading.slices(damaged, series))? else { continue };
-            let id = self.key.id(labels.as_bytes());
-            // Drop series and samples that pass their checksums but are inconsistent.
-            let is_in_order = last.as_ref().is_none_or(|last| block::order(last, &labels).is_lt());
-            if !is_in_order || id.shard(self.options.shards) != shard.number {
-                continue;
-            }
-            for slice in slices {
-                samples.clear();
-                let is_sound = intact(reading.read(damaged, series, slice, &mut samples))?.is_some()
-                    && samples.timestamps.is_sorted_by(|a, b| a < b)
-                    && samples.histograms.is_sorted_by(|a, b| a.0 < b.0)
-                    && (samples.timestamps.iter().chain(samples.histograms.iter().map(|h| &h.0)))
-                        .all(|t| meta.range.intersection(slice).contains(*t));
-                for (_, ranges) in deletions.iter().filter(|(deletion, _)| deletion.concerns(&labels)) {
-                    ranges.iter().for_each(|range| samples.cut_out(0, 0, *range));
-                }
-                if is_sound {
-                    builder.add(id, &labels, &samples)?;
-                    last = Some(labels.clone());
+    /// Retries the unreadable blocks, and quarantines those that are corrupt or have been unreadable for too long. Also
+    /// drops the records of damage to data that has expired.
+    pub(super) fn quarantine(&self, maintenance: &mut Maintenance) -> Result<()> {
+        let mut outcome = self.damage.expire(self.retention.removable());
+        let now_ms = self.clock.running_ms();
+        let before = std::mem::take(&mut maintenance.unreadable_since_ms);
+        for (shard, block, _) in damage::failing_blocks(&self.shards) {
+            block.retry();
+            let Some(problem) = block.problem() else { continue };
+            let since_ms = before.get(&block.meta().id).copied().unwrap_or(now_ms);
+            maintenance.unreadable_since_ms.insert(block.meta().id, since_ms);
+            match problem {
+                Problem::Unreadable(_) if now_ms - since_ms < self.options.unreadable_grace_ms => {}
+                Problem::Unreadable(what) | Problem::Corrupt(what) => {
+                    outcome = outcome.and(self.replace_damaged(shard, block, &what));
                 }
             }
         }
-        (!builder.is_empty()).then(|| self.blocks.open(&builder.finish()?.path)).transpose()
+        outcome.and(self.sweep(maintenance))
     }
-}
 
-/// Turns corruption into `None`. Other errors, such as running out of files, must not drop data. Maintenance retries.
-fn intact<T>(read: Result<T>) -> Result<Option<T>> {
-    match read {
-        Err(Error::Corrupt { .. }) => Ok(None),
-        read => read.map(Some),
+    /// Replaces a block with a copy of its readable series, and records the damage.
+    fn replace_damaged(&self, shard: &ShardStore, block: Arc<block::Reader>, what: &str) -> Result<()> {
+        let meta = block.meta();
+        let (salvaged, writer) = self.salvage(&block, block.deletions())?;
+        // Hold off series deletions, so that each finds either the damaged block or its replacement.
+        let _deleted = self.deleted.read();
+        let add = writer.finish()?;
+        let mut after = shard.blocks();
+        after.retain(|other| !Arc::ptr_eq(other, &block));
+        after.extend_from_slice(&add);
+        let whole = meta.digest.map(|file| match self.digest_with(shard, &after, meta.span) {
+            Ok(rest) => rest + Digest(file.0.wrapping_sub(salvaged.digest.0)),
+            // Another block of that time is damaged too. The file's own digest is only harder to match.
+            Err(_) => file,
+        });
+        let finding =
+            Finding::of_block(shard.number, &meta.file_name(), what, whole.map(|whole| (meta.span, whole)));
+        let change = Change { remove: vec![block.clone()], add: add.clone(), differs: Some(meta.span) };
+        let record = |_: &mut _| self.damage.replace(finding, salvaged.digest);
+        if self.blocks.change(shard, change, Disposal::Quarantine(shard.number), record).is_none() {
+            self.blocks.discard(&add);
+        }
+        Ok(())
+    }
+
+    /// See [`Replica::recover`].
+    pub(super) fn recover_damage(&self, number: u64) -> Result<Recovery, model::Error> {
+        let Some((entry, file)) = self.damage.get(number) else { return Ok(Recovery::Lacks(Vec::new())) };
+        let shard = self.shard(damage::shard_of(number))?;
+        let is_back =
+            |(span, whole): &(TimeRange, Digest)| self.digest_of(shard, *span).is_ok_and(|now| now == *whole);
+        let recovery = match file {
+            _ if !entry.digests.is_empty() && entry.digests.iter().all(is_back) => Recovery::Complete,
+            Some(file) => self.salvage_again(number, &file, entry.salvaged)?,
+            None => Recovery::Lacks(Vec::new()),
+        };
+        if recovery == Recovery::Complete {
+            // The digests include rows that are only in memory.
+            Replica::commit(self)?;
+            self.damage.mark_repaired(number)?;
+        }
+        Ok(recovery)
+    }
+
+    /// Stores the readable samples of a quarantined file, unless they have the digest `stored`.
+    fn salvage_again(
+        &self,
+        number: u64,
+        file: &Quarantined,
+        stored: Digest,
+    ) -> Result<Recovery, model::Error> {
+        let shard = self.shard(file.shard)?;
+        let (applied, deletions) = {
+            let deleted = self.deleted.read();
+            (deleted.applied(), deleted.pending(file.id))
+        };
+        // A file that was missing may have come back. A block of its name that is in use has been copied from a peer.
+        let former = self.dir.blocks(file.shard).join(&file.name);
+        let is_in_use = shard.blocks().iter().any(|block| block.meta().path == former);
+        if !is_in_use && self.dir.vfs.exists(&former).map_err(Error::from)? {
+            self.damage.save()?;
+            add(&self.dir, file.shard, &former)?;
+        }
+        let opened = block::Reader::open_as(&self.blocks.files, &file.path(&self.dir));
+        if planted(Mistake::DropUnreadable) && opened.is_err() {
+            return Ok(Recovery::Complete);
+        }
+        let block = opened?;
+        let meta = block.meta();
+        if (meta.shard, meta.id) != (file.shard, file.id) {
+            // The file was overwritten with another block, so it says nothing about the lost one.
+            return Ok(Recovery::Lacks(Vec::new()));
+        }
+        let mut found = self.read_intact(&block, &deletions, |_, _, _| Ok(()))?;
+        if found.digest != stored && found.digest != Digest::default() {
+            let writer;
+            (found, writer) = self.salvage(&block, &deletions)?;
+            let deleted = self.deleted.read();
+            deleted.admit(applied)?;
+            let change = Change { add: writer.finish()?, differs: Some(meta.span), ..Change::default() };
+            self.blocks.change(shard, change, Disposal::Delete, |_| ());
+            self.damage.note_salvaged(number, found.digest);
+        }
+        if found.is_whole {
+            return Ok(Recovery::Complete);
+        }
+        let page = |at| BlockPage { shard: file.shard, range: meta.range, file_bytes: meta.bytes, at };
+        Ok(Recovery::Lacks(block.bad_pages()?.into_iter().map(page).collect()))
+    }
+
+    /// See [`Replica::read_page`].
+    pub(super) fn read_page_of_copies(&self, page: &BlockPage) -> Vec<Vec<u8>> {
+        let wanted = (page.shard, page.range, page.file_bytes);
+        let in_use = self.shard(page.shard).map(ShardStore::blocks).unwrap_or_default();
+        let in_use = in_use.iter().map(|block| block.meta());
+        let in_use = in_use
+            .filter(|meta| (meta.shard, meta.range, meta.bytes) == wanted)
+            .map(|meta| meta.path.clone());
+        let quarantined = list(&self.dir).unwrap_or_default().into_iter();
+        let quarantined = quarantined.filter(|(file, bytes)| (file.shard, file.range, *bytes) == wanted);
+        let read = |path: PathBuf| {
+            let mut bytes = vec![0; page.file_bytes.saturating_sub(page.at).min(BLOCK_PAGE) as usize];
+            let file = self.dir.vfs.open(&path, OpenMode::Read).ok()?;
+            file.read_exact_at(&mut bytes, page.at).ok()?.then_some(bytes)
+        };
+        in_use
+            .chain(quarantined.map(|(file, _)| file.path(&self.dir)))
+            .filter_map(read)
+            .take(COPIES_MAX)
+            .collect()
     }
 }

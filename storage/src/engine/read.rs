@@ -407,7 +407,7 @@ impl Engine {
                         && times_of(span).any(|times| times.overlaps(&range))
                 };
                 if !days.is_empty()
-                    && blocks.iter().filter(has_summaries).all(|block| block.damaged().is_none())
+                    && blocks.iter().filter(has_summaries).all(|block| block.problem().is_none())
                 {
                     for block in blocks.iter().filter(has_summaries) {
                         for (number, id, _) in

@@ -26,11 +26,10 @@ use crate::wal::{Health, Wal};
 use crate::{Error, Result, block};
 use disk::log::Log;
 use disk::{ReadOnlyVfs, Vfs};
-use model::{Clock, TimeRange};
+use model::Clock;
 use parking_lot::{Mutex, RwLock};
 use replay::{Replay, Setup};
 use spill::Spill;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 /// The mode in which a directory is opened, with its directory lock.
@@ -96,6 +95,8 @@ impl Engine {
         options.shards = identity.shards;
         options.wal.reach = true;
         let list = List::open(&dir)?;
+        // An administrator who removes the file manifest accepts the loss of whatever cannot be read.
+        options.wal.skips_unreadable = is_read_only || list.is_none();
         let mut ledger = Ledger::open(&dir)?;
         let mut unreadable = Vec::new();
         let mut blocks = Vec::new();
@@ -106,7 +107,13 @@ impl Engine {
         let files = block::Files::with_ledger(vfs.clone(), page_bytes, options.ledger.clone());
         for shard in 0..options.shards {
             let number = model::Shard(shard as u16);
-            blocks.push(open_blocks(&dir, &files, number, is_read_only, &mut ledger, &mut unreadable)?);
+            let (opened, failed) = open_blocks(&dir, &files, number, is_read_only, &mut ledger)?;
+            blocks.push(opened);
+            for (name, error) in failed {
+                let digest = list.as_ref().and_then(|list| list.digest_of(number, &name));
+                ledger.add(Finding::of_block(number, &name, &error.to_string(), digest));
+                unreadable.push((number, dir.blocks(number).join(name)));
+            }
             progress(Progress {
                 phase: "blocks",
                 done_bytes: u64::from(shard) + 1,
@@ -134,10 +141,10 @@ impl Engine {
             };
             match usage {
                 OpenFor::Serve(_) => Log::recover(vfs.clone(), &wal, options.wal.clone(), &mut visit),
-                OpenFor::Inspect(_) => Log::read(vfs.clone(), &wal, &mut visit),
+                OpenFor::Inspect(_) => Log::read(vfs.clone(), &wal, options.wal.clone(), &mut visit),
             }
         });
-        let (log, recovered) = outcome?;
+        let (log, recovered) = outcome.map_err(contents::explain_unreadable)?;
         progress(Progress { phase: "wal", done_bytes: total_bytes, total_bytes });
         let removable = Retention::removable_at_start(&dir, &options, now)?;
         let mut missing = match list.as_ref().filter(|_| replayed.is_listed) {
@@ -207,7 +214,7 @@ impl Engine {
         ledger.drop_repaired(&found.cloned().collect::<Vec<_>>());
         missing.into_iter().for_each(|finding| ledger.add(finding));
         for (source, what) in lost {
-            ledger.add(Finding { shard: None, range: TimeRange::ALL, source, what });
+            ledger.add(Finding::anywhere(source, what));
         }
         if !is_read_only {
             ledger.save(&dir)?;
@@ -240,7 +247,13 @@ impl Engine {
         let shards: Box<[ShardStore]> = shards.collect();
         let store = BlockStore::new(&dir, files, &clock, &options, &budget);
         if replayed.is_too_large {
-            let spill = Spill { setup: &setup, store: &store, shards: &shards, deleted: &deleted };
+            let spill = Spill {
+                setup: &setup,
+                options: &options.wal,
+                store: &store,
+                shards: &shards,
+                deleted: &deleted,
+            };
             spill.run(&replayed.weights, total_bytes, progress)?;
             for shard in &shards {
                 let mut state = shard.state.lock();
@@ -307,17 +320,21 @@ fn head_after(blocks: &[Arc<block::Reader>]) -> Head {
     head
 }
 
-/// Opens the blocks of one shard and deletes temporary files. Records corrupt blocks in `ledger`, and adds them to
-/// `unreadable` to be quarantined.
+/// The blocks that have opened, and the names of the other block files with their errors.
+type Opened = (Vec<Arc<block::Reader>>, Vec<(String, Error)>);
+
+/// Opens the blocks of one shard and deletes temporary files. A file that is corrupt, or that the disk cannot read, does
+/// not prevent the start.
 fn open_blocks(
     dir: &Directory,
     files: &Arc<block::Files>,
     shard: model::Shard,
     is_read_only: bool,
     ledger: &mut Ledger,
-    unreadable: &mut Vec<(model::Shard, PathBuf)>,
-) -> Result<Vec<Arc<block::Reader>>> {
-    let (mut blocks, folder) = (Vec::new(), dir.blocks(shard));
+) -> Result<Opened> {
+    let folder = dir.blocks(shard);
+    let mut blocks = Vec::new();
+    let mut failed = Vec::new();
     for entry in dir.list(&folder)? {
         let path = folder.join(&entry.name);
         if entry.name.ends_with(".tmp") {
@@ -334,20 +351,15 @@ fn open_blocks(
                     }
                     blocks.push(Arc::new(reader));
                 }
-                Err(e @ Error::Corrupt { .. }) => {
+                Err(Error::Disk(error)) if !error.is_device_error() => return Err(error.into()),
+                Err(error) => {
                     if let Some(found) = block::later_version(&*dir.vfs, &path) {
                         return Err(disk::Error::Version { path, found, known: block::FORMAT_VERSION }.into());
                     }
-                    // Only the file name can still provide the time range.
-                    let range = block::Header::range_of_file_name(&entry.name).unwrap_or(TimeRange::ALL);
-                    let what = format!("{e}; the block's samples are {}", damage::BLOCK_ADVICE);
-                    let source = damage::block_source(shard, &entry.name);
-                    ledger.add(Finding { shard: Some(shard), range, source, what });
-                    unreadable.push((shard, path));
+                    failed.push((entry.name, error));
                 }
-                Err(e) => return Err(e),
             }
         }
     }
-    Ok(blocks)
+    Ok((blocks, failed))
 }

@@ -3,9 +3,10 @@
 use super::Engine;
 use super::append::Origin;
 use super::read::Cursors;
+use crate::block;
 use model::{
-    Appended, Arrival, Batch, BatchSeries, Damage, Deletion, Digest, Error, Forgotten, HistogramRow, Labels,
-    Ledger, Matcher, Replica, Samples, SealedBlocks, SeriesId, Shard, Share, TimeRange,
+    Appended, Arrival, Batch, BatchSeries, BlockPage, Damage, Deletion, Digest, Error, Forgotten,
+    HistogramRow, Labels, Ledger, Matcher, Replica, Samples, SealedBlocks, SeriesId, Shard, Share, TimeRange,
 };
 use std::sync::Arc;
 
@@ -138,6 +139,19 @@ impl Replica for Engine {
 
     fn damage(&self) -> Vec<Damage> {
         self.damage.list(&self.shards)
+    }
+
+    fn recover(&self, number: u64) -> Result<model::Recovery, Error> {
+        self.recover_damage(number)
+    }
+
+    fn read_page(&self, page: &BlockPage) -> Vec<Vec<u8>> {
+        self.read_page_of_copies(page)
+    }
+
+    fn restore_page(&self, number: u64, page: &BlockPage, bytes: &[u8]) -> Result<bool, Error> {
+        let Some(file) = self.damage.get(number).and_then(|(_, file)| file) else { return Ok(false) };
+        Ok(block::Reader::open_as(&self.blocks.files, &file.path(&self.dir))?.restore_page(page.at, bytes)?)
     }
 
     fn is_at_series_limit(&self) -> bool {

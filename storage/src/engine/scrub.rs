@@ -6,7 +6,7 @@
 
 use super::Engine;
 use crate::directory::Directory;
-use crate::{Result, block};
+use crate::{Error, Result, block};
 use model::Timestamp;
 use std::sync::Arc;
 
@@ -128,9 +128,9 @@ impl Engine {
             let from = scrub.inside.filter(|inside| inside.0 == id).map_or(0, |inside| inside.1);
             let (read, whole) = match block.verify_some(from, left) {
                 Ok(outcome) => outcome,
-                // The block is damaged, was just deleted, or could not be opened. Continue with the next one.
-                Err(_) => {
-                    scrub.progress.damaged += u64::from(block.damaged().is_some());
+                // The block is corrupt, was just deleted, or cannot be read. Maintenance takes it from here.
+                Err(error) => {
+                    scrub.progress.damaged += u64::from(matches!(error, Error::Corrupt { .. }));
                     (0, true)
                 }
             };

@@ -113,7 +113,7 @@ impl SealedBlocks for Engine {
         let blocks = self.shard(shard)?.blocks();
         // Include expired blocks, so that the new replica can restore them if the retention is extended. Exclude blocks
         // with pending deletions, because their files still contain the deleted samples.
-        let whole = |block: &&Arc<block::Reader>| block.damaged().is_none() && block.deletions().is_empty();
+        let whole = |block: &&Arc<block::Reader>| block.problem().is_none() && block.deletions().is_empty();
         Ok(blocks.iter().filter(whole).map(|block| block.sealed()).collect())
     }
 
@@ -175,19 +175,13 @@ impl SealedBlocks for Engine {
         self.blocks.imports.forget(shard, id);
         let taken = part.take().filter(|part| !part.has_failed()).ok_or_else(not_begun)?;
         // An earlier copy of this block may still be scheduled for deletion under the same path.
-        self.blocks.keep(&self.dir.blocks(shard).join(taken.file_name()));
-        let finished =
-            taken.finish(&self.blocks.files, &self.dir.blocks(shard), self.key, self.options.shards);
-        let meta = match finished {
-            Ok(meta) => meta,
-            Err(e) => {
-                // It is unknown which part of the file is bad, so the import must start over.
-                let _ = taken.discard(&*self.dir.vfs);
-                return Err(e.into());
-            }
-        };
-        let block = self.blocks.open(&meta.path)?;
-        let change = Change { differs: Some(meta.span), add: vec![block], ..Change::default() };
+        let folder = self.dir.blocks(shard);
+        let path = folder.join(taken.file_name());
+        self.blocks.keep(&path);
+        let finish = || taken.finish(&self.blocks.files, &folder, self.key, self.options.shards);
+        // It is unknown which part of the file is bad, so the import must start over.
+        let block = self.blocks.adopt(&path, finish).inspect_err(|_| _ = taken.discard(&*self.dir.vfs))?;
+        let change = Change { differs: Some(block.meta().span), add: vec![block], ..Change::default() };
         self.blocks.change(self.shard(shard)?, change, Disposal::Delete, |_| ());
         Ok(())
     }

@@ -56,7 +56,8 @@ impl<'a> BlockWriter<'a> {
         let full = self.full.into_iter().map(|block| (block, true));
         let mut blocks = Vec::new();
         for (staged, is_full) in full.chain(last.map(|block| (block, false))) {
-            let opened = staged.publish().and_then(|meta| self.store.open(&meta.path));
+            let path = staged.path().to_owned();
+            let opened = self.store.adopt(&path, || staged.publish());
             let block = opened.inspect_err(|_| self.store.discard(&blocks))?;
             if is_full {
                 self.store.full.lock().insert(block.meta().id);

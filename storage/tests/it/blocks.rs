@@ -3,7 +3,7 @@
 use crate::world::*;
 use disk::fault::{Fault, Operation, Rule};
 use disk::{CrashVfs, FaultVfs, OpenMode, RealVfs, Vfs};
-use model::{Error, Labels, Replica, Samples, Selection, SeriesSet, Shard, Source, TimeRange};
+use model::{Error, Labels, Recovery, Replica, Samples, Selection, SeriesSet, Shard, Source, TimeRange};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -51,7 +51,7 @@ fn select(engine: &Engine, range: TimeRange) -> Result<Box<dyn SeriesSet>, Error
 fn refused(set: Result<Box<dyn SeriesSet>, Error>, whole: &BTreeMap<Labels, Plain>) -> usize {
     let set = match set {
         Ok(set) => set,
-        Err(Error::Corrupt { .. }) => return SERIES as usize,
+        Err(Error::Corrupt { .. } | Error::Io { .. }) => return SERIES as usize,
         Err(e) => panic!("{e}"),
     };
     let (mut refused, mut samples) = (0, Samples::default());
@@ -61,7 +61,7 @@ fn refused(set: Result<Box<dyn SeriesSet>, Error>, whole: &BTreeMap<Labels, Plai
                 let before = &whole[&set.labels(i)].floats;
                 assert!(plain(&samples).floats.iter().all(|row| before.contains(row)), "other samples");
             }
-            Err(Error::Corrupt { .. }) => refused += 1,
+            Err(Error::Corrupt { .. } | Error::Io { .. }) => refused += 1,
             Err(e) => panic!("{e}"),
         }
     }
@@ -94,15 +94,142 @@ fn a_bit_that_flips_on_the_disk_after_it_was_read_never_gives_another_number() {
     is_set_aside(&engine, &meta, &whole);
 }
 
-#[test]
-fn a_sector_that_cannot_be_read_is_damage_like_any_other() {
+fn quarantined(world: &World) -> usize {
+    world.vfs.list(Path::new("/data/quarantine")).unwrap_or_default().len()
+}
+
+/// Returns a disk, and an engine on it that quarantines unreadable blocks after `grace_ms`.
+fn on_faulty_disk(grace_ms: u64) -> (FaultVfs<CrashVfs>, World, Arc<Engine>) {
     let vfs = FaultVfs::new(CrashVfs::new());
-    let (_world, engine) = filled(World::on(Arc::new(vfs.clone())));
-    let (whole, meta) = (read_all(&engine), first(&engine));
-    let name = meta.path.file_name().unwrap().to_str().unwrap();
-    let at = meta.bytes / 2;
-    vfs.add(Rule::new(Operation::Read, Fault::Eio).path(name).bytes(at..at + 512));
+    let mut world = World::on(Arc::new(vfs.clone()));
+    world.options.unreadable_grace_ms = grace_ms;
+    let (world, engine) = filled(world);
+    (vfs, world, engine)
+}
+
+fn bad_sector(meta: &Meta, at: u64) -> Rule {
+    Rule::new(Operation::Read, Fault::Eio).path(&meta.file_name()).bytes(at..at + 512)
+}
+
+#[test]
+fn a_passing_read_error_changes_no_file() {
+    let (vfs, world, engine) = on_faulty_disk(u64::MAX);
+    let whole = read_all(&engine);
+    let blocks = engine.blocks();
+    vfs.add(Rule::new(Operation::Read, Fault::Eio).path(".block"));
+    assert!(refused(select(&engine, TimeRange::ALL), &whole) > 0);
+    engine.scrub_step(u64::MAX).unwrap();
+    engine.maintain().unwrap();
+    assert_eq!(Vec::from_iter(engine.damage().iter().map(model::Damage::is_pending)), [true, true]);
+    vfs.clear();
+    engine.maintain().unwrap();
+    assert_eq!((engine.damage(), engine.blocks(), quarantined(&world)), (vec![], blocks, 0));
+    assert_eq!(read_all(&engine), whole);
+}
+
+#[test]
+fn one_bad_read_is_not_damage() {
+    let (vfs, _world, engine) = on_faulty_disk(0);
+    let whole = read_all(&engine);
+    for nth in 1..=8 {
+        vfs.clear();
+        vfs.add(Rule::new(Operation::Read, Fault::Flip).path(".block").nth(nth));
+        assert_eq!((read_all(&engine) == whole, engine.damage()), (true, vec![]), "read {nth}");
+    }
+}
+
+#[test]
+fn a_sector_that_stays_unreadable_is_set_aside() {
+    let (vfs, _world, engine) = on_faulty_disk(0);
+    let whole = read_all(&engine);
+    let meta = first(&engine);
+    vfs.add(bad_sector(&meta, meta.bytes / 2));
     is_set_aside(&engine, &meta, &whole);
+}
+
+#[test]
+fn a_quarantined_file_is_kept_until_it_can_be_read_again() {
+    let (vfs, world, engine) = on_faulty_disk(0);
+    let whole = read_all(&engine);
+    drop(engine);
+    vfs.add(Rule::new(Operation::Read, Fault::Eio).path(".block"));
+    drop(world.open());
+    let engine = world.open();
+    let damage = engine.damage();
+    assert!(damage.iter().all(|damage| engine.recover(damage.number).is_err()));
+    assert_eq!((engine.damage().len(), quarantined(&world)), (2, 2));
+    vfs.clear();
+    assert!(damage.iter().all(|damage| engine.recover(damage.number).unwrap() == Recovery::Complete));
+    drop(engine);
+    let engine = world.open();
+    assert_eq!((engine.damage(), quarantined(&world)), (vec![], 0));
+    assert_eq!(read_all(&engine), whole);
+}
+
+#[test]
+fn a_bad_page_is_restored_from_another_damaged_copy() {
+    let copies = [1, 2].map(|page| {
+        let (vfs, world, engine) = on_faulty_disk(0);
+        let whole = read_all(&engine);
+        vfs.inner().flip_bit(&first(&engine).path, page * model::BLOCK_PAGE + 9, 1).unwrap();
+        engine.scrub_step(u64::MAX).unwrap();
+        engine.maintain().unwrap();
+        (world, engine, whole)
+    });
+    let [(world, engine, whole), (_, peer, _)] = &copies;
+    let number = engine.damage()[0].number;
+    let Recovery::Lacks(pages) = engine.recover(number).unwrap() else { panic!("a page is bad") };
+    let [page] = &pages[..] else { panic!("{pages:?}") };
+    assert!(!engine.restore_page(number, page, &engine.read_page(page)[0]).unwrap());
+    assert!(engine.restore_page(number, page, &peer.read_page(page)[0]).unwrap());
+    assert_eq!(engine.recover(number).unwrap(), Recovery::Complete);
+    assert_eq!((&read_all(engine), quarantined(world)), (whole, 0));
+}
+
+#[test]
+fn damage_closes_when_its_digest_is_back_and_not_before() {
+    for is_running in [true, false] {
+        let (vfs, world, mut engine) = on_faulty_disk(0);
+        vfs.remove(&first(&engine).path).unwrap();
+        if !is_running {
+            drop(engine);
+            engine = world.open();
+        }
+        engine.scrub_step(u64::MAX).unwrap();
+        engine.maintain().unwrap();
+        let number = engine.damage()[0].number;
+        write(&engine, &labels("m", 0), &[(0, 0.0)]);
+        assert!(!matches!(engine.recover(number), Ok(Recovery::Complete)));
+        fill(&engine);
+        assert_eq!((engine.recover(number).unwrap(), engine.damage()), (Recovery::Complete, vec![]));
+    }
+}
+
+#[test]
+fn a_flush_that_cannot_read_its_block_leaves_no_file() {
+    let (vfs, world, engine) = on_faulty_disk(0);
+    let count = || world.vfs.list(first(&engine).path.parent().unwrap()).unwrap().len();
+    write(&engine, &labels("late", 0), &[(2 * WINDOW, 1.0)]);
+    vfs.add(Rule::new(Operation::Read, Fault::Eio).path("/2000-"));
+    engine.flush_all().unwrap_err();
+    vfs.clear();
+    engine.flush_all().unwrap();
+    engine.maintain().unwrap();
+    assert_eq!((count(), engine.blocks().len()), (3, 3));
+}
+
+#[test]
+fn an_unreadable_log_prevents_the_start_and_stays_whole() {
+    let (vfs, world, engine) = on_faulty_disk(0);
+    write(&engine, &labels("late", 0), &[(2 * WINDOW, 1.0)]);
+    engine.commit().unwrap();
+    let whole = read_all(&engine);
+    drop(engine);
+    vfs.add(Rule::new(Operation::Read, Fault::Eio).path(".log"));
+    let error = world.try_open().err().expect("it is refused").to_string();
+    assert!(error.contains("remove the file `contents`"), "{error}");
+    vfs.clear();
+    assert_eq!(read_all(&world.open()), whole);
 }
 
 #[test]

@@ -333,10 +333,7 @@ fn an_answer_warns_of_a_block_that_does_not_open_where_their_times_overlap() {
         let told = warnings(&engine, range);
         assert_eq!(told.len(), warned, "{range:?}: {told:?}");
         let name = block.path.file_name().unwrap().to_str().unwrap();
-        assert!(
-            told.iter().all(|w| w.contains(name) && w.contains("restore the file from a backup")),
-            "{told:?}"
-        );
+        assert!(told.iter().all(|w| w.contains(name) && w.contains("from a backup")), "{told:?}");
     }
 }
 

@@ -129,6 +129,8 @@ impl Store {
             segment_bytes: self.options.segment_bytes,
             preallocate: false,
             reach: false,
+            // Repair delivers the rows of a hint that is lost.
+            skips_unreadable: true,
             pending_bytes_max: (self.options.segment_bytes as usize).saturating_mul(2),
         };
         let mut newest = BTreeMap::new();

@@ -387,7 +387,10 @@ fn the_example_of_the_page_is_what_is_written() {
     let written: Vec<u8> = hex.map(|byte| u8::from_str_radix(byte, 16).unwrap()).collect();
     let mut found = Vec::new();
     let dir = std::path::Path::new("/data/cluster/hints/00000000000000000000000000000002");
-    disk::log::Log::read(Arc::new(vfs), dir, &mut |record| found.push(record.payload.to_vec())).unwrap();
+    disk::log::Log::read(Arc::new(vfs), dir, Default::default(), &mut |record| {
+        found.push(record.payload.to_vec())
+    })
+    .unwrap();
     assert_eq!(found, [written]);
 }
 

@@ -7,11 +7,9 @@
 //! Invariant: a block that is not in this file contains no samples that an applied deletion removed.
 
 use crate::directory::Directory;
-use crate::engine::blocks::BlockStore;
+use crate::engine::Engine;
 use crate::faults::{Mistake, planted};
 use crate::note::Note;
-use crate::shard::ShardStore;
-use crate::wal::Wal;
 use crate::{Result, block};
 use disk::log::SegmentNumber;
 use model::{Deletion, Error};
@@ -139,28 +137,22 @@ impl DeletionState {
     }
 
     /// Returns the state after the deletions `new`, based on the current blocks and WAL segments.
-    pub fn after(
-        &self,
-        applied: i64,
-        new: &[Arc<Deletion>],
-        shards: &[ShardStore],
-        store: &BlockStore,
-        wal: &Wal,
-    ) -> Result<DeletionState> {
+    pub fn after(&self, applied: i64, new: &[Arc<Deletion>], engine: &Engine) -> Result<DeletionState> {
         let mut blocks = BTreeMap::new();
-        for shard in shards {
+        for shard in &engine.shards {
             let state = shard.state.lock();
             let unclean = state.blocks.iter().filter_map(|block| Some((block, block.deletions().first()?)));
             blocks.extend(unclean.map(|(block, first)| (block.meta().id, first.number - 1)));
         }
-        // Obsolete files are loaded again after a crash and quarantined files may be put back, so they need entries
+        // Obsolete files are loaded again after a crash and quarantined files are read again, so they need entries
         // too. A block goes from live to obsolete to quarantined, so listing them in that order cannot miss one.
-        for id in store.unlisted_ids()? {
+        let obsolete = engine.blocks.obsolete_ids();
+        for id in obsolete.into_iter().chain(engine.damage.files().iter().map(|file| file.id)) {
             let free = self.blocks.get(&id).copied().unwrap_or(self.applied);
             let known = blocks.entry(id).or_insert(free);
             *known = free.min(*known);
         }
-        let segments = wal.log().segments();
+        let segments = engine.wal.log().segments();
         let mut logged = self.logged.clone();
         if let (Some(first), Some(last)) = (segments.first(), segments.last()) {
             logged.extend(new.iter().map(|deletion| (deletion.number, last.segment)));

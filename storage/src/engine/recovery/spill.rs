@@ -24,6 +24,7 @@ const CHECK_BYTES: usize = 1 << 20;
 
 pub(super) struct Spill<'a> {
     pub setup: &'a Setup,
+    pub options: &'a disk::log::Options,
     pub store: &'a BlockStore,
     pub shards: &'a [ShardStore],
     pub deleted: &'a DeletionState,
@@ -56,7 +57,7 @@ impl Spill<'_> {
             let heads = self.shards.iter().map(|_| Head::default()).collect();
             let (mut written, mut unchecked) = (Ok(()), 0);
             let (read, mut replayed) = Replay::run(Some(1), &setup, heads, self.deleted.logged(), |replay| {
-                Log::read(dir.vfs.clone(), &dir.wal(), &mut |record| {
+                Log::read(dir.vfs.clone(), &dir.wal(), self.options.clone(), &mut |record| {
                     done_bytes += record.payload.len() as u64;
                     let shard = wal::shard_of(record.payload).map(|shard| usize::from(shard.0));
                     if written.is_err() || shard.is_some_and(|shard| !group.contains(&shard)) {
