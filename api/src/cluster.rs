@@ -94,6 +94,9 @@ pub struct ClusterStatus {
     /// Damaged ranges on the responding node.
     #[serde(default)]
     pub damage: Vec<Damage>,
+    /// The times in which acknowledged samples may be gone for good.
+    #[serde(default)]
+    pub gaps: Vec<crate::Gap>,
     #[serde(default)]
     pub backups: crate::Backups,
 }

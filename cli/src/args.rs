@@ -164,6 +164,8 @@ pub enum ClusterCommand {
         #[command(flatten)]
         options: JobOptions,
     },
+    /// List the times in which damaged disks may have lost samples, and give those samples up.
+    AcceptGaps(crate::gaps::AcceptGaps),
     /// Continue without nodes whose disks are gone for good, although shards have lost their majority.
     AcceptLoss(crate::loss::AcceptLoss),
     /// Redistribute copies according to the nodes' failure domains and capacities.

@@ -23,6 +23,7 @@ pub fn run(command: ClusterCommand) -> anyhow::Result<()> {
             let request = OperationRequest { old: Some(old), new: Some(new), lost, ..Default::default() };
             operation::run("replace", request, &options)
         }
+        ClusterCommand::AcceptGaps(args) => crate::gaps::run(&args),
         ClusterCommand::AcceptLoss(args) => crate::loss::run(&args),
         ClusterCommand::Rebalance { options } => {
             operation::run("rebalance", OperationRequest::default(), &options)
@@ -137,6 +138,9 @@ pub fn healing(cluster: &ClusterStatus) -> Vec<(&'static str, String)> {
     let shards: BTreeSet<u16> = cluster.damage.iter().map(|damage| damage.shard).collect();
     let damage = match shards.len() as u64 {
         0 => "none".to_string(),
+        count if !cluster.gaps.is_empty() => {
+            format!("in {}", table::counted(count, "shard of this node", "shards of this node"))
+        }
         count => format!(
             "in {}; reads use other copies until it is repaired",
             table::counted(count, "shard of this node", "shards of this node")

@@ -9,6 +9,7 @@ mod cluster;
 mod csv;
 mod deletion;
 mod events;
+mod gaps;
 mod http;
 pub mod import;
 mod jobs;

@@ -46,7 +46,9 @@ pub fn run(AcceptLoss { nodes, dry_run, yes, remote }: &AcceptLoss) -> anyhow::R
             return Ok(());
         }
         nodes = planned.nodes.iter().map(|node| node.id.clone()).collect();
-        if remote.output == Output::Json || !confirm()? {
+        if remote.output == Output::Json
+            || !confirm("These nodes can never return. Make sure that their machines are off")?
+        {
             let nodes = nodes.join(" ");
             bail!(
                 "nothing was changed; to give these nodes up, run `sarsen cluster accept-loss {nodes} --yes`"
@@ -94,10 +96,10 @@ fn restore_command(request: &api::RestoreBackup) -> String {
 }
 
 /// Asks for confirmation. Returns `false` without a terminal.
-fn confirm() -> io::Result<bool> {
+pub fn confirm(warning: &str) -> io::Result<bool> {
     let mut answer = String::new();
     if io::stdin().is_terminal() {
-        eprint!("\nThese nodes can never return. Make sure that their machines are off, and type `yes`: ");
+        eprint!("\n{warning}, and type `yes`: ");
         io::stdin().read_line(&mut answer)?;
     }
     Ok(answer.trim() == "yes")
@@ -146,6 +148,6 @@ fn describe(loss: &api::Loss, names: &BTreeMap<String, String>) -> String {
 }
 
 /// Formats a time, rounded down to a second.
-fn second(ms: i64) -> String {
+pub fn second(ms: i64) -> String {
     print_rfc3339(ms.saturating_sub(ms.rem_euclid(1000)))
 }

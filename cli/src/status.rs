@@ -80,8 +80,9 @@ pub fn run(remote: &Remote) -> anyhow::Result<()> {
     rows.extend(node.suggestion.map(|text| ("suggestion", text)));
     let mut rows: Vec<Vec<String>> =
         rows.into_iter().map(|(key, value)| vec![key.to_string(), value]).collect();
-    // Skip the damage condition: each damaged location already has its own row.
-    let conditions = node.conditions.into_iter().filter(|found| found.condition != "damage");
+    // Each damaged location already has its own row, and the summary describes the gaps.
+    let conditions =
+        node.conditions.into_iter().filter(|found| !["damage", "gap"].contains(&found.condition.as_str()));
     rows.extend(conditions.map(|found| vec![found.condition, found.text]));
     Ok(table::print(&["NODE", &remote.url], &rows)?)
 }

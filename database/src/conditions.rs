@@ -36,6 +36,8 @@ conditions! {
     RetentionShortened = "retention_shortened",
     /// Samples on this node's disk are damaged or missing.
     Damage = "damage",
+    /// Acknowledged samples may be gone for good.
+    Gap = "gap",
     /// The node rejects new series.
     SeriesLimit = "series_limit",
     /// Background work panicked recently.
@@ -77,7 +79,7 @@ pub(crate) fn damage(found: &[model::Damage]) -> Option<String> {
         1 => String::new(),
         count => format!("; and {} more, which `sarsen status` lists", count - 1),
     };
-    Some(format!("samples on this node's disk are damaged or missing: {first}{more}"))
+    Some(format!("samples on this node's disk are damaged, unreadable or missing: {first}{more}"))
 }
 
 /// Warns if some nodes require no credentials although others do. Clients without credentials can read the warning, so

@@ -99,6 +99,7 @@ impl Database {
             (Condition::ReadOnly, self.env.engine.read_only()),
             (Condition::RetentionShortened, self.retention.condition()),
             (Condition::Damage, conditions::damage(&self.env.engine.damage())),
+            (Condition::Gap, cluster_core::safety::gaps(&self.env.cluster.view())),
             (Condition::SeriesLimit, self.writes.series.condition()),
             (Condition::WorkRestarted, self.env.resources.supervisor.message()),
             (Condition::BackupOverdue, self.cluster.overdue_backup()),

@@ -52,7 +52,7 @@ groups:
         annotations:
           summary: "The node refuses writes. Usually its disk is full: free space or shorten the retention."
       - alert: SarsenCondition
-        expr: 'sarsen_condition{condition!~"read_only|damage|retention_shortened|backup_overdue|alerts_undelivered|rules_failing|backup_failing"} > 0'
+        expr: 'sarsen_condition{condition!~"read_only|damage|gap|retention_shortened|backup_overdue|alerts_undelivered|rules_failing|backup_failing"} > 0'
         for: 5m
         labels:
           severity: warning
@@ -65,6 +65,13 @@ groups:
           severity: critical
         annotations:
           summary: "Damaged samples could not be fetched from other copies. Check the disk."
+      - alert: SarsenGap
+        expr: 'sarsen_condition{condition="gap"} > 0'
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Acknowledged samples may be lost. `sarsen cluster accept-gaps --dry-run` lists the shards and times."
       - alert: SarsenDiskFilling
         expr: 'sarsen_node_disk_free_bytes / sarsen_node_disk_bytes < 0.1'
         for: 30m

@@ -35,6 +35,9 @@ pub struct Details {
     /// `None` until backups are first used.
     #[prost(message, optional, tag = "15")]
     pub backups: Option<crate::backups::Backups>,
+    /// `None` until the first gap. Needs [`crate::state::GAPS`].
+    #[prost(message, optional, tag = "16")]
+    pub gaps: Option<crate::gaps::Gaps>,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]

@@ -47,6 +47,8 @@ mistakes! {
     SkipRecentWindows,
     /// Damage is marked as repaired before all data has been fetched again.
     MendAtOnce,
+    /// Damage is marked as repaired once the other replicas have given what they have, although they are damaged too.
+    MendBestEffort,
     /// A joining node accepts every snapshot, even if it is older than the node's current state.
     ViewGoesBack,
     /// The placement can be replaced outright although the cluster has data.

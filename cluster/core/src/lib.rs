@@ -5,6 +5,7 @@ pub mod backups;
 pub mod details;
 pub mod expiry;
 pub mod faults;
+pub mod gaps;
 pub mod jobs;
 pub mod loss;
 pub mod machine;

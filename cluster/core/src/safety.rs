@@ -18,7 +18,7 @@ pub enum Safety {
     AsConfigured,
     /// The cluster has one node, and a replication factor above one. Reads and writes work, but no second copy exists.
     OneNode,
-    /// Some replicas are missing, damaged or do not take every write. Reads and writes work.
+    /// Some replicas are missing, damaged or do not take every write, or there is a [gap](crate::gaps). Reads and writes work.
     Degraded,
     /// Reads work, but writes to some shards are rejected because too many nodes are read-only.
     ReadOnly,
@@ -171,7 +171,8 @@ pub fn explain(view: &View, id: NodeId) -> Option<String> {
             format!("takes no writes; `sarsen status --url http://{}` says why", peer.http_address)
         }
         (_, Some(Problem::Damaged)) => {
-            "has damaged samples on its disk, which are repaired from other copies if there are any".to_owned()
+            "has damaged or unreadable samples, which are read again, and repaired from other copies if there are any"
+                .to_owned()
         }
         (_, Some(problem)) => problem.predicates().0.to_owned(),
         (_, None) if open_nodes(view).contains(&id) => {
@@ -291,9 +292,21 @@ fn describe(view: &View, is: impl Fn(Problem) -> bool) -> Option<String> {
 /// Returns the safety level, and a message that describes the situation and how to improve it.
 pub fn assess(view: &View) -> (Safety, String) {
     let copies = copies(view);
-    outage(view, &copies)
-        .or_else(|| degradation(view, &copies).map(|text| (Safety::Degraded, text)))
-        .unwrap_or_else(|| tolerance(view, &copies))
+    let problem = outage(view, &copies).or_else(|| Some((Safety::Degraded, degradation(view, &copies)?)));
+    match (gaps(view), problem) {
+        (None, problem) => problem.unwrap_or_else(|| tolerance(view, &copies)),
+        (Some(gaps), None) => (Safety::Degraded, gaps),
+        (Some(gaps), Some((safety, text))) => (safety, format!("{gaps}. Apart from that, {text}")),
+    }
+}
+
+/// Describes the open gaps, if there are any.
+pub fn gaps(view: &View) -> Option<String> {
+    Some(format!(
+        "acknowledged samples may be lost: damaged disks have left a gap {}, and queries of that time get a warning. \
+         Repair the disks or restore a backup; `sarsen cluster accept-gaps` lists the gaps, and can give them up",
+        crate::gaps::describe(view.open_gaps())?
+    ))
 }
 
 /// Describes the requests that fail now, if any.

@@ -72,7 +72,7 @@ pub struct Peer {
     pub unreachable_from: Vec<NodeId>,
     /// Whether the node rejects writes because its disk is nearly full or has failed.
     pub is_read_only: bool,
-    /// Whether the node has damaged or missing samples that have not yet been repaired from other replicas.
+    /// Whether the node has damaged or unreadable samples, apart from those in [gaps](crate::gaps).
     pub is_damaged: bool,
     /// Whether the node's HTTP API serves clients without credentials, if known.
     pub is_open: Option<bool>,

@@ -61,6 +61,27 @@ impl Shared {
         let mut peers = view.nodes.keys().filter(|node| **node != view.me && view.answers(**node));
         peers.all(|node| self.known_features(&view, *node) >= Some(version))
     }
+
+    /// See [`Node::require_feature`].
+    pub async fn require_feature(&self, version: u32, feature: &str) -> Result<(), Error> {
+        if self.state().await?.feature_version() >= version {
+            return Ok(());
+        }
+        let view = self.known_view();
+        for (node, peer) in view.nodes.iter().filter(|(node, _)| **node != view.me) {
+            self.ask_features(&view, *node).await;
+            if self.known_features(&view, *node) < Some(version) {
+                let text = format!(
+                    "{feature} requires a release that supports it on every node, but the node at {} did not confirm its support; start it, upgrade it, or remove it from the cluster",
+                    peer.address
+                );
+                return Err(Refusal::new(Fault::Conflict, text).into());
+            }
+        }
+        let raised = self.propose(None, Command::RaiseFeatures { version }).await;
+        // The command is refused if a concurrent request has raised the version further.
+        if self.state().await?.feature_version() >= version { Ok(()) } else { raised.map(drop) }
+    }
 }
 
 impl Node {
@@ -74,22 +95,6 @@ impl Node {
     /// # Errors
     /// Fails if the version must be raised and a node has not confirmed its support since its last start.
     pub async fn require_feature(&self, version: u32, feature: &str) -> Result<(), Error> {
-        if self.shared.state().await?.feature_version() >= version {
-            return Ok(());
-        }
-        let view = self.view();
-        for (node, peer) in view.nodes.iter().filter(|(node, _)| **node != view.me) {
-            self.shared.ask_features(&view, *node).await;
-            if self.shared.known_features(&view, *node) < Some(version) {
-                let text = format!(
-                    "{feature} requires a release that supports it on every node, but the node at {} did not confirm its support; start it, upgrade it, or remove it from the cluster",
-                    peer.address
-                );
-                return Err(Refusal::new(Fault::Conflict, text).into());
-            }
-        }
-        let raised = self.shared.propose(None, Command::RaiseFeatures { version }).await;
-        // The command is refused if a concurrent request has raised the version further.
-        if self.shared.state().await?.feature_version() >= version { Ok(()) } else { raised.map(drop) }
+        self.shared.require_feature(version, feature).await
     }
 }

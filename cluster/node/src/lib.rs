@@ -19,6 +19,7 @@ mod background;
 mod bootstrap;
 mod control;
 mod copies;
+mod damage;
 mod deletion;
 mod digests;
 mod features;
@@ -238,7 +239,8 @@ impl Node {
         let view = self.view();
         let (transport, queues) = self.shared.performer.traffic();
         let health = self.shared.health.lock().clone();
-        let repair = *self.data().repaired.lock();
+        let mut repair = *self.data().repaired.lock();
+        repair.mended += self.data().recovered.load(Ordering::Relaxed);
         Status {
             health: health.nodes,
             outlook: self.outlook(),

@@ -64,7 +64,9 @@ pub(super) fn report(shared: &Shared) -> Report {
     Report {
         obstacle: obstacles.into_iter().find_map(|(applies, obstacle)| applies.then_some(obstacle)),
         is_read_only: replica.is_some_and(|replica| replica.is_read_only()),
-        is_damaged: replica.is_some_and(|replica| !replica.damage().is_empty()),
+        is_damaged: replica
+            .zip(shared.view())
+            .is_some_and(|(replica, view)| !view.uncovered(replica.damage()).is_empty()),
         is_open: (shared.options.is_open)(),
         unreachable: shared.unreachable.lock().clone(),
     }

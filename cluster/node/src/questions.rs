@@ -21,6 +21,7 @@ pub enum Subject {
     Removals = 0xfd,
     Alerts = 0xfc,
     RuleFiles = 0xfb,
+    Pages = 0xfa,
 }
 
 /// Callback that answers a question, or returns `None` if it cannot. Blocks.
@@ -44,10 +45,23 @@ impl Node {
         question: &[u8],
         timeout_ms: u64,
     ) -> Option<Bytes> {
+        self.shared.ask_about(subject, to, question, timeout_ms).await
+    }
+}
+
+impl Shared {
+    /// See [`Node::ask_about`].
+    pub async fn ask_about(
+        &self,
+        subject: Subject,
+        to: NodeId,
+        question: &[u8],
+        timeout_ms: u64,
+    ) -> Option<Bytes> {
         let mark = [MARK, &[subject as u8]].concat();
         let ask =
             PeerRequest { to, kind: Kind::Describe, body: [&mark, question].concat().into(), timeout_ms };
-        let answer = self.shared.performer.ask(ask).await.ok()?;
+        let answer = self.performer.ask(ask).await.ok()?;
         answer.starts_with(&mark).then(|| answer.slice(mark.len()..))
     }
 }

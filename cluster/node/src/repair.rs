@@ -29,6 +29,7 @@ impl Background for Repair {
 
     fn publish(&self, now: Now, data: &Data) {
         *data.repaired.lock() = self.progress(now);
+        *data.exhausted.lock() = self.exhausted().collect();
         let mut compared = data.compared.lock();
         compared.clear();
         compared.extend(self.compared());

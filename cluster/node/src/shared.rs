@@ -93,6 +93,10 @@ pub(super) struct Data {
     pub repair: mpsc::Sender<repair::Notice>,
     pub repaired: Mutex<repair::Progress>,
     pub compared: Mutex<Vec<cluster_core::loss::Compared>>,
+    /// The numbers of the damage records that the other replicas cannot repair.
+    pub exhausted: Mutex<BTreeSet<u64>>,
+    /// Number of damage records that were closed without the help of repair.
+    pub recovered: AtomicU64,
     pub bootstrap: mpsc::Sender<bootstrap::Notice>,
     /// Bootstrap progress, in total and per shard.
     pub filled: Mutex<(bootstrap::Progress, Vec<CopyProgress>)>,

@@ -50,7 +50,8 @@ impl Node {
     /// Returns a source that queries peers, or `None` if this node is the only replica of every shard.
     pub fn cluster_source(&self, options: ReadOptions) -> Option<ClusterSource<impl Asker + use<>>> {
         let view = self.shared.view()?;
-        if view.is_alone()
+        // The replica's own warnings do not include the gaps of former nodes.
+        if view.is_alone() && view.open_gaps().all(|gap| gap.node() == view.me)
             || planted(Mistake::ReadOwnCopy) && view.held_by(view.me).iter().count() == view.shards() as usize
         {
             return None;

@@ -273,6 +273,8 @@ impl Boot {
             repair,
             repaired: Mutex::default(),
             compared: Mutex::default(),
+            exhausted: Mutex::default(),
+            recovered: Default::default(),
             bootstrap,
             filled: Mutex::default(),
         };
@@ -300,6 +302,7 @@ impl Boot {
             performer.task(background::run(shared.clone(), delivery, mpsc::channel(1).1)),
             performer.task(probes::run(shared.clone())),
             performer.task(super::features::follow(shared.clone())),
+            performer.task(super::damage::follow(shared.clone())),
         ];
         Ok(Arc::new(Node { shared, running: Mutex::new(Some(running)) }))
     }

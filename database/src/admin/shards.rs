@@ -97,9 +97,13 @@ impl Shards {
 
     /// Returns the damage of a shard that no other replica can make up for.
     pub fn damage(&self, shard: Shard) -> Vec<String> {
-        let is_alone = self.cluster.as_ref().is_none_or(|cluster| cluster.view().is_alone());
-        let damage = self.engine.damage().into_iter().filter(|damage| is_alone && damage.shard == shard);
-        damage.map(|damage| damage.what).collect()
+        let view = self.cluster.as_ref().map(|cluster| cluster.view());
+        let is_alone = view.as_ref().is_none_or(|view| view.is_alone());
+        let mut own = self.engine.damage();
+        own.retain(|damage| is_alone && damage.shard == shard && !damage.is_pending());
+        let gap = view.and_then(|view| view.gap_warning(&ShardSet::from_iter([shard]), TimeRange::ALL));
+        let gap = gap.filter(|_| own.is_empty());
+        own.into_iter().map(|damage| damage.what).chain(gap).collect()
     }
 
     /// Returns the namespaces other than `default` that have local series.

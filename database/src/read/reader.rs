@@ -79,6 +79,11 @@ impl Reader {
         })
     }
 
+    /// Returns a warning for the client if samples in `range` may be lost.
+    pub fn loss_warning(&self, range: TimeRange) -> Option<String> {
+        self.env.cluster.loss_warning(range)
+    }
+
     /// Keeps the series selected so far from counting as read by a query.
     pub(crate) fn forget_reads(&self) {
         self.source.take_reads();
@@ -239,13 +244,17 @@ impl Reader {
     }
 }
 
-/// Runs `attempt`, and once more with the error if it found corrupt data. The first attempt marks the local copy as
-/// damaged, so the second reads from other replicas.
+/// Runs `attempt`, and again with the error whenever it fails to read a further file. The failure marks that part of
+/// the local copy as damaged, so the next attempt reads it from other replicas.
 pub(crate) fn retry_after_damage<T>(
     mut attempt: impl FnMut(Option<Error>) -> Result<T, Error>,
 ) -> Result<T, Error> {
-    match attempt(None) {
-        Err(damage @ Error::Data(model::Error::Corrupt { .. })) => attempt(Some(damage)),
-        result => result,
+    let mut failed = std::collections::BTreeSet::new();
+    let mut result = attempt(None);
+    while let Err(Error::Data(model::Error::Corrupt { path, .. } | model::Error::Io { path, .. })) = &result
+        && failed.insert(path.clone())
+    {
+        result = attempt(result.err());
     }
+    result
 }

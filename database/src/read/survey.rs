@@ -140,6 +140,7 @@ fn has_any(view: &View, consistency: Consistency, answers: &BTreeMap<NodeId, Ans
         let (readers, need) = quorum::readers(view.placement.replicas(*shard), consistency);
         let losses = readers.iter().filter_map(|node| by_shard(node)?.get(&shard.0.into()));
         losses.filter(|loss| !loss.is_estimate).count() < need
+            || view.open_gaps().any(|gap| gap.shard() == *shard)
     };
     ShardSet::all(view.shards()).iter().find(is_unknown).map_or(Ok(false), Err)
 }

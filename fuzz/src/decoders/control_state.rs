@@ -89,7 +89,15 @@ fn commands() -> Vec<Command> {
     });
     all.push(Command::RaiseFeatures { version: cluster::state::ATOMIC_CHANGES });
     all.push(Command::ApplyNamespaces { changes: vec![cluster::namespaces::NamespaceChange::new("other")] });
-    all.push(Command::RaiseFeatures { version: cluster::state::ROLLUPS });
+    all.push(Command::RaiseFeatures { version: cluster::state::GAPS });
+    let range = model::TimeRange::new(0, 7_199_999);
+    let damage = model::Damage { number: 1, shard: model::Shard(0), range, what: String::new() };
+    let gaps = vec![cluster::gaps::Gap::new(NodeId(1), &damage), cluster::gaps::Gap::new(NodeId(2), &damage)];
+    all.extend([
+        Command::RecordGaps { gaps },
+        Command::AcceptGaps { through: 1 },
+        Command::WithdrawGaps { ids: vec![1] },
+    ]);
     let rollups = [("rule".to_owned(), [model::TimeRange::new(1, 7_200_000)].into_iter().collect())].into();
     let patch = DetailsPatch { namespace: name.clone(), rollups, ..DetailsPatch::default() };
     all.push(Command::PatchDetails { patch: patch.clone() });

@@ -130,8 +130,8 @@ impl From<model::Error> for ApiError {
             Limit { .. } | SeriesRejected(_) => ApiError::new(Kind::Execution, message),
             Busy(cause) => ApiError::busy(message, cause.retry_after_s()),
             ReadOnly { .. } => ApiError::busy(message, 60),
-            Unavailable { .. } => ApiError::busy(message, 5),
-            Corrupt { .. } | Io { .. } => ApiError::new(Kind::Internal, message),
+            Unavailable { .. } | Io { .. } => ApiError::busy(message, 5),
+            Corrupt { .. } => ApiError::new(Kind::Internal, message),
             Canceled => ApiError::new(Kind::Canceled, message),
         };
         ApiError { rejected, ..error }

@@ -1,4 +1,4 @@
-//! The endpoint that accepts the loss of nodes.
+//! The endpoints that accept the loss of nodes or samples.
 
 use super::error::ApiError;
 use super::json::answer;
@@ -14,4 +14,12 @@ pub async fn accept(
     Typed(request): Typed<api::AcceptLoss>,
 ) -> Result<Response, ApiError> {
     Ok(answer(&app.database()?.cluster.accept_loss(&request).await?))
+}
+
+/// `POST /api/v1/admin/cluster/accept-gaps`
+pub async fn accept_gaps(
+    app: State<Arc<App>>,
+    Typed(request): Typed<api::AcceptGaps>,
+) -> Result<Response, ApiError> {
+    Ok(answer(&app.database()?.cluster.accept_gaps(&request).await?))
 }

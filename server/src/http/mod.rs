@@ -210,6 +210,7 @@ pub fn routes() -> Vec<(&'static str, Access, MethodRouter<Arc<App>>)> {
         ("/api/v1/admin/backups/schedule", post(backups::schedule)),
         ("/api/v1/admin/backups/cancel", post(backups::cancel)),
         ("/api/v1/admin/cluster/create", post(admin::create_cluster)),
+        ("/api/v1/admin/cluster/accept-gaps", post(loss::accept_gaps)),
         ("/api/v1/admin/cluster/accept-loss", post(loss::accept)),
         ("/api/v1/admin/cluster/throttle", post(admin::throttle)),
         ("/api/v1/admin/cluster/{operation}", post(admin::start_operation)),

@@ -57,7 +57,8 @@ async fn begin(app: Arc<App>, request: Request<Body>) -> Result<Response, ApiErr
         let rolled_up = request.queries.iter().find_map(|query| {
             context.reader.rollup_warning(std::slice::from_ref(&query.matchers), query.range)
         });
-        let warnings = warning.into_iter().chain(rolled_up);
+        let lost = request.queries.iter().find_map(|query| context.reader.loss_warning(query.range));
+        let warnings = warning.into_iter().chain(rolled_up).chain(lost);
         match request.response_type().map_err(Error::from)? {
             ResponseType::Samples => {
                 let body = Content::Text(context.whole(samples(context, &request.queries)?)?);

@@ -66,6 +66,7 @@ fn example(path: &str) -> (String, bool) {
         "rules/backfill" => {
             ("?file=f&text=groups:%20[%7Bname:%20g,rules:%20[%7Brecord:%20r,expr:%201%7D]%7D]&start=1", true)
         }
+        "cluster/accept-gaps" => ("?through=1", true),
         "cluster/accept-loss" => ("", true),
         "cluster/autopilot" => ("?paused=true", false),
         "cluster/lease" => ("?holder=x&ttl_s=600", false),

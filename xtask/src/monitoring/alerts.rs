@@ -75,7 +75,7 @@ const ALERTS: &[Alert] = &[
         name: "SarsenCondition",
         severity: "warning",
         minutes: 5,
-        expr: r#"sarsen_condition{condition!~"read_only|damage|retention_shortened|backup_overdue|alerts_undelivered|rules_failing|backup_failing"} > 0"#,
+        expr: r#"sarsen_condition{condition!~"read_only|damage|gap|retention_shortened|backup_overdue|alerts_undelivered|rules_failing|backup_failing"} > 0"#,
         summary: "The node reports {{ $labels.condition }}. `sarsen status` shows how to resolve it.",
         example: &[(r#"sarsen_condition{condition="clock_doubted"}"#, "1")],
     },
@@ -86,6 +86,14 @@ const ALERTS: &[Alert] = &[
         expr: "sarsen_storage_damage > 0",
         summary: "Damaged samples could not be fetched from other copies. Check the disk.",
         example: &[("sarsen_storage_damage", "1")],
+    },
+    Alert {
+        name: "SarsenGap",
+        severity: "critical",
+        minutes: 1,
+        expr: r#"sarsen_condition{condition="gap"} > 0"#,
+        summary: "Acknowledged samples may be lost. `sarsen cluster accept-gaps --dry-run` lists the shards and times.",
+        example: &[(r#"sarsen_condition{condition="gap"}"#, "1")],
     },
     Alert {
         name: "SarsenDiskFilling",

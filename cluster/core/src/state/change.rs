@@ -84,6 +84,9 @@ impl State {
             Command::DeleteSeries { deletion } => self.delete_series(deletion),
             Command::PatchRules { patch } => self.patch_rules(patch),
             Command::ChangeBackups { change } => self.change_backups(change),
+            Command::RecordGaps { gaps } => self.record_gaps(gaps),
+            Command::WithdrawGaps { ids } => self.withdraw_gaps(ids),
+            Command::AcceptGaps { through } => self.accept_gaps(*through),
             Command::Delete { table, id, revision } => {
                 let records = self.table_mut(*table);
                 records.seen(*id, *revision)?;

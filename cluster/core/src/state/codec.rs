@@ -156,6 +156,9 @@ layout! {
         35 => PatchRules { patch },
         40 => AcceptLoss { loss },
         45 => ChangeBackups { change },
+        46 => RecordGaps { gaps },
+        47 => WithdrawGaps { ids },
+        48 => AcceptGaps { through },
     }
 }
 

@@ -155,6 +155,12 @@ pub enum Command {
     PatchRules { patch: crate::rules::RulesPatch },
     /// Starts or advances a backup job, or sets the schedule. A start returns [`Outcome::Record`].
     ChangeBackups { change: crate::backups::Change },
+    /// Adds the gaps that are new, and then starts a new epoch. Older binaries stop at this command and the next two.
+    RecordGaps { gaps: Vec<crate::gaps::Gap> },
+    /// Removes gaps whose damage is gone.
+    WithdrawGaps { ids: Vec<u64> },
+    /// Accepts the gaps with ids up to `through`.
+    AcceptGaps { through: u64 },
     /// Removes a record.
     Delete {
         table: Table,

@@ -23,6 +23,7 @@ mod change;
 mod codec;
 mod command;
 mod details;
+mod gaps;
 mod jobs;
 mod loss;
 mod namespaces;
@@ -57,6 +58,8 @@ pub const ATOMIC_CHANGES: u32 = 4;
 pub const ROLLUPS: u32 = 6;
 /// Minimum feature version at which an import of rollups does not restart a backup.
 pub const IMPORTS_DURING_BACKUPS: u32 = 7;
+/// Minimum feature version for [gaps](crate::gaps).
+pub const GAPS: u32 = 7;
 /// The feature version to which [`Command::AcceptLoss`] raises the cluster.
 const ACCEPTING_LOSS: u32 = 3;
 /// Maximum number of nodes, excluding permanently removed ones.

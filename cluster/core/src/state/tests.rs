@@ -962,3 +962,25 @@ fn a_fork_does_not_continue_the_backups_of_its_original() {
     assert!(state.details.backups.is_some() && State::decode(&state.encode()).unwrap() == state);
     assert!(state.fork(2, NodeId(1), 1).details.backups.is_none());
 }
+
+#[test]
+fn only_new_gaps_start_an_epoch_and_accepted_ones_wait_for_their_node() {
+    let gap = |node| {
+        let range = model::TimeRange::ALL;
+        let damage = model::Damage { number: 1, shard: model::Shard(0), range, what: String::new() };
+        crate::gaps::Gap::new(NodeId(node), &damage)
+    };
+    let ids = |state: &State| Vec::from_iter(state.details.gaps.as_ref().unwrap().all.keys().copied());
+    let mut state = first(true);
+    let record = Command::RecordGaps { gaps: vec![gap(1), gap(99), gap(1)] };
+    assert!(apply(&mut state, record.clone()).is_err());
+    apply(&mut state, Command::RaiseFeatures { version: GAPS }).unwrap();
+    let epoch = state.placement.epoch();
+    apply(&mut state, record.clone()).unwrap();
+    apply(&mut state, record).unwrap();
+    assert_eq!((ids(&state), state.placement.epoch()), (vec![1, 2], epoch + 1));
+    apply(&mut state, Command::AcceptGaps { through: 2 }).unwrap();
+    assert_eq!((ids(&state), State::decode(&state.encode()).as_ref()), (vec![1], Ok(&state)));
+    apply(&mut state, Command::WithdrawGaps { ids: vec![1] }).unwrap();
+    assert!(ids(&state).is_empty());
+}

@@ -13,7 +13,8 @@
 //!
 //! - A node is asked for a shard once per mode, plus once more if a damaged copy has to be read.
 //! - Only replicas that the placement lists as readable are asked, and only their responses count.
-//! - A damaged copy counts toward the quorum only if it is the shard's only copy.
+//! - A damaged copy counts toward the quorum only if it is the shard's only copy, or a [gap](cluster_core::gaps) covers
+//!   the damage.
 
 use cluster_core::faults::{Mistake, planted};
 use cluster_core::placement::NodeId;

@@ -67,7 +67,12 @@ impl Lookup {
         self.end = match self.coordinator.outcome() {
             None => None,
             Some(Outcome::Unavailable(error)) => Some(Err(error)),
-            Some(Outcome::Done { answers, warnings }) => {
+            Some(Outcome::Done { answers, mut warnings }) => {
+                // A backup saves what is left, and lists the gaps itself.
+                if !matches!(self.what, LookupKind::Scanned) {
+                    warnings
+                        .extend(self.view.gap_warning(&answers.keys().copied().collect(), self.query.range));
+                }
                 let used: BTreeSet<u32> = answers.values().flatten().map(|answer| answer.number).collect();
                 Some(Ok(self.union(&used, warnings)))
             }

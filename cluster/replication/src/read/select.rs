@@ -559,7 +559,10 @@ impl Select {
                     self.end = Some(Err(error));
                     return;
                 }
-                Some(Outcome::Done { answers, warnings }) => {
+                Some(Outcome::Done { answers, mut warnings }) => {
+                    warnings.extend(
+                        self.view.gap_warning(&answers.keys().copied().collect(), self.selection.range),
+                    );
                     let used = Used::new(&answers);
                     if let Some(error) = self.void(&answers) {
                         (self.is_void, self.end) = (true, Some(Err(error)));

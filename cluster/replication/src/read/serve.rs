@@ -79,7 +79,8 @@ pub(super) fn readable(
     let held = view.readable_at(view.me);
     let mut bad: BTreeMap<Shard, String> = BTreeMap::new();
     if !damaged && !planted(Mistake::ReadDamaged) {
-        let damage = replica.damage().into_iter().filter(|damage| damage.range.overlaps(&range));
+        let damage =
+            view.uncovered(replica.damage()).into_iter().filter(|damage| damage.range.overlaps(&range));
         bad.extend(damage.map(|damage| (damage.shard, damage.what)));
     }
     let mut refused = Vec::new();

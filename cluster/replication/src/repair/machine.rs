@@ -6,6 +6,7 @@ use super::pair::{Pair, back_off};
 use super::pull::{Cause, Fault, Next, Pull, Pulled, Rank, Tally};
 use super::windows;
 use super::work::{Done, RepairWork};
+use super::wound::Wound;
 use cluster_core::faults::{Mistake, planted};
 use cluster_core::loss::{Compared, Id};
 use cluster_core::machine::{self, Level, Machine, Now};
@@ -14,7 +15,7 @@ use cluster_core::quorum::{Consistency, readers};
 use cluster_core::view::{Health, View};
 use model::{Damage, Lane, Shard, TimeRange};
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 /// Maximum number of queued reports of differences.
@@ -126,8 +127,6 @@ pub struct Progress {
     pub damages: u64,
     /// Number of damaged ranges repaired.
     pub mended: u64,
-    /// Number of damaged ranges repaired without any undamaged replica, so that samples may be lost.
-    pub mended_best_effort: u64,
     /// Number of moving shards that this node is copying.
     pub copying: u64,
     /// Number of those copies that are complete.
@@ -138,16 +137,6 @@ pub struct Progress {
     pub waiting: u64,
     /// Estimated time to finish the due comparisons, based on the average duration of a pull.
     pub eta_ms: u64,
-}
-
-/// The repair state of one damaged range on this node.
-struct DamageRepair {
-    damage: Damage,
-    /// The peers pulled from since the damage was detected, and whether each was undamaged in that range.
-    pulled: BTreeMap<NodeId, bool>,
-    /// Whether a [`RepairWork::Mend`] is in progress. After a failure, it is retried at `not_before_ms`.
-    mending: bool,
-    not_before_ms: u64,
 }
 
 /// The event that a running pull is waiting for.
@@ -221,7 +210,9 @@ pub struct Repair {
     copied: Vec<(Shard, u64)>,
     /// Per shard, the epoch of the latest move for which bootstrap has finished.
     filled: BTreeMap<Shard, u64>,
-    wounds: BTreeMap<u64, DamageRepair>,
+    wounds: BTreeMap<u64, Wound>,
+    /// The shards that have damage, even if it is only pending.
+    damaged: BTreeSet<Shard>,
     /// Maps the token of each pending [`RepairWork::Mend`] to its damage number.
     mending: BTreeMap<u64, u64>,
     damage_asked: Option<u64>,
@@ -292,6 +283,7 @@ impl Repair {
             copied: Vec::new(),
             filled: BTreeMap::new(),
             wounds: BTreeMap::new(),
+            damaged: BTreeSet::new(),
             mending: BTreeMap::new(),
             damage_asked: None,
             damage_due_ms: 0,
@@ -345,6 +337,11 @@ impl Repair {
         })
     }
 
+    /// Returns the [`Damage::number`]s of the damage that the other replicas cannot repair.
+    pub fn exhausted(&self) -> impl Iterator<Item = u64> {
+        self.wounds.iter().filter(|(_, wound)| wound.is_exhausted()).map(|(number, _)| *number)
+    }
+
     /// Returns whether repair of a moving shard may start, because no more block files are expected.
     fn is_filled(&self, shard: Shard, copying: &Copying) -> bool {
         // A node that already held the shard receives no files.
@@ -356,14 +353,13 @@ impl Repair {
     fn end(&mut self, now: Now, effects: &mut Vec<Effect>) {
         self.begin(now, effects);
         let Some(view) = &self.view else { return };
-        let whole = |shard: &Shard| self.wounds.values().all(|wound| wound.damage.shard != *shard);
         let is_complete = |shard: Shard, copying: &Copying| {
             let trusted = planted(Mistake::TrustFiles) && self.is_filled(shard, copying);
             trusted || copying.is_complete(view, shard)
         };
         let complete = self.copying.iter().filter(|(shard, copying)| is_complete(**shard, copying));
         let copied: Vec<(Shard, u64)> = complete
-            .filter(|(shard, _)| whole(shard))
+            .filter(|(shard, _)| !self.damaged.contains(shard))
             .map(|(shard, copying)| (*shard, copying.since))
             .collect();
         if self.copied != copied {
@@ -436,6 +432,7 @@ impl Repair {
             |shard: &Shard, since: u64| self.copying.get(shard).is_some_and(|copying| copying.since == since);
         self.running.retain(|shard, running| match running.pull.cause {
             Cause::Copy(since) => copying(shard, since),
+            Cause::Damage(_) => view.placement.replicas(*shard).iter().any(|replica| replica.node == view.me),
             _ => pairs.contains_key(&(*shard, running.pull.peer)),
         });
         self.resting.retain(|(shard, peer, _), _| pairs.contains_key(&(*shard, *peer)));
@@ -547,10 +544,10 @@ impl Repair {
         }
         if let Some(number) = self.mending.remove(&token) {
             match done {
-                Done::Mended => {
-                    if self.wounds.remove(&number).is_some() {
-                        self.progress.mended += 1;
-                    }
+                Done::Mended { was_open } => {
+                    self.wounds.remove(&number);
+                    self.progress.mended += u64::from(was_open);
+                    self.damage_due_ms = now.ms;
                 }
                 other => {
                     if let Some(wound) = self.wounds.get_mut(&number) {
@@ -574,62 +571,44 @@ impl Repair {
     /// Updates the tracked damage from the replica's current list.
     fn wounded(&mut self, damages: Vec<Damage>) {
         self.wounds.retain(|_, wound| wound.mending || damages.contains(&wound.damage));
-        for damage in damages {
+        self.damaged = damages.iter().map(|damage| damage.shard).collect();
+        for damage in damages.into_iter().filter(|damage| !damage.is_pending()) {
             let known = self.wounds.get(&damage.number).is_some_and(|wound| wound.damage == damage);
             if !known {
                 self.pulled.forget(damage.shard);
+                let pairs = self.pairs.iter_mut().filter(|((shard, _), _)| *shard == damage.shard);
+                pairs.for_each(|(_, pair)| pair.not_before_ms = 0);
                 if let Some(copying) = self.copying.get_mut(&damage.shard) {
                     copying.restart();
                 }
-                let wound =
-                    DamageRepair { pulled: BTreeMap::new(), mending: false, not_before_ms: 0, damage };
-                self.wounds.insert(wound.damage.number, wound);
+                self.wounds.insert(damage.number, Wound::new(damage));
             }
         }
     }
 
-    /// Marks each damaged range as repaired if enough peers have been pulled.
+    /// Marks each damaged range as repaired if enough undamaged peers have been pulled.
     fn mend(&mut self, now: Now, effects: &mut Vec<Effect>) {
-        let Some(view) = self.view.clone() else { return };
-        let numbers: Vec<u64> = self.wounds.keys().copied().collect();
-        for number in numbers {
-            let wound = &self.wounds[&number];
-            if wound.mending || wound.not_before_ms > now.ms {
+        let Some(view) = &self.view else { return };
+        for wound in self.wounds.values_mut().filter(|wound| !wound.mending && wound.not_before_ms <= now.ms)
+        {
+            let Damage { number, shard, range, .. } = wound.damage;
+            let others = others(view, shard);
+            let outcome = if !view.placement.replicas(shard).iter().any(|replica| replica.node == view.me) {
+                "in a shard that this node does not hold any more"
+            } else if wound.is_repaired(&others) {
+                "repaired from other replicas"
+            } else {
+                wound.end_round(view, &others, now.ms);
                 continue;
-            }
-            let Some(healing) = healing(&view, wound) else { continue };
-            let Damage { shard, range, what, .. } = &wound.damage;
-            let place = format!("shard {}, {} to {}: {what}", shard.0, range.min, range.max);
-            let (level, text) = match healing {
-                Healing::Whole => (Level::Info, format!("damage repaired from other replicas ({place})")),
-                Healing::Partly => (
-                    Level::Warn,
-                    format!(
-                        "damage repaired from the undamaged replicas; others are damaged there as well ({place})"
-                    ),
-                ),
-                Healing::BestEffort => {
-                    self.progress.mended_best_effort += 1;
-                    (
-                        Level::Error,
-                        format!(
-                            "every replica is damaged there: their remaining samples were merged, and some may be \
-                             permanently lost; restore them from a backup ({place})"
-                        ),
-                    )
-                }
-                Healing::NotHeld => (
-                    Level::Info,
-                    format!("damage in a shard that this node does not hold any more ({place})"),
-                ),
             };
-            effects.push(Effect::Log { level, text });
-            let token = self.next_token();
-            self.mending.insert(token, number);
-            if let Some(wound) = self.wounds.get_mut(&number) {
-                wound.mending = true;
-            }
-            effects.push(Effect::Work { token, local: RepairWork::Mend { number } });
+            let what = &wound.damage.what;
+            let text =
+                format!("damage {outcome} (shard {}, {} to {}: {what})", shard.0, range.min, range.max);
+            effects.push(Effect::Log { level: Level::Info, text });
+            self.token = self.token.wrapping_add(1);
+            self.mending.insert(self.token, number);
+            wound.mending = true;
+            effects.push(Effect::Work { token: self.token, local: RepairWork::Mend { number } });
         }
     }
 
@@ -646,13 +625,15 @@ impl Repair {
                 false => copying.ended(now.ms, pull.peer, false),
             }
         }
-        let Some(pair) = self.pairs.get_mut(&(pull.shard, pull.peer)) else { return };
+        let Some(pair) = self.pairs.get_mut(&(pull.shard, pull.peer)) else {
+            return self.note_pulled(&pull, false);
+        };
         pair.failures = 0;
         pair.unlike = if pull.unlike > 0 { pair.unlike + 1 } else { 0 };
         if pair.unlike > 0 {
             self.progress.unlike += 1;
             let first =
-                if matches!(pull.cause, Cause::Damage(_)) { RETRY_MS } else { options.recent_interval_ms };
+                if self.damaged.contains(&pull.shard) { RETRY_MS } else { options.recent_interval_ms };
             pair.not_before_ms = now.ms + back_off(first, pair.unlike, options.old_interval_ms);
         }
         if matches!(pull.cause, Cause::Recent | Cause::Old) && pull.is_whole() {
@@ -666,17 +647,8 @@ impl Repair {
                 pair.divergent = pull.tally.divergent;
             }
             Cause::Old => pair.old_due_ms = now.ms + options.old_interval_ms,
-            Cause::Copy(_) | Cause::Suspect(..) => {}
-            Cause::Damage(damages) if pull.unlike == 0 => {
-                for damage in damages {
-                    let complete = !pull.damaged.iter().any(|range| range.overlaps(&damage.range));
-                    let wound = self.wounds.get_mut(&damage.number).filter(|wound| wound.damage == damage);
-                    if let Some(wound) = wound {
-                        wound.pulled.insert(pull.peer, complete);
-                    }
-                }
-            }
-            Cause::Damage(_) => {}
+            Cause::Damage(_) if pull.unlike == 0 => self.note_pulled(&pull, true),
+            Cause::Damage(_) | Cause::Copy(_) | Cause::Suspect(..) => {}
         }
         if told {
             let text = format!(
@@ -690,6 +662,18 @@ impl Repair {
         self.mend(now, effects);
     }
 
+    /// Records a pull for its damage, if any. Only a finished pull from a replica can be part of a proof.
+    fn note_pulled(&mut self, pull: &Pull, is_from_replica: bool) {
+        let Cause::Damage(damages) = &pull.cause else { return };
+        for damage in damages {
+            let is_undamaged =
+                is_from_replica && !pull.damaged.iter().any(|range| range.overlaps(&damage.range));
+            if let Some(wound) = self.wounds.get_mut(&damage.number).filter(|wound| wound.damage == *damage) {
+                wound.pulled.insert(pull.peer, is_undamaged);
+            }
+        }
+    }
+
     fn give_up(&mut self, now: Now, pull: Pull, fault: Fault, effects: &mut Vec<Effect>) {
         self.count(now, &pull);
         let name = self.name(pull.peer);
@@ -697,7 +681,9 @@ impl Repair {
         if let (Cause::Copy(_), Some(copying)) = (&pull.cause, self.copying.get_mut(&pull.shard)) {
             copying.ended(now.ms, pull.peer, false);
         }
-        let Some(pair) = self.pairs.get_mut(&(pull.shard, pull.peer)) else { return };
+        let Some(pair) = self.pairs.get_mut(&(pull.shard, pull.peer)) else {
+            return self.note_pulled(&pull, false);
+        };
         if let Fault::Placement = fault {
             pair.not_before_ms = now.ms + PLACEMENT_MS;
         } else {
@@ -768,7 +754,7 @@ impl Repair {
         self.is_up(peer)
             && !self.running.contains_key(&shard)
             && self.copying.get(&shard).is_none_or(|copying| self.is_filled(shard, copying))
-            && self.pairs.get(&(shard, peer)).is_some_and(|pair| pair.not_before_ms <= now.ms)
+            && self.pairs.get(&(shard, peer)).is_none_or(|pair| pair.not_before_ms <= now.ms)
     }
 
     fn is_up(&self, peer: NodeId) -> bool {
@@ -780,10 +766,10 @@ impl Repair {
     /// is a whole interval overdue comes before reported differences.
     fn most_urgent(&self, now: Now) -> Option<PullCandidate> {
         let view = self.view.as_deref()?;
-        for wound in self.wounds.values().filter(|wound| !wound.mending) {
+        for wound in self.wounds.values() {
             let shard = wound.damage.shard;
-            let wanted = |peer: &NodeId| !wound.pulled.contains_key(peer) && self.is_ready(now, shard, *peer);
-            if let Some(peer) = others(view, shard).into_iter().find(wanted) {
+            let wanted = |peer: &NodeId| wound.wants(*peer, now.ms) && self.is_ready(now, shard, *peer);
+            if let Some(peer) = wound.sources(view, &others(view, shard)).find(wanted) {
                 return Some(PullCandidate::Damage(shard, peer));
             }
         }
@@ -853,7 +839,7 @@ impl Repair {
                 let damages: Vec<Damage> = self
                     .wounds
                     .values()
-                    .filter(|w| w.damage.shard == shard && !w.mending && !w.pulled.contains_key(&peer))
+                    .filter(|w| w.damage.shard == shard && w.wants(peer, now.ms))
                     .map(|w| w.damage.clone())
                     .collect();
                 // Do not clip to the retention: a wrong clock could mark damage as repaired with nothing fetched.
@@ -906,35 +892,4 @@ fn others(view: &View, shard: Shard) -> Vec<NodeId> {
     let (mut may, _) = readers(replicas, Consistency::Majority);
     may.retain(|node| *node != view.me);
     may
-}
-
-/// How completely a damaged range was repaired.
-enum Healing {
-    Whole,
-    Partly,
-    BestEffort,
-    NotHeld,
-}
-
-/// Returns how completely the damage is repaired, or `None` if it cannot be marked as repaired yet.
-///
-/// A row that this replica acknowledged is on at least a majority minus one of the other replicas. Any majority of the
-/// others therefore includes a replica that has it.
-fn healing(view: &View, wound: &DamageRepair) -> Option<Healing> {
-    let shard = wound.damage.shard;
-    if !view.placement.replicas(shard).iter().any(|replica| replica.node == view.me) {
-        return Some(Healing::NotHeld);
-    }
-    let others = others(view, shard);
-    let pulled: Vec<bool> = others.iter().filter_map(|peer| wound.pulled.get(peer).copied()).collect();
-    let complete = pulled.iter().filter(|complete| **complete).count();
-    match () {
-        // This is the only copy, so there is no peer to repair from.
-        () if others.is_empty() => None,
-        () if planted(Mistake::MendAtOnce) => Some(Healing::Whole),
-        () if complete >= Consistency::Majority.need(others.len()) => Some(Healing::Whole),
-        () if pulled.len() < others.len() => None,
-        () if complete > 0 => Some(Healing::Partly),
-        () => Some(Healing::BestEffort),
-    }
 }

@@ -27,9 +27,8 @@
 //! * A window is not pulled from the same peer again while the peer's digest is unchanged. A peer that lacks local rows
 //!   therefore costs one comparison per round until it has pulled them.
 //! * A peer whose rows do not match its digests is retried with increasing backoff, and a warning is logged.
-//! * Damage is marked as repaired once its range has been pulled from a majority of the other replicas after it was
-//!   detected. This restores every lost row that this replica had acknowledged, because one of those replicas has it
-//!   too. An unreachable peer never counts as pulled.
+//! * Damage is marked as repaired once its range has been pulled, after it was detected, from a majority of the other
+//!   replicas that are undamaged there ([`wound`]). An unreachable peer never counts as pulled.
 //! * The copy of a shard that moves to this node is complete only after full passes over enough of the old replicas
 //!   ([`copying`]). The passes start after [`crate::bootstrap`], which copies whole files instead of single rows.
 //! * At most one pull runs per shard and few run in total, each with one request in flight. A chunk of rows is limited
@@ -38,12 +37,14 @@
 mod copying;
 mod machine;
 mod message;
+pub mod pages;
 mod pair;
 mod pull;
 #[cfg(test)]
 mod tests;
 mod windows;
 mod work;
+mod wound;
 
 pub use machine::{Copied, Effect, Event, Notice, Options, Progress, Repair};
 pub use message::{EXPORT_BYTES_MAX, RepairRequest, Reply};

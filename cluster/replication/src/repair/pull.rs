@@ -128,10 +128,22 @@ enum State {
     Idle,
     Theirs(Vec<TimeRange>),
     Ours(Vec<TimeRange>, Vec<Seen>),
+    /// Asks whether a window has changed during its pull because the peer has found damage in it.
+    Recheck(TimeRange),
     Page(Leaf),
     Differ(Leaf, Option<SeriesId>),
-    Rows { leaf: Leaf, wanted: Vec<(SeriesId, Digest)>, asked: usize, page: Option<SeriesId> },
-    Apply { leaf: Leaf, wanted: Vec<(SeriesId, Digest)>, done: usize, page: Option<SeriesId> },
+    Rows {
+        leaf: Leaf,
+        wanted: Vec<(SeriesId, Digest)>,
+        asked: usize,
+        page: Option<SeriesId>,
+    },
+    Apply {
+        leaf: Leaf,
+        wanted: Vec<(SeriesId, Digest)>,
+        done: usize,
+        page: Option<SeriesId>,
+    },
 }
 
 #[derive(Debug)]
@@ -254,6 +266,10 @@ impl Pull {
                 self.state = State::Ours(ranges, seen);
                 Next::Work(local)
             }
+            (State::Recheck(range), Reply::Digests(seen)) if seen.len() == 1 => {
+                self.damaged.extend(seen[0].damaged.then_some(range));
+                self.onward()
+            }
             (State::Page(mut leaf), Reply::Series { series, next }) => {
                 leaf.sum += series.iter().map(|series| series.1).sum();
                 let local = RepairWork::Differ { shard: self.shard, range: leaf.range, theirs: series };
@@ -361,6 +377,9 @@ impl Pull {
             pulled.insert(self.shard, self.peer, leaf.range, leaf.theirs);
         } else if leaf.range.max.0 <= self.settled {
             self.unlike += 1;
+        } else if matches!(self.cause, Cause::Damage(_) | Cause::Copy(_)) {
+            self.state = State::Recheck(leaf.range);
+            return Next::Ask(RepairQuery::Digests(vec![leaf.range]));
         }
         self.onward()
     }

@@ -377,13 +377,14 @@ fn damage_is_mended_when_a_majority_of_the_others_has_been_pulled_and_not_before
     net.run(400_000);
     assert_eq!(net.nodes[0].replica.damage().len(), 1, "what only the third node has is not here yet");
     assert_eq!(net.nodes[0].repair.progress(net.now()).damages, 1);
+    assert_eq!(net.nodes[0].repair.exhausted().count(), 0);
     net.start(2);
     net.nodes[2].replica.put(&series(1), &[(old, 1.0), (old + 1, 2.0)]);
     net.run(70_000);
     assert_eq!(net.nodes[0].replica.damage(), []);
     assert!(net.converged(&all));
     let progress = net.nodes[0].repair.progress(net.now());
-    assert_eq!((progress.damages, progress.mended, progress.mended_best_effort), (0, 1, 0));
+    assert_eq!((progress.damages, progress.mended), (0, 1));
     assert_eq!(net.errors(), [""; 0]);
 }
 
@@ -429,7 +430,7 @@ fn damage_of_all_replicas_at_different_places_heals_without_loss() {
 }
 
 #[test]
-fn damage_at_the_same_place_of_all_is_put_together_and_a_person_is_told() {
+fn damage_at_the_same_place_of_all_replicas_is_merged_and_stays_open() {
     let mut net = Net::new(3, 3, 5);
     let all = Memory::new(SHARDS);
     let old = WALL - 90 * 24 * 3_600_000;
@@ -441,12 +442,44 @@ fn damage_at_the_same_place_of_all_is_put_together_and_a_person_is_told() {
     }
     net.run(60_000);
     assert!(net.converged(&all), "the union of what is left");
-    assert!(net.nodes.iter().all(|node| node.replica.damage().is_empty()));
-    let errors = net.errors();
-    assert!(
-        !errors.is_empty() && errors.iter().all(|e| e.contains("restore them from a backup")),
-        "{errors:?}"
-    );
+    assert!(net.nodes.iter().all(|node| node.replica.damage().len() == 1 && node.repair.exhausted().eq([9])));
+
+    // One undamaged replica is no proof, but two are.
+    net.nodes[0].replica.mark_repaired(9).unwrap();
+    net.run(200_000);
+    assert_eq!(net.nodes[2].replica.damage().len(), 1);
+    net.nodes[1].replica.mark_repaired(9).unwrap();
+    net.run(70_000);
+    assert_eq!(net.nodes[2].replica.damage(), []);
+}
+
+#[test]
+fn a_copy_that_has_moved_away_fills_damage_but_proves_nothing() {
+    let mut net = Net::new(5, 2, 8);
+    let all = Memory::new(SHARDS);
+    let old = WALL - 90 * 24 * 3_600_000;
+    put(&net, &all, 1, old, 1.0, 0b00);
+    let holders = net.holders(id(1).shard(SHARDS));
+    let former = (0..5).find(|node| !holders.contains(node)).unwrap();
+    net.nodes[former].replica.put(&series(1), &[(old, 1.0)]);
+    holders
+        .iter()
+        .for_each(|node| net.nodes[*node].replica.damage_at(damage(9, 1, TimeRange::new(old, old))));
+    net.run(60_000);
+    for node in holders.iter().map(|node| &net.nodes[*node]) {
+        assert!(node.replica.content() == all.content() && node.repair.exhausted().eq([9]));
+    }
+}
+
+#[test]
+fn pending_damage_is_not_repaired_and_does_not_keep_peers_from_being_repaired() {
+    let mut net = Net::new(3, 3, 7);
+    let range = TimeRange::new(WALL - WINDOW_MS, WALL);
+    net.nodes[0].replica.damage_at(damage(Damage::PENDING, 1, range));
+    net.nodes[1].replica.damage_at(damage(9, 1, range));
+    net.run(60_000);
+    assert_eq!((net.nodes[0].replica.damage().len(), net.nodes[1].replica.damage().len()), (1, 0));
+    assert_eq!(net.nodes[0].repair.exhausted().count(), 0);
 }
 
 #[test]
@@ -455,6 +488,7 @@ fn a_lonely_node_keeps_its_damage() {
     net.nodes[0].replica.damage_at(damage(1, 1, TimeRange::ALL));
     net.run(100_000);
     assert_eq!(net.nodes[0].replica.damage().len(), 1);
+    assert!(net.nodes[0].repair.exhausted().eq([1]));
     assert_eq!(net.logs, []);
 }
 
@@ -573,7 +607,7 @@ fn another_placement_is_answered_so_and_nothing_is_done() {
     assert!(matches!(ask(epoch, held), Reply::Digests(_)));
     assert_eq!(ask(epoch - 1, held), Reply::Stale { epoch });
     assert_eq!(ask(epoch + 1, held), Reply::Behind { epoch });
-    assert_eq!(ask(epoch, strange), Reply::NotHeld { shard: Shard(strange) });
+    assert!(matches!(ask(epoch, strange), Reply::Digests(seen) if seen[0].damaged));
     assert_eq!(ask(epoch, 999), Reply::NotHeld { shard: Shard(999) });
     assert!(serve(&node.view, &node.replica, NodeId(2), b"junk", &mut |_| panic!("no answer")).is_err());
 }
@@ -958,6 +992,6 @@ fn rows_are_durable_before_their_damage_is_crossed_out() {
         (Memory::new(SHARDS), testing::batch(&[(testing::labels("m", &[]), vec![(1, 1.0)])]));
     replica.damage_at(damage(5, 1, TimeRange::ALL));
     replica.append_replicated(&batch, None, i64::MAX).unwrap();
-    assert_eq!(perform(&replica, RepairWork::Mend { number: 5 }), Done::Mended);
+    assert_eq!(perform(&replica, RepairWork::Mend { number: 5 }), Done::Mended { was_open: true });
     assert!(replica.has_durably(batch.series[0].id, 1, 1.0));
 }

@@ -77,7 +77,10 @@ pub enum Done {
     /// For [`RepairWork::Damage`].
     Damage(Vec<Damage>),
     /// For [`RepairWork::Mend`].
-    Mended,
+    Mended {
+        /// False if the damage was closed meanwhile in another way.
+        was_open: bool,
+    },
     /// The operation failed.
     Failed(String),
 }
@@ -113,8 +116,9 @@ fn try_perform(replica: &dyn Replica, local: RepairWork) -> Result<Done, Error> 
         RepairWork::Mend { number } => {
             // Commit first: the compared digests include rows that are only in memory, for example after a failed sync.
             replica.commit()?;
+            let was_open = replica.damage().iter().any(|damage| damage.number == number);
             replica.mark_repaired(number)?;
-            Done::Mended
+            Done::Mended { was_open }
         }
     })
 }
@@ -284,8 +288,8 @@ fn append(replica: &dyn Replica, batch: Batch, deleted: i64) -> Result<(), Error
     }
 }
 
-/// Serves a request from an authenticated peer, after checking its epoch and that this node holds the shard. Calls
-/// `emit` once with the reply. A malformed request returns an error, and the caller should close the connection.
+/// Serves a request from an authenticated peer, after checking its epoch. A copy that has moved away counts as
+/// damaged. Calls `emit` once with the reply. A malformed request returns an error, and the caller should close the connection.
 ///
 /// A peer that asks for a window's series has found that the two copies differ there. The peer may be the one with more
 /// rows, so this returns [`Notice::Suspect`] to make this node pull too. Both copies then converge in a single round.
@@ -316,21 +320,24 @@ fn answer(view: &View, replica: &dyn Replica, request: RepairRequest) -> Reply {
     if request.epoch > epoch && !planted(Mistake::PassBeforeAccepted) {
         return Reply::Behind { epoch };
     }
-    if !view.placement.replicas(shard).iter().any(|r| r.node == view.me) {
+    if u32::from(shard.0) >= view.shards() {
         return Reply::NotHeld { shard };
     }
-    look(replica, shard, request.ask).unwrap_or_else(|e| Reply::Failed { why: e.to_string() })
+    let is_held = view.placement.replicas(shard).iter().any(|r| r.node == view.me);
+    look(replica, shard, is_held, request.ask).unwrap_or_else(|e| Reply::Failed { why: e.to_string() })
 }
 
-fn look(replica: &dyn Replica, shard: Shard, ask: RepairQuery) -> Result<Reply, Error> {
+fn look(replica: &dyn Replica, shard: Shard, is_held: bool, ask: RepairQuery) -> Result<Reply, Error> {
     Ok(match ask {
         RepairQuery::Digests(ranges) => {
             let digests =
                 ranges.iter().map(|range| replica.digest(shard, *range)).collect::<Result<Vec<_>, _>>()?;
-            // List the damage after computing the digests, to include any that the scan has just found.
-            let damage = replica.damage();
-            let damaged =
-                |range: &TimeRange| damage.iter().any(|d| d.shard == shard && d.range.overlaps(range));
+            // List the damage after computing the digests, to include any that has changed them. Pending damage has not.
+            let mut damage = replica.damage();
+            damage.retain(|damage| !damage.is_pending());
+            let damaged = |range: &TimeRange| {
+                !is_held || damage.iter().any(|d| d.shard == shard && d.range.overlaps(range))
+            };
             let seen =
                 ranges.iter().zip(digests).map(|(range, digest)| Seen { digest, damaged: damaged(range) });
             Reply::Digests(seen.collect())

@@ -28,13 +28,21 @@ impl Cluster {
         // An empty plan may be that of a request which is repeated because this step failed.
         let may_lack = planned.is_empty() && !lost.is_empty()
             || plan.shards.iter().any(|shard| shard.missing_from.is_some());
+        if may_lack {
+            self.note_loss_for_backups().await?;
+        }
+        Ok(describe(&plan, self.backups().last))
+    }
+
+    /// Keeps the last backup so far from being pruned, because later ones may lack samples.
+    pub(super) async fn note_loss_for_backups(&self) -> Result<(), Error> {
         let view = self.env.cluster.view();
-        if may_lack && view.details.backups.is_some() {
+        if view.details.backups.is_some() {
             let set = [(LOSS.to_owned(), view.epoch().to_string())].into();
             let patch = DetailsPatch { namespace: CLUSTER.to_owned(), set, ..DetailsPatch::default() };
             self.env.cluster.propose(Command::PatchDetails { patch }).await?;
         }
-        Ok(describe(&plan, self.backups().last))
+        Ok(())
     }
 }
 

@@ -3,6 +3,7 @@
 mod autopilot;
 mod backups;
 mod events;
+mod gaps;
 mod history;
 mod jobs;
 mod loss;
@@ -29,9 +30,10 @@ impl Cluster {
     /// Returns the cluster view, updated with this node's current read-only and damage state.
     pub fn view(&self) -> View {
         let mut view = View::clone(&self.env.cluster.view());
+        let is_damaged = !view.uncovered(self.env.engine.damage()).is_empty();
         if let Some(own) = view.nodes.get_mut(&view.me) {
             own.is_read_only = self.env.engine.read_only().is_some();
-            own.is_damaged = !self.env.engine.damage().is_empty();
+            own.is_damaged = is_damaged;
         }
         view
     }

@@ -78,6 +78,7 @@ fn cluster(
         repair: repair(status),
         hints: hints(status),
         damage: damage.collect(),
+        gaps: super::gaps::describe(view, u64::MAX),
         backups: super::backups::describe(view),
     }
 }

@@ -3,6 +3,7 @@
 mod commands;
 mod copies;
 mod create;
+mod damage;
 mod directories;
 mod encryption;
 mod equal;

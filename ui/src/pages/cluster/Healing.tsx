@@ -4,7 +4,7 @@ import { Card, Figures } from "../../parts/Card";
 import { Table } from "../../parts/Table";
 
 /** Shows repair, hint and damage statistics. Details are available only for the node that serves the page. */
-export function Healing({ cluster: { repair, hints, damage, nodes } }: { cluster: ClusterStatus }) {
+export function Healing({ cluster: { repair, hints, damage, gaps, nodes } }: { cluster: ClusterStatus }) {
   const scope = <small>On this node</small>;
   return (
     <div class="columns">
@@ -39,9 +39,10 @@ export function Healing({ cluster: { repair, hints, damage, nodes } }: { cluster
           of={{
             "Ranges on this node": count(damage.length),
             "Nodes with damage": nodes.filter((node) => node.damaged).length,
+            "Times with gaps": count(gaps.length),
           }}
         />
-        <small>Damaged samples are fetched from other copies.</small>
+        <small>Damaged samples are fetched from other copies. In a gap, they may be lost.</small>
         {damage.length > 0 && (
           <Table
             label="Damage"

@@ -1,0 +1,69 @@
+//! `sarsen cluster accept-gaps`: shows where samples may be lost, asks, and gives them up.
+
+use crate::args::Remote;
+use crate::cluster::fetch_names;
+use crate::loss::{confirm, second};
+use crate::{Output, http, print_json, read, table};
+use anyhow::bail;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+
+#[derive(Debug, clap::Args)]
+pub struct AcceptGaps {
+    /// Accept only what was recorded up to this id [default: all]
+    #[arg(long, value_name = "ID")]
+    through: Option<u64>,
+    /// List the gaps, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask
+    #[arg(long, conflicts_with = "dry_run")]
+    yes: bool,
+    #[command(flatten)]
+    remote: Remote,
+}
+
+pub fn run(AcceptGaps { through, dry_run, yes, remote }: &AcceptGaps) -> anyhow::Result<()> {
+    let send = |through: Option<u64>, dry_run: bool| -> anyhow::Result<Value> {
+        let body = json!(api::AcceptGaps { through, dry_run });
+        http::send("POST", &remote.url, "/api/v1/admin/cluster/accept-gaps", &[], Some(&body))
+    };
+    let data = send(*through, true)?;
+    let api::Gaps { gaps } = read(&data)?;
+    match remote.output {
+        Output::Json => print_json(&data)?,
+        Output::Table => io::stdout().write_all(describe(&gaps, &fetch_names(remote)?).as_bytes())?,
+    }
+    let Some(through) = gaps.iter().map(|gap| gap.id).max().filter(|_| !dry_run) else { return Ok(()) };
+    let warning =
+        "The damaged files are deleted, and queries get no more warnings. Restore what you can first";
+    if !yes && (remote.output == Output::Json || !confirm(warning)?) {
+        bail!(
+            "nothing was changed; to give these samples up, run `sarsen cluster accept-gaps --through {through} --yes`"
+        );
+    }
+    send(Some(through), false)?;
+    if remote.output == Output::Table {
+        println!("\nthe gaps are accepted");
+    }
+    Ok(())
+}
+
+fn describe(gaps: &[api::Gap], names: &BTreeMap<String, String>) -> String {
+    if gaps.is_empty() {
+        return "nothing to do: the cluster has no gaps\n".to_owned();
+    }
+    let row = |gap: &api::Gap| {
+        let time = |ms: Option<i64>| ms.map_or("any time".to_owned(), second);
+        vec![
+            gap.id.to_string(),
+            time(gap.from_ms),
+            time(gap.to_ms.map(|ms| ms.saturating_add(999))),
+            if gap.summaries { "summaries" } else { "samples" }.to_owned(),
+            Vec::from_iter(gap.nodes.iter().map(|id| names.get(id).unwrap_or(id).as_str())).join(" "),
+            Vec::from_iter(gap.shards.iter().map(u16::to_string)).join(","),
+        ]
+    };
+    table::render(&["ID", "FROM", "TO", "MAY LACK", "NODES", "SHARDS"], &Vec::from_iter(gaps.iter().map(row)))
+}
