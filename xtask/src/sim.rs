@@ -12,8 +12,9 @@ use std::process::{Command, ExitCode};
 const SIMULATOR: [&str; 4] = ["--package", "sim", "--example", "sim"];
 /// Number of seeds that are run to collect the optimisation profile.
 const TRAINING_SEEDS: &str = "100";
-/// Number of random seeds that `cargo xtask test --full` runs.
-const FRESH_SEEDS: &str = "2000";
+/// The first seed of the ordinary faults, of disk outages and of lasting damage, each with the number of random seeds
+/// that `cargo xtask test --full` runs.
+const FRESH_SEEDS: [(u64, &str); 3] = [(0, "2000"), (22_000_000_000, "400"), (24_000_000_000, "400")];
 /// The first seed of the histories, and the number that `cargo xtask test --full` runs.
 const FIRST_HISTORY: u64 = 30_000_000_000;
 const FULL_HISTORIES: &str = "1000";
@@ -76,12 +77,15 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     forward(&mut command)
 }
 
-/// Runs a random range of seeds in the optimised build.
+/// Runs a random range of seeds of each scenario in the optimised build.
 pub fn run_fresh_seeds() -> Result<()> {
-    let first = (RandomState::new().hash_one(0) >> 32).to_string();
-    let range = ["--first", &first, "--seeds", FRESH_SEEDS];
-    println!("cargo xtask sim {}", range.join(" "));
-    must(optimised_simulator().args(range))
+    for (first, seeds) in FRESH_SEEDS {
+        let first = (first + (RandomState::new().hash_one(0) >> 34)).to_string();
+        let range = ["--first", &first, "--seeds", seeds];
+        println!("cargo xtask sim {}", range.join(" "));
+        must(optimised_simulator().args(range))?;
+    }
+    Ok(())
 }
 
 /// Runs a random range of histories in the tests' build.

@@ -62,6 +62,8 @@ pub enum ClientRequest {
     Operate(Order),
     /// Continues without nodes that are permanently lost.
     AcceptLoss { nodes: std::collections::BTreeSet<cluster_core::placement::NodeId>, dry_run: bool },
+    /// Accepts all gaps.
+    AcceptGaps,
     /// Changes settings of a namespace that no client uses.
     Patch {
         /// The id of the command, which stays the same across retries.

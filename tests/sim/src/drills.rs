@@ -57,8 +57,9 @@ impl Drill {
 
 impl World {
     fn start_copies(&mut self, machines: &[Machine]) -> Result<(), String> {
-        let file =
-            |world: &World, at: Machine| NodeFile::read(&*world.slots[at].disk.vfs(), Path::new(DATA)).ok();
+        let file = |world: &World, at: Machine| {
+            NodeFile::read(&*world.slots[at].disk.contents(), Path::new(DATA)).ok()
+        };
         let copies: Vec<_> = machines.iter().map(|&at| (file(self, at), self.start_copy(at))).collect();
         self.run_for(5_000);
         match copies

@@ -2,6 +2,7 @@
 
 use super::drills::ROUND_TRIP_MS_MAX;
 use super::network::{Machine, partition};
+use super::outage::Outage;
 use super::swarm::{FaultKind, Swarm};
 use crate::random::Random;
 use cluster_core::placement::NodeId;
@@ -54,6 +55,8 @@ pub enum Action {
     Replicate(u8),
     /// Makes syncs slow (`true`) or normal (`false`).
     SlowDisk(Machine, bool),
+    /// Makes all disks return an error, or ends that.
+    Outage(Option<Outage>),
 }
 
 const YEAR_MS: i64 = 365 * 86_400_000;
@@ -174,6 +177,16 @@ impl Faults {
                 .map(|machine| (machine as u64 * (2_000 + short), Action::Terminate(machine)))
                 .collect(),
             FaultKind::ZoneOutage => self.zone_outage(one, long),
+            FaultKind::DiskOutage => {
+                let end = long * rng.between(2, 4);
+                let mut actions =
+                    vec![(0, Action::Outage(Some(Outage::random(rng)))), (end, Action::Outage(None))];
+                let restarts = *rng.pick(&[0, 0, 50, 100]);
+                for machine in (0..self.nodes).filter(|_| rng.percent(restarts)) {
+                    actions.extend([(long, Action::Kill(machine)), (long + short, Action::Start(machine))]);
+                }
+                actions
+            }
         }
     }
 

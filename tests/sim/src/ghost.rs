@@ -44,6 +44,10 @@ impl Ghost {
         self.0.lock().get(&(id, t)).is_some_and(|there| there.cmp_conflict(value).is_ge())
     }
 
+    pub fn rows(&self) -> Rows {
+        self.0.lock().clone()
+    }
+
     /// Records the shards that the machine holds or is copying.
     ///
     /// Damage in other shards is never repaired. The durability check therefore skips any shard that the machine has
@@ -310,6 +314,18 @@ impl Replica for Ghosted {
     }
     fn damage(&self) -> Vec<Damage> {
         Replica::damage(&*self.engine)
+    }
+    fn recover(&self, number: u64) -> Result<model::Recovery, Error> {
+        let recovery = self.engine.recover(number);
+        // A recovery may make earlier appends durable.
+        let _ = self.commit();
+        recovery
+    }
+    fn read_page(&self, page: &model::BlockPage) -> Vec<Vec<u8>> {
+        self.engine.read_page(page)
+    }
+    fn restore_page(&self, number: u64, page: &model::BlockPage, bytes: &[u8]) -> Result<bool, Error> {
+        self.engine.restore_page(number, page, bytes)
     }
     fn mark_repaired(&self, number: u64) -> Result<(), Error> {
         self.engine.mark_repaired(number)

@@ -35,10 +35,12 @@ pub mod machine;
 pub mod network;
 pub mod node;
 pub mod operator;
+pub mod outage;
 pub mod outside;
 pub mod program;
 pub mod random;
 pub mod regressions;
+pub mod rot;
 pub mod rules;
 pub mod safe;
 pub mod schedule;
@@ -91,8 +93,10 @@ pub struct Report {
     pub remarks: Vec<String>,
     /// Number of nodes removed by departures.
     pub removed: u64,
-    /// Number of acknowledged rows that were lost with an [accepted loss](loss).
+    /// Number of acknowledged rows that were lost with an [accepted loss](loss), or in a [gap](rot).
     pub excused: u64,
+    /// Number of gaps recorded.
+    pub gaps: u64,
     pub operated: operator::Operated,
     /// The final placement epoch.
     pub epochs: u64,
@@ -105,6 +109,8 @@ pub struct Report {
 pub fn run(seed: u64, with_text: bool) -> Report {
     let (swarm, scenario): (Swarm, fn(&mut World)) = match seed {
         history::FIRST_SEED.. => return history::run(&history::generate(seed), with_text),
+        rot::FIRST_SEED.. => (rot::swarm(Swarm::of(seed)), rot::act),
+        outage::FIRST_SEED.. => (outage::swarm(Swarm::of(seed)), act),
         loss::FIRST_SEED.. => (loss::swarm(Swarm::of(seed)), loss::act),
         rules::FIRST_SEED.. => (rules::swarm(seed), rules::act),
         _ => (Swarm::of(seed), act),
@@ -125,6 +131,11 @@ pub fn run(seed: u64, with_text: bool) -> Report {
 
         removed,
         excused: env.excused,
+        gaps: env
+            .newest
+            .as_ref()
+            .and_then(|(_, view)| view.details.gaps.as_ref())
+            .map_or(0, |gaps| gaps.given),
         operated: env.operated,
         epochs: env.newest.map_or(0, |(_, view)| view.epoch()),
         simulated_ms: env.schedule.now_ms(),

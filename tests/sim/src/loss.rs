@@ -137,7 +137,7 @@ impl World {
         self.wait_for("all nodes to serve", |world| world.processes().all(|(_, one)| one.node().is_some()))
     }
 
-    fn wait_for(&mut self, what: &str, is_done: impl FnMut(&World) -> bool) -> Result<(), String> {
+    pub(crate) fn wait_for(&mut self, what: &str, is_done: impl FnMut(&World) -> bool) -> Result<(), String> {
         let is_done = self.run_until_it(self.env.schedule.now_ms() + STEP_MS, is_done);
         if is_done { Ok(()) } else { Err(format!("timed out waiting for {what}")) }
     }

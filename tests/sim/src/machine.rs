@@ -1,6 +1,7 @@
 //! The simulated hardware of a machine: a disk and a wall clock.
 
 use super::careless::Careless;
+use super::outage::Outage;
 use super::swarm::DiskWeather;
 use crate::random::Random;
 use disk::crash::{Dropped, Survivors};
@@ -23,6 +24,9 @@ pub struct Disk {
     rng: Random,
     slow: bool,
     is_full: bool,
+    outage: Option<Outage>,
+    /// The offsets at which files can never be read again, with their names.
+    bad_sectors: Vec<(String, u64)>,
     healed: bool,
 }
 
@@ -30,7 +34,17 @@ impl Disk {
     /// Creates an empty disk.
     pub fn new(weather: DiskWeather, rng: Random) -> Disk {
         let vfs = FaultVfs::dropping(CrashVfs::new(), Dropped::Readable);
-        Disk { vfs, stable: 0, weather, rng, slow: false, is_full: false, healed: false }
+        Disk {
+            vfs,
+            stable: 0,
+            weather,
+            rng,
+            slow: false,
+            is_full: false,
+            outage: None,
+            bad_sectors: Vec::new(),
+            healed: false,
+        }
     }
 
     /// Returns a disk with the same contents, like a snapshot of a volume.
@@ -38,7 +52,7 @@ impl Disk {
         let journal = self.vfs.inner().journal();
         let vfs =
             FaultVfs::dropping(journal.crash(journal.len(), Survivors::Everything).vfs, Dropped::Readable);
-        Disk { vfs, stable: 0, rng: Random::new(self.rng.number()), ..*self }
+        Disk { vfs, stable: 0, rng: Random::new(self.rng.number()), bad_sectors: Vec::new(), ..*self }
     }
 
     /// Returns the file system for the machine's process.
@@ -47,6 +61,19 @@ impl Disk {
             Ok(careless) => Arc::new(careless),
             Err(vfs) => Arc::new(vfs),
         }
+    }
+
+    /// Returns the file system without its passing errors, for checks.
+    pub fn contents(&self) -> Arc<dyn Vfs> {
+        let vfs = FaultVfs::new(self.vfs.inner().clone());
+        self.lasting_errors().for_each(|rule| vfs.add(rule));
+        Arc::new(vfs)
+    }
+
+    fn lasting_errors(&self) -> impl Iterator<Item = Rule> {
+        self.bad_sectors
+            .iter()
+            .map(|(name, at)| Rule::new(Operation::Read, Fault::Eio).path(name).bytes(*at..at + 1))
     }
 
     /// Returns a random duration for a sync that starts now.
@@ -84,9 +111,14 @@ impl Disk {
         format!("{survivors} after {after} of {}", journal.len())
     }
 
-    /// Clears injected errors, as when the process ends. A full disk stays full.
+    /// Clears injected errors, as when the process ends. A full disk stays full, and an outage continues.
     pub fn replug(&mut self) {
         self.vfs.clear();
+        self.outage
+            .iter()
+            .flat_map(Outage::rules)
+            .chain(self.lasting_errors())
+            .for_each(|rule| self.vfs.add(rule));
         // The control plane's files have reserved space, so they stay writable.
         for folder in ["/wal", "/blocks", "/hints"].into_iter().filter(|_| self.is_full) {
             for operation in [Operation::Create, Operation::Write, Operation::Allocate] {
@@ -98,6 +130,11 @@ impl Disk {
     /// Sets whether writes to the log, blocks and hints fail with `ENOSPC`.
     pub fn set_full(&mut self, is_full: bool) {
         self.is_full = is_full;
+        self.replug();
+    }
+
+    pub fn set_outage(&mut self, outage: Option<Outage>) {
+        self.outage = outage;
         self.replug();
     }
 
@@ -117,6 +154,7 @@ impl Disk {
 
     /// Ends all disk faults.
     pub fn heal(&mut self) {
+        self.outage = None;
         self.set_full(false);
         self.slow = false;
         self.healed = true;
@@ -132,6 +170,28 @@ impl Disk {
         }
         let path = self.rng.pick(&files).clone();
         self.flip_file(&path)
+    }
+
+    /// Damages a file for good, and describes how: by a flipped bit, a bad sector, truncation or removal.
+    pub fn spoil(&mut self, path: &Path) -> Option<String> {
+        let disk = self.vfs.inner().clone();
+        let file = disk.open(path, OpenMode::Write).ok()?;
+        let at = self.rng.below(file.len().ok()?);
+        let how = match self.rng.below(10) {
+            0 => disk
+                .remove(path)
+                .and_then(|()| disk.sync_dir(path.parent().unwrap_or(path)))
+                .map(|()| "removed"),
+            1 => file.set_len(at).and_then(|()| file.sync_data()).map(|()| "truncated"),
+            2..5 => {
+                self.bad_sectors.push((path.file_name()?.to_string_lossy().into_owned(), at));
+                self.replug();
+                Ok("unreadable")
+            }
+            _ => return self.flip_file(path),
+        };
+        self.settle(self.position());
+        Some(format!("{} {} at {at}", path.display(), how.ok()?))
     }
 
     fn flip_file(&mut self, path: &Path) -> Option<String> {

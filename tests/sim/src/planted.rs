@@ -79,6 +79,9 @@ planted! {
     digests_see_values: Cluster(CompareSeriesOnly);
     recent_windows_are_repaired: Cluster(SkipRecentWindows);
     damage_is_mended_when_everything_is_back: Cluster(MendAtOnce);
+    damaged_peers_are_no_proof_of_repair: Cluster(MendBestEffort);
+    an_unreadable_file_is_kept: Storage(DropUnreadable);
+    intact_pages_of_a_damaged_file_are_used: Storage(SkipSalvage);
     views_do_not_go_back: Cluster(ViewGoesBack);
     a_placement_is_not_replaced_over_data: Cluster(AdoptOverData);
     the_raft_log_is_synced: Cluster(SkipRaftSync);

@@ -26,8 +26,10 @@ pub struct Tally {
     pub faults: u64,
     /// Number of nodes removed by departures.
     pub removed: u64,
-    /// Number of acknowledged rows that were lost with an accepted loss.
+    /// Number of acknowledged rows that were lost with an accepted loss, or in a gap.
     pub excused: u64,
+    /// Number of gaps recorded.
+    pub gaps: u64,
     pub operated: Operated,
     /// Number of placement changes.
     pub epochs: u64,
@@ -57,6 +59,7 @@ impl Tally {
         self.faults += report.faults;
         self.removed += report.removed;
         self.excused += report.excused;
+        self.gaps += report.gaps;
         self.operated.add(&report.operated);
         self.epochs += report.epochs;
         self.events += report.events;
@@ -80,7 +83,8 @@ impl Tally {
 
 impl fmt::Display for Tally {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Tally { seeds, events, faults, removed, epochs, acknowledged, delegated, .. } = self;
+        let Tally { seeds, events, faults, removed, epochs, acknowledged, delegated, gaps, excused, .. } =
+            self;
         if !self.effects.is_empty() {
             for (problem, seeds) in &self.findings {
                 writeln!(
@@ -110,7 +114,8 @@ impl fmt::Display for Tally {
              changes of the placement, {imported} blocks copied in {importing} of them, {granted} operator requests \
              accepted ({heals} heal an absent node, {lost_under_way} declare a leaving node lost, {replaced_again} \
              replace an incoming node), {stale} refused for their epoch, {repeated} asked again, {acknowledged} rows \
-             acknowledged, {answered} requests answered, {not} tries failed, {delegated} fragments delegated; \
+             acknowledged, {answered} requests answered, {not} tries failed, {delegated} fragments delegated, \
+             {gaps} gaps recorded, {excused} rows lost in a gap or with a node; \
              {hours:.1} simulated hours, {times} times as fast as real ones"
         )
     }
@@ -184,7 +189,7 @@ impl Mistake {
 
     /// Returns the first seed of the scenario that can detect the bug.
     pub fn first_seed(self) -> u64 {
-        use storage::faults::Mistake::{ExpireUnsummarized, KeepStaleSummaries, SummariesIgnoreHead};
+        use storage::faults::Mistake::*;
         match self {
             Mistake::Rules(_) => crate::rules::FIRST_SEED,
             Mistake::Cluster(mistake) if mistake >= cluster_core::faults::Mistake::AgreeAlone => {
@@ -193,6 +198,9 @@ impl Mistake {
             Mistake::Storage(ExpireUnsummarized | KeepStaleSummaries | SummariesIgnoreHead) => {
                 history::FIRST_SEED
             }
+            Mistake::Storage(DropUnreadable) => crate::outage::FIRST_SEED,
+            Mistake::Storage(SkipSalvage)
+            | Mistake::Cluster(cluster_core::faults::Mistake::MendBestEffort) => crate::rot::FIRST_SEED,
             Mistake::Cluster(_) | Mistake::Storage(_) => 0,
         }
     }

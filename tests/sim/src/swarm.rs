@@ -42,6 +42,8 @@ pub struct Swarm {
     pub retention_ms: Option<i64>,
     pub work: Work,
     pub drill: Option<Drill>,
+    /// Whether the faults hit more copies than the cluster tolerates, so that it may record gaps.
+    pub exceeds_tolerance: bool,
 }
 
 /// Baseline behaviour of the network, apart from injected faults.
@@ -108,6 +110,8 @@ pub enum FaultKind {
     Unreachable,
     /// Round trips between failure domains take up to a second.
     Distance,
+    /// The disks of all machines return the same error for a while, possibly across restarts.
+    DiskOutage,
 }
 
 /// A permanent departure of nodes, and their replacements.
@@ -362,6 +366,7 @@ impl Swarm {
             skew_ms: *rng.pick(&[0, 50, 5_000]),
             retention_ms,
             drill,
+            exceeds_tolerance: false,
             work: Work {
                 series: rng.between(8, 40) as u16,
                 writers: rng.between(1, 3) as usize,
@@ -412,7 +417,7 @@ struct Machines {
 /// Thirty days, so that all samples look expired to a clock that is a year ahead.
 const RETENTION_MS: i64 = 30 * 86_400_000;
 /// A grace period longer than any run.
-pub(crate) const NEVER_MS: u64 = 900_000;
+pub const NEVER_MS: u64 = 900_000;
 /// Number of failure domains in a wide cluster.
 const ZONES: usize = 3;
 

@@ -1,8 +1,8 @@
 //! Runs seeds with debug assertions.
 
 use crate::operator::Operated;
-use crate::suite::{describe, guarded, run_all};
-use crate::{loss, regressions, rules, run};
+use crate::suite::{Tally, describe, guarded, run_all};
+use crate::{loss, outage, regressions, rot, rules, run};
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
@@ -39,14 +39,32 @@ fn nothing_acknowledged_is_lost_whatever_fails_and_everything_heals() {
     assert!(work && trouble && copied && operated, "the seeds do too little");
 }
 
-#[test]
-fn an_accepted_loss_loses_only_what_it_announces() {
-    let (first, seeds) = (loss::FIRST_SEED + setting("SIM_FIRST", 0), setting("SIM_SEEDS", 400) / 10);
-    let tally = run_all(first..first + seeds, 2, false, || ());
+/// Runs a tenth of the usual number of seeds of a scenario, and asserts that they pass.
+fn run_scenario(first_seed: u64) -> Tally {
+    let first = first_seed + setting("SIM_FIRST", 0);
+    let tally = run_all(first..first + setting("SIM_SEEDS", 400) / 10, 2, false, || ());
     let failures: Vec<String> = tally.failures.iter().map(describe).collect();
     assert!(failures.is_empty(), "{}", failures.join("\n"));
-    println!("{tally}; {} rows excused", tally.excused);
-    assert!(tally.removed > seeds && tally.excused > 0, "the seeds do too little");
+    println!("{tally}");
+    tally
+}
+
+#[test]
+fn an_accepted_loss_loses_only_what_it_announces() {
+    let tally = run_scenario(loss::FIRST_SEED);
+    assert!(tally.removed > tally.seeds && tally.excused > 0, "the seeds do too little");
+}
+
+#[test]
+fn a_passing_error_of_all_disks_loses_nothing() {
+    let tally = run_scenario(outage::FIRST_SEED);
+    assert!(tally.gaps > 0, "the seeds do too little");
+}
+
+#[test]
+fn lasting_damage_loses_only_what_no_disk_has_and_says_so() {
+    let tally = run_scenario(rot::FIRST_SEED);
+    assert!(tally.gaps > tally.seeds && tally.excused > 0, "the seeds do too little");
 }
 
 #[test]
@@ -59,7 +77,7 @@ fn no_fault_resolves_an_alert_restarts_its_for_or_leaves_a_hole() {
 
 #[test]
 fn the_same_seed_is_the_same_run() {
-    for seed in (0..20).chain([rules::FIRST_SEED, loss::FIRST_SEED]) {
+    for seed in (0..20).chain([rules::FIRST_SEED, loss::FIRST_SEED, outage::FIRST_SEED, rot::FIRST_SEED]) {
         let (once, again) = (run(seed, true).trace, run(seed, true).trace);
         assert!(once.is_some() && once == again, "seed {seed} is not the same twice");
     }

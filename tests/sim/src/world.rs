@@ -70,6 +70,8 @@ pub struct Env {
     pub clocks_since_ms: u64,
     /// The machine whose disk has suffered bit rot or lost files.
     pub rots: Option<Machine>,
+    /// Whether [lasting damage](super::rot) has hit the disks of any machine.
+    pub is_struck: bool,
     /// The newest epoch accepted on each machine's current disk.
     pub epochs: Vec<u64>,
     /// The nodes that have ever served.
@@ -115,6 +117,11 @@ impl Env {
     /// Adds a line to the trace.
     pub fn note(&mut self, what: Arguments<'_>) {
         self.trace.add(self.schedule.now_ms(), what);
+    }
+
+    /// Returns whether the disk of a machine may have lost data.
+    pub fn has_rot(&self, machine: Machine) -> bool {
+        self.is_struck || self.rots == Some(machine)
     }
 
     /// Records a failed check. The first violation ends the run.
@@ -279,8 +286,8 @@ pub struct World {
 }
 
 /// Directory of the write-ahead log.
-const LOG: &str = "/data/wal";
-const BLOCKS: &str = "/data/blocks";
+pub const LOG: &str = "/data/wal";
+pub const BLOCKS: &str = "/data/blocks";
 
 /// Client number of the requests that the simulator itself sends at the end of a run.
 const AUDITOR: usize = usize::MAX;
@@ -303,6 +310,7 @@ impl World {
             ghosts: (0..swarm.nodes).map(|_| Ghost::default()).collect(),
             clocks_since_ms: 0,
             rots: None,
+            is_struck: false,
             epochs: vec![0; swarm.nodes],
             served: BTreeSet::new(),
             has_lost_disk: vec![false; swarm.nodes],
@@ -576,6 +584,7 @@ impl World {
             Action::HoldLease => self.hold_lease(),
             Action::Replicate(factor) => self.replicate(factor),
             Action::SlowDisk(machine, slow) => self.slots[machine].disk.set_slow(slow),
+            Action::Outage(outage) => self.slots.iter_mut().for_each(|slot| slot.disk.set_outage(outage)),
         }
     }
 

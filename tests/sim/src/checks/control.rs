@@ -82,7 +82,7 @@ fn check_accepted(process: &mut Process, out: &mut Out<'_>, view: Arc<View>) {
         );
     }
     if process.node().is_some() && process.view().is_some_and(|before| before.epoch() < view.epoch()) {
-        let file = NodeFile::read(&*out.disk.vfs(), Path::new(DATA));
+        let file = NodeFile::read(&*out.disk.contents(), Path::new(DATA));
         if !matches!(file, Ok(Some(file)) if file.epoch >= view.epoch()) {
             out.violated(
                 Check::ControlPlane,

@@ -50,6 +50,9 @@ pub fn unequal(world: &World) -> Option<String> {
             view.leader
         ));
     }
+    if let Some((_, gap)) = view.gaps().next() {
+        return Some(format!("a gap stays: {gap:?}"));
+    }
     for (machine, process) in &processes {
         let Some(other) = process.view() else { return Some(format!("{machine} has no view")) };
         let same = other.placement == view.placement
@@ -235,6 +238,9 @@ fn is_news(env: &mut Env, view: &Arc<View>, applied: u64) {
     let before = env.newest.replace((applied, view.clone()));
     if let Some((_, before)) = &before {
         operator::follows(env, before, view);
+    }
+    if let Some(gap) = view.open_gaps().next().filter(|_| !env.swarm.exceeds_tolerance) {
+        return env.violated(Check::Gaps, format!("the cluster tolerates its faults, but records {gap:?}"));
     }
     let is_new = |shard: Shard| {
         let known = before.as_ref().map(|(_, known)| &known.placement);

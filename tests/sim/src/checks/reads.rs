@@ -7,7 +7,7 @@ use crate::world::Out;
 use cluster_core::quorum::Consistency;
 use cluster_core::view::View;
 use cluster_replication::read::LookupKind;
-use model::{Error, Samples, SeriesSet, Shard, ShardSet, TimeRange, Timestamp};
+use model::{Error, Limited, Samples, SeriesSet, Shard, ShardSet, TimeRange, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The parameters of a client's read.
@@ -28,7 +28,7 @@ pub struct Wanted {
 pub enum Found {
     Samples(Box<dyn SeriesSet>),
     /// Lookup results, formatted as text.
-    Texts(Vec<String>),
+    Texts(Limited<String>),
 }
 
 /// Checks a read that began at `since_ms` under `view`, and returns the response for the client.
@@ -45,7 +45,9 @@ pub fn answer(
     let checked = match found {
         Ok(Found::Samples(set)) => check(out, view, &*set, wanted, since_ms),
         Ok(Found::Texts(texts)) => {
-            check_found(out, &texts.into_iter().collect(), wanted, since_ms).map_err(Wrong::Violation)
+            let since_ms =
+                if out.env.swarm.exceeds_tolerance && !texts.warnings.is_empty() { 0 } else { since_ms };
+            check_found(out, &texts.items.into_iter().collect(), wanted, since_ms).map_err(Wrong::Violation)
         }
         Err(error) => {
             named(out, view, &error);
@@ -154,10 +156,19 @@ fn check(
             return Err(Wrong::Violation(format!("series {number} twice")));
         }
     }
-    let named = named_in(set.warnings());
-    // A shard's only replica may answer despite gaps, even if no partial response was requested.
+    let mut named = named_in(set.warnings());
+    // A shard's only replica may answer despite damage, even if no partial response was requested. So may all replicas
+    // of a shard with a gap.
+    let is_partial =
+        |warning: &&String| !(out.env.swarm.exceeds_tolerance && warning.contains("have left a gap"));
+    let partial = named_in(&Vec::from_iter(set.warnings().iter().filter(is_partial).cloned()));
+    // A single node names files, and a long list of shards is cut.
+    let is_vague = |warning: &String| view.is_alone() || warning.contains(" more ") && !is_partial(&warning);
+    if out.env.swarm.exceeds_tolerance && set.warnings().iter().any(is_vague) {
+        named = ShardSet::all(view.shards());
+    }
     let has_others = |shard: Shard| view.placement.replicas(shard).len() > 1;
-    if named.iter().any(has_others) && !wanted.partial {
+    if partial.iter().any(has_others) && !wanted.partial {
         return Err(Wrong::Violation(format!("a partial result that was not allowed: {:?}", set.warnings())));
     }
     let none = Samples::default();

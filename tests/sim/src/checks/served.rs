@@ -91,7 +91,7 @@ impl Served {
 /// Describes the violation if the replica would serve samples from shards that it knows are damaged, although the
 /// request does not allow damaged data.
 fn answers_damaged(view: &View, replica: &dyn Replica, body: &[u8]) -> Option<String> {
-    let damage = replica.damage();
+    let damage = view.uncovered(replica.damage());
     if damage.is_empty() {
         return None;
     }

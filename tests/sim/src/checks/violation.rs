@@ -31,6 +31,10 @@ pub enum Check {
     Identity,
     /// An accepted loss loses only the rows that it announces, and the cluster continues.
     Loss,
+    /// A gap covers every lost row, and faults that the cluster tolerates leave none.
+    Gaps,
+    /// After lasting damage, the rows that some disk still has come back.
+    Recovery,
     /// Views, epochs and leaders are consistent.
     ControlPlane,
     /// Blocks are merged although a sender writes old rows.

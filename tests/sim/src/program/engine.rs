@@ -31,7 +31,7 @@ pub struct Engine {
 
 /// Returns the predicate for whether a row that was once durable must still exist ([`crate::ghost::Owed`]).
 fn owed(out: &Out<'_>, key: SeriesKey) -> impl Fn(SeriesId, i64, Option<&Value>) -> bool {
-    let (rots, values, ledger) = (out.env.rots == Some(out.me), &out.env.values, &out.env.ledger);
+    let (rots, values, ledger) = (out.env.has_rot(out.me), &out.env.values, &out.env.ledger);
     move |id, t, found| {
         let is_it = |number: &u16| key.id(values.labels(*number).as_bytes()) == id;
         let least = (0..values.len()).find(is_it).and_then(|number| ledger.winner_at(values, number, t));
@@ -103,8 +103,12 @@ impl Process {
             options.compaction_quiet_ms = 3_000;
         }
         // Disable the cache in runs with bit rot, so that every read sees the corruption.
-        let may_rot = out.env.swarm.faults.iter().any(|(kind, _)| *kind == FaultKind::BitFlip);
+        let may_rot = out.env.swarm.exceeds_tolerance
+            || out.env.swarm.faults.iter().any(|(kind, _)| *kind == FaultKind::BitFlip);
         options.block_cache_bytes = if may_rot { 1 } else { 1 << 20 };
+        // Some outages outlast the grace period, and some do not.
+        options.unreadable_grace_ms =
+            [1_000, 5_000, 20_000][(mix(out.env.swarm.seed ^ mix(19)) % 3) as usize];
         options.wal_bytes_max = 3 * segment_bytes;
         options.wal = disk::log::Options { segment_bytes, preallocate: true, ..Default::default() };
         let replica = Storage::open(out.disk.vfs(), options, self.program.clock.clone(), &|_| ())?;
@@ -119,8 +123,8 @@ impl Process {
         if let Err(what) = there {
             out.env.violated(Check::Durability, format!("{} has started again and {what}", out.me));
         }
-        // Only bit rot may damage a block.
-        let rots = out.env.rots == Some(out.me);
+        // Only bit rot may damage a block, and only an outage may keep one from opening.
+        let rots = out.env.has_rot(out.me) || out.env.swarm.exceeds_tolerance;
         let lost = model::Replica::damage(&*replica);
         if let Some(block) = lost.iter().find(|damage| !rots && damage.what.contains(".block")) {
             let (me, what) = (out.me, &block.what);
@@ -165,7 +169,7 @@ impl Process {
         if let Err(e) = engine.replica.scrub_step(SCRUB_BYTES) {
             out.note(format_args!("scrub: {e}"));
         }
-        if out.env.rots == Some(out.me) {
+        if out.env.has_rot(out.me) {
             engine.look(out);
         }
         match engine.replica.maintain() {
@@ -191,7 +195,8 @@ impl Process {
         for meta in engine.replica.blocks().into_iter().filter(|block| !known.contains(&block.id)) {
             out.env.imported += 1;
             out.note(format_args!("imports {}", meta.path.display()));
-            let (vfs, key) = (out.disk.vfs(), engine.replica.key());
+            let vfs = out.disk.contents();
+            let key = engine.replica.key();
             let content = || {
                 let block = Reader::open(&Files::new(vfs, 0), &meta.path)?;
                 block.verify(key)?;

@@ -82,6 +82,9 @@ impl Api {
                 };
                 answer(plan.map(|plan| self.host.later(|_, out| out.env.loss_plan = Some(plan))))
             }
+            ClientRequest::AcceptGaps => {
+                answer(self.node.propose(Command::AcceptGaps { through: u64::MAX }).await)
+            }
             ClientRequest::Patch { id, patch } => {
                 let command = Command::PatchNamespace { name: NAMESPACE.into(), patch };
                 let id = id.to_le_bytes();
@@ -183,11 +186,15 @@ impl Api {
             shards: None,
             account: Default::default(),
         };
-        let texts = |series: Limited<Labels>| series.items.iter().map(ToString::to_string).collect();
+        let texts = |Limited { items, truncated, warnings }: Limited<Labels>| Limited {
+            items: items.iter().map(ToString::to_string).collect(),
+            truncated,
+            warnings,
+        };
         Ok(Found::Texts(match what {
             LookupKind::Series => texts(source.series(&query)?),
-            LookupKind::Names => source.label_names(&query)?.items,
-            LookupKind::Values(name) => source.label_values(name, &query)?.items,
+            LookupKind::Names => source.label_names(&query)?,
+            LookupKind::Values(name) => source.label_values(name, &query)?,
             LookupKind::Digests(_) | LookupKind::Summarized(_) | LookupKind::Scanned => {
                 unreachable!("BUG: only nodes look up digests and summarized days")
             }
