@@ -57,7 +57,7 @@ impl Engine {
         let quarantined = self.clean_other_files(&mut self.tasks.maintenance.lock())?;
         if quarantined.iter().any(|deletion| !deletion.is_expiry()) {
             return refused(format!(
-                "damaged files in `{}` may contain deleted samples, and the only copy of others; clean again after they are repaired, or after you have accepted their loss",
+                "missing blocks or damaged files in `{}` may contain deleted samples, and the only copy of others; clean again after they are repaired, or after you have accepted their loss",
                 quarantine::FOLDER
             ));
         }
@@ -153,7 +153,8 @@ impl Engine {
                 match opened.and_then(|block| block.with_deletions(pending.clone().into()).hides_any()) {
                     Ok(hides_any) => !hides_any,
                     Err(Error::Corrupt { .. }) => false,
-                    Err(Error::Disk(error)) if error.is_not_found() => true,
+                    // A missing file may be put back.
+                    Err(Error::Disk(error)) if error.is_not_found() => false,
                     Err(error) => return Err(error),
                 }
             };

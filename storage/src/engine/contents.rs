@@ -17,13 +17,13 @@
 //! The WAL itself tracks the segments after the first ([`disk::log::Options::reach`]).
 
 use super::Engine;
-use super::damage::{Finding, Ledger, block_source, parse_digest, render_digest};
+use super::damage::{Finding, Ledger, parse_digest, render_digest};
 use crate::directory::Directory;
 use crate::{Result, block, wal};
 use disk::log::{Log, SegmentNumber};
 use model::{Digest, Shard, TimeRange};
 use parking_lot::Mutex;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
@@ -152,7 +152,7 @@ impl List {
         ))
     }
 
-    /// Returns one damage report for each shard with missing blocks.
+    /// Returns one damage report for each missing block. Like a quarantined file, it keeps its pending deletions.
     fn missing_blocks(&self, found: &Found<'_>) -> Vec<Finding> {
         let opened = found.blocks.iter().enumerate().flat_map(|(shard, blocks)| {
             blocks.iter().map(move |block| (Shard(shard as u16), block.meta().file_name()))
@@ -162,35 +162,15 @@ impl List {
             .iter()
             .map(|(shard, path)| (*shard, path.file_name().unwrap_or_default().to_string_lossy()));
         let there: HashSet<(Shard, std::borrow::Cow<'_, str>)> = opened.chain(unreadable).collect();
-        let mut missing: BTreeMap<Shard, Vec<(&Listed, TimeRange)>> = BTreeMap::new();
-        for block @ Listed { shard, name, .. } in &self.blocks {
-            let range = block::Header::range_of_file_name(name).unwrap_or(TimeRange::ALL);
-            if !there.contains(&(*shard, name.as_str().into()))
-                && range.max.0 >= found.removable
-                && !found.ledger.has_entry(&block_source(*shard, name))
-            {
-                missing.entry(*shard).or_default().push((block, range));
-            }
-        }
-        let finding = |(shard, blocks): (Shard, Vec<(&Listed, TimeRange)>)| {
-            let count = blocks.len();
-            let first = &blocks[0].0.name;
-            Finding {
-                shard: Some(shard),
-                range: blocks.iter().fold(blocks[0].1, |all, (_, range)| all.hull(*range)),
-                source: format!("blocks/{}/{count}/{first}", shard.0),
-                what: format!(
-                    "{count} blocks of shard {} in blocks/: missing, the first is {first}",
-                    shard.0
-                ),
-                digests: blocks
-                    .iter()
-                    .map(|(block, _)| block.digest)
-                    .collect::<Option<_>>()
-                    .unwrap_or_default(),
-            }
+        let finding = |Listed { shard, name, digest }: &Listed| Finding {
+            what: format!("the block {name} of shard {} in blocks/: missing", shard.0),
+            ..Finding::of_block(*shard, name, "", *digest)
         };
-        missing.into_iter().map(finding).collect()
+        let missing =
+            self.blocks.iter().filter(|block| !there.contains(&(block.shard, block.name.as_str().into())));
+        let is_news =
+            |one: &Finding| one.range.max.0 >= found.removable && !found.ledger.has_entry(&one.source);
+        missing.map(finding).filter(is_news).collect()
     }
 }
 
@@ -219,13 +199,12 @@ pub(super) fn refusal(missing: &[&str]) -> String {
 }
 
 /// Adds the possible fixes to the error of a WAL page that cannot be read.
-pub(super) fn explain_unreadable(error: disk::Error) -> disk::Error {
-    let disk::Error::Io { op: op @ "read", path, source } = error else { return error };
-    let advice = format!(
-        "{source}; the log may have samples that no other node has, so nothing was changed. Start again when the disk \
-         reads, or remove the file `{FILE}` in the data directory to start without the unreadable pages"
-    );
-    disk::Error::Io { op, path, source: std::io::Error::new(source.kind(), advice) }
+pub(super) fn explain_unreadable(dir: &Directory, error: disk::Error) -> crate::Error {
+    let disk::Error::Io { op: "read", .. } = error else { return error.into() };
+    dir.refusal(format!(
+        "{error}; the log may have samples that no other node has, so nothing was changed. Start again when the disk \
+         reads, or remove the file `{FILE}` in this directory to start without the unreadable pages"
+    ))
 }
 
 impl Engine {

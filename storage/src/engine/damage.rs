@@ -55,8 +55,8 @@ pub(super) struct Entry {
     /// Deduplication key without spaces, such as `block/<shard>/<file>` or `log/<segment>/<from>-<to>`.
     source: String,
     what: String,
-    /// See [`Finding::digests`].
-    pub digests: Vec<(TimeRange, Digest)>,
+    /// See [`Finding::digest`].
+    pub digest: Option<(TimeRange, Digest)>,
     /// Digest of the samples that this process last salvaged from the quarantined file.
     pub salvaged: Digest,
 }
@@ -77,14 +77,14 @@ pub(crate) struct Finding {
     pub range: TimeRange,
     pub source: String,
     pub what: String,
-    /// Time ranges of the shard, each with the digest that it has when the lost samples are back. Empty if unknown.
-    pub digests: Vec<(TimeRange, Digest)>,
+    /// A time range of the shard, and the digest that it has when the lost samples are back, if known.
+    pub digest: Option<(TimeRange, Digest)>,
 }
 
 impl Finding {
     /// Returns damage that may affect any shard and time.
     pub fn anywhere(source: String, what: String) -> Finding {
-        Finding { shard: None, range: TimeRange::ALL, source, what, digests: Vec::new() }
+        Finding { shard: None, range: TimeRange::ALL, source, what, digest: None }
     }
 
     /// Returns the damage of a block file that is taken out of use because of `error`.
@@ -101,7 +101,7 @@ impl Finding {
             what: format!(
                 "{error}; the file stays in `quarantine/` until it is repaired, or restored from a backup"
             ),
-            digests: digest.into_iter().collect(),
+            digest,
         }
     }
 }
@@ -173,7 +173,7 @@ impl Entry {
             range: (min <= max).then(|| TimeRange::new(min, max))?,
             source: field()?.to_owned(),
             what: field()?.to_owned(),
-            digests: Vec::new(),
+            digest: None,
             salvaged: Digest::default(),
         })
     }
@@ -182,10 +182,10 @@ impl Entry {
 impl Ledger {
     fn render(&self) -> String {
         let mut body = format!("next = {}\n", self.next);
-        for Entry { number, shards, range, source, what, digests, .. } in &self.entries {
+        for Entry { number, shards, range, source, what, digest, .. } in &self.entries {
             let shards = shards.render();
             body += &format!("{number} {shards} {} {} {source} {what}\n", range.min, range.max);
-            body.extend(digests.iter().map(|digest| format!("digest {}\n", render_digest(digest))));
+            body.extend(digest.iter().map(|digest| format!("digest {}\n", render_digest(digest))));
         }
         body
     }
@@ -196,7 +196,7 @@ impl Ledger {
         let mut entries: Vec<Entry> = Vec::new();
         for line in rest.lines() {
             match line.strip_prefix("digest ") {
-                Some(digest) => entries.last_mut()?.digests.push(parse_digest(digest)?),
+                Some(digest) => entries.last_mut()?.digest = Some(parse_digest(digest)?),
                 None => entries.push(Entry::parse(line)?),
             }
         }
@@ -269,7 +269,7 @@ impl Ledger {
             range: finding.range,
             source: finding.source,
             what,
-            digests: finding.digests,
+            digest: finding.digest,
             salvaged: Digest::default(),
         });
         self.next += 1;
@@ -521,7 +521,7 @@ mod tests {
             range,
             source: source.to_owned(),
             what: "it is\ndamaged".to_owned(),
-            digests: Vec::new(),
+            digest: None,
         }
     }
 
@@ -635,7 +635,7 @@ mod tests {
         let page_3 = "-1000-999-0-00000000000000000000000000000007.block";
         let mut block = finding(Some(3), &block_source(model::Shard(3), page_3));
         block.what = "the page fails its checksum".to_owned();
-        block.digests.push((TimeRange::new(-990, 985), Digest(0x5f0c)));
+        block.digest = Some((TimeRange::new(-990, 985), Digest(0x5f0c)));
         ledger.add(block);
         let mut log = finding(None, "log/12/4096-8192");
         log.range = TimeRange::ALL;

@@ -132,7 +132,7 @@ impl Engine {
         let is_back =
             |(span, whole): &(TimeRange, Digest)| self.digest_of(shard, *span).is_ok_and(|now| now == *whole);
         let recovery = match file {
-            _ if !entry.digests.is_empty() && entry.digests.iter().all(is_back) => Recovery::Complete,
+            _ if entry.digest.as_ref().is_some_and(is_back) => Recovery::Complete,
             Some(file) => self.salvage_again(number, &file, entry.salvaged)?,
             None => Recovery::Lacks(Vec::new()),
         };

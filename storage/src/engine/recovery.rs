@@ -144,7 +144,7 @@ impl Engine {
                 OpenFor::Inspect(_) => Log::read(vfs.clone(), &wal, options.wal.clone(), &mut visit),
             }
         });
-        let (log, recovered) = outcome.map_err(contents::explain_unreadable)?;
+        let (log, recovered) = outcome.map_err(|error| contents::explain_unreadable(&dir, error))?;
         progress(Progress { phase: "wal", done_bytes: total_bytes, total_bytes });
         let removable = Retention::removable_at_start(&dir, &options, now)?;
         let mut missing = match list.as_ref().filter(|_| replayed.is_listed) {

@@ -168,7 +168,7 @@ fn a_gap_that_grows_after_it_was_mended_is_damage_again() {
 #[test]
 fn blocks_that_are_missing_are_noticed() {
     check("the folder", "blocks/", |dir| fs::remove_dir_all(dir.join("blocks")).unwrap());
-    check("one", "1 blocks of shard 2", |dir| remove(&files(&dir.join("blocks/default/2"))[..1]));
+    check("one", "of shard 2 in blocks/", |dir| remove(&files(&dir.join("blocks/default/2"))[..1]));
 }
 
 #[test]
@@ -282,6 +282,28 @@ fn what_is_removed_on_purpose_is_not_missed() {
     assert!(engine.digest(model::Shard(1), TimeRange::ALL).unwrap() == model::Digest::default());
     drop(engine);
     assert_eq!(filled.world.open().stats().suspect, [""; 0]);
+}
+
+#[test]
+fn a_missing_block_that_is_put_back_has_no_samples_that_were_deleted_meanwhile() {
+    for restarts in [false, true] {
+        let Filled { world, .. } = filled();
+        let block = files(&world.options.dir.join("blocks/default/2")).remove(0);
+        let bytes = fs::read(&block).unwrap();
+        fs::remove_file(&block).unwrap();
+        let mut engine = world.open();
+        let selectors = vec![vec![Matcher::equal("__name__", "m")]];
+        engine.delete(1, &[Arc::new(Deletion { number: 1, selectors, range: TimeRange::ALL })]).unwrap();
+        assert!(engine.clean(&mut || true).unwrap_err().to_string().contains("missing blocks"));
+        fs::write(&block, bytes).unwrap();
+        if restarts {
+            drop(engine);
+            engine = world.open();
+        }
+        engine.damage().iter().for_each(|damage| _ = engine.recover(damage.number).unwrap());
+        assert_eq!((count(&engine), engine.damage()), (0, vec![]));
+        engine.clean(&mut || true).unwrap();
+    }
 }
 
 #[test]

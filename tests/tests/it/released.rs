@@ -23,6 +23,7 @@
 //! a pending and a firing alert, a backup with a schedule, later deletions, and a snapshot.
 //! `format-4-single` is `553c19ac-single` after an atomic change of namespaces, which is still in the Raft log.
 //! `format-6-single` has a rollup whose raw samples are gone, and later raw samples.
+//! `format-7-single` has an accepted gap, and an open one whose block has a flipped bit in byte 20.
 //!
 //! `553c19ac-features` has three nodes with namespaces, a pair, rules and summaries without their samples, and a backup
 //! folder. `8211c75c-features` also has rollups without their raw samples. Their keys are `NAMESPACE QUERY @HOURS`.
@@ -444,6 +445,27 @@ fn a_node_of_format_4_replays_its_atomic_change_of_namespaces() {
 #[ignore = "needs root"]
 fn a_node_of_format_6_answers_from_its_rollups() {
     is_gone_on_with("format-6-single");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_node_of_format_7_keeps_its_gap_until_its_file_is_repaired() {
+    if !inside() {
+        return;
+    }
+    run("ip link set lo up");
+    let dir = tempfile::tempdir().unwrap();
+    let released = start(dir.path(), "format-7-single", &Settings::default());
+    let node = &released.cluster.nodes[0];
+    for (path, wanted) in &released.responses {
+        assert_eq!(compare(&node.client, path, wanted), Ok(()));
+    }
+    let file = fs::read_dir(node.dir.join("data/quarantine")).unwrap().next().unwrap().unwrap().path();
+    let mut bytes = fs::read(&file).unwrap();
+    bytes[20] ^= 1;
+    fs::write(file, bytes).unwrap();
+    node.client.await_condition("gap", false);
+    assert_eq!(released.ask(&node.client, "count_over_time(temperature[1d])", 420.0)[0]["value"][1], "240");
 }
 
 #[test]
