@@ -33,6 +33,12 @@ pub fn run(AcceptGaps { through, dry_run, yes, remote }: &AcceptGaps) -> anyhow:
     let api::Gaps { gaps } = read(&data)?;
     match remote.output {
         Output::Json => print_json(&data)?,
+        Output::Table if gaps.is_empty() => match through {
+            Some(id) => {
+                println!("nothing to do: no gap has an id up to {id}; without --through, all are listed")
+            }
+            None => println!("nothing to do: the cluster has no gaps"),
+        },
         Output::Table => io::stdout().write_all(describe(&gaps, &fetch_names(remote)?).as_bytes())?,
     }
     let Some(through) = gaps.iter().map(|gap| gap.id).max().filter(|_| !dry_run) else { return Ok(()) };
@@ -51,9 +57,6 @@ pub fn run(AcceptGaps { through, dry_run, yes, remote }: &AcceptGaps) -> anyhow:
 }
 
 fn describe(gaps: &[api::Gap], names: &BTreeMap<String, String>) -> String {
-    if gaps.is_empty() {
-        return "nothing to do: the cluster has no gaps\n".to_owned();
-    }
     let row = |gap: &api::Gap| {
         let time = |ms: Option<i64>| ms.map_or("any time".to_owned(), second);
         vec![

@@ -395,7 +395,9 @@ fn degradation(view: &View, copies: &[Copies]) -> Option<String> {
         } else {
             "they are being repaired from other copies"
         };
-        return Some(format!("reads and writes work; {nodes}, and {other}"));
+        return Some(format!(
+            "reads and writes work, except for queries of times that too few copies can read; {nodes}, and {other}"
+        ));
     }
     if wanted < 3 || members == 1 {
         return None;

@@ -8,12 +8,12 @@
 
 use super::performer::Thread;
 use super::shared::Shared;
-use super::{Error, Node, Subject};
+use super::{Error, Subject};
 use cluster_core::gaps::{self, Gap, Key};
 use cluster_core::state::{Command, GAPS};
 use cluster_core::stop::Stop;
 use cluster_replication::repair::pages;
-use model::{BlockPage, Damage, Recovery, Replica, ShardSet, TimeRange};
+use model::{BlockPage, Damage, Recovery, Replica};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -173,18 +173,5 @@ impl Shared {
             );
         }
         Ok(())
-    }
-}
-
-impl Node {
-    /// Returns a warning if samples in `range` may be lost, for answers that are sent before they are read.
-    pub fn loss_warning(&self, range: TimeRange) -> Option<String> {
-        let view = self.view();
-        view.gap_warning(&ShardSet::all(view.shards()), range).or_else(|| {
-            let is_lacking =
-                |damage: &Damage| view.is_alone() && !damage.is_pending() && damage.range.overlaps(&range);
-            let is_damaged = self.data().replica.damage().iter().any(is_lacking);
-            is_damaged.then(|| "samples may be missing: this node's disk is damaged".to_owned())
-        })
     }
 }

@@ -32,6 +32,9 @@ impl Reader {
             found.samples += (samples.timestamps.len() + samples.histograms.len()) as u64;
         }
         self.forget_reads();
+        found.warnings.extend(
+            self.missing().map(|text| format!("more may be deleted than is counted, because {text}")),
+        );
         Ok(found)
     }
 }
@@ -64,6 +67,7 @@ impl Deletions {
             Removal { before, after, horizon: namespace.horizon.unwrap_or(i64::MIN), replaced: Vec::new() };
         let mut survey = self.env.measure(&[(name.clone(), removal)], false).await;
         survey.warnings.extend(remaining_groups(&namespace.config, &selectors, range));
+        survey.warnings.append(&mut found.warnings);
         let loss = &survey.losses[0];
         if !loss.is_estimate {
             found.series = found.series.max(loss.series as usize);

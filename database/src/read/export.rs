@@ -67,6 +67,8 @@ impl Export {
     /// Reads the next part of a series into `samples`, and returns its labels. Returns `None` at the end.
     pub fn next(&mut self, reader: &Reader, samples: &mut Samples) -> Result<Option<Labels>, Error> {
         if self.groups.is_none() {
+            // The shards are read one by one, but a warning must come first.
+            self.parts.iter().try_for_each(|(range, _)| reader.check_missing(*range))?;
             self.add_rollups(reader)?;
         }
         if let Some(description) = self.descriptions.pop() {

@@ -89,6 +89,7 @@ impl Queries {
             env: self.env.clone(),
             results: self.results.clone(),
             deleted: snapshot.view.deleted,
+            missing: Default::default(),
             catalog: self.catalog.clone(),
         };
         let catalog = self.catalog.clone();

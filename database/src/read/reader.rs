@@ -41,6 +41,8 @@ pub struct Reader {
     pub(super) catalog: Arc<Catalog>,
     /// The number of the latest deletion when the read was planned.
     pub(super) deleted: i64,
+    /// See [`Reader::missing`].
+    pub(super) missing: std::sync::OnceLock<String>,
 }
 
 impl Reader {
@@ -79,9 +81,22 @@ impl Reader {
         })
     }
 
-    /// Returns a warning for the client if samples in `range` may be lost.
-    pub fn loss_warning(&self, range: TimeRange) -> Option<String> {
-        self.env.cluster.loss_warning(range)
+    /// Returns the first warning of a [scan](super::Scan) that samples may be missing.
+    pub fn missing(&self) -> Option<&String> {
+        self.missing.get()
+    }
+
+    pub(super) fn note_missing(&self, warnings: &[String]) {
+        if let Some(warning) = warnings.iter().find(|warning| warning.contains("samples may be missing")) {
+            self.missing.get_or_init(|| warning.clone());
+        }
+    }
+
+    /// Finds out whether samples in `range` may be [missing](Reader::missing), without reading any.
+    pub(super) fn check_missing(&self, range: TimeRange) -> Result<(), Error> {
+        let nothing = vec![Matcher::equal(model::labels::METRIC_NAME, " ")];
+        self.note_missing(&self.source.label_names(&self.lookup(vec![nothing], range, 1))?.warnings);
+        Ok(())
     }
 
     /// Keeps the series selected so far from counting as read by a query.

@@ -87,7 +87,9 @@ impl Scan {
     /// Reads the next series that has samples into `samples`, and returns its labels. Returns `None` at the end.
     #[inline]
     pub fn next(&mut self, reader: &Reader, samples: &mut Samples) -> Result<Option<Labels>, Error> {
-        self.next_from(&reader.source, reader.account(), samples)
+        let next = self.next_from(&reader.source, reader.account(), samples);
+        reader.note_missing(self.warnings());
+        next
     }
 
     pub fn warnings(&self) -> &[String] {

@@ -26,8 +26,7 @@ pub async fn export(read: Read) -> Result<Response, ApiError> {
             .map(|text| format!("{text}; the field `summaries` has the rest, for an import into Sarsen"));
         let rolled_up = context.reader.rollup_warning(&params.selectors(context.account())?, params.lookup_range()?);
         let rolled_up = rolled_up.map(|text| format!("{text}; the series with the label __sarsen_rollup__ have their groups, for an import into Sarsen"));
-        let lost = context.reader.loss_warning(params.lookup_range()?);
-        let warnings = warning.into_iter().chain(rolled_up).chain(lost);
+        let warnings = warning.into_iter().chain(rolled_up);
         let answer = Answer::new("application/stream+json; charset=utf-8", lines).with_warnings(warnings);
         Ok(Answer { gzip_bytes_min, ..answer })
     })

@@ -43,30 +43,37 @@ pub struct Answer {
     pub content: Content,
     /// Size from which the body is compressed, or `None` if it must not be.
     pub gzip_bytes_min: Option<usize>,
+    pub warnings: Vec<String>,
 }
 
 impl Answer {
     pub fn new(content_type: &'static str, content: Content) -> Answer {
         let headers = HeaderMap::from_iter([(header::CONTENT_TYPE, HeaderValue::from_static(content_type))]);
-        Answer { headers, content, gzip_bytes_min: None }
+        Answer { headers, content, gzip_bytes_min: None, warnings: Vec::new() }
     }
 
     /// Adds a `Warning` header, for formats that have no place for warnings.
     pub fn with_warnings(mut self, warnings: impl IntoIterator<Item = String>) -> Answer {
-        let warning = warnings.into_iter().reduce(|all, one| format!("{all}. Also, {one}"));
-        if let Some(Ok(value)) = warning.map(|text| HeaderValue::try_from(format!("299 - \"{text}\""))) {
-            self.headers.insert(header::WARNING, value);
-        }
+        self.warnings.extend(warnings);
         self
     }
 
     /// Produces the first piece. Returns it with the remainder, if there is one.
     pub fn begin(self, reader: &Reader) -> Result<(Piece, Option<Rest>), Error> {
-        let Answer { mut headers, mut content, gzip_bytes_min } = self;
+        let Answer { mut headers, mut content, gzip_bytes_min, mut warnings } = self;
         let (bytes, is_last) = match &mut content {
             Content::Text(text) => text.next_piece(),
             Content::Pieces(pieces) => pieces.next(reader)?,
         };
+        warnings.extend(reader.missing().cloned());
+        if !warnings.is_empty() {
+            let text = warnings.join(". Also, ").replace(char::is_control, " ");
+            let value = HeaderValue::try_from(format!("299 - \"{text}\""));
+            headers.insert(
+                header::WARNING,
+                value.expect("BUG: text without control characters is no header value"),
+            );
+        }
         let gzip = gzip_bytes_min.filter(|min| bytes.len() >= *min).map(|_| gzip::Stream::default());
         if gzip.is_some() {
             headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
@@ -79,7 +86,7 @@ impl Answer {
             account.keep(2 * PIECE_BYTES as u64)?;
             account.begin_response()?;
         }
-        Ok((piece, (!is_last).then_some(Rest { content, encoder })))
+        Ok((piece, (!is_last).then_some(Rest { content, encoder, has_warned: reader.missing().is_some() })))
     }
 }
 
@@ -94,6 +101,8 @@ pub struct Piece {
 pub struct Rest {
     content: Content,
     encoder: Encoder,
+    /// Whether the header says that samples may be missing.
+    has_warned: bool,
 }
 
 impl Rest {
@@ -110,12 +119,15 @@ impl Rest {
             sender.send(Ok(piece)).await.map_err(|_| model::Error::Canceled)?;
             // Wait until the connection has taken the piece.
             drop(sender.reserve().await);
-            let Rest { content, mut encoder } = self;
+            let Rest { content, mut encoder, has_warned } = self;
             (piece, self) = match content {
                 // Formatting needs no permit, so a full queue cannot cut off an answer that is already computed.
                 Content::Text(mut text) => {
                     let format = move || {
-                        (encoder.encode(text.next_piece()), Rest { content: Content::Text(text), encoder })
+                        (
+                            encoder.encode(text.next_piece()),
+                            Rest { content: Content::Text(text), encoder, has_warned },
+                        )
                     };
                     tokio::task::spawn_blocking(format).await.map_err(|_| Error::Panicked)?
                 }
@@ -123,7 +135,12 @@ impl Rest {
                     let deadline = scope.deadline.map(|deadline| db.env.deadline(deadline.timeout));
                     let read = move |reader: &Reader| {
                         let piece = encoder.encode(pieces.next(reader)?);
-                        Ok::<_, Error>((piece, Rest { content: Content::Pieces(pieces), encoder }))
+                        if let Some(warning) = reader.missing().filter(|_| !has_warned) {
+                            return Err(Error::Conflict(format!(
+                                "it is too late to send the warning: {warning}"
+                            )));
+                        }
+                        Ok((piece, Rest { content: Content::Pieces(pieces), encoder, has_warned }))
                     };
                     db.queries.run(Scope { deadline, ..scope.clone() }, read).await?
                 }

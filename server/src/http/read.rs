@@ -57,8 +57,7 @@ async fn begin(app: Arc<App>, request: Request<Body>) -> Result<Response, ApiErr
         let rolled_up = request.queries.iter().find_map(|query| {
             context.reader.rollup_warning(std::slice::from_ref(&query.matchers), query.range)
         });
-        let lost = request.queries.iter().find_map(|query| context.reader.loss_warning(query.range));
-        let warnings = warning.into_iter().chain(rolled_up).chain(lost);
+        let warnings = warning.into_iter().chain(rolled_up);
         match request.response_type().map_err(Error::from)? {
             ResponseType::Samples => {
                 let body = Content::Text(context.whole(samples(context, &request.queries)?)?);
@@ -81,12 +80,6 @@ fn scan(reader: &Reader, query: &Query) -> Scan {
     let mut scan = Scan::new(std::slice::from_ref(&query.matchers), query.range, series_max, None);
     (scan.is_sorted, scan.labels_only) = (true, query.labels_only);
     scan
-}
-
-fn log_warnings(scan: &Scan) {
-    for warning in scan.warnings() {
-        tracing::warn!("remote read cannot return this warning to the client: {warning}");
-    }
 }
 
 /// Adds `samples` to `held` and fails if the total exceeds `max`. Histograms are weighted by their memory size.
@@ -114,7 +107,6 @@ fn samples(context: &Context, queries: &[Query]) -> Result<Vec<u8>, ApiError> {
             results.push(&labels, &samples);
             context.check_answer(results.bytes())?;
         }
-        log_warnings(&scan);
     }
     reader.count_query(held);
     // Finishing copies and compresses the message.
@@ -143,7 +135,6 @@ impl Pieces for Stream {
                 memory.cover(frames.0.len() + 2 * self.samples.memory())?;
                 frames.push(self.current, &labels, &self.samples);
             } else {
-                log_warnings(scan);
                 (self.current, self.scan) = (self.current + 1, None);
             }
         }

@@ -80,8 +80,6 @@ planted! {
     recent_windows_are_repaired: Cluster(SkipRecentWindows);
     damage_is_mended_when_everything_is_back: Cluster(MendAtOnce);
     damaged_peers_are_no_proof_of_repair: Cluster(MendBestEffort);
-    an_unreadable_file_is_kept: Storage(DropUnreadable);
-    intact_pages_of_a_damaged_file_are_used: Storage(SkipSalvage);
     views_do_not_go_back: Cluster(ViewGoesBack);
     a_placement_is_not_replaced_over_data: Cluster(AdoptOverData);
     the_raft_log_is_synced: Cluster(SkipRaftSync);
@@ -169,6 +167,8 @@ planted! {
     rows_in_memory_outdate_summaries: Storage(SummariesIgnoreHead);
     samples_stay_until_they_are_summarized: Storage(ExpireUnsummarized);
     read_includes_latest_appends_of_peers: Storage(OmitArrivals);
+    an_unreadable_file_is_kept: Storage(DropUnreadable);
+    intact_pages_of_a_damaged_file_are_used: Storage(SkipSalvage);
     a_new_owner_restores_the_alerts: Rules(SkipRestore);
     a_former_owner_drops_its_alerts: Rules(KeepOldState);
     a_failed_query_resolves_no_alert: Rules(FailureIsEmpty);

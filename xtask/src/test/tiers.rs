@@ -29,6 +29,7 @@ const SLOW: &[&str] = &[
     "tests::clocks::all_clocks",
     "tests::clocks::one_wrong_clock",
     "tests::cluster::commands::at_a_round_trip",
+    "tests::cluster::damage::a_gap_stays_visible_until_a_restore",
     "tests::cluster::damage::prometheus",
     "tests::cluster::equal::a_prometheus_writes",
     "tests::cluster::fragments::fragments_read_the_summaries",

@@ -128,6 +128,8 @@ fn prometheus_writes_through_read_errors(nodes: usize) {
         node.client.await_condition("damage", true);
     }
     assert!(count_history(first).unwrap_err().contains("unavailable"));
+    let export = first.client.get("/api/v1/export?match[]=history&partial=true").expect("an answer");
+    assert!(export.status == 503 || export.header("Warning").is_some(), "{export:?}");
     await_scrapes(33);
     reads.fail_until(SystemTime::now() + Duration::from_secs(3_600));
     for node in &cluster.nodes {
@@ -212,8 +214,15 @@ fn await_gap(cluster: &Cluster) {
         let summary = node.await_safety("degraded")["summary"].to_string();
         assert!(summary.contains("a gap in shard 0 from 20"), "{summary}");
         assert_eq!(metric(node, r#"sarsen_condition{condition="gap"}"#), 1.0);
-        let export = node.client.get("/api/v1/export?match[]=history").expect("an answer");
-        assert!(export.header("Warning").is_some_and(|text| text.contains("gap")), "{export:?}");
+        for path in ["/api/v1/export?match[]=history", "/federate?match[]=history&start=0"] {
+            let answer = node.client.get(path).expect("an answer");
+            assert!(
+                answer.header("Warning").is_some_and(|text| text.contains("may be missing")),
+                "{answer:?}"
+            );
+        }
+        let preview = sarsen(node, &["delete", "history", "--dry-run"]).unwrap();
+        assert!(preview.contains("more may be deleted"), "{preview}");
         let later = node.client.form("/api/v1/query", &[("query", "history")]).expect("an answer").json();
         assert_eq!((later["status"].as_str(), later.get("warnings")), (Some("success"), None));
         assert_eq!(files(&node.dir.join("data/quarantine")).len(), 1);
