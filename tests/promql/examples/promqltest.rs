@@ -21,7 +21,7 @@ fn main() -> Result<()> {
     }
     let mut sum = Report::default();
     for file in files {
-        let report = promql::run(&file)?;
+        let report = promql::run(&file, promql::database::Settings::Scripts)?;
         println!("{}: {report}", file.display());
         if verbose {
             for failure in &report.failures {

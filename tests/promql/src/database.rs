@@ -8,7 +8,16 @@ use query::parser::series::{Series, Value};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-/// A storage engine, and a query engine with the settings that the scripts assume.
+/// The settings of the query engine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Settings {
+    /// Those that the scripts assume, which include Prometheus's delayed removal of metric names.
+    Scripts,
+    /// Those of a server with `query_start_timestamps`.
+    Server,
+}
+
+/// A storage engine and a query engine.
 pub struct Database {
     pub engine: query::Engine,
     storage: Arc<storage::Engine>,
@@ -18,7 +27,7 @@ pub struct Database {
 
 impl Database {
     /// Opens an empty database.
-    pub fn open() -> Result<Database> {
+    pub fn open(settings: Settings) -> Result<Database> {
         // A constant seed suffices, because series ids need not be secret here and nothing outlives the process.
         let mut options = storage::Options::new("/data", || 1);
         options.shards = 4;
@@ -28,17 +37,12 @@ impl Database {
         options.wal.preallocate = false;
         let clock = Arc::new(|| Timestamp(0));
         let storage = storage::Engine::open(Arc::new(disk::CrashVfs::new()), options, clock, &|_| ())?;
-        let engine = query::Engine::new(query::Options {
-            summary_samples_min: 0,
-            lookback_ms: 5 * 60_000,
-            subquery_step_ms: 60_000,
-            samples_max: 50_000_000,
-            series_max: 100_000,
-            steps_max: 11_000,
-            subquery_steps_max: 100_000,
-            threads: 1,
-            start_timestamps: true,
-            delayed_name_removal: true,
+        let server = query::Options { start_timestamps: true, ..query::Options::default() };
+        let engine = query::Engine::new(match settings {
+            Settings::Scripts => {
+                query::Options { summary_samples_min: 0, delayed_name_removal: true, ..server }
+            }
+            Settings::Server => server,
         });
         Ok(Database { engine, storage, histograms: Vec::new() })
     }

@@ -23,24 +23,24 @@ mod conformance;
 mod downsampling;
 
 use anyhow::{Context, Result};
-use database::Database;
+use database::{Database, Settings};
 use report::{Failure, Report};
 use script::Command;
 use std::path::Path;
 
 /// Runs all cases of a script file. Failed cases are listed in the report; an invalid script is an error.
-pub fn run(path: &Path) -> Result<Report> {
+pub fn run(path: &Path, settings: Settings) -> Result<Report> {
     let text = std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))?;
-    run_text(&text).with_context(|| format!("in {}", path.display()))
+    run_text(&text, settings).with_context(|| format!("in {}", path.display()))
 }
 
 /// Like [`run`], but takes the text of the script.
-pub fn run_text(text: &str) -> Result<Report> {
-    let mut database = Database::open()?;
+pub fn run_text(text: &str, settings: Settings) -> Result<Report> {
+    let mut database = Database::open(settings)?;
     let mut report = Report::default();
     for command in script::parse(text)? {
         match command {
-            Command::Clear => database = Database::open()?,
+            Command::Clear => database = Database::open(settings)?,
             Command::Load(load) => {
                 database.load(&load).with_context(|| format!("line {}", load.line))?;
             }
@@ -64,7 +64,12 @@ mod tests {
 
     #[track_caller]
     fn failures(script: &str) -> Vec<usize> {
-        run_text(script).unwrap_or_else(|e| panic!("{e:#}")).failures.iter().map(|f| f.line).collect()
+        run_text(script, Settings::Scripts)
+            .unwrap_or_else(|e| panic!("{e:#}"))
+            .failures
+            .iter()
+            .map(|f| f.line)
+            .collect()
     }
 
     #[test]
@@ -130,7 +135,7 @@ eval instant at 1m absent(x)
 eval instant at 1m absent(y)
   {} 1
 ";
-        let report = run_text(script).unwrap();
+        let report = run_text(script, Settings::Scripts).unwrap();
         assert_eq!((report.all.total, report.floats.total, report.floats.passed), (3, 2, 2));
     }
 
