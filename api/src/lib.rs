@@ -43,3 +43,6 @@ pub use rollups::*;
 pub use rules::*;
 pub use usage::*;
 pub use user::*;
+
+/// The header that marks a remote write as a copy of another database, which may include that database's state.
+pub const IMPORT_HEADER: &str = "x-sarsen-import";

@@ -61,7 +61,12 @@ pub type LabelSet = BTreeMap<String, String>;
 pub type Matrix = BTreeMap<LabelSet, Vec<(f64, f64)>>;
 
 fn config(timeout: Option<Duration>) -> ureq::config::ConfigBuilder<ureq::typestate::AgentScope> {
-    Agent::config_builder().http_status_as_error(false).timeout_global(timeout).proxy(None).max_redirects(0)
+    Agent::config_builder()
+        .user_agent("Prometheus/3.5.0")
+        .http_status_as_error(false)
+        .timeout_global(timeout)
+        .proxy(None)
+        .max_redirects(0)
 }
 
 impl Client {

@@ -15,7 +15,7 @@ const CREDENTIALS: &str = "a --profile or its SARSEN_ variables";
 /// A failed server is avoided for this many times as long as the failure took, which bounds the time lost on it.
 const AVOID_FACTOR: u32 = 20;
 
-/// Without its own user agent, Sarsen would take the writes for an import.
+/// With the library's user agent, nodes up to 0.2.0 would take the writes for an import.
 const HEADERS: [(&str, &str); 4] = [
     PROTOBUF[0],
     PROTOBUF[1],

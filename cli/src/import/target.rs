@@ -17,6 +17,10 @@ const REQUEST_BYTES: usize = 1 << 20;
 const FLOATS_MAX: usize = 2000;
 const HISTOGRAMS_MAX: usize = 120;
 
+/// The headers of a write. Nodes up to 0.2.0 recognize an import by the start of its agent.
+const HEADERS: [(&str, &str); 4] =
+    [PROTOBUF[0], PROTOBUF[1], (api::IMPORT_HEADER, "1"), ("User-Agent", "ureq/3 sarsen-import")];
+
 /// Distance between a suggested `--start` and the end of the retention, which moves on.
 const MARGIN_MS: i64 = 3_600_000;
 
@@ -158,7 +162,7 @@ impl<'a> Target<'a> {
         let (path, body) = (self.options.namespace.path("/api/v1/write"), compress(request));
         request.clear();
         let mut backoff = Backoff::new(self.options.retry_for);
-        while let Err(Failure { kind, error }) = self.reader.server.send(&path, &[], &PROTOBUF, &body) {
+        while let Err(Failure { kind, error }) = self.reader.server.send(&path, &[], &HEADERS, &body) {
             match kind {
                 Kind::Temporary => backoff.wait(error)?,
                 Kind::Refused if self.options.skip_rejected => {

@@ -161,6 +161,14 @@ impl From<Refusal> for Failure {
     }
 }
 
+/// Returns whether a remote write comes from `sarsen import`.
+fn is_import(headers: &HeaderMap) -> bool {
+    // Up to 0.2.0, it had only the agent of its HTTP library. Unlike other senders, it named no protocol version.
+    let is_released = text(headers, header::USER_AGENT) == Some("ureq/3.5.2")
+        && !headers.contains_key("x-prometheus-remote-write-version");
+    is_released || headers.contains_key(api::IMPORT_HEADER)
+}
+
 /// Receives a remote write body, decodes it into a batch and stores the batch.
 async fn receive(
     app: &App,
@@ -170,8 +178,7 @@ async fn receive(
 ) -> Result<Stored, Failure> {
     let (parts, body) = request.into_parts();
     let mut writer = RequestWriter::open(app, &parts, &Params::of_url(&parts)?, &PARAMS, Vec::new())?;
-    // This is how all releases of `sarsen import` identify themselves.
-    if text(&parts.headers, header::USER_AGENT).is_some_and(|agent| agent.starts_with("ureq/")) {
+    if is_import(&parts.headers) {
         writer.ticket.origin = Origin::Import;
     }
     let decode = |body: &[u8], rows: &mut Batch, key, limits: &ingest::Limits| {

@@ -169,6 +169,7 @@ impl Drop for Node {
 
 pub fn request(base: &str, method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Answer {
     let agent: ureq::Agent = ureq::Agent::config_builder()
+        .user_agent("Prometheus/3.5.0")
         .timeout_global(Some(PATIENCE))
         .http_status_as_error(false)
         .allow_non_standard_methods(true)

@@ -21,6 +21,23 @@ fn version_2_is_told_how_much_was_written() {
 }
 
 #[test]
+fn only_an_import_may_write_the_state_of_another_database() {
+    let node = Node::with(&[("SARSEN_OTLP_DELTA", "sum")]);
+    let labels = [("__name__", "sarsen_delta_totals"), ("metric", "m"), ("stream", "1")];
+    let body = encode::compress(&encode::v1(&[Series::new(&labels, &[(T, 1.0)])], &[]));
+    let version = ("X-Prometheus-Remote-Write-Version", "0.1.0");
+    for (headers, status) in [
+        (&[][..], 400),
+        (&[("User-Agent", "ureq/3.1.0")], 400),
+        (&[("User-Agent", "ureq/3.5.2"), version], 400),
+        (&[("User-Agent", "ureq/3.5.2")], 204),
+        (&[("X-Sarsen-Import", "1")], 204),
+    ] {
+        assert_eq!(node.post("/api/v1/write", headers, &body).status, status, "{headers:?}");
+    }
+}
+
+#[test]
 fn valid_samples_of_a_bad_request_are_stored_and_the_rest_is_reported() {
     let node = Node::start();
     let future = 32_503_680_000_000;

@@ -349,8 +349,7 @@ fn import_is_refused_up_to_the_horizon_of_a_former_rule() {
         });
         let imported = client.send("POST", "/api/v1/import", &[], line.to_string().as_bytes()).unwrap();
         let body = v1::request(&[Series::named("http_total", "pod", "written").sample(time, 1.0)]).snappy();
-        // The default user agent of the test client is that of `sarsen import`.
-        let written = client.send("POST", "/api/v1/write", &[("user-agent", "Prometheus")], &body).unwrap();
+        let written = client.send("POST", "/api/v1/write", &[], &body).unwrap();
         assert_eq!(
             imported.status,
             written.status,
