@@ -12,6 +12,7 @@ use model::{
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use storage::Engine;
 
 /// Values by series and timestamp.
@@ -80,6 +81,9 @@ pub struct Ghosted {
     pending: Mutex<Vec<(SeriesId, i64, Value)>>,
     /// All series that clients write.
     series: Vec<(SeriesId, Labels)>,
+    /// Whether the recovered rows could not be read at the start. The engine may then acknowledge any row at once, so
+    /// each append is committed at once.
+    has_unknown_rows: AtomicBool,
 }
 
 impl Ghosted {
@@ -87,7 +91,14 @@ impl Ghosted {
     pub fn new(engine: Arc<Engine>, ghost: Ghost, values: &Values, host: Host) -> Ghosted {
         let labels = (0..values.len()).map(|number| values.labels(number));
         let series = labels.map(|labels| (engine.key().id(labels.as_bytes()), labels.clone())).collect();
-        Ghosted { engine, ghost, host, pending: Mutex::default(), series }
+        Ghosted {
+            engine,
+            ghost,
+            host,
+            pending: Mutex::default(),
+            series,
+            has_unknown_rows: AtomicBool::new(false),
+        }
     }
 
     /// Returns `false` for the series of other scenarios, which have their own checks.
@@ -115,6 +126,10 @@ impl Ghosted {
                     .map(|row| (series.id, row.timestamp, Value::Histogram(Arc::new(row.histogram.clone())))),
             );
         }
+        drop(pending);
+        if self.has_unknown_rows.load(Relaxed) {
+            let _ = self.commit();
+        }
     }
 
     /// Records rows that became durable without an append, such as those of a copied block.
@@ -128,8 +143,9 @@ impl Ghosted {
     /// # Errors
     /// Describes the first missing row.
     pub fn check_start(&self, values: &Values, owed: Owed<'_>) -> Result<(), String> {
-        if let Some(there) = self.check(values, owed)? {
-            self.ghost.keep(there.into_iter().map(|((id, t), value)| (id, t, value)));
+        match self.check(values, owed)? {
+            Some(there) => self.ghost.keep(there.into_iter().map(|((id, t), value)| (id, t, value))),
+            None => self.has_unknown_rows.store(true, Relaxed),
         }
         Ok(())
     }

@@ -4,6 +4,7 @@ use crate::checks::Check;
 use crate::clients::Answer;
 use crate::values::rows;
 use crate::world::Out;
+use cluster_core::placement::readable;
 use cluster_core::quorum::Consistency;
 use cluster_core::view::View;
 use cluster_replication::read::LookupKind;
@@ -157,7 +158,7 @@ fn check(
         }
     }
     let mut named = named_in(set.warnings());
-    // A shard's only replica may answer despite damage, even if no partial response was requested. So may all replicas
+    // A shard's only readable replica may answer despite damage, even if no partial response was requested. So may all replicas
     // of a shard with a gap.
     let is_partial =
         |warning: &&String| !(out.env.swarm.exceeds_tolerance && warning.contains("have left a gap"));
@@ -167,7 +168,7 @@ fn check(
     if out.env.swarm.exceeds_tolerance && set.warnings().iter().any(is_vague) {
         named = ShardSet::all(view.shards());
     }
-    let has_others = |shard: Shard| view.placement.replicas(shard).len() > 1;
+    let has_others = |shard: Shard| readable(view.placement.replicas(shard)).len() > 1;
     if partial.iter().any(has_others) && !wanted.partial {
         return Err(Wrong::Violation(format!("a partial result that was not allowed: {:?}", set.warnings())));
     }
