@@ -1,9 +1,10 @@
 //! Read errors for child processes, which can be turned on and off while they run. No byte on the disk changes.
 
+use disk::{RealVfs, Vfs};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::SystemTime;
+use std::time::{Duration, UNIX_EPOCH};
 
 /// A preloaded library that fails `pread64` for files that were last modified before the marker file.
 const LIBRARY: &str = r#"
@@ -47,14 +48,13 @@ impl FailingReads {
         vec![("LD_PRELOAD", text(&self.library)), ("FAILING_READS", text(&self.marker))]
     }
 
-    /// Fails the reads of all files that were last modified in the second of `time`, or earlier.
-    pub fn fail_until(&self, time: SystemTime) {
-        File::create(&self.marker)
-            .and_then(|file| file.set_modified(time))
-            .expect("the marker can be written");
+    /// Fails the reads of all files that were last modified in the second of the Unix time `time`, or earlier.
+    pub fn fail_until(&self, time: Duration) {
+        let marker = File::options().create(true).append(true).open(&self.marker);
+        marker.and_then(|file| file.set_modified(UNIX_EPOCH + time)).expect("the marker can be written");
     }
 
     pub fn end(&self) {
-        fs::remove_file(&self.marker).expect("the marker can be removed");
+        RealVfs.remove(&self.marker).expect("the marker can be removed");
     }
 }

@@ -4,7 +4,6 @@ use super::loss::sarsen;
 use super::*;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
 use tests::failing_reads::FailingReads;
 use tests::peers;
 use tests::process::{BOUND, free_port};
@@ -26,9 +25,16 @@ fn flush(node: &Member) -> Result<String, String> {
     outcome
 }
 
-/// Waits until all nodes have the same samples, and flushes them.
+/// Writes samples in the text format to every copy.
+fn import_to_all(node: &Member, text: &str) {
+    until("a write to all copies", PATIENCE, || {
+        let answer =
+            node.client.send("POST", "/api/v1/import/prometheus?consistency=all", &[], text.as_bytes())?;
+        if answer.status == 204 { Ok(()) } else { Err(answer.body) }
+    });
+}
+
 fn flush_all(cluster: &Cluster) {
-    cluster.await_equal_digests(0, yesterday(), BOUND);
     for node in &cluster.nodes {
         flush(node).unwrap();
     }
@@ -89,14 +95,13 @@ fn prometheus_writes_through_read_errors(nodes: usize) {
     // A shard with more than 512 blocks is merged without a quiet period. Each flush writes 16.
     let start = yesterday() - 34 * 16 * WINDOW_MS;
     let write_history = |first_ms: i64, step_ms: i64| {
-        import(
-            first,
-            &(0..16).map(|number| format!("history 1 {}\n", first_ms + number * step_ms)).collect::<String>(),
-        );
+        let text: String =
+            (0..16).map(|number| format!("history 1 {}\n", first_ms + number * step_ms)).collect();
+        import_to_all(first, &text);
         flush_all(&cluster);
     };
     (0..32).for_each(|round| write_history(start + 16 * round * WINDOW_MS, WINDOW_MS));
-    let history_end = SystemTime::now();
+    let history_end = now();
 
     // Prometheus does not send samples from before its queue has started, so the target appears only afterwards.
     let targets = dir.path().join("targets.json");
@@ -131,7 +136,7 @@ fn prometheus_writes_through_read_errors(nodes: usize) {
     let export = first.client.get("/api/v1/export?match[]=history&partial=true").expect("an answer");
     assert!(export.status == 503 || export.header("Warning").is_some(), "{export:?}");
     await_scrapes(33);
-    reads.fail_until(SystemTime::now() + Duration::from_secs(3_600));
+    reads.fail_until(now() + Duration::from_secs(3_600));
     for node in &cluster.nodes {
         assert!(flush(node).unwrap_err().contains("Input/output error"));
         assert_eq!(metric(node, "sarsen_storage_blocks_merged_total"), 0.0);
@@ -176,7 +181,7 @@ fn start_with_one_block(dir: &Path, nodes: usize) -> Cluster {
     let start = (yesterday() / WINDOW_MS - 1) * WINDOW_MS;
     let sample =
         |number: i64| format!("history {} {}\n", f64::from_bits(random.number() >> 2), start + number);
-    import(&cluster.nodes[0], &(0..SAMPLES as i64).map(sample).collect::<String>());
+    import_to_all(&cluster.nodes[0], &(0..SAMPLES as i64).map(sample).collect::<String>());
     flush_all(&cluster);
     cluster
 }

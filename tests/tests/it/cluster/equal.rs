@@ -41,10 +41,16 @@ fn a_prometheus_writes_to_one_node_and_all_answer_as_a_single_node_does() {
             seen => Err(format!("{seen:?}")),
         }
     });
-    // Prometheus flushes its remote-write queues before it exits.
-    assert!(prometheus.process.terminate().success(), "{}", prometheus.process.output());
+    // When Prometheus exits, its last scrape may reach only one of its queues. So the comparison ends earlier.
     let end = now().as_secs_f64();
     let clients = cluster.clients();
+    for client in [&clients[0], &alone.client] {
+        until("later scrapes of both jobs", PATIENCE, || {
+            let later = client.instant(&format!("timestamp(up) > {}", end + 1.0), now().as_secs_f64())?;
+            if later.len() == jobs.len() { Ok(()) } else { Err(format!("{later:?}")) }
+        });
+    }
+    assert!(prometheus.process.terminate().success(), "{}", prometheus.process.output());
     // Wait for writes that are still in flight.
     let count = |client: &Client| -> Result<usize, String> {
         let all = client.instant("{job=~\"node|prometheus\"}[10m]", end)?;
