@@ -25,6 +25,9 @@
 //! `format-6-single` has a rollup whose raw samples are gone, and later raw samples.
 //! `format-7-single` has an accepted gap, and an open one whose block has a flipped bit in byte 20.
 //!
+//! `5c43fb3-snapshots` has `snapshot<number>/data` of four nodes that scraped themselves. At [`SNAPSHOTS_MS`], the 1,000
+//! series of `m` had the value 1000, which was flushed and deleted, and then the value 7.
+//!
 //! `553c19ac-features` has three nodes with namespaces, a pair, rules and summaries without their samples, and a backup
 //! folder. `8211c75c-features` also has rollups without their raw samples. Their keys are `NAMESPACE QUERY @HOURS`.
 
@@ -43,6 +46,9 @@ use tests::until::until;
 
 /// The join token of the recorded clusters.
 const TOKEN: &str = "released";
+
+/// The time of the samples in `5c43fb3-snapshots`.
+pub const SNAPSHOTS_MS: i64 = 1_767_225_600_000;
 
 /// Histogram bucket bounds that earlier releases rounded differently, each with the current value, which matches
 /// Prometheus.
@@ -74,7 +80,7 @@ fn recorded(name: &str) -> Value {
     serde_json::from_str(&text).expect("the answers are JSON")
 }
 
-fn unpack(dir: &Path, name: &str) {
+pub fn unpack(dir: &Path, name: &str) {
     run(&format!("tar -xzf {} -C {}", fixture(name, "tar.gz").display(), dir.display()));
 }
 

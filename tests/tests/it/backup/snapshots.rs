@@ -1,21 +1,19 @@
 //! Restores from the snapshots of a cluster's nodes.
 
 use super::*;
+use crate::released;
 
-/// Takes snapshots of four nodes that run `program`, after wrong values were deleted and right ones written. Returns
-/// the warnings of their restore.
-fn snapshots_restore_with_their_deletions(program: std::path::PathBuf) -> String {
-    let dir = tempfile::tempdir().expect("a temporary folder can be made");
-    let (settings, at) = (settings(vec![]), now_ms() - 5 * HOUR);
+/// Takes snapshots of four nodes, after wrong values were deleted and right ones written at the time `at`.
+fn take_snapshots(dir: &Path, at: i64) -> Vec<String> {
+    let settings = settings(vec![]);
     let mut nodes: Vec<Member> = Vec::new();
     for number in 0..4 {
         let join: Vec<String> = nodes.iter().map(|node| node.address.clone()).collect();
-        let home = dir.path().join(format!("node{number}"));
+        let home = dir.join(format!("node{number}"));
         let mut node = Member::new(&home, &settings, &join, Some("a-token-for-this-test-only"));
         // A node's own metrics reach shards that it does not hold.
         node.set("SARSEN_SELF_SCRAPE_INTERVAL", "15s");
-        // An early release always has 64 shards.
-        node.set("SARSEN_SHARDS", "64").run(Some(program.clone())).start();
+        node.set("SARSEN_SHARDS", "64").start();
         nodes.push(node);
     }
     let cluster = Cluster { nodes, token: String::new() };
@@ -33,10 +31,12 @@ fn snapshots_restore_with_their_deletions(program: std::path::PathBuf) -> String
         let taken = node.client.data("/api/v1/admin/tsdb/snapshot", &[]).expect("a snapshot");
         node.dir.join("data/snapshots").join(taken["name"].as_str().expect("a name")).display().to_string()
     };
-    let snapshots: Vec<String> = cluster.nodes.iter().map(take).collect();
-    drop(cluster);
+    cluster.nodes.iter().map(take).collect()
+}
 
-    let restored = start(dir.path(), 2, &settings);
+/// Asserts that only all of the snapshots restore, and only with the right values. Returns the warnings of the restore.
+fn restore_snapshots(dir: &Path, snapshots: &[String], at: i64) -> String {
+    let restored = start(dir, 2, &settings(vec![]));
     let client = &restored.nodes[0].client;
     refuses(client, &format!("restore --snapshots {}", snapshots[0]), &["cover only 48 of 64 shards"]);
     let part = backup(client, &format!("restore --partial --snapshots {}", snapshots[0])).expect("a restore");
@@ -50,13 +50,16 @@ fn snapshots_restore_with_their_deletions(program: std::path::PathBuf) -> String
 
 #[test]
 fn one_snapshot_of_four_is_refused_and_all_bring_no_deleted_value_back() {
-    assert_eq!(snapshots_restore_with_their_deletions(binary()), "[]");
+    let dir = tempfile::tempdir().unwrap();
+    let at = now_ms() - 5 * HOUR;
+    assert_eq!(restore_snapshots(dir.path(), &take_snapshots(dir.path(), at), at), "[]");
 }
 
 #[test]
-#[ignore = "needs an early release"]
 fn snapshots_of_an_early_release_restore_likewise() {
-    let warnings =
-        snapshots_restore_with_their_deletions(std::env::var_os("SARSEN_EARLY_BIN").unwrap().into());
+    let dir = tempfile::tempdir().unwrap();
+    released::unpack(dir.path(), "5c43fb3-snapshots");
+    let snapshots = [0, 1, 2, 3].map(|number| format!("{}/snapshot{number}/data", dir.path().display()));
+    let warnings = restore_snapshots(dir.path(), &snapshots, released::SNAPSHOTS_MS);
     assert!(warnings.contains("could not be verified") && warnings.contains("all nodes"), "{warnings}");
 }
