@@ -28,13 +28,17 @@ pub fn run(
     mut environment: Environment,
     tally: &mut Tally,
 ) -> Result<()> {
+    tally.begin("release build");
     if let Some(program) = tally.count("the release build", build_release()) {
         environment.set("SARSEN_BIN", program);
         let is_wanted = |test: &&Test| test.name.starts_with(RELEASE_TESTS) || tiers::is_release_only(test);
         runner.run(&tests.iter().filter(is_wanted).cloned().collect::<Vec<_>>(), &environment, tally)?;
     }
+    tally.begin("histories of the operator");
     tally.follow(&mut histories(), Some(1))?;
+    tally.begin("fuzz targets");
     tally.count("the build of the fuzz targets", build_fuzz_targets());
+    tally.begin("simulator");
     tally.count("fresh seeds of the simulator", sim::run_fresh_seeds());
     tally.count("histories of the whole database", sim::run_histories());
     Ok(())

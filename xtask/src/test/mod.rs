@@ -49,6 +49,8 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         ),
     };
     let is_whole = package.is_none() && name.is_none();
+    let mut tally = Tally::default();
+    tally.begin("build");
     let runner = Runner::new(package, name.is_some())?;
     let mut tests = runner.list()?;
     if is_whole {
@@ -73,11 +75,12 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         environment.set("SARSEN_BIN", full::build_release()?);
     }
 
-    let mut tally = Tally::default();
+    tally.begin("other programs");
     let tests = environment.provide_for(tests, &mut tally)?;
     let is_now = |test: &&Test| !(is_whole && tiers::is_release_only(test));
     runner.run(&tests.iter().filter(is_now).cloned().collect::<Vec<_>>(), &environment, &mut tally)?;
     if is_whole {
+        tally.begin("doc tests");
         tally.follow(workspace::cargo().args(["test", "--quiet", "--workspace", "--doc"]), None)?;
     }
     if is_whole && options.full {
@@ -85,6 +88,9 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     }
 
     println!();
+    if name.is_none() {
+        tally.print_times();
+    }
     if left_out > 0 {
         println!("{left_out} slow tests were left out; `--full` runs them");
     }
@@ -154,6 +160,7 @@ impl<'a> Runner<'a> {
     fn run(&self, tests: &[Test], environment: &Environment, tally: &mut Tally) -> Result<()> {
         let (rust, page): (Vec<&Test>, Vec<&Test>) = tests.iter().partition(|test| test.binary.is_some());
         if !rust.is_empty() {
+            tally.begin("tests");
             let mut command = self.nextest("run");
             command.args(catalog::filters(&rust));
             if self.is_verbose {
@@ -163,6 +170,7 @@ impl<'a> Runner<'a> {
         }
         // Some tests of the page measure time, so they have the machine to themselves.
         if !page.is_empty() {
+            tally.begin("tests of the web page");
             let mut command = ui::tests(page.iter().map(|test| test.local_name()))?;
             tally.follow(environment.apply(&mut command), Some(page.len()))?;
         }

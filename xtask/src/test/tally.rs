@@ -3,11 +3,14 @@
 use anyhow::{Context, Result};
 use std::io::{BufRead, BufReader, Write};
 use std::process::Command;
+use std::time::Instant;
 
 /// Maximum number of lines of one panic that are repeated at the end of a run.
 const PANIC_LINES_MAX: usize = 12;
 /// Width of the column in which nextest right-aligns `FAIL` or `Summary`.
 const STATUS_WIDTH: usize = 12;
+/// Number of tests in the list of the slowest.
+const SLOWEST: usize = 20;
 
 #[derive(Debug, Default)]
 pub struct Tally {
@@ -22,9 +25,31 @@ pub struct Tally {
     panics: Vec<String>,
     /// Number of lines that may still be kept of the current panic.
     panic_lines_left: usize,
+
+    /// The stages of the run, each with its start.
+    stages: Vec<(&'static str, Instant)>,
+    /// The tests that have passed, each with its duration in seconds.
+    durations: Vec<(f64, String)>,
 }
 
 impl Tally {
+    /// Ends the current stage, and starts the next.
+    pub fn begin(&mut self, stage: &'static str) {
+        self.stages.push((stage, Instant::now()));
+    }
+
+    /// Prints the slowest tests, and the duration of each stage.
+    pub fn print_times(&mut self) {
+        self.durations.sort_by(|a, b| b.0.total_cmp(&a.0));
+        for (seconds, test) in self.durations.iter().take(SLOWEST) {
+            println!("SLOWEST {seconds:>6.0} s  {test}");
+        }
+        let ends = self.stages.iter().skip(1).map(|(_, start)| *start).chain([Instant::now()]);
+        for ((stage, start), end) in self.stages.iter().zip(ends) {
+            println!("STAGE   {:>6} s  {stage}", (end - *start).as_secs());
+        }
+    }
+
     /// Runs a test runner, passes its output on, and counts its results. `expected` is the number of selected tests.
     pub fn follow(&mut self, command: &mut Command, expected: Option<usize>) -> Result<()> {
         let (passed, failed) = (self.passed, self.failed);
@@ -62,16 +87,18 @@ impl Tally {
         {
             self.failures.push(name.into());
         } else if let Some((status, rest)) = line.split_once(" [")
-            && let Some((_, rest)) = rest.split_once("s] ")
+            && let Some((seconds, rest)) = rest.split_once("s] ")
             && status.len() == STATUS_WIDTH
         {
             let status = status.trim_start();
+            let name = rest.rsplit(") ").next().unwrap_or(rest).to_owned();
             if status == "Summary" {
                 let passed = number_before(rest, " passed");
                 self.passed += passed;
                 self.failed += number_before(rest, " test") - passed;
+            } else if status == "PASS" {
+                self.durations.extend(seconds.trim().parse().ok().map(|seconds| (seconds, name)));
             } else if ["FAIL", "TIMEOUT", "SIG"].iter().any(|start| status.starts_with(start)) {
-                let name = rest.rsplit(") ").next().unwrap_or(rest).to_owned();
                 self.failures.extend((!self.failures.contains(&name)).then_some(name));
             }
         }
@@ -161,6 +188,12 @@ test result: FAILED. 12 passed; 1 failed; finished in 10s";
         let tally = follow(text, 1, None);
         assert_eq!(tally.summary(), "14 passed, 3 failed");
         assert_eq!(tally.failures, ["storage wal::survives", "storage::it hangs", "ui::a page"]);
+    }
+
+    #[test]
+    fn the_duration_of_a_passed_test_is_kept() {
+        let tally = follow("        PASS [  12.500s] ( 2/40) storage wal::survives", 0, None);
+        assert_eq!(tally.durations, [(12.5, "storage wal::survives".to_owned())]);
     }
 
     #[test]
