@@ -195,11 +195,11 @@ fn admin_routes_change_nothing_in_a_dry_run_and_destructive_ones_refuse_unknown_
             }
             assert_eq!(state(&node), before, "{method} {target}");
         }
-        // A single node has no loss to accept.
-        previewed.extend((has_dry_run && !path.ends_with("accept-loss")).then_some(target));
+        // A healthy single node has no loss and no gap to accept.
+        previewed.extend((has_dry_run && !path.contains("/accept-")).then_some(target));
     }
     // Without `dry_run`, the same requests do change the state.
-    assert_eq!(previewed.len(), 9);
+    assert_eq!(previewed.len(), 8);
     for target in previewed {
         let before = state(&node);
         // Jobs on backups run one at a time.
