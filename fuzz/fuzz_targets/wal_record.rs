@@ -11,8 +11,12 @@ use storage::{Engine, Options};
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     let mut options = Options::new("/data", || 7);
     options.shards = 2;
-    options.wal =
-        LogOptions { segment_bytes: 1 << 16, pending_bytes_max: 1 << 20, preallocate: false, ..LogOptions::default() };
+    options.wal = LogOptions {
+        segment_bytes: 1 << 16,
+        pending_bytes_max: 1 << 20,
+        preallocate: false,
+        ..LogOptions::default()
+    };
     let open = |vfs: &CrashVfs| {
         let clock = Arc::new(|| Timestamp(1_000_000_000_000));
         Engine::open(Arc::new(vfs.clone()), options.clone(), clock, &|_| {})
