@@ -136,15 +136,11 @@ pub fn healing(cluster: &ClusterStatus) -> Vec<(&'static str, String)> {
         count => format!("; {count} dropped and left to repair"),
     };
     let shards: BTreeSet<u16> = cluster.damage.iter().map(|damage| damage.shard).collect();
-    let damage = match shards.len() as u64 {
+    let damaged = table::counted(shards.len() as u64, "shard of this node", "shards of this node");
+    let damage = match shards.len() {
         0 => "none".to_string(),
-        count if !cluster.gaps.is_empty() => {
-            format!("in {}", table::counted(count, "shard of this node", "shards of this node"))
-        }
-        count => format!(
-            "in {}; reads use other copies until it is repaired",
-            table::counted(count, "shard of this node", "shards of this node")
-        ),
+        _ if cluster.gaps.is_empty() => format!("in {damaged}; reads use other copies until it is repaired"),
+        _ => format!("in {damaged}"),
     };
     vec![
         ("repair", format!("{progress}; {differ}; {fetched}")),

@@ -41,7 +41,7 @@ fn a_prometheus_writes_to_one_node_and_all_answer_as_a_single_node_does() {
             seen => Err(format!("{seen:?}")),
         }
     });
-    // When Prometheus exits, its last scrape may reach only one of its queues. So the comparison ends earlier.
+    // Compare only earlier samples: the last scrape before the exit may reach only one of the two queues.
     let end = now().as_secs_f64();
     let clients = cluster.clients();
     for client in [&clients[0], &alone.client] {
