@@ -432,7 +432,7 @@ impl Repair {
             |shard: &Shard, since: u64| self.copying.get(shard).is_some_and(|copying| copying.since == since);
         self.running.retain(|shard, running| match running.pull.cause {
             Cause::Copy(since) => copying(shard, since),
-            Cause::Damage(_) => view.placement.replicas(*shard).iter().any(|replica| replica.node == view.me),
+            Cause::Damage(_) => holds(&view, *shard),
             _ => pairs.contains_key(&(*shard, running.pull.peer)),
         });
         self.resting.retain(|(shard, peer, _), _| pairs.contains_key(&(*shard, *peer)));
@@ -593,7 +593,7 @@ impl Repair {
         {
             let Damage { number, shard, range, .. } = wound.damage;
             let others = others(view, shard);
-            let outcome = if !view.placement.replicas(shard).iter().any(|replica| replica.node == view.me) {
+            let outcome = if !holds(view, shard) {
                 "in a shard that this node does not hold any more"
             } else if wound.is_repaired(&others) {
                 "repaired from other replicas"
@@ -883,13 +883,17 @@ impl Repair {
     }
 }
 
+/// Returns whether this node has a replica of `shard`, even an initializing one.
+pub(super) fn holds(view: &View, shard: Shard) -> bool {
+    view.placement.replicas(shard).iter().any(|replica| replica.node == view.me)
+}
+
 /// Returns the other replicas that have a complete copy of `shard`, or none if this node does not hold the shard.
 fn others(view: &View, shard: Shard) -> Vec<NodeId> {
-    let replicas = view.placement.replicas(shard);
-    if !replicas.iter().any(|replica| replica.node == view.me) {
+    if !holds(view, shard) {
         return Vec::new();
     }
-    let (mut may, _) = readers(replicas, Consistency::Majority);
+    let (mut may, _) = readers(view.placement.replicas(shard), Consistency::Majority);
     may.retain(|node| *node != view.me);
     may
 }

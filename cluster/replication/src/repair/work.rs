@@ -2,7 +2,7 @@
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
-use super::machine::Notice;
+use super::machine::{Notice, holds};
 use super::message::{
     EXPORT_BYTES_MAX, EXPORT_SERIES_MAX, PAGE_SERIES, RepairQuery, RepairRequest, Reply, Seen,
 };
@@ -289,7 +289,8 @@ fn append(replica: &dyn Replica, batch: Batch, deleted: i64) -> Result<(), Error
 }
 
 /// Serves a request from an authenticated peer, after checking its epoch. A copy that has moved away counts as
-/// damaged. Calls `emit` once with the reply. A malformed request returns an error, and the caller should close the connection.
+/// damaged. Calls `emit` once with the reply. A malformed request returns an error, and the caller should close the
+/// connection.
 ///
 /// A peer that asks for a window's series has found that the two copies differ there. The peer may be the one with more
 /// rows, so this returns [`Notice::Suspect`] to make this node pull too. Both copies then converge in a single round.
@@ -323,8 +324,8 @@ fn answer(view: &View, replica: &dyn Replica, request: RepairRequest) -> Reply {
     if u32::from(shard.0) >= view.shards() {
         return Reply::NotHeld { shard };
     }
-    let is_held = view.placement.replicas(shard).iter().any(|r| r.node == view.me);
-    look(replica, shard, is_held, request.ask).unwrap_or_else(|e| Reply::Failed { why: e.to_string() })
+    look(replica, shard, holds(view, shard), request.ask)
+        .unwrap_or_else(|e| Reply::Failed { why: e.to_string() })
 }
 
 fn look(replica: &dyn Replica, shard: Shard, is_held: bool, ask: RepairQuery) -> Result<Reply, Error> {
