@@ -30,10 +30,12 @@ pub enum Mistake {
     ForgetOutages,
     /// Rules take late series for ended ones.
     IgnoreLateSeries,
+    /// A recording rule stores a greater value than its query has returned.
+    RecordTooMuch,
 }
 
 impl Mistake {
-    pub const ALL: [Mistake; 14] = [
+    pub const ALL: [Mistake; 15] = [
         Mistake::SkipRestore,
         Mistake::KeepOldState,
         Mistake::FailureIsEmpty,
@@ -48,6 +50,7 @@ impl Mistake {
         Mistake::SkipTakeover,
         Mistake::ForgetOutages,
         Mistake::IgnoreLateSeries,
+        Mistake::RecordTooMuch,
     ];
 }
 

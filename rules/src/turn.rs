@@ -259,6 +259,9 @@ impl<'a, H: Host> Turn<'a, H> {
         self.states[index]
             .reserve(self.host, input.stored.iter().map(|(labels, _)| labels.memory() as u64).sum())?;
         let withheld = input.withhold().await?;
+        if planted(Mistake::RecordTooMuch) {
+            input.stored.iter_mut().for_each(|(_, point)| *point = Point::Float(float(point) + 1.0));
+        }
         outcome.is_waiting = !withheld.is_empty() || reads_waiting;
         let points = input.stored.into_iter().map(|(labels, point)| (rule.recorded_labels(&labels), point));
         self.collect(index, rule, points.collect(), withheld).await

@@ -147,6 +147,9 @@ impl Worker {
         if !planted(Mistake::DropLastBatch) {
             writer.flush()?;
         }
+        if planted(Mistake::ReportFalseGap) {
+            writer.gaps.extend(target.namespaces.keys().map(|name| (name.clone(), Gap::Samples)));
+        }
         // A restore that fills gaps follows the changes of the settings since the backup.
         for (name, gap) in writer.gaps.iter().filter(|_| !restore.keeps_deleted) {
             if *gap != Gap::Namespace || matches!(opened, Opened::Reading(.., Err(_))) {

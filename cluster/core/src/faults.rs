@@ -188,6 +188,18 @@ mistakes! {
     PruneForeignBackups,
     /// A prune keeps only the blocks of the newest backup.
     PruneSharedBlocks,
+    /// A write is refused for a change of the placement, although there is none.
+    RefuseForPlacement,
+    /// An answer from the result cache has a warning.
+    WarnOfReusedSteps,
+    /// The preview of a deletion counts nothing if it has a warning.
+    PreviewOnlyWarning,
+    /// A namespace with a series limit gets only one series.
+    RejectBelowLimit,
+    /// The nodes of a cluster ignore the series limit of a namespace.
+    IgnoreLimitInCluster,
+    /// A restore reports missing samples although it has written all.
+    ReportFalseGap,
 }
 
 #[cfg(feature = "planted-bugs")]

@@ -76,6 +76,9 @@ impl Deletions {
         if planted(Mistake::PreviewOneSeries) {
             found.samples /= found.series.max(1) as u64;
         }
+        if planted(Mistake::PreviewOnlyWarning) && !survey.warnings.is_empty() {
+            found.samples = 0;
+        }
         Ok(api::Matched { removes: Some(survey::describe(&name, loss)), warnings: survey.warnings, ..found })
     }
 

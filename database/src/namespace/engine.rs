@@ -4,6 +4,7 @@ use super::config::LIFETIMES;
 use super::limits::series_on_node;
 use super::{Catalog, Config, Snapshot};
 use crate::resources::Settings;
+use cluster_core::faults::{Mistake, planted};
 use cluster_core::view::{Namespace, View};
 use common::setting::Durability;
 use std::sync::Arc;
@@ -23,7 +24,13 @@ impl Catalog {
         }
         let held = view.held_by(view.me).len() as f64 / f64::from(view.shards());
         let options = snapshot.namespaces.iter().map(|one| {
-            let series_max = one.config.series_max.map(|max| series_on_node(max, held));
+            let mut series_max = one.config.series_max.map(|max| series_on_node(max, held));
+            if planted(Mistake::RejectBelowLimit) {
+                series_max = series_max.and(Some(1));
+            }
+            if planted(Mistake::IgnoreLimitInCluster) && view.nodes.len() > 1 {
+                series_max = None;
+            }
             (
                 one.name().to_owned(),
                 NamespaceOptions { series_max, fsync: one.config.durability == Durability::Fsync },

@@ -97,6 +97,9 @@ impl Pipeline {
                 return Ok(stored);
             }
         }
+        if planted(Mistake::RefuseForPlacement) {
+            return Err(model::Error::Busy(Busy::PlacementChanging).into());
+        }
         let namespace = self.admit(ticket).await?;
         let start = self.env.now();
         let Appended { mut stored, relabeled, senders, _limits } =

@@ -47,7 +47,7 @@ fn run() -> Result<ExitCode> {
             "--script" => script = Some(read_script(&args.next().context("--script takes a file")?)?),
             "--shrink" => shrinks = true,
             #[cfg(feature = "planted-bugs")]
-            "--planted" => return Ok(planted(args.next().as_deref(), seeds)),
+            "--planted" => return sim::planted::refresh().map(|()| ExitCode::SUCCESS),
             #[cfg(feature = "planted-bugs")]
             "--plant" => {
                 let name = args.next().unwrap_or_default();
@@ -85,7 +85,15 @@ fn run() -> Result<ExitCode> {
     if !idle.is_empty() {
         println!("never took effect, which is a failure unless the run is too short: {idle:?}");
     }
-    Ok(if tally.failures.is_empty() && idle.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    let excused = tally.verdicts.mostly_excused();
+    if !excused.is_empty() {
+        println!("these checks were mostly excused: {excused:?}");
+    }
+    Ok(if tally.failures.is_empty() && idle.is_empty() && excused.is_empty() {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    })
 }
 
 fn read_script(path: &str) -> Result<Script> {
@@ -99,28 +107,6 @@ fn print_shrunk(script: Script) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Prints the first seed and check that catch each planted bug.
-#[cfg(feature = "planted-bugs")]
-fn planted(only: Option<&str>, seeds_max: u64) -> ExitCode {
-    let mut code = ExitCode::SUCCESS;
-    for mistake in Mistake::all() {
-        let name = format!("{mistake:?}");
-        if only.is_some_and(|only| only != name) {
-            continue;
-        }
-        match sim::suite::first_catch(mistake, mistake.first_seed()..mistake.first_seed() + seeds_max, |_| {
-            true
-        }) {
-            Some(report) => println!("{name}: {}", sim::suite::describe(&report)),
-            None => {
-                println!("{name}: NOT CAUGHT in {seeds_max} seeds");
-                code = ExitCode::FAILURE;
-            }
-        }
-    }
-    code
-}
-
 fn print(report: &Report) -> Result<ExitCode> {
     if let Some(text) = &report.trace {
         std::io::stdout().write_all(text.as_bytes())?;
@@ -131,7 +117,7 @@ fn print(report: &Report) -> Result<ExitCode> {
             "seed {seed}: {events} events, {faults} faults, {acknowledged} rows acknowledged, {answered:?} requests answered and failed, {simulated_ms} ms"
         );
     } else {
-        println!("{events} events: {effects:?}");
+        println!("{}{events} events: {effects:?}", report.verdicts);
     }
     report.remarks.iter().for_each(|remark| println!("note: {remark}"));
     report.violation.iter().for_each(|violation| println!("FAILED {violation}"));

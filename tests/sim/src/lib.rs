@@ -50,8 +50,8 @@ pub mod trace;
 pub mod values;
 pub mod world;
 
-#[cfg(all(test, feature = "planted-bugs"))]
-mod planted;
+#[cfg(feature = "planted-bugs")]
+pub mod planted;
 #[cfg(test)]
 mod tests;
 
@@ -87,6 +87,8 @@ pub struct Report {
     pub delegated: u64,
     /// How often each operation and check of a [`history`] took effect.
     pub effects: history::Effects,
+    /// How often the checks of a history were excused.
+    pub verdicts: history::Verdicts,
     /// The class of the violation, if the model of a history has found it.
     pub problem: Option<history::Problem>,
     /// The steps of a history that were refused or had no effect.

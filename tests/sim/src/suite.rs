@@ -39,6 +39,7 @@ pub struct Tally {
     /// Number of results of fragments that went into an answer.
     pub delegated: u64,
     pub effects: history::Effects,
+    pub verdicts: history::Verdicts,
     /// The seeds of the histories that have found each problem.
     pub findings: BTreeMap<Problem, BTreeSet<u64>>,
     /// Number of runs with several namespaces and retentions in which a node left, or blocks were copied.
@@ -69,6 +70,7 @@ impl Tally {
         for (effect, count) in &report.effects {
             *self.effects.entry(effect.clone()).or_default() += count;
         }
+        self.verdicts.add(&report.verdicts);
         if let Some(problem) = report.problem {
             self.findings.entry(problem).or_default().insert(report.seed);
         }
@@ -97,7 +99,8 @@ impl fmt::Display for Tally {
             let days = self.simulated_ms / 86_400_000;
             return write!(
                 f,
-                "{:?}\n{seeds} histories, {} failed: {days} simulated days in {} s",
+                "{}{:?}\n{seeds} histories, {} failed: {days} simulated days in {} s",
+                self.verdicts,
                 self.effects,
                 self.failures.len(),
                 self.real_ms / 1000

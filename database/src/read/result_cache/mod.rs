@@ -141,7 +141,10 @@ impl ResultCache {
         let joined = reusable.map(|reused| request.join(&entry, reused, steps)).transpose()?.flatten();
         let reused = reusable.filter(|_| joined.is_some());
         self.hits.inc_by(reused.is_some().into());
-        let answer = joined.map_or_else(whole, Ok)?;
+        let mut answer = joined.map_or_else(whole, Ok)?;
+        if planted(Mistake::WarnOfReusedSteps) {
+            answer.warnings.extend(reused.map(|steps| format!("reused {steps:?}")));
+        }
 
         before.retain(|cell| covering.contains(&cell.0));
         let is_gain = |next: TimeRange| reused.is_none_or(|reused| reused.hull(next) != reused);

@@ -2,6 +2,7 @@
 
 use super::Problem;
 use super::driver::{Driver, Effect, Failure};
+use super::excuse::Excuse;
 use super::reference::{Fate, Key, Namespace, SECOND};
 use cluster_core::backups::{Job, Stage, Task};
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,15 +46,15 @@ impl Backups {
             .filter_map(move |saved| saved.namespaces.get_mut(ns))
     }
 
-    /// Returns whether a job may fail because of a lost object.
-    fn may_be_damaged(&self, job: &Job) -> bool {
+    /// Returns the excuse of a job that may need a lost object.
+    fn lost_object(&self, job: &Job) -> Option<Excuse> {
         let saved = self.saved.iter().find(|saved| saved.name == job.backup);
         let since = if job.task() == Task::Create {
             self.began[&job.token]
         } else {
             saved.map_or(0, |saved| saved.began)
         };
-        self.lost_at > since
+        Excuse::LostObject.when(self.lost_at > since)
     }
 }
 
@@ -74,15 +75,17 @@ impl Driver {
             if job.is_running() || !self.backups.ended.insert(job.token) {
                 continue;
             }
-            // The step that restores knows whether the backup fits.
-            let is_excused = job.stage() == Stage::Cancelled
-                || job.task() == Task::Restore && job.done.len() == job.shards.len()
-                || self.backups.may_be_damaged(job);
-            let problem =
-                if job.task() == Task::Verify { Problem::PruneDamagesKeptBackup } else { Problem::JobFailed };
-            self.expect(has_succeeded(job) || is_excused, problem, || {
-                format!("{:?}: {:?}", job.task(), job.totals.problems)
-            });
+            // The step that restores checks a restore that has visited all shards.
+            if job.task() != Task::Restore || job.done.len() < job.shards.len() {
+                let problem = if job.task() == Task::Verify {
+                    Problem::PruneDamagesKeptBackup
+                } else {
+                    Problem::JobFailed
+                };
+                self.expect_or(has_succeeded(job), self.backups.lost_object(job), problem, || {
+                    format!("{:?}: {:?}", job.task(), job.totals.problems)
+                });
+            }
             let has_met_fault = self.outside.bucket.fault.lock().is_some_and(|(_, ends)| ends > began);
             self.count_if(has_met_fault, Effect::BucketFault);
             if job.task() == Task::Prune {
@@ -240,17 +243,15 @@ impl Driver {
         for (ns, saved) in &mut saved.namespaces {
             may_conflict |= self.model(ns).settle_conflicts(saved);
             self.tenant(ns).changed_at = now;
+            self.tenant(ns).deleted_recordings.clear();
             self.model(ns).send_backup(saved, now);
             self.backups.saved_since(ns, began).for_each(|later| later.send_backup(saved, now));
         }
         let Some(job) = job else { return };
+        let keeps_less = saved.namespaces.iter().any(|(ns, saved)| !self.model(ns).keeps_all_of(saved));
+        let excuse = Excuse::KeepsLess.when(keeps_less).or(Excuse::SummaryConflict.when(may_conflict));
+        self.check_restore(&job, &saved, excuse);
         if !has_succeeded(&job) {
-            let fits = saved.namespaces.iter().all(|(ns, saved)| self.model(ns).fits(saved));
-            let has_reason = !fits
-                || may_conflict
-                || job.totals.samples == 0 && job.totals.expired_samples > 0
-                || self.backups.may_be_damaged(&job);
-            self.expect(has_reason, Problem::JobFailed, || format!("{:?}", job.totals.problems));
             let is_stopped =
                 job.done.is_empty() && job.totals.problems.iter().any(|why| why.contains("/settings"));
             return self.expect(!is_stopped, Problem::LostSettingsStopRestore, || {
@@ -268,8 +269,9 @@ impl Driver {
                 || format!("`{ns}` has {found:?}, not {:?}", saved.settings),
             );
             let hidden = self.model(ns).restore(saved, now);
-            self.expect(
-                hidden == 0 || self.circumstances(began).may_show_expired,
+            self.expect_or(
+                hidden == 0,
+                Excuse::DoubtedClock.when(self.circumstances(began).may_show_expired),
                 Problem::RestoreOmitsExpired,
                 || format!("success without {hidden} samples of `{ns}`"),
             );
@@ -277,12 +279,30 @@ impl Driver {
         self.count_if(job.totals.samples > 0, Effect::Restore);
     }
 
+    /// Checks that a restore has succeeded, unless its kind has an `excuse`, or one of all restores applies.
+    fn check_restore(&mut self, job: &Job, saved: &Saved, excuse: Option<Excuse>) {
+        let limit = saved.namespaces.keys().find_map(|ns| {
+            let series_max = self.model(ns).settings.iter().filter_map(|one| one.series_max).min();
+            self.series_limit(ns, series_max)
+        });
+        let has_expired = job.totals.samples == 0 && job.totals.expired_samples > 0;
+        let excuse =
+            self.backups.lost_object(job).or(limit).or(Excuse::ExpiredBackup.when(has_expired)).or(excuse);
+        self.expect_or(has_succeeded(job), excuse, Problem::JobFailed, || {
+            format!("{:?}", job.totals.problems)
+        });
+    }
+
     /// Runs the restore that an accepted loss suggests. It must bring back the lost samples, and no deleted ones.
     pub fn fill_gaps(&mut self, request: api::RestoreBackup) {
         let saved =
             self.backups.saved.iter().find(|saved| Some(&saved.name) == request.backup.as_ref()).cloned();
         let started = self.insist(async move |server, id| server.backups.restore(id, &request));
-        let Some((_, saved)) = self.await_job(started).filter(has_succeeded).zip(saved) else { return };
+        let Some((job, saved)) = self.await_job(started).zip(saved) else { return };
+        self.check_restore(&job, &saved, None);
+        if !has_succeeded(&job) {
+            return;
+        }
         let now = self.now();
         for (ns, mut lost) in saved.namespaces {
             let model = self.model(&ns);

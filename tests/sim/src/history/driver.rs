@@ -5,7 +5,7 @@ use super::namespaces::{Tenant, Undo};
 use super::reference::{MINUTE, Read, SECOND};
 use super::script::{Cluster, Script, Step, settings};
 use super::writes::Sender;
-use super::{Effects, Finding, Problem};
+use super::{Effects, Finding, Problem, Verdicts};
 use crate::Report;
 use crate::checks::{Check, unequal};
 use crate::faults::Action;
@@ -69,7 +69,17 @@ impl Effect {
 pub(super) enum Failure {
     /// The call had no effect, and a retry would fail too.
     Refused(String),
+    /// The namespace has exceeded its rate of samples.
+    Throttled,
+    /// The namespace was deleted during the call.
+    NamespaceDeleted,
     Unknown(String),
+}
+
+impl Failure {
+    pub fn is_temporary(&self) -> bool {
+        !matches!(self, Failure::Refused(_))
+    }
 }
 
 impl From<cluster_node::Error> for Failure {
@@ -87,6 +97,8 @@ impl From<database::Error> for Failure {
         match error {
             Control(error) => error.into(),
             Invalid(why) | NotFound(why) | Conflict(why) => Failure::Refused(why),
+            Overloaded { key: "samples_per_second_max", .. } => Failure::Throttled,
+            Overloaded { key: "unknown_namespace", .. } => Failure::NamespaceDeleted,
             Panicked | Query(_) => panic!("{error}"),
             error => Failure::Unknown(error.to_string()),
         }
@@ -125,6 +137,7 @@ pub(super) struct Driver {
     /// The last time at which a node doubted its clock.
     doubted_at: i64,
     effects: Effects,
+    pub verdicts: Verdicts,
     problem: Option<Problem>,
     remarks: Vec<String>,
 }
@@ -148,6 +161,7 @@ pub fn run(script: &Script, with_text: bool) -> Report {
         disturbed_ms: None,
         doubted_at: 0,
         effects: Effects::new(),
+        verdicts: Verdicts::default(),
         problem: None,
         remarks: Vec::new(),
     };
@@ -159,7 +173,7 @@ pub fn run(script: &Script, with_text: bool) -> Report {
     }
     driver.finish();
     let simulated_ms = (driver.now() - EPOCH_MS) as u64;
-    let Driver { world, effects, problem, remarks, .. } = driver;
+    let Driver { world, effects, verdicts, problem, remarks, .. } = driver;
     let env = world.into_env();
     Report {
         seed: script.cluster.seed,
@@ -168,6 +182,7 @@ pub fn run(script: &Script, with_text: bool) -> Report {
         trace: env.trace.into_text(),
         simulated_ms,
         effects,
+        verdicts,
         problem,
         remarks,
         ..Report::default()
@@ -396,12 +411,13 @@ impl Driver {
             result = driver.call((driver.node + failures) % driver.cluster.nodes, async move |server| {
                 work(server, Some(&id)).await
             });
-            let is_unknown = matches!(result, Err(Failure::Unknown(_)));
-            failures += usize::from(is_unknown);
-            !is_unknown
+            let is_temporary = result.as_ref().is_err_and(Failure::is_temporary);
+            failures += usize::from(is_temporary);
+            !is_temporary
         });
         match result {
             Err(Failure::Unknown(ref why)) if !is_answered => self.stalls(why.clone()),
+            Err(ref failure) if !is_answered => self.stalls(format!("{failure:?}")),
             Err(Failure::Refused(why)) if failures > 0 => {
                 self.pass(LATE_COMMIT);
                 return Err(Failure::Unknown(why));

@@ -10,6 +10,7 @@
 
 mod backups;
 mod driver;
+mod excuse;
 mod faults;
 mod generate;
 mod namespaces;
@@ -24,6 +25,7 @@ pub(crate) mod tests;
 mod writes;
 
 pub use driver::run;
+pub use excuse::Verdicts;
 pub use generate::generate;
 pub use problem::{Finding, Problem};
 pub use script::Script;

@@ -2,13 +2,13 @@
 
 use super::Problem;
 use super::driver::{Driver, Effect, Failure};
-
+use super::excuse::Excuse;
 use super::reference::{HOUR, Key, MINUTE, Namespace, SECOND, Series, Settings};
 use super::script::Step;
 use crate::program::server::{GRACE_MS, Server};
 use cluster_core::view::View;
 use model::{Share, TimeRange};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 /// Time within which a node's engine follows its view.
@@ -21,6 +21,13 @@ type Changes = BTreeMap<String, String>;
 pub(super) struct Tenant {
     pub model: Namespace,
     pub changed_at: i64,
+    /// The last time at which the namespace was being deleted.
+    pub dropped_at: i64,
+    /// All samples of `up` that were ever sent.
+    pub scrapes: BTreeSet<Key>,
+    /// The recorded samples that reads have found, and those of them that were deleted since, each with the time.
+    pub recordings: BTreeSet<Key>,
+    pub deleted_recordings: BTreeMap<Key, i64>,
     /// Writes up to this time are rejected, even after downsampling is turned off.
     pub horizon_max: i64,
     pub samples_sent: usize,
@@ -33,6 +40,13 @@ pub(super) struct Tenant {
     /// The last time at which `keep_raw` changed.
     pub keep_raw_since: i64,
     elected: Option<String>,
+}
+
+impl Tenant {
+    fn delete_recordings(&mut self, matches: impl Fn(Key) -> bool, now: i64) {
+        self.deleted_recordings
+            .extend(self.recordings.extract_if(.., |key| matches(*key)).map(|key| (key, now)));
+    }
 }
 
 pub(super) struct Undo {
@@ -97,7 +111,10 @@ impl Driver {
             self.tenant(&ns).changed_at = now;
             let Some(new) = new else {
                 self.model(&ns).remove(now);
-                self.tenant(&ns).horizon_max = 0;
+                let tenant = self.tenant(&ns);
+                tenant.horizon_max = 0;
+                tenant.dropped_at = now;
+                tenant.delete_recordings(|_| true, now);
                 continue;
             };
             if new.horizon > self.tenant(&ns).horizon_max && !is_restoring {
@@ -189,12 +206,17 @@ impl Driver {
             }
         };
         let preview = self.insist(apply(true))?;
-        if self.model(ns).settings.len() == 1 && !self.circumstances(began).may_show_expired {
+        // A node may have missed the last change.
+        let excuse = Excuse::Disturbance
+            .when(self.model(ns).settings.len() > 1)
+            .or(Excuse::DoubtedClock.when(self.circumstances(began).may_show_expired));
+        if old.is_some() && self.is_binding(excuse) {
             self.check_change_preview(ns, &new, &preview, began);
         }
         self.undo = None;
         let times = preview.removes.first().and_then(lost_times);
-        self.model(ns).announced = if preview.warnings.is_empty() { times } else { Some(0..=i64::MAX) };
+        let is_complete = self.is_binding(self.silent_node(&preview.warnings, began));
+        self.model(ns).announced = if is_complete { times } else { Some(0..=i64::MAX) };
         let answer = self.insist(apply(false))?;
         let found = settings_in(&self.view, ns);
         self.expect(found.as_ref().is_some_and(|found| found.is_like(&new)), Problem::SettingLost, || {
@@ -240,12 +262,11 @@ impl Driver {
         let may_go =
             |key| (!stays(key) || may_be_replaced(key) || may_lack_tier(key)) && !old.hides(key, began);
         let most = self.model(ns).measure(may_go, began, read.ended).most;
-        let is_plausible =
-            counted <= Some(most) || !preview.warnings.is_empty() || self.tenant(ns).has_own_series;
-        self.expect(is_plausible, Problem::WrongPreview, || {
+        let excuse = Excuse::OwnSeries.when(self.tenant(ns).has_own_series);
+        self.expect_or(counted <= Some(most), excuse, Problem::WrongPreview, || {
             format!("a change of `{ns}` previews {counted:?} of at most {most}")
         });
-        if amount.visible + amount.summarized == 0 || !preview.warnings.is_empty() || is_estimate {
+        if amount.visible + amount.summarized == 0 {
             return;
         }
         let problem = match counted {
@@ -254,7 +275,8 @@ impl Driver {
             Some(_) if self.cluster.nodes > 1 => Problem::ChangePreviewOmitsOtherNodes,
             _ => Problem::WrongPreview,
         };
-        self.expect(counted >= Some(amount.visible + amount.summarized), problem, || {
+        let excuse = self.silent_node(&preview.warnings, began).or(Excuse::Estimate.when(is_estimate));
+        self.expect_or(counted >= Some(amount.visible + amount.summarized), excuse, problem, || {
             format!("a change of `{ns}` previews {counted:?} of {amount:?}")
         });
         self.count_if(true, Effect::Shortening);
@@ -263,13 +285,22 @@ impl Driver {
     pub fn undo(&mut self) {
         let Some(Undo { ns, changes, began }) = self.undo.take() else { return };
         let outcome = self.set(&ns, changes);
-        if self.now() < began + GRACE_MS && self.is_calm_for(GRACE_MS) {
-            self.expect(outcome.is_ok(), Problem::UndoRefused, || format!("{outcome:?}"));
-            self.count_if(outcome.is_ok(), Effect::Undo);
+        let is_in_time = self.now() < began + GRACE_MS;
+        let excuse =
+            Excuse::GraceOver.when(!is_in_time).or(Excuse::Disturbance.when(!self.is_calm_for(GRACE_MS)));
+        self.expect_or(outcome.is_ok(), excuse, Problem::UndoRefused, || format!("{outcome:?}"));
+        self.count_if(outcome.is_ok() && is_in_time, Effect::Undo);
+    }
+
+    /// Reads the samples that rules have recorded, so that the model knows those that a deletion removes.
+    fn find_recordings(&mut self, ns: &str) {
+        if self.model(ns).settings.iter().any(|one| one.has_rules) {
+            let _ = self.read(ns);
         }
     }
 
     pub fn drop_namespace(&mut self, ns: &str) {
+        self.find_recordings(ns);
         let began = self.now();
         let mut before = self.model(ns).clone();
         let delete = |with_series| {
@@ -309,6 +340,7 @@ impl Driver {
         let matches = |series: Series| {
             metric.as_ref().is_none_or(|name| name == series.metric) && id.is_none_or(|id| id == series.id)
         };
+        self.find_recordings(ns);
         let times = TimeRange::new(*range.start(), *range.end());
         let request = (ns.to_owned(), [selector]);
         let (name, selectors) = request.clone();
@@ -331,20 +363,24 @@ impl Driver {
         let is_named =
             |(series, time): Key| matches(series) && (range.contains(&time) || named.contains(&time));
         let most = self.model(ns).measure(is_named, began, read.ended).most;
-        // Without a name, the selector also matches the series of rules.
-        // So does any selector those of groups.
-        let has_groups = self.tenant(ns).may_have_groups;
-        let is_wrong = counted < amount.visible && !read.may_hide
-            || counted > most && metric.is_some() && !(has_groups && id.is_none());
+        let message = || format!("a deletion in `{ns}` previews {counted} of {amount:?}, at most {most}");
+        let tenant = self.tenant(ns);
+        let excuse = Excuse::OwnSeries
+            .when(tenant.has_own_series && metric.is_none())
+            .or(Excuse::Groups.when(tenant.may_have_groups && id.is_none()));
+        self.expect_or(counted <= most, excuse, Problem::WrongPreview, message);
+        self.expect_or(
+            counted >= amount.visible,
+            Excuse::WrongClock.when(read.may_hide),
+            Problem::WrongPreview,
+            message,
+        );
         let problem = match amount.summarized {
-            _ if is_wrong => Problem::WrongPreview,
             0 => Problem::DeletionPreviewOmitsHidden,
             _ => Problem::DeletionPreviewOmitsSummaries,
         };
         let least = amount.visible + amount.hidden + amount.summarized;
-        self.expect(!is_wrong && (counted >= least || !warnings.is_empty()), problem, || {
-            format!("a deletion in `{ns}` previews {counted} of {amount:?}")
-        });
+        self.expect_or(counted >= least, self.silent_node(&warnings, began), problem, message);
 
         let (name, selectors) = request;
         let outcome = self.insist(async move |server, id| {
@@ -363,10 +399,13 @@ impl Driver {
         // Samples that were sent after the start of a deletion may survive it.
         let start = match outcome {
             Ok(_) => read.ended,
-            Err(Failure::Unknown(_)) => i64::MIN,
             Err(Failure::Refused(_)) => return,
+            Err(_) => i64::MIN,
         };
         let now = self.now();
+        if outcome.is_ok() {
+            self.tenant(ns).delete_recordings(|(series, time)| matches(series) && range.contains(&time), now);
+        }
         self.model(ns).delete(matches, id.is_some(), range.clone(), start..=now);
         self.backups
             .saved_since(ns, began)
@@ -391,8 +430,11 @@ impl Driver {
         let all = self.model(ns).settings.clone();
         let is_hidden = |key: Key| all.iter().all(|settings| settings.hides(key, began));
         let amount = self.model(ns).measure(is_hidden, began, now);
-        let is_unsure = self.circumstances(began).may_show_expired || !preview.warnings.is_empty();
-        self.expect(counted >= amount.hidden || is_unsure, Problem::PurgeSkipsHiddenSamples, || {
+        let excuse = Excuse::DoubtedClock
+            .when(self.circumstances(began).may_show_expired)
+            .or(self.silent_node(&preview.warnings, began));
+        let is_unsure = !self.is_binding(excuse);
+        self.expect_or(counted >= amount.hidden, excuse, Problem::PurgeSkipsHiddenSamples, || {
             format!("a purge of `{ns}` previews {counted} of {amount:?}")
         });
         let removed = ask(self, false);

@@ -76,7 +76,7 @@ problems! {
         WriteDisturbed,
         /// The same for a read.
         ReadDisturbed,
-        DeletionFailsOtherWrites,
+        DeletionFailsWrites,
         PurgeTouchesOtherNamespaces,
         SampleOutlivesNamespace,
         SeriesLimitIgnored,
@@ -96,7 +96,9 @@ problems! {
         DeltaRestartsAfterPause,
         /// A rule has recorded or resolved without samples that were acknowledged before its turn.
         RuleMissesSamples,
-        /// The same, for samples that a regular sender delivered late, within `rule_wait_max`.
+        /// A rule has counted more samples than were sent.
+        RuleInventsSamples,
+        /// A rule has missed samples that a regular sender delivered late, within `rule_wait_max`.
         RecordingIgnoresLateSender,
         AlertResolvesForLateSender,
         PageMissing,

@@ -2,8 +2,9 @@
 
 use super::Problem;
 use super::driver::{Driver, Effect, Failure};
+use super::excuse::Excuse;
 use super::reference::rollup::INPUT;
-use super::reference::{Aggregate, Found, Key, MINUTE, RAW, Read, SCRAPE, SECOND, Series, Settings, WINDOW};
+use super::reference::{Aggregate, Found, Key, MINUTE, RAW, Read, SCRAPE, SECOND, Series, WINDOW};
 use crate::network::Machine;
 use database::{Reader, Scan};
 use model::{Labels, Samples, TimeRange};
@@ -63,17 +64,33 @@ struct Query {
 }
 
 impl Driver {
+    /// Runs a read, which must succeed on a healthy cluster.
+    pub fn ask<T: Send + 'static>(
+        &mut self,
+        ns: &str,
+        node: Machine,
+        work: impl FnOnce(&Reader) -> Result<T, database::Error> + Send + 'static,
+    ) -> Result<T, Failure> {
+        let began = self.now();
+        let name = ns.to_owned();
+        let answer = self.call(node, async move |server| server.read(&name, work).await);
+        if self.view.namespace_named(ns).is_some() {
+            self.expect_or(answer.is_ok(), self.disturbance(began), Problem::ReadDisturbed, || {
+                format!("a read of `{ns}` gets {:?}", answer.as_ref().err())
+            });
+        }
+        answer
+    }
+
     /// Returns all samples of a namespace.
     pub fn scan(&mut self, ns: &str, node: Machine) -> Result<(Found, Read), Failure> {
         let began = self.now();
-        let name = ns.to_owned();
-        let found = self.call(node, async move |server| server.read(&name, scan).await);
-        let is_owed = self.is_calm_for(super::writes::RECOVERY) && self.view.namespace_named(ns).is_some();
-        self.expect(found.is_ok() || !is_owed, Problem::ReadDisturbed, || {
-            format!("a read of `{ns}` gets {found:?}")
-        });
-        let found = found?;
-        Ok((found, self.circumstances(began)))
+        let found = self.ask(ns, node, scan)?;
+        let read = self.circumstances(began);
+        self.is_binding(
+            Excuse::WrongClock.when(read.may_hide).or(Excuse::DoubtedClock.when(read.may_show_expired)),
+        );
+        Ok((found, read))
     }
 
     /// Checks the samples, the summaries and the rules of a namespace.
@@ -85,9 +102,12 @@ impl Driver {
         let mut before = model.clone();
         let has_expired =
             model.samples.keys().any(|key| model.settings.iter().any(|one| one.hides(*key, read.began)));
-        for mut finding in model.check_samples(&found, read) {
-            // A sender without a replica label adds its samples to the same series.
-            if finding.problem == Problem::PairStoresTwice && self.sender(ns, None).is_some() {
+        let findings = model.check_samples(&found, read);
+        let has_unlabeled_sender = self.sender(ns, None).is_some();
+        let mut is_doubled = false;
+        for mut finding in findings {
+            if finding.problem == Problem::PairStoresTwice && has_unlabeled_sender {
+                is_doubled = true;
                 continue;
             }
             if finding.problem == Problem::SampleMissed && self.is_running() {
@@ -99,6 +119,7 @@ impl Driver {
             }
             self.report(finding);
         }
+        self.is_binding(Excuse::UnlabeledSender.when(is_doubled));
         if before.samples.keys().any(|key| before.owed(*key, read).is_some()) {
             self.count(format!("check {:?}", Problem::SampleMissed.check()));
         }
@@ -188,9 +209,7 @@ impl Driver {
                 answer.warnings.into_iter().partition(|text| text.contains("the rollup `m "));
             Ok((complete(points.collect(), &others)?, unanswered.len()))
         };
-        let name = ns.to_owned();
-        let (mut found, warnings) =
-            self.call(self.node, async move |server| server.read(&name, work).await)?;
+        let (mut found, warnings) = self.ask(ns, self.node, work)?;
         let is_unanswered =
             (metric == INPUT).then(|| self.check_unanswered(ns, &before, steps, &mut found, warnings, began));
         let group = |(series, time): Key| {
@@ -223,6 +242,7 @@ impl Driver {
         for (&(series, time), count) in recorded {
             // Removing the rules writes stale markers too.
             if !count.is_nan() {
+                self.check_recorded(ns, (series, time), *count as usize);
                 self.check_count(
                     ns,
                     recorded,
@@ -233,6 +253,7 @@ impl Driver {
                 );
             }
         }
+        self.check_deleted_recordings(ns, recorded);
         self.count_if(!recorded.is_empty(), Effect::Recording);
         let outside = self.outside.clone();
         let alerts = outside.alerts.lock();
@@ -254,20 +275,46 @@ impl Driver {
         let now = self.now();
         let series = Series { metric: "up", id: 0, replica: None };
         let tenant = self.tenant(ns);
-        let is_unlimited = |one: &Settings| one.has_rules && one.series_max.or(one.rate_max).is_none();
+        let is_limited = tenant.model.settings.iter().any(|one| one.series_max.or(one.rate_max).is_some());
         let is_on_time = |until: i64| {
             tenant.model.count_acknowledged(series, until - RULE_OFFSET, until, until + SECOND) > 0
         };
-        let must_fire = tenant.model.settings.last().is_some_and(is_unlimited)
+        let must_fire = tenant.model.settings.last().is_some_and(|one| one.has_rules)
             && tenant.changed_at < now - MINUTE
             && (0..6).all(|back| is_on_time(now - back * RULE_OFFSET));
-        if must_fire && self.is_calm_for(RULE_RECOVERY) {
+        if must_fire {
             let fires = alerts.last.iter().any(|(labels, last)| {
                 is_own(labels) && series_of(labels, "up") == series && last.ends_ms > now
             });
-            self.expect(fires, Problem::PageMissing, || format!("the alert of `{ns}` does not fire"));
+            let excuse = Excuse::Disturbance
+                .when(!self.is_calm_for(RULE_RECOVERY))
+                .or(Excuse::OwnSeries.when(is_limited));
+            self.expect_or(fires, excuse, Problem::PageMissing, || {
+                format!("the alert of `{ns}` does not fire")
+            });
         }
         self.count_if(alerts.last.keys().any(is_own), Effect::Page);
+    }
+
+    /// Checks that a recorded sample counts only samples that were sent.
+    fn check_recorded(&mut self, ns: &str, key @ (series, time): Key, count: usize) {
+        let tenant = self.tenant(ns);
+        let up = Series { metric: "up", ..series };
+        let sent = tenant.scrapes.range((up, time - RULE_WINDOW + 1)..=(up, time)).count();
+        tenant.recordings.insert(key);
+        self.expect(count <= sent, Problem::RuleInventsSamples, || {
+            format!("{key:?} in `{ns}` counts {count} of {sent} samples")
+        });
+    }
+
+    /// Checks that the recorded samples that were deleted are gone.
+    fn check_deleted_recordings(&mut self, ns: &str, recorded: &Found) {
+        for (key @ (_, time), deleted_at) in self.tenant(ns).deleted_recordings.clone() {
+            let excuse = Excuse::MissedTurn.when(deleted_at - time < RULE_RECOVERY);
+            self.expect_or(!recorded.contains_key(&key), excuse, Problem::DeletionUndone, || {
+                format!("{key:?} in `{ns}` was deleted at {deleted_at}")
+            });
+        }
     }
 
     /// Checks that a rule has counted the samples of `up` after the start of `window` and up to its end.

@@ -63,9 +63,7 @@ impl Driver {
                     &answer.warnings,
                 )
             };
-            let name = ns.to_owned();
-            let mut found: Found =
-                self.call(self.node, async move |server| server.read(&name, work).await)?;
+            let mut found: Found = self.ask(ns, self.node, work)?;
             let read = self.circumstances(began);
             let model = self.model(ns);
             model.age(read.ended);

@@ -36,6 +36,7 @@ fn histories_keep_the_promises_and_use_every_operation() {
     let mut seeds = first..first + setting("SIM_HISTORIES", HISTORIES);
     let end = seeds.end + EXTRA_HISTORIES_MAX;
     let mut missing = missing_effects(&Default::default());
+    let mut verdicts = Verdicts::default();
     while !missing.is_empty() {
         assert!(seeds.start < end, "these never took effect: {missing:?}");
         println!("seeds {seeds:?}");
@@ -45,9 +46,15 @@ fn histories_keep_the_promises_and_use_every_operation() {
             panic!("{}\n# {message}\n{script}\n{tally}", describe(failure));
         }
         println!("{tally}");
+        verdicts.add(&tally.verdicts);
         missing.retain(|effect| missing_effects(&tally.effects).contains(effect));
         seeds = seeds.end..seeds.end + 20;
     }
+    assert!(
+        verdicts.mostly_excused().is_empty(),
+        "these checks were mostly excused: {:?}",
+        verdicts.mostly_excused()
+    );
 }
 
 #[test]

@@ -2,12 +2,14 @@
 
 use super::Problem;
 use super::driver::{Driver, Effect, Failure};
+use super::excuse::{Excuse, RECOVERY};
+use super::namespaces::Tenant;
 use super::reference::{Fate, HOUR, Key, MINUTE, Promise, SCRAPE, SECOND, Series, Settings};
 use super::script::Step;
 use crate::program::server::Server;
 use database::{Error, Origin};
-use ingest::Stored;
-use model::Labels;
+use ingest::{Reason, Stored};
+use model::{Labels, RejectReason};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -15,8 +17,6 @@ use tokio::sync::oneshot::{Receiver, error::TryRecvError};
 
 /// Time after which the samples of a standby have filled the gaps of the elected replica.
 const FAILOVER: i64 = MINUTE;
-/// Time after a disturbance from which writes must succeed.
-pub(super) const RECOVERY: i64 = 30 * SECOND;
 /// Time for which a namespace can save up its rate, in seconds.
 const BURST_S: usize = 10;
 
@@ -62,8 +62,18 @@ impl Request {
     }
 }
 
-fn rejected(stored: Stored) -> usize {
-    stored.problems.tallies().map(|(_, tally)| tally.rows as usize).sum()
+/// The numbers of samples that a successful write has rejected.
+#[derive(Clone, Copy, Debug, Default)]
+struct Rejected {
+    all: usize,
+    by_series_limit: usize,
+}
+
+fn rejected(stored: Stored) -> Rejected {
+    Rejected {
+        all: stored.problems.tallies().map(|(_, tally)| tally.rows as usize).sum(),
+        by_series_limit: stored.problems.tally(Reason::Rejected(RejectReason::SeriesLimit)).rows as usize,
+    }
 }
 
 impl Driver {
@@ -77,18 +87,21 @@ impl Driver {
 
     fn note_running(&mut self, request: &Request) {
         let now = self.now();
-        let model = self.model(&request.ns);
+        let Tenant { model, scrapes, .. } = self.tenant(&request.ns);
         for settings in model.settings.clone() {
             for ((series, time), values) in &request.rows {
                 if let Some(stored) = settings.route(*series) {
+                    if stored.metric == "up" {
+                        scrapes.insert((stored, *time));
+                    }
                     model.send((stored, *time), values.clone(), stored.replica != series.replica, now);
                 }
             }
         }
     }
 
-    /// Records the outcome of a write: the number of rejected samples, or a failure.
-    fn end_write(&mut self, request: &Request, outcome: &Result<usize, Failure>) {
+    /// Checks and records the outcome of a write.
+    fn end_write(&mut self, request: &Request, outcome: &Result<Rejected, Failure>) {
         self.note_running(request);
         let Request { ns, rows, began, .. } = request;
         let now = self.now();
@@ -97,21 +110,26 @@ impl Driver {
         else {
             return;
         };
-        let is_calm = self.is_calm_for(RECOVERY);
-        if is_calm && self.tenant(ns).changed_at < began - RECOVERY / 10 {
-            self.check_isolation(ns, &settings, outcome);
-        }
-        let Ok(rejected) = *outcome else { return self.count_if(true, Effect::FailedWrite) };
-        let horizon = self.tenant(ns).horizon_max;
-        let may_reject = |key @ (_, time): Key| {
-            time <= horizon || all.iter().any(|one| one.may_reject(now - time) || one.may_be_closed(key, now))
+        let excuse = outcome.as_ref().err().and_then(|failure| self.write_excuse(request, &all, failure));
+        let problem = match self.step {
+            Some(Step::Delete { .. } | Step::Drop { .. }) => Problem::DeletionFailsWrites,
+            _ => Problem::WriteDisturbed,
         };
-        let most = rows.iter().filter(|(key, _)| may_reject(*key)).count();
-        self.expect(rejected <= most, Problem::ValidSampleRejected, || {
-            format!("{rejected} samples in `{ns}`, at most {most} may be")
-        });
-        self.count_if(rejected > 0, Effect::Rejection);
-        self.count_if(rejected < rows.len(), Effect::Write);
+        self.expect_or(outcome.is_ok(), excuse, problem, || format!("a write to `{ns}` gets {outcome:?}"));
+        self.count_if(excuse == Some(Excuse::Throttling), Effect::Throttling);
+        let Ok(rejected) = *outcome else { return self.count_if(true, Effect::FailedWrite) };
+
+        let horizon = self.tenant(ns).horizon_max;
+        let is_old = |key: Key| key.1 <= horizon || all.iter().any(|one| one.may_be_too_old(key, now));
+        let old = rows.iter().filter(|(key, _)| is_old(*key)).count();
+        let limit = self.series_limit(ns, all.iter().filter_map(|one| one.series_max).min());
+        let message = || format!("a write to `{ns}` with {old} old samples has {rejected:?}");
+        let others = rejected.all - rejected.by_series_limit;
+        self.expect_or(others == 0, Excuse::Age.when(others <= old), Problem::ValidSampleRejected, message);
+        self.expect_or(rejected.by_series_limit == 0, limit, Problem::ValidSampleRejected, message);
+        self.count_if(rejected.all > 0, Effect::Rejection);
+        self.count_if(rejected.all < rows.len(), Effect::Write);
+        let is_calm = self.is_calm_for(RECOVERY);
         for &((sent, time), ref values) in rows {
             let route = settings.route(sent);
             self.count_if(route.map(|series| series.id) != Some(sent.id), Effect::Relabeling);
@@ -119,7 +137,12 @@ impl Driver {
                 continue;
             };
             let is_of_pair = series.replica != sent.replica;
-            if may_reject((sent, time)) && (rejected > 0 || is_of_pair) || is_of_pair && !is_calm {
+            // The answer to a standby cannot tell which of its samples will be rejected.
+            let excuse = Excuse::Age
+                .when(is_old((sent, time)) && (others > 0 || is_of_pair))
+                .or(limit.filter(|_| rejected.by_series_limit > 0 || is_of_pair))
+                .or(Excuse::StandbyInMemory.when(is_of_pair && !is_calm));
+            if !self.is_binding(excuse) {
                 continue;
             }
             let (since, problem) = match (is_of_pair, sent.metric) {
@@ -137,24 +160,25 @@ impl Driver {
         }
     }
 
-    /// Checks that a write to a healthy cluster fails only for a reason of its own namespace.
-    fn check_isolation(&mut self, ns: &str, settings: &Settings, outcome: &Result<usize, Failure>) {
-        let text = format!("a write to `{ns}` gets {outcome:?}");
-        let sent = self.tenant(ns).samples_sent;
-        if text.contains("samples_per_second_max")
-            && settings.rate_max.is_some_and(|rate| sent > rate * BURST_S || settings.has_rules)
-        {
-            return self.count_if(true, Effect::Throttling);
-        }
-        let is_deletion = text.contains("deleted") || text.contains("changing its placement");
-        match &self.step {
-            Some(Step::Delete { ns: other, .. } | Step::Drop { ns: other }) if is_deletion && other != ns => {
-                self.expect(false, Problem::DeletionFailsOtherWrites, || text)
+    /// Returns the excuse of a write that has failed under one of `settings`.
+    fn write_excuse(
+        &mut self,
+        request: &Request,
+        settings: &[Settings],
+        failure: &Failure,
+    ) -> Option<Excuse> {
+        let tenant = self.tenant(&request.ns);
+        let may_exceed_rate = |one: &Settings| {
+            one.rate_max.is_some_and(|rate| tenant.samples_sent > rate * BURST_S || one.has_rules)
+        };
+        let own = match failure {
+            Failure::Throttled => Excuse::Throttling.when(settings.iter().any(may_exceed_rate)),
+            Failure::NamespaceDeleted => {
+                Excuse::NamespaceDeletion.when(tenant.dropped_at >= request.began - SECOND)
             }
-            // The deletion may be of the namespace's own samples.
-            _ if is_deletion => {}
-            _ => self.expect(outcome.is_ok(), Problem::WriteDisturbed, || text),
-        }
+            _ => None,
+        };
+        own.or(self.disturbance(request.began))
     }
 
     pub fn write(
@@ -180,24 +204,33 @@ impl Driver {
             .map(rejected);
         self.end_write(&request, &outcome);
         self.count_if(import && outcome.is_ok(), Effect::Import);
-        // A node that holds only some shards has a wide margin, and a standby's series are not stored.
+        // A standby's series are not stored.
         if let ([settings], Ok(rejected), None) = (&request.settings[..], outcome, replica)
-            && self.cluster.nodes == 1
+            && let Some(max) = settings.series_max
         {
             let routed = request.rows.iter().filter_map(|((series, _), _)| settings.route(*series));
             let new = routed.map(|series| series.id).collect::<BTreeSet<_>>().difference(&known).count();
-            if settings.series_max.is_some_and(|max| new > max) {
+            if new > self.series_admitted(max) {
                 let is_late = times.iter().all(|time| *time < request.began - 5 * MINUTE);
                 let problem = if is_late {
                     Problem::SeriesLimitIgnoresLateSamples
                 } else {
                     Problem::SeriesLimitIgnored
                 };
-                self.expect(rejected > 0, problem, || {
-                    format!("{new} new series pass the limit of {:?}", settings.series_max)
+                self.expect(rejected.all > 0, problem, || {
+                    format!("{new} new series pass the limit of {max}")
                 });
             }
         }
+    }
+
+    /// Returns the greatest number of series that a limit of `max` can admit. Each needs a majority of its copies, and a
+    /// node that holds only some shards has a margin.
+    fn series_admitted(&self, max: usize) -> usize {
+        let nodes = self.view.nodes.len();
+        let copies = usize::from(self.view.replication_factor).min(nodes);
+        let margin = if copies < nodes || self.is_moving() { 2 * max.isqrt() + 2 } else { 0 };
+        nodes * (max + margin) / (copies / 2 + 1)
     }
 
     /// Sends the deltas 1, 2, 3 and so on, and checks the increase of their series.
@@ -234,7 +267,7 @@ impl Driver {
         if !is_complete {
             return self.note_running(&request);
         }
-        self.end_write(&request, &Ok(0));
+        self.end_write(&request, &Ok(Rejected::default()));
         self.pass(1);
         let Ok((found, read)) = self.scan(ns, self.node) else { return };
         if request.rows.iter().all(|(key, _)| self.model(ns).owed(*key, read).is_some()) {
@@ -244,7 +277,6 @@ impl Driver {
                     .map(|(_, total)| *total as u32)
                     .collect::<Vec<_>>()
             };
-            let name = ns.to_owned();
             let increases = move |reader: &database::Reader| {
                 let increase = |from: i64| {
                     let text = format!("scalar(increase(d_total{{id='{id}'}}[{}ms]))", now - from);
@@ -262,11 +294,7 @@ impl Driver {
                 };
                 Ok([increase(first_time - 1)?, increase(first_time - HOUR)?])
             };
-            let Ok([later, all]) =
-                self.call(self.node, async move |server| server.read(&name, increases).await)
-            else {
-                return;
-            };
+            let Ok([later, all]) = self.ask(ns, self.node, increases) else { return };
             let message = || {
                 format!(
                     "the deltas {points:?} increase by {later} and {all}, with the totals {:?}",
@@ -330,7 +358,9 @@ impl Driver {
             };
             self.end_write(request, &outcome);
             match outcome {
-                Err(Failure::Unknown(_)) => sender.paused_until = sender.paused_until.max(now + SECOND),
+                Err(failure) if failure.is_temporary() => {
+                    sender.paused_until = sender.paused_until.max(now + SECOND)
+                }
                 _ => sender.queue.retain(|time| *time > request.began),
             }
             sender.in_flight = None;

@@ -255,14 +255,14 @@ impl Namespace {
         }
     }
 
-    /// Returns whether the settings are sure to take all of a backup.
-    pub fn fits(&self, saved: &Namespace) -> bool {
-        self.settings.last().is_some_and(|own| {
-            own.series_max.is_none()
-                && saved.settings.iter().all(|one| {
-                    one.is_like(own) && one.horizon <= own.horizon && one.rolled_up == own.rolled_up
-                })
-        })
+    /// Returns whether the settings are sure to keep all of a backup.
+    pub fn keeps_all_of(&self, saved: &Namespace) -> bool {
+        self.settings.last().is_some_and(|own| saved.settings.iter().all(|one| own.keeps_all_of(one)))
+    }
+
+    /// Returns the series that were ever sent.
+    pub fn series(&self) -> BTreeSet<Series> {
+        self.samples.keys().map(|(series, _)| *series).filter(|series| !series.is_shadow()).collect()
     }
 
     /// Two summaries of one interval cannot be merged. Returns whether a restore may meet such a pair. If they share a

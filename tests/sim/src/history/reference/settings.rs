@@ -132,14 +132,26 @@ impl Settings {
     }
 
     /// Returns whether a rollup may reject a sample.
-    pub fn may_be_closed(&self, (series, time): Key, now: i64) -> bool {
+    fn may_be_closed(&self, (series, time): Key, now: i64) -> bool {
         series.metric == super::rollup::INPUT
             && (now - time > self.keep_raw - MARGIN || self.is_rolled_up(time))
     }
 
-    /// Returns whether a sample of this age may be rejected.
-    pub fn may_reject(&self, age: i64) -> bool {
-        age > self.retention - MARGIN || self.series_max.is_some()
+    /// Returns whether a sample may be rejected for its age.
+    pub fn may_be_too_old(&self, key: Key, now: i64) -> bool {
+        now - key.1 > self.retention - MARGIN || self.may_be_closed(key, now)
+    }
+
+    /// Returns whether these settings keep all data that `other` keeps, in the same form.
+    pub fn keeps_all_of(&self, other: &Settings) -> bool {
+        let has_tier = |(resolution, kept)| self.tiers.get(resolution) >= Some(kept);
+        self.retention >= other.retention
+            && self.selector_retention >= other.selector_retention
+            && self.tiers.keys().eq(other.tiers.keys())
+            && other.tiers.iter().all(has_tier)
+            && self.horizon >= other.horizon
+            && self.rolled_up == other.rolled_up
+            && (self.rolled_up.is_empty() || self.rollup == other.rollup)
     }
 
     /// Returns the age up to which a sample is visible at a resolution, if that resolution answers for its time.

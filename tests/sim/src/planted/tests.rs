@@ -1,41 +1,21 @@
-//! Injects each planted bug, and tests that the check listed for it in `tests/sim/planted.md` catches it.
+//! Injects each planted bug, and tests that the check listed for it catches it.
 
-use crate::checks::Check;
+use super::{Row, TABLE, search};
 use crate::history::{
     self,
     tests::{saved, variants},
 };
 use crate::suite::Mistake::{self, Cluster, Rules, Storage};
-use crate::suite::{describe, first_catch};
 use cluster_core::faults::Mistake::*;
 use rules::faults::Mistake::*;
 use storage::faults::Mistake::*;
 
-/// Maximum number of seeds to search. The rarest bugs show in one of several hundred.
-const SEEDS_MAX: u64 = 2_000;
-
-/// Returns the name of the check and the seed that catch a bug, from `planted.md`.
-fn documented(mistake: Mistake) -> (&'static str, Option<u64>) {
-    let page = include_str!("../planted.md");
-    let row = page.lines().find(|line| line.starts_with(&format!("| `{mistake:?}` |")));
-    let row = row.expect("tests/sim/planted.md has a row for every planted bug");
-    let cells: Vec<&str> = row.split('|').map(str::trim).collect();
-    (cells[3], cells[4].parse().ok())
-}
-
-/// The search begins at the documented seed, which saves most of its time. Any change of timing may shift that seed.
 fn is_caught(mistake: Mistake) {
-    let (check, first) = documented(mistake);
-    let Some(first) = first else { return is_caught_by_script(mistake, check) };
-    let mut others = Vec::new();
-    let seeds = (first..SEEDS_MAX).chain(0..first).map(|seed| mistake.first_seed() + seed);
-    let caught = first_catch(mistake, seeds, |violation| {
-        others.push(violation.check);
-        violation.check != Check::Panic && format!("{:?}", violation.check) == check
-    });
-    match caught {
-        Some(report) => println!("{mistake:?} is caught by {}", describe(&report)),
-        None => panic!("{check} does not catch {mistake:?} in {SEEDS_MAX} seeds; other failures: {others:?}"),
+    let table = std::fs::read_to_string(TABLE).unwrap();
+    let Row { check, seed, .. } = Row::find(&table, mistake).unwrap();
+    match seed {
+        Some(first) => println!("{mistake:?} is caught by seed {}", search(mistake, check, first).unwrap()),
+        None => is_caught_by_script(mistake, check),
     }
 }
 
@@ -149,6 +129,12 @@ planted! {
     held_rows_undo_no_deletion: Cluster(KeepDeletedRows);
     a_prune_spares_other_clusters: Cluster(PruneForeignBackups);
     a_prune_keeps_the_blocks_of_all_backups: Cluster(PruneSharedBlocks);
+    a_healthy_cluster_accepts_writes: Cluster(RefuseForPlacement);
+    a_healthy_cluster_answers_without_warnings: Cluster(WarnOfReusedSteps);
+    a_preview_with_a_warning_still_counts: Cluster(PreviewOnlyWarning);
+    series_below_the_limit_are_accepted: Cluster(RejectBelowLimit);
+    the_series_limit_holds_on_several_nodes: Cluster(IgnoreLimitInCluster);
+    a_complete_restore_reports_no_problem: Cluster(ReportFalseGap);
     a_block_of_others_is_checked_page_by_page: Storage(TrustSender);
     a_block_of_others_is_durable_before_it_is_visible: Storage(ShowUnsynced);
     a_replica_keeps_what_it_acknowledges: Storage(DropByOwnClock);
@@ -183,4 +169,5 @@ planted! {
     the_standby_takes_over: Rules(SkipTakeover);
     rules_wait_for_the_senders_after_an_outage: Rules(ForgetOutages);
     rules_wait_for_late_series: Rules(IgnoreLateSeries);
+    a_rule_records_the_result_of_its_query: Rules(RecordTooMuch);
 }
