@@ -49,5 +49,5 @@ fn library() -> PathBuf {
     let mut libraries = libraries.map(|dir| dir.path().join("faketime/libfaketimeMT.so.1"));
     libraries
         .find(|library| library.is_file())
-        .expect("libfaketime: use `cargo xtask test`, or install faketime")
+        .expect("libfaketime: use `cargo xtask test --rest`, or install faketime")
 }

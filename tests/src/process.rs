@@ -202,7 +202,7 @@ fn program(name: &str, variable: &str) -> PathBuf {
     match from_environment.or_else(beside) {
         Some(path) if path.is_file() => path,
         path => panic!(
-            "there is no {name} at {path:?}: use `cargo xtask test`, or `cargo build --workspace --bins` before"
+            "there is no {name} at {path:?}: use `cargo xtask test -p tests`, or `cargo build --workspace --bins` before"
         ),
     }
 }

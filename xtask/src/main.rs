@@ -28,7 +28,7 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Runs the tests, fetching what they need; the last line is `N passed, N failed`
+    /// Runs the tests of the database, or the chosen ones; the last line is `N passed, N failed`
     Test(test::Options),
     /// Runs PromQL test scripts against the engine and prints, per file, passed of total
     Promqltest(promqltest::Options),

@@ -48,9 +48,15 @@ pub struct Options {
     /// Build twice, the second time guided by a profile of the first build; for tens of thousands of seeds
     #[arg(long, conflicts_with = "one")]
     tuned: bool,
+    /// Update the seeds that catch the planted bugs in tests/sim/planted.md
+    #[arg(long, exclusive = true)]
+    planted: bool,
 }
 
 pub fn run(options: &Options) -> Result<ExitCode> {
+    if options.planted {
+        return forward(debug_simulator()?.arg("--planted"));
+    }
     let mut command = if options.tuned {
         Command::new(build_tuned()?)
     } else if options.seed.is_some() || options.script.is_some() || options.histories {

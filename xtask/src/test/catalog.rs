@@ -19,6 +19,10 @@ pub struct Test {
 }
 
 impl Test {
+    pub fn package(&self) -> &str {
+        self.name.split_once("::").map_or("", |(package, _)| package)
+    }
+
     /// Returns the name without the package.
     pub fn local_name(&self) -> &str {
         self.name.split_once("::").map_or(&self.name, |(_, rest)| rest)

@@ -28,6 +28,8 @@ pub fn run(
     mut environment: Environment,
     tally: &mut Tally,
 ) -> Result<()> {
+    tally.begin("doc tests");
+    tally.follow(workspace::cargo().args(["test", "--quiet", "--workspace", "--doc"]), None)?;
     tally.begin("release build");
     if let Some(program) = tally.count("the release build", build_release()) {
         environment.set("SARSEN_BIN", program);

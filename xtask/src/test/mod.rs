@@ -13,11 +13,15 @@ use crate::{peers, ui, workspace};
 use anyhow::{Context, Result, ensure};
 use catalog::Test;
 use needs::Environment;
+use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 use tally::Tally;
 
 #[derive(clap::Args)]
 pub struct Options {
+    /// Run the rest of the default tier: clusters, other programs, the simulator, the operator and the web page
+    #[arg(long, conflicts_with_all = ["full", "package", "name"])]
+    rest: bool,
     /// Run all slow tests too; without a package or name, also the release build, fuzz targets and long random runs
     #[arg(long)]
     full: bool,
@@ -39,6 +43,20 @@ pub const FEATURES_PACKAGE: &str = "test-features";
 /// Packages whose tests start the programs of other packages.
 const START_PROGRAMS: [&str; 4] = ["tests", "kubernetes", "xtask", ui::PACKAGE];
 
+/// The last lines of a run of the database's own tests.
+const LEFT_OUT: &str = "\
+This run left out the slow tests, those that need other programs or test data, and the tests of clusters, the simulator,
+the operator and the web page. `cargo xtask test --rest` runs the rest of the default tier, and `--full` everything.";
+
+/// The packages that a run builds.
+#[derive(Clone, Copy, PartialEq)]
+enum Packages<'a> {
+    All,
+    /// All but [`tiers::OTHER_PACKAGES`].
+    Database,
+    One(&'a str),
+}
+
 pub fn run(options: &Options) -> Result<ExitCode> {
     let (package, name) = match options.name.as_deref().and_then(|name| name.strip_prefix("ui::")) {
         Some(words) => (Some(ui::PACKAGE), Some(words)),
@@ -48,15 +66,26 @@ pub fn run(options: &Options) -> Result<ExitCode> {
             options.name.as_deref(),
         ),
     };
-    let is_whole = package.is_none() && name.is_none();
+    let is_whole = (options.rest || options.full) && package.is_none() && name.is_none();
+    let packages = match package {
+        Some(package) => Packages::One(package),
+        None if is_whole || name.is_some() => Packages::All,
+        None => Packages::Database,
+    };
     let mut tally = Tally::default();
+    let mut environment = Environment::new(options.without_peers);
     tally.begin("build");
-    let runner = Runner::new(package, name.is_some())?;
+    let nextest = peers::nextest()?;
+    let runner = std::thread::scope(|scope| {
+        if is_whole {
+            scope.spawn(|| environment.download());
+        }
+        Runner::new(nextest, packages, name.is_some())
+    })?;
     let mut tests = runner.list()?;
     if is_whole {
         tiers::check(&tests)?;
     }
-    let mut environment = Environment::new(options.without_peers);
     if let Some(name) = name {
         tests.retain(|test| test.name.contains(name));
         ensure!(!tests.is_empty(), "no test has {name:?} in its name");
@@ -71,6 +100,9 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         environment.set("NEXTEST_PROFILE", "full");
     }
     let left_out = listed - tests.len();
+    if options.rest || packages == Packages::Database {
+        tests.retain(|test| tiers::is_own(test) != options.rest);
+    }
     if options.release {
         environment.set("SARSEN_BIN", full::build_release()?);
     }
@@ -79,10 +111,6 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     let tests = environment.provide_for(tests, &mut tally)?;
     let is_now = |test: &&Test| !(is_whole && tiers::is_release_only(test));
     runner.run(&tests.iter().filter(is_now).cloned().collect::<Vec<_>>(), &environment, &mut tally)?;
-    if is_whole {
-        tally.begin("doc tests");
-        tally.follow(workspace::cargo().args(["test", "--quiet", "--workspace", "--doc"]), None)?;
-    }
     if is_whole && options.full {
         full::run(&runner, &tests, environment, &mut tally)?;
     }
@@ -91,7 +119,9 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     if name.is_none() {
         tally.print_times();
     }
-    if left_out > 0 {
+    if packages == Packages::Database {
+        println!("{LEFT_OUT}");
+    } else if left_out > 0 {
         println!("{left_out} slow tests were left out; `--full` runs them");
     }
     let is_ci = std::env::var("CI").is_ok_and(|value| value == "true");
@@ -106,51 +136,57 @@ pub fn build_programs() -> Result<()> {
     must(workspace::cargo().args(["build", "--bins", "--example", "xtask"]).args(packages))
 }
 
-/// Builds, lists and runs the tests of one package, or of all.
+/// Builds, lists and runs tests.
 struct Runner<'a> {
-    package: Option<&'a str>,
-    nextest: std::path::PathBuf,
+    packages: Packages<'a>,
+    nextest: PathBuf,
     /// Whether the output of passing tests is shown.
     is_verbose: bool,
 }
 
 impl<'a> Runner<'a> {
-    fn new(package: Option<&'a str>, is_verbose: bool) -> Result<Runner<'a>> {
-        if let Some(package) = package {
-            let mut known = workspace::packages()?;
-            known.retain(|name| name != FEATURES_PACKAGE);
-            known.push(ui::PACKAGE.into());
-            ensure!(
-                known.iter().any(|name| name == package),
-                "no package {package:?}; try {}",
-                known.join(", ")
-            );
+    fn new(nextest: PathBuf, packages: Packages<'a>, is_verbose: bool) -> Result<Runner<'a>> {
+        match packages {
+            // Benchmarks and examples are built so that the compiler checks them.
+            Packages::All => must(workspace::cargo().args(["build", "--workspace", "--all-targets"]))?,
+            Packages::Database => {}
+            Packages::One(package) => {
+                let mut known = workspace::packages()?;
+                known.retain(|name| name != FEATURES_PACKAGE);
+                known.push(ui::PACKAGE.into());
+                ensure!(
+                    known.iter().any(|name| name == package),
+                    "no package {package:?}; try {}",
+                    known.join(", ")
+                );
+                if START_PROGRAMS.contains(&package) {
+                    build_programs()?;
+                }
+            }
         }
-        let nextest = peers::nextest()?;
-        match package {
-            None => must(workspace::cargo().args(["build", "--workspace", "--bins", "--tests"]))?,
-            Some(package) if START_PROGRAMS.contains(&package) => build_programs()?,
-            Some(_) => {}
-        }
-        Ok(Runner { package, nextest, is_verbose })
+        Ok(Runner { packages, nextest, is_verbose })
     }
 
     fn nextest(&self, subcommand: &str) -> Command {
         let mut command = workspace::at_root(Command::new(&self.nextest));
         command.args(["nextest", subcommand, "--tests", "--run-ignored=all"]);
-        match self.package {
-            Some(package) => command.args(["-p", package, "-p", FEATURES_PACKAGE]),
-            None => command.arg("--workspace"),
+        match self.packages {
+            Packages::All => command.arg("--workspace"),
+            Packages::Database => {
+                let others = tiers::OTHER_PACKAGES.into_iter().filter(|name| *name != ui::PACKAGE);
+                command.arg("--workspace").args(others.flat_map(|name| ["--exclude", name]))
+            }
+            Packages::One(package) => command.args(["-p", package, "-p", FEATURES_PACKAGE]),
         };
         command
     }
 
     fn list(&self) -> Result<Vec<Test>> {
         let mut tests = Vec::new();
-        if self.package != Some(ui::PACKAGE) {
+        if self.packages != Packages::One(ui::PACKAGE) {
             tests.extend(catalog::rust_tests(self.nextest("list")).context("building the tests")?);
         }
-        if self.package.is_none_or(|package| package == ui::PACKAGE) {
+        if matches!(self.packages, Packages::All | Packages::One(ui::PACKAGE)) {
             tests.extend(catalog::page_tests()?);
         }
         tests.sort_by(|a, b| a.name.cmp(&b.name));

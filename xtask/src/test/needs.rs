@@ -32,6 +32,20 @@ enum Need {
     Browser,
 }
 
+/// The needs that are met by downloads.
+const DOWNLOADS: [Need; 10] = [
+    Need::DebianPeers,
+    Need::DebianSenders,
+    Need::SenderLibraries,
+    Need::ManualTools,
+    Need::Compose,
+    Need::S3,
+    Need::Kubernetes,
+    Need::Helm,
+    Need::PackagingTools,
+    Need::Browser,
+];
+
 /// Parses the reason of an ignored test.
 fn parse(reason: &str) -> Result<Vec<Need>> {
     let list = reason.strip_prefix("needs ").context("an ignored test must say what it needs")?;
@@ -73,12 +87,21 @@ fn parse(reason: &str) -> Result<Vec<Need>> {
 pub struct Environment {
     without_peers: bool,
     variables: BTreeMap<&'static str, OsString>,
+    /// The outcome of each attempt to meet a need.
+    provided: BTreeMap<Need, Result<()>>,
 }
 
 impl Environment {
     pub fn new(without_peers: bool) -> Environment {
         let path = std::env::var_os("PATH").unwrap_or_default();
-        Environment { without_peers, variables: [("PATH", path)].into() }
+        Environment { without_peers, variables: [("PATH", path)].into(), provided: BTreeMap::new() }
+    }
+
+    /// Downloads all programs that tests may need.
+    pub fn download(&mut self) {
+        for need in DOWNLOADS {
+            self.error_of(need);
+        }
     }
 
     pub fn set(&mut self, name: &'static str, value: impl Into<OsString>) {
@@ -92,20 +115,26 @@ impl Environment {
     /// Returns the tests whose needs are now met. The others count as skipped if something is [`Missing`], and as failed
     /// if a download or a build has failed.
     pub fn provide_for(&mut self, tests: Vec<Test>, tally: &mut Tally) -> Result<Vec<Test>> {
-        let mut provided = BTreeMap::new();
         let mut runnable = Vec::new();
         for test in tests {
             let needs = test.ignore_reason.as_deref().map_or(Ok(vec![]), parse).context(test.name.clone())?;
-            let unmet = needs
-                .into_iter()
-                .find(|need| provided.entry(*need).or_insert_with(|| self.provide(*need)).is_err());
-            match unmet.and_then(|need| provided[&need].as_ref().err()) {
+            let unmet = needs.into_iter().find(|need| self.error_of(*need).is_some());
+            match unmet.and_then(|need| self.error_of(need)) {
                 Some(error) if error.is::<Missing>() => tally.skip(&test.name, &format!("{error:#}")),
                 Some(error) => tally.fail(format!("{}: {error:#}", test.name)),
                 None => runnable.push(test),
             }
         }
         Ok(runnable)
+    }
+
+    /// Tries once to meet a need, and returns the reason if that has failed.
+    fn error_of(&mut self, need: Need) -> Option<&anyhow::Error> {
+        if !self.provided.contains_key(&need) {
+            let outcome = self.provide(need);
+            self.provided.insert(need, outcome);
+        }
+        self.provided[&need].as_ref().err()
     }
 
     fn provide(&mut self, need: Need) -> Result<()> {

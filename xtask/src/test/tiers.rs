@@ -1,7 +1,8 @@
-//! Decides which tests run by default. `--full` runs all of them.
+//! Decides which tests belong to each tier.
 //!
-//! The default tier has every fast test, a few slow ones of each area, and a share of the other slow ones that rotates
-//! with the commit. A test belongs in [`SLOW`] if it takes more than about half a minute, or needs a browser.
+//! The default tier, which `.ci/run` runs, has every fast test, a few slow ones of each area, and a share of the other
+//! slow ones that rotates with the commit. It runs in two parts: the database's own tests, and the rest. `--full` runs
+//! all tests. A test belongs in [`SLOW`] if it takes more than about half a minute, or needs a browser.
 
 use super::catalog::Test;
 use crate::process::output;
@@ -16,6 +17,10 @@ const CRASH_SHARES: usize = 32;
 /// Number of consecutive commits that together run the simulator's fixed seeds, and the number of seeds of each.
 const SIM_SHARES: usize = 2;
 const SIM_SHARE_SEEDS: usize = 200;
+
+/// The packages that the database's own tests neither build nor run.
+pub const OTHER_PACKAGES: [&str; 8] =
+    ["kubernetes", "operator", "operator-plan", "operator-resources", "sim", "tests", "ui", "xtask"];
 
 /// Name prefixes of the slow tests.
 const SLOW: &[&str] = &[
@@ -88,6 +93,11 @@ const RELEASE_ONLY: &[&str] = &[
     "tests::namespaces::five_thousand",
 ];
 
+/// Returns whether a test is one of the database's own, which are fast and need only the compiler.
+pub fn is_own(test: &Test) -> bool {
+    !OTHER_PACKAGES.contains(&test.package()) && test.ignore_reason.is_none() && !is_in(SLOW, test)
+}
+
 pub fn is_release_only(test: &Test) -> bool {
     is_in(RELEASE_ONLY, test)
 }
@@ -155,6 +165,13 @@ mod tests {
         let count = |name: &str| runs.iter().filter(|test| test.name == name).count();
         assert!(slow.iter().all(|test| count(&test.name) == 1));
         assert_eq!(["model::fast", ALWAYS[0], FULL_ONLY[0]].map(count), [SHARES, SHARES, 0]);
+    }
+
+    #[test]
+    fn own_tests_are_fast_and_need_nothing() {
+        let with_need = Test { ignore_reason: Some("needs root".into()), ..test("model::fast") };
+        let all = [test("model::fast"), with_need, test("storage::compact::five_years"), test("sim::fast")];
+        assert_eq!(all.map(|test| is_own(&test)), [true, false, false, false]);
     }
 
     #[test]
