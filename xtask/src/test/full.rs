@@ -30,6 +30,9 @@ pub fn run(
 ) -> Result<()> {
     tally.begin("doc tests");
     tally.follow(workspace::cargo().args(["test", "--quiet", "--workspace", "--doc"]), None)?;
+    tally.begin("benchmarks and examples");
+    let lints = ["clippy", "--workspace", "--benches", "--examples", "--locked", "--", "--deny=warnings"];
+    tally.count("the lints of benchmarks and examples", must(workspace::cargo().args(lints)));
     tally.begin("release build");
     if let Some(program) = tally.count("the release build", build_release()) {
         environment.set("SARSEN_BIN", program);

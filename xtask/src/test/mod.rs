@@ -147,8 +147,7 @@ struct Runner<'a> {
 impl<'a> Runner<'a> {
     fn new(nextest: PathBuf, packages: Packages<'a>, is_verbose: bool) -> Result<Runner<'a>> {
         match packages {
-            // Benchmarks and examples are built so that the compiler checks them.
-            Packages::All => must(workspace::cargo().args(["build", "--workspace", "--all-targets"]))?,
+            Packages::All => must(workspace::cargo().args(["build", "--workspace", "--bins", "--tests"]))?,
             Packages::Database => {}
             Packages::One(package) => {
                 let mut known = workspace::packages()?;
