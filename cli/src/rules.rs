@@ -277,9 +277,9 @@ fn list(Target { namespace, remote }: &Target) -> anyhow::Result<()> {
             );
             errors.extend(rule["lateSince"].as_str().map(|since| {
                 format!(
-                    "{}: waiting for {} series that are late since {since}, for up to `rule_wait_max`",
+                    "{}: waiting since {since} for up to `rule_wait_max`, because {}",
                     names[..3].join(": "),
-                    rule["lateSeries"]
+                    rule["lateCause"].as_str().unwrap_or("samples are late")
                 )
             }));
             rows.push([&names[..], &[rule["series"].to_string(), took, text(&group["node"])]].concat());

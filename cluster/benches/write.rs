@@ -113,6 +113,7 @@ fn path() {
     let placement = empty.adopt(&target);
     let view = Arc::new(View { key: KEY, ..View::at_rest(7, NodeId(1), &nodes, 3, placement) });
     let options = WriteOptions {
+        is_provisional: false,
         bounds: Bounds::ALL,
         consistency: Some(Consistency::Majority),
         dictionary: Arc::new(Dictionary::new(SHARDS)),

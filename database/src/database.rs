@@ -33,6 +33,7 @@ impl Database {
         let catalog = Catalog::new(env.clone());
         let queries = Queries::new(env.clone(), catalog.clone());
         let writes = Pipeline::new(env.clone(), catalog.clone(), queries.clone());
+        writes.answer_about_arrivals();
         let retention = Retention::new(env.clone(), catalog.clone(), queries.clone(), writes.clone());
         Arc::new(Database {
             writes,

@@ -34,8 +34,8 @@ pub struct Alert {
     pub sent_ms: Option<i64>,
     /// Whether its series were deleted after the last result. It is still sent, but no longer stored.
     pub is_deleted: bool,
-    /// Whether it must not begin to fire, because its last result rests on late series.
-    pub is_doubted: bool,
+    /// Whether it must not begin to fire, because its rule waits for samples.
+    pub is_held: bool,
 }
 
 /// Alerts by their labels.
@@ -105,17 +105,17 @@ impl Alerts {
             alert.fired_ms.is_some()
                 && alert.resolved_ms.is_none_or(|at| turn_ms - at <= RESOLVED_RETENTION_MS)
         });
-        for (labels, Alert { source, value, annotations, is_doubted, .. }) in results.0 {
+        for (labels, Alert { source, value, annotations, is_deleted, is_held, .. }) in results.0 {
             let alert =
                 self.0.entry(labels).or_insert_with(|| Alert { active_ms: turn_ms, ..Alert::default() });
             (alert.source, alert.value, alert.annotations, alert.absent_ms) =
                 (source, value, annotations, None);
-            alert.is_deleted = false;
-            alert.is_doubted = is_doubted;
+            alert.is_deleted = is_deleted;
+            alert.is_held = is_held;
         }
         for alert in self.0.values_mut().filter(|alert| alert.resolved_ms.is_none()) {
             match turn_ms - alert.active_ms >= rule.hold_ms {
-                true if alert.is_doubted => {}
+                true if alert.is_held => {}
                 true => alert.fired_ms = alert.fired_ms.or(Some(turn_ms)),
                 // A firing alert gets here if `for` was lengthened.
                 false => (alert.fired_ms, alert.absent_ms, alert.sent_ms) = (None, None, None),
@@ -123,15 +123,11 @@ impl Alerts {
         }
     }
 
-    /// Returns those of `results` that would begin to fire in the turn `turn_ms`, with the time since which they are active.
-    pub fn starting<'a>(&self, rule: &Alerting, turn_ms: i64, results: &'a mut Alerts) -> Vec<&'a mut Alert> {
-        let starting = results.0.iter_mut().filter_map(|(labels, result)| {
-            let known = self.0.get(labels).filter(|alert| alert.resolved_ms.is_none());
-            result.active_ms = known.map_or(turn_ms, |alert| alert.active_ms);
-            (!known.is_some_and(Alert::is_firing) && turn_ms - result.active_ms >= rule.hold_ms)
-                .then_some(result)
-        });
-        starting.collect()
+    /// Adds the active alerts that `results` lack to them, so that the next step leaves those as they are.
+    pub fn carry(&self, results: &mut Alerts) {
+        for (labels, alert) in self.active() {
+            results.0.entry(labels.clone()).or_insert_with(|| Alert { is_held: true, ..alert.clone() });
+        }
     }
 
     /// Takes over the alerts that are further on in `other`, which is another node's result of the same turn.

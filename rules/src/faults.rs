@@ -26,16 +26,18 @@ pub enum Mistake {
     SkipRenewal,
     /// The standby never evaluates.
     SkipTakeover,
-    /// An outage uses up the wait for late samples.
+    /// Rules do not wait after an outage.
     ForgetOutages,
-    /// Rules take late series for ended ones.
-    IgnoreLateSeries,
+    /// Rules do not wait although their namespace receives nothing.
+    IgnoreSilence,
+    /// Turns begin before the samples of a sender with a steady delay have arrived.
+    IgnoreLatency,
     /// A recording rule stores a greater value than its query has returned.
     RecordTooMuch,
 }
 
 impl Mistake {
-    pub const ALL: [Mistake; 15] = [
+    pub const ALL: [Mistake; 16] = [
         Mistake::SkipRestore,
         Mistake::KeepOldState,
         Mistake::FailureIsEmpty,
@@ -49,7 +51,8 @@ impl Mistake {
         Mistake::SkipRenewal,
         Mistake::SkipTakeover,
         Mistake::ForgetOutages,
-        Mistake::IgnoreLateSeries,
+        Mistake::IgnoreSilence,
+        Mistake::IgnoreLatency,
         Mistake::RecordTooMuch,
     ];
 }

@@ -51,6 +51,8 @@ pub struct Alerting {
     pub hold_ms: i64,
     pub keep_firing_ms: i64,
     pub annotations: BTreeMap<String, String>,
+    /// Whether a lack of samples can make it fire.
+    pub(crate) detects_absence: bool,
     /// Whether a label or an annotation calls `query`.
     has_query: bool,
 }
@@ -170,8 +172,7 @@ impl Group {
 
     /// Returns whether a rule may read the series that `other` records.
     pub(crate) fn reads(&self, other: &Group) -> bool {
-        let names = other.recorded.iter().map(String::as_str).collect();
-        self.rules.iter().any(|rule| rule.reads(&names).is_some())
+        self.rules.iter().any(|rule| rule.reads(&other.recorded).is_some())
     }
 
     /// Fails if a rule has more than `limit` of `what`.
@@ -214,6 +215,7 @@ impl Rule {
                 hold_ms,
                 keep_firing_ms,
                 annotations: annotations.clone(),
+                detects_absence: crate::wait::detects_absence(&expr),
                 has_query: check("label", &labels)? | check("annotation", annotations)?,
             }),
             false if hold_ms > 0 || keep_firing_ms > 0 || !annotations.is_empty() => {
@@ -251,11 +253,11 @@ impl Rule {
     }
 
     /// Returns one of the metrics in `names` that the expression may read.
-    pub(crate) fn reads<'a>(&self, names: &BTreeSet<&'a str>) -> Option<&'a str> {
+    pub(crate) fn reads<'a>(&self, names: &'a BTreeSet<String>) -> Option<&'a String> {
         self.inputs().find_map(|input| match input {
-            Some(name) if name.op == MatchOp::Equal => names.get(name.value.as_str()).copied(),
-            Some(name) => names.iter().copied().find(|other| name.matches(other)),
-            None => names.first().copied(),
+            Some(name) if name.op == MatchOp::Equal => names.get(name.value.as_str()),
+            Some(name) => names.iter().find(|other| name.matches(other)),
+            None => names.first(),
         })
     }
 

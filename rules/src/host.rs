@@ -1,6 +1,7 @@
 //! The environment in which rules are evaluated.
 
-use crate::{Group, Notification, Watch};
+use crate::{Group, Notification};
+use database::Arrivals;
 use model::fair::{Claim, Quota};
 use model::{Account, Labels, Matcher, TimeRange};
 use query::{Answer, Point, Value};
@@ -27,10 +28,10 @@ pub trait Host {
     /// Evaluates PromQL on a majority of every shard. The answer is never partial.
     fn query(&self, expr: &str, read: Read) -> impl Future<Output = Result<Answer, Failure>>;
 
-    /// Like [`Host::query`], for the expression of a rule.
-    fn watch(&self, expr: &str, watch: Watch) -> impl Future<Output = Result<Answer, Failure>>;
+    /// Returns the recent writes of the namespace's senders.
+    fn arrivals(&self) -> impl Future<Output = Arrivals>;
 
-    /// Announces the selectors of the next calls of [`Host::watch`], which may then share one read.
+    /// Announces the selectors of the next instant queries, which may then share one read.
     fn prefetch(&self, _selectors: Vec<Vec<Matcher>>, _range: TimeRange) {}
 
     /// Stores samples durably on a majority. After a permanent failure, the valid samples are stored.
@@ -55,7 +56,7 @@ pub struct Options {
     pub query_offset_ms: i64,
     /// Maximum age of a missed turn that is still recorded.
     pub catch_up_ms: i64,
-    /// Maximum time for which a missing sample is waited for.
+    /// Maximum time for which one cause makes rules wait.
     pub wait_ms: i64,
     /// Interval of groups that set none.
     pub interval_ms: i64,

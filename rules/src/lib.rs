@@ -12,7 +12,7 @@
 //! Invariants:
 //!
 //! * An alert resolves only after a complete answer to its query.
-//! * Within a bound, late samples neither change an alert nor leave a wrong recorded value.
+//! * A rule sees stored samples and nothing else. It waits only for a known cause, and within a bound.
 //! * A checkpoint is written after everything that it vouches for is durable.
 //! * Several nodes may evaluate one turn. Its time is the same on all of them, so their samples merge.
 
@@ -22,9 +22,7 @@ mod ending;
 pub mod faults;
 mod group;
 mod host;
-mod input;
 mod notification;
-mod outages;
 pub mod report;
 mod role;
 pub mod ruler;
@@ -36,7 +34,7 @@ mod template;
 #[cfg(test)]
 mod tests;
 mod turn;
-mod watch;
+mod wait;
 
 pub use backfill::backfill;
 pub use ending::Ending;
@@ -46,4 +44,3 @@ pub use notification::Notification;
 pub use role::Role;
 pub use runner::{Counts, Runner};
 pub use spec::{GroupSpec, Invalid};
-pub use watch::Watch;

@@ -24,6 +24,8 @@ pub struct Response {
     /// The namespaces with a rule that fails on the node, if the request names none.
     #[prost(string, repeated, tag = "3")]
     pub failing: Vec<String>,
+    #[prost(bool, tag = "4")]
+    pub lacks_alertmanager: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -69,11 +71,13 @@ pub struct RuleReport {
     /// The pending and firing alerts. They may be left out to limit the size.
     #[prost(message, repeated, tag = "8")]
     pub alerts: Vec<AlertReport>,
-    /// Number of input series that are late, and the time since which the first is, if that is unusually long.
+    /// While the rule waits: the number of its series or alerts that are held back, the start, and the cause.
     #[prost(uint64, tag = "9")]
     pub late_series: u64,
     #[prost(int64, optional, tag = "10")]
     pub late_since_ms: Option<i64>,
+    #[prost(string, optional, tag = "11")]
+    pub late_cause: Option<String>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -107,14 +111,19 @@ impl RuleReport {
             .collect();
         let (last, firing) =
             (state.last.clone().unwrap_or_default(), alerts.iter().filter(|one| one.is_firing).count());
+        let held = match &state.written {
+            Some(written) if alerts.is_empty() => written.series.len(),
+            _ => state.alerts.active().filter(|(_, alert)| alert.is_held).count(),
+        };
         RuleReport {
             turn_ms: state.last.as_ref().map(|last| last.turn_ms),
             took_ms: last.took_ms,
             error: last.failure.map(|failure| failure.to_string()),
             samples_read: last.samples_read,
             series: last.series,
-            late_series: last.stall.map_or(0, |stall| stall.late),
-            late_since_ms: last.stall.and_then(|stall| stall.due_ms),
+            late_series: last.wait.map_or(0, |_| held as u64),
+            late_since_ms: last.wait.map(|wait| wait.since_ms),
+            late_cause: last.wait.map(|wait| wait.cause.text().to_owned()),
             pending: (alerts.len() - firing) as u64,
             firing: firing as u64,
             alerts,
@@ -130,7 +139,15 @@ impl GroupReport {
         };
         let rules = self.rules.iter().map(|(key, rule)| {
             let alerts = rule.alerts.iter().take_while(&mut fits).cloned().collect();
-            (*key, RuleReport { alerts, error: rule.error.clone(), ..*rule })
+            (
+                *key,
+                RuleReport {
+                    alerts,
+                    error: rule.error.clone(),
+                    late_cause: rule.late_cause.clone(),
+                    ..*rule
+                },
+            )
         });
         let (file, name, problem) = (self.file.clone(), self.name.clone(), self.problem.clone());
         GroupReport { file, name, problem, rules: rules.collect(), ..*self }

@@ -1,26 +1,26 @@
 //! Decides when one node evaluates a group, which turns it evaluates, and when it notifies.
 
 use crate::faults::{Mistake, planted};
-use crate::input::History;
 use crate::notification::{LIFETIME_MS, RESEND_MS};
-use crate::outages::{self, OUTAGE_MIN_MS, Outages};
 use crate::report::{GroupReport, RuleReport};
 use crate::state::{RETRY_MS, State};
 use crate::stored::{self, Checkpoint};
 use crate::turn::{Kind, RuleState, Written};
+use crate::wait::{Cause, Causes, OUTAGE_MAX_MS, OUTAGE_MIN_MS, Wait, Waits};
 use crate::{Ending, Failure, Group, Host, Notification, Role, template};
+use database::Arrivals;
 use model::Labels;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Time before the last turn within which a checkpoint is looked for.
-const SEARCH_MS: i64 = outages::AGE_MAX_MS;
+const SEARCH_MS: i64 = OUTAGE_MAX_MS;
 /// Allowance for the clock of the node that wrote a checkpoint.
 const CLOCK_SKEW_MS: i64 = 60_000;
 /// Maximum interruption after which alerts are restored, as in Prometheus.
 const OUTAGE_TOLERANCE_MS: i64 = 3_600_000;
-/// Time before the wait for late samples within which a new owner looks for outages.
-const HISTORY_MS: i64 = 900_000;
+/// Maximum delay of a turn for a wait that has just begun. Most waits are shorter, and then cost alerts no turn.
+const PATIENCE_MAX_MS: i64 = 15_000;
 /// Maximum age of the first turn of a new group. An older one would alert on conditions that are over.
 const FIRST_TURN_AGE_MAX_MS: i64 = 60_000;
 /// Duration of a run from which the checkpoint is read again before notifying.
@@ -32,7 +32,7 @@ pub struct Counts {
     /// Evaluations of single rules, and the failed ones among them.
     pub evaluations: u64,
     pub failures: u64,
-    /// Evaluations for which samples were overdue.
+    /// Evaluations that had to wait for samples.
     pub incomplete: u64,
     /// Turns that were replaced by a later one before they began.
     pub turns_skipped: u64,
@@ -52,13 +52,23 @@ pub struct Runner {
     state: Option<State>,
     /// The time before which no run is due.
     paused_until_ms: i64,
-    /// The time since which the group is behind and waits for the groups whose series it reads.
-    waiting_since_ms: Option<i64>,
+    /// The time by which turns begin late, so that their samples have arrived, and the time at which it was measured.
+    latency_ms: i64,
+    measured_ms: i64,
     /// The time of the last renewal.
     renewed_ms: i64,
     /// The reason why the last run could not evaluate or store its turn.
     problem: Option<String>,
     counts: Counts,
+}
+
+/// The knowledge of one run about the samples that are still to come.
+struct Input {
+    wait: Option<Wait>,
+    /// The metrics of other groups that lack a turn before the current one.
+    behind: BTreeSet<String>,
+    /// The time up to which those groups have recorded the input of the turns.
+    recorded_ms: i64,
 }
 
 /// Returns the time after which an Alertmanager resolves an alert that is not sent again.
@@ -73,9 +83,9 @@ impl Runner {
             created_ms: now_ms,
             progress: None,
             state: None,
-
             paused_until_ms: 0,
-            waiting_since_ms: None,
+            latency_ms: 0,
+            measured_ms: now_ms,
             renewed_ms: 0,
             problem: None,
             counts: Counts::default(),
@@ -105,6 +115,7 @@ impl Runner {
         Ending {
             interval_ms: old.interval_ms,
             written: removed.into_values().filter_map(|rule| rule.written).collect(),
+            closed: None,
         }
     }
 
@@ -128,7 +139,14 @@ impl Runner {
     /// Ends a group that was deleted.
     pub fn finish(self) -> Ending {
         let written = self.state.into_iter().flat_map(|state| state.rules).filter_map(|rule| rule.written);
-        Ending { interval_ms: self.group.interval_ms, written: written.collect() }
+        let has_alerts = self.group.rules.iter().any(|rule| rule.alerting.is_some());
+        let turn_ms =
+            self.progress.filter(|_| has_alerts).map(|progress| self.group.next_turn(progress.turn_ms));
+        Ending {
+            interval_ms: self.group.interval_ms,
+            written: written.collect(),
+            closed: Some(self.group).zip(turn_ms),
+        }
     }
 
     /// Returns the time from which [`Runner::run`] has work to do.
@@ -141,12 +159,7 @@ impl Runner {
                 } else {
                     state.catch_up_from_ms.max(state.retry_ms)
                 };
-                // A later retry would begin the next turn before its time.
-                if catch_up_ms < self.group.next_turn(progress.turn_ms) {
-                    catch_up_ms
-                } else {
-                    state.next_ms(&self.group, progress.turn_ms)
-                }
+                catch_up_ms.min(self.group.next_turn(progress.turn_ms) + self.latency_ms)
             }
             (Role::Owner, ..) => 0,
         };
@@ -160,7 +173,7 @@ impl Runner {
         if planted(Mistake::SkipTakeover) {
             i64::MAX
         } else {
-            overdue_ms + self.group.interval_ms.clamp(15_000, 60_000)
+            overdue_ms + self.latency_ms + self.group.interval_ms.clamp(15_000, 60_000)
         }
     }
 
@@ -189,14 +202,25 @@ impl Runner {
         let began_ms = host.now_ms();
         self.synchronize(host, began_ms).await?;
         self.problem = None;
+        let arrivals = host.arrivals().await;
+        self.follow_latency(host, arrivals.latency_ms(), began_ms);
         if role == Role::Standby && began_ms < self.takeover_ms() {
             return Ok(());
         }
         if self.state.is_none() {
-            self.restore(host, began_ms).await?;
+            self.restore(host, &arrivals, began_ms).await?;
         }
-        self.await_inputs(host, began_ms).await?;
-        self.evaluate(host, began_ms).await;
+        let input = self.input(host, &arrivals, began_ms).await?;
+        let current_ms = self.group.last_turn(began_ms - self.latency_ms);
+        let patience_ms = (self.group.interval_ms / 2).min(PATIENCE_MAX_MS);
+        let since_ms = input.wait.map(|wait| wait.since_ms.min(current_ms + self.latency_ms));
+        if self.progress.is_some_and(|progress| progress.turn_ms < current_ms)
+            && since_ms.is_some_and(|since_ms| began_ms - since_ms < patience_ms)
+        {
+            self.paused_until_ms = began_ms + (patience_ms / 4).min(RETRY_MS / 2);
+            return Ok(());
+        }
+        self.evaluate(host, began_ms, current_ms, input).await;
         let now_ms = host.now_ms();
         if now_ms - began_ms >= FENCE_MS && !planted(Mistake::SkipFence) {
             self.synchronize(host, now_ms).await?;
@@ -205,30 +229,46 @@ impl Runner {
         Ok(())
     }
 
-    /// Holds back the missed turns that are too old to notice late series, until the groups whose series they read have
-    /// recorded them.
-    async fn await_inputs(&mut self, host: &impl Host, now_ms: i64) -> Result<(), Failure> {
+    /// Adopts the usual delay of the senders. It falls slowly, so that no turn is skipped.
+    fn follow_latency(&mut self, host: &impl Host, usual_ms: i64, now_ms: i64) {
+        if planted(Mistake::IgnoreLatency) {
+            return;
+        }
+        let wanted_ms =
+            (usual_ms - self.group.query_offset_ms(host.options())).clamp(0, host.options().wait_ms);
+        self.latency_ms = wanted_ms.max(self.latency_ms - (now_ms - self.measured_ms).max(0) / 2);
+        self.measured_ms = now_ms;
+    }
+
+    /// Finds out whether the senders, or the groups whose series this one reads, still owe samples.
+    async fn input(&mut self, host: &impl Host, arrivals: &Arrivals, now_ms: i64) -> Result<Input, Failure> {
         let group = &self.group;
-        let Some(state) = &mut self.state else { return Ok(()) };
-        let old_ms = state.outages_at(group, now_ms).before(now_ms, host.options().wait_ms);
-        let turn_ms = state.missed.range(..old_ms - 2 * group.interval_ms).next_back();
-        self.waiting_since_ms = turn_ms.map(|_| self.waiting_since_ms.unwrap_or(now_ms));
-        // An input that never catches up must leave time for the missed turns.
-        let Some(&turn_ms) =
-            turn_ms.filter(|_| self.waiting_since_ms > Some(now_ms - host.options().catch_up_ms / 4))
-        else {
-            return Ok(());
-        };
+        let options = host.options();
+        let state = self.state.as_mut().expect("BUG: the state is not restored");
+        let current_ms = group.last_turn(now_ms - self.latency_ms);
+        let wait = state.causes.wait(arrivals, now_ms, group.interval_ms, options.wait_ms);
+        let mut input = Input { wait, behind: BTreeSet::new(), recorded_ms: i64::MAX };
         // Groups that read each other's series do not wait.
-        for input in host.groups().into_iter().filter(|other| group.reads(other) && !other.reads(group)) {
-            let needed_ms = input.last_turn(turn_ms);
-            let stored = Checkpoint::read(host, &input, needed_ms, now_ms + CLOCK_SKEW_MS).await?;
-            if stored.is_none_or(|stored| stored.recorded_ms < needed_ms) {
-                state.catch_up_from_ms = state.catch_up_from_ms.max(now_ms + RETRY_MS);
-                break;
+        for other in host.groups().into_iter().filter(|other| group.reads(other) && !other.reads(group)) {
+            let lead_ms = (group.query_offset_ms(options) - other.query_offset_ms(options)).max(0);
+            let from_ms = other.last_turn(current_ms - lead_ms) - other.interval_ms - OUTAGE_MIN_MS;
+            let stored = Checkpoint::read(host, &other, from_ms, now_ms + CLOCK_SKEW_MS).await?;
+            let lacking_ms = stored.map_or(0, |stored| other.next_turn(stored.recorded_ms) + lead_ms);
+            if lacking_ms <= current_ms {
+                input.behind.extend(other.recorded.iter().cloned());
+                input.recorded_ms = input.recorded_ms.min(lacking_ms - 1);
             }
         }
-        Ok(())
+        // The other groups wait for the senders too, so the bound for them begins afterwards.
+        let is_behind = wait.is_none() && !(input.behind.is_empty() && state.missed.is_empty());
+        match state.causes.bound(Cause::Input, is_behind.then_some(now_ms), now_ms, options.wait_ms) {
+            Some(since_ms) if !input.behind.is_empty() => {
+                input.wait = Some(Wait { cause: Cause::Input, since_ms, is_blind: true })
+            }
+            None if is_behind => input = Input { wait: None, behind: BTreeSet::new(), recorded_ms: i64::MAX },
+            _ => {}
+        }
+        Ok(input)
     }
 
     /// Reads the checkpoint, and drops the state if another node has evaluated a later turn.
@@ -252,7 +292,7 @@ impl Runner {
         Ok(())
     }
 
-    async fn restore(&mut self, host: &impl Host, now_ms: i64) -> Result<(), Failure> {
+    async fn restore(&mut self, host: &impl Host, arrivals: &Arrivals, now_ms: i64) -> Result<(), Failure> {
         let group = self.group.clone();
         let mut rules: Vec<RuleState> = group.rules.iter().map(|_| RuleState::default()).collect();
         let is_recent =
@@ -274,19 +314,19 @@ impl Runner {
                 }
             }
         }
-        let mut outages = Outages::default();
+        let mut causes = Causes::default();
         if let Some(Checkpoint { turn_ms, .. }) = self.progress {
-            rules.iter_mut().for_each(|rule| rule.input = History::unknown(now_ms));
-            let from_ms = turn_ms - host.options().wait_ms.min(SEARCH_MS) - HISTORY_MS;
+            let from_ms = turn_ms - host.options().wait_ms.min(SEARCH_MS) - group.interval_ms;
             let mut all = Checkpoint::read_all(host, &group, from_ms, turn_ms).await?;
             if all.first().is_some_and(|first| first.turn_ms > from_ms + group.interval_ms) {
                 all.splice(..0, Checkpoint::read(host, &group, from_ms - SEARCH_MS, from_ms).await?);
             }
             for one in all {
-                outages.serve(one.turn_ms..now_ms.min(one.turn_ms + group.interval_ms), group.interval_ms);
+                causes.serve(one.turn_ms + self.latency_ms, group.interval_ms);
             }
+            causes.resume(arrivals, now_ms);
         }
-        self.state = Some(State { rules, outages, is_stored: true, ..State::default() });
+        self.state = Some(State { rules, causes, is_stored: true, ..State::default() });
         if let Some(Checkpoint { turn_ms, recorded_ms }) = self.progress {
             self.miss(recorded_ms, turn_ms, now_ms - host.options().catch_up_ms);
         }
@@ -307,21 +347,34 @@ impl Runner {
     }
 
     /// Records missed turns for a while, evaluates the current turn if it is new, and stores the progress.
-    async fn evaluate(&mut self, host: &impl Host, began_ms: i64) {
-        let (group, before) = (self.group.clone(), self.progress);
-        let current_ms = group.last_turn(began_ms);
+    async fn evaluate(&mut self, host: &impl Host, began_ms: i64, current_ms: i64, input: Input) {
+        let group = self.group.clone();
+        let before = self.progress;
+        let is_recent = began_ms - self.latency_ms - current_ms <= FIRST_TURN_AGE_MAX_MS;
         let last_ms = before.map_or(current_ms - 1, |progress| progress.turn_ms);
         self.counts.turns_skipped +=
             ((current_ms - group.next_turn(last_ms)) / group.interval_ms).max(0) as u64;
         self.miss(last_ms, current_ms - 1, began_ms - host.options().catch_up_ms);
         let Runner { state: Some(state), counts, .. } = self else { return };
 
-        state.catch_up(host, &group, last_ms, began_ms, counts).await;
+        let namespace = input.wait.filter(|wait| wait.cause != Cause::Input);
+        let complete_ms = if namespace.is_some() { i64::MIN } else { input.recorded_ms };
+        state.catch_up(host, &group, last_ms, complete_ms, counts).await;
         let mut stored = Ok(());
-        if current_ms > last_ms && (before.is_some() || began_ms - current_ms <= FIRST_TURN_AGE_MAX_MS) {
+        if current_ms > last_ms && (before.is_some() || is_recent) {
             state.adopt_alerts(host, &group, last_ms).await;
+            let mut waits = Waits { namespace, behind: input.behind };
+            if namespace.is_none()
+                && !state.missed.is_empty()
+                && state
+                    .causes
+                    .bound(Cause::Input, Some(began_ms), began_ms, host.options().wait_ms)
+                    .is_some()
+            {
+                waits.behind.extend(state.behind(&group));
+            }
             let kind = Kind::Current { gap_ms: state.missed.first().copied() };
-            state.turn(host, &group, current_ms, kind, counts).await;
+            state.turn(host, &group, current_ms, kind, waits, counts).await;
             let rules = group.rules.iter().zip(&state.rules);
             let samples: Vec<_> = rules
                 .flat_map(|(rule, state)| stored::alert_samples(&group, rule, &state.alerts, current_ms))
@@ -337,7 +390,7 @@ impl Runner {
         if Some(progress) > before && (state.is_stored || planted(Mistake::CheckpointWithoutState)) {
             stored = stored.and(host.write_state(&[progress.sample(&group)]).await);
             if !stored.as_ref().is_err_and(Failure::is_temporary) {
-                state.outages.serve(began_ms..began_ms, group.interval_ms);
+                state.causes.serve(began_ms, group.interval_ms);
             }
         }
         self.problem = stored.err().map(|failure| format!("the group's state cannot be stored: {failure}"));

@@ -5,25 +5,21 @@
 use crate::alert::{Alert, Alerts};
 use crate::faults::{Mistake, planted};
 use crate::group::{Alerting, Group, Rule, duplicate};
-use crate::host::float;
-use crate::input::{History, Input};
-use crate::outages::Outages;
+use crate::host::{float, vector};
 use crate::template::Expander;
-use crate::watch::{Arrivals, Expectation, LATENCY_MS, REACH_MS};
-use crate::{Failure, Host, Sample, stored};
+use crate::wait::{Cause, Wait, Waits};
+use crate::{Failure, Host, Read, Sample, stored};
 use model::fair::Claim;
 use model::labels::METRIC_NAME;
 use model::{Labels, Reservation, TimeRange};
-use query::{Point, Points};
-use std::collections::{BTreeSet, HashSet};
+use query::{Point, Points, Value};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::ops::Range;
 
 /// Number of collected samples from which they are flushed.
 const FLUSH_SAMPLES: usize = 10_000;
 /// Time before a turn that the rules of a stage read together.
 const PREFETCH_MS: i64 = 15 * 60_000;
-/// The interval at which irregular series are expected after an outage.
-const IRREGULAR_MS: i64 = 60_000;
 
 /// The series of the newest turn that a rule wrote, and those of older or failed turns that it wrote since.
 #[derive(Default)]
@@ -40,11 +36,12 @@ pub struct RuleState {
     pub written: Option<Written>,
     /// The last current turn that this node evaluated, if any.
     pub last: Option<Outcome>,
-    pub input: History,
+    /// The turn since which this node has evaluated every turn on complete input.
+    complete_since_ms: i64,
+    /// The time since which the rule fails permanently.
+    failed_since_ms: Option<i64>,
     /// The missed turns of the group that this rule has recorded.
     pub done: BTreeSet<i64>,
-    /// Whether the rule waits without a query, because it has not recorded an earlier turn.
-    pub is_blocked: bool,
     claim: Option<Claim>,
 }
 
@@ -87,10 +84,7 @@ pub struct Outcome {
     pub took_ms: i64,
     pub samples_read: u64,
     pub series: u64,
-    /// Whether some results wait for late samples.
-    pub is_waiting: bool,
-    /// The state of the input, if samples are overdue.
-    pub stall: Option<Arrivals>,
+    pub wait: Option<Wait>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -116,17 +110,17 @@ struct Turn<'a, H> {
     /// The time of the queries and of their samples.
     at_ms: i64,
     kind: Kind,
-    outages: &'a Outages,
-    now_ms: i64,
+    /// The wait of every rule that reads samples.
+    wait: Option<Wait>,
     samples: Vec<Sample>,
     /// For each rule that has not been flushed: its index, its part of `samples`, and its series.
     collected: Vec<(usize, Range<usize>, HashSet<Labels>)>,
-    /// The metric names whose rules wait for late samples.
-    waiting: BTreeSet<&'a str>,
-    /// The metric names whose rules have failed permanently.
-    failed: BTreeSet<&'a str>,
+    /// The metric names whose rules wait, or lack an earlier turn.
+    behind: BTreeSet<String>,
+    /// The metric names whose rules have recently begun to fail permanently. Only alerts wait for them.
+    failed: BTreeSet<String>,
     /// The metric names whose samples are missing because of a temporary failure.
-    missing: BTreeSet<&'a str>,
+    missing: BTreeSet<String>,
     memory: Reservation,
 }
 
@@ -137,7 +131,7 @@ pub async fn evaluate(
     states: &mut [RuleState],
     turn_ms: i64,
     kind: Kind,
-    outages: &Outages,
+    waits: Waits,
 ) -> Vec<Option<Outcome>> {
     let mut turn = Turn {
         host,
@@ -149,9 +143,8 @@ pub async fn evaluate(
         kind,
         samples: Vec::new(),
         collected: Vec::new(),
-        outages,
-        now_ms: host.now_ms(),
-        waiting: BTreeSet::new(),
+        wait: waits.namespace,
+        behind: waits.behind,
         failed: BTreeSet::new(),
         missing: BTreeSet::new(),
         memory: host.account().charge(0),
@@ -163,11 +156,16 @@ pub async fn evaluate(
         }
     }
     turn.flush().await;
-    turn.states.iter_mut().for_each(|state| state.settle(host));
+    for (state, outcome) in turn.states.iter_mut().zip(&turn.outcomes) {
+        state.settle(host);
+        if outcome.as_ref().is_some_and(|outcome| outcome.failure.is_none() && outcome.wait.is_none()) {
+            state.failed_since_ms = None;
+        }
+    }
     turn.outcomes
 }
 
-impl<'a, H: Host> Turn<'a, H> {
+impl<H: Host> Turn<'_, H> {
     async fn stage(&mut self, indexes: &[usize]) {
         let Turn { host, group, turn_ms, at_ms, kind, .. } = *self;
         let is_due = |index: &usize| {
@@ -176,10 +174,7 @@ impl<'a, H: Host> Turn<'a, H> {
         };
         let due = Vec::from_iter(indexes.iter().copied().filter(is_due));
         let selectors = due.iter().flat_map(|index| group.rules[*index].selectors.clone()).collect();
-        host.prefetch(
-            selectors,
-            TimeRange::new(at_ms - PREFETCH_MS, self.now_ms.min(at_ms + REACH_MS) + LATENCY_MS),
-        );
+        host.prefetch(selectors, TimeRange::new(at_ms - PREFETCH_MS, at_ms));
         for index in due {
             if self.samples.len() >= FLUSH_SAMPLES {
                 self.flush().await;
@@ -187,9 +182,6 @@ impl<'a, H: Host> Turn<'a, H> {
             let began_ms = host.now_ms();
             let mut outcome = Outcome { turn_ms, ..Outcome::default() };
             let result = self.rule(index, &group.rules[index], &mut outcome).await;
-            if outcome.is_waiting {
-                self.waiting.insert(&group.rules[index].name);
-            }
             self.outcomes[index] =
                 Some(Outcome { is_computed: result.is_ok(), took_ms: host.now_ms() - began_ms, ..outcome });
             if let Err(failure) = result {
@@ -199,87 +191,80 @@ impl<'a, H: Host> Turn<'a, H> {
         }
     }
 
-    fn expectation(&self, rule: &Rule) -> Expectation {
-        let now_ms = self.now_ms;
-        if planted(Mistake::IgnoreLateSeries) {
-            return Expectation { now_ms, since_ms: now_ms, interval_ms: None };
+    /// Returns the reason why the input of a rule is incomplete, if there is one.
+    fn wait(&self, index: usize, rule: &Rule) -> Option<Wait> {
+        let wait = self.wait.filter(|_| !rule.selectors.is_empty());
+        if rule.reads(&self.behind).is_none()
+            && (rule.alerting.is_none() || rule.reads(&self.failed).is_none())
+        {
+            return wait;
         }
-        let of_rule = rule.reads(&self.waiting).or(rule.reads(&self.failed)).map(|_| self.group.interval_ms);
-        let interval_ms = of_rule.or(self.outages.is_recovering(now_ms).then_some(IRREGULAR_MS));
-        Expectation {
-            now_ms,
-            since_ms: self.outages.before(now_ms, self.host.options().wait_ms),
-            interval_ms,
-        }
+        let last = self.states[index].last.as_ref().and_then(|last| last.wait);
+        let since_ms = last.map_or(self.turn_ms, |last| last.since_ms);
+        Some(Wait {
+            is_blind: true,
+            ..wait.unwrap_or(Wait { cause: Cause::Input, since_ms, is_blind: true })
+        })
     }
 
     fn fail(&mut self, index: usize, failure: Failure) {
-        let names = if failure.is_temporary() { &mut self.missing } else { &mut self.failed };
-        names.extend(self.group.rules[index].outputs());
+        let names = self.group.rules[index].outputs().into_iter().map(str::to_owned);
+        let now_ms = self.host.now_ms();
+        if failure.is_temporary() {
+            self.missing.extend(names);
+        } else if now_ms - *self.states[index].failed_since_ms.get_or_insert(now_ms)
+            < self.host.options().wait_ms
+        {
+            self.failed.extend(names);
+        }
         self.outcomes[index].get_or_insert_default().failure = Some(failure);
     }
 
-    async fn rule(&mut self, index: usize, rule: &'a Rule, outcome: &mut Outcome) -> Result<(), Failure> {
+    async fn rule(&mut self, index: usize, rule: &Rule, outcome: &mut Outcome) -> Result<(), Failure> {
         if let Some(name) = rule.reads(&self.missing).filter(|_| !planted(Mistake::IgnoreFailedInput)) {
             return Err(Failure::Temporary(format!("the rule reads `{name}`, which could not be recorded")));
         }
-        if self.states[index].is_blocked && rule.alerting.is_none() {
-            outcome.is_waiting = true;
+        outcome.wait = self.wait(index, rule);
+        if outcome.wait.is_some() && rule.alerting.is_none() {
+            self.behind.insert(rule.name.clone());
             return Ok(());
         }
-        let expectation = self.expectation(rule);
-        let input =
-            Input::read(self.host, &rule.expr, self.at_ms, expectation, &mut self.states[index].input).await;
+        let answer = self.host.query(&rule.expr, Read::Instant(self.at_ms)).await;
         if let Some(alerting) =
-            rule.alerting.as_ref().filter(|_| planted(Mistake::FailureIsEmpty) && input.is_err())
+            rule.alerting.as_ref().filter(|_| planted(Mistake::FailureIsEmpty) && answer.is_err())
         {
             self.states[index].alerts.step(alerting, self.turn_ms, Alerts::default());
             return Ok(());
         }
-        let mut input = input?;
-        outcome.samples_read = input.samples_read;
-        outcome.series = input.stored.len() as u64;
-        outcome.stall = (input.is_stalled() && (input.is_incomplete() || rule.alerting.is_some()))
-            .then_some(input.arrivals);
+        let answer = answer?;
+        let mut results = vector(answer.value)?;
+        outcome.samples_read = answer.samples_read;
+        outcome.series = results.len() as u64;
         if let Some(alerting) = &rule.alerting {
-            let points = self.alert(index, rule, alerting, input).await?;
-            return self.collect(index, rule, points, Vec::new()).await;
+            let points = self.alert(index, rule, alerting, results, outcome.wait).await?;
+            return self.collect(index, rule, points).await;
         }
-        self.group.check_limit(input.stored.len(), "series")?;
-        // Without any current series, even the absence of a result says nothing.
-        let is_recovering = self.outages.is_recovering(self.now_ms)
-            && self.at_ms > expectation.since_ms
-            && !rule.selectors.is_empty();
-        let reads_waiting = rule.reads(&self.waiting).is_some();
-        if input.arrivals.on_time == 0 && (input.is_incomplete() || is_recovering || reads_waiting) {
-            outcome.is_waiting = true;
-            return Ok(());
-        }
-
+        self.group.check_limit(results.len(), "series")?;
         self.states[index]
-            .reserve(self.host, input.stored.iter().map(|(labels, _)| labels.memory() as u64).sum())?;
-        let withheld = input.withhold().await?;
+            .reserve(self.host, results.iter().map(|(labels, _)| labels.memory() as u64).sum())?;
         if planted(Mistake::RecordTooMuch) {
-            input.stored.iter_mut().for_each(|(_, point)| *point = Point::Float(float(point) + 1.0));
+            results.iter_mut().for_each(|(_, point)| *point = Point::Float(float(point) + 1.0));
         }
-        outcome.is_waiting = !withheld.is_empty() || reads_waiting;
-        let points = input.stored.into_iter().map(|(labels, point)| (rule.recorded_labels(&labels), point));
-        self.collect(index, rule, points.collect(), withheld).await
+        let points = results.into_iter().map(|(labels, point)| (rule.recorded_labels(&labels), point));
+        self.collect(index, rule, points.collect()).await
     }
 
-    /// Adds the samples of a rule to the next write, with stale markers for the series that have ended and are not `withheld`.
+    /// Adds the samples of a rule to the next write, with stale markers for the series that have ended.
     async fn collect(
         &mut self,
         index: usize,
         rule: &Rule,
         points: Vec<(Labels, Point)>,
-        withheld: Vec<Labels>,
     ) -> Result<(), Failure> {
-        let mut series: HashSet<Labels> = points.iter().map(|(labels, _)| labels.clone()).collect();
+        let series: HashSet<Labels> = points.iter().map(|(labels, _)| labels.clone()).collect();
         if series.len() < points.len() && rule.alerting.is_none() {
             return Err(duplicate("rule"));
         }
-        series.extend(withheld.iter().map(|labels| rule.recorded_labels(labels)));
         let at_ms = self.at_ms;
         let known = self.states[index].written.as_ref().filter(|written| written.at_ms < at_ms);
         // Another node may have recorded the turns that this one has not.
@@ -307,15 +292,17 @@ impl<'a, H: Host> Turn<'a, H> {
         index: usize,
         rule: &Rule,
         alerting: &Alerting,
-        mut input: Input<'_, H>,
+        results: Vec<(Labels, Point)>,
+        wait: Option<Wait>,
     ) -> Result<Vec<(Labels, Point)>, Failure> {
-        let results = input.continued().await?;
         let mut found = Alerts::default();
-        if !results.is_empty() {
+        if !results.is_empty() && (wait.is_none() || !alerting.detects_absence) {
+            // Old samples do not show that a condition has lasted.
+            let is_held = alerting.hold_ms > 0 && wait.is_some_and(|wait| wait.is_blind);
             let (mut expander, mut memory) =
                 (Expander::new(self.host, self.turn_ms), self.host.account().charge(0));
             for (source, point) in results {
-                let mut alert = Alert { source, value: float(&point), ..Alert::default() };
+                let mut alert = Alert { source, value: float(&point), is_held, ..Alert::default() };
                 let labels = alert.labels(rule, &mut expander).await?;
                 alert.annotate(rule, &mut expander).await;
                 memory.grow(alert.memory(&labels))?;
@@ -325,19 +312,61 @@ impl<'a, H: Host> Turn<'a, H> {
                 }
             }
         }
+        self.review(index, rule, alerting, &found, wait).await;
         let alerts = &mut self.states[index].alerts;
-        // The review may need the missed turns.
-        if !matches!(self.kind, Kind::Current { gap_ms: Some(_) })
-            || rule.reads(&self.group.recorded.iter().map(String::as_str).collect()).is_none()
-        {
-            input
-                .review(alerts, alerting.hold_ms, self.turn_ms, self.group.interval_ms, self.outages.end_ms())
-                .await;
+        if wait.is_some() {
+            alerts.carry(&mut found);
         }
-        input.doubt(alerts.starting(alerting, self.turn_ms, &mut found), alerting.hold_ms).await?;
         alerts.step(alerting, self.turn_ms, found);
         self.group.check_limit(alerts.active().count(), "alerts").inspect_err(|_| alerts.0.clear())?;
         Ok(alerts.series().map(|(labels, value)| (labels, Point::Float(value))).collect())
+    }
+
+    /// Evaluates the past turns of the alerts that are about to fire, if some of those turns were skipped or had
+    /// incomplete input. Their `for` begins again after the last turn without their result.
+    async fn review(
+        &mut self,
+        index: usize,
+        rule: &Rule,
+        alerting: &Alerting,
+        found: &Alerts,
+        wait: Option<Wait>,
+    ) {
+        let Turn { turn_ms, at_ms, .. } = *self;
+        let step_ms = self.group.interval_ms;
+        let RuleState { alerts, last, complete_since_ms, .. } = &mut self.states[index];
+        let is_complete =
+            |last: &Outcome| last.turn_ms + step_ms >= turn_ms && last.is_computed && last.wait.is_none();
+        if wait.is_some() || !last.as_ref().is_some_and(is_complete) {
+            *complete_since_ms = turn_ms;
+        }
+        let starting = Vec::from_iter(alerts.0.iter_mut().filter(|(labels, alert)| {
+            alert.fired_ms.is_none()
+                && alert.active_ms < *complete_since_ms
+                && turn_ms - alert.active_ms >= alerting.hold_ms
+                && found.0.get(*labels).is_some_and(|result| !result.is_held)
+        }));
+        let steps = alerting.hold_ms / step_ms;
+        let needs_missed_turns = matches!(self.kind, Kind::Current { gap_ms: Some(_) })
+            && rule.reads(&self.group.recorded).is_some();
+        if starting.is_empty() || steps == 0 || needs_missed_turns {
+            return;
+        }
+        let range = TimeRange::new(at_ms - steps * step_ms, at_ms - step_ms);
+        // If this fails, an early page is better than none.
+        let answer = self.host.query(&rule.expr, Read::Steps { range, step_ms }).await;
+        let Ok(Value::Matrix(series)) = answer.map(|answer| answer.value) else { return };
+        let series = BTreeMap::from_iter(series);
+        for (_, alert) in starting {
+            let points = series.get(&alert.source).map(Points::to_vec).unwrap_or_default();
+            let held = (1..)
+                .zip(points.iter().rev())
+                .take_while(|(back, (time_ms, _))| *time_ms == at_ms - back * step_ms)
+                .count() as i64;
+            if held < steps {
+                alert.active_ms = turn_ms - held * step_ms;
+            }
+        }
     }
 
     /// Looks up the series that a recording rule wrote since the last complete turn. The exact times tell them from

@@ -252,7 +252,10 @@ impl App {
             1..=5 if self.security.web().is_open() => Some(format!("`{}`", names.join("`, `"))),
             count => Some(format!("{count} of the namespaces")),
         };
-        let Failures { namespaces, is_undelivered } = self.rule_failures.lock().clone();
+        let Failures { namespaces, is_undelivered, lacks_alertmanager } = self.rule_failures.lock().clone();
+        if lacks_alertmanager {
+            all.insert(Condition::AlertsUndelivered, rules::ruler::status::NO_ALERTMANAGER.to_owned());
+        }
         let rules = [
             named(Vec::from_iter(namespaces)).map(|names| format!("rules fail in {names}")),
             is_undelivered.then(|| "another node cannot deliver its alerts".to_owned()),

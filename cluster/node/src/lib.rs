@@ -179,7 +179,7 @@ impl Node {
 
     fn plain_options(&self, consistency: Option<Consistency>) -> SinkOptions {
         let accepted = Accepted::Samples { retention_ms: self.view().retention_ms(), horizon: None };
-        SinkOptions { consistency, accepted, fence: Fence::None }
+        SinkOptions { consistency, accepted, fence: Fence::None, is_provisional: false }
     }
 
     /// Runs the first half of [`Sink::append`]; [`Write::append`] is the second. The split lets the simulator

@@ -22,6 +22,7 @@ pub enum Subject {
     Alerts = 0xfc,
     RuleFiles = 0xfb,
     Pages = 0xfa,
+    Arrivals = 0xf9,
 }
 
 /// Callback that answers a question, or returns `None` if it cannot. Blocks.

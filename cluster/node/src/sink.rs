@@ -25,6 +25,8 @@ pub struct SinkOptions {
     pub consistency: Option<Consistency>,
     pub accepted: Accepted,
     pub fence: Fence,
+    /// See [`cluster_replication::write::WriteOptions::is_provisional`].
+    pub is_provisional: bool,
 }
 
 pub(super) struct ClusterSink {

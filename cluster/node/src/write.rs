@@ -71,6 +71,7 @@ impl Write {
         let deadline_ms = now.ms.saturating_add(options.write_timeout.as_millis() as u64);
         let write_options = WriteOptions {
             consistency: sink.consistency,
+            is_provisional: sink.is_provisional,
             bounds,
             dictionary: data.dictionary.clone(),
             session: data.session,

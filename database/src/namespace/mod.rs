@@ -1,5 +1,6 @@
 //! Namespaces: their identity, their parsed settings, and this node's state for each.
 
+mod arrivals;
 mod catalog;
 pub(crate) mod config;
 pub(crate) mod description;
@@ -15,6 +16,7 @@ mod snapshot;
 mod tenant;
 pub(crate) mod tiers;
 
+pub use arrivals::Arrivals;
 pub use catalog::{Catalog, Tenancy};
 pub(crate) use catalog::{TENANCY, check_single};
 pub(crate) use config::Config;

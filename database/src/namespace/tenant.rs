@@ -1,5 +1,6 @@
 //! This node's counters for one namespace. They last through changes of its settings, and end with it.
 
+use super::Arrivals;
 use super::late::LateSeries;
 use super::limits::RateLimiter;
 use model::memory::Owner;
@@ -14,6 +15,9 @@ pub(crate) struct Tenant {
     /// The part of `rate` that this node's rules have used. Only that throttles them.
     pub rate_of_rules: Mutex<RateLimiter>,
     pub late: Mutex<LateSeries>,
+    /// The writes of this node, and those of the others as of the time in `arrivals_asked`.
+    pub arrivals: Mutex<Arrivals>,
+    pub arrivals_asked: tokio::sync::Mutex<Option<std::time::Duration>>,
     /// Whether the namespace has used up its share of this node's disk.
     pub fills_disk: AtomicBool,
     /// Number of the namespace's queries that run or wait on other nodes.

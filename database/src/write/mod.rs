@@ -3,6 +3,7 @@
 //!
 //! Invariants: one function reaches a sink, and the database never undoes a deletion by itself.
 
+mod arrivals;
 mod deltas;
 mod horizons;
 mod latency;

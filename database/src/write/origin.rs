@@ -70,6 +70,11 @@ pub(super) enum Stage {
 }
 
 impl Origin {
+    /// Returns whether the rows are those that a sender delivers at this moment.
+    pub(super) fn is_sender(self) -> bool {
+        matches!(self, Origin::Client | Origin::Delta | Origin::Failover)
+    }
+
     /// Returns the limiter that admits writes of this origin.
     pub(super) fn rate(self, tenant: &Tenant) -> &Mutex<RateLimiter> {
         if self == Origin::Rule { &tenant.rate_of_rules } else { &tenant.rate }

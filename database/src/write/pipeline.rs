@@ -81,7 +81,21 @@ impl Pipeline {
 
     /// Stores rows, and waits until they are durable. Samples that the namespace's settings drop count as written,
     /// because senders treat other counts as a failure.
-    pub async fn write(&self, ticket: &Ticket, mut rows: Rows<'_>) -> Result<Stored, Error> {
+    pub async fn write(&self, ticket: &Ticket, rows: Rows<'_>) -> Result<Stored, Error> {
+        let start = self.env.now();
+        let result = self.try_write(ticket, rows).await;
+        if ticket.origin.is_sender()
+            && let Err(Error::Overloaded { .. } | Error::Data(_) | Error::Control(_)) = &result
+            && !matches!(result, Err(Error::Data(model::Error::Limit { .. })))
+            && let Some(namespace) = self.catalog.find(&ticket.scope.namespace)
+        {
+            let start_ms = self.env.clock().now().0 - common::time::millis(self.env.now() - start);
+            namespace.tenant.arrivals.lock().refused_ms = start_ms;
+        }
+        result
+    }
+
+    async fn try_write(&self, ticket: &Ticket, mut rows: Rows<'_>) -> Result<Stored, Error> {
         if ticket.origin.needs(Admission::Create)
             && self.catalog.find(&ticket.scope.namespace).is_none()
             && self.catalog.tenancy() == Tenancy::Auto
@@ -207,7 +221,11 @@ impl Pipeline {
             ),
             false => None,
         };
-        let limits = Limits { account: ticket.scope.account.nested(), ..settings.ingest.clone() };
+        let mut limits = Limits { account: ticket.scope.account.nested(), ..settings.ingest.clone() };
+        if ticket.origin == Origin::RuleState {
+            // The state of an alert has all labels of its result, with longer names, and some more.
+            limits = limits.before_relabeling();
+        }
         let horizons = self.known_horizons(ticket.origin, namespace);
         let is_large = rows.is_large;
         let append = AssertUnwindSafe(|| self.append(ticket, namespace, rows, limits, has_adopted));
@@ -222,6 +240,9 @@ impl Pipeline {
         }
         if let Some(known) = horizons {
             Box::pin(self.confirm_horizons(ticket.origin, namespace.name(), known, rows.batch)).await?;
+        }
+        if ticket.origin.is_sender() {
+            namespace.tenant.arrivals.lock().record_batch(self.env.clock().now().0, rows.batch);
         }
         if !matches!(ticket.origin, Origin::Own | Origin::Restore | Origin::Rollup) {
             self.env.resources.metrics.stored(&appended.stored);

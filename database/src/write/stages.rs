@@ -134,9 +134,6 @@ impl Pipeline {
 
     fn sink(&self, ticket: &Ticket, namespace: &Namespace, fence: Fence) -> Arc<dyn Sink> {
         let accepted = match ticket.origin {
-            // Until a cluster's first write, shards are simply reassigned whenever a node joins. More nodes may be
-            // about to join, so this must not be that write. Repair replicates the samples later.
-            Origin::Own if !self.env.cluster.view().has_data => return self.env.engine.clone(),
             Origin::Summaries | Origin::Restore | Origin::Rollup => Accepted::Any,
             _ => Accepted::Samples {
                 retention_ms: namespace.config.retention_ms(),
@@ -144,7 +141,9 @@ impl Pipeline {
             },
         };
         let consistency = ticket.scope.consistency.or(Some(namespace.config.write_consistency));
-        self.env.cluster.sink_with(SinkOptions { consistency, accepted, fence })
+        // More nodes may be about to join, so the nodes' own metrics must not be the cluster's first write.
+        let is_provisional = ticket.origin == Origin::Own;
+        self.env.cluster.sink_with(SinkOptions { consistency, accepted, fence, is_provisional })
     }
 
     fn protect_state(

@@ -1,9 +1,9 @@
 //! Gives rules access to one namespace of the database.
 
 use super::Ruler;
-use crate::{Failure, Group, GroupSpec, Host, Notification, Options, Read, Sample, Watch};
+use crate::{Failure, Group, GroupSpec, Host, Notification, Options, Read, Sample};
 use database::query_log::shorten;
-use database::{Consistency, Error, Origin, Prefetch, Purpose, Reader, Rows, Scope, Ticket};
+use database::{Arrivals, Consistency, Error, Origin, Prefetch, Purpose, Reader, Rows, Scope, Ticket};
 use ingest::store::Decoded;
 use model::fair::Claim;
 use model::histogram::ResetHint;
@@ -184,9 +184,13 @@ impl Host for NodeHost {
 
     async fn query(&self, expr: &str, read: Read) -> Result<Answer, Failure> {
         let mut scope = self.scope(Share::Queries);
-        if let Read::Stored(_) = read {
-            scope.purpose = Purpose::State;
-            scope.deadline = Some(self.ruler.env.deadline(STATE_TIMEOUT));
+        match read {
+            Read::Instant(_) => scope.prefetch = self.prefetch.lock().clone(),
+            Read::Stored(_) => {
+                scope.purpose = Purpose::State;
+                scope.deadline = Some(self.ruler.env.deadline(STATE_TIMEOUT));
+            }
+            Read::Steps { .. } => {}
         }
         self.read(scope, expr, move |reader, expr| match read {
             Read::Instant(at_ms) | Read::Stored(at_ms) => {
@@ -197,12 +201,8 @@ impl Host for NodeHost {
         .await
     }
 
-    async fn watch(&self, expr: &str, watch: Watch) -> Result<Answer, Failure> {
-        let scope = Scope { prefetch: self.prefetch.lock().clone(), ..self.scope(Share::Queries) };
-        self.read(scope, expr, move |reader, expr| {
-            reader.custom(|engine, source, params| watch.evaluate(engine, source, expr, params))
-        })
-        .await
+    async fn arrivals(&self) -> Arrivals {
+        self.ruler.parts.database.writes.arrivals(self.namespace()).await
     }
 
     fn prefetch(&self, selectors: Vec<Vec<Matcher>>, range: TimeRange) {

@@ -42,7 +42,7 @@ impl Metrics {
             ("rule_evaluation_failures", "Evaluations of rules that failed", &self.failures),
             (
                 "rule_evaluations_incomplete",
-                "Evaluations of rules for which samples were overdue",
+                "Evaluations of rules that had to wait for samples",
                 &self.incomplete,
             ),
             (

@@ -15,6 +15,10 @@ const ASK_MS: u64 = 3_000;
 /// Maximum size of the alerts in one node's answer.
 const ALERTS_BYTES_MAX: usize = 8 << 20;
 
+/// The warning about alerting rules in a cluster without Alertmanagers.
+pub const NO_ALERTMANAGER: &str =
+    "alerts reach nobody, because no node has an Alertmanager; set `alertmanager_urls`";
+
 /// The groups of a namespace, ordered by file and name.
 #[derive(Default)]
 pub struct Status {
@@ -29,6 +33,8 @@ pub struct Failures {
     pub namespaces: BTreeSet<String>,
     /// Whether another node has trouble with an Alertmanager.
     pub is_undelivered: bool,
+    /// Whether there are alerting rules, and no node has an Alertmanager.
+    pub lacks_alertmanager: bool,
 }
 
 pub struct GroupStatus {
@@ -36,6 +42,10 @@ pub struct GroupStatus {
     pub group: Arc<Group>,
     /// The HTTP address of the node that has the newest state, and its report.
     pub evaluated: Option<(String, GroupReport)>,
+}
+
+fn all_lack_alertmanager(answers: &[(NodeId, Option<Response>)]) -> bool {
+    answers.iter().all(|(_, answer)| answer.as_ref().is_some_and(|answer| answer.lacks_alertmanager))
 }
 
 impl Ruler {
@@ -62,6 +72,7 @@ impl Ruler {
         Response {
             groups: reports.collect(),
             is_undelivered: self.delivery_problem().is_some(),
+            lacks_alertmanager: self.parts.config.alertmanager_urls().is_empty(),
             failing: failing.map(|(name, _)| name.clone()).collect(),
         }
     }
@@ -77,14 +88,31 @@ impl Ruler {
         peers.into_iter().zip(answers.into_iter().map(|answer| Response::decode(answer.ok()?).ok())).collect()
     }
 
+    /// Returns whether a namespace has alerting rules, and every node says that it has no Alertmanager.
+    pub async fn lacks_alertmanager(self: &Arc<Self>, namespace: &str) -> bool {
+        database::block_if(true, || self.refresh());
+        self.parts.config.alertmanager_urls().is_empty()
+            && self.has_alerts(namespace)
+            && all_lack_alertmanager(&self.ask_peers(&Request::default()).await)
+    }
+
+    fn has_alerts(&self, namespace: &str) -> bool {
+        self.groups(namespace).iter().any(|group| group.rules.iter().any(|rule| rule.alerting.is_some()))
+    }
+
     /// Asks all nodes about the rules of all namespaces.
     pub async fn failures(&self) -> Failures {
         if self.catalog.lock().namespaces.values().all(|namespace| namespace.slots.is_empty()) {
             return Failures::default();
         }
         let answers = self.ask_peers(&Request::default()).await;
+        let names = Vec::from_iter(self.catalog.lock().namespaces.keys().cloned());
+        let lacks_alertmanager = self.parts.config.alertmanager_urls().is_empty()
+            && all_lack_alertmanager(&answers)
+            && names.iter().any(|name| self.has_alerts(name));
         let peers = Vec::from_iter(answers.into_iter().filter_map(|(_, answer)| answer));
         Failures {
+            lacks_alertmanager,
             is_undelivered: peers.iter().any(|peer| peer.is_undelivered),
             namespaces: peers
                 .into_iter()

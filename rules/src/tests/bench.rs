@@ -42,6 +42,14 @@ impl Bench {
         if self.moves {
             self.runner = Runner::new(self.group.clone(), 0);
         }
+        let counts = ready(self.runner.run(&self.host, Role::Owner));
+        if self.runner.report().is_none_or(|report| report.turn_ms >= Some(self.time(turn)))
+            || counts != Counts::default()
+        {
+            return counts;
+        }
+        // The turn is delayed for a wait that has just begun.
+        self.host.now_ms.set(self.time(turn) + 15_000);
         ready(self.runner.run(&self.host, Role::Owner))
     }
 

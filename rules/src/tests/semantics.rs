@@ -174,7 +174,7 @@ fn missed_turns_are_recorded_at_their_own_time_within_the_bound() {
 }
 
 #[test]
-fn after_an_outage_a_group_waits_a_while_for_the_groups_whose_series_it_reads() {
+fn a_group_waits_within_the_bound_for_the_groups_whose_series_it_reads() {
     check("rules: [{record: y, expr: x}, {alert: High, expr: x, for: 1h}]", |bench| {
         let input = group("name: input\nrules: [{record: x, expr: 1}]");
         bench.host.groups = vec![bench.group.clone(), input.clone()];
@@ -190,10 +190,9 @@ fn after_an_outage_a_group_waits_a_while_for_the_groups_whose_series_it_reads() 
         bench.run(10);
         assert_eq!(bench.seen("y", 11), "1 1 1 1 1 1 1 1 1 1 1");
         assert_eq!(bench.report(1).alerts[0].active_ms, bench.time(0));
-        // If the input does not catch up, the missed turns wait for a quarter of their time.
         bench.moves = false;
-        assert_eq!((20..35).map(|turn| bench.run(turn).turns_recovered).sum::<u64>(), 0);
-        bench.run_all(35..45);
+        assert_eq!((11..14).map(|turn| bench.run(turn).turns_recovered).sum::<u64>(), 0);
+        bench.run_all(14..16);
         assert_eq!(bench.runner.report().unwrap().turns_missed, 0);
     });
 }
@@ -282,6 +281,20 @@ fn a_changed_rule_keeps_its_alerts_and_a_removed_one_ends_its_series() {
         bench.run(3);
         assert_eq!((bench.report(0).pending, bench.report(0).alerts[0].active_ms), (1, bench.time(0)));
     });
+}
+
+#[test]
+fn a_group_that_is_deleted_and_loaded_again_starts_without_alerts() {
+    for has_moved in [false, true] {
+        check("rules: [{alert: High, expr: 1, for: 3m}]", |bench| {
+            bench.run(0);
+            bench.host.groups.extend(has_moved.then(|| bench.group.clone()));
+            let deleted = std::mem::replace(&mut bench.runner, Runner::new(bench.group.clone(), 0));
+            ready(deleted.finish().run(&bench.host)).unwrap();
+            bench.run(4);
+            assert_eq!(bench.report(0).firing, u64::from(has_moved));
+        });
+    }
 }
 
 #[test]

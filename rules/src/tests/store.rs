@@ -1,6 +1,7 @@
 //! Float samples in memory, and a host that never waits.
 
-use crate::{Failure, Group, Host, Notification, Options, Read, Sample, Watch, spec};
+use crate::{Failure, Group, Host, Notification, Options, Read, Sample, spec};
+use database::Arrivals;
 use model::value::{cmp_floats, is_stale};
 use model::{
     Account, Error, LabelQuery, Labels, Limited, Metadata, Samples, Selection, SeriesId, SeriesKey,
@@ -133,8 +134,8 @@ pub struct Memory {
     pub store: RefCell<Store>,
     pub sent: RefCell<Vec<Notification>>,
     pub writes: Cell<usize>,
-    /// Samples that arrive right after the next query of a rule.
-    pub arriving: RefCell<Vec<Sample>>,
+    /// The writes of the senders. With `None`, they write on time all the time.
+    pub arrivals: RefCell<Option<Arrivals>>,
     /// Queries that contain this text, and writes of this metric, fail.
     pub broken: RefCell<Option<(&'static str, Failure)>>,
 }
@@ -150,7 +151,7 @@ impl Memory {
             sent,
             writes,
             broken,
-            arriving: RefCell::default(),
+            arrivals: RefCell::default(),
         }
     }
 
@@ -188,16 +189,14 @@ impl Host for Memory {
         self.check(expr).and_then(|()| self.store.borrow().query(expr, read))
     }
 
-    async fn watch(&self, expr: &str, watch: Watch) -> Result<Answer, Failure> {
-        self.check(expr)?;
-        let answer = watch.evaluate(
-            &Engine::new(Default::default()),
-            &*self.store.borrow(),
-            expr,
-            &Default::default(),
-        );
-        self.arriving.take().iter().for_each(|sample| self.store.borrow_mut().put(sample));
-        answer.map_err(|error| Failure::Permanent(error.to_string()))
+    async fn arrivals(&self) -> Arrivals {
+        self.arrivals.borrow().clone().unwrap_or_else(|| {
+            let mut arrivals = Arrivals::default();
+            for time_ms in (0..=36).rev().map(|back| self.now_ms() - 5_000 * back) {
+                arrivals.record(time_ms, [(time_ms, time_ms)]);
+            }
+            arrivals
+        })
     }
 
     fn renew(&self, _: Vec<String>, _: i64) {}

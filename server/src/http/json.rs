@@ -343,9 +343,15 @@ pub fn raw_success(text: &str) -> Vec<u8> {
 
 /// Returns a success response with `value` as its `data`.
 pub fn answer(value: &impl serde::Serialize) -> Response {
-    data(|json| {
+    answer_with_notes(value, &Notes::default())
+}
+
+pub fn answer_with_notes(value: &impl serde::Serialize, notes: &Notes) -> Response {
+    let body = success(notes, |json| {
         json.value(value);
-    })
+        Ok(())
+    });
+    body.map(super::json_response).into_response()
 }
 
 #[cfg(test)]

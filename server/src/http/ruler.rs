@@ -2,7 +2,7 @@
 
 use super::body::{self, Bounds};
 use super::error::{ApiError, Kind};
-use super::json::{answer, raw_data};
+use super::json::{Notes, answer, answer_with_notes, raw_data};
 use super::namespace::Addressed;
 use super::params::{NoParams, Params, Typed};
 use crate::app::App;
@@ -14,6 +14,7 @@ use axum::response::{IntoResponse, Response};
 use database::block_if;
 use model::{Share, TimeRange};
 use rules::ruler::Load;
+use rules::ruler::status::NO_ALERTMANAGER;
 use rules::spec::{parse_file, parse_group, to_yaml};
 use rules::{Failure, Invalid};
 use serde::Deserialize;
@@ -171,7 +172,14 @@ pub async fn load(app: Shared, Tenant(namespace): Tenant, mut params: Params) ->
     let describe = |one: &api::GroupChange| {
         format!("{} {}: {}", if one.to.is_some() { "set" } else { "deleted" }, one.file, one.group)
     };
-    Ok(super::audit::with_changes(answer(&loaded), loaded.changes.iter().filter(|_| !dry_run).map(describe)))
+    let mut notes = Notes::default();
+    if !dry_run && app.ruler()?.lacks_alertmanager(&namespace).await {
+        notes.warnings.push(NO_ALERTMANAGER.to_owned());
+    }
+    Ok(super::audit::with_changes(
+        answer_with_notes(&loaded, &notes),
+        loaded.changes.iter().filter(|_| !dry_run).map(describe),
+    ))
 }
 
 #[derive(Default, Deserialize)]

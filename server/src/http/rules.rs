@@ -167,6 +167,7 @@ fn rule_json(rule: &Rule, report: &RuleReport, group: &GroupReport) -> Value {
     if let Some(since_ms) = report.late_since_ms {
         json["lateSeries"] = report.late_series.into();
         json["lateSince"] = print_rfc3339(since_ms).into();
+        json["lateCause"] = report.late_cause.as_deref().unwrap_or("samples are late").into();
     }
     if let Some(alerting) = &rule.alerting {
         json["type"] = "alerting".into();

@@ -222,6 +222,32 @@ fn native_histograms_are_recorded() {
 }
 
 #[test]
+fn the_state_of_an_alert_is_stored_although_its_result_has_as_many_labels_as_allowed() {
+    let node = Node::start();
+    let labels = Vec::from_iter((0..60).map(|number| format!("l{number}=\"v\""))).join(",");
+    assert_eq!(send(&node, "POST", "/api/v1/import/prometheus", &format!("m{{{labels}}} 1\n")).status, 204);
+    let group = "name: g\ninterval: 200ms\nrules: [{alert: Wide, expr: m}]";
+    assert_eq!(send(&node, "POST", "/config/v1/rules/f", group).status, 202);
+    await_value(&node, "count(sarsen_rule_alert_state)", "3");
+}
+
+#[test]
+fn alerting_rules_without_an_alertmanager_give_a_warning_and_a_condition() {
+    let node = Node::start();
+    let load = |rule: &str| {
+        let body = json!({ "files": { "f": file(rule) } }).to_string();
+        let headers = [("Content-Type", "application/json")];
+        request(&node.url, "POST", "/api/v1/admin/rules", &headers, body.as_bytes()).json()["warnings"]
+            .to_string()
+    };
+    assert_eq!(load("{record: a, expr: 1}"), "null");
+    assert!(load("{alert: A, expr: up == 0}").contains("set `alertmanager_urls`"));
+    until("the condition", || {
+        stdout(&["status", "--url", &node.url]).contains("alerts_undelivered").then_some(())
+    });
+}
+
+#[test]
 fn the_command_line_loads_all_files_or_none() {
     let (node, dir) = (Node::start(), tempfile::tempdir().unwrap());
     let save = |name: &str, text: &str| {

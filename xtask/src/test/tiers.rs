@@ -80,9 +80,12 @@ const ALWAYS: &[&str] = &[
     "ui::the sources are formatted",
 ];
 
-/// Name prefixes of the tests that only the full tier runs, because they need a long build.
-const FULL_ONLY: &[&str] =
-    &["tests::cluster::fragments::the_shards_of_an_older_node", "tests::cluster::upgrade::"];
+/// Name prefixes of the tests that only the full tier runs, because they need a long build or a quarter of an hour.
+const FULL_ONLY: &[&str] = &[
+    "tests::cluster::fragments::the_shards_of_an_older_node",
+    "tests::cluster::ordinary::",
+    "tests::cluster::upgrade::",
+];
 
 /// Name prefixes of the tests that only the full tier runs, and only with the release build. A debug build needs
 /// minutes of CPU time for their long labels or many series.

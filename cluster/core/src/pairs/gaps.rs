@@ -26,6 +26,8 @@ pub struct Check {
     pub complete_ms: i64,
     /// The time after which stored samples may have holes, because several nodes fill them at once.
     pub regular_until_ms: i64,
+    /// The time after which the newest sample of a series is taken for the sender's own.
+    pub own_after_ms: i64,
     /// Whether the samples cannot wait for a later check.
     pub is_final: bool,
     /// Whether an earlier attempt may have made the samples visible, but not durable.
@@ -33,10 +35,25 @@ pub struct Check {
 }
 
 impl Check {
+    /// The check for a standby's samples that cannot wait for the elected replica.
+    pub const FINAL: Check = Check {
+        complete_ms: i64::MIN,
+        regular_until_ms: i64::MAX,
+        own_after_ms: i64::MAX,
+        is_final: true,
+        is_repeated: false,
+    };
+
     /// Returns the check for the elected replica's samples from `oldest_ms` on.
     pub fn of_elected(election: &Election, oldest_ms: i64) -> Check {
         let regular_until_ms = if oldest_ms < election.settled_ms { election.handover_ms } else { i64::MAX };
-        Check { complete_ms: i64::MAX, regular_until_ms, is_final: true, is_repeated: true }
+        Check {
+            complete_ms: i64::MAX,
+            regular_until_ms,
+            own_after_ms: election.settled_ms,
+            is_final: true,
+            is_repeated: true,
+        }
     }
 }
 
@@ -90,7 +107,8 @@ impl<'a> Gaps<'a> {
                 return if is_repeated { Verdict::Missing } else { Verdict::Covered };
             }
             next => {
-                self.has_scrape(previous_ms, time, next.map(|next| next.0))
+                let follows_own = next.is_none() && previous_ms > Some(self.check.own_after_ms);
+                !follows_own && self.has_scrape(previous_ms, time, next.map(|next| next.0))
                     || self.is_counter && is_false_reset(before, time, value, next)
             }
         };
@@ -110,7 +128,8 @@ impl<'a> Gaps<'a> {
             true => Verdict::Covered,
             false if due_ms <= self.check.complete_ms => Verdict::Missing,
             false if !self.check.is_final => Verdict::Undecided,
-            false if follows_closely() => Verdict::Covered,
+            // The other replica may still have the series.
+            false if is_stale(value) || follows_closely() => Verdict::Covered,
             false => Verdict::Missing,
         }
     }

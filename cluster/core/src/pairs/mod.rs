@@ -57,6 +57,9 @@ impl Election {
 pub struct Progress {
     #[prost(btree_map = "uint64, sint64", tag = "1")]
     newest_ms: BTreeMap<u64, i64>,
+    /// Whether another replica has sent samples, by term.
+    #[prost(btree_map = "uint64, bool", tag = "2")]
+    has_standby: BTreeMap<u64, bool>,
 }
 
 impl Progress {
@@ -67,12 +70,14 @@ impl Progress {
 
     pub fn merge(&mut self, other: &Progress) {
         other.newest_ms.iter().for_each(|(term, newest_ms)| self.advance(*term, *newest_ms));
+        self.has_standby.extend(&other.has_standby);
     }
 
     /// Forgets all terms except those of `elections`.
     pub fn retain<'a>(&mut self, elections: impl Iterator<Item = &'a Election>) {
         let terms: BTreeSet<u64> = elections.map(|election| election.term).collect();
         self.newest_ms.retain(|term, _| terms.contains(term));
+        self.has_standby.retain(|term, _| terms.contains(term));
     }
 
     fn of(&self, election: &Election) -> i64 {

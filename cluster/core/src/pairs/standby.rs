@@ -105,12 +105,12 @@ impl<T> Standby<T> {
     /// Returns the time from which the samples of `replica` are stored without a check, or `None` for a standby. A standby may
     /// have filled in for earlier ones. A node without a [lease](Standby::has_lease) may have missed a failover.
     pub fn unchecked_from(&self, election: &Election, replica: &str, has_lease: bool) -> Option<i64> {
-        let recent_ms = self.progress.of(election).saturating_sub(KEEP_MS - GRACE_MS as i64);
-        (election.replica == replica).then_some(if has_lease {
-            election.settled_ms.max(recent_ms)
-        } else {
-            i64::MAX
-        })
+        let filled_ms = match self.progress.has_standby.get(&election.term) {
+            _ if !has_lease => i64::MAX,
+            Some(_) => self.progress.of(election).saturating_sub(KEEP_MS - GRACE_MS as i64),
+            None => i64::MIN,
+        };
+        (election.replica == replica).then_some(election.settled_ms.max(filled_ms))
     }
 
     /// Returns the time from which the elected replica may fill gaps.
@@ -180,8 +180,20 @@ impl<T> Standby<T> {
         self.held.values().all(Vec::is_empty)
     }
 
-    /// Returns the check for the samples of a standby.
-    pub fn check(&self, now_ms: u64, group: &str, replica: &str, election: &Election) -> Check {
+    /// Returns the groups in which a standby is far ahead, or the samples of a new replica are still held.
+    pub fn failing_over<'a>(&'a self, elections: &'a Elections) -> impl Iterator<Item = &'a String> {
+        self.held.iter().filter_map(|(group, pieces)| {
+            let election = elections.get(group)?;
+            let far_ms = self.progress.of(election).saturating_add_unsigned(FAILOVER_MS);
+            let is_due =
+                |held: &Held<T>| held.piece.replica == election.replica || held.piece.range.max.0 > far_ms;
+            pieces.iter().any(is_due).then_some(group)
+        })
+    }
+
+    /// Records that a standby has sent samples, and returns their check.
+    pub fn check(&mut self, now_ms: u64, group: &str, replica: &str, election: &Election) -> Check {
+        self.progress.has_standby.insert(election.term, true);
         let is_settled = election.settled_ms == i64::MIN
             || self.terms.get(&election.term).is_some_and(|term| now_ms >= term.seen_ms + FORMER_GRACE_MS);
         let replicas = self.held.get(group).into_iter().flatten().map(|held| &*held.piece.replica);
@@ -191,9 +203,8 @@ impl<T> Standby<T> {
         let complete_ms = self.progress.of(election).saturating_sub(KEEP_MS + PRECEDENCE_MS * rank as i64);
         Check {
             complete_ms: if is_settled { complete_ms } else { i64::MIN },
-            regular_until_ms: i64::MAX,
             is_final: self.is_stopping || self.is_silent(now_ms, election),
-            is_repeated: false,
+            ..Check::FINAL
         }
     }
 
@@ -261,12 +272,7 @@ impl<T> Standby<T> {
         self.bytes -= held.piece.bytes;
         let check = match elections.get(group) {
             // The setting was turned off.
-            None => Check {
-                complete_ms: i64::MIN,
-                regular_until_ms: i64::MAX,
-                is_final: true,
-                is_repeated: held.has_failed,
-            },
+            None => Check { is_repeated: held.has_failed, ..Check::FINAL },
             Some(election) if is_standby => Check {
                 is_repeated: held.has_failed,
                 ..self.check(now_ms, group, &held.piece.replica, election)

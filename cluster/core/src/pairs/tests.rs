@@ -128,11 +128,17 @@ impl Database {
         }
         let (election, newest_ms) = (&elections[GROUP], piece.range.max.0);
         match standby.unchecked_from(election, &piece.replica, standby.has_lease(now_ms)) {
-            None => return standby.hold(now_ms, piece, |_| false),
+            None => {
+                standby.check(now_ms, GROUP, &piece.replica, election);
+                return standby.hold(now_ms, piece, |_| false);
+            }
             Some(from_ms) if piece.range.min.0 >= from_ms => self.0[piece.rows.0].extend(piece.rows.1),
             Some(_) if now_ms < standby.fills_from_ms(now_ms, election) => return false,
             Some(_) => {
-                let check = Check::of_elected(election, piece.range.min.0);
+                let mut check = Check::of_elected(election, piece.range.min.0);
+                if !standby.has_lease(now_ms) {
+                    check.own_after_ms = i64::MAX;
+                }
                 self.fill(&mut piece, &check)
             }
         }
@@ -290,18 +296,36 @@ fn a_sample_of_a_standby_is_dropped_only_for_another_of_its_scrape() {
     use Verdict::*;
     let stored = [0, 60, 120, 180, 360].map(|second| (second * 1_000, 1.0));
     let judge = |stored: &[(i64, f64)], complete_s: i64, is_final| {
-        let check = Check {
-            complete_ms: complete_s * 1_000,
-            regular_until_ms: i64::MAX,
-            is_final,
-            is_repeated: false,
-        };
+        let check = Check { complete_ms: complete_s * 1_000, is_final, ..Check::FINAL };
         [30, 270, 390, 450].map(|second| Gaps::new(stored, &[], false, &check).judge(second * 1_000, 1.0))
     };
     assert_eq!(judge(&stored, 400, false), [Covered, Missing, Undecided, Undecided]);
     assert_eq!(judge(&stored, 400, true), [Covered, Missing, Covered, Missing]);
     assert_eq!(judge(&stored, 500, false), [Covered, Missing, Missing, Missing]);
     assert_eq!(judge(&[], 600, false), [Missing, Missing, Undecided, Undecided]);
+}
+
+#[test]
+fn the_elected_replica_is_compared_only_once_another_has_sent_and_never_with_its_own_last_sample() {
+    let election = Election { term: 1, ..Election::first("a") };
+    let mut standby = Standby::<()>::new(1);
+    standby.advance(&election, 1_000_000);
+    assert_eq!(standby.unchecked_from(&election, "a", true), Some(i64::MIN));
+    standby.check(0, GROUP, "b", &election);
+    assert_eq!(standby.unchecked_from(&election, "a", true), Some(975_000));
+    let stored = [0, 60, 120, 180].map(|second| (second * 1_000, 1.0));
+    let check = Check::of_elected(&election, 190_000);
+    assert_eq!(Gaps::new(&stored, &[], false, &check).judge(190_000, 2.0), Verdict::Missing);
+}
+
+#[test]
+fn the_stale_marker_of_a_standby_is_stored_only_after_the_elected_replica_has_missed_a_scrape() {
+    let stored = [0, 15, 30].map(|second| (second * 1_000, 1.0));
+    let judge = |complete_ms| {
+        Gaps::new(&stored, &[], false, &Check { complete_ms, ..Check::FINAL })
+            .judge(44_000, model::value::stale())
+    };
+    assert_eq!([40_000, 60_000].map(judge), [Verdict::Covered, Verdict::Missing]);
 }
 
 #[test]

@@ -151,7 +151,7 @@ impl ClientWrite {
         }
         // A write with only rejected rows or metadata stores nothing, so it must not mark the cluster as having data.
         let is_first = !self.conditions.view.has_data && self.pieces.iter().any(PieceWrite::stores_rows);
-        if !is_first || planted(Mistake::SkipNote) {
+        if !is_first || self.conditions.options.is_provisional || planted(Mistake::SkipNote) {
             return self.open(effects);
         }
         self.gate = Gate::Proposing;

@@ -11,6 +11,9 @@ use std::sync::Arc;
 /// The parameters of a write, fixed across its attempts.
 #[derive(Clone)]
 pub struct WriteOptions {
+    /// Whether the write leaves a cluster without data in that state, in which a joining node gets its shards without
+    /// their rows.
+    pub is_provisional: bool,
     /// How many replicas must acknowledge the rows. `None` uses the namespace's setting.
     pub consistency: Option<Consistency>,
     /// The range of accepted timestamps.

@@ -63,6 +63,7 @@ impl Cluster {
 
     fn options(&self, consistency: Consistency) -> WriteOptions {
         WriteOptions {
+            is_provisional: false,
             consistency: Some(consistency),
             bounds: Bounds::ALL,
             dictionary: self.dictionary.clone(),

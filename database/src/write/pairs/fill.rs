@@ -43,7 +43,9 @@ impl Pipeline {
             let group = group_key(&namespace.id, &group);
             let now_ms = pairs.running_ms();
             let check = match is_elected {
-                true => Check::of_elected(&election, range.min.0),
+                true if pairs.held.lock().has_lease(now_ms) => Check::of_elected(&election, range.min.0),
+                // After a failover that this node has missed, the newest samples are the other replica's.
+                true => Check { own_after_ms: i64::MAX, ..Check::of_elected(&election, range.min.0) },
                 false => Check {
                     is_final: is_future
                         || ticket.origin == Origin::Import
@@ -52,6 +54,7 @@ impl Pipeline {
                     ..pairs.held.lock().check(now_ms, &group, &replica, &election)
                 },
             };
+            let series = moved.series.len();
             skipped.samples += moved.timestamps.len() as u64;
             skipped.histograms += moved.histograms.len() as u64;
             if !moved.series.is_empty() && (check.is_final || range.min.0 <= check.complete_ms) {
@@ -70,7 +73,7 @@ impl Pipeline {
             } else if !moved.series.is_empty() {
                 // A standby whose clock is ahead must not seem to have overtaken the elected replica.
                 let range = TimeRange::new(range.min.0.min(latest_ms(0)), range.max.0.min(latest_ms(0)));
-                let rows = self.pack(moved, ticket.derive(Origin::Standby, Scope::default()));
+                let rows = self.pack(moved, ticket.derive(Origin::Standby, Scope::default()), series);
                 outcome = outcome.and(pairs.hold(Piece {
                     group,
                     replica,
@@ -83,11 +86,11 @@ impl Pipeline {
         outcome.map(|()| skipped)
     }
 
-    fn pack(&self, rows: Batch, ticket: Ticket) -> Held {
+    fn pack(&self, rows: Batch, ticket: Ticket, series: usize) -> Held {
         let rows = Packed::new(rows);
         let memory =
             self.env.resources.ledger.charge(Share::Writes, (rows.memory() + size_of::<Ticket>()) as u64);
-        Held { rows, ticket, memory }
+        Held { rows, series, ticket, memory }
     }
 
     pub(crate) async fn store_held_samples(self: Arc<Self>) {
@@ -137,7 +140,6 @@ impl Pipeline {
         let mut ticket = rows.ticket.clone();
         ticket.scope.account = self.env.resources.ledger.account(Share::Maintenance);
         let batch = rows.rows.unpack();
-        let series = batch.series.len();
         let is_overdue = !check.is_final && range.max.0 <= check.complete_ms.saturating_add(AHEAD_MAX_MS);
         let sorted = match self
             .in_time(self.env.settings().write_timeout, self.fill_gaps(&ticket, batch, replica, check))
@@ -153,14 +155,14 @@ impl Pipeline {
         };
         if let Some(election) = election {
             pairs.held.lock().advance(election, range.max.0);
-        } else if is_overdue && sorted.unmatched == series {
+        } else if is_overdue && sorted.unmatched == rows.series {
             self.detector.suggest(
 "a standby replica sends series that the elected one lacks, which are stored up to minutes late. If they are different shards, add a label for the shard to `ha_group_labels`",
 || format!("the replica {replica:?} of {group} in `{namespace}`"),
 );
         }
         if !sorted.undecided.series.is_empty() {
-            *rows = self.pack(sorted.undecided, rows.ticket.clone());
+            *rows = self.pack(sorted.undecided, rows.ticket.clone(), rows.series);
             *bytes = rows.memory.bytes();
             pairs.held.lock().restore(pairs.running_ms(), held);
         }

@@ -40,6 +40,8 @@ pub(super) type Senders = Vec<(Part, Election)>;
 /// The samples that a standby replica sent in one request.
 struct Held {
     rows: Packed,
+    /// Number of series in the request, of which `rows` has the undecided ones.
+    series: usize,
     ticket: Ticket,
     memory: Reservation,
 }
@@ -211,7 +213,13 @@ impl Pairs {
             let candidates = {
                 let mut held = self.held.lock();
                 held.exchanged(answer);
-                held.step(self.running_ms(), &self.elections())
+                let elections = self.elections();
+                for namespace in
+                    held.failing_over(&elections).filter_map(|key| self.catalog.find(split_key(key).0))
+                {
+                    namespace.tenant.arrivals.lock().failover_ms = self.env.clock().now().0;
+                }
+                held.step(self.running_ms(), &elections)
             };
             let mut by_namespace = std::collections::BTreeMap::<&str, Elections>::new();
             for (key, candidate) in &candidates {

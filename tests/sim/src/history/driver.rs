@@ -4,7 +4,7 @@ use super::backups::Backups;
 use super::namespaces::{Tenant, Undo};
 use super::reference::{MINUTE, Read, SECOND};
 use super::script::{Cluster, Script, Step, settings};
-use super::writes::Sender;
+use super::writes::{Pods, Sender};
 use super::{Effects, Finding, Problem, Verdicts};
 use crate::Report;
 use crate::checks::{Check, unequal};
@@ -43,7 +43,7 @@ macro_rules! effects {
 effects! {
     Write, LateWrite, RepeatedWrite, Import, FailedWrite, Rejection, Throttling, Relabeling, PairWrite, Failover, Deltas,
     Creation, Recreation, Shortening, Undo, Drop, Deletion, Purge, HorizonMove, Expiry,
-    Read, SummaryRead, Rollup, RollupRead, Query, CacheHit, Fragment, Recording, LateTurn, Page, Resolution,
+    Read, SummaryRead, Rollup, RollupRead, Query, CacheHit, Fragment, Recording, OrdinaryTurn, DelayedTurn, Page, Resolution,
     Backup, ScheduledBackup, Prune, Restore, BucketFault, LostObject, Replacement, Replication, AcceptedLoss, Rebuild
 }
 
@@ -71,8 +71,8 @@ pub(super) enum Failure {
     Refused(String),
     /// The namespace has exceeded its rate of samples.
     Throttled,
-    /// The namespace was deleted during the call.
-    NamespaceDeleted,
+    /// The namespace or some of the samples were deleted during the call.
+    Deleted,
     Unknown(String),
 }
 
@@ -98,7 +98,7 @@ impl From<database::Error> for Failure {
             Control(error) => error.into(),
             Invalid(why) | NotFound(why) | Conflict(why) => Failure::Refused(why),
             Overloaded { key: "samples_per_second_max", .. } => Failure::Throttled,
-            Overloaded { key: "unknown_namespace", .. } => Failure::NamespaceDeleted,
+            Overloaded { key: "unknown_namespace" | "busy", .. } => Failure::Deleted,
             Panicked | Query(_) => panic!("{error}"),
             error => Failure::Unknown(error.to_string()),
         }
@@ -134,6 +134,8 @@ pub(super) struct Driver {
     pub faults_end_ms: u64,
     /// The last time of the schedule at which the cluster was disturbed by a fault, a move or skipped time.
     pub disturbed_ms: Option<u64>,
+    /// The time since which nothing has changed: no step has written, and the same senders run.
+    pub ordinary_since: i64,
     /// The last time at which a node doubted its clock.
     doubted_at: i64,
     effects: Effects,
@@ -159,6 +161,7 @@ pub fn run(script: &Script, with_text: bool) -> Report {
         node: 0,
         faults_end_ms: 0,
         disturbed_ms: None,
+        ordinary_since: 0,
         doubted_at: 0,
         effects: Effects::new(),
         verdicts: Verdicts::default(),
@@ -222,6 +225,7 @@ impl Driver {
         self.world.env.note(format_args!("== {step} (at {now})"));
         self.step = Some(step.clone());
         let before = self.effects.clone();
+        let is_ordinary = self.is_ordinary(step);
         match step.clone() {
             Step::Use { node } => self.node = node,
             Step::Wait { time } => self.pass(time.0),
@@ -237,6 +241,9 @@ impl Driver {
                 self.send_deltas(&ns, id, count, every.0.max(1), repeat, reverse)
             }
             Step::Scrape { ns, replica } => self.toggle_sender(ns, replica),
+            Step::Pods { ns, id, every, delay } => {
+                self.start_pods(ns, Pods { id, every: every.0, delay: delay.0 })
+            }
             Step::Stall { ns, replica, time } => self.stall(&ns, replica, time.0),
             Step::Set { ns, to } => drop(self.set(&ns, settings(&to))),
             Step::Undo {} => self.undo(),
@@ -280,6 +287,9 @@ impl Driver {
         {
             self.remarks.push(format!("{step}: found nothing to do, or did not succeed"));
         }
+        if !is_ordinary {
+            self.ordinary_since = self.senders.iter().map(Sender::paused_until).fold(self.now(), i64::max);
+        }
         self.step = None;
         self.pass(10);
         self.settle();
@@ -287,6 +297,9 @@ impl Driver {
 
     /// Checks all namespaces after the cluster has recovered, and again after all nodes have lost power.
     fn finish(&mut self) {
+        for ns in self.existing() {
+            self.find_recordings(&ns);
+        }
         for loses_power in [false, true] {
             if loses_power && self.is_running() {
                 let restart = |node| [(0, Action::PowerOff(node)), (0, Action::Start(node))];
@@ -315,6 +328,7 @@ impl Driver {
         self.faults_end_ms = self.world.env.schedule.now_ms();
         self.await_that(|driver| driver.senders.iter().all(Sender::is_idle));
         self.senders.clear();
+        self.ordinary_since = self.now();
         self.await_jobs();
         if !self.await_that(|driver| unequal(&driver.world).is_none()) && self.is_running() {
             self.world.env.violated(Check::Convergence, unequal(&self.world).unwrap_or_default());

@@ -29,7 +29,7 @@ macro_rules! excuses {
 excuses! {
     Disturbance: "use/consistency.md" "If too few copies answer, it gets 503.",
     Throttling: "use/namespaces.md" "writes get 503 with `Retry-After`, and senders retry",
-    NamespaceDeletion: "use/namespaces.md" "Writes and queries in flight get 503, so a new namespace of that name starts empty.",
+    Deletion: "operate/deletion.md" "A write of the deleted series that is in flight may get 503.",
     Age: "use/sending.md" "Sarsen accepts samples in any order and of any age within the retention.",
     SeriesLimit: "use/namespaces.md" "get 400, and the rest of the request is stored",
     OwnSeries: "use/rules.md" "Each namespace has its own rules, which read and write only its series, under its limits.",

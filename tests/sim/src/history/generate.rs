@@ -327,6 +327,15 @@ impl Generator {
                 reverse: self.rng.percent(30),
             },
             (Feature::Rules, 0) => Step::Rules { ns },
+            (Feature::Rules, 1..3) => {
+                self.once(Step::Rules { ns: ns.clone() });
+                let id = 10 + 10 * (self.steps.len() % 20) as u8;
+                let every = self.span(SECOND, &[5, 10, 15]);
+                let delay = self.span(SECOND, &[2, 15, 30]);
+                self.steps.push(Step::Pods { ns: ns.clone(), id, every, delay });
+                self.steps.push(Step::Wait { time: Span(2 * MINUTE) });
+                Step::Read { ns }
+            }
             (Feature::Rules, _) => {
                 self.once(Step::Rules { ns: ns.clone() });
                 self.once(Step::Scrape { ns: ns.clone(), replica: None });

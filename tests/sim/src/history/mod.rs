@@ -18,6 +18,7 @@ mod problem;
 mod reads;
 mod reference;
 mod rollups;
+mod rules;
 mod script;
 mod shrink;
 #[cfg(test)]

@@ -21,8 +21,10 @@ type Changes = BTreeMap<String, String>;
 pub(super) struct Tenant {
     pub model: Namespace,
     pub changed_at: i64,
-    /// The last time at which the namespace was being deleted.
-    pub dropped_at: i64,
+    /// The last time at which the namespace or samples of it were being deleted.
+    pub deleted_at: i64,
+    /// The times at which writes were acknowledged.
+    pub written_at: Vec<i64>,
     /// All samples of `up` that were ever sent.
     pub scrapes: BTreeSet<Key>,
     /// The recorded samples that reads have found, and those of them that were deleted since, each with the time.
@@ -113,7 +115,7 @@ impl Driver {
                 self.model(&ns).remove(now);
                 let tenant = self.tenant(&ns);
                 tenant.horizon_max = 0;
-                tenant.dropped_at = now;
+                tenant.deleted_at = now;
                 tenant.delete_recordings(|_| true, now);
                 continue;
             };
@@ -292,8 +294,8 @@ impl Driver {
         self.count_if(outcome.is_ok() && is_in_time, Effect::Undo);
     }
 
-    /// Reads the samples that rules have recorded, so that the model knows those that a deletion removes.
-    fn find_recordings(&mut self, ns: &str) {
+    /// Reads a namespace that has rules, so that the model checks and knows their samples.
+    pub fn find_recordings(&mut self, ns: &str) {
         if self.model(ns).settings.iter().any(|one| one.has_rules) {
             let _ = self.read(ns);
         }
@@ -383,6 +385,7 @@ impl Driver {
         self.expect_or(counted >= least, self.silent_node(&warnings, began), problem, message);
 
         let (name, selectors) = request;
+        self.tenant(ns).deleted_at = i64::MAX;
         let outcome = self.insist(async move |server, id| {
             server.db.deletions.delete(id, &server.scope(&name, Share::Queries), &selectors, times).await
         });
@@ -396,6 +399,7 @@ impl Driver {
                     .all(|(_, process)| process.view().is_none_or(|view| view.deleted >= number))
             });
         }
+        self.tenant(ns).deleted_at = self.now();
         // Samples that were sent after the start of a deletion may survive it.
         let start = match outcome {
             Ok(_) => read.ended,

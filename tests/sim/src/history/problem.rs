@@ -98,9 +98,9 @@ problems! {
         RuleMissesSamples,
         /// A rule has counted more samples than were sent.
         RuleInventsSamples,
-        /// A rule has missed samples that a regular sender delivered late, within `rule_wait_max`.
-        RecordingIgnoresLateSender,
-        AlertResolvesForLateSender,
+        /// On an ordinary day, or while a namespace receives nothing, a recorded sample or an alert is not what a query
+        /// of the final data gives.
+        RuleDiffersFromQuery,
         PageMissing,
     }
     Ownership {

@@ -1,31 +1,19 @@
-//! The steps that read, and the checks of rules.
+//! The steps that read.
 
 use super::Problem;
 use super::driver::{Driver, Effect, Failure};
 use super::excuse::Excuse;
 use super::reference::rollup::INPUT;
-use super::reference::{Aggregate, Found, Key, MINUTE, RAW, Read, SCRAPE, SECOND, Series, WINDOW};
+use super::reference::{Aggregate, Found, Key, RAW, Read, Series, WINDOW};
+use super::rules::{ALERTS, RECORDED};
 use crate::network::Machine;
 use database::{Reader, Scan};
 use model::{Labels, Samples, TimeRange};
 use query::Value;
 
-const METRICS: [&str; 4] = ["m", "up", "d_total", "seen"];
+const METRICS: [&str; 5] = ["m", "up", "d_total", RECORDED, ALERTS];
 
-const RULES: &str = "name: g
-interval: 10s
-query_offset: 10s
-rules:
-- {record: seen, expr: 'count_over_time(up[30s])'}
-- {alert: Up, expr: 'count_over_time(up[30s])'}";
-const RULE_WINDOW: i64 = 30 * SECOND;
-const RULE_OFFSET: i64 = 10 * SECOND;
-/// Delay of a sender for which rules must wait.
-const LATE_MAX: i64 = 160 * SECOND;
-/// Maximum time for which rules pause after a disturbance.
-const RULE_RECOVERY: i64 = 3 * MINUTE;
-
-fn series_of(labels: &Labels, unnamed: &'static str) -> Series {
+pub(super) fn series_of(labels: &Labels, unnamed: &'static str) -> Series {
     Series {
         metric: METRICS.into_iter().find(|name| labels.metric_name() == Some(name)).unwrap_or(unnamed),
         id: labels.get("id").and_then(|id| id.parse().ok()).unwrap_or(0),
@@ -96,7 +84,8 @@ impl Driver {
     /// Checks the samples, the summaries and the rules of a namespace.
     pub fn read(&mut self, ns: &str) -> Result<(), Failure> {
         let (mut found, read) = self.scan(ns, self.node)?;
-        let recorded = found.extract_if(.., |(series, _), _| series.metric == "seen").collect();
+        let recorded =
+            found.extract_if(.., |(series, _), _| [RECORDED, ALERTS].contains(&series.metric)).collect();
         let model = self.model(ns);
         model.age(read.ended);
         let mut before = model.clone();
@@ -125,7 +114,7 @@ impl Driver {
         }
         self.count_if(!found.is_empty(), Effect::Read);
         self.count_if(has_expired, Effect::Expiry);
-        self.check_rules(ns, &recorded);
+        self.check_rules(ns, &found, recorded, read.began);
         if self.model(ns).settings.iter().any(|settings| !settings.tiers.is_empty()) {
             self.read_summaries(ns)?;
         }
@@ -226,138 +215,5 @@ impl Driver {
         }
         self.count_if(is_summed && !found.is_empty(), Effect::Query);
         Ok(())
-    }
-
-    pub fn toggle_rules(&mut self, ns: String) {
-        let is_loaded = self.model(&ns).settings.last().is_some_and(|settings| settings.has_rules);
-        let group = rules::spec::parse_group("f", RULES).expect("BUG: the rules are invalid");
-        let _ = self.insist(async move |server, _| match is_loaded {
-            true => server.ruler.delete(&ns, "f", None, false).await.map(drop),
-            false => server.ruler.put_group(&ns, "f", group).await,
-        });
-    }
-
-    /// Checks that rules have counted the samples of `up`, and that their alerts fire while there are any.
-    fn check_rules(&mut self, ns: &str, recorded: &Found) {
-        for (&(series, time), count) in recorded {
-            // Removing the rules writes stale markers too.
-            if !count.is_nan() {
-                self.check_recorded(ns, (series, time), *count as usize);
-                self.check_count(
-                    ns,
-                    recorded,
-                    series,
-                    time - RULE_WINDOW..time,
-                    *count as usize,
-                    Problem::RecordingIgnoresLateSender,
-                );
-            }
-        }
-        self.check_deleted_recordings(ns, recorded);
-        self.count_if(!recorded.is_empty(), Effect::Recording);
-        let outside = self.outside.clone();
-        let alerts = outside.alerts.lock();
-        let is_own = |labels: &Labels| labels.get("sarsen_namespace").unwrap_or("default") == ns;
-        for resolved in
-            alerts.received.iter().filter(|one| is_own(&one.labels) && one.ends_ms < one.expires_ms)
-        {
-            let window = resolved.ends_ms - RULE_WINDOW..resolved.ends_ms - RULE_OFFSET;
-            self.check_count(
-                ns,
-                recorded,
-                series_of(&resolved.labels, "up"),
-                window,
-                0,
-                Problem::AlertResolvesForLateSender,
-            );
-            self.count_if(true, Effect::Resolution);
-        }
-        let now = self.now();
-        let series = Series { metric: "up", id: 0, replica: None };
-        let tenant = self.tenant(ns);
-        let is_limited = tenant.model.settings.iter().any(|one| one.series_max.or(one.rate_max).is_some());
-        let is_on_time = |until: i64| {
-            tenant.model.count_acknowledged(series, until - RULE_OFFSET, until, until + SECOND) > 0
-        };
-        let must_fire = tenant.model.settings.last().is_some_and(|one| one.has_rules)
-            && tenant.changed_at < now - MINUTE
-            && (0..6).all(|back| is_on_time(now - back * RULE_OFFSET));
-        if must_fire {
-            let fires = alerts.last.iter().any(|(labels, last)| {
-                is_own(labels) && series_of(labels, "up") == series && last.ends_ms > now
-            });
-            let excuse = Excuse::Disturbance
-                .when(!self.is_calm_for(RULE_RECOVERY))
-                .or(Excuse::OwnSeries.when(is_limited));
-            self.expect_or(fires, excuse, Problem::PageMissing, || {
-                format!("the alert of `{ns}` does not fire")
-            });
-        }
-        self.count_if(alerts.last.keys().any(is_own), Effect::Page);
-    }
-
-    /// Checks that a recorded sample counts only samples that were sent.
-    fn check_recorded(&mut self, ns: &str, key @ (series, time): Key, count: usize) {
-        let tenant = self.tenant(ns);
-        let up = Series { metric: "up", ..series };
-        let sent = tenant.scrapes.range((up, time - RULE_WINDOW + 1)..=(up, time)).count();
-        tenant.recordings.insert(key);
-        self.expect(count <= sent, Problem::RuleInventsSamples, || {
-            format!("{key:?} in `{ns}` counts {count} of {sent} samples")
-        });
-    }
-
-    /// Checks that the recorded samples that were deleted are gone.
-    fn check_deleted_recordings(&mut self, ns: &str, recorded: &Found) {
-        for (key @ (_, time), deleted_at) in self.tenant(ns).deleted_recordings.clone() {
-            let excuse = Excuse::MissedTurn.when(deleted_at - time < RULE_RECOVERY);
-            self.expect_or(!recorded.contains_key(&key), excuse, Problem::DeletionUndone, || {
-                format!("{key:?} in `{ns}` was deleted at {deleted_at}")
-            });
-        }
-    }
-
-    /// Checks that a rule has counted the samples of `up` after the start of `window` and up to its end.
-    fn check_count(
-        &mut self,
-        ns: &str,
-        recorded: &Found,
-        series: Series,
-        window: std::ops::Range<i64>,
-        count: usize,
-        if_late: Problem,
-    ) {
-        let series = Series { metric: "up", ..series };
-        // Nothing tells a late sender from a single import until the rule has seen samples arrive at a regular interval.
-        let model = self.model(ns);
-        let known = |after, until| {
-            model.count_acknowledged(series, after, until, window.end + RULE_OFFSET / 2) as i64
-        };
-        let scrapes = (0..LATE_MAX / SCRAPE).map(|back| (window.end / SCRAPE - back) * SCRAPE);
-        let last = scrapes.into_iter().find(|time| known(time - 1, *time) > 0).filter(|&last| {
-            let seen = Series { metric: "seen", ..series };
-            let turns = recorded.range((seen, last - RULE_WINDOW)..(seen, last - RULE_OFFSET));
-            let is_on_time = |back| {
-                model.count_acknowledged(
-                    series,
-                    last - back * SCRAPE - 1,
-                    last - back * SCRAPE,
-                    last - back * SCRAPE + SCRAPE,
-                ) == 1
-            };
-            (0..RULE_WINDOW / SCRAPE).all(is_on_time)
-                && turns.filter(|(_, count)| !count.is_nan()).count() == 2
-        });
-        // A series is no longer late once another sender has continued it.
-        let waits_until = |last: i64| model.continued_by_pair_at(series, last).min(last + LATE_MAX);
-        let late = last.map(|last| (waits_until(last) - window.end, if_late));
-        self.count_if(late.is_some() && last < Some(window.end - SCRAPE), Effect::LateTurn);
-        for (delay, problem) in [(RULE_OFFSET / 2, Problem::RuleMissesSamples)].into_iter().chain(late) {
-            let least =
-                self.model(ns).count_acknowledged(series, window.start, window.end - 1, window.end + delay);
-            self.expect(count >= least, problem, || {
-                format!("a rule of `{ns}` counts {count} of {least} samples of {series:?} in {window:?}")
-            });
-        }
     }
 }

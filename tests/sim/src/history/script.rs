@@ -72,6 +72,14 @@ pub enum Step {
         ns: String,
         replica: Option<char>,
     },
+    /// Starts a sender of `up` whose samples take `delay` to arrive, and have irregular timestamps. Its series have the
+    /// ids from `id` to `id + 9`, and come and go without stale markers.
+    Pods {
+        ns: String,
+        id: u8,
+        every: Span,
+        delay: Span,
+    },
     /// Makes a sender queue its scrapes for a while.
     Stall {
         ns: String,
@@ -203,6 +211,12 @@ impl Step {
         match &self {
             Step::Write { replica, .. } | Step::Scrape { replica, .. } | Step::Stall { replica, .. } => {
                 anyhow::ensure!(matches!(replica, None | Some('x' | 'y')), "the replicas are x and y");
+            }
+            Step::Pods { id, every, .. } => {
+                anyhow::ensure!(
+                    (10..240).contains(id) && every.0 >= 1_000,
+                    "`id` is 10 to 239, and `every` at least 1s"
+                );
             }
             Step::Set { to, .. } => {
                 let changes = settings(to);

@@ -24,6 +24,7 @@ const BURST_S: usize = 10;
 pub(super) struct Sender {
     ns: String,
     replica: Option<char>,
+    pods: Option<Pods>,
     is_scraping: bool,
     scraped_at: i64,
     queue: Vec<i64>,
@@ -32,7 +33,57 @@ pub(super) struct Sender {
     in_flight: Option<(Request, Receiver<Result<Stored, Error>>)>,
 }
 
+/// See [`Step::Pods`].
+#[derive(Clone, Copy)]
+pub(super) struct Pods {
+    pub id: u8,
+    pub every: i64,
+    pub delay: i64,
+}
+
+impl Pods {
+    /// Returns the samples of a scrape. Each of its two series lives for six scrapes.
+    fn samples(self, scrape: i64) -> [(u8, i64); 2] {
+        let number = scrape / self.every;
+        [0, 1].map(|slot| {
+            (self.id + (5 * slot + (number + 3 * slot) / 6 % 5) as u8, scrape - (number + slot) % 3 * 300)
+        })
+    }
+}
+
 impl Sender {
+    fn new(ns: String, replica: Option<char>, pods: Option<Pods>) -> Sender {
+        let queue = Vec::new();
+        Sender {
+            ns,
+            replica,
+            pods,
+            is_scraping: true,
+            scraped_at: 0,
+            queue,
+            paused_until: 0,
+            attempts: 0,
+            in_flight: None,
+        }
+    }
+
+    /// Returns whether its samples are all stored, at the latest after its steady delay.
+    pub fn is_plain(&self, now: i64) -> bool {
+        self.replica.is_none() && self.paused_until < now
+    }
+
+    pub fn paused_until(&self) -> i64 {
+        self.paused_until
+    }
+
+    pub fn writes_to(&self, ns: &str) -> bool {
+        self.ns == ns && self.is_scraping
+    }
+
+    pub fn is_delayed(&self) -> bool {
+        self.pods.is_some_and(|pods| pods.delay > 10 * SECOND)
+    }
+
     pub fn is_idle(&self) -> bool {
         self.in_flight.is_none()
     }
@@ -94,7 +145,7 @@ impl Driver {
                     if stored.metric == "up" {
                         scrapes.insert((stored, *time));
                     }
-                    model.send((stored, *time), values.clone(), stored.replica != series.replica, now);
+                    model.send((stored, *time), values.clone(), now);
                 }
             }
         }
@@ -119,6 +170,7 @@ impl Driver {
         self.count_if(excuse == Some(Excuse::Throttling), Effect::Throttling);
         let Ok(rejected) = *outcome else { return self.count_if(true, Effect::FailedWrite) };
 
+        self.tenant(ns).written_at.push(now);
         let horizon = self.tenant(ns).horizon_max;
         let is_old = |key: Key| key.1 <= horizon || all.iter().any(|one| one.may_be_too_old(key, now));
         let old = rows.iter().filter(|(key, _)| is_old(*key)).count();
@@ -173,9 +225,7 @@ impl Driver {
         };
         let own = match failure {
             Failure::Throttled => Excuse::Throttling.when(settings.iter().any(may_exceed_rate)),
-            Failure::NamespaceDeleted => {
-                Excuse::NamespaceDeletion.when(tenant.dropped_at >= request.began - SECOND)
-            }
+            Failure::Deleted => Excuse::Deletion.when(tenant.deleted_at >= request.began - SECOND),
             _ => None,
         };
         own.or(self.disturbance(request.began))
@@ -310,23 +360,20 @@ impl Driver {
     }
 
     pub(super) fn sender(&mut self, ns: &str, replica: Option<char>) -> Option<&mut Sender> {
-        self.senders.iter_mut().find(|sender| sender.ns == ns && sender.replica == replica)
+        self.senders
+            .iter_mut()
+            .find(|sender| sender.ns == ns && sender.replica == replica && sender.pods.is_none())
     }
 
     pub fn toggle_sender(&mut self, ns: String, replica: Option<char>) {
         match self.sender(&ns, replica) {
             Some(sender) => sender.is_scraping ^= true,
-            None => self.senders.push(Sender {
-                ns,
-                replica,
-                is_scraping: true,
-                scraped_at: 0,
-                queue: Vec::new(),
-                paused_until: 0,
-                attempts: 0,
-                in_flight: None,
-            }),
+            None => self.senders.push(Sender::new(ns, replica, None)),
         }
+    }
+
+    pub fn start_pods(&mut self, ns: String, pods: Pods) {
+        self.senders.push(Sender::new(ns, None, Some(pods)));
     }
 
     pub fn stall(&mut self, ns: &str, replica: Option<char>, ms: i64) {
@@ -343,7 +390,10 @@ impl Driver {
     fn run_sender(&mut self, sender: &mut Sender) {
         let now = self.now();
         let offset = if sender.replica == Some('y') { 2 * SECOND } else { 0 };
-        let scrape = now - (now - offset) % SCRAPE;
+        let scrape = match sender.pods {
+            Some(Pods { every, delay, .. }) => (now - delay) / every * every,
+            None => now - (now - offset) % SCRAPE,
+        };
         // A deletion is over too soon to meet a scrape by chance, so the senders repeat their last one meanwhile.
         let repeats =
             sender.queue.is_empty() && matches!(self.step, Some(Step::Delete { .. } | Step::Drop { .. }));
@@ -361,19 +411,21 @@ impl Driver {
                 Err(failure) if failure.is_temporary() => {
                     sender.paused_until = sender.paused_until.max(now + SECOND)
                 }
-                _ => sender.queue.retain(|time| *time > request.began),
+                _ => sender
+                    .queue
+                    .retain(|time| *time > request.began - sender.pods.map_or(0, |pods| pods.delay)),
             }
             sender.in_flight = None;
         } else if !sender.queue.is_empty() && now >= sender.paused_until {
             // The clock of the second replica is a scrape behind, right, or a scrape ahead.
             let skew = offset.signum() * (self.world.env.swarm.seed as i64 % 3 - 1) * SCRAPE;
-            let row = |id, time: &i64| {
-                ((Series { metric: "up", id, replica: sender.replica }, *time + skew), 1..=1)
+            let samples = |time: &i64| {
+                sender.pods.map_or([0, 1].map(|id| (id, time + skew)), |pods| pods.samples(*time))
             };
-            let request = self.begin_write(
-                &sender.ns,
-                [0, 1].iter().flat_map(|id| sender.queue.iter().map(|time| row(*id, time))).collect(),
-            );
+            let row = |(id, time)| ((Series { metric: "up", id, replica: sender.replica }, time), 1..=1);
+            let mut rows = Vec::from_iter(sender.queue.iter().flat_map(samples).map(row));
+            rows.sort_by_key(|(key, _)| *key);
+            let request = self.begin_write(&sender.ns, rows);
             sender.attempts += 1;
             let answer =
                 self.world.request(sender.attempts % self.cluster.nodes, request.send(Origin::Client));

@@ -168,6 +168,7 @@ planted! {
     a_node_without_a_majority_renews_its_alerts: Rules(SkipRenewal);
     the_standby_takes_over: Rules(SkipTakeover);
     rules_wait_for_the_senders_after_an_outage: Rules(ForgetOutages);
-    rules_wait_for_late_series: Rules(IgnoreLateSeries);
+    rules_wait_while_nothing_arrives: Rules(IgnoreSilence);
+    turns_follow_the_delay_of_the_senders: Rules(IgnoreLatency);
     a_rule_records_the_result_of_its_query: Rules(RecordTooMuch);
 }

@@ -148,3 +148,17 @@ fn nodes_that_have_all_moved_find_each_other_by_join() {
     under_load(&loads, &cluster.clients(), 4, || progress(&loads, 10));
     check_all(&loads, &cluster.clients());
 }
+
+#[test]
+fn a_cluster_without_data_has_the_own_metrics_of_all_nodes() {
+    let dir = folder();
+    let nodes = at_once(dir.path(), 3);
+    await_shares(&nodes);
+    for node in &nodes {
+        until("the metrics of three nodes", BOUND, || {
+            let found = node.client.instant("up[1s]", now_ms() as f64 / 1e3)?;
+            if found.len() == 3 { Ok(()) } else { Err(format!("{found:?}")) }
+        });
+        assert_eq!(node.status().unwrap()["has_data"], false);
+    }
+}

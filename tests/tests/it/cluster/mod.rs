@@ -18,6 +18,7 @@ mod loss;
 mod majority;
 mod moves;
 mod operations;
+mod ordinary;
 mod partition;
 mod restart;
 mod rules;

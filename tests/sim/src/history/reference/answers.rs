@@ -161,12 +161,6 @@ impl Namespace {
         findings
     }
 
-    /// Returns the first time at which a pair sent a sample of the series that is later than `after`.
-    pub fn continued_by_pair_at(&self, series: Series, after: i64) -> i64 {
-        let later = self.samples.range((series, after + 1)..=(series, i64::MAX));
-        later.map(|(_, sample)| sample.paired_at).min().unwrap_or(i64::MAX)
-    }
-
     /// Returns the number of samples of a series in `after + 1..=until` that were acknowledged before `deadline`.
     pub fn count_acknowledged(&self, series: Series, after: i64, until: i64, deadline: i64) -> usize {
         let keys = self.samples.range((series, after + 1)..=(series, until)).map(|(key, _)| *key);

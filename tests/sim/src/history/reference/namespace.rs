@@ -27,8 +27,6 @@ pub struct Sample {
     /// The last times at which a write and a deletion of the sample were running.
     pub(super) sent_at: i64,
     pub(super) deleted_at: i64,
-    /// The first time at which a replica of a pair sent the sample.
-    pub(super) paired_at: i64,
 }
 
 #[derive(Clone, Debug)]
@@ -97,23 +95,14 @@ impl Namespace {
     }
 
     /// Records that a write of the sample is running.
-    pub fn send(&mut self, key: Key, values: RangeInclusive<u32>, is_of_pair: bool, now: i64) {
-        let new = Sample {
-            fate: Fate::May,
-            values: values.clone(),
-            sent_at: now,
-            deleted_at: i64::MIN,
-            paired_at: i64::MAX,
-        };
+    pub fn send(&mut self, key: Key, values: RangeInclusive<u32>, now: i64) {
+        let new = Sample { fate: Fate::May, values: values.clone(), sent_at: now, deleted_at: i64::MIN };
         let sample = self.samples.entry(key).or_insert(new.clone());
         if let Fate::Gone(_) = sample.fate {
             *sample = Sample { deleted_at: sample.deleted_at, ..new };
         }
         sample.values = *values.start().min(sample.values.start())..=*values.end().max(sample.values.end());
         sample.sent_at = now;
-        if is_of_pair {
-            sample.paired_at = now.min(sample.paired_at);
-        }
     }
 
     /// Records the success of a write that `began` at some time. A concurrent deletion may have come after it.
@@ -251,7 +240,7 @@ impl Namespace {
     pub fn send_backup(&mut self, saved: &Namespace, now: i64) {
         for (key, sample) in saved.samples.iter().filter(|(_, sample)| !matches!(sample.fate, Fate::Gone(_)))
         {
-            self.send(*key, sample.values.clone(), false, now);
+            self.send(*key, sample.values.clone(), now);
         }
     }
 
