@@ -69,6 +69,8 @@ struct Input {
     behind: BTreeSet<String>,
     /// The time up to which those groups have recorded the input of the turns.
     recorded_ms: i64,
+    /// Whether no group lacks a turn, even if the wait for it is over.
+    is_recorded: bool,
 }
 
 /// Returns the time after which an Alertmanager resolves an alert that is not sent again.
@@ -247,7 +249,7 @@ impl Runner {
         let state = self.state.as_mut().expect("BUG: the state is not restored");
         let current_ms = group.last_turn(now_ms - self.latency_ms);
         let wait = state.causes.wait(arrivals, now_ms, group.interval_ms, options.wait_ms);
-        let mut input = Input { wait, behind: BTreeSet::new(), recorded_ms: i64::MAX };
+        let mut input = Input { wait, behind: BTreeSet::new(), recorded_ms: i64::MAX, is_recorded: true };
         // Groups that read each other's series do not wait.
         for other in host.groups().into_iter().filter(|other| group.reads(other) && !other.reads(group)) {
             let lead_ms = (group.query_offset_ms(options) - other.query_offset_ms(options)).max(0);
@@ -255,6 +257,7 @@ impl Runner {
             let stored = Checkpoint::read(host, &other, from_ms, now_ms + CLOCK_SKEW_MS).await?;
             let lacking_ms = stored.map_or(0, |stored| other.next_turn(stored.recorded_ms) + lead_ms);
             if lacking_ms <= current_ms {
+                input.is_recorded = false;
                 input.behind.extend(other.recorded.iter().cloned());
                 input.recorded_ms = input.recorded_ms.min(lacking_ms - 1);
             }
@@ -265,7 +268,7 @@ impl Runner {
             Some(since_ms) if !input.behind.is_empty() => {
                 input.wait = Some(Wait { cause: Cause::Input, since_ms, is_blind: true })
             }
-            None if is_behind => input = Input { wait: None, behind: BTreeSet::new(), recorded_ms: i64::MAX },
+            None if is_behind => input = Input { behind: BTreeSet::new(), recorded_ms: i64::MAX, ..input },
             _ => {}
         }
         Ok(input)
@@ -360,6 +363,9 @@ impl Runner {
         let namespace = input.wait.filter(|wait| wait.cause != Cause::Input);
         let complete_ms = if namespace.is_some() { i64::MIN } else { input.recorded_ms };
         state.catch_up(host, &group, last_ms, complete_ms, counts).await;
+        if input.is_recorded && state.missed.is_empty() {
+            state.causes.end(Cause::Input);
+        }
         let mut stored = Ok(());
         if current_ms > last_ms && (before.is_some() || is_recent) {
             state.adopt_alerts(host, &group, last_ms).await;

@@ -90,9 +90,16 @@ impl Causes {
         }
     }
 
+    pub fn end(&mut self, cause: Cause) {
+        self.since.remove(&cause);
+    }
+
     /// Records whether a cause is present, and since when. Returns its start, unless it has lasted for `bound_ms`.
     pub fn bound(&mut self, cause: Cause, since_ms: Option<i64>, now_ms: i64, bound_ms: i64) -> Option<i64> {
-        let Some(since_ms) = since_ms else { return self.since.remove(&cause).and(None) };
+        let Some(since_ms) = since_ms else {
+            self.end(cause);
+            return None;
+        };
         let since_ms = *self.since.entry(cause).or_insert(since_ms);
         (now_ms - since_ms < bound_ms).then_some(since_ms)
     }
