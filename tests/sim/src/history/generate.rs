@@ -333,7 +333,9 @@ impl Generator {
                 let every = self.span(SECOND, &[5, 10, 15]);
                 let delay = self.span(SECOND, &[2, 15, 30]);
                 self.steps.push(Step::Pods { ns: ns.clone(), id, every, delay });
-                self.steps.push(Step::Wait { time: Span(2 * MINUTE) });
+                // After a fault or skipped time, only the longer wait has ordinary turns.
+                let time = self.span(MINUTE, &[2, 6]);
+                self.steps.push(Step::Wait { time });
                 Step::Read { ns }
             }
             (Feature::Rules, _) => {
