@@ -324,7 +324,11 @@ pub fn put_float(out: &mut Vec<u8>, value: f64) {
 
 /// Returns a success response. The `write` callback writes its `data` field.
 pub fn data(write: impl FnOnce(&mut Json)) -> Response {
-    let body = success(&Notes::default(), |json| {
+    data_with_notes(&Notes::default(), write)
+}
+
+fn data_with_notes(notes: &Notes, write: impl FnOnce(&mut Json)) -> Response {
+    let body = success(notes, |json| {
         write(json);
         Ok(())
     });
@@ -347,11 +351,9 @@ pub fn answer(value: &impl serde::Serialize) -> Response {
 }
 
 pub fn answer_with_notes(value: &impl serde::Serialize, notes: &Notes) -> Response {
-    let body = success(notes, |json| {
+    data_with_notes(notes, |json| {
         json.value(value);
-        Ok(())
-    });
-    body.map(super::json_response).into_response()
+    })
 }
 
 #[cfg(test)]
