@@ -17,7 +17,7 @@ const ALERTS_BYTES_MAX: usize = 8 << 20;
 
 /// The warning about alerting rules in a cluster without Alertmanagers.
 pub const NO_ALERTMANAGER: &str =
-    "alerts reach nobody, because no node has an Alertmanager; set `alertmanager_urls`";
+    "alerts are not delivered, because no node has an Alertmanager; set `alertmanager_urls`";
 
 /// The groups of a namespace, ordered by file and name.
 #[derive(Default)]

@@ -87,7 +87,7 @@ pub struct Report {
     pub delegated: u64,
     /// How often each operation and check of a [`history`] took effect.
     pub effects: history::Effects,
-    /// How often the checks of a history were excused.
+    /// Number of runs and excuses of each check of a history.
     pub verdicts: history::Verdicts,
     /// The class of the violation, if the model of a history has found it.
     pub problem: Option<history::Problem>,
