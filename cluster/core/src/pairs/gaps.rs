@@ -1,6 +1,5 @@
 //! Decides whether a series already has a sample for the scrape of another replica's sample.
 
-use super::Election;
 use model::value::is_stale;
 
 /// Maximum difference between the replicas' clocks that causes no false counter reset.
@@ -43,18 +42,6 @@ impl Check {
         is_final: true,
         is_repeated: false,
     };
-
-    /// Returns the check for the elected replica's samples from `oldest_ms` on.
-    pub fn of_elected(election: &Election, oldest_ms: i64) -> Check {
-        let regular_until_ms = if oldest_ms < election.settled_ms { election.handover_ms } else { i64::MAX };
-        Check {
-            complete_ms: i64::MAX,
-            regular_until_ms,
-            own_after_ms: election.settled_ms,
-            is_final: true,
-            is_repeated: true,
-        }
-    }
 }
 
 /// The stored samples of one series.

@@ -191,16 +191,30 @@ impl<T> Standby<T> {
         })
     }
 
-    /// Records that a standby has sent samples, and returns their check.
-    pub fn check(&mut self, now_ms: u64, group: &str, replica: &str, election: &Election) -> Check {
+    /// Returns the check for a piece, and records if it is from a standby.
+    pub fn check(&mut self, now_ms: u64, piece: &Piece<impl Sized>, election: &Election) -> Check {
+        let Piece { group, replica, range, .. } = piece;
+        if *replica == election.replica {
+            return Check {
+                complete_ms: i64::MAX,
+                regular_until_ms: if range.min.0 < election.settled_ms {
+                    election.handover_ms
+                } else {
+                    i64::MAX
+                },
+                // After a failover that this node has missed, the newest samples are the other replica's.
+                own_after_ms: if self.has_lease(now_ms) { election.settled_ms } else { i64::MAX },
+                ..Check::FINAL
+            };
+        }
         self.progress.has_standby.insert(election.term, true);
         let is_settled = election.settled_ms == i64::MIN
             || self.terms.get(&election.term).is_some_and(|term| now_ms >= term.seen_ms + FORMER_GRACE_MS);
-        let replicas = self.held.get(group).into_iter().flatten().map(|held| &*held.piece.replica);
-        let rank =
-            BTreeSet::from_iter(replicas.filter(|other| *other < replica && *other != election.replica))
-                .len();
-        let complete_ms = self.progress.of(election).saturating_sub(KEEP_MS + PRECEDENCE_MS * rank as i64);
+        let replicas = self.held.get(group).into_iter().flatten().map(|held| &held.piece.replica);
+        let preceding =
+            BTreeSet::from_iter(replicas.filter(|other| *other < replica && **other != election.replica));
+        let complete_ms =
+            self.progress.of(election).saturating_sub(KEEP_MS + PRECEDENCE_MS * preceding.len() as i64);
         Check {
             complete_ms: if is_settled { complete_ms } else { i64::MIN },
             is_final: self.is_stopping || self.is_silent(now_ms, election),
@@ -267,19 +281,13 @@ impl<T> Standby<T> {
             pieces.iter().enumerate().filter_map(rank).min()
         });
         let (is_standby, _, group, index) = due.min()?;
-        let group = &group.clone();
-        let held = self.held.get_mut(group)?.remove(index);
+        let held = self.held.get_mut(&group.clone())?.remove(index);
         self.bytes -= held.piece.bytes;
-        let check = match elections.get(group) {
-            // The setting was turned off.
-            None => Check { is_repeated: held.has_failed, ..Check::FINAL },
-            Some(election) if is_standby => Check {
-                is_repeated: held.has_failed,
-                ..self.check(now_ms, group, &held.piece.replica, election)
-            },
-            Some(election) => Check::of_elected(election, held.piece.range.min.0),
-        };
-        Some((held, check))
+        // Without an election, the setting was turned off.
+        let election = elections.get(&held.piece.group);
+        let check = election.map_or(Check::FINAL, |election| self.check(now_ms, &held.piece, election));
+        let is_repeated = held.has_failed || !is_standby;
+        Some((held, Check { is_repeated, ..check }))
     }
 }
 
@@ -294,21 +302,18 @@ fn successor<T>(now_ms: u64, election: &Election, term: &Term, pieces: &[Held<T>
         |held: &&Held<T>| held.piece.replica != election.replica && held.piece.range.max.0 > term.progress_ms;
     let waiting = || pieces.iter().filter(is_waiting);
     let newest = &waiting().max_by_key(|held| held.piece.range.max)?.piece;
-    let first = waiting().find(|held| held.piece.replica == newest.replica)?;
+    let own = Vec::from_iter(waiting().filter(|held| held.piece.replica == newest.replica));
+    let first = own.first()?;
     let waited_ms = now_ms.saturating_sub(first.arrived_ms.max(term.seen_ms));
     // With a long scrape interval one piece waits for a long time, so the standby must also have moved on.
     let lead_ms = newest.range.max.0.abs_diff(first.piece.range.max.0);
     // With few targets, a healthy replica is silent for as long as the standby is.
-    let times = Vec::from_iter(
-        waiting().filter(|held| held.piece.replica == newest.replica).map(|held| held.arrived_ms),
-    );
-    let pause_ms = times.array_windows().map(|[a, b]| b.saturating_sub(*a)).max().unwrap_or(0);
-    (waited_ms.min(lead_ms) >= FAILOVER_MS && waited_ms >= 2 * pause_ms || waited_ms >= FAILOVER_MAX_MS).then(
-        || Election {
-            replica: newest.replica.clone(),
-            term: election.term,
-            handover_ms: term.progress_ms.max(first.piece.range.min.0),
-            settled_ms: newest.range.max.0.saturating_add(SETTLE_MS),
-        },
-    )
+    let pause_ms = own.array_windows().map(|[a, b]| b.arrived_ms.saturating_sub(a.arrived_ms)).max();
+    let is_ahead = waited_ms.min(lead_ms) >= FAILOVER_MS && waited_ms >= 2 * pause_ms.unwrap_or(0);
+    (is_ahead || waited_ms >= FAILOVER_MAX_MS).then(|| Election {
+        replica: newest.replica.clone(),
+        term: election.term,
+        handover_ms: term.progress_ms.max(first.piece.range.min.0),
+        settled_ms: newest.range.max.0.saturating_add(SETTLE_MS),
+    })
 }

@@ -48,6 +48,14 @@ fn piece(replica: &str, rows: Rows) -> Piece<Rows> {
     Piece { group: GROUP.to_owned(), replica: replica.to_owned(), range, bytes: 1, rows }
 }
 
+/// Returns the check for a request of the elected replica at a node with a lease.
+fn check_of_elected(election: &Election, oldest_ms: i64) -> Check {
+    let mut standby = Standby::<()>::new(1);
+    standby.renew_lease(0);
+    let piece = piece(&election.replica, (0, vec![(oldest_ms, 0.0)]));
+    Check { is_repeated: true, ..standby.check(0, &piece, election) }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Fault {
     /// The sender stops, and loses its queue.
@@ -129,16 +137,13 @@ impl Database {
         let (election, newest_ms) = (&elections[GROUP], piece.range.max.0);
         match standby.unchecked_from(election, &piece.replica, standby.has_lease(now_ms)) {
             None => {
-                standby.check(now_ms, GROUP, &piece.replica, election);
+                standby.check(now_ms, &piece, election);
                 return standby.hold(now_ms, piece, |_| false);
             }
             Some(from_ms) if piece.range.min.0 >= from_ms => self.0[piece.rows.0].extend(piece.rows.1),
             Some(_) if now_ms < standby.fills_from_ms(now_ms, election) => return false,
             Some(_) => {
-                let mut check = Check::of_elected(election, piece.range.min.0);
-                if !standby.has_lease(now_ms) {
-                    check.own_after_ms = i64::MAX;
-                }
+                let check = Check { is_repeated: true, ..standby.check(now_ms, &piece, election) };
                 self.fill(&mut piece, &check)
             }
         }
@@ -281,7 +286,7 @@ fn one_waiting_piece_causes_a_failover_after_a_minute_and_only_with_a_leader() {
 fn a_real_reset_and_the_end_of_a_series_survive_a_failover() {
     let election = Election { replica: "b".to_owned(), term: 2, handover_ms: 20_000, settled_ms: 60_000 };
     let stored: Vec<(i64, f64)> = (0..=20).map(|second| (second * 1_000, 100.0 + second as f64)).collect();
-    let check = Check::of_elected(&election, 0);
+    let check = check_of_elected(&election, 0);
     let admits = |is_counter, time, value| {
         Gaps::new(&stored, &[], is_counter, &check).judge(time, value) == Verdict::Missing
     };
@@ -311,10 +316,10 @@ fn the_elected_replica_is_compared_only_once_another_has_sent_and_never_with_its
     let mut standby = Standby::<()>::new(1);
     standby.advance(&election, 1_000_000);
     assert_eq!(standby.unchecked_from(&election, "a", true), Some(i64::MIN));
-    standby.check(0, GROUP, "b", &election);
+    standby.check(0, &piece("b", (0, vec![(0, 0.0)])), &election);
     assert_eq!(standby.unchecked_from(&election, "a", true), Some(975_000));
     let stored = [0, 60, 120, 180].map(|second| (second * 1_000, 1.0));
-    let check = Check::of_elected(&election, 190_000);
+    let check = check_of_elected(&election, 190_000);
     assert_eq!(Gaps::new(&stored, &[], false, &check).judge(190_000, 2.0), Verdict::Missing);
 }
 

@@ -38,12 +38,9 @@ impl Cadences {
             self.0 = HashMap::new();
         }
         let (first, nearest) = self.0.entry(series).or_insert((time, None));
-        *nearest = nearest
-            .iter()
-            .copied()
-            .chain([time.saturating_sub(*first).saturating_abs()])
-            .filter(|ms| *ms > 0)
-            .min();
+        if time != *first {
+            *nearest = Some(time.saturating_sub(*first).saturating_abs().min(nearest.unwrap_or(i64::MAX)));
+        }
         *nearest
     }
 }
@@ -143,30 +140,23 @@ impl<'a> Comparison<'a> {
             // The series that this omits are read from the cluster in the end.
             let _ = replica.export(shard, range, &ids, EXPORT_BYTES, &mut stored);
             for (id, sent) in series {
-                let found = stored
-                    .series
-                    .binary_search_by_key(&id, |one| one.id)
-                    .map(|at| points(rows_of(&stored, &stored.series[at])));
+                let place = stored.series.binary_search_by_key(&id, |series| series.id);
+                let found = place.map(|at| points(rows_of(&stored, &stored.series[at])));
                 let verdict = self.sort(sent, &found.unwrap_or_default(), Verdict::Undecided);
-                by_target
-                    .entry(target(&sent.1))
-                    .and_modify(|known| *known = verdict.max(*known))
-                    .or_insert(verdict);
+                let highest = by_target.entry(target(&sent.1)).or_insert(verdict);
+                *highest = verdict.max(*highest);
                 self.open.extend((verdict == Verdict::Missing).then(|| sent.clone()));
             }
         }
         for sent @ (one, labels) in remote {
-            match by_target
-                .get(&target(labels))
-                .filter(|_| target(labels)[1].is_some() && !self.check.is_repeated)
-            {
-                Some(Verdict::Covered) => {}
-                Some(Verdict::Undecided) => {
-                    copy_series(self.rows, one, self.rows.labels(one), &mut self.sorted.undecided, |_, _| {
-                        true
-                    })
+            let can_follow = target(labels)[1].is_some() && !self.check.is_repeated;
+            let undecided = &mut self.sorted.undecided;
+            match by_target.get(&target(labels)) {
+                Some(Verdict::Covered) if can_follow => {}
+                Some(Verdict::Undecided) if can_follow => {
+                    copy_series(self.rows, one, self.rows.labels(one), undecided, |_, _| true);
                 }
-                Some(Verdict::Missing) | None => self.open.push(sent.clone()),
+                _ => self.open.push(sent.clone()),
             }
         }
     }
@@ -181,13 +171,9 @@ impl<'a> Comparison<'a> {
         let Some(range) = self.range() else { return Ok(self.sorted) };
         let all = std::mem::take(&mut self.open);
         let matchers = matchers(&all, names, account)?;
-        let set = source.select(&Selection {
-            matchers,
-            range,
-            series_max: usize::MAX,
-            shards: None,
-            account: account.clone(),
-        })?;
+        let selection =
+            Selection { matchers, range, series_max: usize::MAX, shards: None, account: account.clone() };
+        let set = source.select(&selection)?;
         let mut places: HashMap<Labels, Option<usize>> =
             all.iter().filter_map(|(_, labels)| Some((labels.clone()?, None))).collect();
         let _memory = account.reserve(48 * places.len() as u64)?;
@@ -212,11 +198,8 @@ impl<'a> Comparison<'a> {
 fn matchers(series: &[Sent], names: &[String], account: &Account) -> Result<Vec<Matcher>, Error> {
     let mut matchers = vec![Matcher::new(METRIC_NAME, MatchOp::NotEqual, "").expect("BUG: not a regex")];
     for name in names {
-        let values: BTreeSet<_> = series
-            .iter()
-            .filter_map(|(_, labels)| labels.as_ref())
-            .map(|labels| labels.get(name).unwrap_or(""))
-            .collect();
+        let valid = series.iter().filter_map(|(_, labels)| labels.as_ref());
+        let values = BTreeSet::from_iter(valid.map(|labels| labels.get(name).unwrap_or("")));
         let regex = values.into_iter().map(regex_syntax::escape).collect::<Vec<_>>().join("|");
         match Matcher::within(name.clone(), MatchOp::Matches, regex, account) {
             Ok(matcher) => matchers.push(matcher),

@@ -23,6 +23,7 @@ const HISTORY_MS: i64 = 900_000;
 /// Time that a stopping node leaves the elected replicas to reach other nodes, and the timeout for its held samples.
 const STOP_DELAY: Duration = Duration::from_secs(5);
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
+const UNMATCHED: &str = "a standby replica sends series that the elected one lacks, which are stored up to minutes late. If they are different shards, add a label for the shard to `ha_group_labels`";
 
 impl Pipeline {
     /// Completes a write whose unchecked samples are durable. Returns the samples that were accepted but not stored.
@@ -39,30 +40,24 @@ impl Pipeline {
         for (Part { group, replica, range, mut moved, .. }, election) in senders {
             let latest_ms = |ahead_ms| self.env.clock().bounds(None, ahead_ms).1;
             let is_future = range.min.0 > latest_ms(FUTURE_MS);
+            let is_history =
+                ticket.origin == Origin::Import && range.max.0 < self.env.clock().now().0 - HISTORY_MS;
             let is_elected = replica == election.replica;
-            let group = group_key(&namespace.id, &group);
+            let piece = Piece { group: group_key(&namespace.id, &group), replica, range, bytes: 0, rows: () };
             let now_ms = pairs.running_ms();
-            let check = match is_elected {
-                true if pairs.held.lock().has_lease(now_ms) => Check::of_elected(&election, range.min.0),
-                // After a failover that this node has missed, the newest samples are the other replica's.
-                true => Check { own_after_ms: i64::MAX, ..Check::of_elected(&election, range.min.0) },
-                false => Check {
-                    is_final: is_future
-                        || ticket.origin == Origin::Import
-                            && range.max.0 < self.env.clock().now().0 - HISTORY_MS,
-                    is_repeated: true,
-                    ..pairs.held.lock().check(now_ms, &group, &replica, &election)
-                },
-            };
+            let mut check = Check { is_repeated: true, ..pairs.held.lock().check(now_ms, &piece, &election) };
+            if !is_elected {
+                check.is_final = is_future || is_history;
+            }
+            let Piece { group, replica, .. } = piece;
             let series = moved.series.len();
             skipped.samples += moved.timestamps.len() as u64;
             skipped.histograms += moved.histograms.len() as u64;
             if !moved.series.is_empty() && (check.is_final || range.min.0 <= check.complete_ms) {
                 let from_ms = pairs.held.lock().fills_from_ms(now_ms, &election);
                 self.env.sleep(Duration::from_millis(from_ms.saturating_sub(now_ms))).await;
-                let (filled, sorted) = self
-                    .fill_gaps(&ticket.derive(Origin::Failover, ticket.scope.clone()), moved, &replica, check)
-                    .await?;
+                let ticket = ticket.derive(Origin::Failover, ticket.scope.clone());
+                let (filled, sorted) = self.fill_gaps(&ticket, moved, &replica, check).await?;
                 skipped.samples -= filled.written.samples;
                 skipped.histograms -= filled.written.histograms;
                 stored.add(filled);
@@ -74,13 +69,8 @@ impl Pipeline {
                 // A standby whose clock is ahead must not seem to have overtaken the elected replica.
                 let range = TimeRange::new(range.min.0.min(latest_ms(0)), range.max.0.min(latest_ms(0)));
                 let rows = self.pack(moved, ticket.derive(Origin::Standby, Scope::default()), series);
-                outcome = outcome.and(pairs.hold(Piece {
-                    group,
-                    replica,
-                    range,
-                    bytes: rows.memory.bytes(),
-                    rows,
-                }));
+                let bytes = rows.memory.bytes();
+                outcome = outcome.and(pairs.hold(Piece { group, replica, range, bytes, rows }));
             }
         }
         outcome.map(|()| skipped)
@@ -129,25 +119,19 @@ impl Pipeline {
         let (mut held, check) = pairs.held.lock().take_due(pairs.running_ms(), &elections)?;
         let Piece { group, replica, range, bytes, rows } = &mut held.piece;
         let election = elections.get(group).filter(|election| election.replica == *replica);
-        if self
-            .catalog
-            .find(split_key(group).0)
-            .is_none_or(|one| group_key(&one.id, split_key(group).1) != *group)
-        {
+        let (namespace, name) = split_key(group);
+        if self.catalog.find(namespace).is_none_or(|found| group_key(&found.id, name) != *group) {
             return Some(());
         }
-        let (namespace, group) = split_key(group);
         let mut ticket = rows.ticket.clone();
         ticket.scope.account = self.env.resources.ledger.account(Share::Maintenance);
         let batch = rows.rows.unpack();
         let is_overdue = !check.is_final && range.max.0 <= check.complete_ms.saturating_add(AHEAD_MAX_MS);
-        let sorted = match self
-            .in_time(self.env.settings().write_timeout, self.fill_gaps(&ticket, batch, replica, check))
-            .await
-        {
+        let filled = self.fill_gaps(&ticket, batch, replica, check);
+        let sorted = match self.in_time(self.env.settings().write_timeout, filled).await {
             Ok((_, sorted)) => sorted,
             Err(error) => {
-                tracing::debug!(%error, namespace, group, "cannot store held samples yet");
+                tracing::debug!(%error, namespace, group = name, "cannot store held samples yet");
                 held.has_failed = true;
                 pairs.held.lock().restore(pairs.running_ms(), held);
                 return None;
@@ -156,10 +140,8 @@ impl Pipeline {
         if let Some(election) = election {
             pairs.held.lock().advance(election, range.max.0);
         } else if is_overdue && sorted.unmatched == rows.series {
-            self.detector.suggest(
-"a standby replica sends series that the elected one lacks, which are stored up to minutes late. If they are different shards, add a label for the shard to `ha_group_labels`",
-|| format!("the replica {replica:?} of {group} in `{namespace}`"),
-);
+            self.detector
+                .suggest(UNMATCHED, || format!("the replica {replica:?} of {name} in `{namespace}`"));
         }
         if !sorted.undecided.series.is_empty() {
             *rows = self.pack(sorted.undecided, rows.ticket.clone(), rows.series);

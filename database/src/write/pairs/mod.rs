@@ -224,10 +224,11 @@ impl Pairs {
             let mut by_namespace = std::collections::BTreeMap::<&str, Elections>::new();
             for (key, candidate) in &candidates {
                 let (namespace, group) = split_key(key);
+                let replica = &candidate.replica;
                 tracing::info!(
                     namespace,
                     group,
-                    replica = candidate.replica,
+                    replica,
                     "the elected replica of a group is behind; proposing its standby"
                 );
                 by_namespace.entry(namespace).or_default().insert(group.to_owned(), candidate.clone());
