@@ -170,6 +170,10 @@ impl Group {
         self.last_turn(time_ms) + self.interval_ms
     }
 
+    pub(crate) fn has_alerts(&self) -> bool {
+        self.rules.iter().any(|rule| rule.alerting.is_some())
+    }
+
     /// Returns whether a rule may read the series that `other` records.
     pub(crate) fn reads(&self, other: &Group) -> bool {
         self.rules.iter().any(|rule| rule.reads(&other.recorded).is_some())

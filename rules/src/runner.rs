@@ -141,7 +141,7 @@ impl Runner {
     /// Ends a group that was deleted.
     pub fn finish(self) -> Ending {
         let written = self.state.into_iter().flat_map(|state| state.rules).filter_map(|rule| rule.written);
-        let has_alerts = self.group.rules.iter().any(|rule| rule.alerting.is_some());
+        let has_alerts = self.group.has_alerts();
         let turn_ms =
             self.progress.filter(|_| has_alerts).map(|progress| self.group.next_turn(progress.turn_ms));
         Ending {
@@ -212,8 +212,8 @@ impl Runner {
         if self.state.is_none() {
             self.restore(host, &arrivals, began_ms).await?;
         }
-        let input = self.input(host, &arrivals, began_ms).await?;
         let current_ms = self.group.last_turn(began_ms - self.latency_ms);
+        let input = self.input(host, &arrivals, began_ms, current_ms).await?;
         let patience_ms = (self.group.interval_ms / 2).min(PATIENCE_MAX_MS);
         let since_ms = input.wait.map(|wait| wait.since_ms.min(current_ms + self.latency_ms));
         if self.progress.is_some_and(|progress| progress.turn_ms < current_ms)
@@ -243,11 +243,16 @@ impl Runner {
     }
 
     /// Finds out whether the senders, or the groups whose series this one reads, still owe samples.
-    async fn input(&mut self, host: &impl Host, arrivals: &Arrivals, now_ms: i64) -> Result<Input, Failure> {
+    async fn input(
+        &mut self,
+        host: &impl Host,
+        arrivals: &Arrivals,
+        now_ms: i64,
+        current_ms: i64,
+    ) -> Result<Input, Failure> {
         let group = &self.group;
         let options = host.options();
         let state = self.state.as_mut().expect("BUG: the state is not restored");
-        let current_ms = group.last_turn(now_ms - self.latency_ms);
         let wait = state.causes.wait(arrivals, now_ms, group.interval_ms, options.wait_ms);
         let mut input = Input { wait, behind: BTreeSet::new(), recorded_ms: i64::MAX, is_recorded: true };
         // Groups that read each other's series do not wait.

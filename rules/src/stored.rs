@@ -122,7 +122,7 @@ pub fn alert_samples(group: &Group, rule: &Rule, alerts: &Alerts, turn_ms: i64) 
 /// Reads the alerts of each rule as they were after the turn `turn_ms`.
 pub async fn read_alerts(host: &impl Host, group: &Group, turn_ms: i64) -> Result<Vec<Alerts>, Failure> {
     let mut all: Vec<Alerts> = group.rules.iter().map(|_| Alerts::default()).collect();
-    if group.rules.iter().all(|rule| rule.alerting.is_none()) {
+    if !group.has_alerts() {
         return Ok(all);
     }
     let indexes: BTreeMap<String, usize> =

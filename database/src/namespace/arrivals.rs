@@ -1,7 +1,6 @@
 //! The record of a namespace's recent writes, from which rules learn whether samples are on their way. No I/O.
 
-use ingest::pairs::range_of;
-use model::Batch;
+use model::TimeRange;
 use prost::Message;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -53,37 +52,40 @@ impl Second {
     }
 }
 
-impl Arrivals {
-    /// Records a write that has stored `batch`.
-    pub(crate) fn record_batch(&mut self, now_ms: i64, batch: &Batch) {
-        self.record(
-            now_ms,
-            batch.series.iter().map(|one| range_of(batch, one)).map(|times| (times.min.0, times.max.0)),
-        );
-    }
+/// The ages of the samples of one write.
+#[derive(Clone, Copy)]
+pub struct Arrival {
+    now_ms: i64,
+    delay_ms: i64,
+    lag_ms: i64,
+}
 
-    /// Records a write, given the oldest and the newest timestamp of each series.
-    pub fn record(&mut self, now_ms: i64, series: impl IntoIterator<Item = (i64, i64)>) {
+impl Arrival {
+    /// Measures a write, given the times of each series.
+    pub fn new(now_ms: i64, series: impl IntoIterator<Item = TimeRange>) -> Arrival {
         let mut delay_ms = 0;
         let mut lag_ms = i64::MAX;
-        for (oldest_ms, newest_ms) in series {
-            let ages = [oldest_ms, newest_ms].map(|time_ms| now_ms.saturating_sub(time_ms).max(0));
+        for times in series {
+            let ages = [times.min, times.max].map(|time| now_ms.saturating_sub(time.0).max(0));
             delay_ms = delay_ms.max(ages.into_iter().find(|age_ms| *age_ms <= DELAY_MAX_MS).unwrap_or(0));
             lag_ms = lag_ms.min(ages[1]);
         }
+        Arrival { now_ms, delay_ms, lag_ms }
+    }
+}
+
+impl Arrivals {
+    /// Records a write.
+    pub fn record(&mut self, Arrival { now_ms, delay_ms, lag_ms }: Arrival) {
         if lag_ms <= BACKLOG_AGE_MAX_MS {
             self.forget_after(now_ms);
-            self.add(Second {
-                unix_s: (now_ms / 1000) as u32,
-                delay_ms: delay_ms as u32,
-                lag_ms: lag_ms as u32,
-            });
+            let unix_s = (now_ms / 1000) as u32;
+            self.add(Second { unix_s, delay_ms: delay_ms as u32, lag_ms: lag_ms as u32 });
         }
     }
 
     /// Adds the record of another node.
-    pub(crate) fn merge(&mut self, now_ms: i64, mut other: Arrivals) {
-        self.forget_after(now_ms);
+    pub fn merge(&mut self, now_ms: i64, mut other: Arrivals) {
         other.seconds.sort_by_key(Second::start_s);
         other.forget_after(now_ms);
         other.seconds.into_iter().for_each(|second| self.add(second));
@@ -92,7 +94,7 @@ impl Arrivals {
     }
 
     /// Forgets the events that a wrong clock has put into the future.
-    fn forget_after(&mut self, now_ms: i64) {
+    pub(crate) fn forget_after(&mut self, now_ms: i64) {
         let latest_ms = now_ms + SLACK_MS;
         while self.seconds.pop_if(|second| second.start_s() * 1000 > latest_ms).is_some() {}
         for time_ms in [&mut self.refused_ms, &mut self.failover_ms] {
@@ -174,7 +176,8 @@ mod tests {
     fn arrivals(writes: impl IntoIterator<Item = (i64, i64)>) -> Arrivals {
         let mut arrivals = Arrivals::default();
         for (at_s, age_s) in writes {
-            arrivals.record(at_s * 1000, [((at_s - age_s) * 1000, (at_s - age_s) * 1000)]);
+            let time_ms = (at_s - age_s) * 1000;
+            arrivals.record(Arrival::new(at_s * 1000, [TimeRange::new(time_ms, time_ms)]));
         }
         arrivals
     }
@@ -193,7 +196,7 @@ mod tests {
         assert_eq!(arrivals([(100_000, 10_000)]), Arrivals::default());
         let mut overlapping = Arrivals::default();
         for now_ms in [1_000_000, 1_020_000] {
-            overlapping.record(now_ms, [(now_ms - 300_000, now_ms)]);
+            overlapping.record(Arrival::new(now_ms, [TimeRange::new(now_ms - 300_000, now_ms)]));
         }
         assert_eq!(overlapping.latency_ms(), 0);
     }

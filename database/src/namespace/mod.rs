@@ -16,7 +16,7 @@ mod snapshot;
 mod tenant;
 pub(crate) mod tiers;
 
-pub use arrivals::Arrivals;
+pub use arrivals::{Arrival, Arrivals};
 pub use catalog::{Catalog, Tenancy};
 pub(crate) use catalog::{TENANCY, check_single};
 pub(crate) use config::Config;

@@ -37,10 +37,10 @@ impl Pipeline {
             *asked = Some(self.env.now());
         }
         let mut arrivals = namespace.tenant.arrivals.lock();
-        let others = answers.into_iter().filter_map(|answer| Arrivals::decode(answer?).ok());
-        // The empty record makes this node forget the events of a clock that was ahead.
-        for other in others.chain([Arrivals::default()]) {
-            arrivals.merge(self.env.clock().now().0, other);
+        let now_ms = self.env.clock().now().0;
+        arrivals.forget_after(now_ms);
+        for other in answers.into_iter().filter_map(|answer| Arrivals::decode(answer?).ok()) {
+            arrivals.merge(now_ms, other);
         }
         arrivals.clone()
     }

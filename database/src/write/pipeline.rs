@@ -242,7 +242,9 @@ impl Pipeline {
             Box::pin(self.confirm_horizons(ticket.origin, namespace.name(), known, rows.batch)).await?;
         }
         if ticket.origin.is_sender() {
-            namespace.tenant.arrivals.lock().record_batch(self.env.clock().now().0, rows.batch);
+            let times = rows.batch.series.iter().map(|series| ingest::pairs::range_of(rows.batch, series));
+            let arrival = crate::namespace::Arrival::new(self.env.clock().now().0, times);
+            namespace.tenant.arrivals.lock().record(arrival);
         }
         if !matches!(ticket.origin, Origin::Own | Origin::Restore | Origin::Rollup) {
             self.env.resources.metrics.stored(&appended.stored);

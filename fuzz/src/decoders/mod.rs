@@ -4,6 +4,7 @@
 //! was accepted. `seeds` returns valid encodings for the initial corpus. The targets in `fuzz_targets/` run the checks
 //! indefinitely. The system tests (`tests/tests/it/decoders.rs`) run them briefly, without a nightly compiler.
 
+pub mod arrivals;
 pub mod backup_jobs;
 pub mod compression;
 pub mod control_message;
@@ -45,8 +46,8 @@ macro_rules! all {
 }
 
 all! {
-    backup_jobs control_message control_state damage_file exemplars fragment frame handshake hints identity node_file
-    placement raft_log raft_message read repair rows write_frame
+    arrivals backup_jobs control_message control_state damage_file exemplars fragment frame handshake hints identity
+    node_file placement raft_log raft_message read repair rows write_frame
     compression graphite influx otlp
 }
 

@@ -97,7 +97,7 @@ impl Ruler {
     }
 
     fn has_alerts(&self, namespace: &str) -> bool {
-        self.groups(namespace).iter().any(|group| group.rules.iter().any(|rule| rule.alerting.is_some()))
+        self.groups(namespace).iter().any(|group| group.has_alerts())
     }
 
     /// Asks all nodes about the rules of all namespaces.

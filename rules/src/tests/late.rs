@@ -38,8 +38,14 @@ fn run(bench: &mut Bench, senders: &mut [Sender], seconds: Range<i64>) {
                 bench.host.put(sender.series, time(sender.next), (sender.value)(sender.next) as f64);
                 sender.next += SCRAPE_S;
             }
-            let times = (first < sender.next).then_some((time(first), time(sender.next - SCRAPE_S)));
-            bench.host.arrivals.borrow_mut().get_or_insert_default().record(now_ms, times);
+            let times = (first < sender.next)
+                .then(|| model::TimeRange::new(time(first), time(sender.next - SCRAPE_S)));
+            bench
+                .host
+                .arrivals
+                .borrow_mut()
+                .get_or_insert_default()
+                .record(database::Arrival::new(now_ms, times));
         }
         if bench.moves && second % 60 == 50 {
             bench.runner = Runner::new(bench.group.clone(), 0);

@@ -193,7 +193,7 @@ impl Host for Memory {
         self.arrivals.borrow().clone().unwrap_or_else(|| {
             let mut arrivals = Arrivals::default();
             for time_ms in (0..=36).rev().map(|back| self.now_ms() - 5_000 * back) {
-                arrivals.record(time_ms, [(time_ms, time_ms)]);
+                arrivals.record(database::Arrival::new(time_ms, [model::TimeRange::new(time_ms, time_ms)]));
             }
             arrivals
         })
