@@ -126,7 +126,10 @@ pub fn pod(object: &core::Pod) -> Option<(String, Pod)> {
         gate: condition(names::GATE).map(|condition| condition.status == "True"),
         deleting: object.metadata.deletion_timestamp.is_some(),
         orphaned: !object.owner_references().iter().any(|owner| owner.controller == Some(true)),
-        trouble: status.filter(|_| !is_over).and_then(trouble),
+        trouble: status
+            .filter(|_| !is_over)
+            .and_then(container)
+            .and_then(|status| trouble(status, status.ready)),
         ended,
         changes: String::new(),
         answer: None,
@@ -140,10 +143,14 @@ pub fn pod(object: &core::Pod) -> Option<(String, Pod)> {
 /// injected sidecar keeps running.
 pub fn check(object: &core::Pod) -> Option<(String, Pod)> {
     let (instance, mut check) = pod(object)?;
-    let exit =
-        object.status.as_ref().and_then(container).and_then(|it| it.state.as_ref()?.terminated.as_ref());
+    let container = object.status.as_ref().and_then(container);
+    let exit = container.and_then(|container| container.state.as_ref()?.terminated.as_ref());
     if exit.is_some_and(|exit| exit.exit_code == 0) {
         check.ended = Some("Succeeded".into());
+    }
+    if check.ended.is_none() {
+        // A check has no probe, so its container is ready whenever the kubelet repeats it.
+        check.trouble = container.and_then(|container| trouble(container, false));
     }
     Some((instance, check))
 }
@@ -164,8 +171,7 @@ fn ended(status: &core::PodStatus) -> Option<String> {
 }
 
 /// Returns the reason that the database container is not running, from its waiting state or its last exit.
-fn trouble(status: &core::PodStatus) -> Option<Trouble> {
-    let container = container(status)?;
+fn trouble(container: &core::ContainerStatus, has_recovered: bool) -> Option<Trouble> {
     let (state, last) = (container.state.as_ref(), container.last_state.as_ref());
     let ended = state.and_then(|state| state.terminated.as_ref());
     let waiting = state.and_then(|state| state.waiting.as_ref());
@@ -176,8 +182,7 @@ fn trouble(status: &core::PodStatus) -> Option<Trouble> {
             format!("{reason}: {}", waiting.and_then(|it| it.message.as_deref()).unwrap_or_default());
         return Some(Trouble { kind, message });
     }
-    // The previous exit is irrelevant once the restarted container is ready.
-    let last = last.and_then(|last| last.terminated.as_ref()).filter(|_| !container.ready);
+    let last = last.and_then(|last| last.terminated.as_ref()).filter(|_| !has_recovered);
     let ended = ended.or(last)?;
     let kind = match ended.exit_code {
         0 => return None,
@@ -424,6 +429,15 @@ mod tests {
     fn ended(code: i32) -> Value {
         let message = "starting\nerror: the directory is not what it was; put it back\n";
         json!({ "terminated": { "exitCode": code, "message": message } })
+    }
+
+    #[test]
+    fn a_failed_check_stays_failed_while_it_is_repeated() {
+        let mut object = ready();
+        object["status"]["containerStatuses"][1]["lastState"] = ended(2);
+        assert_eq!(pod(&of(object.clone())).unwrap().1.trouble, None);
+        let trouble = check(&of(object)).unwrap().1.trouble;
+        assert_eq!(trouble.map(|trouble| trouble.kind), Some(TroubleKind::Crash));
     }
 
     #[test]
