@@ -31,6 +31,10 @@ pub fn node_exporter(dir: &Path) -> Peer {
     let port = free_port();
     let mut command = Command::new("prometheus-node-exporter");
     command.arg(format!("--web.listen-address=127.0.0.1:{port}"));
+    // With all collectors, the scrapes of a busy machine time out, and then queue up behind each other.
+    let collectors = "cpu diskstats filesystem loadavg meminfo netdev netstat pressure stat time uname";
+    command.arg("--collector.disable-defaults");
+    command.args(collectors.split(' ').map(|name| format!("--collector.{name}")));
     Peer::start("prometheus-node-exporter", &mut command, port, dir, "/metrics")
 }
 

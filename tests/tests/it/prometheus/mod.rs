@@ -73,9 +73,12 @@ fn record(sarsen: &Client) -> (f64, f64) {
             scrapes.values().filter_map(|points| points.first()).map(|point| point.0).fold(0.0, f64::max);
         let last =
             scrapes.values().filter_map(|points| points.last()).map(|point| point.0).fold(now, f64::min);
+        // Some queries read only the last seconds, so most of their scrapes must have succeeded.
+        let recent = scrapes.values().map(|points| points.iter().rev().take(30));
+        let fewest = recent.map(|points| points.filter(|point| point.1 == 1.0).count()).min().unwrap_or(0);
         match scrapes.len() {
-            4 if last - first >= RECORDED_S => Ok((first, last)),
-            jobs => Err(format!("{jobs} jobs, {:.1} s", last - first)),
+            4 if last - first >= RECORDED_S && fewest >= 20 => Ok((first, last)),
+            jobs => Err(format!("{jobs} jobs, {:.1} s, {fewest} of the last 30 scrapes", last - first)),
         }
     })
 }
