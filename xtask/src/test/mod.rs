@@ -136,6 +136,14 @@ pub fn build_programs() -> Result<()> {
     must(workspace::cargo().args(["build", "--bins", "--example", "xtask"]).args(packages))
 }
 
+/// Makes a command build test programs unoptimised, unless the user has a wrapper such as `sccache`.
+fn wrap_compiler(mut command: Command) -> Command {
+    if std::env::var_os("RUSTC_WRAPPER").is_none() {
+        command.env("RUSTC_WRAPPER", workspace::root().join("xtask/rustc-wrapper.sh"));
+    }
+    command
+}
+
 /// Builds, lists and runs tests.
 struct Runner<'a> {
     packages: Packages<'a>,
@@ -147,7 +155,9 @@ struct Runner<'a> {
 impl<'a> Runner<'a> {
     fn new(nextest: PathBuf, packages: Packages<'a>, is_verbose: bool) -> Result<Runner<'a>> {
         match packages {
-            Packages::All => must(workspace::cargo().args(["build", "--workspace", "--bins", "--tests"]))?,
+            Packages::All => {
+                must(wrap_compiler(workspace::cargo()).args(["build", "--workspace", "--bins", "--tests"]))?;
+            }
             Packages::Database => {}
             Packages::One(package) => {
                 let mut known = workspace::packages()?;
@@ -167,7 +177,7 @@ impl<'a> Runner<'a> {
     }
 
     fn nextest(&self, subcommand: &str) -> Command {
-        let mut command = workspace::at_root(Command::new(&self.nextest));
+        let mut command = wrap_compiler(workspace::at_root(Command::new(&self.nextest)));
         command.args(["nextest", subcommand, "--tests", "--run-ignored=all"]);
         match self.packages {
             Packages::All => command.arg("--workspace"),

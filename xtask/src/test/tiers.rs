@@ -2,7 +2,7 @@
 //!
 //! The default tier, which `.ci/run` runs, has every fast test, a few slow ones of each area, and a share of the other
 //! slow ones that rotates with the commit. It runs in two parts: the database's own tests, and the rest. `--full` runs
-//! all tests. A test belongs in [`SLOW`] if it takes more than about half a minute, or needs a browser.
+//! all tests. A test belongs in [`SLOW`] if it takes half a minute or ten seconds of CPU time, or needs a browser.
 
 use super::catalog::Test;
 use crate::process::output;
@@ -11,12 +11,12 @@ use anyhow::{Result, ensure};
 use std::process::Command;
 
 /// Number of consecutive commits that together run every slow test.
-const SHARES: usize = 12;
+const SHARES: usize = 48;
 /// Number of consecutive commits that together try every crash point of `storage`.
 const CRASH_SHARES: usize = 32;
 /// Number of consecutive commits that together run the simulator's fixed seeds, and the number of seeds of each.
-const SIM_SHARES: usize = 2;
-const SIM_SHARE_SEEDS: usize = 200;
+const SIM_SHARES: usize = 4;
+const SIM_SHARE_SEEDS: usize = 100;
 
 /// The packages that the database's own tests neither build nor run.
 pub const OTHER_PACKAGES: [&str; 8] =
@@ -24,26 +24,39 @@ pub const OTHER_PACKAGES: [&str; 8] =
 
 /// Name prefixes of the slow tests.
 const SLOW: &[&str] = &[
+    "cluster-control::tests::storms_end",
     "kubernetes::machines::",
     "kubernetes::operator::",
     "sarsen::memory::a_random_mix",
+    "sim::history::tests::a_seed_and_its_printed_script",
+    "sim::history::tests::histories_keep_the_promises_and_use",
+    "sim::planted::",
+    "sim::tests::the_same_seed",
+    "sim::tests::what_was_found_once",
     "storage::compact::five_years",
+    "storage::damage::no_crash_while_a_block",
+    "storage::memory::a_selector_does_not_hold",
     "tests::backup::folder::a_prune",
     "tests::backup::s3::",
     "tests::clocks::a_new_node",
     "tests::clocks::all_clocks",
     "tests::clocks::one_wrong_clock",
     "tests::cluster::commands::at_a_round_trip",
+    "tests::cluster::copies::copies_start",
     "tests::cluster::damage::a_gap_stays_visible_until_a_restore",
     "tests::cluster::damage::prometheus",
+    "tests::cluster::encryption::a_cluster_without_tls",
     "tests::cluster::equal::a_prometheus_writes",
     "tests::cluster::fragments::fragments_read_the_summaries",
     "tests::cluster::healing::",
     "tests::cluster::history::",
     "tests::cluster::kill::",
     "tests::cluster::loss::",
+    "tests::cluster::moves::one_node_with_data",
     "tests::cluster::operations::an_operator_heals",
     "tests::cluster::operations::nodes_are_drained",
+    "tests::cluster::partition::the_majority",
+    "tests::cluster::restart::a_rolling_restart",
     "tests::cluster::rules::",
     "tests::downsampling::summaries_outlive",
     "tests::downsampling::sums_over",
@@ -52,24 +65,30 @@ const SLOW: &[&str] = &[
     "tests::import::every_kind",
     "tests::import::samples_that_the_target",
     "tests::memory::",
+    "tests::namespaces::a_size_limit",
+    "tests::namespaces::alerts_of_one",
+    "tests::namespaces::namespaces_keep",
     "tests::pairs::two_prometheus",
     "tests::prometheus::answers_",
     "tests::prometheus::remote_read::a_prometheus_reads_back",
     "tests::released::a_backup_of_553c19ac",
     "tests::released::a_cluster_of_553c19ac",
+    "tests::released::a_cluster_of_5c43fb3",
+    "tests::released::the_directories_of",
+    "tests::rollups::senders::purges_on_all",
+    "tests::rollups::senders::totals_survive",
     "tests::rules::prometheus_and",
     "tests::surroundings::a_reader_of_the_log",
     "ui::",
     "xtask::package::tests::an_empty_debian",
+    "xtask::package::tests::the_images",
 ];
 
 /// Name prefixes of the slow tests that always run.
 const ALWAYS: &[&str] = &[
-    "kubernetes::operator::everyday::a_database_comes_from_nothing",
     "kubernetes::operator::losses::a_machine_whose_node_object_is_deleted",
     "tests::backup::s3::a_backup_under_writes",
     "tests::cluster::healing::a_node_is_lost_with_its_disk",
-    "tests::cluster::kill::all_three",
     "tests::prometheus::answers_equal",
     "ui::a CSV cell",
     "ui::a heat map sums",

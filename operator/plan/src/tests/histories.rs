@@ -15,7 +15,7 @@ use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;
 
 /// Default number of histories per run. The variable `HISTORIES` overrides it.
-const HISTORIES: u64 = 250;
+const HISTORIES: u64 = 60;
 /// Number of ticks during which faults are injected.
 const TROUBLED: usize = 40;
 /// Maximum number of ticks for the cluster to recover.

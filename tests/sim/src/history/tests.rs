@@ -1,8 +1,9 @@
 //! Runs generated histories and saved scripts.
 
 use super::*;
-use crate::suite::{describe, run_all};
+use crate::suite::{Tally, describe, run_all};
 use crate::tests::setting;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 /// Default number of generated histories.
@@ -30,6 +31,25 @@ pub fn variants(script: Script) -> impl Iterator<Item = Script> {
     })
 }
 
+/// Runs generated histories, and panics with the shortest script of the first that fails.
+fn run_generated(seeds: Range<u64>) -> Tally {
+    println!("seeds {seeds:?}");
+    let tally = run_all(seeds, 2, false, || ());
+    if let Some(failure) = tally.failures.first() {
+        let (script, message) = shrink(generate(failure.seed)).expect("the failure is not repeatable");
+        panic!("{}\n# {message}\n{script}\n{tally}", describe(failure));
+    }
+    println!("{tally}");
+    tally
+}
+
+#[test]
+fn a_few_histories_keep_the_promises() {
+    let first = FIRST_SEED + setting("SIM_FIRST", 0);
+    let tally = run_generated(first..first + setting("SIM_HISTORIES", HISTORIES) / 4);
+    assert_ne!(missing_effects(&tally.effects), missing_effects(&Default::default()), "nothing took effect");
+}
+
 #[test]
 fn histories_keep_the_promises_and_use_every_operation() {
     let first = FIRST_SEED + setting("SIM_FIRST", 0);
@@ -39,13 +59,7 @@ fn histories_keep_the_promises_and_use_every_operation() {
     let mut verdicts = Verdicts::default();
     while !missing.is_empty() {
         assert!(seeds.start < end, "these never took effect: {missing:?}");
-        println!("seeds {seeds:?}");
-        let tally = run_all(seeds.clone(), 2, false, || ());
-        if let Some(failure) = tally.failures.first() {
-            let (script, message) = shrink(generate(failure.seed)).expect("the failure is not repeatable");
-            panic!("{}\n# {message}\n{script}\n{tally}", describe(failure));
-        }
-        println!("{tally}");
+        let tally = run_generated(seeds.clone());
         verdicts.add(&tally.verdicts);
         missing.retain(|effect| missing_effects(&tally.effects).contains(effect));
         seeds = seeds.end..seeds.end + 20;
