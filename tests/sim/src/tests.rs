@@ -15,56 +15,56 @@ pub fn setting(name: &str, default: u64) -> u64 {
     }
 }
 
-#[test]
-fn nothing_acknowledged_is_lost_whatever_fails_and_everything_heals() {
-    let (first, seeds) = (setting("SIM_FIRST", 0), setting("SIM_SEEDS", 400));
-    println!("SIM_FIRST={first} SIM_SEEDS={seeds}");
-    let tally = run_all(first..first + seeds, 2, false, || ());
-    let failures: Vec<String> = tally.failures.iter().map(describe).collect();
-    assert!(
-        failures.is_empty(),
-        "{} of {} seeds failed\n{}",
-        failures.len(),
-        tally.seeds,
-        failures.join("\n")
-    );
-    println!("{tally}");
-    // Guard against a vacuous pass: the seeds must do real work and hit real faults.
-    let work = tally.acknowledged > 100 * seeds && tally.answered.0 > 50 * seeds && tally.delegated > seeds;
-    let trouble = tally.faults > seeds && tally.removed > seeds / 4 && tally.epochs > 4 * seeds;
-    let copied = tally.imported.0 > seeds / 8 && tally.moved_namespaces > seeds / 100;
-    let Operated { granted, heals, lost_under_way, replaced_again, stale, repeated } = tally.operated;
-    let hard = heals.min(lost_under_way).min(replaced_again) > seeds / 200;
-    let operated = granted > seeds / 4 && hard && stale.min(repeated) > seeds / 20;
-    assert!(work && trouble && copied && operated, "the seeds do too little");
+/// Runs seeds in batches of `count`, and asserts that they pass. Guards against a vacuous pass by going on until a batch
+/// `does_enough`.
+fn run_batches(first_seed: u64, count: u64, does_enough: impl Fn(&Tally) -> bool) {
+    for batch in 0..10 {
+        let first = first_seed + setting("SIM_FIRST", 0) + batch * count;
+        println!("seeds {:?}", first..first + count);
+        let tally = run_all(first..first + count, 2, false, || ());
+        let failures: Vec<String> = tally.failures.iter().map(describe).collect();
+        assert!(failures.is_empty(), "{} of {count} seeds failed\n{}", failures.len(), failures.join("\n"));
+        println!("{tally}");
+        if does_enough(&tally) {
+            return;
+        }
+    }
+    panic!("the seeds do too little");
 }
 
-/// Runs a tenth of the usual number of seeds of a scenario, and asserts that they pass.
-fn run_scenario(first_seed: u64) -> Tally {
-    let first = first_seed + setting("SIM_FIRST", 0);
-    let tally = run_all(first..first + setting("SIM_SEEDS", 400) / 10, 2, false, || ());
-    let failures: Vec<String> = tally.failures.iter().map(describe).collect();
-    assert!(failures.is_empty(), "{}", failures.join("\n"));
-    println!("{tally}");
-    tally
+#[test]
+fn nothing_acknowledged_is_lost_whatever_fails_and_everything_heals() {
+    let seeds = setting("SIM_SEEDS", 400);
+    run_batches(0, seeds, |tally| {
+        let work =
+            tally.acknowledged > 100 * seeds && tally.answered.0 > 50 * seeds && tally.delegated > seeds;
+        let trouble = tally.faults > seeds && tally.removed > seeds / 4 && tally.epochs > 4 * seeds;
+        let copied = tally.imported.0 > seeds / 8 && tally.moved_namespaces > seeds / 100;
+        let Operated { granted, heals, lost_under_way, replaced_again, stale, repeated } = tally.operated;
+        let hard = heals.min(lost_under_way).min(replaced_again) > seeds / 200;
+        let operated = granted > seeds / 4 && hard && stale.min(repeated) > seeds / 20;
+        work && trouble && copied && operated
+    });
+}
+
+/// Runs a scenario with a tenth of the usual number of seeds.
+fn run_scenario(first_seed: u64, does_enough: impl Fn(&Tally) -> bool) {
+    run_batches(first_seed, setting("SIM_SEEDS", 400) / 10, does_enough);
 }
 
 #[test]
 fn an_accepted_loss_loses_only_what_it_announces() {
-    let tally = run_scenario(loss::FIRST_SEED);
-    assert!(tally.removed > tally.seeds && tally.excused > 0, "the seeds do too little");
+    run_scenario(loss::FIRST_SEED, |tally| tally.removed > tally.seeds && tally.excused > 0);
 }
 
 #[test]
 fn a_passing_error_of_all_disks_loses_nothing() {
-    let tally = run_scenario(outage::FIRST_SEED);
-    assert!(tally.gaps > 0, "the seeds do too little");
+    run_scenario(outage::FIRST_SEED, |tally| tally.gaps > 0);
 }
 
 #[test]
 fn lasting_damage_loses_only_what_no_disk_has_and_says_so() {
-    let tally = run_scenario(rot::FIRST_SEED);
-    assert!(tally.gaps > tally.seeds && tally.excused > 0, "the seeds do too little");
+    run_scenario(rot::FIRST_SEED, |tally| tally.gaps > tally.seeds && tally.excused > 0);
 }
 
 #[test]
