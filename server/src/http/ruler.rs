@@ -175,6 +175,8 @@ pub async fn load(app: Shared, Tenant(namespace): Tenant, mut params: Params) ->
     let mut notes = Notes::default();
     if !dry_run && app.ruler()?.lacks_alertmanager(&namespace).await {
         notes.warnings.push(NO_ALERTMANAGER.to_owned());
+    } else {
+        notes.warnings.extend(app.ruler()?.delivery_problem());
     }
     Ok(super::audit::with_changes(
         answer_with_notes(&loaded, &notes),

@@ -248,6 +248,19 @@ fn alerting_rules_without_an_alertmanager_give_a_warning_and_a_condition() {
 }
 
 #[test]
+fn a_load_warns_of_an_alertmanager_that_takes_no_alerts() {
+    // A node has no route for alerts.
+    let other = Node::start();
+    let node = Node::with(&[("SARSEN_ALERTMANAGER_URLS", &other.url)]);
+    let body = json!({ "files": { "f": file("{alert: A, expr: vector(1)}") } }).to_string();
+    until("the warning", || {
+        let headers = [("Content-Type", "application/json")];
+        let answer = request(&node.url, "POST", "/api/v1/admin/rules", &headers, body.as_bytes()).json();
+        answer["warnings"].to_string().contains("does not take this node's alerts").then_some(())
+    });
+}
+
+#[test]
 fn the_command_line_loads_all_files_or_none() {
     let (node, dir) = (Node::start(), tempfile::tempdir().unwrap());
     let save = |name: &str, text: &str| {
