@@ -11,7 +11,7 @@ use anyhow::{Result, ensure};
 use std::process::Command;
 
 /// Number of consecutive commits that together run every slow test.
-const SHARES: usize = 48;
+const SHARES: usize = 64;
 /// Number of consecutive commits that together try every crash point of `storage`.
 const CRASH_SHARES: usize = 32;
 /// Number of consecutive commits that together run the simulator's fixed seeds, and the number of seeds of each.
@@ -24,9 +24,14 @@ pub const OTHER_PACKAGES: [&str; 8] =
 
 /// Name prefixes of the slow tests.
 const SLOW: &[&str] = &[
+    "cluster-control::raft::tests::what_is_acknowledged",
     "cluster-control::tests::storms_end",
+    "cluster-core::pairs::tests::no_history",
+    "disk::log_crash::batches_that_span",
+    "ingest::files::odd_line_ends",
     "kubernetes::machines::",
     "kubernetes::operator::",
+    "rules::tests::files::the_public_templates",
     "sarsen::memory::a_random_mix",
     "sim::history::tests::a_seed_and_its_printed_script",
     "sim::history::tests::histories_keep_the_promises_and_use",
@@ -35,9 +40,14 @@ const SLOW: &[&str] = &[
     "sim::tests::what_was_found_once",
     "storage::compact::five_years",
     "storage::damage::no_crash_while_a_block",
+    "storage::import::no_crash",
+    "storage::memory::a_backfill_waits",
     "storage::memory::a_selector_does_not_hold",
+    "storage::memory::long_labels",
+    "storage::memory::the_counted_bytes",
     "tests::backup::folder::a_prune",
     "tests::backup::s3::",
+    "tests::backup::snapshots::one_snapshot_of_four",
     "tests::clocks::a_new_node",
     "tests::clocks::all_clocks",
     "tests::clocks::one_wrong_clock",
@@ -46,6 +56,7 @@ const SLOW: &[&str] = &[
     "tests::cluster::damage::a_gap_stays_visible_until_a_restore",
     "tests::cluster::damage::prometheus",
     "tests::cluster::encryption::a_cluster_without_tls",
+    "tests::cluster::encryption::no_name_is_on_the_wire",
     "tests::cluster::equal::a_prometheus_writes",
     "tests::cluster::fragments::fragments_read_the_summaries",
     "tests::cluster::healing::",
@@ -64,6 +75,7 @@ const SLOW: &[&str] = &[
     "tests::expressions::expressions_find",
     "tests::import::every_kind",
     "tests::import::samples_that_the_target",
+    "tests::manual::cluster::three_nodes",
     "tests::memory::",
     "tests::namespaces::a_size_limit",
     "tests::namespaces::alerts_of_one",
@@ -75,6 +87,8 @@ const SLOW: &[&str] = &[
     "tests::released::a_cluster_of_553c19ac",
     "tests::released::a_cluster_of_5c43fb3",
     "tests::released::the_directories_of",
+    "tests::rollups::life_cycle::dry_run_lists",
+    "tests::rollups::life_cycle::imported_summaries",
     "tests::rollups::senders::purges_on_all",
     "tests::rollups::senders::totals_survive",
     "tests::rules::prometheus_and",
