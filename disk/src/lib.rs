@@ -1,9 +1,9 @@
 //! File access. All other crates read and write files through this crate.
 //!
 //! [`RealVfs`] implements [`Vfs`] on the operating system's file system, and [`CrashVfs`] in memory, with simulated
-//! crashes. Three wrappers add behavior: [`FaultVfs`] injects faults, [`ReadOnlyVfs`] rejects changes, and
-//! [`ReserveVfs`] reserves space for when the disk is full. The segment [`log`] underlies both the write-ahead log and
-//! the Raft log.
+//! crashes. Four wrappers add behavior: [`FaultVfs`] injects faults, [`ReadOnlyVfs`] rejects changes, [`ReserveVfs`]
+//! reserves space for when the disk is full, and [`TimedVfs`] measures latency. The segment [`log`] underlies both the
+//! write-ahead log and the Raft log.
 
 pub mod crash;
 pub mod error;
@@ -14,6 +14,7 @@ pub mod real;
 mod replace;
 mod reserve;
 mod rng;
+pub mod timed;
 pub mod vfs;
 
 pub use crash::CrashVfs;
@@ -24,4 +25,5 @@ pub use real::RealVfs;
 pub use replace::replace_file;
 pub use reserve::ReserveVfs;
 pub use rng::Rng;
+pub use timed::TimedVfs;
 pub use vfs::{Entry, File, OpenMode, Space, Vfs, if_exists};
