@@ -25,7 +25,7 @@ words! {
         Up = "up",
         /// The node's copies are moving, or have moved, to other nodes.
         Draining = "draining",
-        /// The node was unreachable for too long, so its copies are rebuilt on other nodes.
+        /// The node was unreachable or sick for too long, so its copies are rebuilt on other nodes.
         Lost = "lost",
         /// The node was permanently removed.
         Gone = "gone",
@@ -56,6 +56,9 @@ pub struct ClusterStatus {
     /// Explanation of `safety`, with a suggested fix.
     #[serde(default)]
     pub summary: String,
+    /// Weaknesses in the shape of the cluster, such as unequal zones, each with its fix.
+    #[serde(default)]
+    pub advice: Vec<String>,
     /// Cluster id.
     pub cluster: String,
     /// Id of the responding node.
@@ -139,6 +142,10 @@ pub struct Member {
     pub read_only: bool,
     /// Whether the node has a problem that counts against `safety`. Older nodes omit it.
     pub impaired: bool,
+    /// The node's problems, most severe first, such as `down`, `stalled` or `slow_disk`.
+    pub problems: Vec<String>,
+    /// Whether the node is still receiving samples that it missed.
+    pub catching_up: bool,
     /// Explanation of the state, if the node is not simply up.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
@@ -171,6 +178,12 @@ pub struct Member {
     /// Number of active series.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub series: Option<u64>,
+    /// Rate at which samples were written through the node in the last minute.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub samples_per_second: Option<u64>,
+    /// Approximate size of the node's samples.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub data_bytes: Option<u64>,
     /// CPU utilization, from 0 to 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub load: Option<f64>,

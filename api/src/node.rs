@@ -15,6 +15,8 @@ words! {
         Ready = "ready",
         /// The disk has failed. The node serves reads but rejects writes.
         DiskFailed = "disk_failed",
+        /// The node cannot serve requests although others can: it lacks the placement, or reaches too few nodes.
+        CutOff = "cut_off",
         /// The node was drained in preparation for shutdown.
         Drained = "drained",
         /// The node is shutting down.

@@ -21,7 +21,7 @@ pub fn run(command: &AutopilotCommand) -> anyhow::Result<()> {
     let still = inactive_reasons(&read(&answer)?);
     if still.is_empty() {
         println!(
-            "on: a node that is down for longer than node_loss_grace is declared lost, and its copies are rebuilt on other nodes"
+            "on: a node that is down or sick for longer than node_loss_grace is declared lost, and its copies are rebuilt on other nodes"
         );
         return Ok(());
     }
@@ -37,7 +37,7 @@ pub fn inactive_reasons(autopilot: &api::Autopilot) -> Vec<String> {
     let paused = autopilot.paused;
     if let Some(held) = held {
         reasons.push(format!(
-            "a node has been away for longer than node_loss_grace, and its copies are not made elsewhere: {held}"
+            "a node has been away or sick for longer than node_loss_grace, and its copies are not made elsewhere: {held}"
         ));
     } else if paused {
         reasons.push(
@@ -75,6 +75,6 @@ mod tests {
         paused: no node is declared lost, however long it is down; resume with `sarsen cluster autopilot resume`
         stands by: operator holds the lease and heals this cluster; the lease expires 30 s after its last renewal
         ");
-        insta::assert_snapshot!(told(false, &lease, Some("operator holds the lease")), @"a node has been away for longer than node_loss_grace, and its copies are not made elsewhere: operator holds the lease");
+        insta::assert_snapshot!(told(false, &lease, Some("operator holds the lease")), @"a node has been away or sick for longer than node_loss_grace, and its copies are not made elsewhere: operator holds the lease");
     }
 }

@@ -20,7 +20,7 @@ fn fetch(url: &str) -> anyhow::Result<(String, String)> {
         return Ok((node.state.word().to_uppercase(), node.reason));
     }
     let status: api::ClusterStatus = read(&http::status(url, "/api/v1/status/cluster")?)?;
-    Ok((cluster::verdict(&status), status.summary))
+    Ok((cluster::verdict(&status), cluster::summary(&status)))
 }
 
 /// Returns a verdict's exit code. Codes rise with severity, and skip 1 (an error) and 2 (wrong usage).

@@ -42,13 +42,19 @@ pub fn verdict(cluster: &ClusterStatus) -> String {
     if cluster.title.is_empty() { cluster.safety.word() } else { &cluster.title }.to_uppercase()
 }
 
+/// Returns the explanation of the verdict, with the nodes' short names.
+pub fn summary(cluster: &ClusterStatus) -> String {
+    operation::shorten_ids(&cluster.summary, &short_names(cluster))
+}
+
 /// Prints whether the data is safe, followed by the nodes and any work in progress.
 pub fn print_summary(cluster: &ClusterStatus) -> anyhow::Result<()> {
-    println!("{}: {}\n", verdict(cluster), cluster.summary);
+    println!("{}: {}\n", verdict(cluster), summary(cluster));
     print_nodes(cluster)?;
     for (name, why) in reasons(cluster) {
         println!("node {name} {why}");
     }
+    cluster.advice.iter().for_each(|advice| println!("advice: {advice}"));
     println!();
     let work = work(cluster);
     if !work.is_empty() {
@@ -90,6 +96,17 @@ fn work(cluster: &ClusterStatus) -> String {
         out.push_str(&format!("autopilot: {}\n", operation::shorten_ids(&why, &names)));
     }
     out
+}
+
+/// Returns the status row for the rate of samples. `None` if no node reports one.
+pub fn ingest(cluster: &ClusterStatus) -> Option<(&'static str, String)> {
+    let all = cluster.nodes.iter().filter_map(|node| node.samples_per_second).reduce(u64::saturating_add)?;
+    let own =
+        cluster.nodes.iter().find(|node| node.id == cluster.me).and_then(|node| node.samples_per_second);
+    let own = own
+        .filter(|_| cluster.nodes.len() > 1)
+        .map(|own| format!(" in the cluster, {own} through this node"));
+    Some(("ingest", format!("{all} samples/s{}", own.unwrap_or_default())))
 }
 
 /// Returns the status rows for this node's repair, hints and damage. Empty for a single-node cluster.
@@ -189,6 +206,7 @@ fn print_nodes(cluster: &ClusterStatus) -> anyhow::Result<()> {
             node.address.clone(),
             node.http_address.clone(),
             node.shards.to_string(),
+            node.data_bytes.map_or("-".to_owned(), table::bytes),
             node.disk.as_ref().map_or("-".to_owned(), disk),
             roles.join(", "),
         ]
@@ -197,7 +215,10 @@ fn print_nodes(cluster: &ClusterStatus) -> anyhow::Result<()> {
     let mut nodes: Vec<&api::Member> = cluster.nodes.iter().collect();
     nodes.sort_by_key(|node| (&node.zone, &node.address));
     let rows: Vec<Vec<String>> = nodes.into_iter().map(row).collect();
-    Ok(table::print(&["NODE", "STATE", "ZONE", "ADDRESS", "HTTP", "SHARDS", "DISK FREE", "ROLE"], &rows)?)
+    Ok(table::print(
+        &["NODE", "STATE", "ZONE", "ADDRESS", "HTTP", "SHARDS", "DATA", "DISK FREE", "ROLE"],
+        &rows,
+    )?)
 }
 
 /// Formats a node's state. A node that does not respond is shown with the time since which it has been silent.
@@ -218,7 +239,7 @@ fn placement(remote: &Remote) -> anyhow::Result<()> {
     if remote.output == Output::Json {
         return print_json(&placement);
     }
-    let names = fetch_names(remote)?;
+    let names = marked_names(&fetch(remote)?);
     let placement: api::Placement = read(&placement)?;
     println!("epoch {}, {} copies wanted\n", placement.epoch, placement.replication_factor);
     let rows: Vec<Vec<String>> =
@@ -234,7 +255,7 @@ fn shards(remote: &Remote, all: bool) -> anyhow::Result<()> {
         let shards = shown.map(|shard| data["shards"][usize::from(shard.shard)].clone());
         return print_json(&shards.collect());
     }
-    let names = fetch_names(remote)?;
+    let names = marked_names(&fetch(remote)?);
     let rows: Vec<Vec<String>> = shown
         .map(|shard| {
             vec![
@@ -264,6 +285,17 @@ fn replicas(shard: &api::PlacedShard, names: &BTreeMap<String, String>) -> Strin
         }
     };
     shard.replicas.iter().map(replica).collect::<Vec<_>>().join("  ")
+}
+
+/// Like [`short_names`], but adds the most severe problem of each node that has one.
+fn marked_names(cluster: &ClusterStatus) -> BTreeMap<String, String> {
+    let mut names = short_names(cluster);
+    for node in &cluster.nodes {
+        if let Some((name, problem)) = names.get_mut(&node.id).zip(node.problems.first()) {
+            *name += &format!(" ({})", problem.replace('_', " "));
+        }
+    }
+    names
 }
 
 /// Maps each node id to a unique prefix. All prefixes have the same length, which is at least eight digits.
@@ -372,8 +404,19 @@ mod tests {
           2  drain fedcba98  copying  12 %  1 of 8  512 B of 4.0 KiB  -     -     1970-01-01T00:00:00Z  ada
         9 copies to be made, 4.5 KiB at 512 B/s, done in about 9s
         waits: 2 copies wait for node 01234567, which is down
-        autopilot: a node has been away for longer than node_loss_grace, and its copies are not made elsewhere: node fedcba98 still hears node 01234567
+        autopilot: a node has been away or sick for longer than node_loss_grace, and its copies are not made elsewhere: node fedcba98 still hears node 01234567
         ");
+    }
+
+    #[test]
+    fn ingest_rate_is_summed_and_nodes_with_a_problem_are_marked() {
+        let nodes = json!([
+            { "id": "a", "samples_per_second": 5 },
+            { "id": "b", "samples_per_second": 7, "problems": ["slow_disk", "damaged"] },
+        ]);
+        let cluster = status(&json!({ "me": "a", "nodes": nodes }));
+        assert_eq!(ingest(&cluster).unwrap().1, "12 samples/s in the cluster, 5 through this node");
+        assert_eq!(marked_names(&cluster).into_values().collect::<Vec<_>>(), ["a", "b (slow disk)"]);
     }
 
     #[test]

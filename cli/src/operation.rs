@@ -56,8 +56,12 @@ fn plan(plan: &api::Plan, names: &BTreeMap<String, String>) -> String {
     });
     let rows: Vec<Vec<String>> = rows.collect();
     let mut text = String::new();
+    let is_same_drop = |step: &api::PlannedMove| step.to.is_none() && step.why == plan.moves[0].why;
     if rows.is_empty() {
         text.push_str("nothing would move\n");
+    } else if rows.len() > 1 && plan.moves.iter().all(is_same_drop) {
+        let why = shorten_ids(&plan.moves[0].why, names);
+        text.push_str(&format!("{} shards would each drop one copy: {why}\n", rows.len()));
     } else {
         text.push_str(&table::render(&["ORDER", "SHARD", "FROM", "TO", "BYTES", "LIVE", "WHY"], &rows));
     }

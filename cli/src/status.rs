@@ -54,6 +54,7 @@ pub fn run(remote: &Remote) -> anyhow::Result<()> {
         ("memory", table::bytes(node.resident_bytes.unwrap_or(0))),
     ];
     rows.extend(budget(&node.memory).map(|text| ("budget", text)));
+    rows.extend(cluster.as_ref().and_then(cluster::ingest));
     rows.extend(cluster.iter().flat_map(cluster::healing));
     let backups =
         cluster.iter().map(|cluster| &cluster.backups).filter(|all| **all != api::Backups::default());

@@ -6,7 +6,7 @@
 pub mod runtime;
 
 pub use cluster_control::{self as control, raft};
-pub use cluster_core::{backups, gaps, namespaces, rules};
+pub use cluster_core::{backups, gaps, health, namespaces, rules};
 pub use cluster_core::{
     details, expiry, faults, jobs, loss, machine, pairs, peer, placement, probe, quorum, safety, state, stop,
     view, wire,

@@ -30,6 +30,8 @@ macro_rules! conditions {
 conditions! {
     /// The node rejects writes, and still answers queries.
     ReadOnly = "read_only",
+    /// The node's disk, CPU or network is much worse than that of the others.
+    Sick = "sick",
     /// This machine's clock disagrees with other evidence.
     ClockDoubted = "clock_doubted",
     /// The retention was recently shortened, and the hidden samples can still be restored.

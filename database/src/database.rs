@@ -98,6 +98,7 @@ impl Database {
     pub fn conditions(&self) -> Conditions {
         let all = [
             (Condition::ReadOnly, self.env.engine.read_only()),
+            (Condition::Sick, self.cluster.sickness()),
             (Condition::RetentionShortened, self.retention.condition()),
             (Condition::Damage, conditions::damage(&self.env.engine.damage())),
             (Condition::Gap, cluster_core::safety::gaps(&self.env.cluster.view())),

@@ -45,6 +45,14 @@ tests:
           - { labels: '{alertname="SarsenNodeDown", alertstate="firing"}', value: 1 }
   - interval: 1m
     input_series:
+      - { series: 'sarsen_cluster_nodes_impaired{problem="stalled"}', values: '1x7' }
+    promql_expr_test:
+      - expr: count by (alertname, alertstate) (ALERTS)
+        eval_time: 7m
+        exp_samples:
+          - { labels: '{alertname="SarsenNodeSick", alertstate="firing"}', value: 1 }
+  - interval: 1m
+    input_series:
       - { series: 'sarsen_cluster_has_leader', values: '0x7' }
     promql_expr_test:
       - expr: count by (alertname, alertstate) (ALERTS)

@@ -37,6 +37,13 @@ groups:
           severity: warning
         annotations:
           summary: "A node does not answer the others. `sarsen status` names it."
+      - alert: SarsenNodeSick
+        expr: 'max by (job, problem) (sarsen_cluster_nodes_impaired{problem=~"unreachable|not_connected|partly_unreachable|isolated|behind|stalled|slow_disk|slow"}) > 0'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A node runs, but has the problem {{ $labels.problem }}. `sarsen status` names it."
       - alert: SarsenNoLeader
         expr: 'sarsen_cluster_has_leader == 0'
         for: 5m
@@ -52,7 +59,7 @@ groups:
         annotations:
           summary: "The node refuses writes. Usually its disk is full: free space or shorten the retention."
       - alert: SarsenCondition
-        expr: 'sarsen_condition{condition!~"read_only|damage|gap|retention_shortened|backup_overdue|alerts_undelivered|rules_failing|backup_failing"} > 0'
+        expr: 'sarsen_condition{condition!~"read_only|sick|damage|gap|retention_shortened|backup_overdue|alerts_undelivered|rules_failing|backup_failing"} > 0'
         for: 5m
         labels:
           severity: warning

@@ -42,6 +42,10 @@ pub enum Phase {
     DiskFailed {
         why: String,
     },
+    /// The node cannot serve requests, although other nodes can.
+    CutOff {
+        why: String,
+    },
     /// The process is about to stop. It still serves requests, but reports that it is not ready.
     Drained,
     /// The process exits once in-flight requests have finished.
@@ -55,6 +59,7 @@ impl Phase {
             Phase::Starting { .. } => "starting",
             Phase::Waiting { .. } => "waiting",
             Phase::DiskFailed { .. } => "disk_failed",
+            Phase::CutOff { .. } => "cut_off",
             Phase::Ready => "ready",
             Phase::Drained => "drained",
             Phase::Stopping => "stopping",
@@ -69,21 +74,11 @@ impl Phase {
                 let percent = *done_bytes as f64 * 100.0 / *total_bytes as f64;
                 format!("starting: {step}, {percent:.0} % of {total_bytes} bytes")
             }
-            Phase::Waiting { why } => why.clone(),
+            Phase::Waiting { why } | Phase::CutOff { why } => why.clone(),
             Phase::DiskFailed { why } => format!("the disk failed: {why}"),
             Phase::Ready => "accepting reads and writes".to_string(),
             Phase::Drained => "drained: this node is about to stop; use another node".to_string(),
             Phase::Stopping => "shutting down".to_string(),
-        }
-    }
-
-    /// Like [`Phase::reason`], but tells whether a ready node is read-only.
-    pub fn reason_with(&self, conditions: &Conditions) -> String {
-        match (self, conditions.get(&Condition::ReadOnly)) {
-            (Phase::Ready, Some(why)) => {
-                format!("read-only: queries are answered and writes are refused, since {why}")
-            }
-            _ => self.reason(),
         }
     }
 }
@@ -163,19 +158,30 @@ impl App {
         }
     }
 
-    /// Returns the current phase. `Waiting` and `DiskFailed` are derived from the cluster node and the engine.
+    /// Returns the current phase. `Waiting`, `DiskFailed` and `CutOff` are derived from the cluster node and the engine.
     pub fn phase(&self) -> Phase {
         let phase = self.phase.read().clone();
         let waits = || self.node().is_some_and(|node| node.facts().waits);
         match phase {
             // The search for a cluster has begun only once it has reported a step.
             Phase::Starting { step, .. } if step != FIRST_STEP && waits() => Phase::Waiting { why: step },
-            Phase::Ready => match self.opened().and_then(|db| db.local.disk_failure()) {
-                Some(why) => Phase::DiskFailed { why },
-                None => Phase::Ready,
-            },
+            Phase::Ready => {
+                let failed =
+                    self.opened().and_then(|db| db.local.disk_failure()).map(|why| Phase::DiskFailed { why });
+                let cut_off = || self.opened()?.cluster.cut_off().map(|why| Phase::CutOff { why });
+                failed.or_else(cut_off).unwrap_or(Phase::Ready)
+            }
             phase => phase,
         }
+    }
+
+    /// Like [`Phase::reason`], but tells which requests a ready node cannot answer.
+    pub fn reason(&self, phase: &Phase, conditions: &Conditions) -> String {
+        let read_only = conditions.get(&Condition::ReadOnly);
+        let read_only = read_only
+            .map(|why| format!("read-only: queries are answered and writes are refused, since {why}"));
+        let limit = self.opened().and_then(|db| db.cluster.outage()).or(read_only);
+        limit.filter(|_| *phase == Phase::Ready).unwrap_or_else(|| phase.reason())
     }
 
     /// Stores the cluster node's handle once its identity is known. Panics if called twice.

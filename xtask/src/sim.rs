@@ -12,9 +12,10 @@ use std::process::{Command, ExitCode};
 const SIMULATOR: [&str; 4] = ["--package", "sim", "--example", "sim"];
 /// Number of seeds that are run to collect the optimisation profile.
 const TRAINING_SEEDS: &str = "100";
-/// The first seed of the ordinary faults, of disk outages and of lasting damage, each with the number of random seeds
+/// The first seed of the ordinary faults, of disk outages, of lasting damage and of sick nodes, each with the number of random seeds
 /// that `cargo xtask test --full` runs.
-const FRESH_SEEDS: [(u64, &str); 3] = [(0, "2000"), (22_000_000_000, "400"), (24_000_000_000, "400")];
+const FRESH_SEEDS: [(u64, &str); 4] =
+    [(0, "2000"), (22_000_000_000, "400"), (24_000_000_000, "400"), (26_000_000_000, "400")];
 /// The first seed of the histories, and the number that `cargo xtask test --full` runs.
 const FIRST_HISTORY: u64 = 30_000_000_000;
 const FULL_HISTORIES: &str = "1000";

@@ -2,16 +2,16 @@
 
 use super::controller::Controller;
 use super::event::Effect;
-use super::loss::{self, Brake, Verdict};
+use super::jobs::{CachedPlan, arrives};
+use super::loss::{self, Brake, Sickness, Verdict};
 use super::proposal::{Owner, Waiting};
 use crate::raft::{self, Candidate, choose_voters};
 use cluster_core::faults::{Mistake, planted};
-use cluster_core::placement::{
-    Change, Move, NodeId, NodeState, Phase, Placement, Plan, Replica, ReplicaState,
-};
+use cluster_core::health::Problem;
+use cluster_core::placement::{Change, Move, NodeId, NodeState, Phase, Placement, Replica, ReplicaState};
 use cluster_core::quorum::{blocking, is_available};
 use cluster_core::state::{Command, Node, State};
-use cluster_core::view::Health;
+use cluster_core::view::{Health, View};
 use model::Shard;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,6 +26,8 @@ const MOVES_PER_NODE: usize = 16;
 pub(super) struct Autopilot {
     /// The reason why an overdue node is not being declared lost, if any.
     pub held: Option<Brake>,
+    /// The sickness of each node since this one became leader.
+    sickness: BTreeMap<NodeId, Sickness>,
     /// The lease's latest renewal counter, and the time when this node first saw it.
     lease: Option<(u64, u64)>,
     /// Earliest time of the next placement change.
@@ -38,11 +40,43 @@ pub(super) struct Autopilot {
 
 impl Controller {
     pub(super) fn drive_autopilot(&mut self) {
+        self.count_sickness();
         let busy = self.pending.proposals().any(|(owner, _)| owner == Owner::Own);
         if !busy && let Some(command) = self.next_command() {
             self.propose(command, Owner::Own, Some(self.now_ms + self.options.propose_timeout_ms));
         }
         self.drive_voters();
+    }
+
+    fn count_sickness(&mut self) {
+        // Without a spare node nothing could be moved.
+        let has_spare = |view: &View| view.nodes.len() > usize::from(view.replication_factor);
+        let Some(view) = self.view().filter(|view| self.leads() && has_spare(view)).cloned() else {
+            return self.autopilot.sickness.clear();
+        };
+        self.autopilot.sickness.retain(|id, _| view.nodes.contains_key(id));
+        for (id, peer) in &view.nodes {
+            // Receiving copies can make a healthy node slow.
+            let is_busy = |sickness| {
+                matches!(sickness, Problem::SlowDisk | Problem::Slow) && arrives(&view.placement, *id)
+            };
+            let is_sick = peer.sickness().is_some_and(|sickness| !is_busy(sickness));
+            self.autopilot.sickness.entry(*id).or_default().tick(is_sick, &self.options.loss);
+        }
+    }
+
+    /// Returns the nodes that have been sick for the grace period, and are not lost yet.
+    pub(super) fn overdue(&self, state: &State) -> Vec<NodeId> {
+        let is_up = |id: &NodeId| state.nodes().get(id).is_some_and(|node| node.state == NodeState::Up);
+        let overdue =
+            self.autopilot.sickness.iter().filter(|(_, sickness)| sickness.is_overdue(&self.options.loss));
+        overdue.map(|(id, _)| *id).filter(is_up).collect()
+    }
+
+    /// Returns the problem that keeps a node from taking a new replica, if any.
+    pub(super) fn hindrance(&self, node: NodeId) -> Option<Problem> {
+        // New replicas do not depend on the damaged ones.
+        self.view()?.nodes.get(&node)?.sickness().filter(|sickness| *sickness != Problem::Damaged)
     }
 
     pub(super) fn drive_voters(&mut self) {
@@ -118,7 +152,9 @@ impl Controller {
     /// Returns a command that ends an expired lease, declares a node lost, or marks a lost node as up again.
     fn next_loss(&mut self) -> Option<Command> {
         let is_lost = |state: &State| state.nodes().values().any(|node| node.state == NodeState::Lost);
-        let ahead = if is_lost(self.state.as_ref()?) { self.ahead() } else { None };
+        let needs_plan =
+            self.state.as_ref().is_some_and(|state| is_lost(state) || !self.overdue(state).is_empty());
+        let ahead = if needs_plan { self.ahead() } else { None };
         let state = self.state.as_ref()?;
         let (now_ms, settings) = (self.now_ms, state.settings());
         let lease = settings.lease.as_ref();
@@ -136,9 +172,9 @@ impl Controller {
             None => None,
         };
         let moves = ahead.iter().flat_map(|ahead| &ahead.plan.moves);
-        // Ignore moves blocked by an absent destination, because that node may be the next to be declared lost.
-        let healing: BTreeSet<NodeId> =
-            moves.filter(|step| !step.waits).filter_map(|step| step.from).collect();
+        // Ignore moves blocked by their destination, because that node may be the next to be declared lost.
+        let advances = |step: &&Move| !step.waits && step.to.is_none_or(|to| self.hindrance(to).is_none());
+        let healing: BTreeSet<NodeId> = moves.filter(advances).filter_map(|step| step.from).collect();
         let member = |(id, node): (&NodeId, &Node)| {
             let sighting = self.detector.sighting(now_ms, *id, &self.options);
             let is_silent = *id != self.file.node && sighting.health == Health::Down;
@@ -149,6 +185,8 @@ impl Controller {
                 state: node.state,
                 silent_ms: silent,
                 seen_by: silent.and_then(|_| self.detector.seen_by(now_ms, *id, &self.options)),
+                sickness: self.autopilot.sickness.get(id).copied().unwrap_or_default(),
+                can_be_emptied: ahead.as_ref().is_some_and(|ahead| ahead.can_be_emptied.contains(id)),
                 follows: self.follows(*id, node),
                 is_healing: healing.contains(id),
             }
@@ -169,12 +207,6 @@ impl Controller {
             Verdict::Back(id) => Some(Command::SetNodeState { id, state: NodeState::Up }),
             Verdict::Wait | Verdict::Held(_) => None,
         }
-    }
-
-    /// Returns the nodes that this node considers down.
-    pub(super) fn away(&self) -> BTreeSet<NodeId> {
-        let nodes = self.state.iter().flat_map(|state| state.nodes().keys()).copied();
-        nodes.filter(|id| self.is_down(*id)).collect()
     }
 
     /// Returns the next batch of placement changes towards the target. An unreachable node causes no moves until it is
@@ -203,22 +235,24 @@ impl Controller {
                 false => self.next_step(placement, shard),
             });
         }
-        self.begin_moves(state, plan, &mut changes);
+        self.begin_moves(state, &ahead, &mut changes);
         let from_epoch = placement.epoch();
         (!changes.is_empty()).then_some(Command::MoveShards { from_epoch, changes })
     }
 
-    fn is_down(&self, node: NodeId) -> bool {
-        node != self.file.node && self.detector.health(self.now_ms, node, true, &self.options) == Health::Down
+    pub(super) fn is_down(&self, node: NodeId) -> bool {
+        node != self.file.node
+            && self.detector.health(self.now_ms, node, self.leads(), &self.options) == Health::Down
     }
 
-    /// Returns whether the shard is unavailable only because its move depends on a node that is down. Such a move is
-    /// cancelled and can be restarted later.
+    /// Returns whether the shard is unavailable only because its move depends on a node that takes no writes. Such a move
+    /// is cancelled and can be restarted later.
     fn blocks_its_shard(&self, placement: &Placement, shard: Shard) -> bool {
         let replicas = placement.replicas(shard);
-        let works = |replicas: &[Replica]| is_available(replicas, |node| !self.is_down(node));
-        let needed = placement.completing(shard);
-        if needed.iter().all(|node| !self.is_down(*node)) || works(replicas) {
+        let takes_writes =
+            |node| !self.is_down(node) && !self.hindrance(node).is_some_and(Problem::blocks_writes);
+        let works = |replicas: &[Replica]| is_available(replicas, takes_writes);
+        if placement.completing(shard).into_iter().all(takes_writes) || works(replicas) {
             return false;
         }
         let before: Vec<Replica> = placement
@@ -267,7 +301,8 @@ impl Controller {
     }
 
     /// Appends the moves that can start now to `changes`, most urgent first.
-    fn begin_moves(&self, state: &State, plan: &Plan, changes: &mut Vec<Change>) {
+    fn begin_moves(&self, state: &State, ahead: &CachedPlan, changes: &mut Vec<Change>) {
+        let CachedPlan { plan, full, .. } = ahead;
         let placement = state.placement();
         let mut busy: BTreeMap<NodeId, usize> = BTreeMap::new();
         for replicas in placement.moving().map(|shard| placement.replicas(shard)) {
@@ -281,11 +316,13 @@ impl Controller {
                 .into_iter()
                 .flatten()
                 .all(|node| busy.get(&node).is_none_or(|n| *n < MOVES_PER_NODE));
-            let is_healthy =
-                |id: NodeId| state.nodes().get(&id).is_some_and(|node| self.is_healthy(id, node));
+            let is_healthy = |id: NodeId| {
+                state.nodes().get(&id).is_some_and(|node| self.is_healthy(id, node))
+                    && self.hindrance(id).is_none()
+            };
             // A move that only drops a replica needs all remaining replicas to be healthy, since they must catch up.
             let there = match to {
-                Some(to) => is_healthy(to),
+                Some(to) => is_healthy(to) && !full.contains(&to),
                 None => {
                     let stay = placement.replicas(shard).iter().map(|replica| replica.node);
                     { stay }.filter(|node| Some(*node) != from).all(is_healthy)

@@ -12,6 +12,7 @@ use super::message::{Answer, Call};
 use super::proposal::{Pending, Waiting};
 use super::publish::Publisher;
 use super::start::{Start, StartMode};
+use super::submit::Occupants;
 use crate::raft::{self, Durable, Member, Membership};
 use cluster_core::faults::{Mistake, planted};
 use cluster_core::machine::{Machine, Now};
@@ -64,6 +65,7 @@ pub struct Controller {
     pub(super) autopilot: Autopilot,
     pub(super) tracker: ProgressTracker,
     pub(super) publisher: Publisher,
+    pub(super) occupants: Occupants,
     /// The progress of elected senders, as reported while this node was the leader.
     senders: Progress,
     pub(super) now_ms: u64,
@@ -157,6 +159,7 @@ impl Controller {
             autopilot: Autopilot::default(),
             tracker: ProgressTracker::default(),
             publisher: Publisher::default(),
+            occupants: Occupants::default(),
             now_ms,
             wall_ms: 0,
             out: Vec::new(),
@@ -226,7 +229,7 @@ impl Controller {
     }
 
     fn tick(&mut self) {
-        self.detector.tick();
+        self.detector.tick(self.now_ms);
         let voters = self.voters();
         let heard = voters.iter().filter(|voter| !self.detector.is_silent(**voter, &self.options));
         let round_trip_ms = heard.filter_map(|voter| self.detector.round_trip_ms(*voter)).max().unwrap_or(0);
@@ -235,7 +238,8 @@ impl Controller {
             member.tick()
         });
         self.expire_calls();
-        self.ping(&voters);
+        self.ping();
+        self.poll();
         self.introduce();
         self.drive_heartbeats();
         self.check_join_address();
@@ -250,6 +254,9 @@ impl Controller {
         match member.receive(node.member, bytes) {
             Ok(effects) => self.perform(effects),
             Err(why) => self.refuse(Some(from), why.to_string()),
+        }
+        if self.leader().1 == Some(from) {
+            self.meeting.led(self.now_ms);
         }
     }
 
@@ -297,6 +304,7 @@ impl Controller {
             return self.respond(id, Answer::Cluster(own));
         }
         let call = match call {
+            Call::StateAfter(applied) if from.is_some() => return self.answer_poll(id, applied),
             Call::Survey if self.may_be_member(from) => return self.answer_survey(id),
             Call::Recover(recovery) if self.may_be_member(from) => return self.recover(id, recovery),
             call => call,
@@ -315,6 +323,7 @@ impl Controller {
             | Call::Features
             | Call::Identify
             | Call::Introduce(_)
+            | Call::StateAfter(_)
             | Call::Survey
             | Call::Recover(_) => self.respond(id, Answer::NotLeader(None)),
             Call::Heartbeat(beat, details) => self.receive_beat(from, id, beat, details),

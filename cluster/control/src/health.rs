@@ -2,12 +2,13 @@
 
 use super::event::{NodeReport, Options, TICK_MS};
 use cluster_core::faults::{Mistake, planted};
+use cluster_core::health;
 use cluster_core::jobs::CopyProgress;
 use cluster_core::placement::NodeId;
 use cluster_core::probe::Evidence;
 use cluster_core::view::Health;
 use model::Shard;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The heartbeat that a node sends to the leader every second.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -65,8 +66,14 @@ pub struct Copies {
 /// Maximum number of copy progress entries in a heartbeat.
 pub const COPIES_MAX: usize = 1024;
 
-/// Interval between measurements of the round trip to each voter, in ticks.
-const MEASURE_TICKS: u64 = 20;
+/// Interval between measurements of the round trip to each peer, in ticks. It is a prime, so that the pings do not
+/// follow a peer's periodic pauses.
+const MEASURE_TICKS: u64 = 13;
+/// Number of measurements whose minimum is the distance to a peer, and number of the recent ones.
+const DISTANCE_SAMPLES: usize = 64;
+const LATENCY_SAMPLES: usize = 7;
+/// Number of the slowest recent measurements that are ignored. One pause delays no more before they time out.
+const OUTLIERS: usize = 2;
 
 /// This node's liveness information about all nodes.
 #[derive(Default)]
@@ -76,6 +83,8 @@ pub(super) struct FailureDetector {
     since_ms: u64,
     /// Ticks of this process. Counting silence in ticks avoids suspecting peers while this process is paused.
     ticks: u64,
+    /// Times of the last periodic pings.
+    measured_ms: [u64; OUTLIERS],
 }
 
 /// Liveness information about one node.
@@ -97,6 +106,8 @@ struct Liveness {
     evidence: Option<Evidence>,
     /// The last two round trips of pings, in milliseconds.
     round_trips_ms: [Option<u64>; 2],
+    /// The round trips of the periodic pings over the current connection, newest first.
+    measurements: VecDeque<u64>,
     /// The boot id of another process that claims to be this node, and the time of its first claim.
     claim: Option<(u128, u64)>,
 }
@@ -114,6 +125,7 @@ static NO_SIGNS: Liveness = Liveness {
     heard_at: None,
     evidence: None,
     round_trips_ms: [None; 2],
+    measurements: VecDeque::new(),
     claim: None,
 };
 
@@ -179,15 +191,18 @@ impl FailureDetector {
         (signs.seen, signs.heard_at) = (Some((now_ms, false)), Some(ticks));
     }
 
-    pub fn tick(&mut self) {
+    pub fn tick(&mut self, now_ms: u64) {
         self.ticks += 1;
+        if self.ticks.is_multiple_of(MEASURE_TICKS) {
+            self.measured_ms = [now_ms, self.measured_ms[0]];
+        }
     }
 
-    /// Returns whether a node should be pinged on this tick: if it is silent, or to measure a voter's round trip.
-    pub fn needs_ping(&self, node: NodeId, is_voter: bool, options: &Options) -> bool {
+    /// Returns whether a node should be pinged on this tick: if it is silent, or to measure its round trip.
+    pub fn needs_ping(&self, node: NodeId, options: &Options) -> bool {
         let silence = self.ticks - self.of(node).heard_at.unwrap_or(0);
         (silence > 0 && silence.is_multiple_of(options.ask_after_ticks))
-            || (is_voter && self.ticks.is_multiple_of(MEASURE_TICKS))
+            || self.ticks.is_multiple_of(MEASURE_TICKS)
     }
 
     /// Returns whether a node has been silent for long enough to be shown as suspect.
@@ -204,9 +219,26 @@ impl FailureDetector {
 
     /// Records the reply to a ping that was sent at `sent_ms`.
     pub fn pinged(&mut self, now_ms: u64, node: NodeId, sent_ms: u64) {
-        let samples = &mut self.of_mut(node).round_trips_ms;
-        *samples = [Some(now_ms - sent_ms), samples[0]];
+        // A silent peer gets more pings, which would give one pause too much weight.
+        let is_periodic = self.measured_ms.contains(&sent_ms);
+        let Liveness { round_trips_ms, measurements, .. } = self.of_mut(node);
+        *round_trips_ms = [Some(now_ms - sent_ms), round_trips_ms[0]];
+        if is_periodic {
+            measurements.push_front(now_ms - sent_ms);
+            measurements.truncate(DISTANCE_SAMPLES);
+        }
         self.seen(now_ms, node);
+    }
+
+    /// Returns the [`health::laggard`]. Pings do not queue behind writes, so a backlog of those does not count.
+    pub fn laggard(&self) -> Option<NodeId> {
+        health::laggard(self.nodes.iter().filter_map(|(node, signs)| {
+            let mut all = Vec::from(signs.measurements.clone());
+            let distance_ms = *all.iter().min()?;
+            let recent = all.get_mut(..LATENCY_SAMPLES)?;
+            recent.sort_unstable();
+            Some((*node, recent[LATENCY_SAMPLES - 1 - OUTLIERS] - distance_ms))
+        }))
     }
 
     /// Returns the shorter of the last two round trips to a node, so that a single pause has no effect.
@@ -236,8 +268,9 @@ impl FailureDetector {
     pub fn lost(&mut self, now_ms: u64, node: NodeId) {
         let signs = self.of_mut(node);
         signs.seen.get_or_insert((now_ms, true)).1 = true;
-        // Forget the probe result, because the next connection may lead to a new process.
+        // The next connection may lead to a new process.
         signs.evidence = None;
+        signs.measurements.clear();
     }
 
     /// Drops the information about unknown nodes, and the stop announcements of nodes that have restarted since.
@@ -299,20 +332,23 @@ impl FailureDetector {
         }
     }
 
+    /// Returns the report in a node's last heartbeat.
+    pub fn report_of(&self, node: NodeId, leads: bool) -> NodeReport {
+        self.of(node).said(leads).map(|beat| beat.report).unwrap_or_default()
+    }
+
     /// Returns a node's entry in the leader's latest health table.
     pub fn told_of(&self, node: NodeId) -> Option<&HealthEntry> {
         self.of(node).told.as_ref()
     }
 
-    /// Returns a node's health for the view, and its last report. Unlike [`FailureDetector::health`], this shows a node as
+    /// Returns a node's health for the view. Unlike [`FailureDetector::health`], this shows a node as
     /// suspect after only `silent_ticks`.
-    pub fn shown(&self, now_ms: u64, node: NodeId, leads: bool, options: &Options) -> (Health, NodeReport) {
+    pub fn shown(&self, now_ms: u64, node: NodeId, leads: bool, options: &Options) -> Health {
         let signs = self.of(node);
         let least = if self.is_silent(node, options) { Health::Suspect } else { Health::Up };
         let shown = self.judge(now_ms, signs, leads, options).max(least);
-        let shown =
-            if planted(Mistake::CountSuspect) && shown == Health::Suspect { Health::Up } else { shown };
-        (shown, signs.said(leads).map(|beat| beat.report).unwrap_or_default())
+        if planted(Mistake::CountSuspect) && shown == Health::Suspect { Health::Up } else { shown }
     }
 
     /// Returns a node's health. Direct observation overrides the leader's table, because it reflects this node's link.
@@ -357,6 +393,22 @@ fn by_age(age_ms: u64, options: &Options) -> Health {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn laggard_is_often_slower_than_its_distance() {
+        let laggard = |round_trips_ms: &[u64]| {
+            let mut detector = FailureDetector::default();
+            for (sent_ms, ms) in (0..).step_by(1_300).zip(round_trips_ms) {
+                (0..MEASURE_TICKS).for_each(|_| detector.tick(sent_ms));
+                detector.pinged(sent_ms + 1, NodeId(1), sent_ms);
+                detector.pinged(sent_ms + ms, NodeId(2), sent_ms);
+            }
+            detector.laggard()
+        };
+        assert_eq!(laggard(&[1, 800, 2, 500, 300, 1, 600, 400]), Some(NodeId(2)));
+        assert_eq!(laggard(&[1, 1, 1, 1, 1, 1_900, 1_500, 1]), None, "a pause");
+        assert_eq!(laggard(&[900; 8]), None, "a distant zone");
+    }
 
     #[test]
     fn who_is_heard_by_how_many_counts_those_only_that_are_heard_themselves() {

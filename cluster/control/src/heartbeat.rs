@@ -5,12 +5,13 @@ use super::event::{CopyStatus, Effect, NodeReport, Target};
 use super::health::{Copies, HealthEntry, Heartbeat, HeartbeatDetails};
 use super::message::{Answer, Call};
 use super::proposal::Purpose;
+use cluster_core::health::Problem;
 use cluster_core::jobs::{CopyProgress, Outlook};
 use cluster_core::placement::{NodeId, NodeState, Phase};
 use cluster_core::state::{Node, State};
 use cluster_core::view::Health;
 use model::Shard;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The status that this node reports in its heartbeats.
@@ -95,11 +96,17 @@ impl Controller {
         self.status.stays_under = epoch;
     }
 
-    /// Sends the heartbeat if it is due. A leader that is stopping or draining also transfers its leadership.
+    /// Returns the peer that responds far more slowly than all others, if any.
+    pub fn laggard(&self) -> Option<NodeId> {
+        self.detector.laggard()
+    }
+
+    /// Sends the heartbeat if it is due. A leader that is stopping, draining or slow also transfers its leadership.
     pub(super) fn drive_heartbeats(&mut self) {
         let own = self.state.as_ref().and_then(|state| state.nodes().get(&self.file.node));
-        if self.status.leaving || own.is_some_and(|own| own.state == NodeState::Draining) {
-            self.hand_over();
+        let leaves = self.status.leaving || own.is_some_and(|own| own.state == NodeState::Draining);
+        if leaves || self.is_slow(self.file.node) {
+            self.hand_over(leaves);
         }
         if self.now_ms >= self.status.next_beat_ms {
             self.status.next_beat_ms = self.now_ms + self.options.heartbeat_ms;
@@ -107,19 +114,24 @@ impl Controller {
         }
     }
 
-    /// Pings the voters and the peers that have been silent briefly; any response counts. An open connection proves
+    /// Pings the peers, more often while they are silent; any response counts. An open connection proves
     /// nothing, because it can outlive a frozen process by seconds.
-    pub(super) fn ping(&mut self, voters: &BTreeSet<NodeId>) {
+    pub(super) fn ping(&mut self) {
         let nodes = self.state.iter().flat_map(State::nodes);
         let others = nodes.filter(|(id, node)| **id != self.file.node && node.state != NodeState::Gone);
-        let due = others.filter(|(id, _)| self.detector.needs_ping(**id, voters.contains(id), &self.options));
+        let due = others.filter(|(id, _)| self.detector.needs_ping(**id, &self.options));
         for id in due.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.call(Target::Node(id), Call::Whose.encode(self.file.cluster), Purpose::Greeting(id));
         }
     }
 
-    /// Transfers leadership to a healthy, caught-up voter, if there is one.
-    fn hand_over(&mut self) {
+    fn is_slow(&self, node: NodeId) -> bool {
+        let has = |problem| self.view().is_some_and(|view| view.has(node, problem));
+        [Problem::Stalled, Problem::SlowDisk, Problem::Slow].into_iter().any(has)
+    }
+
+    /// Transfers leadership to a caught-up voter that is up, if there is one. A slow one gets it only if this node `leaves`.
+    fn hand_over(&mut self, leaves: bool) {
         let (Some(member), Some(state)) = (&self.member, &self.state) else { return };
         if !member.leads() {
             return;
@@ -132,7 +144,8 @@ impl Controller {
                 && member.is_caught_up(node.member)
                 && self.detector.sighting(self.now_ms, **id, &self.options).health == Health::Up
         };
-        if let Some((_, node)) = state.nodes().iter().find(fit) {
+        let best = state.nodes().iter().filter(fit).min_by_key(|(id, _)| self.is_slow(**id));
+        if let Some((_, node)) = best.filter(|(id, _)| leaves || !self.is_slow(**id)) {
             let to = node.member;
             self.with_member(|member| member.hand_over(to));
         }

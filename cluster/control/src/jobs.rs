@@ -4,10 +4,11 @@
 //! rates have to be measured again.
 
 use super::controller::Controller;
+use cluster_core::health::Problem;
 use cluster_core::jobs::{self, Filling, Job, Kind, Outlook, Pace, Progress, Stage, Step};
 use cluster_core::placement::{Move, NodeId, NodeState, Placement, Plan, ReplicaState, plan};
-use cluster_core::state::{Command, State};
-use cluster_core::view::Health;
+use cluster_core::state::{Command, Constraints, State};
+use cluster_core::view::{Health, Peer};
 use model::Shard;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,9 +18,13 @@ const COMPARED: f64 = 0.05;
 
 /// A cached plan from the current placement to the target.
 pub(super) struct CachedPlan {
-    /// Cache key: the applied index and the nodes that were down.
-    at: (u64, BTreeSet<NodeId>),
+    /// Cache key: the applied index, the condition of the nodes, and those that were sick for the grace period.
+    at: (u64, Constraints, Vec<NodeId>),
     pub plan: Plan,
+    /// The destinations that have no room.
+    pub full: BTreeSet<NodeId>,
+    /// The nodes that were sick for the grace period, and whose replicas the others can take.
+    pub can_be_emptied: Vec<NodeId>,
     /// Message for the user if there are too few nodes for the replication factor.
     shortfall: Option<String>,
 }
@@ -39,16 +44,55 @@ pub(super) struct ProgressTracker {
 }
 
 impl Controller {
-    /// Returns the plan towards the target, recomputing it if the state or the set of down nodes has changed.
+    /// Returns the condition of the nodes, as far as it matters to placement.
+    pub fn constraints(&self) -> Constraints {
+        let Some((state, view)) = self.state.as_ref().zip(self.view()) else { return Constraints::default() };
+        let sizes = jobs::sizes(state.placement(), |node| self.reported(node).data_bytes);
+        let copy_bytes = sizes.into_iter().max().unwrap_or(0);
+        let under_way = self.copies();
+        let room = |(&id, peer): (&NodeId, &Peer)| {
+            if peer.has(Problem::ReadOnly) {
+                return Some((id, 0));
+            }
+            let report = Some(self.reported(id)).filter(|report| report.disk_total > 0)?;
+            let reserve =
+                self.probed(id).and_then(|report| Some(report.measurements.as_ref()?.reserve_bytes));
+            let received: u64 =
+                under_way.values().filter(|copy| copy.node == id).map(|copy| copy.bytes_done).sum();
+            let bytes = report.disk_free.saturating_add(received).saturating_sub(reserve.unwrap_or(0));
+            // Merging needs the space of one more copy.
+            let copies = bytes.checked_div(copy_bytes)?.saturating_sub(1);
+            (copies < u64::from(view.shards())).then_some((id, copies))
+        };
+        let is_readable =
+            |peer: &Peer| peer.state == NodeState::Lost && !peer.problems().any(Problem::blocks_reads);
+        Constraints {
+            away: state.nodes().keys().copied().filter(|id| self.is_down(*id)).collect(),
+            readable: view.nodes.iter().filter(|(_, peer)| is_readable(peer)).map(|(id, _)| *id).collect(),
+            room: view.nodes.iter().filter_map(room).collect(),
+        }
+    }
+
+    /// Returns the plan towards the target, recomputing it if the state or the condition of the nodes has changed.
     pub(super) fn ahead(&mut self) -> Option<Arc<CachedPlan>> {
         let state = self.state.as_ref()?;
-        let at = (state.applied(), self.away());
+        let at = (state.applied(), self.constraints(), self.overdue(state));
         if let Some(ahead) = self.tracker.ahead.as_ref().filter(|ahead| ahead.at == at) {
             return Some(ahead.clone());
         }
-        let target = state.target_without(&at.1)?;
-        let plan = plan(state.placement(), &target, |_| 0);
-        let ahead = Arc::new(CachedPlan { at, plan, shortfall: target.shortfall() });
+        let (_, constraints, overdue) = &at;
+        let target = state.target_under(constraints)?;
+        let ahead = Arc::new(CachedPlan {
+            plan: plan(state.placement(), &target, |_| 0),
+            can_be_emptied: overdue
+                .iter()
+                .copied()
+                .filter(|node| state.can_empty(*node, constraints))
+                .collect(),
+            shortfall: target.shortfall(),
+            full: target.full,
+            at,
+        });
         self.tracker.ahead = Some(ahead.clone());
         Some(ahead)
     }
@@ -100,7 +144,7 @@ impl Controller {
         };
         let (node, _) = lost.find(|(node, _)| unhealed(**node))?;
         let kind = Kind::Heal(*node);
-        let sizes = jobs::sizes(state.placement(), |node| self.data_bytes(node));
+        let sizes = jobs::sizes(state.placement(), |node| self.reported(node).data_bytes);
         let own: Vec<&Move> = plan.moves.iter().filter(|step| step.to.is_some() && kind.owns(step)).collect();
         let size = |step: &&Move| sizes.get(usize::from(step.shard.0)).copied().unwrap_or(0);
         Some(Command::StartJob {
@@ -118,7 +162,7 @@ impl Controller {
     pub(super) fn update_outlook(&mut self) {
         let Some(ahead) = self.ahead() else { return };
         let Some(state) = &self.state else { return };
-        let sizes = jobs::sizes(state.placement(), |node| self.data_bytes(node));
+        let sizes = jobs::sizes(state.placement(), |node| self.reported(node).data_bytes);
         let size = |shard: Shard| sizes.get(usize::from(shard.0)).copied().unwrap_or(0);
         // The remaining work of a move: the whole replica, minus any bytes already received.
         let under_way = self.copies();
@@ -140,7 +184,7 @@ impl Controller {
                 .filter(|(step, _)| of(step))
                 .fold(RemainingWork::default(), |sum, (_, one)| sum.plus(*one))
         };
-        let mut waits = self.blockers(state, &ahead.plan, &|_| true);
+        let mut waits = self.blockers(state, &ahead, &|_| true);
         waits.extend(ahead.shortfall.clone());
         let all = sum(&|_| true);
         let active: Vec<(u64, Kind, u64, RemainingWork, String)> = state
@@ -149,7 +193,7 @@ impl Controller {
             .filter(|(_, job)| job.is_active())
             .map(|(id, job)| {
                 let owns = |step: &Move| job.kind.owns(step);
-                let mut waits = self.blockers(state, &ahead.plan, &owns);
+                let mut waits = self.blockers(state, &ahead, &owns);
                 waits.extend(stays(state, &ahead, &job.kind));
                 (*id, job.kind, job.copies, sum(&owns), waits.into_iter().next().unwrap_or_default())
             })
@@ -192,15 +236,9 @@ impl Controller {
         self.tracker.outlook = Arc::new(outlook);
     }
 
-    fn data_bytes(&self, node: NodeId) -> u64 {
-        match node == self.file.node {
-            true => self.status.report.data_bytes,
-            false => self.detector.last_beat(node).map_or(0, |beat| beat.report.data_bytes),
-        }
-    }
-
     /// Returns messages that explain why moves are blocked.
-    fn blockers(&self, state: &State, plan: &Plan, owns: &dyn Fn(&Move) -> bool) -> Vec<String> {
+    fn blockers(&self, state: &State, ahead: &CachedPlan, owns: &dyn Fn(&Move) -> bool) -> Vec<String> {
+        let CachedPlan { plan, full, .. } = ahead;
         let mut to: BTreeMap<NodeId, Vec<Shard>> = BTreeMap::new();
         for step in plan.moves.iter().filter(|step| owns(step)) {
             if let Some(node) = step.to {
@@ -209,19 +247,20 @@ impl Controller {
         }
         let mut waits = Vec::new();
         for (id, shards) in to {
-            let Some(node) = state.nodes().get(&id).filter(|node| !self.is_healthy(id, node)) else {
-                continue;
-            };
-            let how = match self.detector.health(self.now_ms, id, true, &self.options) {
-                Health::Down => "which is down: start it again, or replace it",
-                Health::Suspect => "which has not answered for a moment",
-                Health::Up => "which does not follow the control plane yet",
+            let Some(node) = state.nodes().get(&id) else { continue };
+            let how = match (self.detector.health(self.now_ms, id, true, &self.options), self.hindrance(id)) {
+                _ if self.is_down(id) => "is down: start it again, or replace it",
+                _ if full.contains(&id) => "has no room: free or add disk space, or add a node",
+                (_, Some(problem)) => problem.predicates().0,
+                _ if self.is_healthy(id, node) => continue,
+                (Health::Suspect, _) => "has not answered for a moment",
+                _ => "does not follow the control plane yet",
             };
             let what = match shards[..] {
                 [shard] => format!("the copy of shard {} waits", shard.0),
                 _ => format!("{} copies wait", shards.len()),
             };
-            waits.push(jobs::cut(format!("{what} for node {id} ({}), {how}", node.profile.address)));
+            waits.push(jobs::cut(format!("{what} for node {id} ({}), which {how}", node.profile.address)));
         }
         if let [shard, ..] = plan.stranded[..] {
             waits.push(format!(
@@ -287,7 +326,7 @@ fn outcome(state: &State, ahead: &CachedPlan, kind: &Kind) -> Option<Step> {
 }
 
 /// Returns whether the node is the destination of an unfinished move.
-fn arrives(placement: &Placement, node: NodeId) -> bool {
+pub(super) fn arrives(placement: &Placement, node: NodeId) -> bool {
     let under_way =
         |state: ReplicaState| matches!(state, ReplicaState::Initializing { .. } | ReplicaState::Arrived);
     placement.shards().iter().flatten().any(|replica| replica.node == node && under_way(replica.state))

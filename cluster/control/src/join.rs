@@ -138,8 +138,12 @@ impl Controller {
             return;
         }
         self.joining.found_none.insert(address, why);
-        let tried: Vec<String> =
-            self.joining.found_none.iter().map(|(address, why)| format!("{address}: {why}")).collect();
+        let tried: Vec<String> = self
+            .joining
+            .found_none
+            .iter()
+            .map(|(address, why)| format!("{address}: {}", why.trim_start_matches(&format!("{address}: "))))
+            .collect();
         self.report_progress(format!(
             "waiting for a cluster to join, or for the command to create one (`sarsen cluster create`): {}",
             tried.join("; ")

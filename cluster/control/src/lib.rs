@@ -12,7 +12,7 @@
 //! The controller uses no I/O, clock or randomness of its own. Every node runs one, even in a single-node cluster.
 //!
 //! * **The leader** accepts proposals, chooses the voters, activates joining nodes, and replaces the placement while
-//!   there is no data. It also collects heartbeats, declares silent nodes lost ([`loss`]) and drives shard moves.
+//!   there is no data. It also collects heartbeats, declares silent or sick nodes lost ([`loss`]) and drives shard moves.
 //! * **Followers** replicate the log, forward proposals to the leader, and send it a heartbeat every second.
 //!
 //! Invariants:
@@ -23,6 +23,7 @@
 //! * A proposal is retried with the same token until its outcome is known or it times out. A command that is known
 //!   to be committed is never reported as failed.
 //! * A start is not registered while the node's registered process still answers.
+//! * A member's address goes to another member only if that one answers there.
 //! * A process stops if another start of its node is registered, since its data directory is then a copy or is stale.
 
 mod autopilot;

@@ -1,25 +1,67 @@
-//! Decides when an unreachable node is declared lost, so that its replicas are rebuilt elsewhere.
+//! Decides when a dead or sick node is declared lost, so that its replicas are rebuilt elsewhere.
 //!
 //! A node is *lost* when the leader has had no heartbeat from it for the grace period, and no node in contact with the
-//! leader has heard from it recently. It is restored when it responds again. Rebuilding many nodes because a switch
-//! failed would be worse than waiting, so these safeguards ("brakes") apply:
+//! leader has heard from it recently. A [sick](cluster_core::health) node is lost after the same time, if the others
+//! can take its replicas. Either is restored when it works again. Rebuilding many nodes because a switch failed would be
+//! worse than waiting, so these safeguards ("brakes") apply:
 //!
-//! * No node is declared lost if several nodes are down and they exceed a configured share of the cluster.
+//! * No node is declared lost if several nodes are down and they exceed a configured share of the cluster. Before a
+//!   sick node is declared lost, the sick ones count too.
 //! * One failure domain is healed at a time. Nodes in other domains wait until its replicas have been rebuilt.
 //! * No node is declared lost while the autopilot is paused or an external operator holds the lease.
 //!
 //! This module does not change the replicated state. The leader turns its verdicts into proposals.
 
+use super::event::TICK_MS;
 use cluster_core::placement::{Domain, NodeId, NodeState};
 use std::fmt;
 
 /// The thresholds for declaring nodes lost.
 #[derive(Clone, Copy, Debug)]
 pub struct Policy {
-    /// Time without a heartbeat after which a node is declared lost.
+    /// Time without a heartbeat, or of sickness, after which a node is declared lost.
     pub grace_ms: u64,
     /// Maximum percentage of nodes that may be down for any to be declared lost. A single down node is always allowed.
     pub dead_percent_max: u32,
+}
+
+/// Maximum time for which a lost node must be healthy before it is restored.
+const RECOVERY_MS_MAX: u64 = 60_000;
+
+/// A node's recent sickness, in the leader's running time.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Sickness {
+    /// Time of sickness minus time of health, between zero and the grace period. A short recovery does not reset it.
+    balance_ms: u64,
+    /// Time since the node was last sick.
+    healthy_ms: u64,
+}
+
+impl Sickness {
+    pub fn tick(&mut self, is_sick: bool, policy: &Policy) {
+        *self = match is_sick {
+            true => Sickness {
+                balance_ms: policy.grace_ms.max(TICK_MS).min(self.balance_ms + TICK_MS),
+                healthy_ms: 0,
+            },
+            false => Sickness {
+                balance_ms: self.balance_ms.saturating_sub(TICK_MS),
+                healthy_ms: self.healthy_ms + TICK_MS,
+            },
+        };
+    }
+
+    fn is_acute(self) -> bool {
+        self.balance_ms > 0 && self.healthy_ms == 0
+    }
+
+    pub fn is_overdue(self, policy: &Policy) -> bool {
+        self.is_acute() && self.balance_ms >= policy.grace_ms
+    }
+
+    fn has_recovered(self) -> bool {
+        self.balance_ms == 0 || self.healthy_ms >= RECOVERY_MS_MAX
+    }
 }
 
 /// A cluster member as seen by the leader.
@@ -33,6 +75,9 @@ pub struct Member {
     pub silent_ms: Option<u64>,
     /// A node in contact with the leader that has recently heard from this node, if any.
     pub seen_by: Option<NodeId>,
+    pub sickness: Sickness,
+    /// Whether the other nodes can take the node's replicas. Known only if its sickness is overdue.
+    pub can_be_emptied: bool,
     /// Whether the node is up, is caught up with the log, and is running as its registered process.
     pub follows: bool,
     /// Whether some of the node's replicas still have to be rebuilt elsewhere.
@@ -68,6 +113,10 @@ pub enum Brake {
         /// The configured limit.
         percent_max: u32,
     },
+    /// So many nodes are sick or down that a shared cause is more likely.
+    TooManySick { sick: usize, nodes: usize },
+    /// The other nodes have no room for the replicas of this sick node.
+    NoRoom(NodeId),
     /// Another failure domain is still being healed.
     Domain(Domain),
     /// Another node still hears from the overdue node.
@@ -93,6 +142,17 @@ impl fmt::Display for Brake {
                 "{dead} of {nodes} nodes seem dead, more than {percent_max} %, so a network partition is more likely; \
                  bring them back, or remove those that are lost with `sarsen cluster remove ID --lost`"
             ),
+            Brake::TooManySick { sick, nodes } => write!(
+                f,
+                "{sick} of {nodes} nodes are sick or down, so a shared cause is more likely; fix that, or empty a node \
+                 with `sarsen cluster heal ID`"
+            ),
+            Brake::NoRoom(node) => {
+                write!(
+                    f,
+                    "the other nodes have no room for the copies of node {node}; add a node or disk space"
+                )
+            }
             Brake::Domain(domain) => write!(f, "the copies of {domain} are being rebuilt first"),
             Brake::Seen { node, by } => write!(f, "node {by} still hears node {node}"),
         }
@@ -101,12 +161,15 @@ impl fmt::Display for Brake {
 
 /// Decides whether to declare a node lost or to restore a lost node.
 pub fn judge(members: &[Member], policy: &Policy, brake: Option<Brake>) -> Verdict {
-    if let Some(back) = members.iter().find(|member| member.state == NodeState::Lost && member.follows) {
+    let is_back = |member: &&Member| {
+        member.state == NodeState::Lost && member.follows && member.sickness.has_recovered()
+    };
+    if let Some(back) = members.iter().find(is_back) {
         return Verdict::Back(back.id);
     }
-    let counts = |member: &&Member| member.state != NodeState::Joining;
+    let is_dead = |member: &Member| member.silent_ms.is_some_and(|silent| silent >= policy.grace_ms);
     let overdue = |member: &&Member| {
-        member.state == NodeState::Up && member.silent_ms.is_some_and(|silent| silent >= policy.grace_ms)
+        member.state == NodeState::Up && (is_dead(member) || member.sickness.is_overdue(policy))
     };
     // Start with the node that has been silent longest, so that its domain is healed first.
     let mut late: Vec<&Member> = members.iter().filter(overdue).collect();
@@ -117,20 +180,29 @@ pub fn judge(members: &[Member], policy: &Policy, brake: Option<Brake>) -> Verdi
     if let Some(brake) = brake {
         return Verdict::Held(brake);
     }
-    let nodes = members.iter().filter(counts).count();
-    let dead = members.iter().filter(counts).filter(|member| member.silent_ms.is_some()).count();
-    if dead > 1 && dead * 100 > nodes * policy.dead_percent_max as usize {
+    let counted = || members.iter().filter(|member| member.state != NodeState::Joining);
+    let nodes = counted().count();
+    let is_too_many = |count: usize| count > 1 && count * 100 > nodes * policy.dead_percent_max as usize;
+    let dead = counted().filter(|member| member.silent_ms.is_some()).count();
+    if is_too_many(dead) {
         return Verdict::Held(Brake::TooMany { dead, nodes, percent_max: policy.dead_percent_max });
     }
+    let sick = counted().filter(|member| member.silent_ms.is_some() || member.sickness.is_acute()).count();
     let healing = members.iter().find(|member| member.state == NodeState::Lost && member.is_healing);
     let mut held = Verdict::Wait;
     for member in late {
         let apart =
             healing.filter(|healing| !shares_fate(&healing.domain, &member.domain, healing.id == member.id));
-        match (member.seen_by, apart) {
-            (Some(by), _) => held = Verdict::Held(Brake::Seen { node: member.id, by }),
-            (None, Some(healing)) => held = Verdict::Held(Brake::Domain(healing.domain.clone())),
-            (None, None) => return Verdict::Lost(member.id),
+        // Other nodes hear a sick node, so that proves nothing.
+        let brake = match member.seen_by {
+            None if is_dead(member) => None,
+            Some(by) if !member.sickness.is_overdue(policy) => Some(Brake::Seen { node: member.id, by }),
+            _ if is_too_many(sick) => Some(Brake::TooManySick { sick, nodes }),
+            _ => (!member.can_be_emptied).then_some(Brake::NoRoom(member.id)),
+        };
+        match brake.or(apart.map(|healing| Brake::Domain(healing.domain.clone()))) {
+            Some(brake) => held = Verdict::Held(brake),
+            None => return Verdict::Lost(member.id),
         }
     }
     held
@@ -155,6 +227,8 @@ mod tests {
             state: NodeState::Up,
             silent_ms: None,
             seen_by: None,
+            sickness: Sickness::default(),
+            can_be_emptied: true,
             follows: true,
             is_healing: false,
         };
@@ -230,6 +304,43 @@ mod tests {
         assert_eq!(judge(&all, &POLICY, None), Verdict::Held(brake));
         silent(&mut all, 4, 900_000);
         assert_eq!(judge(&all, &POLICY, None), Verdict::Lost(NodeId(4)), "that one is");
+    }
+
+    fn pass(members: &mut [Member], id: usize, is_sick: bool, ms: u64) {
+        (0..ms / TICK_MS).for_each(|_| members[id - 1].sickness.tick(is_sick, &POLICY));
+    }
+
+    #[test]
+    fn sick_node_is_lost_after_the_grace_despite_a_short_recovery_and_returns_after_a_long_one() {
+        let mut all = six();
+        pass(&mut all, 3, true, 600_000);
+        pass(&mut all, 3, false, 10_000);
+        pass(&mut all, 3, true, 309_000);
+        assert_eq!(judge(&all, &POLICY, None), Verdict::Wait);
+        pass(&mut all, 3, true, 1_000);
+        assert_eq!(judge(&all, &POLICY, None), Verdict::Lost(NodeId(3)));
+        all[2].state = NodeState::Lost;
+        pass(&mut all, 3, false, 59_000);
+        assert_eq!(judge(&all, &POLICY, None), Verdict::Wait);
+        pass(&mut all, 3, false, 1_000);
+        assert_eq!(judge(&all, &POLICY, None), Verdict::Back(NodeId(3)));
+    }
+
+    #[test]
+    fn sick_node_stays_if_many_are_sick_or_the_others_have_no_room() {
+        let mut all = six();
+        pass(&mut all, 3, true, 900_000);
+        assert_eq!(judge(&all, &POLICY, Some(Brake::Paused)), Verdict::Held(Brake::Paused));
+        all[2].can_be_emptied = false;
+        assert_eq!(judge(&all, &POLICY, None), Verdict::Held(Brake::NoRoom(NodeId(3))));
+        [1, 5].into_iter().for_each(|id| pass(&mut all, id, true, 1_000));
+        assert_eq!(judge(&all, &POLICY, None), Verdict::Held(Brake::TooManySick { sick: 3, nodes: 6 }));
+        silent(&mut all, 6, 900_000);
+        assert_eq!(
+            judge(&all, &POLICY, None),
+            Verdict::Lost(NodeId(6)),
+            "a dead node does not wait for sick ones"
+        );
     }
 
     #[test]

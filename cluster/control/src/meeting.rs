@@ -1,13 +1,21 @@
-//! Lets a node learn about peers that joined while it was away. It ignores their Raft messages until it knows them.
+//! Spreads the replicated state where the Raft log does not reach.
+//!
+//! A node may be cut off from the leader, or the leader may have joined while the node was away. A node ignores Raft
+//! messages until it knows their sender.
 
 use super::controller::Controller;
 use super::event::Target;
-use super::message::Call;
+use super::message::{Answer, Call};
 use super::proposal::{Owner, Purpose};
+use cluster_core::placement::{NodeId, NodeState};
 use cluster_core::state::State;
 
 /// Interval between attempts.
 const MEET_MS: u64 = 5_000;
+/// Time without a Raft message after which a node polls its peers for the state.
+const UNLED_MS: u64 = 1_000;
+/// Interval between polls. Requests that meet a newer placement wait for the next one.
+const POLL_MS: u64 = 200;
 
 /// Earliest times of the next attempts to request and to send the state.
 #[derive(Default)]
@@ -15,6 +23,15 @@ pub(super) struct Meeting {
     ask_ms: u64,
     /// Time at which the state is next sent to the voters. `None` while a leader is known.
     introduce_ms: Option<u64>,
+    poll_ms: u64,
+    polls: usize,
+}
+
+impl Meeting {
+    /// Records that the leader has sent a Raft message.
+    pub fn led(&mut self, now_ms: u64) {
+        self.poll_ms = now_ms + UNLED_MS;
+    }
 }
 
 impl Controller {
@@ -35,6 +52,31 @@ impl Controller {
         if self.state.as_ref().is_some_and(is_news) {
             self.set_state(told);
         }
+    }
+
+    /// Asks the peers in turn for a newer state, while no leader reaches this node.
+    pub(super) fn poll(&mut self) {
+        let Some(state) = self.state.as_ref().filter(|_| self.has_joined() && !self.leads()) else { return };
+        if self.now_ms < self.meeting.poll_ms || self.pending.has_call(|purpose| *purpose == Purpose::Poll) {
+            return;
+        }
+        // Older releases do not know the call. A node without a view sends no probes, and must try anyway.
+        let can_answer = |id: &NodeId| {
+            self.view().is_none() || self.probed(*id).is_some_and(|report| report.measurements.is_some())
+        };
+        let others =
+            state.nodes().iter().filter(|(id, node)| **id != self.me() && node.state != NodeState::Gone);
+        let peers: Vec<NodeId> = others.map(|(id, _)| *id).filter(can_answer).collect();
+        let Some(turn) = self.meeting.polls.checked_rem(peers.len()) else { return };
+        let body = Call::StateAfter(state.applied()).encode(self.file.cluster);
+        self.meeting.polls += 1;
+        self.meeting.poll_ms = self.now_ms + POLL_MS;
+        self.call(Target::Node(peers[turn]), body, Purpose::Poll);
+    }
+
+    pub(super) fn answer_poll(&mut self, id: u64, applied: u64) {
+        let state = self.state.as_ref().filter(|state| state.applied() > applied);
+        self.respond(id, Answer::State(state.map(State::encode)));
     }
 
     /// Sends the state to the voters while there is no leader. A voter that was away has no leader to ask, and the

@@ -31,6 +31,8 @@ pub enum Call {
     Identify,
     /// Reports to the leader how far the elected senders have come.
     Progress(Progress),
+    /// Asks for the receiver's state, if it has applied more than this log index.
+    StateAfter(u64),
     /// Asks for the receiver's knowledge of the cluster, before a loss is accepted.
     Survey,
     /// Restarts the control plane at the receiver, after most voters were lost.
@@ -66,6 +68,8 @@ pub enum Answer {
     Node(NodeId),
     /// The merged progress that all nodes have reported.
     Progress(Progress),
+    /// The encoded [`cluster_core::state::State`], if it is newer than the caller's.
+    State(Option<Vec<u8>>),
     Survey(Survey),
 }
 
@@ -118,6 +122,7 @@ layout! {
         5 => Introduce(state: Rest),
         6 => Identify,
         7 => Progress(progress),
+        8 => StateAfter(applied),
         40 => Survey,
         41 => Recover(recovery),
     }
@@ -135,6 +140,7 @@ layout! {
         8 => Features(version),
         9 => Node(node),
         10 => Progress(progress),
+        11 => State(state: Rest),
         40 => Survey(survey),
     }
 }

@@ -77,15 +77,26 @@ pub(super) enum Purpose {
     Probe(String),
     /// Looks for a cluster at a `--join` address.
     Search(String),
+    /// Asks a peer for a newer state.
+    Poll,
+    /// Asks which node is at an address that two members claim.
+    Identify(String),
 }
 
 /// An operation that is pending in the Raft member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Waiting {
     Proposal(u64),
-    Request { id: u64, joins: bool },
-    Read { token: u64 },
+    Request {
+        id: u64,
+        joins: bool,
+    },
+    Read {
+        token: u64,
+    },
     Change,
+    /// A command whose result is not needed.
+    Unheeded,
 }
 
 /// The controller's unfinished operations. Their keys come from one counter.
@@ -241,7 +252,7 @@ impl Controller {
         let voters = &self.membership().voters;
         let state = self.state.as_ref();
         let is_away = |id: &NodeId| {
-            let (shown, _) = self.detector.shown(self.now_ms, *id, self.leads(), &self.options);
+            let shown = self.detector.shown(self.now_ms, *id, self.leads(), &self.options);
             *id != self.file.node && shown != Health::Up
         };
         let nodes = voters.iter().filter_map(|voter| state?.node_of_member(*voter)).filter(is_away);
@@ -337,7 +348,9 @@ impl Controller {
         match self.pending.calls.remove(&id) {
             Some((Purpose::Proposal(key), _)) => self.again(key, self.options.retry_ms, why),
             Some((Purpose::Search(address), _)) => self.found_none(address, why),
-            Some((Purpose::Heartbeat | Purpose::Greeting(_) | Purpose::Probe(_), _)) | None => {}
+            Some((Purpose::Identify(address), _)) => self.occupants.note(self.now_ms, address, None),
+            Some((Purpose::Heartbeat | Purpose::Greeting(_) | Purpose::Probe(_) | Purpose::Poll, _))
+            | None => {}
         }
     }
 
@@ -366,7 +379,8 @@ impl Controller {
                 match purpose {
                     Purpose::Proposal(key) => self.again(key, self.options.retry_ms, why.to_string()),
                     Purpose::Search(address) => self.found_none(address, why.to_string()),
-                    Purpose::Heartbeat | Purpose::Greeting(_) | Purpose::Probe(_) => {}
+                    Purpose::Identify(address) => self.occupants.note(self.now_ms, address, None),
+                    Purpose::Heartbeat | Purpose::Greeting(_) | Purpose::Probe(_) | Purpose::Poll => {}
                 }
                 return;
             }
@@ -375,6 +389,11 @@ impl Controller {
             (Purpose::Search(address), Answer::Cluster(cluster)) => self.found(address, cluster),
             (Purpose::Search(address), _) => self.found_none(address, "it has no cluster yet".into()),
             (Purpose::Heartbeat, Answer::Health(table, outlook)) => self.tell(table, outlook),
+            (Purpose::Poll, Answer::State(Some(state))) if !self.leads() => self.learn(&state),
+            (Purpose::Identify(address), Answer::Node(node)) => {
+                self.occupants.note(self.now_ms, address, Some(node))
+            }
+            (Purpose::Identify(address), _) => self.occupants.note(self.now_ms, address, None),
             (Purpose::Probe(address), Answer::Foreign(cluster)) => self.foreign(&address, cluster),
             (Purpose::Proposal(key), Answer::Foreign(cluster)) => self.refused_as_foreign(key, cluster),
             (Purpose::Heartbeat | Purpose::Probe(_), Answer::Stop(refusal)) => self.stop(refusal),
@@ -484,7 +503,7 @@ impl Controller {
                 };
                 self.out.push(Effect::Done { token, result });
             }
-            Some(Waiting::Change) | None => {}
+            Some(Waiting::Change | Waiting::Unheeded) | None => {}
         }
     }
 }

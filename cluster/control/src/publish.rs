@@ -1,13 +1,14 @@
 //! Builds the [`View`] from the replicated state and this node's observations.
 
 use super::controller::Controller;
-use super::event::Effect;
+use super::event::{Effect, NodeReport};
 use cluster_core::faults::{Mistake, planted};
+use cluster_core::health::{self, Observation, Problem};
 use cluster_core::placement::{NodeId, NodeState};
-use cluster_core::probe::{Evidence, Report};
+use cluster_core::probe::Report;
 use cluster_core::state::tombstones::{WIPE, is_wipe};
 use cluster_core::state::{Gone, Node, Profile, State, Table};
-use cluster_core::view::{Departed, Health, Obstacle, Peer, View};
+use cluster_core::view::{Departed, Health, Peer, View};
 use model::Deletion;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -63,8 +64,9 @@ impl Controller {
             self.detector.drop_outdated(|node| Some(state.nodes().get(&node)?.profile.starts));
         }
         let is_same = |(id, peer): (&NodeId, &Peer)| {
-            (peer.health, peer.is_read_only, peer.is_damaged) == self.observed(*id)
-                && (peer.obstacle != Some(Obstacle::Stopping) || self.is_heard(*id))
+            peer.health == self.shown(*id)
+                && self.told_problems(*id).all(|(problem, applies)| peer.has(problem) == applies)
+                && (!peer.has(Problem::Stopping) || self.is_heard(*id))
         };
         if self.publisher.is_current
             && self.publisher.view.as_ref().is_some_and(|view| view.nodes.iter().all(is_same))
@@ -110,84 +112,56 @@ impl Controller {
         node == self.file.node || !self.detector.is_silent(node, &self.options)
     }
 
-    fn report_of(&self, node: NodeId) -> Option<&Report> {
-        match self.detector.evidence(node)? {
-            Evidence::Reported(report) => Some(report),
-            _ => None,
+    /// Returns the report in the reply to the last probe of a node.
+    pub(super) fn probed(&self, node: NodeId) -> Option<&Report> {
+        self.detector.evidence(node)?.report()
+    }
+
+    /// Returns the report in the last heartbeat of a node.
+    pub(super) fn reported(&self, node: NodeId) -> NodeReport {
+        if node == self.file.node { self.status.report } else { self.detector.report_of(node, self.leads()) }
+    }
+
+    fn shown(&self, node: NodeId) -> Health {
+        match node == self.file.node {
+            true => Health::Up,
+            false => self.detector.shown(self.now_ms, node, self.leads(), &self.options),
         }
     }
 
-    /// Returns a node's health, and whether it is read-only and damaged. A probe is more recent than a heartbeat.
-    fn observed(&self, node: NodeId) -> (Health, bool, bool) {
-        let (health, beat) = match node == self.file.node {
-            true => (Health::Up, self.status.report),
-            false => self.detector.shown(self.now_ms, node, self.leads(), &self.options),
-        };
-        match self.report_of(node) {
-            Some(report) => (health, report.is_read_only, report.is_damaged),
-            None => (health, beat.is_read_only(), beat.damage > 0),
-        }
+    /// Returns the problems that a heartbeat can report, each with whether it does. Empty if a probe has a report.
+    fn told_problems(&self, node: NodeId) -> impl Iterator<Item = (Problem, bool)> {
+        let beat = self.probed(node).is_none().then(|| self.reported(node));
+        beat.into_iter()
+            .flat_map(|beat| [(Problem::ReadOnly, beat.is_read_only()), (Problem::Damaged, beat.damage > 0)])
     }
 
     fn peers(&self, state: &State) -> BTreeMap<NodeId, Peer> {
         let members = || state.nodes().iter().filter(|(_, node)| node.state != NodeState::Gone);
-        let up: Vec<NodeId> =
-            members().map(|(id, _)| *id).filter(|id| self.observed(*id).0 == Health::Up).collect();
-        let mut blocked: BTreeMap<NodeId, Vec<NodeId>> = BTreeMap::new();
-        for sender in &up {
-            for node in self.report_of(*sender).into_iter().flat_map(|report| &report.unreachable) {
-                blocked.entry(*node).or_default().push(*sender);
-            }
-        }
-        let peer = |(id, node): (&NodeId, &Node)| {
+        let observe =
+            |id: NodeId| (id, Observation { health: self.shown(id), evidence: self.detector.evidence(id) });
+        let verdicts = health::verdicts(self.file.node, &members().map(|(id, _)| observe(*id)).collect());
+        let peer = |((&id, node), mut verdict): ((&NodeId, &Node), health::Verdict)| {
             let Profile { address, http_address, zone, capacity, starts, .. } = node.profile.clone();
-            let (health, is_read_only, is_damaged) = self.observed(*id);
-            // Leave this node out of the list: its report lags behind its probe results, which `obstacle` uses.
-            let mut unreachable_from = blocked.remove(id).unwrap_or_default();
-            unreachable_from.retain(|sender| *sender != self.file.node);
-            let senders = up.len() - usize::from(up.contains(id));
-            let obstacle = self.obstacle(*id, unreachable_from.len(), senders);
+            verdict
+                .problems
+                .extend(self.told_problems(id).filter_map(|(problem, applies)| applies.then_some(problem)));
+            // A node that announced its stop keeps serving, but only until it falls silent.
+            verdict.problems.retain(|problem| *problem != Problem::Stopping || self.is_heard(id));
             let peer = Peer {
                 address,
                 http_address,
                 zone,
                 capacity,
                 state: node.state,
-                health,
-                obstacle,
-                unreachable_from,
-                is_read_only,
-                is_damaged,
-                is_open: self.report_of(*id).map(|report| report.is_open),
+                health: self.shown(id),
+                verdict,
+                is_open: self.probed(id).map(|report| report.is_open),
                 starts,
             };
-            (*id, peer)
+            (id, peer)
         };
-        members().map(peer).collect()
-    }
-
-    /// Returns the most severe reason why `node` does not take every write. Of the `senders` other nodes that are up,
-    /// `blocked` report that they cannot reach it.
-    fn obstacle(&self, node: NodeId, blocked: usize, senders: usize) -> Option<Obstacle> {
-        if planted(Mistake::CountUnreachable) || planted(Mistake::CountSuspect) {
-            return None;
-        }
-        let is_me = node == self.file.node;
-        let own = match self.detector.evidence(node) {
-            None if is_me => None,
-            None | Some(Evidence::Unreachable) => Some(Obstacle::Unreachable),
-            Some(Evidence::Behind) => Some(Obstacle::Behind),
-            Some(Evidence::Reached) => None,
-            Some(Evidence::Reported(report)) => report.obstacle,
-        };
-        // A node that announced its stop keeps serving, but only until it falls silent.
-        let own = own.filter(|own| *own != Obstacle::Stopping || self.is_heard(node));
-        let others = match blocked {
-            0 => None,
-            _ if 2 * blocked > senders => Some(Obstacle::Unreachable),
-            _ => Some(Obstacle::PartlyUnreachable),
-        };
-        [own, others].into_iter().flatten().min()
+        members().zip(verdicts.into_values()).map(peer).collect()
     }
 }
 

@@ -3,12 +3,33 @@
 //! These checks run before a command is logged, because all releases in a cluster must apply the log identically.
 
 use super::controller::Controller;
-use super::message::Answer;
-use super::proposal::Waiting;
+use super::event::Target;
+use super::message::{Answer, Call};
+use super::proposal::{Purpose, Waiting};
+use crate::raft::Dropped;
 use cluster_core::faults::{Mistake, planted};
 use cluster_core::placement::NodeId;
 use cluster_core::state::{Command, CommandRequest, Fault, Outcome, Refusal, State};
 use cluster_core::stop::{Reason, copied};
+use std::collections::BTreeMap;
+
+/// Time for which the answer of an address counts as proof.
+const PROOF_MS: u64 = 3_000;
+
+/// The node, if any, that recently answered at each address which two members claim.
+#[derive(Default)]
+pub(super) struct Occupants(BTreeMap<String, (u64, Option<NodeId>)>);
+
+impl Occupants {
+    pub fn note(&mut self, now_ms: u64, address: String, node: Option<NodeId>) {
+        self.0.retain(|_, (at_ms, _)| now_ms < *at_ms + PROOF_MS);
+        self.0.insert(address, (now_ms, node));
+    }
+
+    fn get(&self, now_ms: u64, address: &str) -> Option<Option<NodeId>> {
+        self.0.get(address).filter(|(at_ms, _)| now_ms < at_ms + PROOF_MS).map(|(_, node)| *node)
+    }
+}
 
 impl Controller {
     /// Appends a request to the log, unless its result is already known.
@@ -21,7 +42,40 @@ impl Controller {
             request.command = self.state_after_log(state).resolve(request.command);
         }
         let token = self.pending.begin(waiting);
-        self.with_member(|member| member.propose(request.encode(), token));
+        match self.free_address(&request) {
+            Ok(()) => self.with_member(|member| member.propose(request.encode(), token)),
+            Err(why) => self.dropped(token, why),
+        }
+    }
+
+    /// Takes an address from another member's record if the starting node answers there. If it does not, the state
+    /// machine refuses the start.
+    ///
+    /// # Errors
+    /// Fails while the address is being asked. The start is then retried.
+    fn free_address(&mut self, start: &CommandRequest) -> Result<(), Dropped> {
+        let (Command::RegisterStart { node, profile, .. }, Some(state)) = (&start.command, &self.state)
+        else {
+            return Ok(());
+        };
+        let Some(command) = self.state_after_log(state).displacement(&start.command) else { return Ok(()) };
+        let Some(occupant) = self.occupants.get(self.now_ms, &profile.address) else {
+            let purpose = Purpose::Identify(profile.address.clone());
+            if !self.pending.has_call(|pending| *pending == purpose) {
+                self.call(
+                    Target::Address(profile.address.clone()),
+                    Call::Identify.encode(self.file.cluster),
+                    purpose,
+                );
+            }
+            return Err(Dropped::Busy);
+        };
+        if occupant == Some(*node) {
+            let token = self.pending.begin(Waiting::Unheeded);
+            let request = CommandRequest { token: self.profile.boot.wrapping_add(token.into()), command };
+            self.with_member(|member| member.propose(request.encode(), token));
+        }
+        Ok(())
     }
 
     /// Returns the state to which the next log entry will be applied, if that entry commits.
@@ -41,7 +95,7 @@ impl Controller {
                 let state = self.state.as_ref().filter(|_| joins && result.is_ok()).map(State::encode);
                 self.respond(id, Answer::Taken { index, result, state });
             }
-            Waiting::Read { .. } | Waiting::Change => {}
+            Waiting::Read { .. } | Waiting::Change | Waiting::Unheeded => {}
         }
     }
 

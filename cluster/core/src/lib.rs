@@ -1,11 +1,13 @@
 //! The types and rules that all parts of the cluster share: placement, quorums, the replicated state and a node's view
 //! of it. This crate does no I/O.
 
+pub mod advice;
 pub mod backups;
 pub mod details;
 pub mod expiry;
 pub mod faults;
 pub mod gaps;
+pub mod health;
 pub mod jobs;
 pub mod loss;
 pub mod machine;

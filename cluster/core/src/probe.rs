@@ -1,45 +1,84 @@
-//! Probes: the evidence on whether writes reach a node and whether it accepts them.
+//! Probes: the evidence for the [verdict](crate::health) on each node.
 //!
 //! Every node probes each peer over the connection that carries its writes. A probe is a `Describe` frame without
 //! metadata. The layout of the reply is in `docs/format/transport.md`.
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
+use crate::health::Problem;
+use crate::layout;
 use crate::placement::NodeId;
-use crate::view::Obstacle;
 use crate::wire::{Reader, Writer};
 use model::Timestamp;
 use std::collections::BTreeSet;
 
-/// The reasons that a node can report for not taking writes, most severe first. Entry `i` is sent as flag bit `i`.
-const OBSTACLES: [Obstacle; 4] =
-    [Obstacle::Starting, Obstacle::Stalled, Obstacle::Stopping, Obstacle::SeriesLimit];
-const READ_ONLY: u64 = 1 << 4;
-const DAMAGED: u64 = 1 << 5;
+/// The problems that a node finds by itself, each with its flag bit.
+pub const REPORTED: [(Problem, u8); 8] = [
+    (Problem::Starting, 0),
+    (Problem::Stalled, 1),
+    (Problem::Stopping, 2),
+    (Problem::SeriesLimit, 3),
+    (Problem::ReadOnly, 4),
+    (Problem::Damaged, 5),
+    (Problem::Behind, 7),
+    (Problem::Isolated, 8),
+];
 const OPEN: u64 = 1 << 6;
+const REPAIRING: u64 = 1 << 9;
 
-/// A node's report on its own ability to take writes.
+/// A node's report on itself and its peers. It is constant while all is well, because a change rebuilds the view.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
-    pub obstacle: Option<Obstacle>,
-    pub is_read_only: bool,
-    pub is_damaged: bool,
+    pub problems: BTreeSet<Problem>,
     /// Whether the node's HTTP API serves clients without credentials.
     pub is_open: bool,
+    /// Whether repair is fetching samples that the node lacks.
+    pub is_repairing: bool,
     /// The peers that the node's own writes do not reach.
     pub unreachable: BTreeSet<NodeId>,
+    /// `None` for a node of an older release.
+    pub measurements: Option<Measurements>,
 }
+
+impl Report {
+    pub fn has(&self, problem: Problem) -> bool {
+        self.problems.contains(&problem)
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Measurements {
+    /// Recent latency of the disk's syncs, or 0 if it is low.
+    pub sync_ms: u64,
+    /// Recent latency of the disk's reads, or 0 if it is low.
+    pub read_ms: u64,
+    /// Free space below which the node rejects writes.
+    pub reserve_bytes: u64,
+    /// See [`crate::health::laggard`].
+    pub laggard: Option<NodeId>,
+    /// The peers for which the node has undelivered hints.
+    pub hinted: Vec<NodeId>,
+}
+
+layout! { struct Measurements { sync_ms, read_ms, reserve_bytes, laggard, hinted } }
 
 /// The result of the latest probe of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Evidence {
     /// The probe failed or timed out.
     Unreachable,
-    /// The node stays at an older placement, so it rejects this node's writes.
-    Behind,
     /// The node replied without a report, as older releases do.
     Reached,
     Reported(Report),
+}
+
+impl Evidence {
+    pub fn report(&self) -> Option<&Report> {
+        match self {
+            Evidence::Reported(report) => Some(report),
+            Evidence::Unreachable | Evidence::Reached => None,
+        }
+    }
 }
 
 /// The reply to a probe. Older releases omit the later parts.
@@ -49,6 +88,8 @@ pub struct Reply {
     pub clock: Option<(Timestamp, bool)>,
     /// The node's placement epoch and its report.
     pub report: Option<(u64, Report)>,
+    /// Rate at which clients have sent samples to the node in the last minute.
+    pub samples_per_s: Option<u64>,
 }
 
 impl Reply {
@@ -58,13 +99,15 @@ impl Reply {
         out.u64(time.0.cast_unsigned());
         out.u8(u8::from(is_confirmed));
         let Some((epoch, report)) = &self.report else { return out.0 };
-        let obstacle = OBSTACLES.iter().position(|obstacle| Some(*obstacle) == report.obstacle);
-        let flags = [(report.is_read_only, READ_ONLY), (report.is_damaged, DAMAGED), (report.is_open, OPEN)];
-        let flags: u64 = flags.iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| flag).sum();
+        let problems = REPORTED.map(|(problem, bit)| (report.has(problem), 1 << bit));
+        let flags = problems.into_iter().chain([(report.is_open, OPEN), (report.is_repairing, REPAIRING)]);
         out.varint(*epoch);
-        out.varint(flags | obstacle.map_or(0, |bit| 1 << bit));
+        out.varint(flags.filter_map(|(is_set, flag)| is_set.then_some(flag)).sum());
         out.count(report.unreachable.len());
         report.unreachable.iter().for_each(|node| out.u128(node.0));
+        let Some(measurements) = &report.measurements else { return out.0 };
+        out.put(measurements);
+        self.samples_per_s.into_iter().for_each(|rate| out.varint(rate));
         out.0
     }
 
@@ -72,22 +115,27 @@ impl Reply {
     pub fn decode(bytes: &[u8]) -> Reply {
         let mut reader = Reader::new(bytes, "reply to a probe");
         let (Ok(time), Ok(confirmed)) = (reader.u64(), reader.u8()) else { return Reply::default() };
+        let report = take_report(&mut reader);
+        let has_measurements = report.as_ref().is_some_and(|(_, report)| report.measurements.is_some());
         Reply {
             clock: Some((Timestamp(time.cast_signed()), confirmed == 1)),
-            report: take_report(&mut reader),
+            report,
+            samples_per_s: reader.varint().ok().filter(|_| has_measurements),
         }
     }
 }
 
 fn take_report(reader: &mut Reader<'_>) -> Option<(u64, Report)> {
-    let (epoch, flags) = (reader.varint().ok()?, reader.varint().ok()?);
+    let epoch = reader.varint().ok()?;
+    let flags = reader.varint().ok()?;
     let unreachable = reader.list(|reader| reader.u128().map(NodeId)).ok()?;
+    let problems = REPORTED.into_iter().filter(|(_, bit)| flags >> bit & 1 == 1);
     let report = Report {
-        obstacle: OBSTACLES.into_iter().zip(0..).find(|(_, bit)| flags >> bit & 1 == 1).map(|(one, _)| one),
-        is_read_only: flags & READ_ONLY != 0,
-        is_damaged: flags & DAMAGED != 0,
+        problems: problems.map(|(problem, _)| problem).collect(),
         is_open: flags & OPEN != 0,
+        is_repairing: flags & REPAIRING != 0,
         unreachable: unreachable.into_iter().collect(),
+        measurements: reader.get().ok(),
     };
     Some((epoch, report))
 }
@@ -99,19 +147,31 @@ mod tests {
     #[test]
     fn a_reply_round_trips_and_those_of_other_releases_are_read() {
         let clock = Some((Timestamp(-5), true));
-        for obstacle in OBSTACLES.map(Some).into_iter().chain([None]) {
-            let unreachable = [NodeId(7), NodeId(u128::MAX)].into();
-            let report =
-                Report { obstacle, is_damaged: true, is_open: true, unreachable, ..Report::default() };
-            let reply = Reply { clock, report: Some((300, report)) };
+        let measurements = Some(Measurements {
+            sync_ms: 300,
+            read_ms: 0,
+            reserve_bytes: 1 << 30,
+            laggard: Some(NodeId(7)),
+            hinted: vec![NodeId(8)],
+        });
+        for (problem, _) in REPORTED {
+            let report = Report {
+                problems: [problem, Problem::Damaged].into(),
+                is_open: true,
+                is_repairing: true,
+                unreachable: [NodeId(7), NodeId(u128::MAX)].into(),
+                measurements: measurements.clone(),
+            };
+            let reply = Reply { clock, report: Some((300, report)), samples_per_s: Some(9) };
             let bytes = reply.encode();
             assert_eq!(Reply::decode(&bytes), reply);
             assert_eq!(Reply::decode(&[&bytes[..], b"later"].concat()), reply);
         }
         assert_eq!(Reply::decode(&[]), Reply::default());
-        assert_eq!(
-            Reply::decode(&[251, 255, 255, 255, 255, 255, 255, 255, 1]),
-            Reply { clock, report: None }
-        );
+        let mut older = vec![251, 255, 255, 255, 255, 255, 255, 255, 1];
+        assert_eq!(Reply::decode(&older), Reply { clock, ..Reply::default() });
+        older.extend([7, 16, 0]);
+        let report = Report { problems: [Problem::ReadOnly].into(), ..Report::default() };
+        assert_eq!(Reply::decode(&older), Reply { clock, report: Some((7, report)), samples_per_s: None });
     }
 }

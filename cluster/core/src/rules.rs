@@ -1,7 +1,8 @@
 //! The rule files as the control plane stores them, and the nodes that can evaluate them. Groups are opaque here.
 
+use crate::health::Problem;
 use crate::layout;
-use crate::view::{Obstacle, View};
+use crate::view::{Peer, View};
 use crate::wire::Plain;
 use prost::Message;
 use prost::bytes::Bytes;
@@ -39,12 +40,12 @@ pub struct RulesPatch {
 
 /// Returns the other nodes that seem able to evaluate rules.
 pub fn peers(view: &View) -> Vec<u128> {
-    let is_able =
-        |obstacle| !matches!(obstacle, Some(Obstacle::Starting | Obstacle::Unreachable | Obstacle::Stopping));
-    let able = view
-        .nodes
-        .iter()
-        .filter(|(id, peer)| **id != view.me && view.answers(**id) && is_able(peer.obstacle));
+    let is_able = |peer: &Peer| {
+        !peer
+            .problems()
+            .any(|problem| problem.blocks_reads() || matches!(problem, Problem::Isolated | Problem::Stopping))
+    };
+    let able = view.nodes.iter().filter(|(id, peer)| **id != view.me && view.answers(**id) && is_able(peer));
     able.map(|(id, _)| id.0).collect()
 }
 

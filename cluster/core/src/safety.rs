@@ -1,11 +1,12 @@
 //! Assesses whether the cluster's data is safe, and explains which failures could lose it.
 //!
-//! A replica counts while its peers' writes reach it and it accepts them ([`crate::probe`]). Every verdict and count
+//! A replica counts while its peers' writes reach it and it accepts them ([`crate::health`]). Every verdict and count
 //! in the status and the metrics comes from [`copies`].
 
+use crate::health::Problem;
 use crate::placement::{NodeId, NodeState, Replica, ReplicaState};
 use crate::quorum::{Consistency, readers};
-use crate::view::{Health, Namespace, Obstacle, Peer, View};
+use crate::view::{Health, Namespace, Peer, View};
 use model::Shard;
 use std::collections::BTreeMap;
 
@@ -68,113 +69,57 @@ pub fn is_empty(view: &View, id: NodeId) -> bool {
         && !view.placement.is_held_by(id)
 }
 
-/// The most severe problem of a node. The variants are ordered from most to least severe.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Problem {
-    Down,
-    Silent,
-    Unreachable,
-    Starting,
-    Behind,
-    Stalled,
-    ReadOnly,
-    Stopping,
-    SeriesLimit,
-    PartlyUnreachable,
-    Damaged,
-}
-
-impl Problem {
-    fn of(peer: &Peer) -> Option<Problem> {
-        let obstacle = peer.obstacle.map(|obstacle| match obstacle {
-            Obstacle::Starting => Problem::Starting,
-            Obstacle::Behind => Problem::Behind,
-            Obstacle::Unreachable => Problem::Unreachable,
-            Obstacle::Stalled => Problem::Stalled,
-            Obstacle::Stopping => Problem::Stopping,
-            Obstacle::SeriesLimit => Problem::SeriesLimit,
-            Obstacle::PartlyUnreachable => Problem::PartlyUnreachable,
-        });
-        let health = match peer.health {
-            Health::Down => Some(Problem::Down),
-            // A node that is about to stop is marked suspect only to steer reads away. It still answers.
-            Health::Suspect if obstacle != Some(Problem::Stopping) => Some(Problem::Silent),
-            Health::Suspect | Health::Up => None,
-        };
-        let disk =
-            [peer.is_read_only.then_some(Problem::ReadOnly), peer.is_damaged.then_some(Problem::Damaged)];
-        [health, obstacle].into_iter().chain(disk).flatten().min()
-    }
-
-    fn blocks_reads(self) -> bool {
-        self <= Problem::Behind
-    }
-
-    fn blocks_writes(self) -> bool {
-        self <= Problem::ReadOnly
-    }
-
-    /// Returns the problem as a verb phrase in singular and plural, such as "is down" and "are down".
-    fn predicates(self) -> (&'static str, &'static str) {
-        match self {
-            Problem::Down => ("is down", "are down"),
-            Problem::Silent => ("does not answer", "do not answer"),
-            Problem::Unreachable => (
-                "cannot be reached at its address (check `--cluster-advertise` and firewalls)",
-                "cannot be reached at their addresses (check `--cluster-advertise` and firewalls)",
-            ),
-            Problem::Starting => ("is starting", "are starting"),
-            Problem::Behind => {
-                ("has not accepted the current placement", "have not accepted the current placement")
-            }
-            Problem::Stalled => ("has a disk that completes no writes", "have disks that complete no writes"),
-            Problem::ReadOnly => ("takes no writes", "take no writes"),
-            Problem::Stopping => ("is about to stop", "are about to stop"),
-            Problem::SeriesLimit => (
-                "is at its series limit (`limits.series_max`) and stores no new series",
-                "are at their series limit (`limits.series_max`) and store no new series",
-            ),
-            Problem::PartlyUnreachable => {
-                ("cannot be reached by all nodes", "cannot be reached by all nodes")
-            }
-            Problem::Damaged => ("has damaged samples", "have damaged samples"),
-        }
-    }
-}
-
-/// Returns whether a node has any problem, so that its replicas do not count as spare ones.
-pub fn is_impaired(peer: &Peer) -> bool {
-    Problem::of(peer).is_some()
+/// Returns the way out if there are too few nodes to rebuild the replicas of a lost one.
+fn lack_of_nodes(view: &View) -> Option<String> {
+    let holders = view.nodes.values().filter(|peer| peer.state.has_share()).count();
+    (holders < usize::from(view.replication_factor)).then(|| {
+        let address = view.address_of(view.me);
+        format!("no other node can take its copies: add one with `sarsen server --join {address}`")
+    })
 }
 
 /// Returns an explanation for the user if a node needs attention.
 pub fn explain(view: &View, id: NodeId) -> Option<String> {
     let peer = view.nodes.get(&id)?;
-    Some(match (peer.state, Problem::of(peer)) {
-        (NodeState::Lost, _) => {
-            "was away for too long: its copies are rebuilt on other nodes, and it gets a share again when it returns"
-                .to_owned()
+    let predicate = |problem: Problem| problem.predicates().0;
+    Some(match (peer.state, peer.problem()) {
+        (NodeState::Lost, problem) => {
+            let (cause, until) = match (peer.sickness(), problem) {
+                (Some(sickness), _) => (predicate(sickness), "once it has recovered"),
+                (None, None) => return Some("has recovered, and gets a share of the copies again shortly".to_owned()),
+                (None, Some(_)) => ("was away for too long", "when it returns"),
+            };
+            match lack_of_nodes(view).filter(|_| view.placement.is_held_by(id)) {
+                Some(lack) => format!("{cause}, and {lack}"),
+                None => format!("{cause}: its copies are rebuilt on other nodes, and it gets a share again {until}"),
+            }
         }
-        (_, Some(Problem::Down)) => "is down; when it is back, it gets what it missed".to_owned(),
+        // A stalled disk also keeps a node from storing the placement, and from answering while it tries.
+        (_, Some(problem)) if problem < Problem::Stalled && peer.has(Problem::Stalled) => {
+            format!("{}, and {}", predicate(problem), predicate(Problem::Stalled))
+        }
+        (_, Some(Problem::Down)) => format!(
+            "is down; when it is back, it gets what it missed. If its disk is lost, run `sarsen cluster remove {id} --lost`"
+        ),
         (_, Some(Problem::Silent)) => {
             "does not answer, or is about to stop: it counts as away until it answers again".to_owned()
         }
         (_, Some(Problem::PartlyUnreachable)) => {
             let senders: Vec<String> =
-                peer.unreachable_from.iter().map(|node| view.address_of(*node)).collect();
+                peer.verdict.unreachable_from.iter().map(|node| view.address_of(*node)).collect();
             format!("cannot be reached from {}; check the network between them", senders.join(", "))
         }
         (NodeState::Joining, None) => {
             format!("has joined and stands by without copies; `sarsen cluster add {id}` gives it its share")
         }
-        (_, Some(Problem::ReadOnly)) => {
-            format!("takes no writes; `sarsen status --url http://{}` says why", peer.http_address)
+        (_, Some(problem @ (Problem::ReadOnly | Problem::SlowDisk))) => {
+            format!("{}; `sarsen status --url http://{}` says why", predicate(problem), peer.http_address)
         }
         (_, Some(Problem::Damaged)) => {
             "has damaged or unreadable samples, which are read again, and repaired from other copies if there are any"
                 .to_owned()
         }
-        (_, Some(problem)) => problem.predicates().0.to_owned(),
+        (_, Some(problem)) => predicate(problem).to_owned(),
         (_, None) if open_nodes(view).contains(&id) => {
             "serves all data without credentials, unlike other nodes; restart it with `--web-config-file`"
                 .to_owned()
@@ -182,6 +127,7 @@ pub fn explain(view: &View, id: NodeId) -> Option<String> {
         (_, None) if is_empty(view, id) => {
             format!("holds no copies and can be stopped or removed; `sarsen cluster add {id}` fills it again")
         }
+        (_, None) if peer.verdict.is_catching_up => "is catching up on samples that it missed".to_owned(),
         (_, None) => return None,
     })
 }
@@ -215,7 +161,7 @@ pub struct Copies {
 /// Returns the replica counts of each shard.
 pub fn copies(view: &View) -> Vec<Copies> {
     // A removed node stays in the placement until its replicas are rebuilt.
-    let problem = |node: &NodeId| view.nodes.get(node).map_or(Some(Problem::Down), Problem::of);
+    let problem = |node: &NodeId| view.nodes.get(node).map_or(Some(Problem::Down), Peer::problem);
     let count = |set: &[NodeId], blocks: fn(Problem) -> bool| {
         set.iter().filter(|node| !problem(node).is_some_and(blocks)).count()
     };
@@ -276,8 +222,7 @@ pub fn shards(view: &View) -> Shards {
 fn describe(view: &View, is: impl Fn(Problem) -> bool) -> Option<String> {
     let mut nodes: BTreeMap<Problem, Vec<String>> = BTreeMap::new();
     for (id, peer) in &view.nodes {
-        if let Some(problem) =
-            Problem::of(peer).filter(|problem| is(*problem) && view.placement.is_held_by(*id))
+        if let Some(problem) = peer.problem().filter(|problem| is(*problem) && view.placement.is_held_by(*id))
         {
             nodes.entry(problem).or_default().push(format!("{id} ({})", peer.address));
         }
@@ -369,7 +314,19 @@ fn degradation(view: &View, copies: &[Copies]) -> Option<String> {
     let impaired = describe(view, |problem| !problem.blocks_reads() && problem != Problem::Damaged);
     if fewest < wanted && members > 1 {
         let (short, total) = (copies.iter().filter(|c| c.serving < wanted).count(), copies.len());
-        let why = match (describe(view, Problem::blocks_reads), moving) {
+        let away = describe(view, Problem::blocks_reads);
+        let is_lost =
+            |(id, peer): (&NodeId, &Peer)| peer.state == NodeState::Lost && view.placement.is_held_by(*id);
+        let has_lost = view.nodes.iter().any(is_lost);
+        if let (Some(away), Some(lack), true) = (&away, lack_of_nodes(view), has_lost) {
+            let risk =
+                if copies.iter().any(|c| c.spare == 0) { "another failure stops writes" } else { "stay so" };
+            return Some(format!(
+                "{short} of {total} shards have {fewest} of {wanted} copies, and {risk}: {away}, and {lack}"
+            ));
+        }
+        let why = match (away, moving) {
+            (Some(away), _) if has_lost => format!("{away}; its copies are being rebuilt on other nodes"),
             (Some(away), _) => format!("{away}; when it is back, it gets what it missed"),
             _ if members < wanted => {
                 format!("{members} of {wanted} nodes are there; add nodes with `sarsen server --join`")
@@ -456,9 +413,21 @@ fn tolerance(view: &View, copies: &[Copies]) -> (Safety, String) {
         return (Safety::AsConfigured, format!("everything has its {wanted} copies: {limits}"));
     }
     let nodes = if spare == 1 { "one node".to_owned() } else { format!("{spare} nodes") };
-    let text = format!(
-        "every shard has its {wanted} copies: any {nodes} can be lost without losing or stopping anything"
-    );
+    let tolerated = format!("any {nodes} can be lost without losing or stopping anything");
+    let is_late =
+        |(id, peer): &(&NodeId, &Peer)| peer.verdict.is_catching_up && view.placement.is_held_by(**id);
+    let late: Vec<String> =
+        view.nodes.iter().filter(is_late).map(|(id, peer)| format!("{id} ({})", peer.address)).collect();
+    let text = match &late[..] {
+        [] => format!("every shard has its {wanted} copies: {tolerated}"),
+        [node] => format!(
+            "node {node} is catching up on samples that it missed. The other copies have them, so {tolerated}"
+        ),
+        all => format!(
+            "nodes {} are catching up on samples that they missed. A majority has each, so {tolerated}",
+            all.join(", ")
+        ),
+    };
     (Safety::Safe, text)
 }
 
@@ -487,10 +456,7 @@ mod tests {
             capacity: 1,
             state: NodeState::Up,
             health: if down.contains(&id) { Health::Down } else { Health::Up },
-            obstacle: None,
-            unreachable_from: Vec::new(),
-            is_read_only: false,
-            is_damaged: false,
+            verdict: Default::default(),
             is_open: None,
             starts: 1,
         };
@@ -581,13 +547,13 @@ mod tests {
             text.contains("2 of 3 copies") && text.contains("node 2 (10.0.0.2:7421) does not answer"),
             "{text}"
         );
-        let (safety, text) = changed(|peer| peer.is_read_only = true);
+        let (safety, text) = changed(|peer| peer.verdict.problems = [Problem::ReadOnly].into());
         assert_eq!(safety, Safety::Degraded);
         assert!(
             text.contains("one more loss can stop writes: node 2 (10.0.0.2:7421) takes no writes"),
             "{text}"
         );
-        let (safety, text) = changed(|peer| peer.is_damaged = true);
+        let (safety, text) = changed(|peer| peer.verdict.problems = [Problem::Damaged].into());
         assert_eq!(safety, Safety::Degraded);
         assert!(
             text.contains("node 2 (10.0.0.2:7421) has damaged samples, and they are being repaired"),
@@ -597,19 +563,22 @@ mod tests {
 
     #[test]
     fn a_node_that_is_heard_but_does_not_take_every_write_is_no_spare_copy() {
-        use Obstacle::*;
-        for (obstacle, cause, without_another) in [
+        use Problem::*;
+        for (problem, cause, without_another) in [
             (Starting, "is starting", Safety::Unavailable),
             (Behind, "has not accepted", Safety::Unavailable),
             (Unreachable, "cannot be reached at its address", Safety::Unavailable),
             (Stalled, "has a disk", Safety::ReadOnly),
+            (Isolated, "cannot reach enough", Safety::Degraded),
+            (SlowDisk, "has a much slower disk", Safety::Degraded),
+            (Slow, "answers much more slowly", Safety::Degraded),
             (Stopping, "is about to stop", Safety::Degraded),
             (SeriesLimit, "is at its series limit", Safety::Degraded),
             (PartlyUnreachable, "cannot be reached by all", Safety::Degraded),
         ] {
             for (down, expected) in [(&[][..], Safety::Degraded), (&[3], without_another)] {
                 let mut view = view(3, 3, 3, down);
-                view.nodes.get_mut(&NodeId(2)).unwrap().obstacle = Some(obstacle);
+                view.nodes.get_mut(&NodeId(2)).unwrap().verdict.problems = [problem].into();
                 let (safety, text) = assess(&view);
                 assert_eq!(safety, expected, "{text}");
                 assert!(text.contains(&format!("node 2 (10.0.0.2:7421) {cause}")), "{text}");
@@ -666,7 +635,7 @@ mod tests {
     #[test]
     fn summary_reports_a_read_only_cluster() {
         let mut view = view(3, 3, 3, &[]);
-        view.nodes.values_mut().for_each(|peer| peer.is_read_only = true);
+        view.nodes.values_mut().for_each(|peer| peer.verdict.problems = [Problem::ReadOnly].into());
         let (safety, text) = assess(&view);
         assert_eq!((safety.title(), safety.word()), ("READ-ONLY", "unavailable"));
         assert!(
@@ -674,6 +643,27 @@ mod tests {
             "{text}"
         );
         assert!(text.contains("Queries are answered") && text.contains("`limits.disk_free_min`"), "{text}");
+    }
+
+    #[test]
+    fn lost_node_is_said_to_be_rebuilt_only_if_another_can_take_its_copies() {
+        let lost = |nodes| {
+            let mut view = view(nodes, 3, 3, &[2]);
+            view.nodes.get_mut(&NodeId(2)).unwrap().state = NodeState::Lost;
+            [assess(&view).1, explain(&view, NodeId(2)).unwrap()]
+        };
+        let stuck = lost(3);
+        assert!(stuck[0].contains("another failure stops writes"), "{stuck:?}");
+        assert!(stuck.iter().all(|text| text.ends_with("`sarsen server --join 10.0.0.1:7421`")), "{stuck:?}");
+        assert!(lost(4).iter().all(|text| text.contains("rebuilt on other nodes")), "{:?}", lost(4));
+    }
+
+    #[test]
+    fn node_that_catches_up_is_named_in_a_safe_status() {
+        let mut view = view(3, 3, 3, &[]);
+        view.nodes.get_mut(&NodeId(2)).unwrap().verdict.is_catching_up = true;
+        assert!(explain(&view, NodeId(2)).unwrap().starts_with("is catching up"));
+        assert!(verdict_text(view).starts_with("safe: node 2 (10.0.0.2:7421) is catching up"));
     }
 
     #[test]

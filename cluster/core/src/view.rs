@@ -1,6 +1,7 @@
 //! A node's immutable snapshot of the cluster. Requests run under a view, and any change replaces the whole view.
 
 use crate::details::Details;
+use crate::health::{Problem, Verdict};
 use crate::jobs::Job;
 use crate::placement::{Domain, Node, NodeId, NodeState, Placement, Replica};
 use crate::quorum::{Consistency, readers};
@@ -66,37 +67,39 @@ pub struct Peer {
     pub state: NodeState,
     /// This node's estimate of the peer's liveness, used to choose replicas and to show the status to users.
     pub health: Health,
-    /// The most severe reason why the node does not take every write, according to the latest [probes](crate::probe).
-    pub obstacle: Option<Obstacle>,
-    /// The other nodes that report that their writes do not reach this one.
-    pub unreachable_from: Vec<NodeId>,
-    /// Whether the node rejects writes because its disk is nearly full or has failed.
-    pub is_read_only: bool,
-    /// Whether the node has damaged or unreadable samples, apart from those in [gaps](crate::gaps).
-    pub is_damaged: bool,
+    pub verdict: Verdict,
     /// Whether the node's HTTP API serves clients without credentials, if known.
     pub is_open: Option<bool>,
     /// Committed start count. A node that reports a lower count is running on a stale copy of its data directory.
     pub starts: u64,
 }
 
-/// A reason why a running node does not take every write. The variants are ordered from most to least severe.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Obstacle {
-    /// The node has not opened its data yet.
-    Starting,
-    /// The node has not accepted the current placement.
-    Behind,
-    /// Writes from this node, or from most nodes, do not reach it.
-    Unreachable,
-    /// The node's disk has not completed a write for several seconds.
-    Stalled,
-    /// The node still serves, but is about to stop.
-    Stopping,
-    /// The node rejects new series.
-    SeriesLimit,
-    /// Writes from a minority of the nodes do not reach it.
-    PartlyUnreachable,
+impl Peer {
+    pub fn has(&self, problem: Problem) -> bool {
+        self.verdict.problems.contains(&problem)
+    }
+
+    /// Returns all problems of the node, most severe first.
+    pub fn problems(&self) -> impl Iterator<Item = Problem> {
+        let silence = match self.health {
+            Health::Down => Some(Problem::Down),
+            // A node that is about to stop is marked suspect only to steer reads away. It still answers.
+            Health::Suspect if !self.has(Problem::Stopping) => Some(Problem::Silent),
+            Health::Suspect | Health::Up => None,
+        };
+        silence.into_iter().chain(self.verdict.problems.iter().copied())
+    }
+
+    /// Returns the most severe problem of the node.
+    pub fn problem(&self) -> Option<Problem> {
+        self.problems().next()
+    }
+
+    /// Returns the most severe [sickness](Problem::is_sickness) of the node. A dead node is merely unreachable.
+    pub fn sickness(&self) -> Option<Problem> {
+        let is_dead = |problem: &Problem| *problem == Problem::Unreachable && self.health != Health::Up;
+        self.problems().find(|problem| problem.is_sickness() && !is_dead(problem))
+    }
 }
 
 /// A permanently removed node.
@@ -199,10 +202,7 @@ impl View {
             capacity: node.capacity.get(),
             state: node.state,
             health: Health::Up,
-            obstacle: None,
-            unreachable_from: Vec::new(),
-            is_read_only: false,
-            is_damaged: false,
+            verdict: Verdict::default(),
             is_open: None,
             starts: 1,
         };
@@ -349,6 +349,21 @@ impl View {
     /// Returns whether a node is believed to be up. A suspect node is not.
     pub fn answers(&self, node: NodeId) -> bool {
         self.nodes.get(&node).is_some_and(|peer| peer.health == Health::Up)
+    }
+
+    /// Returns whether a node is believed to answer without delay.
+    pub fn is_prompt(&self, node: NodeId) -> bool {
+        self.answers(node) && !self.nodes[&node].problems().any(Problem::delays)
+    }
+
+    /// Returns whether a node is a member with this problem.
+    pub fn has(&self, node: NodeId, problem: Problem) -> bool {
+        self.nodes.get(&node).is_some_and(|peer| peer.has(problem))
+    }
+
+    /// Returns whether this node's reads would wait for its own disk.
+    pub fn is_own_disk_slow(&self) -> bool {
+        self.has(self.me, Problem::Stalled) || self.has(self.me, Problem::SlowDisk)
     }
 
     /// Returns whether a node is a member and not down. A removed node may stay in the placement until its moves end.

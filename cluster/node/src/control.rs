@@ -17,7 +17,7 @@ use cluster_core::faults::{Mistake, planted};
 use cluster_core::machine::Machine;
 use cluster_core::peer::{self, Kind, PeerAddress, Refusal};
 use cluster_core::placement::{NodeId, NodeState};
-use cluster_core::state::{Outcome, State};
+use cluster_core::state::{Constraints, Outcome, State};
 use cluster_core::stop::{Reason, Stop};
 use cluster_core::view::View;
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,7 +55,7 @@ pub(super) enum Input {
     },
     /// A local request for a copy of the replicated state. `done` is dropped if the node is still joining.
     Look {
-        done: oneshot::Sender<State>,
+        done: oneshot::Sender<(State, Constraints)>,
     },
     /// The data directory now has its identity file, so the node may persist its membership.
     Identified,
@@ -170,6 +170,7 @@ impl Control {
         let now_ms = self.shared.performer.now_ms();
         if now_ms >= self.looked_ms + LOOK_MS {
             self.shared.count_under_replication(now_ms - std::mem::replace(&mut self.looked_ms, now_ms));
+            self.shared.findings.lock().laggard = self.controller.laggard();
             self.requests.retain(|_, (until_ms, _)| *until_ms > now_ms);
             if let Some(view) = self.unaccepted.clone() {
                 self.accept(view).await;
@@ -196,7 +197,9 @@ impl Control {
                 return Some(event(self.count));
             }
             // The caller may have dropped the receiver.
-            Input::Look { done } => drop(done.send(self.controller.state()?.clone())),
+            Input::Look { done } => {
+                drop(done.send((self.controller.state()?.clone(), self.controller.constraints())))
+            }
             Input::Identified => {
                 self.identified = true;
                 let file = self.held.take()?;
@@ -254,7 +257,7 @@ impl Control {
                 Effect::Outlook(outlook) => *self.shared.outlook.lock() = outlook,
                 Effect::Held(None) => {}
                 Effect::Held(Some(brake)) => {
-                    tracing::warn!(why = %brake, "a node has been away for longer than node_loss_grace, but its \
+                    tracing::warn!(why = %brake, "a node has been away or sick for longer than node_loss_grace, but its \
                          copies are not being rebuilt");
                 }
                 Effect::Health(nodes) => {

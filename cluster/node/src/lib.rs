@@ -59,14 +59,15 @@ pub use status::Status;
 pub use tasks::Task;
 pub use write::{Witness, Write};
 
-use cluster_control::{ControlError, Event, HealthEntry};
+use cluster_control::{ControlError, Event};
+use cluster_core::health::Problem;
 use cluster_core::jobs;
 use cluster_core::placement::NodeId;
 use cluster_core::probe::Evidence;
 use cluster_core::quorum::Consistency;
 use cluster_core::state::{Command, CommandRequest, Outcome};
 use cluster_core::stop::{Reason, Stop};
-use cluster_core::view::{Health, View};
+use cluster_core::view::View;
 use cluster_replication::bootstrap::Notice;
 use control::Input;
 use model::{Batch, Sink};
@@ -74,7 +75,7 @@ use parking_lot::Mutex;
 use performer::{Performer, Thread};
 use shared::{Data, Shared};
 use start::Running;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -234,6 +235,15 @@ impl Node {
         self.shared.outlook.lock().clone()
     }
 
+    /// Returns the problems that this node finds with itself. They are current even while the view is not.
+    pub fn own_problems(&self) -> BTreeSet<Problem> {
+        probes::report(&self.shared).problems
+    }
+
+    pub fn disk_latency(&self) -> disk::timed::Latency {
+        self.shared.findings.lock().disk
+    }
+
     /// Returns the status of the cluster and of this node.
     pub fn status(&self) -> Status {
         let view = self.view();
@@ -241,7 +251,10 @@ impl Node {
         let health = self.shared.health.lock().clone();
         let mut repair = *self.data().repaired.lock();
         repair.mended += self.data().recovered.load(Ordering::Relaxed);
+        let samples_per_s = self.shared.findings.lock().samples_per_s.clone();
         Status {
+            disk: self.disk_latency(),
+            samples_per_s,
             health: health.nodes,
             outlook: self.outlook(),
             short_ms: self.shared.short_ms(),
@@ -261,16 +274,14 @@ impl Node {
     /// # Errors
     /// Returns the error with which the job itself would be rejected.
     pub async fn preview(&self, kind: jobs::Kind, lost: bool) -> Result<jobs::Preview, Error> {
-        let state = self.shared.state().await?;
+        let (state, constraints) = self.shared.state_with_constraints().await?;
         let health = self.shared.health.lock().nodes.clone();
         let computed = self.shared.performer.run(Thread::Any, move || {
             let known: BTreeMap<NodeId, u64> =
                 health.iter().map(|(node, seen)| (*node, seen.beat.report.data_bytes)).collect();
             let sizes = jobs::sizes(state.placement(), |node| known.get(&node).copied().unwrap_or(0));
             let size = |shard: model::Shard| sizes.get(usize::from(shard.0)).copied().unwrap_or(0);
-            let is_away = |seen: &HealthEntry| seen.health == Health::Down;
-            let away = health.iter().filter(|(_, seen)| is_away(seen)).map(|(node, _)| *node).collect();
-            state.preview(&kind, lost, &away, size)
+            state.preview(&kind, lost, &constraints, size)
         });
         Ok(computed.await??)
     }

@@ -5,6 +5,7 @@ use cluster_core::peer::Bounds;
 use cluster_core::placement::{Domain, NodeId};
 use cluster_core::quorum::Consistency;
 use cluster_replication::{bootstrap, hints, repair};
+use disk::timed::Timings;
 use model::fragment::Fragment;
 use model::{ShardSet, Source};
 use std::path::PathBuf;
@@ -75,6 +76,10 @@ pub struct Options {
     pub report: Arc<dyn Fn() -> NodeReport + Send + Sync>,
     /// Callback that returns whether the HTTP API serves clients without credentials.
     pub is_open: Arc<dyn Fn() -> bool + Send + Sync>,
+    /// Callback that returns the free space below which the replica rejects writes.
+    pub disk_reserve_bytes: Arc<dyn Fn() -> u64 + Send + Sync>,
+    /// The latency of the data directory's disk, as a [`disk::TimedVfs`] records it.
+    pub disk_timings: Arc<Timings>,
     /// Source of 128 random bits.
     pub random: Arc<dyn Fn() -> u128 + Send + Sync>,
     /// The wall clock and the evidence on whether it is correct. Shared with the storage engine.
@@ -122,6 +127,8 @@ impl Options {
             control: control::Options::default(),
             report: Arc::new(NodeReport::default),
             is_open: Arc::new(|| true),
+            disk_reserve_bytes: Arc::new(|| 0),
+            disk_timings: Timings::new(Duration::default),
             random: Arc::new(random),
             clock: Arc::new(clock).into(),
             progress: Arc::new(|_| ()),

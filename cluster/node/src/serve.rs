@@ -99,7 +99,7 @@ impl Serving {
             (Kind::Describe, Some(from), respond) => {
                 self.describe(from, body);
                 if let Some(respond) = respond {
-                    respond(Ok(probes::answer(&self.shared)));
+                    respond(Ok(probes::answer(&self.shared, from)));
                 }
             }
             (Kind::Rules, Some(_), Some(respond)) => {
@@ -126,12 +126,8 @@ impl Serving {
         if epoch > view.epoch() && !planted(Mistake::SkipRecheck) {
             return respond(write::Reply::StaleEpoch { epoch });
         }
-        let shared = self.shared.clone();
-        shared.pending_syncs.lock().begin(shared.performer.now_ms());
         self.shared.performer.spawn(Box::pin(async move {
-            let synced = durable.await;
-            shared.pending_syncs.lock().end(shared.performer.now_ms());
-            match synced {
+            match durable.await {
                 Err(error) if !planted(Mistake::AnswerFailedSync) => respond(Received::failed(&error)),
                 _ => respond(reply),
             }

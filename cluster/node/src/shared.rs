@@ -4,7 +4,7 @@ use super::control::Input;
 use super::fence::Announcements;
 use super::hints::Hints;
 use super::performer::{Moment, Performer, Thread};
-use super::probes::PendingSyncs;
+use super::probes::Findings;
 use super::{Error, Options, Port};
 use cluster_control::{CopyStatus, Event, HealthEntry, NodeFile};
 use cluster_core::faults::{Mistake, planted};
@@ -13,7 +13,7 @@ use cluster_core::machine::Now;
 use cluster_core::peer::ProcessId;
 use cluster_core::placement::NodeId;
 use cluster_core::safety;
-use cluster_core::state::{Command, Outcome, State};
+use cluster_core::state::{Command, Constraints, Outcome, State};
 use cluster_core::stop::Stop;
 use cluster_core::view::View;
 use cluster_replication::write::{Dictionary, MetadataCache, Receiver, Session};
@@ -58,11 +58,11 @@ pub(super) struct Shared {
     pub is_leaving: AtomicBool,
     /// Whether the node keeps an old view because it cannot accept the current one.
     pub is_behind: AtomicBool,
-    /// The peers that this node's writes do not reach.
-    pub unreachable: Mutex<BTreeSet<NodeId>>,
+    pub findings: Mutex<Findings>,
+    /// Number of samples that were written through this node.
+    pub samples: AtomicU64,
     /// The start count of each peer when it last reported its feature version, and that version.
     pub peer_features: Mutex<BTreeMap<NodeId, (u64, u32)>>,
-    pub pending_syncs: Mutex<PendingSyncs>,
     /// The callbacks for the questions of peers, by subject.
     pub responders: Mutex<std::collections::BTreeMap<u8, super::questions::Responder>>,
     /// Sequence numbers of the last batch that was queued for the Raft log, and of the last one that was written.
@@ -164,9 +164,9 @@ impl Shared {
             claimed: AtomicBool::new(false),
             is_leaving: AtomicBool::new(false),
             is_behind: AtomicBool::new(false),
-            unreachable: Mutex::default(),
+            findings: Mutex::default(),
+            samples: AtomicU64::new(0),
             peer_features: Mutex::default(),
-            pending_syncs: Mutex::default(),
             responders: Mutex::default(),
             log_progress: watch::channel((0, 0)).0,
             data: OnceLock::new(),
@@ -326,6 +326,10 @@ impl Shared {
 
     /// Returns a copy of the replicated state as applied on this node.
     pub async fn state(&self) -> Result<State, Error> {
+        Ok(self.state_with_constraints().await?.0)
+    }
+
+    pub async fn state_with_constraints(&self) -> Result<(State, Constraints), Error> {
         let (done, state) = oneshot::channel();
         self.inputs.send(Input::Look { done }).await.map_err(|_| Error::Stopped)?;
         state.await.map_err(|_| Error::Stopped)

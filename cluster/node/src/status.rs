@@ -24,6 +24,10 @@ pub struct Status {
     pub short_ms: u64,
     /// Copy progress of each moving shard. Empty except on the leader.
     pub copies: Arc<BTreeMap<Shard, CopyStatus>>,
+    /// The latency of this node's disk.
+    pub disk: disk::timed::Latency,
+    /// The rate at which clients send samples to each node that reports it.
+    pub samples_per_s: BTreeMap<NodeId, u64>,
     /// This node's traffic counters.
     pub transport: Snapshot,
     /// Send queue depths, by peer.

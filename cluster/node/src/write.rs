@@ -111,6 +111,7 @@ impl Write {
             return Err(Error::Busy(Busy::ConcurrentDeletion));
         }
         let AppendSummary { written, unknown, rejected } = self.request.take_summary();
+        self.shared.samples.fetch_add(written.floats + written.histograms, Ordering::Relaxed);
         let durable: Durable = match &self.answer {
             Some(Err(error)) => return Err(error.clone()),
             Some(Ok(())) if self.request.is_over() => Box::pin(async { Ok(()) }),

@@ -340,7 +340,8 @@ impl Link {
                 self.disconnect(Phase::Reconnecting);
                 continue;
             }
-            self.down(why);
+            // A failure at a fallback address says nothing about this peer.
+            self.down(if counts || told.is_empty() { why } else { told.clone() });
             // Jitter of 50 to 100 % of the backoff keeps peers from reconnecting in lockstep.
             let pausing = pause / 2 + pause.mul_f64(draw(&mut rng) / 2.0);
             tokio::time::sleep(pausing.min(PAUSE_MIN)).await;

@@ -200,14 +200,21 @@ impl Transport {
             return;
         }
         table.removed.clone_from(removed);
-        table.peers.retain(|node, peer| peers.get(node).is_some_and(|at| at.address == peer.at.address));
+        table.peers.retain(|node, _| peers.contains_key(node));
         table.met.retain(|node, _| peers.contains_key(node));
         for (node, at) in peers {
             if *node == self.identity.node {
                 continue;
             }
             match table.peers.get_mut(node) {
-                Some(peer) => peer.at.starts = at.starts,
+                Some(peer) if peer.at.address == at.address => peer.at.starts = at.starts,
+                Some(peer) => {
+                    // A peer whose address was given to another one is reached only where it says that it is.
+                    let heard =
+                        peer.heard.take().filter(|heard| *heard != at.address && peer.at.starts == at.starts);
+                    *peer = self.connect(*node, at);
+                    peer.heard = heard;
+                }
                 None => drop(table.peers.insert(*node, self.connect(*node, at))),
             }
         }

@@ -19,7 +19,7 @@ pub async fn healthy() -> &'static str {
 ///
 /// A node with a nearly full disk is still ready: it serves queries and forwards writes to other nodes. Otherwise
 /// Kubernetes would stop routing queries to it, and to the whole cluster once every disk is full. The response body
-/// reports the read-only condition.
+/// reports the read-only condition. For the same reason, a node stays ready while the whole cluster lacks a majority.
 pub async fn ready(State(app): State<Arc<App>>) -> Response {
     let (phase, conditions) = (app.phase(), app.conditions());
     let ready = phase == Phase::Ready;
@@ -27,7 +27,7 @@ pub async fn ready(State(app): State<Arc<App>>) -> Response {
     let readiness = api::Readiness {
         ready,
         state: api::Phase::from_word(phase.word()),
-        reason: phase.reason_with(&conditions),
+        reason: app.reason(&phase, &conditions),
         conditions: list_conditions(conditions),
         progress: start_progress(&phase),
     };

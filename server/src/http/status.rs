@@ -162,7 +162,9 @@ pub async fn wal_replay(State(app): State<Arc<App>>) -> Response {
     let (done, total, state) = match app.phase() {
         Phase::Starting { total_bytes: 0, .. } | Phase::Waiting { .. } => (0, 0, "waiting"),
         Phase::Starting { done_bytes, total_bytes, .. } => (done_bytes, total_bytes, "in progress"),
-        Phase::Ready | Phase::DiskFailed { .. } | Phase::Drained | Phase::Stopping => (0, 0, "done"),
+        Phase::Ready | Phase::DiskFailed { .. } | Phase::CutOff { .. } | Phase::Drained | Phase::Stopping => {
+            (0, 0, "done")
+        }
     };
     raw_data(&format!("{{\"min\":0,\"max\":{total},\"current\":{done},\"state\":\"{state}\"}}"))
 }
@@ -181,7 +183,7 @@ pub async fn node(State(app): State<Arc<App>>, params: Params) -> Result<Respons
         memory: crate::memory::describe(&app.resources.ledger),
         version: VERSION.to_owned(),
         state: api::Phase::from_word(phase.word()),
-        reason: phase.reason_with(&conditions),
+        reason: app.reason(&phase, &conditions),
         conditions: list_conditions(conditions),
         node: facts.map(|facts| facts.node.to_string()),
         cluster: facts.and_then(|facts| facts.cluster).map(|cluster| format!("{cluster:032x}")),
@@ -266,7 +268,7 @@ fn summary(app: &App, addressed: &Addressed) -> String {
     // Conditions and the explanation of the verdict can name any namespace or metric.
     let conditions = if addressed.bound.is_some() { Default::default() } else { app.conditions() };
     let phase = app.phase();
-    let mut now = format!("This node: {}.\n", phase.reason_with(&conditions));
+    let mut now = format!("This node: {}.\n", app.reason(&phase, &conditions));
     if let Some(db) = app.opened() {
         let (safety, summary) = safety::assess(&db.cluster.view());
         let summary =

@@ -1,6 +1,7 @@
 //! The metrics that are read on each scrape. The doc comments inside `collect!` are their help texts.
 
 use crate::{VERSION, process, stderr};
+use cluster::health::Problem;
 use cluster::node::Status;
 use cluster::placement::NodeId;
 use cluster::safety;
@@ -234,6 +235,9 @@ impl Snapshot {
         for peer in view.nodes.values() {
             *nodes.entry([safety::state(peer)]).or_default() += 1;
         }
+        let impaired = Problem::ALL.iter().map(|problem| {
+            ([problem.word()], view.nodes.values().filter(|peer| peer.problem() == Some(*problem)).count())
+        });
         let mut jobs: BTreeMap<[&str; 2], usize> = BTreeMap::new();
         for job in view.jobs.values() {
             *jobs.entry([job.kind.word(), job.stage.word()]).or_default() += 1;
@@ -249,6 +253,8 @@ impl Snapshot {
             Gauge sarsen_cluster_voters = view.voters.len();
             /// Nodes by state, as seen by this node
             Gauge sarsen_cluster_nodes{state} = nodes;
+            /// Nodes by their most severe problem, as seen by this node
+            Gauge sarsen_cluster_nodes_impaired{problem} = impaired;
             /// Invalid control plane messages
             Counter sarsen_cluster_control_refused = status.control_refused;
             /// Configured number of copies of each shard
@@ -273,7 +279,7 @@ impl Snapshot {
             Gauge sarsen_moves_copies_remaining = status.outlook.copies;
             /// Whether the autopilot is paused, so that no node is declared lost
             Gauge sarsen_autopilot_paused = u8::from(view.autopilot_paused);
-            /// Whether a node has been down for longer than node_loss_grace without being declared lost; the status says why
+            /// Whether a node has been down or sick for longer than node_loss_grace without being declared lost; the status says why
             Gauge sarsen_autopilot_held = u8::from(!status.outlook.held.is_empty());
             /// Active and recently finished jobs, by kind and state
             Gauge sarsen_jobs{kind, state} = jobs;
@@ -303,6 +309,10 @@ impl Snapshot {
             Gauge sarsen_node_disk_bytes{node} = own(disk.map(|disk| disk.disk_total));
             /// Free space on this node's disk; 0 while it refuses writes
             Gauge sarsen_node_disk_free_bytes{node} = own(disk.map(|disk| disk.disk_free));
+            /// Recent mean duration of an fsync in the data directory, including pending ones
+            Gauge sarsen_disk_sync_seconds = status.disk.sync.as_secs_f64();
+            /// Recent mean duration of a read in the data directory, including pending ones
+            Gauge sarsen_disk_read_seconds = status.disk.read.as_secs_f64();
             /// Whether other evidence contradicts this machine's clock, which suspends retention
             Gauge sarsen_clock_doubted{evidence} = doubts;
             /// Offset of each other node's clock from this node's

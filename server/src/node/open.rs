@@ -14,7 +14,8 @@ use anyhow::{Context, bail};
 use cluster::control::NodeReport;
 use cluster::view::{Namespace, View};
 use database::{namespace, random};
-use disk::{RealVfs, Vfs};
+use disk::timed::Timings;
+use disk::{RealVfs, TimedVfs, Vfs};
 use model::Share;
 use parking_lot::Mutex;
 use std::net::{IpAddr, SocketAddr};
@@ -42,7 +43,9 @@ pub struct Open {
 
 /// Creates, joins or resumes the cluster, and opens the engine. `address` is the HTTP API's listen address.
 pub async fn open(app: &Arc<App>, address: SocketAddr) -> anyhow::Result<Open> {
-    let vfs: Arc<dyn Vfs> = Arc::new(RealVfs);
+    let started = app.started;
+    let timings = Timings::new(move || started.elapsed());
+    let vfs: Arc<dyn Vfs> = Arc::new(TimedVfs { inner: RealVfs, timings: timings.clone() });
     let config = &app.config;
     let dir = &config.data_dir;
     vfs.create_dir_all(dir).with_context(|| {
@@ -63,6 +66,11 @@ pub async fn open(app: &Arc<App>, address: SocketAddr) -> anyhow::Result<Open> {
     options.token_is_new = is_new && token::path(dir).exists();
     let reported = Arc::new(OnceLock::new());
     options.report = report(reported.clone());
+    options.disk_timings = timings;
+    let engine = reported.clone();
+    options.disk_reserve_bytes = Arc::new(move || {
+        engine.get().and_then(Weak::upgrade).map_or(0, |engine| engine.disk_reserve_bytes())
+    });
     let existing = existing.map(|id| cluster::node::Directory {
         cluster: id.cluster,
         node: id.node,

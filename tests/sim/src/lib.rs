@@ -14,7 +14,7 @@
 //!
 //! A run first injects faults and checks safety. It then ends all faults and checks liveness: within a time limit,
 //! clients must get responses, and replicas and views must converge. Some runs end with one of the [`drills`].
-//! The highest seeds run other scenarios: [`rules`](mod@crate::rules), a [`loss`], or a [`history`] of the whole database.
+//! The highest seeds run other scenarios: [`rules`](mod@crate::rules), a [`loss`], a [`sick`] node, or a [`history`] of the whole database.
 //! `docs/design/simulation.md` lists the checks and
 //! explains how to replay a run.
 //!
@@ -44,6 +44,7 @@ pub mod rot;
 pub mod rules;
 pub mod safe;
 pub mod schedule;
+pub mod sick;
 pub mod suite;
 pub mod swarm;
 pub mod trace;
@@ -111,6 +112,7 @@ pub struct Report {
 pub fn run(seed: u64, with_text: bool) -> Report {
     let (swarm, scenario): (Swarm, fn(&mut World)) = match seed {
         history::FIRST_SEED.. => return history::run(&history::generate(seed), with_text),
+        sick::FIRST_SEED.. => (sick::swarm(seed), sick::act),
         rot::FIRST_SEED.. => (rot::swarm(Swarm::of(seed)), rot::act),
         outage::FIRST_SEED.. => (outage::swarm(Swarm::of(seed)), act),
         loss::FIRST_SEED.. => (loss::swarm(Swarm::of(seed)), loss::act),

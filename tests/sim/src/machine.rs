@@ -23,6 +23,10 @@ pub struct Disk {
     weather: DiskWeather,
     rng: Random,
     slow: bool,
+    /// Extra duration of every sync.
+    pub delay_ms: u64,
+    /// Whether no sync completes.
+    pub is_hung: bool,
     is_full: bool,
     outage: Option<Outage>,
     /// The offsets at which files can never be read again, with their names.
@@ -40,6 +44,8 @@ impl Disk {
             weather,
             rng,
             slow: false,
+            delay_ms: 0,
+            is_hung: false,
             is_full: false,
             outage: None,
             bad_sectors: Vec::new(),
@@ -81,7 +87,7 @@ impl Disk {
         let DiskWeather { sync_least_ms, sync_most_ms, stalls } = self.weather;
         let (usual, stall) = (self.rng.between(sync_least_ms, sync_most_ms), self.rng.between(1_000, 6_000));
         let stalled = self.rng.percent(stalls) || self.slow && self.rng.percent(50);
-        if stalled && !self.healed { stall } else { usual }
+        if stalled && !self.healed { stall } else { usual + self.delay_ms }
     }
 
     /// Returns the number of file operations so far, for [`Disk::settle`].
@@ -157,6 +163,8 @@ impl Disk {
         self.outage = None;
         self.set_full(false);
         self.slow = false;
+        self.delay_ms = 0;
+        self.is_hung = false;
         self.healed = true;
     }
 

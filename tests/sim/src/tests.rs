@@ -2,7 +2,7 @@
 
 use crate::operator::Operated;
 use crate::suite::{Tally, describe, guarded, run_all};
-use crate::{loss, outage, regressions, rot, rules, run};
+use crate::{loss, outage, regressions, rot, rules, run, sick};
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
@@ -68,16 +68,24 @@ fn lasting_damage_loses_only_what_no_disk_has_and_says_so() {
 }
 
 #[test]
+fn a_sick_node_is_avoided_named_and_emptied() {
+    run_scenario(sick::FIRST_SEED, |tally| tally.acknowledged > 1_000 * tally.seeds);
+}
+
+#[test]
 fn no_fault_resolves_an_alert_restarts_its_for_or_leaves_a_hole() {
-    let first = rules::FIRST_SEED + setting("SIM_FIRST", 0);
-    let tally = run_all(first..first + setting("SIM_RULES_SEEDS", 8), 2, false, || ());
-    let failures: Vec<String> = tally.failures.iter().map(describe).collect();
-    assert!(failures.is_empty(), "{}", failures.join("\n"));
+    run_batches(rules::FIRST_SEED, setting("SIM_RULES_SEEDS", 8), |_| true);
 }
 
 #[test]
 fn the_same_seed_is_the_same_run() {
-    for seed in (0..20).chain([rules::FIRST_SEED, loss::FIRST_SEED, outage::FIRST_SEED, rot::FIRST_SEED]) {
+    for seed in (0..20).chain([
+        rules::FIRST_SEED,
+        loss::FIRST_SEED,
+        outage::FIRST_SEED,
+        rot::FIRST_SEED,
+        sick::FIRST_SEED,
+    ]) {
         let (once, again) = (run(seed, true).trace, run(seed, true).trace);
         assert!(once.is_some() && once == again, "seed {seed} is not the same twice");
     }

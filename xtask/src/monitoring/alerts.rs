@@ -56,6 +56,14 @@ const ALERTS: &[Alert] = &[
         example: &[(r#"sarsen_cluster_nodes{state="down"}"#, "1")],
     },
     Alert {
+        name: "SarsenNodeSick",
+        severity: "warning",
+        minutes: 5,
+        expr: r#"max by (job, problem) (sarsen_cluster_nodes_impaired{problem=~"unreachable|not_connected|partly_unreachable|isolated|behind|stalled|slow_disk|slow"}) > 0"#,
+        summary: "A node runs, but has the problem {{ $labels.problem }}. `sarsen status` names it.",
+        example: &[(r#"sarsen_cluster_nodes_impaired{problem="stalled"}"#, "1")],
+    },
+    Alert {
         name: "SarsenNoLeader",
         severity: "warning",
         minutes: 5,
@@ -75,7 +83,7 @@ const ALERTS: &[Alert] = &[
         name: "SarsenCondition",
         severity: "warning",
         minutes: 5,
-        expr: r#"sarsen_condition{condition!~"read_only|damage|gap|retention_shortened|backup_overdue|alerts_undelivered|rules_failing|backup_failing"} > 0"#,
+        expr: r#"sarsen_condition{condition!~"read_only|sick|damage|gap|retention_shortened|backup_overdue|alerts_undelivered|rules_failing|backup_failing"} > 0"#,
         summary: "The node reports {{ $labels.condition }}. `sarsen status` shows how to resolve it.",
         example: &[(r#"sarsen_condition{condition="clock_doubted"}"#, "1")],
     },

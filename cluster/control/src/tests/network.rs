@@ -3,6 +3,7 @@
 
 use super::super::*;
 use crate::raft::{Batch, Durable, Store};
+use cluster_core::health::Problem;
 use cluster_core::jobs::CopyProgress;
 use cluster_core::machine::{Machine as _, Now};
 use cluster_core::placement::{NodeId, Placement};
@@ -393,7 +394,7 @@ impl Network {
             let is_linked = |m: u16| !self.cut.contains(&(n, m)) && !self.cut.contains(&(m, n));
             let is_reached = self.up().into_iter().any(|m| self.node_id(m) == Some(node) && is_linked(m));
             let evidence = if is_reached { Evidence::Reached } else { Evidence::Unreachable };
-            if is_reached != view.nodes[&node].obstacle.is_none() {
+            if is_reached == view.has(node, Problem::NotConnected) {
                 self.step(n, Event::Probed { node, evidence });
             }
         }

@@ -1,6 +1,7 @@
 //! Tests of how quickly an unresponsive node is detected, and of the consequences.
 
 use super::*;
+use cluster_core::health::Problem;
 
 /// Returns a three-node cluster with data, in which one node is silently cut off without any connection error.
 fn frozen(seed: u64, pick: impl Fn(&Network) -> u16) -> (Network, u16) {
@@ -61,7 +62,8 @@ fn all_learn_who_takes_no_writes_and_whose_samples_are_damaged() {
     let mut network = three(43);
     let id = network.at(3).me();
     let shown = |network: &Network| -> Vec<(bool, bool)> {
-        let of = |n| network.view(n).map(|view| (view.nodes[&id].is_read_only, view.nodes[&id].is_damaged));
+        let of =
+            |n| network.view(n).map(|view| (view.has(id, Problem::ReadOnly), view.has(id, Problem::Damaged)));
         (1..=3).filter_map(of).collect()
     };
     let report = NodeReport { disk_total: 100, disk_free: 50, ..NodeReport::default() };

@@ -15,6 +15,8 @@
 //! 4. Subject to the above, the number of new replicas is minimal ([`flow`] proves it).
 //! 5. The result is deterministic and independent of the order of the nodes.
 //!
+//! Disk space overrides 2 to 4: [`compute_within`] gives no replica to a node without [`room`], if another can take it.
+//!
 //! This module uses no clock, randomness, files or network.
 
 mod codec;
@@ -22,6 +24,7 @@ mod error;
 mod flow;
 mod node;
 mod plan;
+mod room;
 mod share;
 mod spread;
 mod table;
@@ -34,5 +37,6 @@ mod tests;
 pub use error::Error;
 pub use node::{Domain, Node, NodeId, NodeState, Policy};
 pub use plan::{Move, Plan, Reason, plan};
+pub use room::Room;
 pub use table::{Change, Phase, Placement, Replica, ReplicaState, readable};
-pub use target::{Load, Target, compute};
+pub use target::{Load, Target, compute, compute_within};

@@ -38,7 +38,7 @@ pub enum Reason {
     Lost(NodeId),
     /// The source node is being drained.
     Draining(NodeId),
-    /// The source node is not a member or is still joining.
+    /// The source node is still joining.
     NoMember(NodeId),
     /// The shard has too few replicas.
     TooFew { have: usize, want: usize },
@@ -276,8 +276,8 @@ impl<'a> Planner<'a> {
     ) -> Reason {
         let Some(from) = from else { return Reason::TooFew { have: now.len(), want: wanted } };
         match self.nodes.get(&from).map(|node| node.state) {
-            None | Some(NodeState::Joining) => return Reason::NoMember(from),
-            Some(NodeState::Gone) => return Reason::Gone(from),
+            Some(NodeState::Joining) => return Reason::NoMember(from),
+            None | Some(NodeState::Gone) => return Reason::Gone(from),
             Some(NodeState::Lost) => return Reason::Lost(from),
             Some(NodeState::Draining) => return Reason::Draining(from),
             Some(NodeState::Up | NodeState::Away) => {}

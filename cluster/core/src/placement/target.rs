@@ -3,10 +3,11 @@
 use super::error::Error;
 use super::flow::Network;
 use super::node::{Domain, Node, NodeId, NodeState, Policy};
+use super::room::{self, Room};
 use super::table::{Placement, Replica, ReplicaState};
 use super::tree::Tree;
 use super::{share, spread};
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 use std::ops::RangeInclusive;
 
@@ -25,6 +26,8 @@ pub struct Target {
     pub loads: Vec<Load>,
     /// Achievable replicas per shard: the replication factor, or the number of nodes with a share if that is lower.
     pub copies: usize,
+    /// The nodes that are to get replicas although they have no room, because no other node can take those.
+    pub full: BTreeSet<NodeId>,
 }
 
 /// The load of a failure domain or node, in replicas.
@@ -76,6 +79,16 @@ fn holders(nodes: &[Node]) -> Vec<&Node> {
 /// A replica whose node is not in `nodes` is treated as permanently lost. If there are too few nodes for the
 /// replication factor, replicas on draining or lost nodes are kept, because dropping them would only reduce safety.
 pub fn compute(old: &Placement, nodes: &[Node], policy: &Policy) -> Result<Target, Error> {
+    compute_within(old, nodes, policy, &Room::new())
+}
+
+/// Like [`compute`], but avoids new replicas on nodes that have no room for them.
+pub fn compute_within(
+    old: &Placement,
+    nodes: &[Node],
+    policy: &Policy,
+    room: &Room,
+) -> Result<Target, Error> {
     let policy = policy.check()?;
     let old = &old.settled();
     let have = old.shards().len() as u32;
@@ -100,6 +113,7 @@ pub fn compute(old: &Placement, nodes: &[Node], policy: &Policy) -> Result<Targe
     let fair = share::shares(&tree, &capacities, &per_shard, policy.shards);
 
     let mut shards = assign(old, &holders, &tree, &per_shard, &fair, copies);
+    let full = room::fit(old, &holders, &mut shards, room);
     let mut held = vec![0; holders.len()];
     shards.iter().flatten().for_each(|&node| held[node] += 1);
     let held = tree.sums(held);
@@ -125,7 +139,7 @@ pub fn compute(old: &Placement, nodes: &[Node], policy: &Policy) -> Result<Targe
         ids
     });
     let shards = shards.collect();
-    Ok(Target { policy, nodes, shards, loads, copies })
+    Ok(Target { policy, nodes, shards, loads, copies, full })
 }
 
 /// Chooses the nodes (by index) of every shard by solving a minimum-cost flow problem.

@@ -143,14 +143,15 @@ impl State {
                 ),
             ));
         }
-        self.address_is_free(id, &profile.address, Reason::Wiped, |other, node| {
-            format!(
-                "{} is the address of node {other}, which is a member ({:?}) with another data directory. If this is that node and its \
-                 directory was lost or not mounted, put the directory back, or remove the node from the cluster first and let this one \
-                 join as a new one; if it is another node, give it an address of its own (--cluster-listen)",
-                profile.address, node.state
-            )
-        })?;
+        if let Some((other, _)) = self.holder_of(&profile.address, id) {
+            let text = format!(
+                "{} is the address of node {other}, which is a member with another data directory. If this is that node and \
+                 its directory is not mounted, put the directory back. If it is lost, run `sarsen cluster remove {other} --lost` \
+                 and start again. If this is another node, give it an address of its own (--cluster-listen)",
+                profile.address
+            );
+            return Err(Refusal::new(Fault::Directory(Reason::Wiped), text));
+        }
         let known = self.nodes.get(&id);
         if let Some(node) = known {
             self.same_directory(id, node, disk, profile)?;
@@ -182,12 +183,13 @@ impl State {
             ));
         };
         self.same_directory(id, node, disk, profile)?;
-        self.address_is_free(id, &profile.address, Reason::Other, |other, _| {
-            format!(
+        if let Some((other, _)) = self.holder_of(&profile.address, id) {
+            let text = format!(
                 "{} is already the address of node {other}; give this node another address",
                 profile.address
-            )
-        })?;
+            );
+            return Err(Refusal::new(Fault::Directory(Reason::Other), text));
+        }
         if let Some(node) = self.nodes.get_mut(&id) {
             node.profile = profile.clone();
         }
@@ -209,7 +211,13 @@ impl State {
     }
 
     /// Checks that a known node is not removed and uses its own data directory, not a stale or duplicated copy.
-    fn same_directory(&self, id: NodeId, node: &Node, disk: u128, profile: &Profile) -> Result<(), Refusal> {
+    pub(super) fn same_directory(
+        &self,
+        id: NodeId,
+        node: &Node,
+        disk: u128,
+        profile: &Profile,
+    ) -> Result<(), Refusal> {
         let (known, said) = (&node.profile, profile);
         let (reason, text) = if node.state == NodeState::Gone {
             let text = format!(
@@ -242,20 +250,11 @@ impl State {
         Err(Refusal::new(Fault::Directory(reason), text))
     }
 
-    fn address_is_free(
-        &self,
-        id: NodeId,
-        address: &str,
-        reason: Reason,
-        text: impl Fn(NodeId, &Node) -> String,
-    ) -> Result<(), Refusal> {
-        let taken = |(other, node): &(&NodeId, &Node)| {
-            **other != id && node.state != NodeState::Gone && node.profile.address == address
-        };
-        match self.nodes.iter().find(taken) {
-            Some((other, node)) => Err(Refusal::new(Fault::Directory(reason), text(*other, node))),
-            None => Ok(()),
-        }
+    /// Returns the member other than `id` that is registered at `address`.
+    pub(super) fn holder_of(&self, address: &str, id: NodeId) -> Option<(NodeId, &Node)> {
+        let mut others =
+            self.nodes.iter().filter(|(other, node)| **other != id && node.state != NodeState::Gone);
+        others.find(|(_, node)| node.profile.address == address).map(|(other, node)| (*other, node))
     }
 
     /// Rejects setting a node to `Up` or `Lost` while a job empties it, since such a request may predate the job.

@@ -35,7 +35,7 @@ pub use command::{Command, CommandRequest, Fault, Outcome, Refusal, Table};
 use crate::details::Details;
 use crate::faults::{Mistake, planted};
 use crate::jobs::Job;
-use crate::placement::{Domain, NodeId, NodeState, Placement, Policy, Target, compute};
+use crate::placement::{Domain, NodeId, NodeState, Placement, Policy, Room, Target, compute_within};
 use crate::view::Namespace;
 use model::SeriesKey;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -171,6 +171,16 @@ pub struct Lease {
     pub ttl_ms: u64,
     /// Counter that increases with every renewal.
     pub renewals: u64,
+}
+
+/// The inputs to placement that are measured, and therefore not replicated.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Constraints {
+    /// The nodes that are down.
+    pub away: BTreeSet<NodeId>,
+    /// The lost nodes whose replicas can still be read.
+    pub readable: BTreeSet<NodeId>,
+    pub room: Room,
 }
 
 /// The replicated state of the control plane.
@@ -346,17 +356,28 @@ impl State {
 
     /// Computes the target placement.
     pub fn target(&self) -> Option<Target> {
-        self.target_without(&BTreeSet::new())
+        self.target_under(&Constraints::default())
     }
 
-    /// Computes the target placement, treating the replicas on the `away` nodes as not live.
-    pub fn target_without(&self, away: &BTreeSet<NodeId>) -> Option<Target> {
+    /// Returns whether the other nodes can take all replicas of `node`.
+    pub fn can_empty(&self, node: NodeId, constraints: &Constraints) -> bool {
+        let mut then = self.clone();
+        let target =
+            then.set_node_state(node, NodeState::Lost).ok().and_then(|_| then.target_under(constraints));
+        target.is_some_and(|target| target.shortfall().is_none() && target.full.is_empty())
+    }
+
+    /// Computes the target placement under the current condition of the nodes.
+    pub fn target_under(&self, constraints: &Constraints) -> Option<Target> {
+        let Constraints { away, readable, room } = constraints;
         let placed = |(id, node): (&NodeId, &Node)| {
             let mut placed = node.placed(*id)?;
             placed.state = match placed.state {
                 NodeState::Up if away.contains(id) => NodeState::Away,
                 // `Away` would give the draining node a share; `Lost` does not.
                 NodeState::Draining if away.contains(id) => NodeState::Lost,
+                // A sick node may have the only copy.
+                NodeState::Lost if readable.contains(id) => NodeState::Draining,
                 other => other,
             };
             Some(placed)
@@ -364,7 +385,18 @@ impl State {
         let nodes: Vec<_> = self.nodes.iter().filter_map(placed).collect();
         let replication_factor = NonZeroU8::new(self.replication_factor)?;
         let policy = Policy { replication_factor, shards: self.cluster.shards };
-        compute(&self.placement, &nodes, &policy).ok()
+        compute_within(&self.placement, &nodes, &policy, room).ok()
+    }
+
+    /// Returns the command that frees the address of a valid `start`, if another member is registered there. It is an
+    /// ordinary registration, so that older releases apply it too.
+    pub fn displacement(&self, start: &Command) -> Option<Command> {
+        let Command::RegisterStart { node: id, disk, profile } = start else { return None };
+        self.same_directory(*id, self.nodes.get(id)?, *disk, profile).ok()?;
+        let (holder, node) = self.holder_of(&profile.address, *id)?;
+        // Like every address, the placeholder must be unique.
+        let profile = Profile { address: format!("unknown address {}", node.member), ..node.profile.clone() };
+        Some(Command::RegisterStart { node: holder, disk: node.disk, profile })
     }
 
     /// Returns the result of the recent request with this token, if there was one.

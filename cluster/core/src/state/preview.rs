@@ -1,13 +1,13 @@
 //! Dry runs of jobs.
 
-use super::{Refusal, State};
+use super::{Constraints, Refusal, State};
 use crate::jobs::{Kind, Preview};
 use crate::placement::{Move, NodeId, plan};
 use model::Shard;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 impl State {
-    /// Predicts the effect of a job. `away` lists the unreachable nodes, and `size` returns a replica's size in bytes.
+    /// Predicts the effect of a job. `size` returns a replica's size in bytes.
     ///
     /// # Errors
     /// Returns the refusal that starting the job would get.
@@ -15,7 +15,7 @@ impl State {
         &self,
         kind: &Kind,
         lost: bool,
-        away: &BTreeSet<NodeId>,
+        constraints: &Constraints,
         size: impl Fn(Shard) -> u64,
     ) -> Result<Preview, Refusal> {
         let mut then = self.clone();
@@ -26,7 +26,7 @@ impl State {
                 then.begin(kind, lost, 0)?;
             }
         }
-        let target = then.target_without(away);
+        let target = then.target_under(constraints);
         let all = target.as_ref().map(|target| plan(then.placement(), target, size)).unwrap_or_default();
         let (moves, others): (Vec<Move>, Vec<Move>) = all.moves.into_iter().partition(|step| kind.owns(step));
         let mut to: BTreeMap<NodeId, u64> = BTreeMap::new();
@@ -88,7 +88,7 @@ mod tests {
     fn a_preview_says_what_would_be_done_and_changes_nothing() {
         let state = state();
         let before = state.clone();
-        let preview = |kind, lost| state.preview(&kind, lost, &[].into(), |_| 100);
+        let preview = |kind, lost| state.preview(&kind, lost, &Constraints::default(), |_| 100);
         let added = preview(Kind::Add(NodeId(4)), false).unwrap();
         assert_eq!((added.copies, added.bytes, added.bytes_to_one), (6, 600, 600));
         assert_eq!((added.fewest_live, added.others, added.shortfall), (3, 0, None));
@@ -105,7 +105,8 @@ mod tests {
         let fewer = preview(Kind::ReplicationFactor { from: 3, to: 2 }, false).unwrap();
         assert_eq!((fewer.copies, fewer.moves.len(), fewer.fewest_live), (0, 8, 2));
         // Replicas on an unreachable node do not count as live.
-        let away = state.preview(&Kind::Add(NodeId(4)), false, &[NodeId(3)].into(), |_| 100).unwrap();
+        let away = Constraints { away: [NodeId(3)].into(), ..Constraints::default() };
+        let away = state.preview(&Kind::Add(NodeId(4)), false, &away, |_| 100).unwrap();
         assert_eq!(away.fewest_live, 2);
         assert_eq!(preview(Kind::Drain(NodeId(9)), false).unwrap_err().fault, Fault::NotFound);
         assert_eq!(state, before);

@@ -1,7 +1,8 @@
 //! Tracks the shards that this node no longer replicates, and schedules the deletion of their local data.
 
+use cluster_core::health::Problem;
 use cluster_core::placement::Phase;
-use cluster_core::view::{Health, Obstacle, Peer, View};
+use cluster_core::view::{Peer, View};
 use model::Shard;
 use std::collections::BTreeMap;
 
@@ -23,9 +24,9 @@ pub fn is_given_up(view: &View, shard: Shard, since: u64) -> bool {
 ///
 /// A full disk does not count against it, because full nodes would wait for each other to free space.
 fn is_intact(peer: &Peer) -> bool {
-    let is_serving =
-        matches!(peer.obstacle, None | Some(Obstacle::SeriesLimit | Obstacle::PartlyUnreachable));
-    peer.health == Health::Up && is_serving && !peer.is_damaged
+    use Problem::*;
+    peer.problems()
+        .all(|problem| matches!(problem, ReadOnly | SlowDisk | Slow | SeriesLimit | PartlyUnreachable))
 }
 
 /// For each shard that was given up: the epoch of that change, and the time at which its deletion is due.

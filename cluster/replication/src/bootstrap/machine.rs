@@ -7,6 +7,7 @@ use super::given_up::GivenUp;
 use super::message::{BlockQuery, BlockRequest, PIECE_BYTES_MAX, Reply};
 use super::work::{BootstrapWork, Done};
 use bytes::Bytes;
+use cluster_core::health::Problem;
 use cluster_core::jobs::CopyProgress;
 use cluster_core::machine::{Level, Machine, Now};
 use cluster_core::placement::{NodeId, Phase as MovePhase, ReplicaState};
@@ -746,9 +747,12 @@ fn pieces(range: Range<u64>, piece_bytes: u64) -> impl Iterator<Item = Range<u64
     (start..end).step_by(piece_bytes as usize).map(move |at| at..(at + piece_bytes).min(end))
 }
 
-/// Returns the other live nodes that hold a complete replica of `shard`.
+/// Returns the other live nodes that hold a complete replica of `shard`, without the sick ones if there are others.
 fn live(view: &View, shard: Shard) -> Vec<NodeId> {
     let replicas = view.placement.replicas(shard).iter();
     let holders = replicas.filter(|r| !matches!(r.state, ReplicaState::Initializing { .. })).map(|r| r.node);
-    holders.filter(|node| *node != view.me && view.is_live(*node)).collect()
+    let live = holders.filter(|node| *node != view.me && view.is_live(*node));
+    let (sick, others): (Vec<NodeId>, Vec<NodeId>) =
+        live.partition(|node| view.nodes[node].sickness().is_some_and(Problem::delays));
+    if others.is_empty() { sick } else { others }
 }

@@ -78,6 +78,7 @@ pub struct Store {
     vfs: Arc<dyn Vfs>,
     options: Options,
     queues: Mutex<Queues>,
+    summary: Mutex<(Vec<(NodeId, u64)>, Counts)>,
 }
 
 #[derive(Default)]
@@ -106,7 +107,7 @@ impl Store {
     /// Opens the store and recovers its logs. Damaged hints are skipped, since repair restores their rows.
     pub fn open(vfs: Arc<dyn Vfs>, options: Options) -> Result<Store, Error> {
         vfs.create_dir_all(&options.dir)?;
-        let store = Store { vfs, options, queues: Mutex::default() };
+        let store = Store { vfs, options, queues: Mutex::default(), summary: Mutex::default() };
         for node in store.folders()? {
             let queue = store.queue(node)?;
             store.queues.lock().by_node.insert(node, queue);
@@ -289,14 +290,23 @@ impl Store {
 
     /// Returns the nodes that have pending hints, each with the size of its hints in bytes.
     pub fn nodes(&self) -> Vec<(NodeId, u64)> {
-        let queues = self.queues.lock();
-        let all = queues.by_node.iter().map(|(node, queue)| (*node, queue.bytes()));
-        all.filter(|(_, bytes)| *bytes > 0).collect()
+        self.summary().0
     }
 
     pub fn counts(&self) -> Counts {
-        let queues = self.queues.lock();
-        Counts { bytes: queues.by_node.values().map(Queue::bytes).sum(), ..queues.counts }
+        self.summary().1
+    }
+
+    /// Never blocks: while another thread has the queues, and may wait for the disk, returns the last summary.
+    fn summary(&self) -> (Vec<(NodeId, u64)>, Counts) {
+        let mut summary = self.summary.lock();
+        if let Some(queues) = self.queues.try_lock() {
+            let all = queues.by_node.iter().map(|(node, queue)| (*node, queue.bytes()));
+            let nodes: Vec<(NodeId, u64)> = all.filter(|(_, bytes)| *bytes > 0).collect();
+            let counts = Counts { bytes: nodes.iter().map(|(_, bytes)| bytes).sum(), ..queues.counts };
+            *summary = (nodes, counts);
+        }
+        summary.clone()
     }
 }
 

@@ -16,10 +16,12 @@
 //! - A damaged copy counts toward the quorum only if it is the shard's only copy, or a [gap](cluster_core::gaps) covers
 //!   the damage.
 
+use super::latency::PeerLoad;
 use cluster_core::faults::{Mistake, planted};
+use cluster_core::health::Problem;
 use cluster_core::placement::NodeId;
 use cluster_core::quorum::{Consistency, readers};
-use cluster_core::view::{Health, View};
+use cluster_core::view::{Health, Peer, View};
 use model::{Error, Shard, ShardSet};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,12 +38,40 @@ pub struct Plan {
     pub digests: bool,
     /// Whether summaries list the latest appends.
     pub arrivals: bool,
-    /// How long a replica may be silent before another replica is also asked.
+    /// How long a replica that is not in `load` may be silent before another replica is also asked.
     pub hedge_after_ms: u64,
     /// Time on the caller's clock at which pending requests count as failed.
     pub deadline_ms: u64,
-    /// Current load per node, in any unit. Among equally close replicas, the least loaded is preferred.
-    pub load: BTreeMap<NodeId, u64>,
+    pub load: BTreeMap<NodeId, PeerLoad>,
+}
+
+impl Plan {
+    pub(super) fn load_of(&self, node: NodeId) -> PeerLoad {
+        self.load.get(&node).copied().unwrap_or(PeerLoad { requests: 0, hedge_after_ms: self.hedge_after_ms })
+    }
+}
+
+/// A replica's fitness for reads, best first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Fitness {
+    Healthy,
+    /// The node answers, but late, or without the latest samples.
+    Sick,
+    Unresponsive(Health),
+}
+
+impl Fitness {
+    fn of(view: &View, node: NodeId, peer: &Peer) -> Fitness {
+        // The local replica needs no network, and fetching all rows from peers is expensive.
+        if node == view.me {
+            return if view.is_own_disk_slow() { Fitness::Sick } else { Fitness::Healthy };
+        }
+        match peer.problem() {
+            Some(problem) if problem.blocks_reads() => Fitness::Unresponsive(peer.health),
+            _ if peer.health != Health::Up || peer.problems().any(Problem::is_sickness) => Fitness::Sick,
+            _ => Fitness::Healthy,
+        }
+    }
 }
 
 /// The kind of response requested from a replica.
@@ -185,30 +215,37 @@ pub struct Coordinator {
     me: NodeId,
     plan: Plan,
     names: BTreeMap<NodeId, String>,
-    /// Nodes whose health is `Up`.
+    /// Nodes that answer without delay.
     well: BTreeSet<NodeId>,
     shards: BTreeMap<Shard, Reading>,
     asks: Vec<Pending>,
 }
 
 impl Coordinator {
-    /// Creates a coordinator that prefers the local replica, then ranks replicas by health, distance and load.
+    /// Creates a coordinator that ranks replicas by health, then prefers the local one, and then ranks by latency, distance
+    /// and load.
     pub fn new(view: &View, shards: &ShardSet, plan: Plan) -> Coordinator {
         let zone = view.nodes.get(&view.me).map(|peer| &peer.zone);
         let (overlap, first) = (overlap(view, shards), shards.iter().next().unwrap_or(Shard(0)));
+        let fitness: BTreeMap<NodeId, Fitness> =
+            view.nodes.iter().map(|(node, peer)| (*node, Fitness::of(view, *node, peer))).collect();
+        let fitness =
+            |node: &NodeId| fitness.get(node).copied().unwrap_or(Fitness::Unresponsive(Health::Down));
         let reading = |shard: Shard| {
             let (may, need) = readers(view.placement.replicas(shard), plan.consistency);
             let need = if planted(Mistake::ReadOne) { 1 } else { need };
+            let healthy = may.iter().filter(|node| **node != view.me && fitness(node) == Fitness::Healthy);
+            let fastest_ms = healthy.map(|node| plan.load_of(*node).hedge_after_ms).min();
             let rank = |node: &NodeId| {
                 let peer = view.nodes.get(node);
-                let health = peer.map_or(Health::Down, |peer| peer.health);
                 let near = peer.zip(zone).map_or(0, |(peer, zone)| peer.zone.common_depth(zone));
-                let load = plan.load.get(node).copied().unwrap_or(0);
+                let PeerLoad { requests, hedge_after_ms } = plan.load_of(*node);
+                let is_late = fastest_ms.is_some_and(|ms| hedge_after_ms > ms.saturating_mul(2));
                 let tie = match overlap.get(node) {
                     Some(count) => (Reverse(*count), spread(first, *node)),
                     None => (Reverse(0), spread(shard, *node)),
                 };
-                (*node != view.me, health, Reverse(near), load, tie, *node)
+                (fitness(node), *node != view.me, is_late, Reverse(near), requests, tie, *node)
             };
             let mut candidates = may;
             candidates.sort_by_key(rank);
@@ -216,8 +253,7 @@ impl Coordinator {
             Reading { need, replicas: candidates.len(), candidates, tried: Vec::new() }
         };
         let names = view.nodes.iter().map(|(id, peer)| (*id, name(*id, &peer.address))).collect();
-        let well =
-            view.nodes.iter().filter(|(_, peer)| peer.health == Health::Up).map(|(id, _)| *id).collect();
+        let well = view.nodes.keys().copied().filter(|node| view.is_prompt(*node)).collect();
         let shards = shards.iter().filter(|shard| u32::from(shard.0) < view.shards());
         let shards = shards.map(|shard| (shard, reading(shard))).collect();
         Coordinator { me: view.me, plan, names, well, shards, asks: Vec::new() }
@@ -254,7 +290,25 @@ impl Coordinator {
                 ask.slow = true;
             }
         }
+        self.give_up_for_retry();
         self.ask(now_ms)
+    }
+
+    /// Stops waiting for a sick replica where a healthy one has only had another placement, since a retry is faster.
+    fn give_up_for_retry(&mut self) {
+        let Coordinator { shards, well, asks, plan, me, .. } = self;
+        let is_passing = |tried: &Tried| well.contains(&tried.node) && tried.has_other_placement();
+        for reading in
+            shards.values_mut().filter(|reading| !plan.partial && reading.tried.iter().any(is_passing))
+        {
+            for tried in
+                reading.tried.iter_mut().filter(|tried| tried.node != *me && !well.contains(&tried.node))
+            {
+                if matches!(tried.state, State::Pending { number, .. } if asks[number as usize].slow) {
+                    tried.state = State::Failed(FailureReason::TimedOut);
+                }
+            }
+        }
     }
 
     /// Returns the time at which the next [`Event::Tick`] is due, or `None` if no request is pending.
@@ -274,11 +328,7 @@ impl Coordinator {
 
     /// Returns whether any request failed because a placement change has not yet reached every node.
     pub fn is_behind(&self) -> bool {
-        let passing = |why: &FailureReason| {
-            matches!(why, FailureReason::Stale(_) | FailureReason::Behind(_) | FailureReason::NotHeld)
-        };
-        let mut tried = self.shards.values().flat_map(|reading| &reading.tried);
-        tried.any(|tried| matches!(&tried.state, State::Failed(why) if passing(why)))
+        self.shards.values().flat_map(|reading| &reading.tried).any(Tried::has_other_placement)
     }
 
     /// Returns whether every shard that `node` responded for has a healthy replica that has not been asked yet.
@@ -346,7 +396,7 @@ impl Coordinator {
         let mut wanted: BTreeMap<(NodeId, bool, bool), Vec<Shard>> = BTreeMap::new();
         let slow: Vec<bool> = self.asks.iter().map(|ask| ask.slow).collect();
         for (shard, reading) in &mut self.shards {
-            for (node, mode, damaged) in reading.wanted(&slow, &self.plan) {
+            for (node, mode, damaged) in reading.wanted(&slow, &self.plan, self.me) {
                 wanted.entry((node, mode == Mode::Digests, damaged)).or_default().push(*shard);
             }
         }
@@ -361,7 +411,7 @@ impl Coordinator {
             // A local read is slow only when it is large, and fetching the rows remotely would then cost even more.
             let patience_ms = match node == self.me {
                 true => (self.plan.deadline_ms - now_ms) / OWN_PATIENCE,
-                false => self.plan.hedge_after_ms,
+                false => self.plan.load_of(node).hedge_after_ms,
             };
             self.asks.push(Pending { node, heard_ms: now_ms, patience_ms, slow: false, open: true });
             asks.push(ReplicaRead { number, node, shards: shards.into_iter().collect(), mode, damaged });
@@ -414,6 +464,11 @@ impl Coordinator {
 }
 
 impl Tried {
+    fn has_other_placement(&self) -> bool {
+        use FailureReason::*;
+        matches!(self.state, State::Failed(Stale(_) | Behind(_) | NotHeld))
+    }
+
     fn is_answered(&self) -> bool {
         matches!(self.state, State::Answered { .. })
     }
@@ -474,7 +529,7 @@ impl Reading {
     }
 
     /// Returns the replicas to ask now, each with the mode and whether damaged data is accepted.
-    fn wanted(&self, slow: &[bool], plan: &Plan) -> Vec<(NodeId, Mode, bool)> {
+    fn wanted(&self, slow: &[bool], plan: &Plan, me: NodeId) -> Vec<(NodeId, Mode, bool)> {
         let awaited = |tried: &&Tried| match tried.state {
             State::Pending { number, .. } => !slow.get(number as usize).copied().unwrap_or(false),
             _ => false,
@@ -488,7 +543,7 @@ impl Reading {
             if have >= self.need && has_whole {
                 return wanted;
             }
-            let mode = if has_whole && plan.digests { Mode::Digests } else { Mode::Whole };
+            let mode = if has_whole && plan.digests && node != me { Mode::Digests } else { Mode::Whole };
             wanted.push((node, mode, false));
             has_whole |= mode == Mode::Whole;
             have += 1;

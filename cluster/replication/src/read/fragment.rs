@@ -43,7 +43,7 @@ const CONFIRMING_SHARDS: usize = 4;
 const SLOW_FACTOR: u64 = 4;
 
 /// The margin, in addition to the hedging delay that the owner's own read may need.
-const SLOW_MARGIN_MS: u64 = 250;
+const SLOW_MARGIN_MS: u64 = 50;
 
 /// Divides the shards among their readable replicas, in proportion to the number of shards that each node holds. The
 /// result depends only on the placement.
@@ -91,7 +91,7 @@ pub(super) fn divide(
     for (shard, replicas) in view.placement.shards().iter().enumerate() {
         let (may, need) = readers(replicas, consistency);
         is_available &= may.iter().filter(|node| view.answers(**node)).count() >= need;
-        held.extend(may.contains(&view.me).then_some(Shard(shard as u16)));
+        held.extend((may.contains(&view.me) && !view.is_own_disk_slow()).then_some(Shard(shard as u16)));
     }
     let count = |shard: &Shard| model::fragment::count(replica, *shard, selection);
     let counted = held.first().map(count);

@@ -31,7 +31,7 @@ mod coordinator;
 mod digests;
 mod executor;
 pub mod fragment;
-mod hedge_delay;
+mod latency;
 mod lookup;
 mod own;
 mod packed;
@@ -50,7 +50,7 @@ mod tests;
 
 pub use coordinator::{Answer, Coordinator, Event as Heard, FailureReason, Mode, Outcome, Plan, ReplicaRead};
 pub use executor::{Blocking, Executor, Inbox, Post};
-pub use hedge_delay::HedgeDelay;
+pub use latency::PeerLoad;
 pub use lookup::Lookup;
 pub use own::{Own, OwnAnswer, OwnAsk, OwnWork};
 pub use range_digests::{RANGES_MAX, is_summarized_locally, local_digests};

@@ -8,7 +8,7 @@
 
 use super::attempts::Attempts;
 use super::coordinator::Plan;
-use super::hedge_delay::HedgeDelay;
+use super::latency::Latencies;
 use super::lookup::Lookup;
 use super::own::{OwnAnswer, OwnAsk};
 use super::select::{self, Bounds, Select};
@@ -41,25 +41,12 @@ pub struct Options {
 }
 
 /// State shared by all reads on a node. The lock is held only briefly.
-pub struct Shared(Mutex<PeerStats>);
-
-/// Latency and load statistics about the other nodes.
-struct PeerStats {
-    hedge_delay: HedgeDelay,
-    /// Number of in-flight requests per node.
-    load: BTreeMap<NodeId, u64>,
-}
-
-impl Default for Shared {
-    /// Limits the hedging delay to between 20 ms and one second.
-    fn default() -> Shared {
-        Shared(Mutex::new(PeerStats { hedge_delay: HedgeDelay::new(20, 1000), load: BTreeMap::new() }))
-    }
-}
+#[derive(Default)]
+pub struct Shared(Mutex<Latencies>);
 
 impl Shared {
     pub(super) fn hedge_after_ms(&self) -> u64 {
-        self.0.lock().hedge_delay.hedge_after_ms()
+        self.0.lock().hedge_after_ms()
     }
 }
 
@@ -200,9 +187,10 @@ enum Stage {
 /// Timing of a request to a peer.
 struct Asked {
     node: NodeId,
-    since_ms: u64,
+    /// Time of the request, or of the last chunk.
     heard_ms: u64,
-    silence_ms: u64,
+    /// The longest gap before a chunk, once there is one.
+    silence_ms: Option<u64>,
 }
 
 impl<R: Reader> Machine for ClientRead<R> {
@@ -221,7 +209,7 @@ impl<R: Reader> Machine for ClientRead<R> {
             return;
         }
         if let Some(asked) = self.asked.get_mut(&token) {
-            asked.silence_ms = asked.silence_ms.max(now.ms.saturating_sub(asked.heard_ms));
+            asked.silence_ms = asked.silence_ms.max(Some(now.ms.saturating_sub(asked.heard_ms)));
             asked.heard_ms = now.ms;
         }
         self.step_reader(now.ms, token.reader, event, effects);
@@ -278,7 +266,7 @@ impl<R: Reader> ClientRead<R> {
         self.ticked_ms = now_ms;
         if matches!(self.stage, Stage::Waiting(at_ms) if at_ms <= now_ms) {
             let bounds = Bounds { fetch_bytes_max: self.options.fetch_bytes_max };
-            self.readers = (self.begin)(&view, &self.plan(), &bounds);
+            self.readers = (self.begin)(&view, &self.plan(now_ms), &bounds);
             self.stage = Stage::Reading(view);
         }
         for reader in 0..self.readers.len() {
@@ -287,17 +275,17 @@ impl<R: Reader> ClientRead<R> {
         self.end_attempt(now_ms, effects);
     }
 
-    fn plan(&self) -> Plan {
-        let PeerStats { hedge_delay, load } = &*self.shared.0.lock();
+    fn plan(&self, now_ms: u64) -> Plan {
+        let latencies = self.shared.0.lock();
         let is_lax = self.attempts.made() > 0 && planted(Mistake::RetryAtOne);
         Plan {
             consistency: if is_lax { Consistency::One } else { self.options.consistency },
             partial: self.options.partial,
             digests: true,
             arrivals: self.arrivals,
-            hedge_after_ms: hedge_delay.hedge_after_ms(),
+            hedge_after_ms: latencies.hedge_after_ms(),
             deadline_ms: self.attempts.deadline_ms(),
-            load: load.clone(),
+            load: latencies.loads(now_ms),
         }
     }
 
@@ -315,8 +303,8 @@ impl<R: Reader> ClientRead<R> {
                     work(number, LocalAccess::Served(request, self.readers[reader].account().clone()))
                 }
                 select::Effect::Send { number, to, request, timeout_ms } => {
-                    *self.shared.0.lock().load.entry(to).or_default() += 1;
-                    let asked = Asked { node: to, since_ms: now_ms, heard_ms: now_ms, silence_ms: 0 };
+                    self.shared.0.lock().begin(to);
+                    let asked = Asked { node: to, heard_ms: now_ms, silence_ms: None };
                     self.asked.insert(token(number), asked);
                     Effect::Ask { token: token(number), peer: to, request, timeout_ms }
                 }
@@ -330,14 +318,9 @@ impl<R: Reader> ClientRead<R> {
         if !self.readers.iter().all(R::is_done) {
             return;
         }
-        let PeerStats { hedge_delay, load } = &mut *self.shared.0.lock();
-        for asked in std::mem::take(&mut self.asked).into_values() {
-            if let Some(load) = load.get_mut(&asked.node) {
-                *load = load.saturating_sub(1);
-            }
-            // For a peer that never responded, the elapsed time is a lower bound on its latency.
-            let silence = if asked.heard_ms == asked.since_ms { now_ms - asked.since_ms } else { 0 };
-            hedge_delay.note(asked.silence_ms.max(silence));
+        let mut latencies = self.shared.0.lock();
+        for Asked { node, heard_ms, silence_ms } in std::mem::take(&mut self.asked).into_values() {
+            latencies.end(now_ms, node, silence_ms.unwrap_or(now_ms - heard_ms), silence_ms.is_some());
         }
         let again = self.attempts.again_after_ms(self.readers.iter().any(R::is_behind), view.epoch(), now_ms);
         self.stage = again.map_or(Stage::Over, |after_ms| Stage::Waiting(now_ms + after_ms));

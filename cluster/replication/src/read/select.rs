@@ -238,7 +238,12 @@ impl Select {
         if !self.coordinator.can_do_without(fetch.node) {
             return self.plan.deadline_ms;
         }
-        let hedge_delay = self.plan.hedge_after_ms.saturating_mul(FETCH_PATIENCE).max(FETCH_PATIENCE_MIN_MS);
+        let hedge_delay = self
+            .plan
+            .load_of(fetch.node)
+            .hedge_after_ms
+            .saturating_mul(FETCH_PATIENCE)
+            .max(FETCH_PATIENCE_MIN_MS);
         self.plan.deadline_ms.min(fetch.heard_ms.saturating_add(hedge_delay))
     }
 

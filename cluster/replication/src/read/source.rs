@@ -322,7 +322,7 @@ impl<A: Asker> Source for ClusterSource<A> {
             post(event)
         });
         let mailbox = Mailbox::new(post, fetch_bytes_max);
-        let is_asked = |part: &Part| NodeId(part.owner) != view.me && view.answers(NodeId(part.owner));
+        let is_asked = |part: &Part| NodeId(part.owner) != view.me && view.is_prompt(NodeId(part.owner));
         let ask = |(number, part): (u32, &Part)| {
             let request = FragmentRequest {
                 fragment: fragment.clone(),

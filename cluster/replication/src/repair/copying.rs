@@ -20,7 +20,7 @@ use super::pair::back_off;
 use cluster_core::faults::{Mistake, planted};
 use cluster_core::placement::NodeId;
 use cluster_core::quorum::blocking;
-use cluster_core::view::{Health, View};
+use cluster_core::view::View;
 use model::Shard;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -54,13 +54,14 @@ impl Copying {
         .collect()
     }
 
-    /// Returns the old replicas over which a repair pass can start now. Those without a failed pass come first.
+    /// Returns the old replicas over which a repair pass can start now. Healthy ones without a failed pass come
+    /// first.
     pub fn sources(&self, view: &View, shard: Shard, now_ms: u64) -> Vec<NodeId> {
         let due = |node: &NodeId| self.failed.get(node).is_none_or(|(_, due_ms)| *due_ms <= now_ms);
         let mut all = view.placement.old_replicas(shard);
         let begun = |node: &NodeId| self.passed.contains(node) || self.syncing.contains_key(node);
         all.retain(|node| *node != view.me && !begun(node) && due(node));
-        all.sort_by_key(|node| self.failed.contains_key(node));
+        all.sort_by_key(|node| (self.failed.contains_key(node), !view.is_prompt(*node)));
         all
     }
 
@@ -91,7 +92,7 @@ impl Copying {
         self.failed.clear();
     }
 
-    /// Returns whether enough old replicas have been fully compared, and every one that is up has been tried.
+    /// Returns whether enough old replicas have been fully compared, and every healthy one has been tried.
     pub fn is_complete(&self, view: &View, shard: Shard) -> bool {
         if planted(Mistake::CutOverUnpassed) {
             return true;
@@ -100,10 +101,9 @@ impl Copying {
         if planted(Mistake::PassOne) {
             return !self.passed.is_empty();
         }
-        let up = |node: &NodeId| view.nodes.get(node).is_some_and(|peer| peer.health == Health::Up);
         let passed = |node: &NodeId| *node == view.me || self.passed.contains(node);
         let tried = |node: &NodeId| passed(node) || self.failed.contains_key(node);
         let enough = old.iter().filter(|node| passed(node)).count() >= blocking(old.len());
-        enough && old.iter().all(|node| tried(node) || !up(node))
+        enough && old.iter().all(|node| tried(node) || !view.is_prompt(*node))
     }
 }

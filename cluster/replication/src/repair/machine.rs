@@ -131,6 +131,8 @@ pub struct Progress {
     pub copying: u64,
     /// Number of those copies that are complete.
     pub copied: u64,
+    /// Whether the pulls have appended rows since repair last had nothing to do.
+    pub is_catching_up: bool,
     /// Number of pulls in progress.
     pub running: u64,
     /// Number of (shard, peer) pairs whose scheduled comparison is due.
@@ -224,6 +226,8 @@ pub struct Repair {
     token: u64,
     finished: u64,
     finished_ms: u64,
+    /// The value of [`Progress::appended`] when repair last had nothing to do.
+    appended_when_idle: u64,
     progress: Progress,
 }
 
@@ -293,6 +297,7 @@ impl Repair {
             token: tokens_from,
             finished: 0,
             finished_ms: 0,
+            appended_when_idle: 0,
             progress: Progress::default(),
         }
     }
@@ -313,11 +318,13 @@ impl Repair {
             .map(|pull| pull.tally)
             .collect();
         let all = |before: u64, of: fn(&Tally) -> u64| before + begun.iter().map(of).sum::<u64>();
+        let appended = all(self.progress.appended, |tally| tally.appended);
         Progress {
+            is_catching_up: appended > self.appended_when_idle && self.copying.is_empty(),
             compared: all(self.progress.compared, |tally| tally.compared),
             divergent: all(self.progress.divergent, |tally| tally.divergent),
             rows: all(self.progress.rows, |tally| tally.rows),
-            appended: all(self.progress.appended, |tally| tally.appended),
+            appended,
             bytes: all(self.progress.bytes, |tally| tally.bytes),
             divergent_now: self.pairs.values().map(|pair| pair.divergent).sum(),
             damages: self.wounds.len() as u64,
@@ -352,6 +359,10 @@ impl Repair {
     /// Runs after every event: starts new pulls, and reports changes to the set of complete copies.
     fn end(&mut self, now: Now, effects: &mut Vec<Effect>) {
         self.begin(now, effects);
+        if self.running.is_empty() {
+            self.appended_when_idle = self.progress.appended
+                + self.resting.values().map(|one| one.pull.tally.appended).sum::<u64>();
+        }
         let Some(view) = &self.view else { return };
         let is_complete = |shard: Shard, copying: &Copying| {
             let trusted = planted(Mistake::TrustFiles) && self.is_filled(shard, copying);

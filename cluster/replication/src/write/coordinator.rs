@@ -55,7 +55,7 @@ pub enum Verdict {
     Unavailable {
         /// The affected shards, in ascending order.
         shards: Vec<Shard>,
-        /// Number of acknowledgements for the shard that is furthest from its quorum.
+        /// Number of replicas that have not failed, for the shard that is furthest from its quorum.
         have: u8,
         /// Number of acknowledgements that this shard needs.
         need: u8,
@@ -462,6 +462,16 @@ impl Coordinator {
         self.newer_epoch
     }
 
+    /// Returns whether some shard's quorum depends on a pending node that `is_sick`.
+    pub fn depends_on(&self, is_sick: impl Fn(NodeId) -> bool) -> bool {
+        self.shards.iter().any(|shard| {
+            !shard.quorum.is_possible(|node| match shard.copy(node) {
+                Some(Progress::Waiting) => is_sick(node),
+                copy => copy == Some(Progress::Failed),
+            })
+        })
+    }
+
     /// Returns the quorum status. Once it leaves [`Verdict::Waiting`] it is final, except that more shards may become
     /// unavailable.
     pub fn verdict(&self) -> Verdict {
@@ -472,8 +482,9 @@ impl Coordinator {
                 Standing::Met(refused) => rejected.extend(refused),
                 Standing::Waiting => waiting = true,
                 Standing::Impossible => {
-                    let (h, n) =
-                        shard.quorum.shortfall(|node| shard.copy(node) == Some(Progress::Acknowledged));
+                    let (h, n) = shard.quorum.shortfall(|node| shard.copy(node) != Some(Progress::Failed));
+                    // A replica that rejects some rows has not failed, but does not count.
+                    let h = h.min(n - 1);
                     if shards.is_empty() || n.saturating_sub(h) > need.saturating_sub(have) {
                         (have, need) = (h, n);
                     }

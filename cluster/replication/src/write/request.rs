@@ -13,9 +13,10 @@
 use super::pieces::indices;
 use super::{AppendSummary, AttemptId, Coordinator, Effect, Outgoing, WriteOptions};
 use cluster_core::faults::{Mistake, planted};
+use cluster_core::health::Problem;
 use cluster_core::placement::NodeId;
 use cluster_core::view::View;
-use model::{Appended, Batch, Busy, Error, Replica, Written};
+use model::{Appended, Batch, BatchSeries, Busy, Error, Replica, Written};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -41,8 +42,8 @@ pub(super) struct PieceWrite {
     /// Indices of the series to write, or `None` for the whole batch.
     only: Option<Vec<u32>>,
     destination: Destination,
-    /// Number of rejections in the first local append.
-    rejections: usize,
+    /// The series index of each rejection in the first local append.
+    rejections: Vec<u32>,
     stores_rows: bool,
     /// Frames for the peers, held back until [`PieceWrite::release`] is called.
     held: Vec<Outgoing>,
@@ -57,8 +58,8 @@ enum Stage {
     Appending,
     Held,
     Sent,
-    /// Waiting for this node to reach the given epoch, which a replica reported.
-    Awaiting(u64),
+    /// The attempt has failed. Waiting for this node to reach the epoch that a replica reported.
+    Awaiting,
     /// The result is known, but replicas may still reply.
     Decided,
     Over,
@@ -105,7 +106,7 @@ impl PieceWrite {
             destination: Destination::new(conditions, &batch, only.as_deref()),
             batch,
             only,
-            rejections: 0,
+            rejections: Vec::new(),
             stores_rows: false,
             held: Vec::new(),
             stage: Stage::Appending,
@@ -150,7 +151,7 @@ impl PieceWrite {
         self.stage = Stage::Held;
         if self.attempt.number == 1 {
             self.stores_rows = summary.written != Written::default() || !self.held.is_empty();
-            self.rejections = summary.rejected.len();
+            self.rejections = summary.rejected.iter().map(|rejection| rejection.series).collect();
             if !summary.unknown.is_empty() {
                 // Unknown series are resubmitted separately, so retries exclude them.
                 let unknown: BTreeSet<u32> = summary.unknown.iter().copied().collect();
@@ -177,14 +178,32 @@ impl PieceWrite {
         conditions: &Conditions,
         effects: &mut Vec<Effect>,
     ) -> Decision {
-        if summary.rejected.len() > self.rejections
-            || !summary.unknown.is_empty() && !planted(Mistake::ForgetUnknown)
-        {
-            // The retry met unknown series or new rejections. Fail before sending, so that the client retries.
+        let is_accepted =
+            |index: &u32| !self.rejections.contains(index) && !self.batch.series[*index as usize].checked;
+        if summary.rejected.len() > self.rejections.len() || !summary.unknown.iter().all(is_accepted) {
+            // Fail before sending, so that the client retries and learns of the new rejections.
             self.abandon();
             return Some(Err(moved()));
         }
-        self.release(conditions, effects)
+        if summary.unknown.is_empty() || planted(Mistake::ForgetUnknown) {
+            return self.release(conditions, effects);
+        }
+        // This node has become a replica of series that the first attempt knew, so their labels are canonical.
+        let mut batch = Batch::clone(&self.batch);
+        for &index in &summary.unknown {
+            let series = &mut batch.series[index as usize];
+            let labels = self.batch.whole_labels(series);
+            *series = BatchSeries {
+                checked: true,
+                labels_at: batch.bytes.len() as u32,
+                labels_len: labels.len() as u32,
+                ..*series
+            };
+            batch.bytes.extend_from_slice(&labels);
+        }
+        self.batch = Arc::new(batch);
+        self.restart(conditions, effects);
+        None
     }
 
     /// Sends the held frames, or restarts if the placement has changed since the local append.
@@ -220,26 +239,43 @@ impl PieceWrite {
         }
     }
 
-    /// Restarts if this node has reached the epoch that a replica reported.
+    /// Restarts if this node has reached the epoch that a replica reported, and the current attempt has failed or would
+    /// wait for a sick replica.
     pub fn on_view(&mut self, conditions: &Conditions, effects: &mut Vec<Effect>) {
-        if matches!(self.stage, Stage::Awaiting(epoch) if epoch <= conditions.view.epoch()) {
+        let view = &conditions.view;
+        let is_hopeless = match (self.stage, &self.destination) {
+            (Stage::Sent, Destination::Replicas(coordinator)) if self.awaits_view() => {
+                coordinator.depends_on(|node| !view.is_prompt(node))
+            }
+            (stage, _) => stage == Stage::Awaiting,
+        };
+        if self.newer_epoch().is_some_and(|epoch| epoch <= view.epoch()) && is_hopeless {
             self.restart(conditions, effects);
         }
+    }
+
+    fn newer_epoch(&self) -> Option<u64> {
+        let Destination::Replicas(coordinator) = &self.destination else { return None };
+        coordinator.newer_epoch()
     }
 
     /// Moves to the next stage if the quorum status or the deadline allows.
     pub fn advance(&mut self, conditions: &Conditions, effects: &mut Vec<Effect>) -> Decision {
         let outcome = match (self.stage, &mut self.destination) {
-            (Stage::Awaiting(_), _) if conditions.is_late => Err(moved()),
+            (Stage::Awaiting, _) if conditions.is_late => Err(moved()),
             (Stage::Sent, Destination::Local { durable, .. }) => durable.take()?,
             (Stage::Sent, Destination::Replicas(coordinator)) => {
                 if conditions.is_late {
                     coordinator.on_deadline();
                 }
-                match (coordinator.outcome()?, coordinator.newer_epoch()) {
+                let Some(outcome) = coordinator.outcome() else {
+                    self.on_view(conditions, effects);
+                    return None;
+                };
+                match (outcome, coordinator.newer_epoch()) {
                     // The same rows may be accepted under the newer placement.
-                    (Err(_), Some(epoch)) if !conditions.is_late => {
-                        self.stage = Stage::Awaiting(epoch);
+                    (Err(_), Some(_)) if !conditions.is_late => {
+                        self.stage = Stage::Awaiting;
                         self.on_view(conditions, effects);
                         return None;
                     }
@@ -266,6 +302,12 @@ impl PieceWrite {
         if let Destination::Replicas(coordinator) = &mut self.destination {
             if conditions.is_late || conditions.is_short_of_memory {
                 coordinator.on_deadline();
+            }
+            // Such a replica would be sent the frame again and again until the deadline.
+            for node in
+                coordinator.waiting().into_iter().filter(|node| conditions.view.has(*node, Problem::Behind))
+            {
+                coordinator.on_failed(node, "has an older placement");
             }
             if !coordinator.waiting().is_empty() {
                 return;
@@ -308,7 +350,7 @@ impl PieceWrite {
     }
 
     pub fn awaits_view(&self) -> bool {
-        matches!(self.stage, Stage::Awaiting(_))
+        matches!(self.stage, Stage::Sent | Stage::Awaiting) && self.newer_epoch().is_some()
     }
 
     pub fn is_over(&self) -> bool {

@@ -4,10 +4,11 @@
 //! leader, and nodes can disagree during a partition. The log is the durable record.
 
 use api::{Event, EventKind, EventLevel};
+use cluster_core::health::Problem;
 use cluster_core::jobs::{Job, Stage};
 use cluster_core::placement::{NodeId, NodeState};
 use cluster_core::safety::{self, Safety};
-use cluster_core::view::{Health, Obstacle, Peer, View};
+use cluster_core::view::{Health, Peer, View};
 use common::time::print_duration_ms;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -255,14 +256,15 @@ impl History {
 }
 
 fn is_faulty(peer: &Peer) -> bool {
-    peer.health != Health::Up || peer.obstacle.is_some() || peer.is_read_only || peer.is_damaged
+    peer.problem().is_some()
 }
 
 /// Returns whether all faults of a node are normal while it starts and connects to its peers.
 fn may_be_connecting(peer: &Peer) -> bool {
-    let is_lasting =
-        matches!(peer.obstacle, Some(Obstacle::Stalled | Obstacle::Stopping | Obstacle::SeriesLimit));
-    !(is_lasting || peer.health == Health::Down || peer.is_read_only || peer.is_damaged)
+    use Problem::*;
+    peer.problems().all(|problem| {
+        matches!(problem, Silent | Unreachable | NotConnected | Starting | Behind | PartlyUnreachable)
+    })
 }
 
 /// Returns the event for a job whose stage differs from its stage in the previous view.

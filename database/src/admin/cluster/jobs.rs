@@ -232,10 +232,12 @@ pub(super) fn find(view: &View, given: &str) -> Result<NodeId, Error> {
     }
 }
 
-/// Refuses to declare the leaving node lost unless it is down. A reachable node should hand over its replicas first.
+/// Refuses to declare the leaving node lost unless it is down. A reachable node should hand over its replicas first,
+/// which a sick one does when it is healed.
 fn check_is_down(view: &View, kind: &Operation) -> Result<(), Error> {
     let Some(node) = kind.leaving() else { return Ok(()) };
     match view.nodes.get(&node) {
+        Some(peer) if matches!(kind, Operation::Heal(_)) && peer.sickness().is_some() => Ok(()),
         Some(peer) if peer.health == Health::Suspect => Err(Error::Conflict(format!(
             "node {node} ({}) has been unreachable for only a few seconds; retry when `sarsen status` shows it as down",
             peer.address

@@ -10,10 +10,12 @@ mod loss;
 mod status;
 
 use crate::resources::Environment;
+use cluster_core::health::Problem;
+use cluster_core::probe::REPORTED;
+use cluster_core::safety;
 use cluster_core::view::View;
 use cluster_node::Status;
 use history::History;
-use model::Replica;
 use parking_lot::Mutex;
 use std::sync::Arc;
 
@@ -27,15 +29,53 @@ impl Cluster {
         Arc::new(Cluster { history: Mutex::new(History::new(env.cluster.view())), env })
     }
 
-    /// Returns the cluster view, updated with this node's current read-only and damage state.
+    /// Returns the cluster view, updated with this node's current findings about itself.
     pub fn view(&self) -> View {
         let mut view = View::clone(&self.env.cluster.view());
-        let is_damaged = !view.uncovered(self.env.engine.damage()).is_empty();
         if let Some(own) = view.nodes.get_mut(&view.me) {
-            own.is_read_only = self.env.engine.read_only().is_some();
-            own.is_damaged = is_damaged;
+            own.verdict.problems.retain(|problem| REPORTED.iter().all(|(reported, _)| reported != problem));
+            own.verdict.problems.extend(self.env.cluster.own_problems());
         }
         view
+    }
+
+    /// Returns why this node cannot serve requests although other nodes can, if so.
+    pub fn cut_off(&self) -> Option<String> {
+        let problems = self.env.cluster.own_problems();
+        let problem =
+            [Problem::Behind, Problem::Isolated].into_iter().find(|problem| problems.contains(problem))?;
+        Some(format!("this node {}; use another node", problem.predicates().0))
+    }
+
+    /// Describes the requests that fail because shards lack a majority, if any. It names no address.
+    pub fn outage(&self) -> Option<String> {
+        let safety::Shards { total, unavailable, .. } = safety::shards(&self.env.cluster.view());
+        (unavailable > 0).then(|| {
+            format!(
+                "running, but {unavailable} of {total} shards lack a majority of their copies, so their writes and reads \
+                 fail; `sarsen status` says why"
+            )
+        })
+    }
+
+    /// Describes this node's sickness, unless another condition does.
+    pub(crate) fn sickness(&self) -> Option<String> {
+        let view = self.view();
+        let is_own = |problem: &Problem| {
+            problem.is_sickness() && !matches!(problem, Problem::ReadOnly | Problem::Damaged)
+        };
+        let problems: Vec<Problem> = view.nodes.get(&view.me)?.problems().filter(is_own).collect();
+        let predicates = problems.iter().map(|problem| problem.predicates().0.to_owned());
+        let mut text = format!("this node {}", predicates.reduce(|all, one| format!("{all}, and {one}"))?);
+        if view.is_own_disk_slow() {
+            let latency = self.env.cluster.disk_latency();
+            text += &format!(
+                ": a sync takes {} ms and a read {} ms; check the disk, or replace the node",
+                latency.sync.as_millis(),
+                latency.read.as_millis()
+            );
+        }
+        Some(text)
     }
 
     /// Returns the cluster node's state and counters.

@@ -2,6 +2,8 @@
 
 use super::Cluster;
 use super::{autopilot, jobs};
+use cluster_core::advice::advice;
+use cluster_core::health::Problem;
 use cluster_core::placement::{NodeId, NodeState, Phase, Replica, ReplicaState};
 use cluster_core::safety;
 use cluster_core::view::{Health, Peer, View};
@@ -62,6 +64,7 @@ fn cluster(
         safety: api::Safety::from_word(safety.word()),
         title: safety.title().to_owned(),
         summary,
+        advice: advice(view),
         cluster: format!("{:032x}", view.cluster),
         me: view.me.to_string(),
         leader: view.leader.map(|leader| leader.to_string()),
@@ -104,8 +107,10 @@ fn member(status: &Status, view: &View, id: NodeId, peer: &Peer, copies: api::Co
         },
         empty: safety::is_empty(view, id),
         down_since_ms: None,
-        read_only: peer.is_read_only,
-        impaired: safety::is_impaired(peer),
+        read_only: peer.has(Problem::ReadOnly),
+        impaired: peer.problem().is_some(),
+        problems: peer.problems().map(|problem| problem.word().to_owned()).collect(),
+        catching_up: peer.verdict.is_catching_up,
         why: safety::explain(view, id),
         address: peer.address.clone(),
         http_address: peer.http_address.clone(),
@@ -124,6 +129,8 @@ fn member(status: &Status, view: &View, id: NodeId, peer: &Peer, copies: api::Co
         seen_by: seen.map(|seen| api::SeenBy { count: seen.heard.by, of: seen.heard.of }),
         epoch: seen.map(|seen| seen.beat.epoch),
         series: report.map(|report| report.series),
+        samples_per_second: status.samples_per_s.get(&id).copied(),
+        data_bytes: report.filter(|report| report.disk_total > 0).map(|report| report.data_bytes),
         load: report.map(|report| f64::from(report.load_permille) / 1000.0),
         damaged: report.map(|report| report.damage),
         disk: report

@@ -17,6 +17,8 @@ pub enum Check {
     Clocks,
     /// A node that reports SAFE is right.
     Safe,
+    /// While one node is sick, the others answer every request, name it, and take its copies.
+    Sickness,
     /// Blocks copied from peers are intact.
     CopiedBlocks,
     /// A replica serves only under its own placement, and never from damaged data.

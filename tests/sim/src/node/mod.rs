@@ -18,6 +18,7 @@ use crate::random::Random;
 use calls::Calls;
 use cluster_core::placement::NodeId;
 use cluster_node::performer::{Thread, Work};
+use disk::timed::{Access, Timings};
 use executor::Executor;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -27,6 +28,8 @@ use std::task::Waker;
 /// Percentage of work items that stall, each for up to `STALL_MS_MAX`.
 const STALLS: u64 = 10;
 const STALL_MS_MAX: u64 = 300;
+/// Interval at which a sync checks whether its disk still hangs.
+const HUNG_POLL_MS: u64 = 1_000;
 
 /// A deferred action with access to the process and the world.
 type Act = Box<dyn FnOnce(&mut Process, &mut Out<'_>) + Send>;
@@ -45,6 +48,7 @@ pub enum Timer {
 pub struct Process {
     pub(super) program: Program,
     pub(super) host: Host,
+    pub(super) disk_timings: Arc<Timings>,
     executor: Executor,
     calls: Calls,
     /// Delayed actions. They are stored here rather than in the schedule so that they are dropped with the process.
@@ -68,9 +72,12 @@ fn machine_of(address: &str) -> Machine {
 impl Process {
     /// Creates a process without tasks.
     pub(super) fn new(out: &Out<'_>, program: Program) -> Process {
+        let host = Host(Arc::new(host::Shared { machine: out.me, ..host::Shared::default() }));
+        let clock = host.clone();
         Process {
             program,
-            host: Host(Arc::new(host::Shared { machine: out.me, ..host::Shared::default() })),
+            host,
+            disk_timings: Timings::new(move || clock.performer().now()),
             executor: Executor::default(),
             calls: Calls::default(),
             planned: BTreeMap::new(),
@@ -137,14 +144,41 @@ impl Process {
     }
 
     fn work(&mut self, out: &mut Out<'_>, thread: Thread, work: Work) {
-        let delay_ms = if thread == Thread::RaftLog { out.disk.sync_ms() } else { self.stall_ms() };
         if thread == Thread::Any {
+            let delay_ms = self.stall_ms();
             return self.after(out, delay_ms, |process, _| process.spawn(blocking(work)));
         }
         self.queues.entry(thread).or_default().push_back(work);
-        self.after(out, delay_ms, move |process, _| {
+        let run_next = move |process: &mut Process, _: &mut Out<'_>| {
             process.queues.get_mut(&thread).and_then(VecDeque::pop_front).expect("BUG: work runs twice")();
+        };
+        if thread == Thread::RaftLog {
+            return self.after_sync(out, run_next);
+        }
+        let delay_ms = self.stall_ms();
+        self.after(out, delay_ms, run_next);
+    }
+
+    /// Runs `act` after the duration of a sync, which the node measures.
+    pub(super) fn after_sync(
+        &mut self,
+        out: &mut Out<'_>,
+        act: impl FnOnce(&mut Process, &mut Out<'_>) + Send + 'static,
+    ) {
+        let begun = self.disk_timings.begin(Access::Sync);
+        let act: Act = Box::new(|process, out| {
+            process.disk_timings.end(begun);
+            act(process, out);
         });
+        let sync_ms = out.disk.sync_ms();
+        self.after(out, sync_ms, |process, out| process.unless_hung(out, act));
+    }
+
+    fn unless_hung(&mut self, out: &mut Out<'_>, act: Act) {
+        match out.disk.is_hung {
+            true => self.after(out, HUNG_POLL_MS, |process, out| process.unless_hung(out, act)),
+            false => act(self, out),
+        }
     }
 
     /// Kills the process. Pending writes reach the disk, but a following power loss may discard them.

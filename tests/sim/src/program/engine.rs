@@ -149,8 +149,7 @@ impl Process {
     /// Schedules a sync of the appended rows, as the commit loop would, unless a sync is already pending.
     pub fn sync_soon(&mut self, out: &mut Out<'_>) {
         if self.program.engine.as_mut().is_some_and(|engine| !std::mem::replace(&mut engine.syncing, true)) {
-            let sync_ms = out.disk.sync_ms();
-            self.after(out, sync_ms, Process::sync);
+            self.after_sync(out, Process::sync);
         }
     }
 
@@ -165,6 +164,9 @@ impl Process {
     /// Runs one iteration of the maintenance thread.
     fn maintain(&mut self, out: &mut Out<'_>) {
         let Some(engine) = &self.program.engine else { return };
+        if out.disk.is_hung {
+            return self.after(out, MAINTAIN_MS, Process::maintain);
+        }
         // A full scrub takes a few iterations.
         if let Err(e) = engine.replica.scrub_step(SCRUB_BYTES) {
             out.note(format_args!("scrub: {e}"));

@@ -150,6 +150,7 @@ impl Process {
         };
         let mut process = Process::new(out, program);
         let host = process.host.clone();
+        options.disk_timings = process.disk_timings.clone();
         let run_fragment = database::fragment_runner(process.program.resources.clone());
         options.run_fragment = match out.env.outside.clone() {
             Some(outside) => Arc::new(move |source, fragment, shards| {

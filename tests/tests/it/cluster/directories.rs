@@ -24,7 +24,7 @@ fn a_wiped_directory_at_a_known_address_is_refused() {
     fs::remove_dir_all(dir.path().join("node2/data")).expect("a folder can be removed");
     let said = cluster.nodes[2].refused(10);
     assert!(said.contains(&cluster.nodes[2].address), "{said}");
-    assert!(said.contains("its directory was lost or not mounted, put the directory back"), "{said}");
+    assert!(said.contains("its directory is not mounted, put the directory back"), "{said}");
 }
 
 #[test]

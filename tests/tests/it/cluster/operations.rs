@@ -289,7 +289,7 @@ fn a_pause_and_a_lease_hold_the_autopilot_back_and_every_node_says_so() {
         assert!(metrics.contains("sarsen_autopilot_held 1"), "{metrics}");
         let status = says(node, &["status"]);
         assert!(
-            status.contains("autopilot: a node has been away for longer than node_loss_grace"),
+            status.contains("autopilot: a node has been away or sick for longer than node_loss_grace"),
             "{status}"
         );
     }

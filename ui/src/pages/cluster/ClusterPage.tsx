@@ -1,4 +1,5 @@
 import { useState } from "preact/hooks";
+import { count } from "../../lib/format";
 import { Card, Figures } from "../../parts/Card";
 import { Notice, Prose } from "../../parts/Notice";
 import type { ClusterPageProps } from "../../shell/status";
@@ -37,6 +38,7 @@ export function ClusterPage({ cluster, node, verdict }: ClusterPageProps) {
             "Fewest live copies": `${shards.min_copies} of ${cluster.replication_factor}`,
             "Under-replicated shards": `${shards.under_replicated} of ${shards.total}`,
             "Shards unavailable": shards.unavailable,
+            "Samples per second": count(nodes.reduce((sum, one) => sum + (one.samples_per_second ?? 0), 0)),
             Autopilot: autopilot.paused
               ? "paused"
               : autopilot.lease
@@ -55,6 +57,12 @@ export function ClusterPage({ cluster, node, verdict }: ClusterPageProps) {
           <Prose text={autopilot.held} />
         </Notice>
       )}
+      {/* An older node gives no advice. */}
+      {cluster.advice?.map((text) => (
+        <Notice key={text} tone="info" title="Advice:">
+          <Prose text={text} />.
+        </Notice>
+      ))}
       {(cluster.moves.copies > 0 || (nodes.length > 1 && cluster.waits_for.length > 0)) && (
         <Moves cluster={cluster} />
       )}

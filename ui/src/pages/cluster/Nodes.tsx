@@ -54,6 +54,7 @@ export function Nodes({ nodes, leader, own, onChange }: Props) {
         {/* The verdict and the events name a failed node by its cluster address. */}
         {node.health === "up" ? node.http_address : node.address} · {plural(node.shards, "shard")}
         {node.series != null && ` · ${count(node.series)} series`}
+        {node.data_bytes != null && ` · ${bytes(node.data_bytes)}`}
       </small>
       {node.health === "up" && <Usage node={node} memory={memoryOf(node.id)} />}
       {node.down_since_ms && <strong>Not responding since {localTime(node.down_since_ms)}</strong>}
@@ -92,8 +93,9 @@ export function Nodes({ nodes, leader, own, onChange }: Props) {
   );
 }
 
-function toneOf({ health, state }: Member): Tone {
+function toneOf({ health, state, impaired }: Member): Tone {
   if (health !== "up") return health === "suspect" ? "warn" : "bad";
+  if (impaired) return "warn";
   return state === "up" ? "good" : "info";
 }
 

@@ -3,8 +3,9 @@ mod network;
 
 use super::*;
 use cluster_core::gaps::{Gap, Gaps};
+use cluster_core::health::Problem;
 use cluster_core::placement::{Change, NodeId};
-use cluster_core::view::{Health, Obstacle, Peer};
+use cluster_core::view::{Health, Peer};
 use disk::Rng;
 use model::{Damage, Digest, Error, Replica as _, SealedBlocks, Shard, TimeRange};
 use network::{ALL, Net, SHARDS};
@@ -418,14 +419,14 @@ fn a_given_up_shard_is_kept_until_every_holder_reports_intact_data() {
         net.run(100_000);
         net.me.digest(shard, TimeRange::ALL).unwrap() != Digest::default()
     };
-    assert!(is_kept_while(&|peer| peer.is_damaged = true));
-    for obstacle in [Obstacle::Starting, Obstacle::Behind, Obstacle::Unreachable, Obstacle::Stalled] {
-        assert!(is_kept_while(&|peer| peer.obstacle = Some(obstacle)), "{obstacle:?}");
+    for problem in
+        [Problem::Damaged, Problem::Starting, Problem::Behind, Problem::Unreachable, Problem::Stalled]
+    {
+        assert!(is_kept_while(&|peer| peer.verdict.problems = [problem].into()), "{problem:?}");
     }
     // Full nodes must not wait for each other to free space.
     assert!(!is_kept_while(&|peer| {
-        peer.is_read_only = true;
-        peer.obstacle = Some(Obstacle::SeriesLimit);
+        peer.verdict.problems = [Problem::ReadOnly, Problem::SeriesLimit].into();
     }));
 }
 

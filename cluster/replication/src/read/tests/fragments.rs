@@ -132,8 +132,8 @@ fn a_part_is_evaluated_locally_unless_its_owner_replies_in_full_and_in_time() {
         [1, 3, 4].map(|part| Some((part, None)))
     );
     // The first part took 100 ms.
-    assert_eq!((delegation.next(1699), delegation.wake_at_ms()), (None, Some(1700)));
-    assert_eq!(delegation.next(1700), Some((5, None)));
+    assert_eq!((delegation.next(1499), delegation.wake_at_ms()), (None, Some(1500)));
+    assert_eq!(delegation.next(1500), Some((5, None)));
     deliver(&mut delegation, 5, result(5), 0);
     assert_eq!((delegation.next(1800), delegation.wake_at_ms()), (None, None));
 }

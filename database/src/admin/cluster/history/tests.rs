@@ -85,10 +85,11 @@ fn a_start_records_the_cluster_once_the_peers_have_connected() {
 fn a_healthy_join_is_not_a_warning() {
     let mut node = Observer::settled(1);
     node.view = healthy(2, &node.view.placement);
-    (node.peer(2).obstacle, node.peer(2).zone) = (Some(Obstacle::Starting), "eu/b".parse().unwrap());
+    node.peer(2).verdict.problems.insert(Problem::Starting);
+    node.peer(2).zone = "eu/b".parse().unwrap();
     node.has_planned_moves = true;
     assert_eq!(node.run(8_000), ["info node 22222222 (n2:7421) joined in zone eu/b"]);
-    node.peer(2).obstacle = None;
+    node.peer(2).verdict.problems.clear();
     assert_eq!(node.run(8_000), ["info DEGRADED"]);
     node.has_planned_moves = false;
     assert_eq!(node.run(8_000), ["info shard moves finished; this node holds 8 of 8 shards"]);
@@ -104,7 +105,7 @@ fn an_epoch_without_moves_is_not_an_event() {
 #[test]
 fn a_joined_node_that_stays_unreachable_is_a_warning() {
     let mut node = Observer::starting(3);
-    node.peer(3).obstacle = Some(Obstacle::Unreachable);
+    node.peer(3).verdict.problems.insert(Problem::Unreachable);
     node.run(CONNECT_MS);
     assert_eq!(node.run(2_000), ["warn DEGRADED"]);
 }
