@@ -84,6 +84,12 @@ impl Member {
         Member { client: Client::at(listen), address: address.into(), ..member }
     }
 
+    /// Exchanges the peer addresses of two stopped nodes.
+    pub fn swap_addresses(&mut self, other: &mut Member) {
+        std::mem::swap(&mut self.address, &mut other.address);
+        std::mem::swap(&mut self.launch.arguments[3], &mut other.launch.arguments[3]);
+    }
+
     /// Adds command-line arguments for later starts.
     pub fn with_arguments(mut self, arguments: &[&str]) -> Member {
         self.launch.arguments.extend(arguments.iter().map(ToString::to_string));

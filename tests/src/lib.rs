@@ -10,7 +10,7 @@ pub mod clock;
 pub mod cluster;
 pub mod distance;
 pub mod expressions;
-pub mod failing_reads;
+pub mod faulty_disk;
 pub mod files;
 pub mod load;
 pub mod log;

@@ -69,6 +69,9 @@ const SLOW: &[&str] = &[
     "tests::cluster::partition::the_majority",
     "tests::cluster::restart::a_rolling_restart",
     "tests::cluster::rules::",
+    "tests::cluster::sick::a_hung",
+    "tests::cluster::sick::a_node_whose_reads",
+    "tests::cluster::sick::the_last_node",
     "tests::downsampling::summaries_outlive",
     "tests::downsampling::sums_over",
     "tests::exchange::series_move",
@@ -117,6 +120,7 @@ const ALWAYS: &[&str] = &[
 const FULL_ONLY: &[&str] = &[
     "tests::cluster::fragments::the_shards_of_an_older_node",
     "tests::cluster::ordinary::",
+    "tests::cluster::sick::an_overloaded",
     "tests::cluster::upgrade::",
 ];
 

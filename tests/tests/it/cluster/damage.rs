@@ -4,7 +4,7 @@ use super::loss::sarsen;
 use super::*;
 use std::fs;
 use std::path::{Path, PathBuf};
-use tests::failing_reads::FailingReads;
+use tests::faulty_disk::FaultyDisk;
 use tests::peers;
 use tests::process::{BOUND, free_port};
 use tests::random::{Random, now};
@@ -86,7 +86,7 @@ fn await_whole(cluster: &Cluster, samples: u64) {
 
 fn prometheus_writes_through_read_errors(nodes: usize) {
     let dir = folder();
-    let reads = FailingReads::in_folder(dir.path());
+    let reads = FaultyDisk::in_folder(dir.path());
     let mut settings = one_shard();
     settings.environment.extend(reads.environment());
     let cluster = Cluster::start_with(dir.path(), nodes, &settings);

@@ -22,6 +22,7 @@ mod ordinary;
 mod partition;
 mod restart;
 mod rules;
+mod sick;
 mod snapshots;
 mod truth;
 mod upgrade;

@@ -1,0 +1,91 @@
+//! Disk faults for child processes, which can be turned on and off while they run. No byte on the disk changes.
+
+use disk::{RealVfs, Vfs};
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, UNIX_EPOCH};
+
+/// A preloaded library. It fails `pread64` for files that were last modified before the marker `failing`, delays it while
+/// the marker `slow` exists, and holds syncs while the marker `hung` exists.
+const LIBRARY: &str = r#"
+#define _GNU_SOURCE
+#include <errno.h>
+#include <stdlib.h>
+#include <sys/stat.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+
+ssize_t pread64(int fd, void *buffer, size_t count, off64_t offset) {
+    struct stat marker, file;
+    if (!stat(getenv("FAILING_READS"), &marker) && !fstat(fd, &file) && file.st_mtime <= marker.st_mtime) {
+        errno = EIO;
+        return -1;
+    }
+    if (!access(getenv("SLOW_READS"), F_OK)) usleep(200000);
+    return syscall(SYS_pread64, fd, buffer, count, offset);
+}
+
+static int hold(long call, int fd) {
+    while (!access(getenv("HUNG_SYNCS"), F_OK)) usleep(50000);
+    return syscall(call, fd);
+}
+
+int fsync(int fd) { return hold(SYS_fsync, fd); }
+int fdatasync(int fd) { return hold(SYS_fdatasync, fd); }
+"#;
+
+/// The markers, each with the variable that names it.
+const MARKERS: [(&str, &str); 3] =
+    [("failing", "FAILING_READS"), ("slow", "SLOW_READS"), ("hung", "HUNG_SYNCS")];
+
+/// A switch for the disk faults of one or more processes.
+pub struct FaultyDisk {
+    library: PathBuf,
+}
+
+impl FaultyDisk {
+    /// Builds the library in `dir`, with the C compiler that also links Rust programs. The disk works at first.
+    pub fn in_folder(dir: &Path) -> FaultyDisk {
+        let source = dir.join("faulty_disk.c");
+        let library = source.with_extension("so");
+        fs::write(&source, LIBRARY).expect("the source can be written");
+        let built = Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([&library, &source]).status();
+        assert!(built.expect("cc runs").success());
+        FaultyDisk { library }
+    }
+
+    /// Returns the environment variables that subject a process to the faults.
+    pub fn environment(&self) -> Vec<(&'static str, String)> {
+        let text = |path: &Path| path.to_str().expect("a path of text").to_owned();
+        let markers = MARKERS.map(|(marker, name)| (name, text(&self.library.with_extension(marker))));
+        markers.into_iter().chain([("LD_PRELOAD", text(&self.library))]).collect()
+    }
+
+    fn mark(&self, marker: &str) -> File {
+        let path = self.library.with_extension(marker);
+        File::options().create(true).append(true).open(path).expect("the marker can be written")
+    }
+
+    /// Fails the reads of all files that were last modified in the second of the Unix time `time`, or earlier.
+    pub fn fail_until(&self, time: Duration) {
+        self.mark("failing").set_modified(UNIX_EPOCH + time).expect("the marker can be changed");
+    }
+
+    /// Makes every read take 200 ms.
+    pub fn slow_reads(&self) {
+        self.mark("slow");
+    }
+
+    pub fn hang_syncs(&self) {
+        self.mark("hung");
+    }
+
+    /// Ends all faults.
+    pub fn end(&self) {
+        for (marker, _) in MARKERS {
+            disk::if_exists(RealVfs.remove(&self.library.with_extension(marker)))
+                .expect("the marker can be removed");
+        }
+    }
+}
