@@ -106,7 +106,7 @@ impl Rule {
 }
 
 /// Callback that receives the file's path after an injected fsync failure.
-type AfterFailedSync = dyn Fn(&Path) + Send + Sync;
+pub type AfterFailedSync = dyn Fn(&Path) + Send + Sync;
 
 /// Wraps a file system and injects faults into it. Clones share the rules.
 #[derive(Clone)]
@@ -141,7 +141,8 @@ impl<V: Vfs> FaultVfs<V> {
         FaultVfs::with(inner, seed, Box::new(|_| ()))
     }
 
-    fn with(inner: V, seed: u64, after_failed_sync: Box<AfterFailedSync>) -> FaultVfs<V> {
+    /// Like `seeded`, with a function that is called with the path after each injected failure of a sync.
+    pub fn with(inner: V, seed: u64, after_failed_sync: Box<AfterFailedSync>) -> FaultVfs<V> {
         let state = State {
             rules: Vec::new(),
             calls: HashMap::default(),

@@ -382,13 +382,21 @@ pub(super) struct DamageLog {
     dir: Directory,
     shards: u32,
     ledger: Mutex<Ledger>,
+    /// Held while the file is written. Readers of `ledger` must not wait for the disk.
+    saving: Mutex<()>,
     /// Value of [`block::failed_reads`] at the last scan that found no block with a problem.
     clean_at: AtomicU64,
 }
 
 impl DamageLog {
     pub fn new(dir: &Directory, shards: u32, ledger: Ledger) -> DamageLog {
-        DamageLog { dir: dir.clone(), shards, ledger: Mutex::new(ledger), clean_at: u64::MAX.into() }
+        DamageLog {
+            dir: dir.clone(),
+            shards,
+            ledger: Mutex::new(ledger),
+            saving: Mutex::new(()),
+            clean_at: u64::MAX.into(),
+        }
     }
 
     /// See [`model::Replica::damage`].
@@ -465,23 +473,28 @@ impl DamageLog {
     }
 
     pub fn save(&self) -> Result<()> {
-        self.ledger.lock().save(&self.dir)
+        let _saving = self.saving.lock();
+        let mut ledger = self.ledger.lock();
+        if std::mem::take(&mut ledger.dirty) {
+            let text = ledger.render();
+            drop(ledger);
+            self.dir.write_note(FILE, &text).inspect_err(|_| self.ledger.lock().dirty = true)?;
+        }
+        Ok(())
     }
 
     /// Writes the ledger into a snapshot.
     pub fn copy_to(&self, dir: &Directory) -> Result<()> {
         let ledger = self.ledger.lock();
-        if ledger.entries.is_empty() { Ok(()) } else { dir.write_note(FILE, &ledger.render()) }
+        let text = (!ledger.entries.is_empty()).then(|| ledger.render());
+        drop(ledger);
+        text.map_or(Ok(()), |text| dir.write_note(FILE, &text))
     }
 
     /// See [`model::Replica::mark_repaired`].
     pub fn mark_repaired(&self, number: u64) -> Result<()> {
-        let file = {
-            let mut ledger = self.ledger.lock();
-            let file = ledger.mark_repaired(number, self.shards);
-            ledger.save(&self.dir)?;
-            file
-        };
+        let file = self.ledger.lock().mark_repaired(number, self.shards);
+        self.save()?;
         file.map_or(Ok(()), |file| quarantine::remove(&self.dir, &file.path(&self.dir)))
     }
 

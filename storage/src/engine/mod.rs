@@ -122,6 +122,8 @@ struct Tasks {
     compaction: Mutex<()>,
     maintenance: Mutex<flush::Maintenance>,
     scrub: Mutex<scrub::Scrub>,
+    /// The progress after the last step of `scrub`, for readers that must not wait for the disk.
+    scrubbed: Mutex<ScrubProgress>,
 }
 
 /// Counters reported in [`Stats`]. All but `series` are monotonic.

@@ -289,7 +289,12 @@ impl Engine {
                 lookups: Lru::new(eighth, budget.ledger.clone()),
                 selections: Lru::new(eighth, budget.ledger.clone()),
             },
-            tasks: Tasks { compaction: Mutex::new(()), maintenance, scrub: Mutex::new(scrub) },
+            tasks: Tasks {
+                compaction: Mutex::new(()),
+                maintenance,
+                scrubbed: Mutex::new(scrub.progress),
+                scrub: Mutex::new(scrub),
+            },
             counters: Counters { series: series.into(), ..Counters::default() },
             budget,
             options,

@@ -24,7 +24,7 @@ use crate::directory::Directory;
 use crate::faults::{Mistake, planted};
 use crate::shard::{ShardStore, State};
 use model::{Clock, Timestamp};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
 
@@ -200,6 +200,8 @@ pub(super) struct Retention {
     grace_ms: u64,
     future_max_ms: i64,
     expiry: Mutex<Expiry>,
+    /// Held while the file is written. Readers of `expiry` must not wait for the disk.
+    saving: Mutex<()>,
 }
 
 /// The highest value of a lowered limit during the grace period, and the uptime until that value no longer applies.
@@ -214,6 +216,7 @@ impl Retention {
     ) -> Result<Retention> {
         Ok(Retention {
             expiry: Mutex::new(Expiry::open(dir, options, clock, shards)?),
+            saving: Mutex::new(()),
             dir: dir.clone(),
             clock: clock.clone(),
             ms: options.retention_ms.unwrap_or(i64::MAX).into(),
@@ -314,18 +317,21 @@ impl Retention {
         let mut expiry = self.expiry.lock();
         expiry.record(self.clock.running_ms(), cut_off, limits, grace_ms);
         let often = if grace_ms == 0 { SAVE_MS } else { (grace_ms / READINGS).clamp(SAVE_MIN_MS, SAVE_MS) };
-        if expiry.unsaved_ms >= often || expiry.is_urgent { self.write(&mut expiry) } else { Ok(()) }
+        let is_due = expiry.unsaved_ms >= often || expiry.is_urgent;
+        drop(expiry);
+        if is_due { self.save() } else { Ok(()) }
     }
 
     pub fn save(&self) -> Result<()> {
-        self.write(&mut self.expiry.lock())
-    }
-
-    fn write(&self, expiry: &mut Expiry) -> Result<()> {
+        let _saving = self.saving.lock();
+        let mut expiry = self.expiry.lock();
+        let saved_ms = expiry.unsaved_ms;
         // Do not save a time that may be wrong: it would make the correct time look wrong after a restart.
-        if expiry.unsaved_ms > 0 && self.clock.doubt().is_none() {
-            self.dir.write_note(FILE, &expiry.render(self.clock.now()))?;
-            (expiry.unsaved_ms, expiry.is_urgent) = (0, false);
+        if saved_ms > 0 && self.clock.doubt().is_none() {
+            let text = expiry.render(self.clock.now());
+            MutexGuard::unlocked(&mut expiry, || self.dir.write_note(FILE, &text))?;
+            expiry.unsaved_ms -= saved_ms;
+            expiry.is_urgent &= expiry.unsaved_ms > 0;
         }
         Ok(())
     }

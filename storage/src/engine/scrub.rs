@@ -49,7 +49,7 @@ pub fn pace(now: Timestamp, period_ms: i64, progress: &ScrubProgress) -> u64 {
 /// The scrub position and progress.
 #[derive(Default)]
 pub(super) struct Scrub {
-    progress: ScrubProgress,
+    pub progress: ScrubProgress,
     /// Shard and id of the last block completed in this round.
     after: Option<(u16, u128)>,
     /// Id of the partly verified block, and the offset reached in it.
@@ -99,7 +99,7 @@ impl Scrub {
 impl Engine {
     pub fn scrub_progress(&self) -> ScrubProgress {
         let total_bytes = self.map_blocks(|block| block.meta().bytes).iter().sum();
-        ScrubProgress { total_bytes, ..self.tasks.scrub.lock().progress }
+        ScrubProgress { total_bytes, ..*self.tasks.scrubbed.lock() }
     }
 
     /// Verifies about `budget_bytes` of block data, starting a new round if the last one is complete. The next
@@ -149,6 +149,7 @@ impl Engine {
             scrub.progress.rounds += 1;
             scrub.unsaved_bytes = SAVE_BYTES;
         }
+        *self.tasks.scrubbed.lock() = scrub.progress;
         if scrub.unsaved_bytes >= SAVE_BYTES {
             self.dir.write_note(FILE, &scrub.render())?;
             scrub.unsaved_bytes = 0;

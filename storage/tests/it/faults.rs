@@ -5,7 +5,7 @@ use disk::fault::{Fault, Operation, Rule};
 use disk::{CrashVfs, FaultVfs, RealVfs};
 use model::{Error, Sink};
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak, mpsc};
 use std::task::Poll;
 use storage::Engine;
 
@@ -382,4 +382,38 @@ fn a_damaged_block_gives_an_error_and_never_other_samples() {
         }
     }
     assert!(refused > 10, "only {refused} of 60 were noticed");
+}
+
+#[test]
+fn status_does_not_wait_for_a_pending_sync() {
+    let opened = Arc::new(OnceLock::<Weak<Engine>>::new());
+    let shared = opened.clone();
+    // This runs within the sync, while its caller holds its locks.
+    let read_status = move |path: &std::path::Path| {
+        let Some(engine) = shared.get().and_then(Weak::upgrade) else { return };
+        let (done, is_done) = mpsc::channel();
+        std::thread::spawn(move || {
+            let _status = (engine.stats(), engine.scrub_progress(), engine.shortened());
+            done.send(()).unwrap();
+        });
+        let outcome = is_done.recv_timeout(std::time::Duration::from_secs(60));
+        assert!(outcome.is_ok(), "the status waits for the sync of {}", path.display());
+    };
+    let vfs = FaultVfs::with(CrashVfs::new(), 0, Box::new(read_status));
+    let world = World::on(Arc::new(vfs.clone()));
+    let engine = world.open();
+    opened.set(Arc::downgrade(&engine)).unwrap();
+    write(&engine, &labels("m", 0), &[(1, 1.0)]);
+    engine.flush_all().unwrap();
+
+    for file in ["scrub", "retention", "damage"] {
+        vfs.add(Rule::new(Operation::Sync, Fault::Eio).path(file));
+    }
+    vfs.add(Rule::new(Operation::Read, Fault::Flip).path(".block"));
+    assert!(engine.scrub_step(u64::MAX).is_err());
+    world.set_now(3_600_000);
+    assert!(engine.maintain().is_err());
+    for file in ["scrub", "retention", "damage"] {
+        assert!(vfs.calls(Operation::Sync, file) > 0, "{file} was not written");
+    }
 }
