@@ -75,8 +75,13 @@ impl Controller {
 
     /// Returns the problem that keeps a node from taking a new replica, if any.
     pub(super) fn hindrance(&self, node: NodeId) -> Option<Problem> {
+        let peer = self.view()?.nodes.get(&node)?;
         // New replicas do not depend on the damaged ones.
-        self.view()?.nodes.get(&node)?.sickness().filter(|sickness| *sickness != Problem::Damaged)
+        let sickness = peer.sickness().filter(|sickness| *sickness != Problem::Damaged);
+        // Writes to a moving shard may need the new replica at once.
+        sickness.or_else(|| {
+            peer.problems().find(|problem| matches!(problem, Problem::NotConnected | Problem::Starting))
+        })
     }
 
     pub(super) fn drive_voters(&mut self) {
@@ -173,7 +178,9 @@ impl Controller {
         };
         let moves = ahead.iter().flat_map(|ahead| &ahead.plan.moves);
         // Ignore moves blocked by their destination, because that node may be the next to be declared lost.
-        let advances = |step: &&Move| !step.waits && step.to.is_none_or(|to| self.hindrance(to).is_none());
+        let advances = |step: &&Move| {
+            !step.waits && !step.to.and_then(|to| self.hindrance(to)).is_some_and(Problem::is_sickness)
+        };
         let healing: BTreeSet<NodeId> = moves.filter(advances).filter_map(|step| step.from).collect();
         let member = |(id, node): (&NodeId, &Node)| {
             let sighting = self.detector.sighting(now_ms, *id, &self.options);
