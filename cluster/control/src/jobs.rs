@@ -322,7 +322,14 @@ fn outcome(state: &State, ahead: &CachedPlan, kind: &Kind) -> Option<Step> {
     let left = ahead.plan.moves.iter().any(|step| kind.owns(step));
     // If the replication factor exceeds the number of nodes, the job waits for more nodes.
     let short = matches!(kind, Kind::ReplicationFactor { .. }) && ahead.shortfall.is_some();
-    (empty && arrived && !left && !short).then_some(Step::Finish)
+    (empty && arrived && !left && !short && lost_heir(state, kind).is_none()).then_some(Step::Finish)
+}
+
+/// Returns the new node of a replacement, if it is lost and the old node can still be kept.
+fn lost_heir(state: &State, kind: &Kind) -> Option<NodeId> {
+    let Kind::Replace { old, new } = *kind else { return None };
+    let state_of = |node: NodeId| state.nodes().get(&node).map(|node| node.state);
+    (state_of(new) == Some(NodeState::Lost) && state_of(old) == Some(NodeState::Draining)).then_some(new)
 }
 
 /// Returns whether the node is the destination of an unfinished move.
@@ -332,10 +339,15 @@ pub(super) fn arrives(placement: &Placement, node: NodeId) -> bool {
     placement.shards().iter().flatten().any(|replica| replica.node == node && under_way(replica.state))
 }
 
-/// Returns a message if the job cannot finish because there are too few nodes.
+/// Returns a message if the job cannot finish because a node is missing.
 fn stays(state: &State, ahead: &CachedPlan, kind: &Kind) -> Option<String> {
     if let Kind::ReplicationFactor { .. } = kind {
         return ahead.shortfall.clone();
+    }
+    if let Some(new) = lost_heir(state, kind) {
+        return Some(format!(
+            "node {new} is lost: bring it back, repeat `replace` with another node, or cancel the job"
+        ));
     }
     let node = kind.leaving()?;
     let held = state.placement().shards().iter().flatten().filter(|replica| replica.node == node).count();

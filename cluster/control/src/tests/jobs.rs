@@ -138,6 +138,26 @@ fn a_job_that_waits_says_for_what() {
 }
 
 #[test]
+fn a_node_is_not_removed_for_a_replacement_that_is_lost() {
+    let (mut network, _) = four(35);
+    network.add(5, &[1]);
+    network.until("five agree", |network| network.agree(5));
+    let (old, new, leader) = (network.at(4).me(), network.at(5).me(), 1);
+    network.crash(5);
+    start(&mut network, leader, Kind::Replace { old, new });
+    network.until("the new node is lost", |network| {
+        network.view(leader).unwrap().nodes[&new].state == NodeState::Lost
+    });
+    network.until("the old node is empty", |network| held(network, leader, old) == 0);
+    network.run(30_000);
+    assert!(is(&network, leader, 1, Stage::Running));
+    change(&mut network, leader, (1, 1), Step::Cancel);
+    network.until("the old one stays", |network| {
+        network.view(leader).unwrap().nodes[&old].state == NodeState::Up
+    });
+}
+
+#[test]
 fn what_a_lost_node_held_is_healed_as_a_job_that_nobody_had_to_ask_for() {
     let (mut network, id, leader) = four_and_one_is_away(34);
     network.until("it is being healed", |network| is(network, leader, 1, Stage::Running));

@@ -6,6 +6,7 @@
 use super::Cluster;
 use crate::Error;
 use api::{OperationRequest, Throttle};
+use cluster_core::health::Problem;
 use cluster_core::jobs::{Job, Kind as Operation, Outlook, Preview, Stage, Step};
 use cluster_core::placement::NodeId;
 use cluster_core::state::{Command, Outcome};
@@ -44,8 +45,15 @@ impl Cluster {
         let command = Command::StartJob { kind, lost, epoch, at_ms, by, copies, bytes };
         let mut answer = self.propose_job(command_id, command).await?;
         // The leader has not yet reported on a new job.
-        if let Some(job) = answer.job.as_mut().filter(|_| kind.empties().is_some() && !lost) {
-            job.waits_for = shortfall.or(job.waits_for.take());
+        if let Some(job) = answer.job.as_mut() {
+            let view = self.env.cluster.view();
+            let hindrance = kind.coming().and_then(|node| {
+                let peer = view.nodes.get(&node)?;
+                let problem = if peer.health == Health::Down { Problem::Down } else { peer.sickness()? };
+                Some(format!("node {node} ({}) {}", peer.address, problem.predicates().0))
+            });
+            let shortfall = shortfall.filter(|_| kind.empties().is_some() && !lost);
+            job.waits_for = shortfall.or(hindrance).or(job.waits_for.take());
         }
         Ok(answer)
     }
