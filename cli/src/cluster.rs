@@ -84,12 +84,13 @@ fn work(cluster: &ClusterStatus) -> String {
         if let Some(rate) = moves.bytes_per_second {
             out.push_str(&format!(" at {}/s", table::bytes(rate)));
         }
-        if let Some(eta) = moves.eta_s {
+        if let Some(eta) = moves.eta_s.filter(|_| cluster.waits_for.is_empty()) {
             out.push_str(&format!(", done in about {}", table::seconds(eta)));
         }
         out.push('\n');
     }
-    for why in &cluster.waits_for {
+    let is_shown = |why: &String| active.iter().any(|job| job.waits_for.as_ref() == Some(why));
+    for why in cluster.waits_for.iter().filter(|why| !is_shown(why)) {
         out.push_str(&format!("waits: {}\n", operation::shorten_ids(why, &names)));
     }
     for why in autopilot::inactive_reasons(&cluster.autopilot) {
@@ -231,7 +232,9 @@ fn state(node: &api::Member) -> String {
 }
 
 fn disk(disk: &api::Disk) -> String {
-    format!("{} of {}", table::bytes(disk.free_bytes), table::bytes(disk.total_bytes))
+    // A node that takes no writes reports no free space.
+    let free = if disk.free_bytes == 0 { "none usable".to_owned() } else { table::bytes(disk.free_bytes) };
+    format!("{free} of {}", table::bytes(disk.total_bytes))
 }
 
 fn placement(remote: &Remote) -> anyhow::Result<()> {
@@ -402,7 +405,7 @@ mod tests {
         insta::assert_snapshot!(work(&status(&busy)), @r"
         JOB  WHAT            PHASE    DONE  COPIES  BYTES             RATE  LEFT  SINCE                 BY
           2  drain fedcba98  copying  12 %  1 of 8  512 B of 4.0 KiB  -     -     1970-01-01T00:00:00Z  ada
-        9 copies to be made, 4.5 KiB at 512 B/s, done in about 9s
+        9 copies to be made, 4.5 KiB at 512 B/s
         waits: 2 copies wait for node 01234567, which is down
         autopilot: a node has been away or sick for longer than node_loss_grace, and its copies are not made elsewhere: node fedcba98 still hears node 01234567
         ");

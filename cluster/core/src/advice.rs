@@ -75,8 +75,8 @@ fn few_shards(view: &View, nodes: usize) -> Option<String> {
     let wanted = (COPIES_PER_NODE_MIN * nodes).div_ceil(copies).next_power_of_two();
     (nodes > copies && wanted > view.shards() as usize).then(|| {
         format!(
-            "{} shards are too few to spread evenly over {nodes} nodes; use fewer and larger nodes, or create a cluster with \
-             `--shards {wanted}` and copy the data with `sarsen import`",
+            "{} shards are too few for {nodes} nodes, since each copy is a large part of a node's load; use fewer and larger \
+             nodes, or create a cluster with `--shards {wanted}` and copy the data with `sarsen import`",
             view.shards()
         )
     })

@@ -268,10 +268,15 @@ fn outage(view: &View, copies: &[Copies]) -> Option<(Safety, String)> {
     }
     let refusing = copies.iter().filter(|c| !c.takes_writes).count();
     if refusing > 0 {
+        let remedy = match view.nodes.values().any(|peer| peer.has(Problem::ReadOnly)) {
+            true => {
+                "The usual cause is a full disk: writes resume when the free space exceeds `limits.disk_free_min`"
+            }
+            false => "Check the disks",
+        };
         let text = format!(
             "writes of {refusing} of {total} shards are refused, since {}. Queries are answered, and nothing that was \
-             acknowledged is lost. The usual cause is a full disk: writes resume when the free space exceeds \
-             `limits.disk_free_min`",
+             acknowledged is lost. {remedy}",
             describe(view, Problem::blocks_writes)?
         );
         return Some((Safety::ReadOnly, text));

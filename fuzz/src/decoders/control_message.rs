@@ -36,6 +36,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let calls = [
         Call::Propose(CommandRequest { token: 9, command: Command::NoteData }),
         Call::Whose,
+        Call::StateAfter(300),
         Call::Recover(cluster::loss::Recovery { state: vec![1], term: 2, ..Default::default() }),
         Call::Progress(Default::default()),
         Call::Heartbeat(
@@ -82,6 +83,8 @@ pub fn seeds() -> Vec<Vec<u8>> {
         Answer::NotLeader(Some((NodeId(2), "n2:7421".to_owned()))),
         Answer::NotLeader(None),
         Answer::Busy,
+        Answer::State(Some(vec![1, 2, 3])),
+        Answer::State(None),
         Answer::Survey(cluster::loss::Survey { compared: vec![Default::default()], ..Default::default() }),
         Answer::Progress(Default::default()),
         Answer::Health(healthy, outlook),
