@@ -22,6 +22,7 @@ use crate::wal::{self, RowsWriter};
 use crate::{Result, block};
 use disk::log::SegmentNumber;
 use model::{Labels, Lane, Samples, SeriesId, Shard, Share, TimeRange, Timestamp};
+use parking_lot::MutexGuard;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -30,6 +31,8 @@ use std::sync::atomic::Ordering::Relaxed;
 const BLOCKS_MAX: usize = 16;
 /// Unsynced WAL bytes that trigger a commit while in-memory samples are rewritten to a new WAL segment.
 const CARRY_BYTES: usize = 8 << 20;
+/// Number of series whose newest rows a flush compresses before it lets writes have the shard's lock.
+const FROZEN_AT_ONCE: u32 = 64;
 
 /// A flush boundary, in both sample time and WAL position.
 #[derive(Clone, Copy, Debug)]
@@ -347,12 +350,16 @@ impl Engine {
     fn flush_shard(&self, shard: &crate::shard::ShardStore, before: i64) -> Result<u64> {
         // Hold off series deletions, which cannot remove samples that are being flushed.
         let _deleted = self.deleted.read();
-        let (frozen, series) = {
+        let mut frozen = Vec::new();
+        let mut series = Vec::new();
+        let slots = shard.state.lock().head.slots();
+        for first in slots.clone().step_by(FROZEN_AT_ONCE as usize) {
             let mut state = shard.state.lock();
-            let frozen = state.head.freeze(before);
-            let series = state.head.frozen(&frozen);
-            (frozen, series)
-        };
+            let some = state.head.freeze(first..slots.end.min(first + FROZEN_AT_ONCE), before);
+            series.extend(state.head.frozen(&some));
+            frozen.extend(some);
+            MutexGuard::unlock_fair(state);
+        }
         let removable = self.retention.removable();
         let blocks = self.blocks.write(shard.number, series, removable)?;
         let written = blocks.len() as u64;

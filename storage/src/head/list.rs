@@ -38,11 +38,6 @@ impl SeriesList {
         self.pieces.iter().flatten()
     }
 
-    /// Iterates in slot order.
-    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Series> {
-        self.pieces.iter_mut().flatten()
-    }
-
     /// Returns the memory usage in bytes, excluding each series' own heap allocations.
     pub fn bytes(&self) -> usize {
         self.pieces.first().map_or(0, |first| first.capacity() + (self.pieces.len() - 1) * PIECE)

@@ -37,6 +37,7 @@ use spans::Spans;
 
 use crate::{Result, postings};
 use model::{Deletion, Digest, DigestKey, Histogram, Labels, Lane, SeriesId, Table, TimeRange};
+use std::ops::Range;
 use std::sync::Arc;
 
 /// Maximum factor by which sharing labels reduces the memory counted for series. A flush, the WAL and queries copy the
@@ -177,7 +178,7 @@ impl Head {
         rest.is_empty()
     }
 
-    pub fn slots(&self) -> std::ops::Range<u32> {
+    pub fn slots(&self) -> Range<u32> {
         0..self.series.len() as u32
     }
 
@@ -234,18 +235,12 @@ impl Head {
         self.spans.add(range);
     }
 
-    /// Sets aside the samples earlier than `before` in all series, so that a flush can write them while appends
+    /// Sets aside the samples earlier than `before` in some series, so that a flush can write them while appends
     /// continue.
-    pub fn freeze(&mut self, before: i64) -> Vec<(u32, Frozen)> {
+    pub fn freeze(&mut self, slots: Range<u32>, before: i64) -> Vec<(u32, Frozen)> {
         let Head { series, scratch, sample_bytes, .. } = self;
-        let mut all = Vec::new();
-        for (slot, series) in series.iter_mut().enumerate() {
-            let frozen = series.freeze(before, scratch, sample_bytes);
-            if frozen.chunks + frozen.runs > 0 {
-                all.push((slot as u32, frozen));
-            }
-        }
-        all
+        let frozen = slots.map(|slot| (slot, series[slot as usize].freeze(before, scratch, sample_bytes)));
+        frozen.filter(|(_, frozen)| frozen.chunks + frozen.runs > 0).collect()
     }
 
     /// Returns the id, labels and frozen samples of the series in `frozen`.
@@ -428,7 +423,7 @@ mod tests {
                 series[slot as usize].append_float(t, 0, t as f64, scratch, sample_bytes);
             };
             first.iter().for_each(|&t| append(&mut head, t));
-            let frozen = head.freeze(cut);
+            let frozen = head.freeze(head.slots(), cut);
             let taken = frozen.first().and_then(|&(slot, frozen)| head.series[slot as usize].frozen(frozen));
             let expected = |ts: &mut dyn Iterator<Item = i64>| ts.map(|t| (t, (t as f64).to_bits())).collect::<BTreeMap<_, _>>();
             prop_assert_eq!(content(taken), expected(&mut first.iter().copied().filter(|&t| t < cut)));

@@ -90,7 +90,7 @@ impl Spill<'_> {
     ) -> Result<()> {
         for (shard, head) in self.shards.iter().zip(heads) {
             deletions.iter().try_for_each(|deletion| head.delete(deletion, self.setup.now).map(drop))?;
-            let frozen = head.freeze(i64::MAX);
+            let frozen = head.freeze(head.slots(), i64::MAX);
             let add = self.store.write(shard.number, head.frozen(&frozen), i64::MIN)?;
             self.store.change(shard, Change { add, ..Change::default() }, Disposal::Delete, |_| ());
             head.forget(&frozen);
