@@ -74,7 +74,10 @@ impl Queries {
         let namespaces = Vec::from_iter(namespaces.iter().map(current));
         let plan = ReadPlan::new(scope, &namespaces, &snapshot, self.env.clock());
         let permit = Arc::new(permit);
-        let slice = self.env.resources.queries.slice;
+        let gate = &self.env.resources.queries;
+        let slice = gate.slice;
+        let queued = self.env.now() - deadline.start;
+        let overdue = gate.overdue(Arc::downgrade(&permit), queued, |timeout| self.env.sleep(timeout));
         let pacer = slice.map(|slice| {
             let permit = permit.clone();
             let env = self.env.clone();
@@ -83,7 +86,7 @@ impl Queries {
         let reader = Reader {
             pacer: query::Pacer(pacer),
             settings: self.env.settings(),
-            queued: self.env.now() - deadline.start,
+            queued,
             source: plan.open_cluster(&self.env.cluster, self.env.remaining(deadline)),
             namespaces,
             env: self.env.clone(),
@@ -103,7 +106,11 @@ impl Queries {
             charge(&catalog, &reader, (reader.env.now() - start).as_secs_f64());
             result
         });
-        self.env.within(self.env.remaining(deadline), task).await.ok_or_else(late)?.map_err(|_| {
+        let finished = tokio::select! { biased;
+            finished = self.env.within(self.env.remaining(deadline), task) => finished.ok_or_else(late)?,
+            error = overdue, if slice.is_some() => return Err(error.into()),
+        };
+        finished.map_err(|_| {
             self.env.resources.metrics.query_panics.inc();
             Error::Panicked
         })?

@@ -3,12 +3,15 @@
 //! Each namespace has a lane for each [`Purpose`]. A free place goes to the lane that has the fewest, and among equals to
 //! the one that has used the least CPU time. A lane below its equal share may also enter a full gate, up to twice the
 //! gate's size. Beyond that, long queries [give way](Permit::give_way).
+//!
+//! A query that has used [`SHORT`] moves to a second lane of its namespace, so that new queries do not wait for it.
 
 use super::Purpose;
 use crate::Error;
 use parking_lot::{Condvar, Mutex};
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
@@ -17,6 +20,9 @@ pub(crate) const RETRY_AFTER_S: u32 = 5;
 
 /// Maximum number of paused requests, each of which keeps its threads.
 const PAUSED_MAX: usize = 128;
+
+/// CPU time after which a query is long.
+const SHORT: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
 pub struct Gate {
@@ -43,10 +49,10 @@ struct State {
 
 #[derive(Debug)]
 struct Lane {
-    /// The ticket of the lane's first request.
     id: u64,
     namespace: String,
     purpose: Purpose,
+    is_long: bool,
     /// CPU time, counted from that of the least charged lane when this one began.
     used: Duration,
     running: u64,
@@ -59,11 +65,59 @@ struct Lane {
 #[derive(Debug)]
 pub struct Permit {
     state: Arc<Mutex<State>>,
-    lane: u64,
+    /// The id of the lane. It changes only under the lock of `state`.
+    lane: AtomicU64,
     ticket: u64,
+    used_us: AtomicU64,
+    /// CPU time at which the query moved to the lane of long ones.
+    moved_at_us: AtomicU64,
 }
 
 impl State {
+    fn next_ticket(&mut self) -> u64 {
+        self.last_ticket += 1;
+        self.last_ticket
+    }
+
+    /// Returns the index of a lane, which is created if necessary.
+    fn lane(&mut self, namespace: &str, purpose: Purpose, is_long: bool) -> usize {
+        let is_wanted =
+            |lane: &Lane| lane.namespace == namespace && lane.purpose == purpose && lane.is_long == is_long;
+        if let Some(at) = self.lanes.iter().position(is_wanted) {
+            return at;
+        }
+        let id = self.next_ticket();
+        self.lanes.push(Lane {
+            id,
+            namespace: namespace.to_owned(),
+            purpose,
+            is_long,
+            used: self.lanes.iter().map(|lane| lane.used).min().unwrap_or_default(),
+            running: 0,
+            running_max: u64::MAX,
+            waiting: VecDeque::new(),
+        });
+        self.lanes.len() - 1
+    }
+
+    /// Removes a request from its place or from the queue.
+    fn leave(&mut self, at: usize, ticket: u64) {
+        let lane = &mut self.lanes[at];
+        match lane.place_of(ticket) {
+            Ok(place) => drop(lane.waiting.remove(place)),
+            Err(_) => (lane.running, self.taken) = (lane.running - 1, self.taken - 1),
+        }
+        if lane.running == 0 && lane.waiting.is_empty() {
+            self.lanes.swap_remove(at);
+        }
+    }
+
+    fn may_pause(&self) -> bool {
+        let paused =
+            self.lanes.iter().flat_map(|lane| lane.waiting.iter().take_while(|(_, signal)| signal.is_none()));
+        paused.count() < PAUSED_MAX
+    }
+
     fn has_room_for(&self, lane: &Lane) -> bool {
         let is_below_share = lane.running < (self.size / self.lanes.len() as u64).max(1);
         lane.running < lane.running_max
@@ -89,15 +143,29 @@ impl State {
     }
 }
 
+impl Lane {
+    /// Returns the position of a request in the queue, or else the position at which it would wait.
+    fn place_of(&self, ticket: u64) -> Result<usize, usize> {
+        self.waiting.binary_search_by_key(&ticket, |(ticket, _)| *ticket)
+    }
+
+    fn pause(&mut self, ticket: u64) {
+        let place = self.place_of(ticket).expect_err("BUG: a request is paused twice");
+        self.waiting.insert(place, (ticket, None));
+    }
+}
+
 impl Permit {
     fn lane_in(&self, state: &State) -> usize {
-        state.lanes.iter().position(|lane| lane.id == self.lane).expect("BUG: a permit has no lane")
+        let id = self.lane.load(Relaxed);
+        state.lanes.iter().position(|lane| lane.id == id).expect("BUG: a permit has no lane")
     }
 
     pub(crate) fn charge(&self, cpu: Duration) {
         let state = &mut *self.state.lock();
         let at = self.lane_in(state);
         state.lanes[at].used += cpu;
+        self.used_us.fetch_add(cpu.as_micros() as u64, Relaxed);
     }
 
     /// Returns to the queue if another lane has a better right to the place. Returns whether the request has its place, and
@@ -106,42 +174,50 @@ impl Permit {
         let mut state = self.state.lock();
         let at = self.lane_in(&state);
         let own = &state.lanes[at];
-        let Err(place) = own.waiting.binary_search_by_key(&self.ticket, |(ticket, _)| *ticket) else {
+        if own.place_of(self.ticket).is_ok() {
             state.resumed.clone().wait_for(&mut state, wait);
             return false;
-        };
+        }
+        let used_us = self.used_us.load(Relaxed);
+        // A namespace's own limit applies to all its queries together.
+        let is_moving = !own.is_long && own.running_max == u64::MAX && used_us >= SHORT.as_micros() as u64;
         let goes_first = |lane: &Lane| {
             !lane.waiting.is_empty()
                 && lane.running < lane.running_max
                 && (lane.running, lane.used) < (own.running - 1, own.used)
         };
-        let paused = state
-            .lanes
-            .iter()
-            .flat_map(|lane| lane.waiting.iter().take_while(|(_, signal)| signal.is_none()));
-        if !state.lanes.iter().any(goes_first) || paused.count() >= PAUSED_MAX {
+        if !(is_moving || state.lanes.iter().any(goes_first)) || !state.may_pause() {
             return true;
         }
-        state.lanes[at].waiting.insert(place, (self.ticket, None));
-        state.lanes[at].running -= 1;
-        state.taken -= 1;
+        let (namespace, purpose) = (own.namespace.clone(), own.purpose);
+        let at = if is_moving {
+            state.leave(at, self.ticket);
+            self.moved_at_us.store(used_us, Relaxed);
+            state.lane(&namespace, purpose, true)
+        } else {
+            state.lanes[at].running -= 1;
+            state.taken -= 1;
+            at
+        };
+        self.lane.store(state.lanes[at].id, Relaxed);
+        state.lanes[at].pause(self.ticket);
         state.admit();
         false
+    }
+
+    /// Returns whether the query is long, and still waits for its first turn among the long ones.
+    fn awaits_turn(&self) -> bool {
+        let state = self.state.lock();
+        let lane = &state.lanes[self.lane_in(&state)];
+        let turn_us = self.used_us.load(Relaxed) - self.moved_at_us.load(Relaxed);
+        lane.is_long && lane.place_of(self.ticket).is_ok() && turn_us < SHORT.as_micros() as u64
     }
 }
 
 impl Drop for Permit {
     fn drop(&mut self) {
         let state = &mut *self.state.lock();
-        let at = self.lane_in(state);
-        let lane = &mut state.lanes[at];
-        match lane.waiting.binary_search_by_key(&self.ticket, |(ticket, _)| *ticket) {
-            Ok(place) => drop(lane.waiting.remove(place)),
-            Err(_) => (lane.running, state.taken) = (lane.running - 1, state.taken - 1),
-        }
-        if lane.running == 0 && lane.waiting.is_empty() {
-            state.lanes.swap_remove(at);
-        }
+        state.leave(self.lane_in(state), self.ticket);
         state.admit();
     }
 }
@@ -189,10 +265,26 @@ impl Gate {
         }
         let mut state = self.state.lock();
         state.refused += 1;
-        let is_at_max =
-            state.lanes.iter().any(|lane| lane.id == permit.lane && lane.running >= lane.running_max);
+        let lane = &state.lanes[permit.lane_in(&state)];
+        let is_at_max = lane.running >= lane.running_max;
         drop(state);
         Err(is_at_max)
+    }
+
+    /// Returns an error if a long query has not had its turn when its time in the queue ends, and otherwise never returns.
+    /// It has already waited for `queued`.
+    pub(crate) async fn overdue<S: Future>(
+        &self,
+        permit: Weak<Permit>,
+        queued: Duration,
+        sleep: impl FnOnce(Duration) -> S,
+    ) -> Error {
+        sleep(self.wait.saturating_sub(queued)).await;
+        if !permit.upgrade().is_some_and(|permit| permit.awaits_turn()) {
+            return std::future::pending().await;
+        }
+        self.state.lock().refused += 1;
+        self.full()
     }
 
     /// Takes a place, or else joins the queue and also returns the signal of admission.
@@ -203,28 +295,16 @@ impl Gate {
         running_max: u64,
     ) -> (Permit, Option<oneshot::Receiver<()>>) {
         let state = &mut *self.state.lock();
-        state.last_ticket += 1;
-        let ticket = state.last_ticket;
-        let at = state
-            .lanes
-            .iter()
-            .position(|lane| lane.namespace == namespace && lane.purpose == purpose)
-            .unwrap_or_else(|| {
-                let (namespace, waiting) = (namespace.to_owned(), VecDeque::new());
-                let used = state.lanes.iter().map(|lane| lane.used).min().unwrap_or_default();
-                state.lanes.push(Lane {
-                    id: ticket,
-                    namespace,
-                    purpose,
-                    used,
-                    running: 0,
-                    running_max,
-                    waiting,
-                });
-                state.lanes.len() - 1
-            });
+        let ticket = state.next_ticket();
+        let at = state.lane(namespace, purpose, false);
         state.lanes[at].running_max = running_max;
-        let permit = Permit { state: self.state.clone(), lane: state.lanes[at].id, ticket };
+        let permit = Permit {
+            state: self.state.clone(),
+            lane: state.lanes[at].id.into(),
+            ticket,
+            used_us: 0.into(),
+            moved_at_us: 0.into(),
+        };
         if state.lanes[at].waiting.is_empty() && state.has_room_for(&state.lanes[at]) {
             state.lanes[at].running += 1;
             state.taken += 1;
@@ -246,9 +326,9 @@ impl Gate {
     /// Returns the number of running and waiting requests of `namespace`.
     pub(crate) fn demand(&self, namespace: &str) -> u64 {
         let state = self.state.lock();
-        let lane =
-            state.lanes.iter().find(|lane| lane.namespace == namespace && lane.purpose == Purpose::Query);
-        lane.map_or(0, |lane| lane.running + lane.waiting.len() as u64)
+        let lanes =
+            state.lanes.iter().filter(|lane| lane.namespace == namespace && lane.purpose == Purpose::Query);
+        lanes.map(|lane| lane.running + lane.waiting.len() as u64).sum()
     }
 
     /// Returns the number of places in use.
@@ -321,10 +401,32 @@ mod tests {
         let gate = Gate::new(1, Duration::from_secs(60), "x", "limits.x");
         let [(long, _), (short, _), (quiet, signal)] =
             ["a", "b", "c"].map(|name| gate.join(name, Purpose::Query, u64::MAX));
-        long.charge(Duration::from_secs(1));
+        long.charge(SHORT / 2);
         assert!(short.give_way(Duration::ZERO) && !long.give_way(Duration::ZERO));
         assert!(signal.unwrap().try_recv().is_ok() && !long.give_way(Duration::ZERO));
         drop(quiet);
         assert!(long.give_way(Duration::ZERO));
+    }
+
+    #[tokio::test]
+    async fn a_short_query_does_not_wait_for_the_long_ones_of_its_namespace() {
+        let gate = Gate::new(4, Duration::ZERO, "x", "limits.x");
+        let mut long = Vec::new();
+        for _ in 0..12 {
+            let permit = gate.enter("a", sleep).await.expect("a new query starts at once");
+            permit.charge(SHORT);
+            permit.give_way(Duration::ZERO);
+            long.push(Arc::new(permit));
+        }
+        assert_eq!((gate.taken(), gate.waiting(), gate.demand("a")), (4, 8, 12));
+        assert!(gate.join("a", Purpose::Query, u64::MAX).1.is_none());
+        // The long ones keep their order, and their timeout in the queue.
+        drop(long.remove(0));
+        let waiting = Vec::from_iter(long.iter().map(|permit| permit.awaits_turn()));
+        assert_eq!(waiting, [[false; 4].as_slice(), &[true; 7]].concat());
+        let error = gate.overdue(Arc::downgrade(&long[4]), Duration::ZERO, sleep).await;
+        assert!(matches!(error, Error::Overloaded { .. }));
+        drop(long);
+        assert_eq!((gate.taken(), gate.waiting(), gate.state.lock().lanes.len()), (0, 0, 0));
     }
 }

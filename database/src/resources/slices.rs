@@ -1,4 +1,4 @@
-//! Charges the CPU time of a query to its place in the gate, and pauses a long query in favor of other namespaces.
+//! Charges the CPU time of a query to its place in the gate, and pauses a long query in favor of others.
 
 use super::gate::Permit;
 use model::Account;
@@ -9,8 +9,8 @@ use std::time::Duration;
 thread_local! {
     /// The time of this thread's last charge, and its CPU time then.
     static CHARGED: Cell<(Duration, Duration)> = Cell::default();
-/// The address of the permit that this thread last worked for.
-static PERMIT: Cell<usize> = Cell::default();
+    /// The address of the permit that this thread last worked for.
+    static PERMIT: Cell<usize> = Cell::default();
 }
 
 /// Returns this thread's CPU time since the previous call.

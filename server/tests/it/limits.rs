@@ -1,6 +1,6 @@
 //! Exceeding a limit gives an error that names the limit's configuration key, and the node keeps running.
 
-use crate::node::{Node, PATIENCE};
+use crate::node::{Node, PATIENCE, until};
 use ingest::remote_write::encode::Series;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -91,6 +91,28 @@ fn a_query_over_its_time_is_stopped_with_503() {
     assert_eq!(answer.status, 503, "{}", answer.text());
     assert_eq!(answer.json()["errorType"], "timeout");
     assert_eq!(node.get("/api/v1/query?query=1").status, 200);
+}
+
+#[test]
+fn a_short_query_is_answered_while_long_ones_fill_the_queue() {
+    let node = Node::with(&[
+        ("SARSEN_LIMITS_QUERY_CONCURRENCY_MAX", "2"),
+        ("SARSEN_LIMITS_QUERY_QUEUE_TIMEOUT", "10m"),
+    ]);
+    let slow = "query=mad_over_time(vector(time())[1d:1s])&start=1000000&end=1010000&step=1";
+    std::thread::scope(|scope| {
+        let post = || node.post("/api/v1/query_range", &[], slow.as_bytes()).status;
+        let answers = Vec::from_iter((0..4).map(|_| scope.spawn(post)));
+        let running = until("all long queries have arrived", || {
+            let running = node.get("/api/v1/status/queries").json()["data"]["running"].take();
+            running.as_array().filter(|all| all.len() == answers.len()).cloned()
+        });
+        assert_eq!(node.get("/api/v1/query?query=1").status, 200);
+        for query in running {
+            let path = format!("/api/v1/admin/queries/{}/stop", query["id"]);
+            assert_eq!(node.post(&path, &[], b"").status, 204, "the short query has waited for a long one");
+        }
+    });
 }
 
 #[test]
