@@ -24,22 +24,29 @@ pub fn store(bench: &Bench<'_>, table: &mut Table) -> Result<Vec<Server>> {
         let mut server = bench.start("blocks", system)?;
         // Several connections would drift hours apart.
         LOAD.write(from_ref(&server), 0..SCRAPES, &["--connections=1"])?;
-        match system {
-            System::Sarsen | System::Baseline => {
-                server.call("POST", "/drain")?;
-                server.restart()?;
-                table.add("bytes a sample before merging", system, bytes_a_sample(&server)?);
-            }
-            System::Victoria => {
-                server.call("GET", "/internal/force_flush")?;
-                server.call("GET", "/internal/force_merge")?;
-            }
-            // Prometheus keeps the last hours in memory and cannot be told to flush them.
-            System::Prometheus | System::Nginx => {}
+        flush(&mut server)?;
+        if system.is_sarsen() {
+            table.add("bytes a sample before merging", system, bytes_a_sample(&server)?);
         }
         Ok(server)
     };
     bench.options.systems.iter().map(store).collect()
+}
+
+/// Makes a server write its samples to disk.
+pub fn flush(server: &mut Server) -> Result<()> {
+    match server.system {
+        System::Sarsen | System::Baseline => {
+            server.call("POST", "/drain")?;
+            server.restart()
+        }
+        System::Victoria => {
+            server.call("GET", "/internal/force_flush")?;
+            server.call("GET", "/internal/force_merge").map(drop)
+        }
+        // Prometheus keeps the last hours in memory and cannot be told to flush them.
+        System::Prometheus | System::Nginx => Ok(()),
+    }
 }
 
 pub fn measure(bench: &Bench<'_>, mut servers: Vec<Server>, table: &mut Table) -> Result<()> {
@@ -63,7 +70,7 @@ pub fn measure(bench: &Bench<'_>, mut servers: Vec<Server>, table: &mut Table) -
     Ok(())
 }
 
-fn is_merged(server: &Server) -> Result<bool> {
+pub fn is_merged(server: &Server) -> Result<bool> {
     if server.system == System::Victoria {
         let metrics = server.call("GET", "/metrics")?;
         return Ok(metrics

@@ -1,7 +1,7 @@
 //! Benchmark of clusters whose nodes all receive requests: writes, queries of the samples that are arriving, and idling.
 
 use super::load::{Load, Report, SETTLE};
-use super::server::{System, cpu_s};
+use super::server::cpu_s;
 use super::{Bench, Options, Table};
 use anyhow::Result;
 use fleet::QUERIES;
@@ -16,10 +16,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 pub fn measure(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
     let Options { series, scrapes, .. } = *bench.options;
     for size in &bench.options.nodes {
-        for system in bench
-            .turns()
-            .filter(|system| size.get() == 1 || matches!(system, System::Sarsen | System::Baseline))
-        {
+        for system in bench.turns().filter(|system| size.get() == 1 || system.is_sarsen()) {
             let nodes = bench.start_cluster(system, size.get(), &[])?;
             let mut add =
                 |quantity: &str, figure| table.add(&format!("{size} nodes: {quantity}"), system, figure);

@@ -39,6 +39,11 @@ impl Load {
         (self.first + scrape) * self.fleet.interval_ms / 1000
     }
 
+    /// Returns the time that is left until a scrape begins.
+    pub fn until(&self, scrape: u64) -> Result<Duration> {
+        Ok(Duration::from_secs(self.time_s(scrape)).saturating_sub(UNIX_EPOCH.elapsed()?))
+    }
+
     /// Returns the command that writes some scrapes to all servers in turn.
     pub fn command(&self, servers: &[Server], scrapes: Range<u64>) -> Result<Command> {
         let mut command = command()?;

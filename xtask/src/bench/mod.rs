@@ -4,12 +4,15 @@
 
 mod blocks;
 mod bodies;
+mod churned;
 mod cluster;
 mod endurance;
+mod head;
 mod ingest;
 mod load;
 mod protocols;
 mod queries;
+mod rebuild;
 mod restart;
 mod rollups;
 mod server;
@@ -41,7 +44,7 @@ pub struct Options {
     /// How often each system is measured; the tables show medians
     #[arg(long, default_value_t = 3)]
     rounds: usize,
-    /// Active series of the parts `ingest`, `protocols`, `cluster` and `endurance`
+    /// Active series of the parts `ingest`, `protocols`, `cluster`, `rebuild` and `endurance`
     #[arg(long, default_value_t = 100_000)]
     series: u64,
     /// Their scrapes after the first
@@ -66,6 +69,12 @@ enum Part {
     Protocols,
     /// Memory with a million series, and the start after `kill -9`
     Restart,
+    /// Memory, disk writes, restart and flush with two hours of 300,000 series
+    Head,
+    /// CPU time to replace one of three nodes, with twenty minutes of samples
+    Rebuild,
+    /// Lookups and long queries over two weeks of short-lived pods; Sarsen merges them after ten minutes
+    Churned,
     /// Size and queries of six hours on disk; Sarsen merges them after ten minutes
     Blocks,
     /// CPU time and latency of each query, beside `--baseline` and without the result cache
@@ -112,19 +121,32 @@ impl Bench<'_> {
     fn start_cluster(&self, system: System, size: usize, more_flags: &[&str]) -> Result<Vec<Server>> {
         let mut nodes: Vec<Server> = Vec::new();
         for index in 0..size {
-            let mut flags = vec![format!("--zone=z{}", index % 3), "--join-token=benchmark".to_owned()];
-            flags.extend(nodes.first().map(|first| format!("--join=127.0.0.1:{}", first.cluster_port)));
-            flags.extend(more_flags.iter().map(|flag| flag.to_string()));
-            nodes.push(self.start_with(&format!("node-{index}"), system, &flags)?);
+            nodes.push(self.join(&format!("node-{index}"), system, index % 3, nodes.first(), more_flags)?);
         }
         if nodes.len() > 1 {
-            nodes[0].wait_until("become safe", Duration::from_secs(300), Duration::from_secs(1), |node| {
-                let status: serde_json::Value =
-                    serde_json::from_str(&node.call("GET", "/api/v1/status/cluster")?)?;
-                Ok(status["data"]["safety"] == "safe" && status["data"]["shards"]["moving"] == 0)
-            })?;
+            nodes[0].wait_until(
+                "become safe",
+                Duration::from_secs(300),
+                Duration::from_secs(1),
+                Server::is_safe,
+            )?;
         }
         Ok(nodes)
+    }
+
+    /// Starts a node that joins the cluster of `seed`, or else founds one.
+    fn join(
+        &self,
+        name: &str,
+        system: System,
+        zone: usize,
+        seed: Option<&Server>,
+        more_flags: &[&str],
+    ) -> Result<Server> {
+        let mut flags = vec![format!("--zone=z{zone}"), "--join-token=benchmark".to_owned()];
+        flags.extend(seed.map(|seed| format!("--join=127.0.0.1:{}", seed.cluster_port)));
+        flags.extend(more_flags.iter().map(|flag| flag.to_string()));
+        self.start_with(name, system, &flags)
     }
 
     /// Returns the systems in measurement order. Every other round is reversed, so that no system is always first.
@@ -147,6 +169,7 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     let mut table = Table::new(&options.systems);
     // The blocks are written first, so that they are merged while the other parts run.
     let stored = wants(Part::Blocks).then(|| blocks::store(&bench, &mut table)).transpose()?;
+    let churned = wants(Part::Churned).then(|| churned::store(&bench)).transpose()?;
     if wants(Part::Ingest) {
         ingest::measure(&bench, &mut table)?;
     }
@@ -156,11 +179,20 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     if wants(Part::Restart) {
         restart::measure(&bench, &mut table)?;
     }
+    if wants(Part::Head) {
+        head::measure(&bench, &mut table)?;
+    }
+    if wants(Part::Rebuild) {
+        rebuild::measure(&bench, &mut table)?;
+    }
     if wants(Part::Cluster) {
         cluster::measure(&bench, &mut table)?;
     }
     if let Some(servers) = stored {
         blocks::measure(&bench, servers, &mut table)?;
+    }
+    if let Some(servers) = churned {
+        churned::measure(servers, &mut table)?;
     }
     if wants(Part::Endurance) {
         endurance::measure(&bench, &mut table)?;

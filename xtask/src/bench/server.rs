@@ -23,6 +23,12 @@ pub enum System {
     Nginx,
 }
 
+impl System {
+    pub fn is_sarsen(self) -> bool {
+        matches!(self, System::Sarsen | System::Baseline)
+    }
+}
+
 /// A running server, killed on drop.
 pub struct Server {
     pub system: System,
@@ -147,6 +153,17 @@ impl Server {
     /// Returns the resident memory of the process.
     pub fn memory_mib(&self) -> Result<f64> {
         Ok(number_after(&fs::read_to_string(format!("/proc/{}/status", self.pid()))?, "VmRSS:")? / 1024.0)
+    }
+
+    /// Returns the number of bytes that the process has written to disk.
+    pub fn written_bytes(&self) -> Result<f64> {
+        number_after(&fs::read_to_string(format!("/proc/{}/io", self.pid()))?, "write_bytes:")
+    }
+
+    /// Returns whether the node's cluster is safe, and moves no shard.
+    pub fn is_safe(&self) -> Result<bool> {
+        let status: serde_json::Value = serde_json::from_str(&self.call("GET", "/api/v1/status/cluster")?)?;
+        Ok(status["data"]["safety"] == "safe" && status["data"]["shards"]["moving"] == 0)
     }
 
     /// Returns the value of one of the server's own metrics that has no labels.
