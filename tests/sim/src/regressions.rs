@@ -68,4 +68,6 @@ pub const ALL: &[Regression] = &[
     ("the owner did not end a series of a turn that the standby had recorded", 10_000_000_044),
     ("a node with a full disk kept the view of an empty cluster, and answered from it", 510_052_475),
     ("the old-clock drill began as a node joined, and did not retry a write", 3_406_857_063),
+    // A hedged read of a slow local disk ended after the comparison, and its series took the indexes of others.
+    ("a local result that arrives during a fetch is ignored", 250),
 ];

@@ -288,7 +288,7 @@ impl Select {
         parts.sort_unstable();
         Ok(Set {
             range: self.selection.range,
-            own: self.own.into_iter().map(|own| own.set).collect(),
+            own: self.own.into_iter().take(union.own_sets).map(|own| own.set).collect(),
             owned: union.owned,
             others: union.others,
             parts,
@@ -577,6 +577,7 @@ impl Select {
                         return;
                     }
                     let mut union = self.compare(&answers, &used, warnings);
+                    union.own_sets = self.own.len();
                     let (max, got) = (self.selection.series_max, union.count());
                     let wanted = union.wanted();
                     self.union = Some(union);

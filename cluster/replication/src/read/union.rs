@@ -15,6 +15,8 @@ use std::hash::{BuildHasherDefault, Hasher};
 pub(super) struct Union {
     /// Number of local series. They have the lowest indexes.
     pub owned: usize,
+    /// Number of local results that hold those series. One that arrives during the fetches has no indexes.
+    pub own_sets: usize,
     /// The indexes of the series that any peer has listed.
     pub index: HashMap<SeriesId, u32, ById>,
     /// Per series, the digest of the first copy seen, over the whole range. 0 if no digest was requested.

@@ -179,6 +179,40 @@ fn fetching(world: &World) -> (Select, u32, NodeId, Vec<u8>) {
 }
 
 #[test]
+fn a_local_result_that_arrives_during_a_fetch_changes_nothing() {
+    let mut world = World::new(3, 3, 1);
+    world.view.nodes.get_mut(&ME).unwrap().verdict.problems.insert(cluster_core::health::Problem::SlowDisk);
+    for (node, memory) in &world.nodes {
+        memory.put(&series(node.0 as u32), &[(10 + node.0 as i64, 1.0)]);
+    }
+    let matchers = vec![Matcher::equal("__name__", "m")];
+    let selection =
+        Selection { matchers, range: RANGE, series_max: 1000, shards: None, account: Default::default() };
+    let bounds = Bounds { fetch_bytes_max: 1 << 20 };
+    let mut select = Select::new(Arc::new(world.view.clone()), selection, world.plan(), bounds);
+    // The peers are late, so the local copy is asked too. It answers after them, and before the fetch.
+    let mut todo: VecDeque<Effect> = select.step(0, Event::Tick).into();
+    todo.extend(select.step(60, Event::Tick));
+    assert!(matches!(todo.back(), Some(Effect::Own(_))));
+    while let Some(effect) = todo.pop_front() {
+        match effect {
+            Effect::Own(ask) => {
+                assert!(!select.is_done());
+                let answer = ask.perform(&world.view, &world.nodes[&ME], 1, &|| false);
+                todo.extend(select.step(60, Event::Own { number: ask.number, answer }));
+            }
+            Effect::Send { number, to, request, .. } => {
+                for bytes in world.answer(to, &request).into_iter().flatten() {
+                    todo.extend(select.step(60, Event::Chunk { number, bytes }));
+                }
+            }
+        }
+    }
+    let found = Vec::from_iter(content(&select.finish().unwrap()).into_keys());
+    assert_eq!(found, [(series(2).to_string(), 12), (series(3).to_string(), 13)]);
+}
+
+#[test]
 fn a_slow_fetch_is_waited_for_where_there_is_nobody_else() {
     let mut world = world();
     // One of the three nodes is known to be down.
