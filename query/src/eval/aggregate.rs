@@ -173,7 +173,7 @@ impl Evaluator<'_> {
             let mut groups = groups();
             for mut series in self.eval_vector(&aggregate.expr, steps)? {
                 self.check_canceled()?;
-                groups.push(series.labels, series.drop_name, &mut series.column)?;
+                groups.push(&series.labels, series.drop_name, 0, &mut series.column)?;
             }
             parts.push(groups);
         }

@@ -6,9 +6,10 @@
 
 use super::budget::{Budget, Held};
 use crate::engine::Point;
-use model::Labels;
 use model::histogram::FloatHistogram;
 use model::labels::Pairs;
+use model::{Labels, TimeRange};
+use std::ops::Range;
 use std::sync::Arc;
 
 /// The marker for a slot without a float.
@@ -59,6 +60,11 @@ impl Steps {
         usize::try_from(steps).map_or(self.count, |steps| steps.min(self.count))
     }
 
+    /// Returns the steps at which a window of `width` milliseconds that ends there overlaps `span`.
+    pub fn seeing(&self, span: Option<TimeRange>, width: i64) -> Range<usize> {
+        span.map_or(0..0, |span| self.before(span.min.0)..self.before(span.max.0.saturating_add(width)))
+    }
+
     /// Iterates over the timestamps of all steps.
     pub fn iter(&self) -> impl Iterator<Item = i64> + use<> {
         let steps = *self;
@@ -88,6 +94,17 @@ impl Column {
         self.floats.clear();
         self.floats.resize(steps, ABSENT);
         self.histograms.clear();
+    }
+
+    /// Takes the values of a column that begins at the step `first`, and returns them with a slot for each of `steps`.
+    pub fn take_padded(&mut self, first: usize, steps: usize) -> Column {
+        if self.floats.len() == steps {
+            return std::mem::take(self);
+        }
+        let mut padded = Column::absent(steps);
+        padded.floats[first..first + self.floats.len()].copy_from_slice(&self.floats);
+        padded.histograms.extend(self.histograms.drain(..).map(|(step, one)| (first as u32 + step, one)));
+        padded
     }
 
     /// Returns whether no step has a value.

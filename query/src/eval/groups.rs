@@ -270,14 +270,20 @@ impl<A: State> Group<A> {
 }
 
 impl<A: State> Collector for Groups<'_, A> {
-    fn push(&mut self, labels: Labels, drop_name: bool, column: &mut Column) -> Result<(), Error> {
+    fn push(
+        &mut self,
+        labels: &Labels,
+        drop_name: bool,
+        first: usize,
+        column: &mut Column,
+    ) -> Result<(), Error> {
         self.series += 1;
         let dropped = drop_name && self.eager;
         if dropped && !self.metadata_dropped {
             self.metadata_dropped =
                 Pairs::new(labels.as_bytes()).any(|(name, _)| matches!(name, b"__type__" | b"__unit__"));
         }
-        self.choice.key(&labels, dropped, &mut self.key);
+        self.choice.key(labels, dropped, &mut self.key);
         // Comparing empty keys is slow, because `memcmp` then makes a masked read from an unmapped address.
         let only = (self.choice.is_empty() && !self.groups.is_empty()).then_some(&0);
         let at = match only.or_else(|| self.index.get(&self.key[..])) {
@@ -290,7 +296,7 @@ impl<A: State> Collector for Groups<'_, A> {
             }
         };
         let group = &mut self.groups[at];
-        for (step, value) in column.floats.iter().enumerate() {
+        for (step, value) in (first..).zip(&column.floats) {
             if !is_absent(*value) {
                 group.add(step, *value);
             }
@@ -299,12 +305,12 @@ impl<A: State> Collector for Groups<'_, A> {
             return Ok(());
         }
         self.histograms_seen = true;
-        let metric = Arc::from(if dropped { "" } else { column::metric_name(&labels) });
+        let metric = Arc::from(if dropped { "" } else { column::metric_name(labels) });
         for (step, histogram) in &column.histograms {
+            let at = first + *step as usize;
             match A::HISTOGRAMS {
-                Histograms::Counted => group.add(*step as usize, 0.0),
+                Histograms::Counted => group.add(at, 0.0),
                 Histograms::HistogramSlot { is_mean } => {
-                    let at = *step as usize;
                     group.add_histogram(at, histogram, &metric, is_mean, self.steps, self.budget)?;
                 }
                 Histograms::Ignored => {}

@@ -1,6 +1,6 @@
 //! Calls of functions over range vectors, evaluated by sliding a window over the samples of each series.
 //!
-//! Both ends of the window only move forward, so a series costs O(samples + steps) plus the cost of the function
+//! Both ends of the window only move forward, so a series costs its samples, the steps that they span, and the function
 //! itself. See [`crate::functions::range`].
 
 use super::column::Filler;
@@ -74,7 +74,7 @@ impl<'a> Evaluator<'a> {
 
     /// Evaluates a range call without dropping metric names.
     pub fn collect_range_call(&self, range_call: &RangeCall, steps: Steps) -> Result<Vec<Series>, Error> {
-        Ok(Collect::join(self.scan_range_call(range_call, steps, || Collect::new(self))?))
+        Ok(Collect::join(self.scan_range_call(range_call, steps, || Collect::new(self, steps))?))
     }
 
     /// Evaluates a range call and drops the marked metric names, unless name removal is delayed.
@@ -151,20 +151,21 @@ impl<'a> Evaluator<'a> {
         let state = || (Outline::default(), Samples::default(), (range_call.factory)());
         self.scan(
             &*set,
-            work,
+            (steps, work),
             range_call.drops_name(),
             state,
             sink,
-            |(outline, samples, function), index, column| {
+            |(outline, samples, function), (labels, index), column| {
                 let _held = self.read_outline(&*set, index, &reading, outline)?;
-                column.reset(steps.count);
-                if !outline.read.is_empty() {
-                    samples.take(&mut outline.read, detail);
-                    outline.mark_gaps(samples);
-                    let notes = function.run(self, windows, samples, column)?;
-                    self.note(range_call, &set.labels(index), &notes, column);
+                if outline.read.is_empty() {
+                    column.reset(0);
+                    return Ok(0);
                 }
-                Ok(())
+                samples.take(&mut outline.read, detail);
+                outline.mark_gaps(samples);
+                let notes = function.run(self, windows, samples, column)?;
+                self.note(range_call, labels, &notes, column);
+                Ok(windows.seeing(samples).start)
             },
         )
     }
@@ -187,22 +188,18 @@ impl<'a> Evaluator<'a> {
             for series in &series[part] {
                 self.check_canceled()?;
                 to_samples(inner, &series.column, &mut samples);
-                column.reset(steps.count);
                 let notes = function.run(self, windows, &samples, &mut column)?;
                 self.note(range_call, &series.labels, &notes, &column);
                 if !column.is_empty() {
-                    sink.push(
-                        series.labels.clone(),
-                        range_call.drops_name() || series.drop_name,
-                        &mut column,
-                    )?;
+                    let drop_name = range_call.drops_name() || series.drop_name;
+                    sink.push(&series.labels, drop_name, windows.seeing(&samples).start, &mut column)?;
                 }
             }
             Ok(sink)
         })
     }
 
-    /// Runs the function over all windows of one series.
+    /// Runs the function over the windows of one series. Overwrites `column` with the steps of [`Windows::seeing`].
     pub fn slide(
         &self,
         windows: Windows,
@@ -213,12 +210,14 @@ impl<'a> Evaluator<'a> {
         /// Maximum total number of window samples processed between cancellation checks.
         const UNCHECKED: usize = 1 << 18;
         let mut notes = Notes::default();
+        let seen = windows.seeing(samples);
+        column.reset(seen.len());
         let (mut column, mut unchecked) = (Filler::new(column, &self.budget), 0);
         let (mut floats, mut histograms) = (0..0, 0..0);
         // Use binary search for the first window, which may hold hours of samples. Later windows advance by a few.
-        floats.end = samples.floats.times.partition_point(|&t| t <= windows.ends.start);
+        floats.end = samples.floats.times.partition_point(|&t| t <= windows.ends.at(seen.start));
         function.begin(samples);
-        for step in 0..windows.ends.count {
+        for step in seen.clone() {
             let end = windows.ends.at(step);
             let start = end.saturating_sub(windows.width);
             slide(&mut floats, &samples.floats.times, start, end);
@@ -242,7 +241,7 @@ impl<'a> Evaluator<'a> {
                 time: windows.steps.at(step),
             };
             if let Some(point) = function.at(&window, &mut notes) {
-                column.set(step, point)?;
+                column.set(step - seen.start, point)?;
             }
         }
         function.end()?;
@@ -324,6 +323,16 @@ impl RangeCall<'_> {
 }
 
 impl Windows {
+    /// Returns the steps whose windows can have a result.
+    fn seeing(&self, samples: &Samples) -> Range<usize> {
+        if self.extension != Extension::None {
+            return 0..self.ends.count;
+        }
+        let span = |times: &[i64]| Some(TimeRange::new(*times.first()?, *times.last()?));
+        let spans = [span(&samples.floats.times), span(&samples.histograms.times)];
+        self.ends.seeing(spans.into_iter().flatten().reduce(TimeRange::hull), self.width)
+    }
+
     /// Returns the time range that covers the samples of all windows.
     pub fn samples(&self) -> TimeRange {
         let (before, after) = match self.extension {

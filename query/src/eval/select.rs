@@ -130,7 +130,7 @@ impl Evaluator<'_> {
         pick: Pick,
         steps: Steps,
     ) -> Result<Vec<Series>, Error> {
-        let sinks = self.scan_instant(selector, span, pick, steps, || Collect::new(self))?;
+        let sinks = self.scan_instant(selector, span, pick, steps, || Collect::new(self, steps))?;
         Ok(Collect::join(sinks))
     }
 
@@ -171,23 +171,29 @@ impl Evaluator<'_> {
         let work = set.len() as u64 * (4 + estimated_samples(range) + steps.count as u64 / 4);
         let (needs, ends) = (Needs::Ends, evaluation_times);
         let reading = Reading { needs, may_skip: !smoothed, use_starts: false, range, ends, width: 0, span };
-        self.scan(&*set, work, pick != Pick::Value, Outline::default, sink, |outline, index, column| {
-            let _held = self.read_outline(&*set, index, &reading, outline)?;
-            let read = &mut outline.read;
-            column.reset(steps.count);
-            if smoothed {
+        self.scan(
+            &*set,
+            (steps, work),
+            pick != Pick::Value,
+            Outline::default,
+            sink,
+            |outline, (labels, index), column| {
+                let _held = self.read_outline(&*set, index, &reading, outline)?;
+                let read = &mut outline.read;
+                if !smoothed {
+                    return Ok(latest(read, evaluation_times, self.lookback, pick, detail, column));
+                }
+                column.reset(steps.count);
                 let mut samples = Samples::default();
                 samples.take(read, detail);
                 let notes =
                     smooth(&samples, evaluation_times, self.lookback, Filler::new(column, &self.budget))?;
                 if !notes.is_empty() {
-                    self.annotations.lock().note(span, metric_name(&set.labels(index)), &notes);
+                    self.annotations.lock().note(span, metric_name(labels), &notes);
                 }
-            } else {
-                latest(read, evaluation_times, self.lookback, pick, detail, column);
-            }
-            Ok(())
-        })
+                Ok(0)
+            },
+        )
     }
 }
 
@@ -214,7 +220,7 @@ pub fn estimated_samples(range: TimeRange) -> u64 {
 }
 
 /// Fills `column` with the latest sample in `(t - lookback, t]` for each evaluation time `t`. A stale marker leaves
-/// the slot empty, since it has the same bits as [`ABSENT`].
+/// the slot empty, since it has the same bits as [`ABSENT`]. Returns the step at which the column begins.
 fn latest(
     samples: &model::Samples,
     evaluation_times: Steps,
@@ -222,14 +228,13 @@ fn latest(
     pick: Pick,
     detail: Detail,
     column: &mut Column,
-) {
+) -> usize {
     let (times, values) = (&samples.timestamps[..], &samples.values[..]);
     let mut next = 0;
     let mut histograms = Histograms { samples, detail, next: 0, known: None };
-    let Some(TimeRange { min, max }) = span(samples) else { return };
-    // Visit only the steps that can see a sample. In a long query, many series cover a small part of the range.
-    for step in evaluation_times.before(min.0)..evaluation_times.before(max.0.saturating_add(lookback)) {
-        let t = evaluation_times.at(step);
+    let seen = evaluation_times.seeing(span(samples), lookback);
+    column.reset(seen.len());
+    for (step, t) in seen.clone().map(|step| evaluation_times.at(step)).enumerate() {
         while next < times.len() && times[next] <= t {
             next += 1;
         }
@@ -263,6 +268,7 @@ fn latest(
             }
         }
     }
+    seen.start
 }
 
 /// Returns the time range from the first sample to the last.

@@ -24,7 +24,7 @@ pub trait Slide: Send {
         Ok(())
     }
 
-    /// Runs over all windows of one series. As a method, the loop is compiled for each function and can inline it.
+    /// Calls [`Evaluator::slide`]. As a method, the loop is compiled for each function and can inline it.
     fn run(
         &mut self,
         evaluator: &Evaluator,

@@ -54,6 +54,27 @@ impl<'a> LabelCursor<'a> {
         Ok(())
     }
 
+    /// Returns the symbol of the value that a series has for the label whose name has the symbol `name`.
+    pub(super) fn value(&mut self, series: u32, name: u32) -> Result<Option<u32>> {
+        self.table.entry(self.reader, series)?;
+        Ok(self.table.entries.labels.iter().find(|pair| pair.0 == name).map(|pair| pair.1))
+    }
+
+    /// Returns the symbol of `text`, if the block has it.
+    pub(super) fn find_symbol(&mut self, text: &str) -> Result<Option<u32>> {
+        let symbols = self.reader.whole(&mut self.symbols, Section::Symbols)?;
+        symbols::find(symbols, text.as_bytes())
+            .ok_or_else(|| self.reader.malformed(Section::Symbols, 0, "a symbol"))
+    }
+
+    /// Returns the text of a symbol.
+    pub(super) fn symbol(&mut self, number: u32) -> Result<&str> {
+        let symbols = self.reader.whole(&mut self.symbols, Section::Symbols)?;
+        let text = symbols::get(symbols, number, &mut self.last.value).map(|()| &self.last.value);
+        text.and_then(|text| str::from_utf8(text).ok())
+            .ok_or_else(|| self.reader.malformed(Section::Symbols, 0, "a symbol"))
+    }
+
     fn malformed(&self, series: u32) -> Error {
         self.reader.malformed(Section::Series, 0, &format!("the labels of series {series}"))
     }

@@ -188,19 +188,20 @@ impl Reader {
 
     /// Returns the sorted values of the label `name` that occur in `series`, which must be ascending.
     pub fn label_values_among(&self, name: &str, series: &[u32]) -> Result<Vec<String>> {
-        /// Maximum number of series for which reading their labels is cheaper than reading every value's postings.
-        const FEW: usize = 64;
-        if series.len() <= FEW {
-            let mut cursor = self.cursor();
-            let mut values = BTreeSet::new();
-            for &number in series {
-                if let Some(value) = cursor.labels(number)?.get(name) {
-                    values.insert(value.to_string());
-                }
-            }
-            return Ok(values.into_iter().collect());
+        if !self.are_few(series) {
+            return self.texts_among(Some(name), series);
         }
-        self.texts_among(Some(name), series)
+        let mut cursor = self.cursor();
+        let Some(name) = cursor.find_symbol(name)? else { return Ok(Vec::new()) };
+        let values = series.iter().filter_map(|&number| cursor.value(number, name).transpose());
+        // Symbols are numbered in sorted order.
+        let values = values.collect::<Result<BTreeSet<u32>>>()?;
+        values.into_iter().map(|value| cursor.symbol(value).map(str::to_owned)).collect()
+    }
+
+    /// Returns whether reading a label of each of `series` is cheaper than reading the posting lists of all its values.
+    fn are_few(&self, series: &[u32]) -> bool {
+        series.len() <= 64.max(self.series_count() as usize / 16)
     }
 
     pub fn stats(&self) -> Stats {
@@ -443,14 +444,24 @@ impl Index for Reader {
 
     fn retain(&self, series: &mut Vec<u32>, matchers: &[&Matcher]) -> Result<bool> {
         let mut cursor = self.cursor();
-        let mut kept = Vec::with_capacity(series.len());
-        for &number in series.iter() {
-            let labels = cursor.labels(number)?;
-            if matchers.iter().all(|m| m.matches(labels.get(&m.name).unwrap_or(""))) {
-                kept.push(number);
+        for matcher in matchers {
+            let name = cursor.find_symbol(&matcher.name)?;
+            let mut kept = Vec::with_capacity(series.len());
+            // Adjacent series often have the same value.
+            let mut last = (None, matcher.matches(""));
+            for &number in series.iter() {
+                let value = name.map(|name| cursor.value(number, name)).transpose()?.flatten();
+                if value != last.0 {
+                    last = (value, matcher.matches(value.map_or(Ok(""), |value| cursor.symbol(value))?));
+                }
+                kept.extend(last.1.then_some(number));
             }
+            *series = kept;
         }
-        *series = kept;
         Ok(true)
+    }
+
+    fn values_max(&self) -> Result<usize> {
+        Ok(self.fst()?.len())
     }
 }

@@ -6,6 +6,7 @@
 //! ```
 
 use model::{Input, varint};
+use std::cmp::Ordering;
 
 /// Number of symbols in a group. Longer groups compress better but make lookups slower.
 const GROUP: usize = 8;
@@ -28,6 +29,22 @@ pub(super) fn encode(sorted: &[&str], out: &mut Vec<u8>) -> Option<()> {
     }
     out.append(&mut groups);
     Some(())
+}
+
+/// Returns the number of the symbol `text`, if there is one. The outer `None` means that the section is malformed.
+pub(super) fn find(section: &[u8], text: &[u8]) -> Option<Option<u32>> {
+    let mut range = 0..u32::from_le_bytes(*section.first_chunk()?);
+    let mut symbol = Vec::new();
+    while !range.is_empty() {
+        let middle = range.start.midpoint(range.end);
+        get(section, middle, &mut symbol)?;
+        match symbol[..].cmp(text) {
+            Ordering::Less => range.start = middle + 1,
+            Ordering::Equal => return Some(Some(middle)),
+            Ordering::Greater => range.end = middle,
+        }
+    }
+    Some(None)
 }
 
 /// Replaces `into` with symbol `number`. Returns `None` if there is no such symbol or the section is malformed.

@@ -32,6 +32,11 @@ pub trait Index {
         Ok(self.having(name)?.len())
     }
 
+    /// Returns an upper bound of a label's number of values, if [`Index::retain`] can be cheaper than visiting them.
+    fn values_max(&self) -> Result<usize> {
+        Ok(0)
+    }
+
     /// Returns whether any series is outside the namespace `default`.
     fn has_namespaces(&self) -> Result<bool> {
         Ok(self.count_having(namespace::LABEL)? > 0)
@@ -63,6 +68,9 @@ const LABEL_READ_COST: usize = 512;
 /// Assumed cost of any matcher other than an exact lookup, in decoded posting list entries.
 const SEARCH_COST: usize = 8 * LABEL_READ_COST;
 
+/// Cost of testing one label value against a regular expression, in decoded posting list entries.
+const VALUE_TEST_COST: usize = 64;
+
 /// Returns the series that satisfy all matchers. They are in `default` unless a matcher selects a [namespace].
 pub fn resolve(index: &impl Index, matchers: &[Matcher]) -> Result<Vec<u32>> {
     resolve_next(index, &mut matchers.iter().collect())
@@ -93,7 +101,10 @@ fn satisfying(index: &impl Index, matchers: &mut Vec<&Matcher>) -> Result<Vec<u3
                 count => (0, count),
             }
         } else {
-            (1 + u8::from(matcher.matches_missing()), SEARCH_COST)
+            // An expression that begins with any character has to visit every value.
+            let visits_all = matcher.regex().is_some() && matcher.value.starts_with('.');
+            let values = if visits_all { index.values_max()? } else { 0 };
+            (1 + u8::from(matcher.matches_missing()), SEARCH_COST.max(values * VALUE_TEST_COST))
         };
         plan.push((cost, matcher));
     }
