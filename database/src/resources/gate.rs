@@ -409,6 +409,23 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn long_queries_of_two_namespaces_share_the_places() {
+        let gate = Gate::new(4, Duration::ZERO, "x", "limits.x");
+        let mut long = Vec::new();
+        for namespace in ["a", "a", "a", "a", "b", "b", "b", "b"] {
+            let permit = gate.enter(namespace, sleep).await.expect("a new query starts at once");
+            permit.charge(Duration::from_secs(1));
+            permit.give_way(Duration::ZERO);
+            long.push(permit);
+        }
+        let turn = || Vec::from_iter(long.iter().map(|permit| permit.give_way(Duration::ZERO)));
+        turn();
+        let running = turn();
+        let count = |places: &[bool]| places.iter().filter(|has_place| **has_place).count();
+        assert!(count(&running[..4]) >= 2 && count(&running[4..]) >= 2, "{running:?}");
+    }
+
+    #[tokio::test]
     async fn a_short_query_does_not_wait_for_the_long_ones_of_its_namespace() {
         let gate = Gate::new(4, Duration::ZERO, "x", "limits.x");
         let mut long = Vec::new();

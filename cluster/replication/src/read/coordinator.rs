@@ -38,7 +38,7 @@ pub struct Plan {
     pub digests: bool,
     /// Whether summaries list the latest appends.
     pub arrivals: bool,
-    /// How long a replica that is not in `load` may be silent before another replica is also asked.
+    /// Maximum silence of a replica that is not in `load`, after which another replica is also asked.
     pub hedge_after_ms: u64,
     /// Time on the caller's clock at which pending requests count as failed.
     pub deadline_ms: u64,
@@ -204,7 +204,7 @@ const OWN_PATIENCE: u64 = 3;
 struct Pending {
     node: NodeId,
     heard_ms: u64,
-    /// How long the replica may be silent before another replica is also asked.
+    /// Maximum silence of the replica, after which another replica is also asked.
     patience_ms: u64,
     slow: bool,
     open: bool,

@@ -16,7 +16,7 @@ const STALE_MS: u64 = 60_000;
 pub struct PeerLoad {
     /// Number of requests in flight.
     pub requests: u64,
-    /// How long the peer may be silent before another replica is also asked.
+    /// Maximum silence of the peer, after which another replica is also asked.
     pub hedge_after_ms: u64,
 }
 
