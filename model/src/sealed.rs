@@ -52,6 +52,9 @@ pub enum Import {
 ///
 /// An imported block becomes visible only when it is complete and every page is verified.
 pub trait SealedBlocks: Send + Sync {
+    /// Writes the shard's samples in memory to blocks, unless the disk lacks room or is busy with other maintenance.
+    fn flush(&self, shard: Shard) -> Result<(), Error>;
+
     /// Returns the shard's blocks that are currently visible to reads, except those known to be damaged.
     fn list(&self, shard: Shard) -> Result<Vec<SealedBlock>, Error>;
 

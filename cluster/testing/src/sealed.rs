@@ -120,6 +120,11 @@ impl Memory {
 }
 
 impl SealedBlocks for Memory {
+    /// Does nothing, because tests choose the files with [`Memory::seal`].
+    fn flush(&self, _: Shard) -> Result<(), Error> {
+        Ok(())
+    }
+
     fn list(&self, shard: Shard) -> Result<Vec<SealedBlock>, Error> {
         let state = self.check()?;
         Ok(state.files.whole.range((shard, 0)..=(shard, u128::MAX)).map(|(_, file)| file.0).collect())

@@ -45,10 +45,16 @@ pub enum Mistake {
     DropUnreadable,
     /// The intact series of a damaged block are not salvaged.
     SkipSalvage,
+    /// A flush also removes the open rows of a series that are later than its boundary.
+    ForgetUnflushedRows,
+    /// The digest of a minute is taken from a block although the head has samples of that minute.
+    MinutesIgnoreHead,
+    /// The flush of one shard for a new replica truncates the WAL of all.
+    TruncateLogForOneShard,
 }
 
 impl Mistake {
-    pub const ALL: [Mistake; 20] = [
+    pub const ALL: [Mistake; 23] = [
         Mistake::TrustSender,
         Mistake::ShowUnsynced,
         Mistake::DropByOwnClock,
@@ -69,6 +75,9 @@ impl Mistake {
         Mistake::OmitArrivals,
         Mistake::DropUnreadable,
         Mistake::SkipSalvage,
+        Mistake::ForgetUnflushedRows,
+        Mistake::MinutesIgnoreHead,
+        Mistake::TruncateLogForOneShard,
     ];
 }
 

@@ -43,8 +43,10 @@ impl WindowDigests {
             else {
                 break;
             };
-            let inside = |t: i64| t.div_euclid(*window_ms) == number;
-            let floats = float..float + samples.timestamps[float..].partition_point(|&t| inside(t));
+            let end = (i128::from(number) + 1) * i128::from(*window_ms);
+            let inside = |t: i64| i128::from(t) < end;
+            let floats =
+                float..float + samples.timestamps[float..].iter().take_while(|&&t| inside(t)).count();
             let histograms =
                 histogram..histogram + samples.histograms[histogram..].partition_point(|h| inside(h.0));
             (float, histogram) = (floats.end, histograms.end);
@@ -91,6 +93,11 @@ fn up_to(entries: &[u8], number: i64) -> Digest {
 }
 
 impl Reader {
+    /// Returns the length of the windows that have a digest.
+    pub fn digest_interval_ms(&self) -> i64 {
+        self.footer().window_ms
+    }
+
     /// Returns the digest of the block's samples in `range` if it is available without reading them. That requires that
     /// `range` has no pending deletions and does not split a window with samples.
     pub fn digest(&self, range: TimeRange) -> Option<Digest> {

@@ -2,7 +2,7 @@
 
 use super::admission::Verdict;
 use super::budget::Level;
-use super::{Durability, Engine};
+use super::{Durability, Engine, flush};
 use crate::critical::Critical;
 use crate::faults::{Mistake, planted};
 use crate::head::{Outcome, Series, Tick};
@@ -70,6 +70,9 @@ struct AppendResults {
     must_wait: Option<Busy>,
     written: Written,
     out_of_order: u64,
+    /// Rows before this timestamp are late.
+    timely_since: i64,
+    late_rows: u64,
     created: u64,
     unknown: Vec<u32>,
     rejected: Vec<Rejection>,
@@ -136,6 +139,8 @@ impl Engine {
             must_wait: None,
             written: Written::default(),
             out_of_order: 0,
+            timely_since: now.saturating_sub(flush::delay_ms(self.options.flush_interval_ms())),
+            late_rows: 0,
             created: 0,
             unknown: Vec::new(),
             rejected: Vec::new(),
@@ -323,6 +328,9 @@ impl Engine {
             writer.histogram(number, row.timestamp, row.start, &row.histogram);
         }
         if first <= last {
+            if last < outcomes.timely_since {
+                outcomes.late_rows += u64::from(series.floats_len + series.histograms_len - refused);
+            }
             head.record_range(TimeRange::new(first, last));
             digests.changed(TimeRange::new(first, last));
         }
@@ -392,6 +400,7 @@ impl Engine {
         add(&c.floats, outcomes.written.floats);
         add(&c.histograms, outcomes.written.histograms);
         add(&c.out_of_order, outcomes.out_of_order);
+        add(&c.late_rows, outcomes.late_rows);
         add(&c.series_created, outcomes.created);
         for r in &outcomes.rejected {
             let counter = match r.reason {

@@ -19,6 +19,7 @@ use super::flush::Maintenance;
 use super::sealed::Imports;
 use super::{Engine, Options, quarantine};
 use crate::directory::Directory;
+use crate::head::{MINUTE_MS, RING_MS};
 use crate::shard::{Change, ShardStore, State};
 use crate::{Result, block};
 use model::{Clock, Ledger, Shard, TimeRange};
@@ -79,7 +80,12 @@ impl BlockStore {
     /// Starts a block with a new id.
     pub fn builder(&self, shard: Shard, range: TimeRange, level: u8) -> Result<block::Builder<'_>> {
         let header = block::Header { shard, range, level, id: (self.random)() };
-        block::Builder::new(&*self.dir.vfs, &self.dir.blocks(shard), header, self.window_ms)
+        // Reads compare recent data by the minute.
+        let has_minutes = self.window_ms % MINUTE_MS == 0
+            && range.max.0.abs_diff(range.min.0) < self.window_ms.unsigned_abs()
+            && range.max.0.abs_diff(self.clock.now().0) < RING_MS.unsigned_abs();
+        let digest_ms = if has_minutes { MINUTE_MS } else { self.window_ms };
+        block::Builder::new(&*self.dir.vfs, &self.dir.blocks(shard), header, digest_ms)
     }
 
     pub fn open(&self, path: &Path) -> Result<Arc<block::Reader>> {
@@ -137,7 +143,10 @@ impl BlockStore {
                     .chain(&removed)
                     .for_each(|block| state.summarized.changed(block.meta().span));
             }
-            state.change_blocks(self.clock.now().0, change).then(|| also(&mut state))
+            let done = state.change_blocks(self.clock.now().0, change).then(|| also(&mut state));
+            let State { head, blocks, .. } = &mut *state;
+            head.restore_minutes(blocks);
+            done
         }?;
         for block in removed {
             block.detach();

@@ -1,22 +1,24 @@
 //! Flushes the heads to blocks and truncates the WAL.
 //!
-//! A flush at a time boundary `T` has two steps, a quarter of a window apart, so that few samples are logged twice:
+//! The heads are flushed at every multiple `T` of [`super::Options::flush_interval_ms`], which bounds their memory and the
+//! replay. A flush has two steps, so that few samples are logged twice:
 //!
-//! 1. *Cut*, when data reaches `T`: the WAL starts a new segment `S`, every shard starts a new generation, and the few
+//! 1. *Cut*, when data has passed `T`: the WAL starts a new segment `S`, every shard starts a new generation, and the few
 //!    samples at or after `T` that are already in the head are logged again ("carried over").
-//! 2. *Flush*, a quarter of a window after `T`: all samples before `T` are written to blocks. Every sample in a segment
+//! 2. *Flush*, a quarter of an interval after `T`: all samples before `T` are written to blocks. Every sample in a segment
 //!    before `S` is now in a durable block or was carried over, so those segments are deleted after a checkpoint.
 //!
 //! After a crash at any point, replay restores the same data: samples in both a block and the WAL are deduplicated.
 //!
-//! Everything is flushed when the heads use too much memory, the WAL is too large, or the WAL is more than two windows
-//! old. Then `T` is `i64::MAX` and nothing is carried over.
+//! Everything is flushed when the heads use too much memory, the WAL is too large or more than two intervals old, or a
+//! backfill has sent as many rows as an interval would have. Then `T` is `i64::MAX` and nothing is carried over.
 
 use super::blocks::{BlockStore, Disposal};
 use super::writer::BlockWriter;
 use super::{Engine, append};
 use crate::critical::Critical;
-use crate::head::{Garbage, Snapshot};
+use crate::faults::{Mistake, planted};
+use crate::head::{Flushing, Garbage, Snapshot};
 use crate::shard::{Change, State};
 use crate::wal::{self, RowsWriter};
 use crate::{Result, block};
@@ -26,13 +28,20 @@ use parking_lot::MutexGuard;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 /// Maximum number of blocks per shard and flush. If the data spans more windows, the blocks cover longer ranges.
 const BLOCKS_MAX: usize = 16;
 /// Unsynced WAL bytes that trigger a commit while in-memory samples are rewritten to a new WAL segment.
 const CARRY_BYTES: usize = 8 << 20;
-/// Number of series whose newest rows a flush compresses before it lets writes have the shard's lock.
+/// Number of series that a flush freezes before it lets writes have the shard's lock.
 const FROZEN_AT_ONCE: u32 = 64;
+/// Maximum time for which a flush for a new replica waits for other maintenance. Its request must not time out.
+const COPY_WAIT_MAX: Duration = Duration::from_secs(5);
+/// Number of late rows per series from which they pay for the index of their blocks.
+const LATE_ROWS_PER_SERIES: u64 = 160;
+/// Late rows are not flushed early while there are fewer than one per this many bytes of the WAL's limit.
+const WAL_BYTES_PER_LATE_ROW: u64 = 128;
 
 /// A flush boundary, in both sample time and WAL position.
 #[derive(Clone, Copy, Debug)]
@@ -95,13 +104,16 @@ pub struct Maintained {
 #[derive(Clone, Copy, Debug)]
 struct View {
     now: i64,
-    window: i64,
+    interval: i64,
     /// Oldest and newest timestamp in the heads.
     head: Option<(i64, i64)>,
     /// See [`is_full`].
     is_full: bool,
     wal_bytes: u64,
     wal_bytes_max: u64,
+    series: u64,
+    /// Number of rows since the last cut that arrived later than [`delay_ms`].
+    late_rows: u64,
     flushed: i64,
     pending: Option<i64>,
     log_since: i64,
@@ -126,10 +138,17 @@ pub(super) fn is_full(bytes: u64, releasable: u64, bytes_max: u64, is_pressed: b
     (bytes > bytes_max || is_pressed) && releasable > bytes_max / 8
 }
 
+/// Returns the time after a boundary at which the samples before it are flushed.
+pub(super) const fn delay_ms(interval_ms: i64) -> i64 {
+    interval_ms / 4
+}
+
 impl View {
     fn decide(&self) -> Step {
         let long_log = self.wal_bytes > self.wal_bytes_max;
-        let old_log = self.now.saturating_sub(self.log_since) > self.window.saturating_mul(2);
+        let old_log = self.now.saturating_sub(self.log_since) > self.interval.saturating_mul(2);
+        let late_rows_max =
+            (LATE_ROWS_PER_SERIES * self.series).max(self.wal_bytes_max / WAL_BYTES_PER_LATE_ROW);
         let Some((oldest, newest)) = self.head else {
             // Even with empty heads, the WAL can contain samples that have since been removed.
             return if long_log || (old_log && self.has_deletion) {
@@ -142,13 +161,14 @@ impl View {
         };
         // Retry a full flush that failed.
         let again = self.pending == Some(i64::MAX);
-        if self.is_full || long_log || old_log || again {
+        if self.is_full || long_log || old_log || again || self.late_rows > late_rows_max {
             return Step::FlushAll;
         }
         let has_summaries = Lane::at(newest) == Lane::Summaries;
-        // Samples from the future must not cause the current time window to be flushed early.
-        let newest = newest.min(self.now);
-        let boundary = newest.div_euclid(self.window).saturating_mul(self.window);
+        // Samples from the future must not cause the current interval to be flushed early. Rows in flight belong before
+        // the cut, or a replay would bring them back after their flush.
+        let settled = newest.min(self.now).saturating_sub(self.interval / 64);
+        let boundary = settled.div_euclid(self.interval).saturating_mul(self.interval);
         if self.pending.is_none_or(|pending| pending < boundary)
             && boundary > self.flushed
             && oldest < boundary
@@ -157,7 +177,7 @@ impl View {
             return if has_summaries { Step::FlushAll } else { Step::Cut(boundary) };
         }
         match self.pending {
-            Some(pending) if newest.max(self.now) >= pending.saturating_add(self.window / 4) => Step::Flush,
+            Some(pending) if self.now >= pending.saturating_add(delay_ms(self.interval)) => Step::Flush,
             _ => Step::Nothing,
         }
     }
@@ -244,11 +264,13 @@ impl Engine {
         }
         View {
             now: self.clock.now().0,
-            window: self.options.block_window_ms,
+            interval: self.options.flush_interval_ms(),
             head,
             is_full: self.is_head_full(),
             wal_bytes: self.wal.log().segments().iter().map(|segment| segment.bytes).sum(),
             wal_bytes_max: self.options.wal_bytes_max,
+            series: self.series_count(),
+            late_rows: self.counters.late_rows.load(Relaxed),
             flushed: maintenance.flushed,
             pending: maintenance.pending.map(|cut| cut.before),
             log_since: maintenance.log_since.0,
@@ -264,6 +286,7 @@ impl Engine {
         let log = self.wal.log();
         let segment = self.wal.rotate(&log)?;
         let generation = maintenance.next_generation();
+        self.counters.late_rows.store(0, Relaxed);
         let (mut writer, mut record) = (RowsWriter::default(), Vec::new());
         for shard in &self.shards {
             {
@@ -346,32 +369,43 @@ impl Engine {
         Ok(())
     }
 
+    /// Flushes one shard, so that a new replica can copy its samples as files. They stay in the WAL until the next flush.
+    pub(super) fn flush_for_copy(&self, shard: &crate::shard::ShardStore) -> Result<()> {
+        let Some(_maintenance) = self.tasks.maintenance.try_lock_for(COPY_WAIT_MAX) else { return Ok(()) };
+        let bytes = shard.state.lock().head.bytes() as u64;
+        if self.read_only().is_some() || !self.dir.has_room(bytes, self.options.disk_reserve_bytes)? {
+            return Ok(());
+        }
+        let _critical = Critical::begin("a flush");
+        if planted(Mistake::TruncateLogForOneShard) {
+            let log = self.wal.log();
+            log.remove_before(self.wal.rotate(&log)?)?;
+        }
+        self.flush_shard(shard, i64::MAX).map(drop)
+    }
+
     /// Writes a shard's samples before `before` to blocks, and atomically replaces them in the head with those blocks.
     fn flush_shard(&self, shard: &crate::shard::ShardStore, before: i64) -> Result<u64> {
         // Hold off series deletions, which cannot remove samples that are being flushed.
         let _deleted = self.deleted.read();
-        let mut frozen = Vec::new();
-        let mut series = Vec::new();
+        let mut flushing = Flushing::default();
         let slots = shard.state.lock().head.slots();
         for first in slots.clone().step_by(FROZEN_AT_ONCE as usize) {
             let mut state = shard.state.lock();
-            let some = state.head.freeze(first..slots.end.min(first + FROZEN_AT_ONCE), before);
-            series.extend(state.head.frozen(&some));
-            frozen.extend(some);
+            state.head.freeze(first..slots.end.min(first + FROZEN_AT_ONCE), before, &mut flushing);
             MutexGuard::unlock_fair(state);
         }
         let removable = self.retention.removable();
-        let blocks = self.blocks.write(shard.number, series, removable)?;
+        let kept = TimeRange::new(removable, before.saturating_sub(1));
+        let blocks = self.blocks.write(shard.number, flushing.series, kept)?;
         let written = blocks.len() as u64;
         let bytes = blocks.iter().map(|block| block.meta().bytes).sum();
         self.counters.flushed_bytes.fetch_add(bytes, Relaxed);
-        let last = crate::shard::last_sample(&blocks);
         // Expired samples were dropped, so cached digests must no longer include them.
         let differs = Some(TimeRange::new(i64::MIN, removable.saturating_sub(1)));
         let change = Change { add: blocks, differs, ..Change::default() };
         let changed = self.blocks.change(shard, change, Disposal::Delete, |state| {
-            last.into_iter().for_each(|last| state.head.minutes.seal(last));
-            let garbage = state.head.forget(&frozen);
+            let garbage = state.head.forget(&flushing.frozen);
             let dropped = if before == i64::MAX { state.head.drop_idle() } else { state.head.shrink() };
             self.count_head(state, dropped);
             garbage
@@ -382,21 +416,20 @@ impl Engine {
 }
 
 impl BlockStore {
-    /// Writes the blocks of each window that has samples, dropping the samples before `removable`. After an error, none
+    /// Writes the blocks of each window that has samples, dropping the samples outside of `kept`. After an error, none
     /// of them remains.
     pub fn write(
         &self,
         shard: Shard,
         mut series: Vec<(SeriesId, Labels, Snapshot)>,
-        removable: i64,
+        kept: TimeRange,
     ) -> Result<Vec<Arc<block::Reader>>> {
         let mut blocks = Vec::new();
         if !series.is_empty() {
             let labels: usize = series.iter().map(|(_, labels, _)| labels.as_bytes().len()).sum();
             let _copies = self.ledger.charge(Share::Maintenance, (size_of_val(&series[..]) + labels) as u64);
             series.sort_unstable_by(|a, b| block::order(&a.1, &b.1));
-            self.write_windows(shard, &series, removable, &mut blocks)
-                .inspect_err(|_| self.discard(&blocks))?;
+            self.write_windows(shard, &series, kept, &mut blocks).inspect_err(|_| self.discard(&blocks))?;
         }
         Ok(blocks)
     }
@@ -405,7 +438,7 @@ impl BlockStore {
         &self,
         shard: Shard,
         series: &[(SeriesId, Labels, Snapshot)],
-        removable: i64,
+        kept: TimeRange,
         blocks: &mut Vec<Arc<block::Reader>>,
     ) -> Result<()> {
         self.dir.vfs.create_dir_all(&self.dir.blocks(shard))?;
@@ -413,7 +446,7 @@ impl BlockStore {
         for (_, _, snapshot) in series.iter() {
             snapshot.windows(self.window_ms, &mut windows);
         }
-        let windows: Vec<i64> = windows.into_iter().collect();
+        let windows: Vec<i64> = windows.range(..=kept.max.0.div_euclid(self.window_ms)).copied().collect();
         let groups = |shift: u32| windows.chunk_by(move |a, b| a >> shift == b >> shift);
         let shift = (0..63).find(|&shift| groups(shift).count() <= BLOCKS_MAX).unwrap_or(63);
         // Use `i128`, because the first and last window extend beyond the range of `i64`.
@@ -425,7 +458,7 @@ impl BlockStore {
             // samples into a block whose time range is too long to ever be compacted.
             let (first, last) = (i128::from(group[0]), i128::from(group[group.len() - 1]));
             let (first, last) = (clamp(first * length), clamp((last + 1) * length - 1));
-            let range = TimeRange::new(first.max(removable), last);
+            let range = TimeRange::new(first.max(kept.min.0), last.min(kept.max.0));
             if range.min > range.max {
                 continue;
             }
@@ -450,11 +483,13 @@ mod tests {
 
     const VIEW: View = View {
         now: 1050,
-        window: 100,
+        interval: 100,
         head: Some((950, 1049)),
         is_full: false,
         wal_bytes: 20,
         wal_bytes_max: 20,
+        series: 1,
+        late_rows: 0,
         flushed: i64::MIN,
         pending: None,
         log_since: 1000,
@@ -462,11 +497,13 @@ mod tests {
     };
 
     #[test]
-    fn a_window_is_cut_when_data_reaches_its_end_and_flushed_a_quarter_later() {
+    fn an_interval_is_cut_when_data_has_passed_its_end_and_flushed_a_quarter_later() {
         let early = View { now: 1001, head: Some((950, 999)), ..VIEW };
         // No sample has reached the window boundary at 1000. The clock alone does not start a flush.
         assert_eq!(View { flushed: 900, ..early }.decide(), Step::Nothing);
-        let reached = View { now: 1001, head: Some((950, 1000)), ..VIEW };
+        // Rows before the boundary may still be in flight.
+        assert_eq!(View { flushed: 900, head: Some((950, 1000)), ..early }.decide(), Step::Nothing);
+        let reached = View { now: 1001, head: Some((950, 1001)), ..VIEW };
         assert_eq!(reached.decide(), Step::Cut(1000));
         let cut = View { pending: Some(1000), ..reached };
         assert_eq!(cut.decide(), Step::Nothing);
@@ -497,6 +534,14 @@ mod tests {
         assert_eq!(long.decide(), Step::FlushAll);
         assert_eq!(View { pending: Some(1000), ..long }.decide(), Step::FlushAll);
         assert_eq!(View { head: None, ..long }.decide(), Step::FlushAll);
+    }
+
+    #[test]
+    fn a_backfill_is_flushed_when_its_series_are_long_and_it_has_many_rows() {
+        let backfill = View { flushed: 1000, wal_bytes_max: 128_000, series: 10, late_rows: 1_601, ..VIEW };
+        assert_eq!(backfill.decide(), Step::FlushAll);
+        assert_eq!(View { series: 11, ..backfill }.decide(), Step::Nothing);
+        assert_eq!(View { wal_bytes_max: 256_000, ..backfill }.decide(), Step::Nothing);
     }
 
     #[test]

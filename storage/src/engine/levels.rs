@@ -1,14 +1,15 @@
 //! The compaction policy: pure functions that choose which blocks of a shard to merge next.
 //!
 //! ```text
-//! flush           ││││││││││││││││││││││││││││││││    2 h each
-//! first merge     │               │               │   16 windows: 32 h
-//! second merge    │                               … │ 32 × 16 windows: 43 days
+//! flush           ┆┆┆┆┆┆┆┆┆┆┆┆┆┆┆┆┆┆┆┆┆┆┆┆┆┆┆┆┆┆┆┆    30 min each, with the range of their window
+//! first merge     │   │   │   │   │   │   │   │   │   one window: 2 h
+//! second merge    │                               … │ 16 windows: 32 h
+//! third merge     │                               … │ 32 × 16 windows: 43 days
 //! ```
 //!
 //! Time is divided into fixed *cells*, so that replicas produce the same blocks without coordination. A cell's blocks
 //! are merged once no more are expected: the cell has no rows in the head and does not contain the current time. Each
-//! sample is then written three times. Late data stays in separate blocks until there is enough of it to justify
+//! sample is then written four times. Late data stays in separate blocks until there is enough of it to justify
 //! rewriting the merged block.
 //!
 //! A sender whose clock stands still keeps its cell waiting for ever, and adds a block to it with every flush. Blocks
@@ -17,7 +18,7 @@
 use model::TimeRange;
 use std::cmp::Reverse;
 
-/// Time range that the first compaction level merges, in flush windows.
+/// Time range that the first merge of several windows covers, in windows.
 const FIRST: i64 = 16;
 /// Maximum time range that a compaction merges, in flush windows.
 const LONGEST: i64 = 16 * 32;
@@ -45,8 +46,9 @@ pub(super) fn cells(window_ms: i64, retention_ms: i64) -> Vec<i64> {
     // Use powers of two, so that shorter compaction ranges nest in longer ones.
     let power = |windows: i64| if windows < 2 { 1 } else { 1 << windows.ilog2() };
     let (first, last) = (power(longest.min(FIRST)), power(longest));
-    let lengths = if last < 4 * first { vec![last] } else { vec![first, last] };
-    lengths.into_iter().filter(|&length| length > 1).map(|length| length * window_ms).collect()
+    let mut lengths = if last < 4 * first { vec![1, last] } else { vec![1, first, last] };
+    lengths.dedup();
+    lengths.into_iter().map(|length| length * window_ms).collect()
 }
 
 /// Returns the indices of the blocks to merge next. `waits` returns whether more blocks are expected in a time range.
@@ -127,18 +129,18 @@ mod tests {
     }
 
     #[test]
-    fn five_years_are_a_few_dozen_blocks_written_three_times() {
+    fn five_years_are_a_few_dozen_blocks_written_four_times() {
         let cells = cells(WINDOW, i64::MAX);
-        assert_eq!(cells, [16 * WINDOW, 512 * WINDOW]);
+        assert_eq!(cells, [WINDOW, 16 * WINDOW, 512 * WINDOW]);
         let windows = 5 * 365 * 12;
         let (mut blocks, mut written, mut most) = (Vec::new(), 0, 0);
         for number in 0..windows {
-            blocks.push(window(number, 1_000_000));
+            blocks.extend([window(number, 250_000); 4]);
             written += 1_000_000 + sum_stored(&mut blocks, &cells, (number + 1) * WINDOW);
             most = most.max(blocks.len());
         }
         assert!(most <= 93, "{most} blocks of one shard");
-        assert!(written <= 3 * windows as u64 * 1_000_000);
+        assert!(written <= 4 * windows as u64 * 1_000_000);
     }
 
     #[test]
@@ -147,8 +149,8 @@ mod tests {
             let retention = days * 86_400_000;
             assert!(cells(WINDOW, retention).iter().all(|&length| length <= retention / 8), "{days} days");
         }
-        assert_eq!(cells(WINDOW, 15 * 86_400_000), [16 * WINDOW]);
-        assert_eq!(cells(WINDOW, 3_600_000), [0; 0]);
+        assert_eq!(cells(WINDOW, 15 * 86_400_000), [WINDOW, 16 * WINDOW]);
+        assert_eq!(cells(WINDOW, 3_600_000), [WINDOW]);
     }
 
     #[test]

@@ -126,7 +126,7 @@ struct Tasks {
     scrubbed: Mutex<ScrubProgress>,
 }
 
-/// Counters reported in [`Stats`]. All but `series` are monotonic.
+/// Counters reported in [`Stats`]. All but `series` and `late_rows` are monotonic.
 #[derive(Default)]
 struct Counters {
     series: AtomicU64,
@@ -135,6 +135,8 @@ struct Counters {
     floats: AtomicU64,
     histograms: AtomicU64,
     out_of_order: AtomicU64,
+    /// Number of rows since the last cut that arrived later than [`flush::delay_ms`].
+    late_rows: AtomicU64,
     too_old: AtomicU64,
     future: AtomicU64,
     series_limit: AtomicU64,

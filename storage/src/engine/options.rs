@@ -30,6 +30,8 @@ pub struct Options {
     pub future_max_ms: i64,
     /// Time range covered by a flushed block, aligned to the epoch.
     pub block_window_ms: i64,
+    /// Number of flushes in a block window, which it must divide. Their blocks are merged when the window has ended.
+    pub flushes_per_window: i64,
     /// Uptime without a new block before a shard is compacted. Backfills write to the same windows repeatedly.
     pub compaction_quiet_ms: u64,
     /// Uptime for which a block must stay unreadable before it is quarantined, so that repair replaces it.
@@ -87,6 +89,7 @@ impl Options {
             downsampling: BTreeMap::new(),
             future_max_ms: 10 * 60_000,
             block_window_ms: 2 * 3_600_000,
+            flushes_per_window: 4,
             compaction_quiet_ms: 10 * 60_000,
             unreadable_grace_ms: 5 * 60_000,
             ledger: Ledger::unlimited(),
@@ -104,6 +107,11 @@ impl Options {
             durability: Durability::Fsync,
             random: Arc::new(random),
         }
+    }
+
+    /// Returns the time between two regular flushes.
+    pub const fn flush_interval_ms(&self) -> i64 {
+        self.block_window_ms / self.flushes_per_window
     }
 }
 

@@ -19,14 +19,14 @@ use super::scrub::Scrub;
 use super::{Caches, Counters, Engine, Options, Progress, Tasks, flush, quarantine};
 use crate::directory::Directory;
 use crate::faults::{Mistake, planted};
-use crate::head::Head;
+use crate::head::{Head, MINUTE_MS};
 use crate::identity::Identity;
 use crate::shard::{Blocks, ShardStore, State};
 use crate::wal::{Health, Wal};
 use crate::{Error, Result, block};
 use disk::log::Log;
 use disk::{ReadOnlyVfs, Vfs};
-use model::Clock;
+use model::{Clock, Lane};
 use parking_lot::{Mutex, RwLock};
 use replay::{Replay, Setup};
 use spill::Spill;
@@ -125,8 +125,8 @@ impl Engine {
         let deleted = DeletionState::open(&dir, &mut blocks, &mut lost)?;
         let wal = dir.wal();
         let total_bytes = dir.list(&wal)?.iter().map(|entry| entry.len).sum();
-        let heads = blocks.iter().map(|blocks| head_after(blocks)).collect();
         let (threads, key, now) = (options.replay_threads, identity.key(), clock.now().0);
+        let heads = blocks.iter().map(|blocks| head_after(blocks, now)).collect();
         let bytes_max = if is_read_only { u64::MAX } else { budget.bytes_at(Level::Flush) };
         let setup = Setup { key, now, ledger: options.ledger.clone(), bytes_max };
         let (outcome, replayed) = Replay::run(threads, &setup, heads, deleted.logged(), |replay| {
@@ -228,22 +228,24 @@ impl Engine {
         let log = Arc::new(log);
         let generation = replayed.generation + 1;
         let mut series = 0u64;
-        let shards = replayed.heads.into_iter().zip(blocks).enumerate().map(|(number, (head, blocks))| {
-            series += head.series.len() as u64;
-            let state = State {
-                counted: budget.add(&head),
-                head,
-                log: log.clone(),
-                generation,
-                next_number: 0,
-                logged: None,
-                blocks: Blocks::opened(blocks),
-                blocks_since_ms: clock.running_ms(),
-                digests: Digests::default(),
-                summarized: Default::default(),
-            };
-            ShardStore { number: model::Shard(number as u16), state: Mutex::new(state) }
-        });
+        let shards =
+            replayed.heads.into_iter().zip(blocks).enumerate().map(|(number, (mut head, blocks))| {
+                head.restore_minutes(&blocks);
+                series += head.series.len() as u64;
+                let state = State {
+                    counted: budget.add(&head),
+                    head,
+                    log: log.clone(),
+                    generation,
+                    next_number: 0,
+                    logged: None,
+                    blocks: Blocks::opened(blocks),
+                    blocks_since_ms: clock.running_ms(),
+                    digests: Digests::default(),
+                    summarized: Default::default(),
+                };
+                ShardStore { number: model::Shard(number as u16), state: Mutex::new(state) }
+            });
         let shards: Box<[ShardStore]> = shards.collect();
         let store = BlockStore::new(&dir, files, &clock, &options, &budget);
         if replayed.is_too_large {
@@ -257,7 +259,7 @@ impl Engine {
             spill.run(&replayed.weights, total_bytes, progress)?;
             for shard in &shards {
                 let mut state = shard.state.lock();
-                state.head = head_after(&state.blocks);
+                state.head = head_after(&state.blocks, now);
             }
         }
         let last_use = Retention::last_use(&dir)?;
@@ -317,10 +319,15 @@ impl Engine {
 }
 
 /// Returns an empty head for a shard with these blocks.
-fn head_after(blocks: &[Arc<block::Reader>]) -> Head {
+fn head_after(blocks: &[Arc<block::Reader>], now: i64) -> Head {
     let mut head = Head::default();
-    if let Some(last) = crate::shard::last_sample(blocks) {
-        head.minutes.start_after(last);
+    for block in blocks.iter().filter(|block| Lane::of(block.meta().span) == Lane::Samples) {
+        let span = block.meta().span;
+        head.minutes.seal(span.max.0);
+        match block.digest_interval_ms() {
+            MINUTE_MS => head.minutes.mark_mixed(now, span),
+            _ => head.minutes.start_after(span.max.0),
+        }
     }
     head
 }

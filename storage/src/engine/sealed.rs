@@ -109,6 +109,10 @@ impl Engine {
 }
 
 impl SealedBlocks for Engine {
+    fn flush(&self, shard: Shard) -> Result<(), Error> {
+        Ok(self.flush_for_copy(self.shard(shard)?)?)
+    }
+
     fn list(&self, shard: Shard) -> Result<Vec<SealedBlock>, Error> {
         let blocks = self.shard(shard)?.blocks();
         // Include expired blocks, so that the new replica can restore them if the retention is extended. Exclude blocks

@@ -15,6 +15,9 @@
 //! sum then includes both rows. Equal sums still prove equal samples, which is all that a read needs. A change that the
 //! sum does not reflect, such as a deletion, marks its minute as *mixed*.
 //!
+//! Recent blocks store a digest for each minute. It replaces a sum that is mixed or may have repeated rows, for example
+//! after a restart or an import ([`super::Head::restore_minutes`]).
+//!
 //! Invariant: the samples of an unmixed minute, in the head and blocks, are the merge of the rows in its sum.
 
 use model::{Digest, Lane, TimeRange};
@@ -25,6 +28,8 @@ pub const MINUTE_MS: i64 = 60_000;
 
 /// Number of minutes in the ring: enough for two 2-hour windows, 8 KiB per shard.
 const MINUTES: i64 = 256;
+/// Time that the ring covers.
+pub const RING_MS: i64 = MINUTES * MINUTE_MS;
 
 /// Maximum distance ahead of the clock at which a row still advances the ring. A later timestamp is assumed to be
 /// wrong, and advancing to it would evict the useful minutes.
@@ -71,10 +76,9 @@ impl Minutes {
     /// Records that blocks contain rows up to timestamp `last` that are not included in the per-minute digests.
     pub fn start_after(&mut self, last: i64) {
         self.floor = self.floor.max(minute_of(last) + 1);
-        self.seal(last);
     }
 
-    /// Records that the rows up to timestamp `last`, which the digests include, have been flushed to blocks.
+    /// Records that blocks may have rows up to timestamp `last`.
     pub fn seal(&mut self, last: i64) {
         self.sealed = self.sealed.max(last);
     }
@@ -129,6 +133,19 @@ impl Minutes {
         }
         for minute in first.max(self.newest.saturating_sub(MINUTES - 1))..=last.min(self.newest) {
             self.ring[slot_of(minute)].is_mixed = true;
+        }
+    }
+
+    /// Replaces each sum that is not exact with the result of `digest` for its minute, if there is one.
+    pub fn restore(&mut self, digest: impl Fn(TimeRange) -> Option<Digest>) {
+        for minute in self.first()..=self.newest {
+            let slot = &mut self.ring[slot_of(minute)];
+            if (slot.is_mixed || slot.may_repeat)
+                && let Some(first) = minute.checked_mul(MINUTE_MS)
+                && let Some(sum) = digest(TimeRange::new(first, first.saturating_add(MINUTE_MS - 1)))
+            {
+                *slot = Minute { sum, ..Minute::default() };
+            }
         }
     }
 

@@ -5,14 +5,14 @@
 //!               └────▶ Index: its labels, their bytes, label ──▶ slots
 //! ```
 //!
-//! An in-order float is appended to the open rows of its series, which are compressed into a chunk every 128 rows.
+//! An in-order float is appended to the open rows of its series, which are compressed into a chunk every 160 rows.
 //! Other samples (out-of-order, histograms, those with a start timestamp) go to the side buffer, which most series
 //! never allocate.
 //!
 //! The head does no I/O and no locking. Its shard's lock protects it.
 //!
 //! Invariants: slots are allocated in ascending order and are stable until [`Head::drop_idle`] rebuilds the head. The
-//! sealed chunks of a series are sorted and disjoint. Frozen samples are a prefix of its chunks and runs.
+//! sealed chunks of a series are sorted and disjoint. Frozen samples are a prefix of its in-order rows and of its runs.
 
 mod activity;
 mod arrivals;
@@ -31,11 +31,12 @@ pub use activity::{Tick, weight};
 use arrivals::Arrivals;
 use index::Index;
 use list::SeriesList;
-pub use minutes::{MINUTE_MS, Minutes};
+pub use minutes::{MINUTE_MS, Minutes, RING_MS};
 pub use series::{Frozen, Garbage, Outcome, Scratch, Series, Snapshot};
 use spans::Spans;
 
-use crate::{Result, postings};
+use crate::faults::{Mistake, planted};
+use crate::{Result, block, postings};
 use model::{Deletion, Digest, DigestKey, Histogram, Labels, Lane, SeriesId, Table, TimeRange};
 use std::ops::Range;
 use std::sync::Arc;
@@ -43,6 +44,14 @@ use std::sync::Arc;
 /// Maximum factor by which sharing labels reduces the memory counted for series. A flush, the WAL and queries copy the
 /// labels of each series.
 const SHARING_MAX: usize = 8;
+
+/// The samples that a flush takes from a head.
+#[derive(Default)]
+pub struct Flushing {
+    /// The argument of [`Head::forget`].
+    pub frozen: Vec<(u32, Frozen)>,
+    pub series: Vec<(SeriesId, Labels, Snapshot)>,
+}
 
 /// The recently written series of one shard.
 #[derive(Default)]
@@ -187,6 +196,23 @@ impl Head {
         self.spans.overlaps(range)
     }
 
+    /// Restores the digests of the minutes whose samples are all in one of `blocks`, which must be all of the shard's.
+    pub fn restore_minutes(&mut self, blocks: &[Arc<block::Reader>]) {
+        let Some(last) = crate::shard::last_sample(blocks) else { return };
+        self.minutes.seal(last);
+        let known_from = self.minutes.known_from();
+        let recent = Vec::from_iter(blocks.iter().filter(|block| block.meta().span.max.0 >= known_from));
+        self.minutes.restore(|minute| {
+            if self.spans.overlaps(minute) && !planted(Mistake::MinutesIgnoreHead) {
+                return None;
+            }
+            let digests = recent.iter().map(|block| block.digest(minute));
+            let mut digests = digests.filter(|digest| *digest != Some(Digest::default()));
+            let first = digests.next().unwrap_or(Some(Digest::default()));
+            first.filter(|_| digests.next().is_none())
+        });
+    }
+
     pub fn spans(&self) -> &Spans {
         &self.spans
     }
@@ -237,21 +263,13 @@ impl Head {
 
     /// Sets aside the samples earlier than `before` in some series, so that a flush can write them while appends
     /// continue.
-    pub fn freeze(&mut self, slots: Range<u32>, before: i64) -> Vec<(u32, Frozen)> {
-        let Head { series, scratch, sample_bytes, .. } = self;
-        let frozen = slots.map(|slot| (slot, series[slot as usize].freeze(before, scratch, sample_bytes)));
-        frozen.filter(|(_, frozen)| frozen.chunks + frozen.runs > 0).collect()
-    }
-
-    /// Returns the id, labels and frozen samples of the series in `frozen`.
-    pub fn frozen(&self, frozen: &[(u32, Frozen)]) -> Vec<(SeriesId, Labels, Snapshot)> {
-        let snapshot = |&(slot, frozen)| {
-            let series = &self.series[slot as usize];
-            Some((series.id, self.labels(slot), series.frozen(frozen)?))
-        };
-        let mut all = Vec::with_capacity(frozen.len());
-        all.extend(frozen.iter().filter_map(snapshot));
-        all
+    pub fn freeze(&mut self, slots: Range<u32>, before: i64, into: &mut Flushing) {
+        for slot in slots {
+            if let Some((frozen, snapshot)) = self.series[slot as usize].freeze(before) {
+                into.frozen.push((slot, frozen));
+                into.series.push((self.series[slot as usize].id, self.labels(slot), snapshot));
+            }
+        }
     }
 
     /// Removes the samples that match `deletion`, and returns whether a matching series is now empty. Such a series
@@ -294,7 +312,7 @@ impl Head {
     pub fn forget(&mut self, frozen: &[(u32, Frozen)]) -> Garbage {
         let mut garbage = Garbage::default();
         for &(slot, frozen) in frozen {
-            self.series[slot as usize].forget(frozen, &mut garbage);
+            self.series[slot as usize].forget(frozen, &mut self.scratch, &mut garbage);
         }
         self.recount();
         garbage
@@ -423,16 +441,18 @@ mod tests {
                 series[slot as usize].append_float(t, 0, t as f64, scratch, sample_bytes);
             };
             first.iter().for_each(|&t| append(&mut head, t));
-            let frozen = head.freeze(head.slots(), cut);
-            let taken = frozen.first().and_then(|&(slot, frozen)| head.series[slot as usize].frozen(frozen));
+            let mut flushing = Flushing::default();
+            head.freeze(head.slots(), cut, &mut flushing);
+            let mut taken = content(flushing.series.pop().map(|(_, _, snapshot)| snapshot));
+            taken.retain(|t, _| *t < cut);
             let expected = |ts: &mut dyn Iterator<Item = i64>| ts.map(|t| (t, (t as f64).to_bits())).collect::<BTreeMap<_, _>>();
-            prop_assert_eq!(content(taken), expected(&mut first.iter().copied().filter(|&t| t < cut)));
+            prop_assert_eq!(taken, expected(&mut first.iter().copied().filter(|&t| t < cut)));
             // Samples that arrive while the block is being written, some of them older than the flush boundary.
             let meanwhile: Vec<i64> = meanwhile.iter().map(|t| t + shift).collect();
             meanwhile.iter().for_each(|&t| append(&mut head, t));
             let all = || first.iter().chain(&meanwhile).copied();
             prop_assert_eq!(content(head.series[slot as usize].snapshot(TimeRange::ALL)), expected(&mut all()));
-            head.forget(&frozen);
+            head.forget(&flushing.frozen);
             let left = content(head.series[slot as usize].snapshot(TimeRange::ALL));
             let must = expected(&mut first.iter().copied().filter(|&t| t >= cut));
             prop_assert!(must.iter().all(|(t, v)| left.get(t) == Some(v)), "lost of {:?}", must);

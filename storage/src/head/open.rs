@@ -11,9 +11,9 @@
 
 use model::TimeRange;
 
-/// Maximum number of buffered rows before they are compressed into a chunk. Compression pays off from about this
-/// length.
-const ROWS_MAX: u8 = 128;
+/// Maximum number of buffered rows before they are compressed into a chunk. A series with the usual interval of 15 s is
+/// flushed before it has that many.
+const ROWS_MAX: u8 = 160;
 /// Size in bytes of the inline buffer of delta-encoded rows, chosen so that a series fills exactly two cache lines.
 const TAIL: usize = 54;
 const INTERVAL_BYTES: [usize; 4] = [0, 1, 2, 4];
@@ -106,6 +106,30 @@ impl Open {
         *self = Open { last: self.last, ..Open::default() };
     }
 
+    /// Removes the rows up to and including `t`, by cutting off their steps.
+    pub fn remove_until(&mut self, t: i64, bytes: &mut usize) {
+        match self.bounds() {
+            Some((_, last)) if last <= t => return self.clear(bytes),
+            Some((first, _)) if first <= t => {}
+            _ => return,
+        }
+        let mut cursor = Cursor::new(self);
+        let mut rows = 1;
+        while cursor.t - i64::from(cursor.interval) > t {
+            cursor.step_back();
+            rows += 1;
+        }
+        let span = self.last.abs_diff(cursor.t) as u32;
+        let removed = cursor.spilled.len() + cursor.steps.len();
+        let of_spilled = removed.min(self.spilled.len());
+        self.tail.copy_within(removed - of_spilled..usize::from(self.tail_len), 0);
+        self.tail_len -= (removed - of_spilled) as u8;
+        self.spilled = self.spilled[of_spilled..].into();
+        *bytes = bytes.saturating_sub(of_spilled);
+        self.rows = rows;
+        self.span = span;
+    }
+
     /// Makes rows up to `t` out of order. There must be no rows.
     pub fn skip_to(&mut self, t: i64) {
         debug_assert_eq!(self.rows, 0, "BUG: the newest row would change its timestamp");
@@ -184,7 +208,7 @@ impl Cursor<'_> {
     #[inline(always)]
     fn step_back(&mut self) {
         if self.steps.is_empty() {
-            self.steps = self.spilled;
+            self.steps = std::mem::take(&mut self.spilled);
         }
         let control = usize::from(*self.steps.split_off_last().expect("BUG: an open row has no step"));
         let (class, high, low) = (control >> 6, control >> 3 & 7, control & 7);
@@ -223,7 +247,7 @@ mod tests {
         #[test]
         fn rows_of_any_range_come_back_bit_for_bit(
             start in prop_oneof![Just(i64::MIN), -1000i64..1000, Just(i64::MAX - (1 << 42))],
-            steps in steps(), from in 0i64..2_000_000, to in 0i64..100_000
+            steps in steps(), from in 0i64..2_000_000, to in 0i64..100_000, flush_rows in 1usize..300
         ) {
             let (mut open, mut rows, mut bytes) = (Open::default(), Vec::new(), 0);
             let (mut t, mut bits) = (start, 0);
@@ -235,6 +259,10 @@ mod tests {
                 }
                 open.push(t, f64::from_bits(bits), &mut bytes);
                 rows.push((t, bits));
+                if let Some(until) = t.checked_sub(from + 1).filter(|_| rows.len() == flush_rows) {
+                    open.remove_until(until, &mut bytes);
+                    rows.retain(|row| row.0 > until);
+                }
                 prop_assert_eq!((open.bounds(), open.bytes()), (Some((rows[0].0, t)), bytes));
                 for range in [TimeRange::ALL, TimeRange::new(t.saturating_sub(from), t.saturating_sub(to))] {
                     let (mut timestamps, mut values) = (Vec::new(), Vec::new());

@@ -5,6 +5,7 @@ use super::open::Open;
 use super::run::Run;
 use super::side::Side;
 use crate::block::{FLOAT_BYTES, Slices};
+use crate::faults::{Mistake, planted};
 use model::{Histogram, Lane, Samples, SeriesId, TimeRange, value};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -57,11 +58,14 @@ pub struct Scratch {
     pub(super) bytes: Vec<u8>,
 }
 
-/// The part of a series that is being flushed, as counts of its leading chunks and of its leading out-of-order runs.
-#[derive(Clone, Copy, Default)]
+/// The part of a series that is being flushed. In-order rows that arrive meanwhile are later than `last`, and new runs
+/// follow the frozen ones.
+#[derive(Clone, Copy)]
 pub struct Frozen {
-    pub chunks: u32,
-    pub runs: u32,
+    /// The in-order floats up to and including this timestamp.
+    last: i64,
+    /// Number of leading runs of the side buffer.
+    runs: usize,
 }
 
 impl Series {
@@ -111,7 +115,7 @@ impl Series {
     ) -> Outcome {
         if self.is_in_order(t, start) {
             if !self.open.has_room(t) {
-                self.seal(t, scratch, bytes);
+                self.seal(scratch, bytes);
             }
             self.open.push(t, v, bytes);
             return Outcome::Newest;
@@ -159,14 +163,14 @@ impl Series {
         if !self.open.is_next(t) || Lane::at(t) == Lane::Summaries {
             return Outcome::Taken;
         }
-        self.seal(t, scratch, bytes);
+        self.seal(scratch, bytes);
         self.open.skip_to(t);
         Outcome::Newest
     }
 
-    /// Compresses the buffered in-order rows earlier than `before` into a chunk.
-    fn seal(&mut self, before: i64, scratch: &mut Scratch, bytes: &mut usize) {
-        if self.open.bounds().is_none_or(|(first, _)| first >= before) {
+    /// Compresses the open rows into a chunk.
+    fn seal(&mut self, scratch: &mut Scratch, bytes: &mut usize) {
+        if self.open.len() == 0 {
             return;
         }
         let Scratch { timestamps, values, bytes: packed } = scratch;
@@ -174,8 +178,6 @@ impl Series {
         values.clear();
         self.open.unpack(TimeRange::ALL, timestamps, values);
         self.open.clear(bytes);
-        let cut = timestamps.partition_point(|&t| t < before);
-        timestamps.drain(cut..).zip(values.drain(cut..)).for_each(|(t, v)| self.open.push(t, v, bytes));
         let chunk = Chunk::seal(timestamps, values, packed);
         *bytes += chunk.bytes() + size_of::<Chunk>();
         let Overflow { sealed, sealed_rows, .. } = self.rest_mut(bytes);
@@ -221,47 +223,39 @@ impl Series {
         Some(Snapshot { chunks, open: open.unwrap_or_default(), runs, loose })
     }
 
-    /// Freezes the samples earlier than `before`, so that a flush can write them while appends continue. Frozen samples
-    /// remain visible to reads.
-    pub fn freeze(&mut self, before: i64, scratch: &mut Scratch, bytes: &mut usize) -> Frozen {
-        self.seal(before, scratch, bytes);
-        let Some(rest) = &mut self.rest else { return Frozen::default() };
-        let Overflow { sealed, side, .. } = &mut **rest;
-        let mut chunks = sealed.partition_point(|chunk| chunk.last() < before);
-        if let Some(straddling) = sealed.get(chunks).filter(|chunk| chunk.first() < before) {
-            let Scratch { timestamps, values, bytes: packed } = scratch;
-            timestamps.clear();
-            values.clear();
-            straddling.unpack(timestamps, values);
-            *bytes = bytes.saturating_sub(straddling.bytes());
-            let cut = timestamps.partition_point(|&t| t < before);
-            let tail = Chunk::seal(&timestamps[cut..], &values[cut..], packed);
-            let front = Chunk::seal(&timestamps[..cut], &values[..cut], packed);
-            *bytes += front.bytes() + tail.bytes();
-            sealed.splice(chunks..=chunks, [front, tail]);
-            chunks += 1;
-        }
-        let runs = side.as_mut().map_or(0, |side| side.freeze(before));
-        Frozen { chunks: chunks as u32, runs: runs as u32 }
-    }
-
-    /// Returns a snapshot of the samples that are being flushed.
-    pub fn frozen(&self, frozen: Frozen) -> Option<Snapshot> {
-        if frozen.chunks == 0 && frozen.runs == 0 {
+    /// Freezes the samples earlier than `before`, so that a flush can write them while appends continue. Returns `None`
+    /// if there are none. The snapshot may also have later samples. Frozen samples remain visible to reads.
+    pub fn freeze(&mut self, before: i64) -> Option<(Frozen, Snapshot)> {
+        let side = self.rest.as_mut().and_then(|rest| rest.side.as_mut());
+        let runs = side.map_or(Vec::new(), |side| side.freeze(before).to_vec());
+        let chunks: Box<[Chunk]> =
+            self.sealed().iter().take_while(|chunk| chunk.first() < before).cloned().collect();
+        let open = self.open.bounds().filter(|(first, _)| *first < before);
+        let last = open.map(|(_, last)| last).or(chunks.last().map(Chunk::last));
+        if last.is_none() && runs.is_empty() {
             return None;
         }
-        let runs = self.side().map_or(Vec::new(), |side| side.frozen(frozen.runs as usize).to_vec());
-        let chunks = self.sealed()[..frozen.chunks as usize].into();
-        Some(Snapshot { chunks, open: Open::default(), runs, loose: Samples::default() })
+        let last = last.map_or(i64::MIN, |last| match planted(Mistake::ForgetUnflushedRows) {
+            true => last,
+            false => last.min(before - 1),
+        });
+        let frozen = Frozen { last, runs: runs.len() };
+        let open = open.map(|_| self.open.clone()).unwrap_or_default();
+        Some((frozen, Snapshot { chunks, open, runs, loose: Samples::default() }))
     }
 
-    /// Moves the flushed samples into `garbage`, to be freed outside the lock.
-    pub fn forget(&mut self, frozen: Frozen, garbage: &mut Garbage) {
+    /// Removes the flushed samples. Chunks and runs are moved into `garbage`, to be freed outside the lock.
+    pub fn forget(&mut self, frozen: Frozen, scratch: &mut Scratch, garbage: &mut Garbage) {
+        self.open.remove_until(frozen.last, &mut 0);
         let Some(rest) = &mut self.rest else { return };
-        let chunks = rest.sealed.drain(..frozen.chunks as usize);
-        garbage.chunks.extend(chunks.inspect(|chunk| rest.sealed_rows -= chunk.len()));
+        let flushed = rest.sealed.partition_point(|chunk| chunk.last() <= frozen.last);
+        garbage.chunks.extend(rest.sealed.drain(..flushed));
+        if let Some(chunk) = rest.sealed.first_mut().filter(|chunk| chunk.first() <= frozen.last) {
+            *chunk = chunk.after(frozen.last, &mut scratch.timestamps);
+        }
+        rest.sealed_rows = rest.sealed.iter().map(Chunk::len).sum();
         if let Some(side) = &mut rest.side {
-            side.forget(frozen.runs as usize, &mut garbage.runs);
+            side.forget(frozen.runs, &mut garbage.runs);
         }
         self.release_overflow();
     }
@@ -277,7 +271,7 @@ impl Series {
     /// Removes the samples in `range`, one chunk at a time. No samples may be frozen.
     pub fn delete(&mut self, range: TimeRange, scratch: &mut Scratch) {
         if self.open.backwards_in(range).next().is_some() {
-            self.seal(i64::MAX, scratch, &mut 0);
+            self.seal(scratch, &mut 0);
         }
         let Some(rest) = &mut self.rest else { return };
         let mut samples = Samples::default();
@@ -424,11 +418,9 @@ impl Snapshot {
             chunk.unpack(&mut timestamps, &mut values);
             into.extend(timestamps.iter().map(|t| t.div_euclid(window)));
         }
-        let mut last = None;
-        for number in self.open.backwards().map(|row| row.0.div_euclid(window)) {
-            if last.replace(number) != Some(number) {
-                into.insert(number);
-            }
+        match self.open.bounds().map(|(first, last)| (first.div_euclid(window), last.div_euclid(window))) {
+            Some((first, last)) if last - first <= 1 => into.extend([first, last]),
+            _ => into.extend(self.open.backwards().map(|row| row.0.div_euclid(window))),
         }
         let mut add = |samples: &Samples| {
             into.extend(samples.timestamps.iter().map(|t| t.div_euclid(window)));

@@ -82,9 +82,9 @@ impl Side {
         (runs, order(floats, histograms))
     }
 
-    /// Regroups the samples earlier than `before` into the leading runs, and returns the number of those runs. They
-    /// remain readable until [`Side::forget`] removes them.
-    pub fn freeze(&mut self, before: i64) -> usize {
+    /// Regroups the samples earlier than `before` into the leading runs, and returns those runs. They remain readable
+    /// until [`Side::forget`] removes them.
+    pub fn freeze(&mut self, before: i64) -> &[Arc<Run>] {
         let (mut frozen, mut rest) = (Vec::new(), Vec::new());
         let (old, new) = std::mem::take(&mut self.floats).into_iter().partition(|f| f.0 < before);
         self.floats = new;
@@ -107,11 +107,6 @@ impl Side {
         let count = frozen.len();
         frozen.append(&mut rest);
         self.runs = frozen;
-        count
-    }
-
-    /// Returns the first `count` runs.
-    pub fn frozen(&self, count: usize) -> &[Arc<Run>] {
         &self.runs[..count]
     }
 

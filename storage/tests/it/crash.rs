@@ -6,7 +6,7 @@
 use crate::world::*;
 use disk::crash::{Crash, Exploration, Survivors};
 use disk::{CrashVfs, Vfs};
-use model::{Labels, Metadata, Replica, Shard, Sink, Source, TimeRange};
+use model::{Labels, Metadata, Replica, SealedBlocks, Shard, Sink, Source, TimeRange};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -44,6 +44,7 @@ struct History {
 fn world(vfs: &CrashVfs) -> World {
     let mut world = World::on(Arc::new(vfs.clone()));
     world.options.shards = SHARDS;
+    world.options.flushes_per_window = 2;
     world.options.retention_ms = Some(RETENTION);
     world.options.future_max_ms = WINDOW;
     // Small segments make the log rotate by size, and not only when a flush cuts it.
@@ -130,6 +131,7 @@ fn workload(acknowledge: Acknowledge) -> History {
                 engine = world.open();
             }
             45 | 200 => drop(engine.flush_all().unwrap()),
+            35 | 90 | 178 => SealedBlocks::flush(&*engine, Shard(step as u16 % 4)).unwrap(),
             _ => {}
         }
     }

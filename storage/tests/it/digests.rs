@@ -3,7 +3,9 @@
 use crate::world::*;
 use disk::{CrashVfs, OpenMode, Vfs};
 use model::value::Value;
-use model::{Digest, Matcher, Replica, Samples, Selection, Shard, ShardSet, Sink, Source, TimeRange};
+use model::{
+    Digest, Matcher, Replica, Samples, SealedBlocks, Selection, Shard, ShardSet, Sink, Source, TimeRange,
+};
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseError;
 use std::collections::BTreeMap;
@@ -43,6 +45,8 @@ enum Event {
     Commit,
     Maintain,
     FlushAll,
+    /// Flushes one shard, as for a new replica.
+    FlushShard(u16),
     Restart,
     /// Flushes and runs all possible merges.
     Compact,
@@ -54,7 +58,7 @@ fn event() -> impl Strategy<Value = Event> {
     use Event::*;
     prop_oneof![
         12 => Just(Nothing), 2 => Just(Commit), 2 => Just(Maintain), 1 => Just(FlushAll), 1 => Just(Restart), 1 => Just(Compact),
-        3 => Just(Ask)
+        3 => Just(Ask), 2 => (0u16..4).prop_map(FlushShard)
     ]
 }
 
@@ -116,6 +120,7 @@ fn digests(engine: &Engine) -> Vec<Digest> {
 fn tell(story: &Story) -> (World, Arc<Engine>) {
     let mut world = World::on(Arc::new(CrashVfs::new()));
     world.options.compaction_quiet_ms = 0;
+    world.options.flushes_per_window = 4;
     world.set_now(WINDOWS * WINDOW);
     let mut engine = world.open();
     for (number, (row, event, replicated)) in story.iter().enumerate() {
@@ -129,6 +134,7 @@ fn tell(story: &Story) -> (World, Arc<Engine>) {
             Event::FlushAll => {
                 engine.flush_all().unwrap();
             }
+            Event::FlushShard(shard) => SealedBlocks::flush(&*engine, Shard(*shard)).unwrap(),
             Event::Restart => {
                 engine.close().unwrap();
                 drop(engine);
@@ -383,6 +389,8 @@ enum Deed {
     Ahead(u32, i64),
     Maintain,
     FlushAll,
+    /// Flushes one shard, as for a new replica.
+    FlushShard(u16),
     Restart,
     /// Flushes and runs all possible merges.
     Compact,
@@ -399,6 +407,7 @@ fn deed() -> impl Strategy<Value = Deed> {
         1 => (0..SERIES, 0i64..9000).prop_map(|(s, t)| Deed::Ahead(s, t)),
         2 => Just(Deed::Maintain),
         1 => Just(Deed::FlushAll),
+        2 => (0u16..4).prop_map(Deed::FlushShard),
         1 => Just(Deed::Restart),
         1 => Just(Deed::Compact),
         2 => (0i64..9).prop_map(Deed::Ask),
@@ -446,6 +455,7 @@ fn check_known(engine: &Engine, ranges: &[TimeRange], written: &[Row]) -> Result
 fn spread_out() -> World {
     let mut world = World::on(Arc::new(CrashVfs::new()));
     world.options.block_window_ms = LONG;
+    world.options.flushes_per_window = 2;
     world.options.compaction_quiet_ms = 0;
     world
 }
@@ -483,6 +493,7 @@ proptest! {
                 Deed::Ahead(i, seconds) => put(&engine, i, now + seconds * 1000, 0, 4.0),
                 Deed::Maintain => drop(engine.maintain().unwrap()),
                 Deed::FlushAll => drop(engine.flush_all().unwrap()),
+                Deed::FlushShard(shard) => SealedBlocks::flush(&*engine, Shard(shard)).unwrap(),
                 Deed::Restart => {
                     engine.close().unwrap();
                     drop(engine);

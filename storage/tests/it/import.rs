@@ -130,6 +130,34 @@ fn check_digests(engine: &Engine, shard: Shard) {
 }
 
 #[test]
+fn recent_samples_are_copied_as_a_block_and_compared_by_the_minute() {
+    let [from_world, mut to_world] = [0, 1].map(|_| World::on(Arc::new(CrashVfs::new())));
+    let configure = |mut world: World| {
+        world.options.block_window_ms = 120 * 60_000;
+        world.set_now(20 * 60_000);
+        world
+    };
+    let from = configure(from_world).open();
+    let samples: Vec<_> = (0..80).map(|n| (n * 15_000, noise(0, n))).collect();
+    (0..16).for_each(|series| write(&from, &labels("m", series), &samples));
+    let minutes: Vec<_> = (0..20).map(|n| TimeRange::new(n * 60_000, n * 60_000 + 59_999)).collect();
+    to_world.options.identity = Some(storage::Identity { node: 77, disk: 78, ..from.identity() });
+    let to = configure(to_world).open();
+    for shard in (0..4).map(Shard) {
+        let summary = from.summary(shard, TimeRange::ALL);
+        SealedBlocks::flush(&*from, shard).unwrap();
+        for block in from.list(shard).unwrap() {
+            copy(&from, &to, shard, &block).unwrap();
+        }
+        assert_eq!(from.summary(shard, TimeRange::ALL), summary);
+        assert_eq!(to.summary(shard, TimeRange::ALL), summary);
+        assert!(to.known_digests(shard, &minutes).iter().all(Option::is_some));
+    }
+    assert_eq!(read_all(&to), read_all(&from));
+    assert_eq!((to.stats().head_samples, to.stats().block_samples), (0, 16 * 80));
+}
+
+#[test]
 fn what_is_remembered_of_digests_forgets_what_an_import_changes() {
     let (_world, from) = source(200);
     let (shard, blocks) = blocks(&from);

@@ -14,6 +14,7 @@ mod deletion;
 mod digests;
 mod exemplars;
 mod faults;
+mod flush;
 mod forget;
 mod identity;
 mod import;

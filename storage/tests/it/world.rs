@@ -34,6 +34,7 @@ pub fn options(dir: impl Into<PathBuf>) -> Options {
     let mut options = Options::new(dir, random);
     options.shards = 4;
     options.block_window_ms = WINDOW;
+    options.flushes_per_window = 1;
     options.future_max_ms = 100 * WINDOW;
     options.disk_reserve_bytes = 0;
     options.retention_grace_ms = 0;

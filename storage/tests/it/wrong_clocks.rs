@@ -31,7 +31,7 @@ fn run(wrong: impl Fn(i64) -> Vec<i64>) -> (Arc<Engine>, Stats) {
         let senders = (0..).zip([t].into_iter().chain(wrong(t)));
         senders.fold(Rows::default(), |rows, (i, t)| rows.floats(&*engine, &labels("m", i), &[(t, 1.0)]))
     };
-    for t in (0..WINDOWS * 2).map(|half| NOW * WINDOW + half * WINDOW / 2) {
+    for t in (0..WINDOWS * 2).map(|half| NOW * WINDOW + WINDOW / 10 + half * WINDOW / 2) {
         world.set_now(t);
         engine.maintain().unwrap();
         assert_eq!(send(t).append(&engine).rejected, []);

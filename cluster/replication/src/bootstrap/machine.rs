@@ -5,12 +5,11 @@ use super::event::{Effect, Event, Filled, Notice, Options, Progress, Report};
 use super::fill::{Fill, Key, Phase, Stage, Tally};
 use super::given_up::GivenUp;
 use super::message::{BlockQuery, BlockRequest, PIECE_BYTES_MAX, Reply};
-use super::work::{BootstrapWork, Done};
+use super::work::{BootstrapWork, Done, sources};
 use bytes::Bytes;
-use cluster_core::health::Problem;
 use cluster_core::jobs::CopyProgress;
 use cluster_core::machine::{Level, Machine, Now};
-use cluster_core::placement::{NodeId, Phase as MovePhase, ReplicaState};
+use cluster_core::placement::{NodeId, Phase as MovePhase};
 use cluster_core::view::View;
 use model::{BLOCK_PAGE, Import, Shard};
 use std::collections::{BTreeMap, BTreeSet};
@@ -268,7 +267,7 @@ impl Bootstrap {
                 let why = "series were deleted; listing the blocks of peers again";
                 fill.failure.get_or_insert_with(|| why.to_owned());
             }
-            let peers = BTreeSet::from_iter(live(&view, fill.shard));
+            let peers = BTreeSet::from_iter(sources(&view, fill.shard));
             fill.live = peers.len();
             for gone in fill.peers.difference(&peers).copied().collect::<Vec<_>>() {
                 fill.leave(gone);
@@ -572,12 +571,12 @@ impl Bootstrap {
         self.budget.fill(now_ms);
         if self.is_swept && self.fills.len() < FILLS_MAX {
             let mut waiting: Vec<(usize, Shard)> =
-                self.waiting().map(|shard| (live(&view, shard).len(), shard)).collect();
+                self.waiting().map(|shard| (sources(&view, shard).len(), shard)).collect();
             waiting.sort_unstable();
             for (_, shard) in waiting.into_iter().take(FILLS_MAX - self.fills.len()) {
                 let Some(since) = self.coming.get(&shard).map(|coming| coming.since) else { continue };
                 let number = self.token();
-                self.fills.insert(shard, Fill::new(shard, since, number, &live(&view, shard)));
+                self.fills.insert(shard, Fill::new(shard, since, number, &sources(&view, shard)));
             }
         }
         let mut order: Vec<(usize, Shard)> =
@@ -606,7 +605,7 @@ impl Bootstrap {
                 if fill.lists.is_empty() {
                     if fill.round < ROUNDS_MAX {
                         fill.round += 1;
-                        fill.list_again(&live(view, shard), now_ms + ROUND_MS);
+                        fill.list_again(&sources(view, shard), now_ms + ROUND_MS);
                     } else {
                         fill.failure = Some("no other copy of the shard answers".to_owned());
                     }
@@ -632,7 +631,7 @@ impl Bootstrap {
                 }
                 if fill.missed() > 0 && fill.round < ROUNDS_MAX {
                     fill.round += 1;
-                    fill.list_again(&live(view, shard), now_ms + ROUND_MS);
+                    fill.list_again(&sources(view, shard), now_ms + ROUND_MS);
                     return;
                 }
                 self.wind_up(fill, effects);
@@ -745,14 +744,4 @@ fn bounded(bytes_per_s: u64) -> u64 {
 fn pieces(range: Range<u64>, piece_bytes: u64) -> impl Iterator<Item = Range<u64>> {
     let Range { start, end } = range;
     (start..end).step_by(piece_bytes as usize).map(move |at| at..(at + piece_bytes).min(end))
-}
-
-/// Returns the other live nodes that hold a complete replica of `shard`, without the sick ones if there are others.
-fn live(view: &View, shard: Shard) -> Vec<NodeId> {
-    let replicas = view.placement.replicas(shard).iter();
-    let holders = replicas.filter(|r| !matches!(r.state, ReplicaState::Initializing { .. })).map(|r| r.node);
-    let live = holders.filter(|node| *node != view.me && view.is_live(*node));
-    let (sick, others): (Vec<NodeId>, Vec<NodeId>) =
-        live.partition(|node| view.nodes[node].sickness().is_some_and(Problem::delays));
-    if others.is_empty() { sick } else { others }
 }

@@ -2,7 +2,8 @@
 //!
 //! ```text
 //!              this node fetches                                          a peer responds (`serve`)
-//!  list blocks ─────────────────────────────────────────────────────────► every live replica: its block list
+//!  list blocks ─────────────────────────────────────────────────────────► every live replica: its block list,
+//!                                                                         one of them after flushing the shard
 //!     group the blocks into time windows; take each window's most complete offer, spreading ties over the peers;
 //!     skip data that is already here, by digest or by block id
 //!  read a block's tail ─────────────────────────────────────────────────► the checksums of all its pages

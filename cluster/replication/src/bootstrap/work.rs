@@ -4,7 +4,9 @@
 
 use super::message::{self, BlockQuery, BlockRequest, PAGE_BLOCKS, Reply};
 use bytes::Bytes;
-use cluster_core::view::View;
+use cluster_core::health::Problem;
+use cluster_core::placement::{NodeId, ReplicaState};
+use cluster_core::view::{Peer, View};
 use cluster_core::wire::Malformed;
 use model::{Digest, Error, Import, Replica, SealedBlock, SealedBlocks, Shard, TimeRange};
 
@@ -95,6 +97,22 @@ fn files(replica: &dyn Replica) -> Result<&dyn SealedBlocks, Error> {
     replica.sealed().ok_or_else(|| Error::ReadOnly { reason: "this replica has no files".to_owned() })
 }
 
+/// Returns the live nodes that hold a readable replica of `shard`. Slow nodes are left out if there are others.
+pub(super) fn sources(view: &View, shard: Shard) -> Vec<NodeId> {
+    let replicas = view.placement.replicas(shard).iter();
+    let holders = replicas.filter(|r| !matches!(r.state, ReplicaState::Initializing { .. })).map(|r| r.node);
+    let is_slow = |node: &NodeId| view.nodes.get(node).and_then(Peer::sickness).is_some_and(Problem::delays);
+    let (slow, others): (Vec<_>, Vec<_>) = holders.filter(|node| view.is_live(*node)).partition(is_slow);
+    if others.is_empty() { slow } else { others }
+}
+
+/// Returns whether this node is the one source of `shard` that offers its recent samples as blocks.
+fn is_flushing_source(view: &View, shard: Shard) -> bool {
+    let mut sources = sources(view, shard);
+    sources.sort_unstable();
+    usize::from(shard.0).checked_rem(sources.len()).and_then(|at| sources.get(at)) == Some(&view.me)
+}
+
 /// Handles a bootstrap request from a peer that the transport has authenticated. Checks the epoch and that this node
 /// holds a readable replica of the shard. Returns an error only if the request is malformed.
 pub fn serve(view: &View, replica: &dyn Replica, request: &[u8]) -> Result<Vec<u8>, Malformed> {
@@ -107,7 +125,7 @@ pub fn serve(view: &View, replica: &dyn Replica, request: &[u8]) -> Result<Vec<u
     } else if !view.readable_at(view.me).contains(shard) {
         Reply::NotHeld { shard }
     } else {
-        return Ok(match look(replica, shard, ask) {
+        return Ok(match look(view, replica, shard, ask) {
             Ok(reply) => reply,
             Err(Error::Corrupt { .. }) => Reply::Damaged.encode(),
             Err(error) => Reply::Failed { why: error.to_string() }.encode(),
@@ -116,10 +134,14 @@ pub fn serve(view: &View, replica: &dyn Replica, request: &[u8]) -> Result<Vec<u
     Ok(refusal.encode())
 }
 
-fn look(replica: &dyn Replica, shard: Shard, ask: BlockQuery) -> Result<Vec<u8>, Error> {
+fn look(view: &View, replica: &dyn Replica, shard: Shard, ask: BlockQuery) -> Result<Vec<u8>, Error> {
     let sealed = files(replica)?;
     match ask {
         BlockQuery::Blocks { after } => {
+            if after.is_none() && is_flushing_source(view, shard) {
+                // After a failure the new replica fetches these samples as rows. Maintenance reports the disk's errors.
+                let _ = sealed.flush(shard);
+            }
             let mut blocks = sealed.list(shard)?;
             blocks.retain(|block| after.is_none_or(|after| block.id > after));
             blocks.sort_unstable_by_key(|block| block.id);

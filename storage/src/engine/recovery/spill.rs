@@ -11,11 +11,11 @@
 use super::replay::{Replay, Setup};
 use crate::engine::blocks::{BlockStore, Disposal};
 use crate::engine::deletion::DeletionState;
-use crate::head::Head;
+use crate::head::{Flushing, Head};
 use crate::shard::{Change, ShardStore};
 use crate::{Progress, Result, wal};
 use disk::log::Log;
-use model::Deletion;
+use model::{Deletion, TimeRange};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -90,10 +90,11 @@ impl Spill<'_> {
     ) -> Result<()> {
         for (shard, head) in self.shards.iter().zip(heads) {
             deletions.iter().try_for_each(|deletion| head.delete(deletion, self.setup.now).map(drop))?;
-            let frozen = head.freeze(head.slots(), i64::MAX);
-            let add = self.store.write(shard.number, head.frozen(&frozen), i64::MIN)?;
+            let mut flushing = Flushing::default();
+            head.freeze(head.slots(), i64::MAX, &mut flushing);
+            let add = self.store.write(shard.number, flushing.series, TimeRange::ALL)?;
             self.store.change(shard, Change { add, ..Change::default() }, Disposal::Delete, |_| ());
-            head.forget(&frozen);
+            head.forget(&flushing.frozen);
         }
         Ok(())
     }

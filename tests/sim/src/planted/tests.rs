@@ -155,6 +155,9 @@ planted! {
     read_includes_latest_appends_of_peers: Storage(OmitArrivals);
     an_unreadable_file_is_kept: Storage(DropUnreadable);
     intact_pages_of_a_damaged_file_are_used: Storage(SkipSalvage);
+    a_flush_keeps_the_rows_after_its_boundary: Storage(ForgetUnflushedRows);
+    the_digest_of_a_minute_includes_the_head: Storage(MinutesIgnoreHead);
+    a_flush_of_one_shard_keeps_the_log: Storage(TruncateLogForOneShard);
     a_new_owner_restores_the_alerts: Rules(SkipRestore);
     a_former_owner_drops_its_alerts: Rules(KeepOldState);
     a_failed_query_resolves_no_alert: Rules(FailureIsEmpty);
