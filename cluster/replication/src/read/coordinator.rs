@@ -217,6 +217,8 @@ pub struct Coordinator {
     names: BTreeMap<NodeId, String>,
     /// Nodes that answer without delay.
     well: BTreeSet<NodeId>,
+    /// This node, if its disk is slow. It is no hedge, because a query that has begun to read it cannot turn back.
+    last_resort: Option<NodeId>,
     shards: BTreeMap<Shard, Reading>,
     asks: Vec<Pending>,
 }
@@ -256,7 +258,8 @@ impl Coordinator {
         let well = view.nodes.keys().copied().filter(|node| view.is_prompt(*node)).collect();
         let shards = shards.iter().filter(|shard| u32::from(shard.0) < view.shards());
         let shards = shards.map(|shard| (shard, reading(shard))).collect();
-        Coordinator { me: view.me, plan, names, well, shards, asks: Vec::new() }
+        let last_resort = view.has(view.me, Problem::SlowDisk).then_some(view.me);
+        Coordinator { me: view.me, plan, names, well, last_resort, shards, asks: Vec::new() }
     }
 
     /// Sets the time at which pending requests count as failed.
@@ -396,7 +399,7 @@ impl Coordinator {
         let mut wanted: BTreeMap<(NodeId, bool, bool), Vec<Shard>> = BTreeMap::new();
         let slow: Vec<bool> = self.asks.iter().map(|ask| ask.slow).collect();
         for (shard, reading) in &mut self.shards {
-            for (node, mode, damaged) in reading.wanted(&slow, &self.plan, self.me) {
+            for (node, mode, damaged) in reading.wanted(&slow, &self.plan, self.me, self.last_resort) {
                 wanted.entry((node, mode == Mode::Digests, damaged)).or_default().push(*shard);
             }
         }
@@ -516,6 +519,13 @@ impl Reading {
         self.have() >= self.need && self.has_whole()
     }
 
+    /// Returns whether the quorum is met once all pending requests are answered.
+    fn may_be_met(&self) -> bool {
+        let pending = || self.tried.iter().filter(|t| matches!(t.state, State::Pending { .. }));
+        let is_whole_pending = pending().any(|t| matches!(t.state, State::Pending { mode: Mode::Whole, .. }));
+        self.have() + pending().count() >= self.need && (self.has_whole() || is_whole_pending)
+    }
+
     /// Returns whether the quorum is unreachable. Assumes that the requests from [`Reading::wanted`] have been issued.
     fn is_lost(&self) -> bool {
         !self.is_met() && !self.is_pending()
@@ -529,7 +539,13 @@ impl Reading {
     }
 
     /// Returns the replicas to ask now, each with the mode and whether damaged data is accepted.
-    fn wanted(&self, slow: &[bool], plan: &Plan, me: NodeId) -> Vec<(NodeId, Mode, bool)> {
+    fn wanted(
+        &self,
+        slow: &[bool],
+        plan: &Plan,
+        me: NodeId,
+        last_resort: Option<NodeId>,
+    ) -> Vec<(NodeId, Mode, bool)> {
         let awaited = |tried: &&Tried| match tried.state {
             State::Pending { number, .. } => !slow.get(number as usize).copied().unwrap_or(false),
             _ => false,
@@ -542,6 +558,9 @@ impl Reading {
         for &node in self.candidates.iter().rev() {
             if have >= self.need && has_whole {
                 return wanted;
+            }
+            if Some(node) == last_resort && self.may_be_met() {
+                continue;
             }
             let mode = if has_whole && plan.digests && node != me { Mode::Digests } else { Mode::Whole };
             wanted.push((node, mode, false));

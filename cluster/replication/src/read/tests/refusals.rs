@@ -179,9 +179,28 @@ fn fetching(world: &World) -> (Select, u32, NodeId, Vec<u8>) {
 }
 
 #[test]
-fn a_local_result_that_arrives_during_a_fetch_changes_nothing() {
+fn a_slow_local_disk_is_read_only_if_the_majority_needs_it() {
     let mut world = World::new(3, 3, 1);
     world.view.nodes.get_mut(&ME).unwrap().verdict.problems.insert(cluster_core::health::Problem::SlowDisk);
+    let selection = Selection {
+        matchers: Vec::new(),
+        range: RANGE,
+        series_max: 1000,
+        shards: None,
+        account: Default::default(),
+    };
+    let bounds = Bounds { fetch_bytes_max: 1 << 20 };
+    let mut select = Select::new(Arc::new(world.view.clone()), selection, world.plan(), bounds);
+    assert!(matches!(select.step(0, Event::Tick)[..], [Effect::Send { .. }, Effect::Send { .. }]));
+    assert!(select.step(60, Event::Tick).is_empty(), "the peers are only late");
+    let effects = select.step(61, Event::Failed { number: 0, why: "the connection ended".into() });
+    assert!(matches!(effects[..], [Effect::Own(_)]), "{effects:?}");
+}
+
+#[test]
+fn a_local_result_that_arrives_during_a_fetch_changes_nothing() {
+    let mut world = World::new(3, 3, 1);
+    world.view.nodes.get_mut(&ME).unwrap().verdict.problems.insert(cluster_core::health::Problem::Stalled);
     for (node, memory) in &world.nodes {
         memory.put(&series(node.0 as u32), &[(10 + node.0 as i64, 1.0)]);
     }
