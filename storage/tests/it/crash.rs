@@ -150,7 +150,10 @@ impl History {
 
     /// Checks that the disk state after a crash at position `after` has everything acknowledged before it.
     fn check(&self, after: usize, vfs: &CrashVfs, deep: bool) -> Result<(), String> {
-        let world = world(vfs);
+        let mut world = world(vfs);
+        // Block ids must not repeat those of the workload.
+        let random = world.options.random.clone();
+        world.options.random = Arc::new(move || !random());
         world.now.store(self.now_at(after), Relaxed);
         let engine = world.try_open().map_err(|e| format!("it does not open: {e}"))?;
         self.compare(after, &engine, world.now.load(Relaxed))?;
@@ -301,6 +304,27 @@ fn no_crash_loses_an_acknowledged_sample_or_keeps_the_engine_from_opening() {
         journal.len()
     );
     assert!(total >= 20_000 / shares as u64, "only {total} states");
+}
+
+#[cfg(feature = "planted-bugs")]
+#[test]
+fn the_exploration_notices_a_log_that_is_truncated_for_one_shard() {
+    storage::faults::plant(Some(storage::faults::Mistake::TruncateLogForOneShard));
+    let vfs = CrashVfs::new();
+    let world = world(&vfs);
+    let engine = world.open();
+    let written = BTreeSet::from_iter((0..SERIES).map(|series| (series, 1)));
+    written.iter().for_each(|&(series, t)| write(&engine, &labels("m", series), &[(t, value(series, t))]));
+    let acknowledged = written.iter().map(|&(series, t)| (vfs.operations(), series, t)).collect();
+    let before = vfs.operations();
+    SealedBlocks::flush(&*engine, Shard(0)).unwrap();
+    storage::faults::plant(None);
+    let history =
+        History { clock: vec![(0, 1)], acknowledged, written, described_after: usize::MAX, vfs, world };
+    let journal = history.vfs.journal();
+    let states = journal.states(&Exploration { subsets_max: 4, samples: 1, seed: 1 });
+    let failures = states.filter(|crash| history.check(crash.after, &crash.vfs, false).is_err());
+    assert!(failures.map(|crash| crash.after).min() > Some(before), "the check cannot fail");
 }
 
 #[test]

@@ -552,6 +552,37 @@ fn rows_that_come_in_order_are_known_whole_also_out_of_blocks_and_after_a_restar
     }
 }
 
+#[cfg(feature = "planted-bugs")]
+#[test]
+fn the_model_notices_the_planted_bugs_of_a_flush() {
+    use storage::faults::{Mistake, plant};
+    let check = |mistake: Option<Mistake>, restarts: bool| {
+        plant(mistake);
+        let world = spread_out();
+        let mut engine = world.open();
+        let mut written = Vec::new();
+        for t in (0..LONG).step_by(15_000) {
+            world.set_now(t);
+            append(&engine, written.push_mut(Row { series: 0, t, start: 0, value: Value::Float(1.0) }), true);
+            engine.maintain().unwrap();
+            if restarts && t == LONG - 30_000 {
+                engine.flush_all().unwrap();
+            }
+        }
+        if restarts {
+            engine.close().unwrap();
+            drop(engine);
+            engine = world.open();
+        }
+        plant(None);
+        check_known(&engine, &[TimeRange::ALL], &written)
+    };
+    for (mistake, restarts) in [(Mistake::ForgetUnflushedRows, false), (Mistake::MinutesIgnoreHead, true)] {
+        check(None, restarts).unwrap();
+        assert!(check(Some(mistake), restarts).is_err(), "{mistake:?}");
+    }
+}
+
 #[test]
 fn a_row_that_comes_again_when_its_series_has_left_the_head_is_not_counted_twice() {
     let world = spread_out();

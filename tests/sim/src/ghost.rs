@@ -150,6 +150,28 @@ impl Ghosted {
         Ok(())
     }
 
+    /// Checks that the digests which the engine knows without a scan are those of its samples.
+    ///
+    /// # Errors
+    /// Describes the first wrong digest.
+    pub fn check_digests(&self) -> Result<(), String> {
+        for shard in (0..self.engine.shards()).map(|shard| Shard(shard as u16)) {
+            let pieces = self.engine.summary(shard, TimeRange::ALL);
+            let ranges = Vec::from_iter(pieces.into_iter().map(|(range, _)| range));
+            for (range, known) in ranges.iter().zip(self.engine.known_digests(shard, &ranges)) {
+                if let Some(known) = known
+                    && let Ok(series) = self.engine.series_digests(shard, *range)
+                    && known != series.into_iter().map(|(_, digest)| digest).sum()
+                {
+                    return Err(format!(
+                        "knows a digest for {range:?} of {shard:?} that its samples do not have"
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Checks that every durable row is present, reported as damaged, or not [`Owed`]. Returns the engine's rows, or
     /// `None` if reading them fails.
     ///

@@ -74,7 +74,7 @@ fn a_sick_node_is_avoided_named_and_emptied() {
 
 #[test]
 fn no_fault_resolves_an_alert_restarts_its_for_or_leaves_a_hole() {
-    run_batches(rules::FIRST_SEED, setting("SIM_RULES_SEEDS", 8), |_| true);
+    run_batches(rules::FIRST_SEED, setting("SIM_RULES_SEEDS", 12), |_| true);
 }
 
 #[test]

@@ -123,6 +123,9 @@ impl Process {
         if let Err(what) = there {
             out.env.violated(Check::Durability, format!("{} has started again and {what}", out.me));
         }
+        if let Err(what) = ghosted.check_digests() {
+            out.env.violated(Check::Replicas, format!("{} has started again and {what}", out.me));
+        }
         // Only bit rot may damage a block, and only an outage may keep one from opening.
         let rots = out.env.has_rot(out.me) || out.env.swarm.exceeds_tolerance;
         let lost = model::Replica::damage(&*replica);

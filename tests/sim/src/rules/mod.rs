@@ -46,6 +46,8 @@ enum Fault {
     CutOff,
     /// The owner answers its peers, but cannot call them.
     Mute,
+    /// The owner looks healthy, but refuses all of its own reads and writes.
+    Stuck,
     /// The owner refuses some of its own reads and writes, as under overload, and is then killed.
     Overload,
     /// The owner's peers are killed, for longer than an Alertmanager keeps an alert that is not sent.
@@ -56,7 +58,8 @@ enum Fault {
     RestartAll,
 }
 
-/// The faults, with their shortest and longest duration in seconds. Seeds take them in turn.
+/// The faults, with their shortest and longest duration in seconds. Seeds take them in turn. In every other
+/// round, [`Fault::Stuck`] replaces [`Fault::Mute`].
 const FAULTS: [(Fault, u64, u64); 8] = [
     (Fault::Kill, 5, 90),
     (Fault::Freeze, 110, 140),
@@ -98,6 +101,16 @@ async fn overload(server: &Server, gate: &Gate, mut rng: Random) {
     }
 }
 
+/// Fills the gates of queries and writes for some time.
+async fn block_gates(server: &Server, lasts_ms: u64) {
+    let resources = &server.db.env.resources;
+    let places = [&resources.queries, &resources.writes]
+        .into_iter()
+        .flat_map(|gate| (0..GATE_SIZE).map(|_| gate.enter(DEFAULT, |_| std::future::pending::<()>())));
+    let _permits = join_all(places).await;
+    server.node.performer().pause(lasts_ms).await;
+}
+
 /// Runs the scenario in a world whose nodes have not started yet.
 pub fn act(world: &mut World) {
     let seed = world.env.swarm.seed;
@@ -105,6 +118,8 @@ pub fn act(world: &mut World) {
     let scene = Scene::new(seed, Random::new(rng.number()));
     let outside = world.env.outside.insert(Arc::default()).clone();
     let (fault, least_s, most_s) = FAULTS[seed as usize % FAULTS.len()];
+    let is_odd_round = seed as usize / FAULTS.len() % 2 == 1;
+    let fault = if fault == Fault::Mute && is_odd_round { Fault::Stuck } else { fault };
     let lasts_ms = rng.between(least_s * 1_000, most_s * 1_000);
     let mut run = Run { world, outside, scene, writes: Vec::new(), rng };
     run.world.run_for(START_MS);
@@ -249,6 +264,9 @@ impl Run<'_> {
                     )
                 }));
             }
+            Fault::Stuck => {
+                drop(self.world.request(owner, async move |server| block_gates(server, lasts_ms).await))
+            }
             Fault::LoseMajority => self.act(peers.map(Action::Kill)),
             Fault::PowerOffAll => self.act(all.clone().map(Action::PowerOff)),
             Fault::RestartAll => self.act(all.clone().map(Action::Kill)),
@@ -267,7 +285,9 @@ impl Run<'_> {
                 self.act([Action::Kill(owner)]);
                 self.pass(10_000);
             }
-            Fault::Kill | Fault::Freeze | Fault::CutOff | Fault::Mute => self.check_takeover(peers[0]),
+            Fault::Kill | Fault::Freeze | Fault::CutOff | Fault::Mute | Fault::Stuck => {
+                self.check_takeover(peers[0])
+            }
         }
         self.act([Action::Resume(owner)]);
         self.act(peers.map(|peer| Action::AllowRequests(owner, peer)));
