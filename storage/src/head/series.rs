@@ -66,6 +66,8 @@ pub struct Frozen {
     last: i64,
     /// Number of leading runs of the side buffer.
     runs: usize,
+    /// The rows of those runs that are earlier than this timestamp.
+    before: i64,
 }
 
 impl Series {
@@ -239,7 +241,7 @@ impl Series {
             true => last,
             false => last.min(before - 1),
         });
-        let frozen = Frozen { last, runs: runs.len() };
+        let frozen = Frozen { last, runs: runs.len(), before };
         let open = open.map(|_| self.open.clone()).unwrap_or_default();
         Some((frozen, Snapshot { chunks, open, runs, loose: Samples::default() }))
     }
@@ -255,7 +257,7 @@ impl Series {
         }
         rest.sealed_rows = rest.sealed.iter().map(Chunk::len).sum();
         if let Some(side) = &mut rest.side {
-            side.forget(frozen.runs, &mut garbage.runs);
+            side.forget(frozen.runs, frozen.before, &mut garbage.runs);
         }
         self.release_overflow();
     }

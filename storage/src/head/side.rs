@@ -23,7 +23,7 @@ type HistogramRow = (i64, i64, Arc<Histogram>);
 pub struct Side {
     floats: Vec<FloatRow>,
     histograms: Vec<HistogramRow>,
-    /// Compressed sorted runs, which may overlap each other.
+    /// Sorted runs, which may overlap each other.
     runs: Vec<Arc<Run>>,
 }
 
@@ -68,7 +68,7 @@ impl Side {
         }
         *bytes = bytes.saturating_sub(self.loose_bytes());
         let samples = order(std::mem::take(&mut self.floats), std::mem::take(&mut self.histograms));
-        if let Some(run) = Run::pack(&samples) {
+        if let Some(run) = Run::pack(samples) {
             *bytes += run.memory();
             self.runs.push(Arc::new(run));
         }
@@ -82,37 +82,24 @@ impl Side {
         (runs, order(floats, histograms))
     }
 
-    /// Regroups the samples earlier than `before` into the leading runs, and returns those runs. They remain readable
-    /// until [`Side::forget`] removes them.
+    /// Makes the runs with samples earlier than `before` the leading ones, and returns them. They may also have later
+    /// samples, and remain readable until [`Side::forget`]. Nothing is compressed.
     pub fn freeze(&mut self, before: i64) -> &[Arc<Run>] {
-        let (mut frozen, mut rest) = (Vec::new(), Vec::new());
-        let (old, new) = std::mem::take(&mut self.floats).into_iter().partition(|f| f.0 < before);
-        self.floats = new;
-        let (old_histograms, new) =
-            std::mem::take(&mut self.histograms).into_iter().partition(|h| h.0 < before);
-        self.histograms = new;
-        let pack = |samples: &Samples| Run::pack(samples).map(Arc::new);
-        for run in std::mem::take(&mut self.runs) {
-            match run.bounds() {
-                (_, last) if last < before => frozen.push(run),
-                (first, _) if first >= before => rest.push(run),
-                _ => {
-                    let (head, tail) = split(&run.unpack(), before);
-                    frozen.extend(pack(&head));
-                    rest.extend(pack(&tail));
-                }
-            }
-        }
-        frozen.extend(pack(&order(old, old_histograms)));
-        let count = frozen.len();
-        frozen.append(&mut rest);
-        self.runs = frozen;
-        &self.runs[..count]
+        let floats = self.floats.extract_if(.., |row| row.0 < before).collect();
+        let histograms = self.histograms.extract_if(.., |row| row.0 < before).collect();
+        self.floats.shrink_to_fit();
+        self.histograms.shrink_to_fit();
+        self.runs.extend(Run::plain(order(floats, histograms)).map(Arc::new));
+        self.runs.sort_by_key(|run| run.bounds().0 >= before);
+        &self.runs[..self.runs.partition_point(|run| run.bounds().0 < before)]
     }
 
-    /// Moves the first `count` runs into `garbage`, to be freed outside the lock.
-    pub fn forget(&mut self, count: usize, garbage: &mut Vec<Arc<Run>>) {
-        garbage.extend(self.runs.drain(..count));
+    /// Removes the samples earlier than `before` from the first `count` runs. Those runs are moved into `garbage`, to be
+    /// freed outside the lock.
+    pub fn forget(&mut self, count: usize, before: i64, garbage: &mut Vec<Arc<Run>>) {
+        let rests: Vec<_> =
+            self.runs[..count].iter().filter_map(|run| run.since(before)).map(Arc::new).collect();
+        garbage.extend(self.runs.splice(..count, rests));
     }
 
     /// Removes the samples in `range`.
@@ -125,7 +112,7 @@ impl Side {
             }
             let mut samples = run.unpack();
             samples.cut_out(0, 0, range);
-            Run::pack(&samples).map(Arc::new)
+            Run::pack(samples).map(Arc::new)
         };
         self.runs = std::mem::take(&mut self.runs).into_iter().filter_map(without).collect();
     }
@@ -159,26 +146,4 @@ impl Side {
             .chain(self.runs.iter().map(|run| run.bounds()))
             .reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)))
     }
-}
-
-/// Splits sorted samples into those before `at` and the rest.
-fn split(samples: &Samples, at: i64) -> (Samples, Samples) {
-    let cut = samples.timestamps.partition_point(|&t| t < at);
-    let histograms_cut = samples.histograms.partition_point(|h| h.0 < at);
-    let starts_cut = cut.min(samples.starts.len());
-    let part =
-        |floats: std::ops::Range<usize>, starts: std::ops::Range<usize>, h: std::ops::Range<usize>| Samples {
-            timestamps: samples.timestamps[floats.clone()].to_vec(),
-            values: samples.values[floats].to_vec(),
-            starts: samples.starts[starts].to_vec(),
-            histograms: samples.histograms[h].to_vec(),
-        };
-    (
-        part(0..cut, 0..starts_cut, 0..histograms_cut),
-        part(
-            cut..samples.timestamps.len(),
-            starts_cut..samples.starts.len(),
-            histograms_cut..samples.histograms.len(),
-        ),
-    )
 }
