@@ -393,16 +393,19 @@ impl Engine {
     pub(super) fn digest_of(&self, shard: &shard::ShardStore, range: TimeRange) -> Result<Digest, Error> {
         let mut series = Vec::new();
         let mut collector = self.collector(range, false, &mut series);
+        let window_ms = self.options.block_window_ms;
         let (ticket, blocks) = {
             let mut state = shard.state.lock();
-            if let Some(known) = state.digests.get(range).or_else(|| state.head.minutes.digest(range)) {
+            let cached = state.digests.get(range);
+            if let Some(known) =
+                cached.or_else(|| KnownDigests::new(&mut state, window_ms, range.max).digest(range))
+            {
                 return Ok(known);
             }
             let ticket = state.digests.begin(range);
             collector.head_yielding(&mut state, |head| Ok(head.slots().collect()))?;
             (ticket, state.blocks.to_vec())
         };
-        let window_ms = self.options.block_window_ms;
         let in_head = collector.head_windows(window_ms);
         let span = in_head.first().zip(in_head.last()).map(|(first, last)| {
             let (first, last) = (first.saturating_mul(window_ms), last.saturating_mul(window_ms));

@@ -863,7 +863,7 @@ impl Repair {
             PullCandidate::Copy(shard, peer, since) => {
                 // The old replicas delete the shard afterwards, so compare all time regardless of the local clock and
                 // retention. Writes keep arriving, so digest mismatches are not held against the peer.
-                let all = windows::split(TimeRange::ALL);
+                let all = windows::all_time(settled);
                 let mut pull = Pull::new(shard, peer, Cause::Copy(since), all, i64::MIN, now.ms);
                 let next = pull.onward();
                 return Some((pull, next));

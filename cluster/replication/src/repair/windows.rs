@@ -53,6 +53,16 @@ pub(super) fn recent(until: i64, recent_ms: i64, floor: i64) -> Vec<TimeRange> {
     all
 }
 
+/// Splits all of time, with a range for each window around `now`. Writes in flight make those differ, and narrowing a
+/// difference down from all of time would read its window once for each level of the grid.
+pub(super) fn all_time(now: i64) -> Vec<TimeRange> {
+    let now = now.clamp(i64::MIN + 3 * WINDOW_MS, i64::MAX - 3 * WINDOW_MS);
+    let first = recent_start(now, WINDOW_MS);
+    let last = first + 3 * WINDOW_MS - 1;
+    let parts = [(i64::MIN, first - 1), (first, last), (last + 1, i64::MAX)];
+    parts.into_iter().flat_map(|(min, max)| split(TimeRange::new(min, max))).collect()
+}
+
 /// Returns the start of the oldest recent window.
 pub(super) fn recent_start(until: i64, recent_ms: i64) -> i64 {
     until.saturating_sub(recent_ms).div_euclid(WINDOW_MS).saturating_mul(WINDOW_MS)
@@ -93,6 +103,13 @@ mod tests {
                     range = parts[near as usize % parts.len()];
                 }
             }
+        }
+
+        #[test]
+        fn all_of_time_is_covered_whatever_the_clock_says(now in prop_oneof![any::<i64>(), Just(i64::MIN), Just(i64::MAX)]) {
+            let parts = all_time(now);
+            prop_assert_eq!((parts[0].min.0, parts[parts.len() - 1].max.0), (i64::MIN, i64::MAX));
+            prop_assert!(parts.windows(2).all(|w| w[0].min <= w[0].max && w[0].max.0 + 1 == w[1].min.0));
         }
 
         #[test]
