@@ -144,6 +144,8 @@ pub struct Member {
     pub impaired: bool,
     /// The node's problems, most severe first, such as `down`, `stalled` or `slow_disk`.
     pub problems: Vec<String>,
+    /// Whether a problem lies with the running node or its machine, so that another node would do better.
+    pub sick: bool,
     /// Whether the node is still receiving samples that it missed.
     pub catching_up: bool,
     /// Explanation of the state, if the node is not simply up.
@@ -238,6 +240,8 @@ pub struct Disk {
     /// Free space. Reported as 0 while the node rejects writes.
     pub free_bytes: u64,
     pub total_bytes: u64,
+    /// Free space below which the node rejects writes, or 0 if unknown.
+    pub reserve_bytes: u64,
 }
 
 /// A permanently removed node.

@@ -38,7 +38,7 @@ groups:
         annotations:
           summary: "A node does not answer the others. `sarsen status` names it."
       - alert: SarsenNodeSick
-        expr: 'max by (job, problem) (sarsen_cluster_nodes_impaired{problem=~"unreachable|not_connected|partly_unreachable|isolated|behind|stalled|slow_disk|slow"}) > 0'
+        expr: 'max by (job, problem) (sarsen_cluster_nodes_impaired{problem=~"unreachable|not_connected|partly_unreachable|isolated|behind|stalled|slow_disk|slow|overloaded"}) > 0'
         for: 5m
         labels:
           severity: warning

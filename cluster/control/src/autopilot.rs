@@ -2,7 +2,7 @@
 
 use super::controller::Controller;
 use super::event::Effect;
-use super::jobs::{CachedPlan, arrives};
+use super::jobs::CachedPlan;
 use super::loss::{self, Brake, Sickness, Verdict};
 use super::proposal::{Owner, Waiting};
 use crate::raft::{self, Candidate, choose_voters};
@@ -55,13 +55,8 @@ impl Controller {
             return self.autopilot.sickness.clear();
         };
         self.autopilot.sickness.retain(|id, _| view.nodes.contains_key(id));
-        for (id, peer) in &view.nodes {
-            // Receiving copies can make a healthy node slow.
-            let is_busy = |sickness| {
-                matches!(sickness, Problem::SlowDisk | Problem::Slow) && arrives(&view.placement, *id)
-            };
-            let is_sick = peer.sickness().is_some_and(|sickness| !is_busy(sickness));
-            self.autopilot.sickness.entry(*id).or_default().tick(is_sick, &self.options.loss);
+        for id in view.nodes.keys() {
+            self.autopilot.sickness.entry(*id).or_default().tick(view.is_sick(*id), &self.options.loss);
         }
     }
 

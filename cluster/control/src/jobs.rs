@@ -6,7 +6,7 @@
 use super::controller::Controller;
 use cluster_core::health::Problem;
 use cluster_core::jobs::{self, Filling, Job, Kind, Outlook, Pace, Progress, Stage, Step};
-use cluster_core::placement::{Move, NodeId, NodeState, Placement, Plan, ReplicaState, plan};
+use cluster_core::placement::{Move, NodeId, NodeState, Plan, plan};
 use cluster_core::state::{Command, Constraints, State};
 use cluster_core::view::{Health, Peer};
 use model::Shard;
@@ -55,11 +55,9 @@ impl Controller {
                 return Some((id, 0));
             }
             let report = Some(self.reported(id)).filter(|report| report.disk_total > 0)?;
-            let reserve =
-                self.probed(id).and_then(|report| Some(report.measurements.as_ref()?.reserve_bytes));
             let received: u64 =
                 under_way.values().filter(|copy| copy.node == id).map(|copy| copy.bytes_done).sum();
-            let bytes = report.disk_free.saturating_add(received).saturating_sub(reserve.unwrap_or(0));
+            let bytes = report.disk_free.saturating_add(received).saturating_sub(peer.reserve_bytes);
             // Merging needs the space of one more copy.
             let copies = bytes.checked_div(copy_bytes)?.saturating_sub(1);
             (copies < u64::from(view.shards())).then_some((id, copies))
@@ -318,7 +316,7 @@ fn outcome(state: &State, ahead: &CachedPlan, kind: &Kind) -> Option<Step> {
     let is_up = |node: NodeId| state.nodes().get(&node).is_some_and(|node| node.state == NodeState::Up);
     let back = matches!(kind, Kind::Heal(node) if is_up(*node));
     let empty = kind.leaving().is_none_or(|node| back || !placement.is_held_by(node));
-    let arrived = kind.coming().is_none_or(|node| !arrives(placement, node));
+    let arrived = kind.coming().is_none_or(|node| !placement.is_moving_to(node));
     let left = ahead.plan.moves.iter().any(|step| kind.owns(step));
     // If the replication factor exceeds the number of nodes, the job waits for more nodes.
     let short = matches!(kind, Kind::ReplicationFactor { .. }) && ahead.shortfall.is_some();
@@ -330,13 +328,6 @@ fn lost_heir(state: &State, kind: &Kind) -> Option<NodeId> {
     let Kind::Replace { old, new } = *kind else { return None };
     let state_of = |node: NodeId| state.nodes().get(&node).map(|node| node.state);
     (state_of(new) == Some(NodeState::Lost) && state_of(old) == Some(NodeState::Draining)).then_some(new)
-}
-
-/// Returns whether the node is the destination of an unfinished move.
-pub(super) fn arrives(placement: &Placement, node: NodeId) -> bool {
-    let under_way =
-        |state: ReplicaState| matches!(state, ReplicaState::Initializing { .. } | ReplicaState::Arrived);
-    placement.shards().iter().flatten().any(|replica| replica.node == node && under_way(replica.state))
 }
 
 /// Returns a message if the job cannot finish because a node is missing.

@@ -157,6 +157,10 @@ impl Controller {
                 health: self.shown(id),
                 verdict,
                 is_open: self.probed(id).map(|report| report.is_open),
+                reserve_bytes: self
+                    .probed(id)
+                    .and_then(|report| report.measurements.as_ref())
+                    .map_or(0, |measurements| measurements.reserve_bytes),
                 starts,
             };
             (id, peer)

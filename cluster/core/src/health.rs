@@ -6,7 +6,8 @@
 //!                                                                         └─► autopilot: empty it after a grace
 //! ```
 //!
-//! A node is slow only in comparison with the others. A shared cause, such as overload, therefore blames no node.
+//! A node is slow only in comparison with the others. A shared cause therefore blames no node. Under overload the
+//! busiest node does lag behind the others, so it reports that its own work is the cause.
 
 use crate::faults::{Mistake, planted};
 use crate::placement::{NodeId, Placement};
@@ -72,10 +73,14 @@ problems! {
         "cannot reach enough other nodes to serve requests (check firewalls)";
     Stopping = "stopping", "is about to stop", "are about to stop";
     SlowDisk = "slow_disk", "has a much slower disk than the other nodes", "have much slower disks than the other nodes";
-    /// Most nodes find it their [`laggard`].
+    /// Most nodes find it their [`laggard`], and its own work does not explain that.
     Slow = "slow",
         "answers much more slowly than the other nodes (check its CPU and network)",
         "answer much more slowly than the other nodes (check their CPU and network)";
+    /// Most nodes find it their [`laggard`], because of its own work. Emptying it would overload the others.
+    Overloaded = "overloaded",
+        "has more work than its CPUs can do (add CPU or nodes)",
+        "have more work than their CPUs can do (add CPU or nodes)";
     SeriesLimit = "series_limit",
         "is at its series limit (`limits.series_max`) and stores no new series",
         "are at their series limit (`limits.series_max`) and store no new series";
@@ -155,13 +160,15 @@ pub fn verdicts(me: NodeId, all: &BTreeMap<NodeId, Observation<'_>>) -> BTreeMap
                 usual.get(usual.len() / 2).is_some_and(|usual_ms| ms / SLOW_FACTOR >= *usual_ms)
             })
         };
+        let is_overloaded = seen.report().is_some_and(|report| report.is_overloaded);
+        let lag = if is_overloaded { Problem::Overloaded } else { Problem::Slow };
         let found = [
             (is_majority(unreachable_from.len() + usize::from(has_failed)), Problem::Unreachable),
             (has_failed || seen.evidence.is_none() && node != me, Problem::NotConnected),
             (!unreachable_from.is_empty(), Problem::PartlyUnreachable),
             (is_slower(|one| one.sync_ms, SLOW_SYNC_MS), Problem::SlowDisk),
             (is_slower(|one| one.read_ms, SLOW_READ_MS), Problem::SlowDisk),
-            (is_majority(measured().filter(|one| one.laggard == Some(node)).count()), Problem::Slow),
+            (is_majority(measured().filter(|one| one.laggard == Some(node)).count()), lag),
         ];
         let mut problems = seen.report().map(|report| report.problems.clone()).unwrap_or_default();
         problems.extend(found.into_iter().filter_map(|(applies, problem)| applies.then_some(problem)));
@@ -254,6 +261,15 @@ mod tests {
         let of = |delays_ms: &[u64]| laggard((1..).map(NodeId).zip(delays_ms.iter().copied()));
         assert_eq!(of(&[2, 450, 30]), Some(NodeId(2)));
         assert_eq!([of(&[450]), of(&[2, 150]), of(&[2, 450, 400])], [None; 3]);
+    }
+
+    #[test]
+    fn laggard_that_is_behind_with_its_own_work_is_not_sick() {
+        let witness = || measured(Measurements { laggard: Some(NodeId(3)), ..Default::default() });
+        let busy = || Evidence::Reported(Report { is_overloaded: true, ..Report::default() });
+        assert_eq!(judge([witness(), witness(), busy()]), [None, None, Some(Overloaded)]);
+        assert_eq!(judge([busy(), busy(), busy()]), [None; 3]);
+        assert!(!Overloaded.is_sickness());
     }
 
     #[test]

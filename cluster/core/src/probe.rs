@@ -25,6 +25,7 @@ pub const REPORTED: [(Problem, u8); 8] = [
 ];
 const OPEN: u64 = 1 << 6;
 const REPAIRING: u64 = 1 << 9;
+const OVERLOADED: u64 = 1 << 10;
 
 /// A node's report on itself and its peers. It is constant while all is well, because a change rebuilds the view.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -34,6 +35,8 @@ pub struct Report {
     pub is_open: bool,
     /// Whether repair is fetching samples that the node lacks.
     pub is_repairing: bool,
+    /// Whether the node's tasks wait behind its own work.
+    pub is_overloaded: bool,
     /// The peers that the node's own writes do not reach.
     pub unreachable: BTreeSet<NodeId>,
     /// `None` for a node of an older release.
@@ -100,7 +103,9 @@ impl Reply {
         out.u8(u8::from(is_confirmed));
         let Some((epoch, report)) = &self.report else { return out.0 };
         let problems = REPORTED.map(|(problem, bit)| (report.has(problem), 1 << bit));
-        let flags = problems.into_iter().chain([(report.is_open, OPEN), (report.is_repairing, REPAIRING)]);
+        let facts =
+            [(report.is_open, OPEN), (report.is_repairing, REPAIRING), (report.is_overloaded, OVERLOADED)];
+        let flags = problems.into_iter().chain(facts);
         out.varint(*epoch);
         out.varint(flags.filter_map(|(is_set, flag)| is_set.then_some(flag)).sum());
         out.count(report.unreachable.len());
@@ -134,6 +139,7 @@ fn take_report(reader: &mut Reader<'_>) -> Option<(u64, Report)> {
         problems: problems.map(|(problem, _)| problem).collect(),
         is_open: flags & OPEN != 0,
         is_repairing: flags & REPAIRING != 0,
+        is_overloaded: flags & OVERLOADED != 0,
         unreachable: unreachable.into_iter().collect(),
         measurements: reader.get().ok(),
     };
@@ -159,6 +165,7 @@ mod tests {
                 problems: [problem, Problem::Damaged].into(),
                 is_open: true,
                 is_repairing: true,
+                is_overloaded: true,
                 unreachable: [NodeId(7), NodeId(u128::MAX)].into(),
                 measurements: measurements.clone(),
             };

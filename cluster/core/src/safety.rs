@@ -463,6 +463,7 @@ mod tests {
             health: if down.contains(&id) { Health::Down } else { Health::Up },
             verdict: Default::default(),
             is_open: None,
+            reserve_bytes: 0,
             starts: 1,
         };
         let nodes = (1..=nodes).map(|id| (NodeId(id), peer(id))).collect();
@@ -577,6 +578,7 @@ mod tests {
             (Isolated, "cannot reach enough", Safety::Degraded),
             (SlowDisk, "has a much slower disk", Safety::Degraded),
             (Slow, "answers much more slowly", Safety::Degraded),
+            (Overloaded, "has more work", Safety::Degraded),
             (Stopping, "is about to stop", Safety::Degraded),
             (SeriesLimit, "is at its series limit", Safety::Degraded),
             (PartlyUnreachable, "cannot be reached by all", Safety::Degraded),

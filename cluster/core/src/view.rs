@@ -70,6 +70,8 @@ pub struct Peer {
     pub verdict: Verdict,
     /// Whether the node's HTTP API serves clients without credentials, if known.
     pub is_open: Option<bool>,
+    /// Free space below which the node rejects writes, or 0 if unknown.
+    pub reserve_bytes: u64,
     /// Committed start count. A node that reports a lower count is running on a stale copy of its data directory.
     pub starts: u64,
 }
@@ -204,6 +206,7 @@ impl View {
             health: Health::Up,
             verdict: Verdict::default(),
             is_open: None,
+            reserve_bytes: 0,
             starts: 1,
         };
         View {
@@ -359,6 +362,14 @@ impl View {
     /// Returns whether a node is a member with this problem.
     pub fn has(&self, node: NodeId, problem: Problem) -> bool {
         self.nodes.get(&node).is_some_and(|peer| peer.has(problem))
+    }
+
+    /// Returns whether a node has a sickness for which it is emptied. Receiving copies can make a healthy node slow.
+    pub fn is_sick(&self, node: NodeId) -> bool {
+        let is_busy = |sickness| {
+            matches!(sickness, Problem::SlowDisk | Problem::Slow) && self.placement.is_moving_to(node)
+        };
+        self.nodes.get(&node).and_then(Peer::sickness).is_some_and(|sickness| !is_busy(sickness))
     }
 
     /// Returns whether this node's reads would wait for its own disk.

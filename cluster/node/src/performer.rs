@@ -75,6 +75,11 @@ pub trait Performer: Send + Sync {
         Box::<read::Blocking>::default()
     }
 
+    /// Returns whether tasks are waiting behind the node's own work, as opposed to a process that is being paused.
+    fn is_overloaded(&self) -> bool {
+        false
+    }
+
     /// Returns the `host:port` on which this node listens for peers.
     fn address(&self) -> String;
 

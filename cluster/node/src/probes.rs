@@ -83,6 +83,7 @@ pub(super) fn report(shared: &Shared) -> Report {
         problems: problems.into_iter().filter_map(|(applies, problem)| applies.then_some(problem)).collect(),
         is_open,
         is_repairing,
+        is_overloaded: shared.performer.is_overloaded(),
         unreachable: findings.unreachable.clone(),
         measurements: Some(Measurements {
             sync_ms: ms(findings.disk.sync),

@@ -1,6 +1,7 @@
 //! The production [`Performer`], built on tokio, threads and the [`Transport`]. It makes no decisions.
 
 mod handler;
+mod load;
 mod slots;
 #[cfg(test)]
 mod tests;
@@ -19,6 +20,7 @@ use bytes::Bytes;
 use handler::Calls;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, mpsc};
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -53,6 +55,7 @@ struct Runtime {
     began: Instant,
     raft_log: mpsc::Sender<Work>,
     hints: mpsc::Sender<Work>,
+    is_overloaded: Arc<AtomicBool>,
     bounds: Bounds,
     token: Option<Token>,
     tls: Option<Arc<Tls>>,
@@ -71,7 +74,13 @@ impl Runtime {
         })?;
         let invalid =
             || Stop::other("the join token must be 1 to 1024 visible ASCII characters without spaces");
+        let is_overloaded = Arc::new(AtomicBool::new(false));
+        let tokio = Handle::current();
+        let flag = Arc::downgrade(&is_overloaded);
+        // The thread has just started, so it accepts the work.
+        let _ = start_thread("load")?.send(Box::new(move || load::watch(&tokio, &flag)));
         Ok(Runtime {
+            is_overloaded,
             tokio: Handle::current(),
             began: Instant::now(),
             raft_log: start_thread("raft-log")?,
@@ -130,6 +139,10 @@ impl Performer for Runtime {
 
     fn complete(&self, future: std::pin::Pin<&mut dyn Future<Output = ()>>) {
         self.tokio.block_on(future);
+    }
+
+    fn is_overloaded(&self) -> bool {
+        self.is_overloaded.load(Ordering::Relaxed)
     }
 
     fn address(&self) -> String {

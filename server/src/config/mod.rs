@@ -281,7 +281,7 @@ settings! {
         capacity: NonZeroU32 = "100",
         /// Whether this node joins without receiving shard copies, until `sarsen cluster add` or `sarsen cluster replace` names it.
         standby: bool = "no",
-        /// How long a node may be silent or sick before its copies are rebuilt on others. They move back when it returns. The
+        /// Maximum time for which a node may be silent or sick before its copies are rebuilt on others. They move back when it returns. The
         /// leader's value applies.
         node_loss_grace: Duration = "15m",
         /// No node is declared lost while more than this percentage of the nodes seems dead, because a network failure is more likely.

@@ -59,7 +59,7 @@ const ALERTS: &[Alert] = &[
         name: "SarsenNodeSick",
         severity: "warning",
         minutes: 5,
-        expr: r#"max by (job, problem) (sarsen_cluster_nodes_impaired{problem=~"unreachable|not_connected|partly_unreachable|isolated|behind|stalled|slow_disk|slow"}) > 0"#,
+        expr: r#"max by (job, problem) (sarsen_cluster_nodes_impaired{problem=~"unreachable|not_connected|partly_unreachable|isolated|behind|stalled|slow_disk|slow|overloaded"}) > 0"#,
         summary: "A node runs, but has the problem {{ $labels.problem }}. `sarsen status` names it.",
         example: &[(r#"sarsen_cluster_nodes_impaired{problem="stalled"}"#, "1")],
     },

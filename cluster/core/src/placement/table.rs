@@ -113,6 +113,12 @@ impl Placement {
         self.shards.iter().flatten().any(|replica| replica.node == node)
     }
 
+    /// Returns whether the node is the destination of an unfinished move.
+    pub fn is_moving_to(&self, node: NodeId) -> bool {
+        let is_new = |state| matches!(state, ReplicaState::Initializing { .. } | ReplicaState::Arrived);
+        self.shards.iter().flatten().any(|replica| replica.node == node && is_new(replica.state))
+    }
+
     /// Returns the epoch of the shard's last change, which identifies the current move and its phase.
     pub fn changed(&self, shard: Shard) -> u64 {
         self.changed.get(usize::from(shard.0)).copied().unwrap_or(0)

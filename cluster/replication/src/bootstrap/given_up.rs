@@ -25,8 +25,9 @@ pub fn is_given_up(view: &View, shard: Shard, since: u64) -> bool {
 /// A full disk does not count against it, because full nodes would wait for each other to free space.
 fn is_intact(peer: &Peer) -> bool {
     use Problem::*;
-    peer.problems()
-        .all(|problem| matches!(problem, ReadOnly | SlowDisk | Slow | SeriesLimit | PartlyUnreachable))
+    peer.problems().all(|problem| {
+        matches!(problem, ReadOnly | SlowDisk | Slow | Overloaded | SeriesLimit | PartlyUnreachable)
+    })
 }
 
 /// For each shard that was given up: the epoch of that change, and the time at which its deletion is due.

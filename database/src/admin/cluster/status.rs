@@ -110,6 +110,7 @@ fn member(status: &Status, view: &View, id: NodeId, peer: &Peer, copies: api::Co
         read_only: peer.has(Problem::ReadOnly),
         impaired: peer.problem().is_some(),
         problems: peer.problems().map(|problem| problem.word().to_owned()).collect(),
+        sick: view.is_sick(id),
         catching_up: peer.verdict.is_catching_up,
         why: safety::explain(view, id),
         address: peer.address.clone(),
@@ -133,9 +134,11 @@ fn member(status: &Status, view: &View, id: NodeId, peer: &Peer, copies: api::Co
         data_bytes: report.filter(|report| report.disk_total > 0).map(|report| report.data_bytes),
         load: report.map(|report| f64::from(report.load_permille) / 1000.0),
         damaged: report.map(|report| report.damage),
-        disk: report
-            .filter(|report| report.disk_total > 0)
-            .map(|report| api::Disk { free_bytes: report.disk_free, total_bytes: report.disk_total }),
+        disk: report.filter(|report| report.disk_total > 0).map(|report| api::Disk {
+            free_bytes: report.disk_free,
+            total_bytes: report.disk_total,
+            reserve_bytes: peer.reserve_bytes,
+        }),
     }
 }
 
