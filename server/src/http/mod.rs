@@ -272,7 +272,13 @@ pub struct Rejected(pub &'static str);
 /// Awaits `answer` and records the request's metrics under its route.
 async fn count(app: &App, path: &'static str, answer: impl Future<Output = Response>) -> Response {
     let started = Instant::now();
-    let response = answer.await;
+    let mut response = answer.await;
+    // A load balancer decides only for new connections, and senders keep theirs for days.
+    if app.node().and_then(|node| node.view()).is_some_and(|view| view.is_sick(view.me) && !view.is_alone()) {
+        response
+            .headers_mut()
+            .insert(axum::http::header::CONNECTION, axum::http::HeaderValue::from_static("close"));
+    }
     // Senders drop their samples after a 429, so throttling is sent as 503. It is not a failure of the node.
     let is_throttled = matches!(
         response.extensions().get(),
