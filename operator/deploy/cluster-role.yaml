@@ -17,6 +17,12 @@ rules:
   - list
   - watch
 - apiGroups:
+  - ""
+  resources:
+  - nodes
+  verbs:
+  - patch
+- apiGroups:
   - storage.k8s.io
   resources:
   - storageclasses

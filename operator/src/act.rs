@@ -154,7 +154,10 @@ impl Executor<'_> {
             }
             Action::CreatePod { instance, group, template, founder } => {
                 let cluster = self.cluster.with_template(template);
-                let mut pod = render::pod(&cluster, find_group(&cluster, group)?, instance);
+                // The object may have been created again without the group, whose instances must run to be drained.
+                let former =
+                    Group { name: group.clone(), topology: None, nodes: 0, storage: None, resources: None };
+                let mut pod = render::pod(&cluster, cluster.spec.group(group).unwrap_or(&former), instance);
                 if self.has_ipv6 {
                     variants::listen_on_ipv6(&mut pod);
                 }
@@ -199,7 +202,7 @@ impl Executor<'_> {
     }
 
     fn group(&self, name: &str) -> Result<&Group, Error> {
-        find_group(self.cluster, name)
+        self.cluster.spec.group(name).ok_or_else(|| Error::Gone(format!("group {name}")))
     }
 
     /// Records on the instance's PVC that its next pod is created from the spec, if the API server would accept that pod.
@@ -481,6 +484,9 @@ impl Executor<'_> {
             Request::Remove { node, lost, epoch } => {
                 ("cluster/remove", json!({ "node": node, "lost": lost, "epoch": epoch, "by": by }))
             }
+            Request::ReplicationFactor { factor, epoch } => {
+                ("cluster/replication-factor", json!({ "factor": factor, "epoch": epoch, "by": by }))
+            }
             Request::Heal { node, epoch } => {
                 ("cluster/heal", json!({ "node": node, "epoch": epoch, "by": by }))
             }
@@ -546,10 +552,6 @@ fn is_invalid(error: &kube::Error) -> bool {
     matches!(error, kube::Error::Api(status) if status.code == 422)
 }
 
-fn find_group<'a>(cluster: &'a SarsenCluster, name: &str) -> Result<&'a Group, Error> {
-    cluster.spec.group(name).ok_or_else(|| Error::Gone(format!("group {name}")))
-}
-
 /// Returns delete options with the given preconditions.
 fn delete_if(uid: Option<String>, resource_version: Option<String>) -> DeleteParams {
     DeleteParams::background().preconditions(Preconditions { uid, resource_version })
@@ -578,6 +580,7 @@ fn annotations(cluster: &SarsenCluster, uid: &str, note: &Note) -> Annotations {
         }
         Note::Revert => vec![(names::UPDATING, None)],
         Note::Vacate => vec![(names::VACATED, Some("true".into()))],
+        Note::Release(is_released) => vec![(names::RELEASED, is_released.then(|| "true".into()))],
         Note::Origin(namespace) => vec![(names::HOME, Some(namespace.clone()))],
         Note::Found => vec![(names::FOUNDS, cluster.namespace())],
     }

@@ -49,7 +49,7 @@ pub struct ManifestsArgs {
     /// Print only this component
     #[arg(long, value_enum)]
     pub only: Option<Component>,
-    /// Add ClusterRoles: read access to Nodes and volumes, which is needed to replace lost machines automatically, and access to the custom resources for the roles admin, edit and view
+    /// Add ClusterRoles: access to Nodes and volumes, which is needed to protect machines and to replace lost ones, and access to the custom resources for the roles admin, edit and view
     #[arg(long)]
     pub cluster_scoped: bool,
     /// Leave the operator's user and group IDs to OpenShift

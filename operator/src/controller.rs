@@ -298,14 +298,19 @@ fn next_delay(plan: &Plan, now: Ms, outcome: Outcome) -> Duration {
     usual.min(due).max(DEBOUNCE)
 }
 
-/// Writes a cluster's status. Omits the newest field if the CRD is from an earlier release, as after a Helm upgrade.
+/// Writes a cluster's status. Omits the fields that the CRD of an earlier release lacks, as after a Helm upgrade.
 async fn write_cluster_status(client: &Client, key: &Key, mut status: ClusterStatus) -> Result<(), Error> {
-    match write_status::<SarsenCluster>(client, &key.namespace, &key.name, &status).await {
-        Err(Error::Kube(kube::Error::Api(error))) if error.message.contains("sizeMin") => {
+    loop {
+        let result = write_status::<SarsenCluster>(client, &key.namespace, &key.name, &status).await;
+        let Err(Error::Kube(kube::Error::Api(error))) = &result else { return result };
+        let rejected = status.clone();
+        status.replication_factor.take_if(|_| error.message.contains("replicationFactor"));
+        if error.message.contains("sizeMin") {
             status.groups.iter_mut().for_each(|group| group.size_min.clear());
-            write_status::<SarsenCluster>(client, &key.namespace, &key.name, &status).await
         }
-        other => other,
+        if status == rejected {
+            return result;
+        }
     }
 }
 

@@ -18,6 +18,7 @@ pub mod metrics;
 pub mod namespace;
 pub mod observe;
 pub mod plugin;
+mod protection;
 pub mod refusals;
 pub mod render;
 pub mod run;

@@ -9,6 +9,7 @@ use crate::manifests::LEASE;
 use crate::metrics::{self, Metrics};
 use crate::namespace;
 use crate::observe::{Caches, Capabilities, Observer, has_ipv6};
+use crate::protection;
 use crate::refusals::Refusals;
 use crate::render::MANAGER;
 use anyhow::{Context as _, bail};
@@ -154,11 +155,18 @@ async fn act(client: Client, args: RunArgs, metrics: Arc<Metrics>, ended: watch:
             }
             end.send_replace(true);
         };
+        let protect = async {
+            tokio::select! {
+                () = protection::run(&context, &args.namespace) => {}
+                () = wait(over.clone()) => {}
+            }
+        };
         tokio::join!(
             until,
+            protect,
             controller::run(context.clone(), &args.namespace, triggers, wait(over.clone())),
             namespace::run(context.clone(), &args.namespace, wait(over.clone())),
-            drill::run(context, &args.namespace, wait(over)),
+            drill::run(context.clone(), &args.namespace, wait(over.clone())),
         );
     }
 }

@@ -55,6 +55,11 @@ impl FaultyDisk {
         FaultyDisk { library }
     }
 
+    /// Returns the path of the library.
+    pub fn library(&self) -> &Path {
+        &self.library
+    }
+
     /// Returns the environment variables that subject a process to the faults.
     pub fn environment(&self) -> Vec<(&'static str, String)> {
         let text = |path: &Path| path.to_str().expect("a path of text").to_owned();

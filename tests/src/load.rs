@@ -148,7 +148,9 @@ impl Load {
                         self.name
                     ));
                 }
-                self.repeated.fetch_add(1, Ordering::Relaxed);
+                if self.repeated.fetch_add(1, Ordering::Relaxed) < 3 {
+                    println!("{}: retrying request {request} after {:?}: {seen}", self.name, began.elapsed());
+                }
                 std::thread::park_timeout(Duration::from_millis(20));
             }
             self.acknowledged.store(request + 1, Ordering::SeqCst);

@@ -93,6 +93,8 @@ pub enum Note {
     Revert,
     /// Keeps the pod deleted while the instance is being replaced.
     Vacate,
+    /// Lets autoscalers remove the volume's machine, or with `false` protects it again.
+    Release(bool),
     /// Records the namespace that a restored volume came from.
     Origin(String),
     /// Chooses a restored volume as the founder of a separate cluster.
@@ -127,6 +129,8 @@ pub enum Request {
     Cancel { job: u64 },
     /// Rebuilds the replicas of an unreachable node on other nodes. The node may rejoin later.
     Heal { node: String, epoch: u64 },
+    /// Changes the number of replicas of each shard.
+    ReplicationFactor { factor: u8, epoch: u64 },
     /// Fills the empty database from a backup.
     Restore(RestoreFrom),
     /// Sets or ends the schedule of backups.
@@ -182,6 +186,7 @@ impl Action {
     pub fn subject(&self) -> Subject {
         let about = match self {
             Action::AddFinalizer | Action::RemoveFinalizer | Action::CreateToken => "",
+            Action::Admin(Request::ReplicationFactor { .. }) => "",
             Action::Admin(Request::Restore(_) | Request::Schedule(_) | Request::Tenancy(_)) => "",
             // Objects of several kinds have the cluster's name.
             Action::Apply(object) | Action::DeleteShared(object) | Action::Mark(object) => {
@@ -235,6 +240,7 @@ impl Action {
             Action::Admin(Request::Remove { .. }) => "database_remove",
             Action::Admin(Request::Cancel { .. }) => "database_cancel",
             Action::Admin(Request::Heal { .. }) => "database_heal",
+            Action::Admin(Request::ReplicationFactor { .. }) => "database_replication_factor",
             Action::Admin(Request::Restore(_)) => "database_restore",
             Action::Admin(Request::Schedule(_)) => "database_schedule",
             Action::Admin(Request::Tenancy(_)) => "database_tenancy",
@@ -278,6 +284,9 @@ impl fmt::Display for Action {
             Action::Admin(Request::Remove { node, .. }) => write!(f, "remove node {node} permanently"),
             Action::Admin(Request::Cancel { job }) => write!(f, "cancel job {job}"),
             Action::Admin(Request::Heal { node, .. }) => write!(f, "rebuild the copies of node {node}"),
+            Action::Admin(Request::ReplicationFactor { factor, .. }) => {
+                write!(f, "change the replication factor to {factor}")
+            }
             Action::Admin(Request::Restore(from)) => write!(f, "restore the database from {}", from.location),
             Action::Admin(Request::Schedule(Some(it))) => write!(f, "schedule backups to {}", it.location),
             Action::Admin(Request::Schedule(None)) => f.write_str("end the schedule of backups"),
@@ -315,7 +324,7 @@ pub enum Reason {
     QuorumLost,
     /// A restart would make requests fail, because another node has a problem.
     Impaired,
-    /// Too many machines are unavailable.
+    /// Too many machines are unavailable, or too many nodes are sick.
     TooManyAway,
     /// All machines of a group are unavailable.
     ZoneAway,

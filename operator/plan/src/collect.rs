@@ -135,7 +135,7 @@ fn discard(draft: &mut Draft, instance: &Instance, why: &str) {
 
 /// Returns whether the PVC is safe to delete: either the database reports the instance as permanently removed, or the
 /// operator created the PVC and no client was ever allowed to write to it.
-fn may_be_deleted(draft: &Draft, instance: &Instance) -> bool {
+pub fn may_be_deleted(draft: &Draft, instance: &Instance) -> bool {
     let has_nothing = instance.claim.is_some_and(|claim| claim.contents == Contents::Nothing);
     match &draft.observed.database {
         Some(database) => has_nothing || database.gone.contains(instance.name),

@@ -51,13 +51,14 @@ pub fn is_founded(draft: &Draft) -> bool {
         || database.is_some_and(|database| database.has_data || is_complete(database))
 }
 
-/// Returns whether at least `replication_factor` groups are in the placement. Until then clients must not write,
+/// Returns whether the placement has a group for each copy. Until then clients must not write,
 /// because the data would be on too few disks.
 pub fn has_all_groups(draft: &Draft) -> bool {
     // Lost instances count too: other nodes have their replicas or will receive them.
     let placed = draft.instances.all.values().filter(|instance| instance.is_placed());
     let groups: BTreeSet<&str> = placed.map(|instance| instance.group).collect();
-    groups.len() >= usize::from(draft.spec.replication_factor)
+    let factor = draft.observed.database.as_ref().map(|database| database.factor);
+    groups.len() >= factor.unwrap_or(draft.spec.replication_factor.into())
 }
 
 fn has_all_copies(database: &Database) -> bool {

@@ -46,6 +46,8 @@ pub enum Kind {
     MachineSilent,
     /// The machine is marked for removal, and the instance is down, so it cannot hand over its data.
     MachineLeaving,
+    /// The instance runs, but the database finds it sick.
+    Sick,
 }
 
 impl Kind {
@@ -59,6 +61,7 @@ impl Kind {
             Kind::VolumeUnreachable => "VolumeUnreachable",
             Kind::MachineSilent => "NodeNotReady",
             Kind::MachineLeaving => "NodeLeaving",
+            Kind::Sick => "NodeSick",
         }
     }
 
@@ -68,13 +71,22 @@ impl Kind {
             Kind::Requested | Kind::OutOfService => Span(0),
             Kind::VolumeLost | Kind::MachineGone => policy.node_gone_grace,
             Kind::VolumeUnreachable | Kind::MachineLeaving => policy.pending_volume_grace,
-            Kind::MachineSilent => policy.node_not_ready_grace,
+            Kind::MachineSilent | Kind::Sick => policy.node_not_ready_grace,
         }
     }
 }
 
 /// Returns the strongest evidence that the instance is lost, if any.
 pub fn evidence(observed: &Observed, instances: &Instances, instance: &Instance) -> Option<Evidence> {
+    let sickness = || {
+        let message = format!("its node {}", instance.sickness()?);
+        Some(Evidence { kind: Kind::Sick, message, remedy: Remedy::Replace })
+    };
+    of_platform(observed, instances, instance).or_else(sickness)
+}
+
+/// Returns the strongest evidence from the instance's Kubernetes objects.
+fn of_platform(observed: &Observed, instances: &Instances, instance: &Instance) -> Option<Evidence> {
     let found = |kind, message: String| Some(Evidence { kind, message, remedy: Remedy::Replace });
     let claim = instance.claim;
     if claim.is_some_and(|claim| claim.replace) {
@@ -141,6 +153,8 @@ pub fn is_unanswered(observed: &Observed, instances: &Instances, instance: &Inst
     let pod = instance.pod.filter(|pod| pod.machine.is_some());
     if why == Kind::VolumeLost.word() {
         pod.is_some_and(|pod| !pod.containers_ready)
+    } else if why == Kind::Sick.word() {
+        observed.database.is_none()
     } else if why == Kind::MachineSilent.word() {
         let needs_machine = pod.is_some() || pinned(observed, instance) != Some(false);
         !instance.is_up() && needs_machine && instances.machine_is_away(instance)
@@ -174,12 +188,8 @@ fn is_vacated(instances: &Instances, instance: &Instance) -> bool {
 
 /// Returns whether the pod is waiting for a local volume that is now on another machine than the `recorded` one.
 fn has_moved(observed: &Observed, instance: &Instance, recorded: Option<&str>) -> bool {
-    let pinned = volume(observed, instance).and_then(|volume| volume.pinned.as_ref());
-    let (Some((label, values)), Some(machines)) = (pinned, &observed.machines) else { return false };
     instance.pod.is_none_or(|pod| pod.machine.is_none())
-        && machines
-            .iter()
-            .any(|(name, machine)| Some(name.as_str()) != recorded && machine.has(label, values))
+        && holders(observed, instance).iter().any(|(name, _)| Some(name.as_str()) != recorded)
 }
 
 /// Returns evidence that a pod with a network volume has lost its machine.
@@ -285,12 +295,13 @@ fn is_another(host: &Host, machine: &Machine) -> bool {
 
 /// Returns whether the instance's volume is local to specific machines, or `None` if that is unknown.
 pub fn pinned(observed: &Observed, instance: &Instance) -> Option<bool> {
-    let Some((label, values)) = &volume(observed, instance)?.pinned else { return Some(false) };
-    // A label value shared by several machines denotes a zone, whatever the label is called. The volume can follow the
-    // pod within that zone.
-    let machines = observed.machines.iter().flat_map(|machines| machines.values());
-    let there = machines.filter(|machine| machine.has(label, values)).count();
-    Some(there <= values.len())
+    Some(volume(observed, instance)?.affinity.is_local(observed.machines.as_ref()?))
+}
+
+/// Returns the machines that hold the instance's volume. A network volume has none.
+pub fn holders<'a>(observed: &'a Observed, instance: &Instance) -> Vec<(&'a String, &'a Machine)> {
+    let known = volume(observed, instance).zip(observed.machines.as_ref());
+    known.map_or(Vec::new(), |(volume, machines)| volume.affinity.holders(machines).collect())
 }
 
 /// Returns the instance's PersistentVolume, if known.
@@ -341,38 +352,32 @@ fn volume_lost(observed: &Observed, instance: &Instance) -> Option<String> {
 
 /// Returns the machine that holds the instance's local volume, if that machine is cordoned.
 fn cordoned<'a>(observed: &'a Observed, instance: &Instance) -> Option<&'a str> {
-    pinned(observed, instance).filter(|is_pinned| *is_pinned)?;
-    let (label, values) = volume(observed, instance)?.pinned.as_ref()?;
-    let (name, machine) =
-        observed.machines.as_ref()?.iter().find(|(_, machine)| machine.has(label, values))?;
+    let (name, machine) = *holders(observed, instance).first()?;
     machine.cordoned.then_some(name.as_str())
 }
 
 fn unreachable(observed: &Observed, instance: &Instance) -> Option<String> {
     let pod = instance.pod?;
     pod.unschedulable.as_ref()?;
-    let (label, values) = volume(observed, instance)?.pinned.as_ref()?;
+    let affinity = &volume(observed, instance)?.affinity;
     let machines = observed.machines.as_ref()?;
-    let reachable = machines.values().any(|machine| machine.has(label, values));
-    (!reachable).then(|| {
-        let values: Vec<&str> = values.iter().map(String::as_str).collect();
-        format!("its volume is on machine {}, which does not exist", values.join(", "))
-    })
+    (affinity.is_local(machines) && affinity.holders(machines).next().is_none())
+        .then(|| format!("its volume is on machine {}, which does not exist", affinity.describe(machines)))
 }
 
 /// Returns a message if the instance's local volume is on a machine where another instance runs and will stay. Only
 /// one pod runs on a machine, so the instance can never return.
 fn taken(observed: &Observed, instances: &Instances, instance: &Instance) -> Option<String> {
     instance.pod.filter(|pod| pod.unschedulable.is_some() && pod.machine.is_none())?;
-    pinned(observed, instance).filter(|is_pinned| *is_pinned)?;
-    let (label, values) = volume(observed, instance)?.pinned.as_ref()?;
-    let (machine, _) = observed.machines.as_ref()?.iter().find(|(_, machine)| machine.has(label, values))?;
+    let (machine, _) = *holders(observed, instance).first()?;
     let occupant = instances.all.values().find(|other| {
         other
             .pod
             .is_some_and(|pod| pod.machine.as_ref() == Some(machine) && pod.containers_ready && !pod.deleting)
     })?;
+    // An occupant without shards gives the machine back.
     let stays = occupant.role == Role::Member
+        && (occupant.is_placed() || observed.database.is_none())
         && instances.successor(occupant.name).is_none()
         && evidence(observed, instances, occupant).is_none();
     stays.then(|| format!("its volume is on machine {machine}, where {} runs", occupant.name))

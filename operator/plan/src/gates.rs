@@ -202,6 +202,21 @@ pub fn infrastructure(spec: &ClusterSpec, instances: &Instances, requested: bool
     ))
 }
 
+/// Checks that not too many instances are sick or down, which would suggest a shared cause.
+pub fn few_are_sick(spec: &ClusterSpec, instances: &Instances) -> Gate {
+    let placed = || instances.all.values().filter(|it| it.is_placed());
+    let sick = placed().filter(|it| it.sickness().is_some() || !it.is_up()).count();
+    let total = placed().count();
+    let percent = spec.failure_policy.max_affected_nodes_percent as usize;
+    if sick <= (total * percent / 100).max(1) {
+        return Ok(());
+    }
+    let message = format!(
+        "{sick} of {total} nodes are sick or down, more than failurePolicy.maxAffectedNodesPercent ({percent} %), which suggests a shared cause; fix that"
+    );
+    Err((Reason::TooManyAway, message))
+}
+
 /// Checks that at least one machine of the group is available.
 pub fn zone(observed: &Observed, spec: &ClusterSpec, group: &str) -> Gate {
     if !zone_is_away(observed, spec, group) {

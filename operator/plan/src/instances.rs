@@ -164,6 +164,12 @@ impl<'a> Instance<'a> {
         self.node.map_or(Impairment::None, |(_, node)| node.impairment)
     }
 
+    /// Returns the database's explanation if the node is sick. A full volume does not count, because a replacement
+    /// would be as full.
+    pub fn sickness(&self) -> Option<&'a str> {
+        self.node?.1.sickness.as_deref().filter(|_| self.impairment() != Impairment::ReadOnly)
+    }
+
     /// Returns whether the node responds, but rejects writes.
     pub fn refuses_writes(&self) -> bool {
         self.is_up() && self.impairment() == Impairment::ReadOnly

@@ -19,6 +19,7 @@
 //! * A plan has at most one destructive action, except when it heals a whole zone or deletes the cluster.
 //! * A PVC is deleted only if a fresh read shows that the database has permanently removed its instance, or if it never
 //!   held client data. A machine failure never causes the deletion of a PVC whose volume can move to another machine.
+//! * A machine stays protected from autoscalers until its local volume's data is elsewhere.
 //! * No group is disrupted while an instance in another group is not ready.
 //! * A working pod is deleted only if it can start again. Only a rollout gives a pod a template that has not worked yet.
 //! * Actions carry the UID or epoch that they were planned from.
@@ -27,6 +28,7 @@
 //! create the database starts over (see `creation`).
 
 mod action;
+mod affinity;
 mod backup;
 mod budget;
 mod check;
@@ -36,9 +38,11 @@ mod deletion;
 mod draft;
 pub mod drill;
 mod evidence;
+mod factor;
 mod free;
 mod gates;
 mod instances;
+mod machines;
 mod observed;
 mod problems;
 mod quantity;
@@ -57,6 +61,7 @@ mod zone;
 mod tests;
 
 pub use action::{Action, Deferral, Deletion, Event, Identity, Note, Reason, Request, Subject};
+pub use affinity::{Affinity, Term};
 pub use budget::{Budget, budget};
 pub use evidence::is_gone_for_good;
 pub use instances::group_of;
@@ -157,16 +162,19 @@ fn advance(draft: &mut Draft) {
     restore::advance(draft);
     replace::suspect(draft);
     scale::clear(draft);
+    machines::give_back(draft);
     creation::advance(draft);
     replace::advance(draft);
     removal::advance(draft);
     free::advance(draft);
     collect::advance(draft);
+    machines::release(draft);
     zone::heal(draft);
     scale::add(draft);
     // An invalid spec is never applied to a working cluster.
     if valid {
         scale::grow(draft);
+        factor::advance(draft);
         scale::shrink(draft);
         storage::advance(draft);
     }

@@ -4,6 +4,7 @@
 //! Before a destructive action, the controller reads the state again without caches and recomputes the plan.
 
 use super::action::Subject;
+use super::affinity::Affinity;
 use super::budget::Budget;
 use k8s_openapi::api::core::v1::Taint;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
@@ -43,7 +44,7 @@ pub struct Observed {
     pub checks: BTreeMap<String, Pod>,
     /// Machines by name. `None` if the operator may not read them.
     pub machines: Option<Arc<BTreeMap<String, Machine>>>,
-    /// The PersistentVolumes of the cluster's PVCs, by name. `None` if the operator may not read them.
+    /// The PersistentVolumes of the cluster's PVCs and the free ones, by name. `None` if the operator may not read them.
     pub volumes: Option<BTreeMap<String, Volume>>,
     /// Storage classes by name. `None` if the operator may not read them.
     pub classes: Option<Arc<BTreeMap<String, Class>>>,
@@ -158,6 +159,8 @@ pub struct Claim {
     pub updating: Option<String>,
     /// Whether the pod stays deleted, so that the instance's replacement can use the machine.
     pub vacated: bool,
+    /// Whether autoscalers may remove the volume's machine.
+    pub released: bool,
     /// Namespace of the database that the volume belongs to.
     pub home: Option<String>,
     /// Namespace in which this restored volume was chosen to found a separate cluster.
@@ -370,6 +373,10 @@ pub struct Machine {
     pub taints: Vec<Taint>,
     /// Allocatable amount by resource name. Empty if unknown.
     pub allocatable: BTreeMap<String, Quantity>,
+    /// Whether the Node has the annotations that keep autoscalers from removing it.
+    pub is_protected: bool,
+    /// The PVCs for which operators have protected the machine, by namespace.
+    pub held_claims: BTreeMap<String, BTreeSet<String>>,
 }
 
 impl Machine {
@@ -384,10 +391,13 @@ impl Machine {
 pub struct Volume {
     /// Whether the phase is `Failed`.
     pub failed: bool,
-    /// The label key and values of the node affinity, if it ties the volume to specific machines.
-    pub pinned: Option<(String, BTreeSet<String>)>,
+    pub affinity: Affinity,
     /// Whether the volume can be attached to only one machine at a time.
     pub exclusive: bool,
+    /// Whether the driver publishes its free space, so that a pod fits only the machines that have reported some.
+    pub is_scheduled_by_capacity: bool,
+    /// The storage class, if the volume is free for a new claim.
+    pub free_in: Option<String>,
 }
 
 /// The fields of a StorageClass that the planner uses.
@@ -396,6 +406,8 @@ pub struct Class {
     /// Whether the class allows volume expansion.
     pub expands: bool,
     pub is_default: bool,
+    /// Whether the class has no provisioner, so that its volumes exist before their claims.
+    pub is_static: bool,
 }
 
 /// The cluster state reported by the database.
@@ -487,8 +499,14 @@ pub struct Node {
     pub state: NodeState,
     pub health: Health,
     pub impairment: Impairment,
-    /// Used space on the volume, or 0 if unknown.
+    /// The database's explanation, if it finds the node sick.
+    pub sickness: Option<String>,
+    /// Used space in the volume's file system, or 0 if unknown.
     pub bytes_used: u64,
+    /// Size of that file system, or 0 if unknown.
+    pub bytes_total: u64,
+    /// Free space below which the node refuses writes, or 0 if unknown.
+    pub bytes_reserved: u64,
     /// Number of other live nodes that recently heard from this node, and the total number of nodes that could report
     /// on it.
     pub seen_by: Option<(u32, u32)>,

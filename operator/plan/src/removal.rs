@@ -6,7 +6,8 @@ use super::draft::Draft;
 use super::evidence::pinned;
 use super::instances::{Instance, Instances, Role};
 use super::observed::Observed;
-use super::{gates, replace};
+use super::{gates, replace, restart};
+use k8s_openapi::api::core::v1::{Taint, Toleration};
 use operator_resources::FailureMode;
 
 /// The replacement reason for an instance whose machine is marked.
@@ -15,6 +16,12 @@ pub const REMOVAL: &str = "NodeRemoval";
 /// The taints of Karpenter and of the Cluster Autoscaler on a machine that they are about to delete.
 const TAINTS: [&str; 3] =
     ["karpenter.sh/disrupted", "karpenter.sh/disruption", "ToBeDeletedByClusterAutoscaler"];
+
+/// Returns whether Karpenter would delete a machine without waiting for a pod with these tolerations.
+pub fn is_tolerated(tolerations: &[Toleration]) -> bool {
+    let taint = Taint { key: TAINTS[0].into(), effect: "NoSchedule".into(), ..Taint::default() };
+    tolerations.iter().any(|toleration| restart::tolerates(toleration, &taint))
+}
 
 /// Returns whether the instance has a local volume, and would be replaced before its machine is removed.
 fn is_protected(observed: &Observed, instance: &Instance) -> bool {

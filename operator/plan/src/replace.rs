@@ -15,7 +15,7 @@ use super::evidence::{Kind, Remedy, is_unanswered, pinned, trouble};
 use super::gates;
 use super::instances::{Instance, Role};
 use super::observed::{Health, Leaving, NodeState, TroubleKind};
-use super::{removal, storage};
+use super::{machines, removal, storage};
 use std::collections::BTreeSet;
 
 /// Records new evidence of loss on PVCs, which starts the grace period, and clears evidence that no longer applies.
@@ -136,7 +136,10 @@ fn begin(draft: &mut Draft, old: &Instance) {
 fn may_replace(draft: &mut Draft, old: &Instance, mode: gates::Gate, requested: bool) -> bool {
     let (observed, spec) = (draft.observed, draft.spec);
     let advice = "or annotate the claims of the lost instances with sarsen.dev/replace=true";
-    let infrastructure = gates::infrastructure(spec, &draft.instances, requested);
+    let infrastructure = match draft.evidence.get(old.name).map(|evidence| evidence.kind) {
+        Some(Kind::Sick) => gates::few_are_sick(spec, &draft.instances),
+        _ => gates::infrastructure(spec, &draft.instances, requested),
+    };
     let gates = [
         mode,
         gates::database(observed).map(drop),
@@ -252,7 +255,10 @@ fn before_commit(draft: &mut Draft, new: &Instance, old: &Instance) {
     // A planned replacement drains a reachable instance. An unreachable instance may still return, so wait
     // until it counts as lost.
     let is_due = (planned && !is_down) || lost(draft, old).is_some();
-    let is_doomed = !is_committed && removal::is_marked(draft.observed, &draft.instances, new);
+    let is_doomed = !is_committed
+        && (removal::is_marked(draft.observed, &draft.instances, new)
+            || new.sickness().is_some()
+            || machines::displaced(draft, new).is_some());
     // Nothing needs to be done while a reachable old instance is being drained.
     if is_doomed
         || (is_committed && !is_down)

@@ -51,15 +51,23 @@ pub fn obstacles<'a>(observed: &Observed, instances: &Instances<'a>) -> Vec<(&'a
 pub fn gate(draft: &Draft, instance: &Instance, template: &Template) -> Gate {
     let (observed, spec) = (draft.observed, draft.spec);
     let is_spec = *template == spec.template(instance.group);
-    let unfit = |machine: &Machine| {
-        tainted(machine, &template.pod_template.tolerations)
-            .or_else(|| mislabeled(spec, instance, template, machine))
-            .or_else(|| problems::lacks(template, machine))
-    };
+    let unfit = |machine: &Machine| unfit(spec, instance, template, machine);
     let missing = missing(observed).find(|missing| missing.is_in_spec || !is_spec);
     let obstacle =
         missing.map(|it| it.message).or_else(|| stranded(observed, &draft.instances, instance, unfit));
     obstacle.map_or(Ok(()), |message| Err((Reason::RestartBlocked, message)))
+}
+
+/// Describes why the machine would not take a new pod of the instance.
+pub fn unfit(
+    spec: &ClusterSpec,
+    instance: &Instance,
+    template: &Template,
+    machine: &Machine,
+) -> Option<String> {
+    tainted(machine, &template.pod_template.tolerations)
+        .or_else(|| mislabeled(spec, instance, template, machine))
+        .or_else(|| problems::lacks(template, machine))
 }
 
 /// Returns a message if the pod's machine would not take it again, and its volume can reach no other machine that would.
@@ -71,10 +79,10 @@ fn stranded(
 ) -> Option<String> {
     let machine = instance.pod?.machine.as_ref()?;
     let why = unfit(instances.machine_object(instance)?)?;
-    let tied = volume(observed, instance).and_then(|volume| volume.pinned.as_ref());
+    let volume = volume(observed, instance);
     let is_spare = |(name, other): (&String, &Machine)| {
         let is_free = !observed.pods.values().any(|pod| pod.machine.as_ref() == Some(name));
-        let is_reached = tied.is_none_or(|(label, values)| other.has(label, values));
+        let is_reached = volume.is_none_or(|volume| volume.affinity.allows((name, other)));
         other.ready && is_free && is_reached && unfit(other).is_none()
     };
     let name = instance.name;
@@ -115,7 +123,7 @@ fn tainted(machine: &Machine, tolerations: &[Toleration]) -> Option<String> {
     })
 }
 
-fn tolerates(toleration: &Toleration, taint: &Taint) -> bool {
+pub fn tolerates(toleration: &Toleration, taint: &Taint) -> bool {
     fn text(field: &Option<String>) -> &str {
         field.as_deref().unwrap_or_default()
     }

@@ -5,7 +5,7 @@ use super::creation;
 use super::draft::Draft;
 use super::instances::{Instance, Role, group_of};
 use super::observed::{Contents, CopyState, Health, Leaving, NodeState};
-use super::{drill, replace, restore, template};
+use super::{drill, factor, gates, machines, replace, restore, template};
 use operator_resources::Span;
 use operator_resources::names::{self, serial_of};
 use std::collections::BTreeSet;
@@ -65,6 +65,10 @@ pub fn shrink(draft: &mut Draft) {
             draft.defer(group, Reason::Starting, message);
             continue;
         }
+        if database.factor > usize::from(spec.replication_factor) && factor::is_pending(draft) {
+            draft.defer(group, Reason::Busy, "waiting for the replication factor to change");
+            continue;
+        }
         let leaves =
             |instance: &Instance| matches!(instance.role, Role::Leaving(_)) && instance.node.is_some();
         if let Some(other) = draft.instances.all.values().find(|instance| leaves(instance)) {
@@ -122,7 +126,7 @@ pub fn pods(draft: &mut Draft) {
             Role::Leaving(_) => instance.node.is_some() && !draft.is_discardable,
             Role::Retired => false,
         };
-        if wanted && !claim.deleting {
+        if wanted && !claim.deleting && draft.may(instance.name, [machines::gate(draft, &instance)]) {
             template::create_pod(draft, &instance);
         }
     }
@@ -136,6 +140,7 @@ pub fn add(draft: &mut Draft) {
         if instance.role != Role::Member
             || node.health != Health::Up
             || draft.evidence.contains_key(instance.name)
+            || machines::displaced(draft, &instance).is_some()
         {
             continue;
         }
@@ -152,12 +157,14 @@ pub fn add(draft: &mut Draft) {
 }
 
 /// Sets each pod's readiness gate to whether the instance has its replicas. A member that is already serving stays
-/// ready while it receives replicas from another node.
+/// ready while it receives replicas from another node. A sick one gets no requests while others can take them.
 pub fn gates(draft: &mut Draft) {
     let Some(database) = &draft.observed.database else { return };
     let is_noted =
         |instance: &Instance| instance.claim.is_some_and(|claim| matches!(claim.contents, Contents::Of(_)));
     let complete = creation::has_all_groups(draft) && !super::backup::awaits_restore(draft);
+    let avoids_sick = gates::few_are_sick(draft.spec, &draft.instances).is_ok()
+        && draft.all().iter().any(|other| other.is_healthy() && other.sickness().is_none());
     for instance in draft.all() {
         let Some(pod) = instance.pod.filter(|pod| !pod.deleting) else { continue };
         let holds = instance.node.is_some_and(|(id, node)| {
@@ -169,6 +176,7 @@ pub fn gates(draft: &mut Draft) {
         // A true readiness gate stays true while the node is briefly unreachable, because the pod is unready then
         // anyway.
         let open = match pod.gate {
+            _ if avoids_sick && instance.sickness().is_some() => false,
             Some(true) => holds,
             // The PVC must record the cluster ID before clients can write.
             _ => holds && complete && is_noted(&instance) && instance.is_up(),

@@ -6,9 +6,10 @@ use super::draft::Draft;
 use super::drill;
 use super::evidence::{Remedy, is_gone_for_good, trouble};
 use super::instances::{Instance, Role, group_of};
+use super::machines::{self, Protection};
 use super::observed::{Database, NodeState, Observed, Restore, Verdict};
 use super::quantity::format_bytes;
-use super::{backup, restart, rollout, storage};
+use super::{backup, factor, restart, rollout, storage};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use operator_resources::names::serial_of;
@@ -17,6 +18,12 @@ use std::collections::BTreeSet;
 
 /// Message of the `MachinesVisible` condition when the operator may not read Node objects.
 const FORBIDDEN_MESSAGE: &str = "the operator has no permission to read Nodes and PersistentVolumes, so instances on lost machines must be replaced manually; apply the ClusterRole from `sarsen-operator manifests --cluster-scoped`";
+
+const UNPROTECTED_MESSAGE: &str = "has a local volume, and an autoscaler may remove it while its pod is away; let the operator annotate Nodes by applying the ClusterRole from `sarsen-operator manifests --cluster-scoped`";
+
+const TOLERATED_MESSAGE: &str = "would be deleted before its data is copied, because Karpenter does not wait for a pod that tolerates karpenter.sh/disrupted; give each of podTemplate.tolerations a key";
+
+const SPARE_MESSAGE: &str = "no machine is free for a replacement, and the Cluster Autoscaler adds none for this storage class; add a spare with room for a volume, and annotate it with cluster-autoscaler.kubernetes.io/scale-down-disabled=true";
 
 const SKIPPED_MESSAGE: &str = "spec.restoreFrom was skipped, because the database already has data: add the backup with `sarsen backup restore`, or remove the field";
 
@@ -35,7 +42,7 @@ pub fn unreadable(observed: &Observed) -> ClusterStatus {
 /// Status message of a ready cluster.
 const READY_MESSAGE: &str = "every instance is ready, and every shard has its copies";
 /// The reasons of conditions that also give a warning Event when they appear.
-const WARNINGS: [&str; 3] = ["ReadOnly", "RestoreSkipped", "BackupFailed"];
+const WARNINGS: [&str; 5] = ["ReadOnly", "RestoreSkipped", "BackupFailed", "ToleratesRemoval", "NoSpare"];
 const UNREACHABLE: &str = "no database node is reachable";
 
 /// Computes the status and turns the draft into a plan.
@@ -137,6 +144,7 @@ fn status(draft: &Draft) -> ClusterStatus {
         version: known((!versions.is_empty()).then(|| Vec::from_iter(versions).join(", ")), &last.version),
         cluster_id: known(database.map(|database| database.cluster_id.clone()), &last.cluster_id),
         placement_epoch: database.map_or(last.placement_epoch, |database| database.epoch),
+        replication_factor: factor::applied(observed, draft.spec),
         last_backup_time: match draft.spec.backup {
             Some(_) => known(
                 database.map(|it| it.backups.last.map(rfc3339).unwrap_or_default()),
@@ -356,6 +364,31 @@ impl StatusBuilder<'_, '_> {
             Some(_) => yes("MachinesVisible", "Allowed", "the operator can read Nodes and PersistentVolumes"),
             None => no("MachinesVisible", "Forbidden", FORBIDDEN_MESSAGE),
         });
+        list.extend(match machines::protection(self.draft) {
+            Protection::Unneeded => None,
+            Protection::Complete => {
+                Some(yes("MachinesProtected", "Annotated", "autoscalers keep the machines of local volumes"))
+            }
+            Protection::Missing(name) => Some(no(
+                "MachinesProtected",
+                "NotAnnotated",
+                &format!("machine {name} {UNPROTECTED_MESSAGE}"),
+            )),
+            Protection::Tolerated(name) => Some(no(
+                "MachinesProtected",
+                "ToleratesRemoval",
+                &format!("machine {name} {TOLERATED_MESSAGE}"),
+            )),
+        });
+        let spares = machines::spares(self.draft);
+        let lacking =
+            Vec::from_iter(spares.iter().filter(|(_, has_spare)| !has_spare).map(|(group, _)| *group));
+        list.extend((!spares.is_empty()).then(|| match lacking.join(", ") {
+            groups if groups.is_empty() => {
+                no("SpareNeeded", "None", "each group that needs a spare machine has one")
+            }
+            groups => yes("SpareNeeded", "NoSpare", &format!("group {groups}: {SPARE_MESSAGE}")),
+        }));
         list.push(match self.deferred(Reason::RolloutStuck) {
             Some(deferral) => yes("RolloutPaused", "RolloutStuck", &deferral.message),
             None if spec.rollout.paused => yes("RolloutPaused", "Paused", "rollout.paused is true"),
@@ -430,7 +463,11 @@ impl StatusBuilder<'_, '_> {
         if let Some(leaving) =
             draft.instances.all.values().find(|i| matches!(i.role, Role::Leaving(_)) && i.node.is_some())
         {
-            return Some(("Scaling", format!("{} is leaving", leaving.name)));
+            return Some(("Scaling", self.with_cause(format!("{} is leaving", leaving.name))));
+        }
+        if factor::is_changing(draft) {
+            let message = format!("the replication factor is changing to {}", draft.spec.replication_factor);
+            return Some(("Scaling", self.with_cause(message)));
         }
         if !self.all_updated() {
             let left: u32 = self.status.groups.iter().map(|it| it.instances.saturating_sub(it.updated)).sum();

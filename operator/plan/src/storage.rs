@@ -6,7 +6,7 @@ use super::action::{Action, Reason};
 use super::draft::Draft;
 use super::gates;
 use super::instances::{Instance, Instances, Role};
-use super::observed::{Claim, ClaimPhase, Class, Observed};
+use super::observed::{Claim, ClaimPhase, Class, Node, Observed};
 use super::quantity::bytes;
 use operator_resources::ClusterSpec;
 
@@ -14,7 +14,7 @@ use operator_resources::ClusterSpec;
 pub const GROWTH: &str = "StorageGrowth";
 
 /// Returns the PVC's storage class, or `None` if it has no class or the class is unknown.
-fn class(observed: &Observed, claim: &Claim) -> Option<Class> {
+pub fn class(observed: &Observed, claim: &Claim) -> Option<Class> {
     let classes = observed.classes.as_ref()?;
     match &claim.class {
         Some(name) => classes.get(name).copied(),
@@ -22,13 +22,20 @@ fn class(observed: &Observed, claim: &Claim) -> Option<Class> {
     }
 }
 
+/// Returns whether the node has used four fifths of the space that it may use. A volume that is a folder of a larger
+/// file system never has: other data counts as used there, and a larger claim would give no more space.
+fn is_filling_up(claim: &Claim, node: &Node) -> bool {
+    let has_own_file_system = node.bytes_total <= claim.capacity.saturating_add(claim.capacity / 4);
+    // Unlike the free space, the used space is still right if it was reported before an expansion.
+    has_own_file_system && node.bytes_used > claim.capacity.saturating_sub(node.bytes_reserved) / 5 * 4
+}
+
 /// Returns the wanted size of a group's volumes in bytes: `storage.size`, or more if they grow up to `storage.maxSize`.
 pub fn volume_size(observed: &Observed, spec: &ClusterSpec, group: &str) -> u64 {
     let storage = spec.storage_of(group);
     let needed = |(name, claim): (&String, &Claim)| {
         let mut nodes = observed.database.iter().flat_map(|database| database.nodes.values());
-        // Unlike the free space, the used space is still right if it was reported before an expansion.
-        let is_full = nodes.any(|node| node.instance == *name && node.bytes_used > claim.capacity / 5 * 4);
+        let is_full = nodes.any(|node| node.instance == *name && is_filling_up(claim, node));
         claim.requested.max(if is_full { (claim.capacity / 2 * 3).next_multiple_of(1 << 30) } else { 0 })
     };
     let claims = observed.claims.iter().filter(|(_, claim)| claim.group == group && claim.stays());

@@ -93,13 +93,10 @@ pub struct ClusterSpec {
     #[schemars(schema_with = "schema::references")]
     pub image_pull_secrets: Vec<LocalObjectReference>,
 
-    /// Number of copies of each shard, each in a different group. Must be odd. Immutable.
+    /// Number of copies of each shard, each in a different group. Must be odd. Changing it restarts no pod.
     #[serde(default = "default_replication_factor")]
     #[schemars(range(min = 1, max = 7))]
-    #[x_kube(
-        validation = Rule::new("self % 2 == 1").message("replicationFactor must be odd: an even number of copies needs a larger majority without tolerating more failures"),
-        validation = Rule::new("self == oldSelf").message("replicationFactor cannot be changed here; use `sarsen cluster replication-factor` and recreate the SarsenCluster, keeping its claims")
-    )]
+    #[x_kube(validation = Rule::new("self % 2 == 1").message("replicationFactor must be odd: an even number of copies needs a larger majority without tolerating more failures"))]
     pub replication_factor: u8,
 
     /// Number of shards, a power of two. The default is 64. Immutable.
@@ -342,7 +339,7 @@ pub struct FailurePolicy {
     pub mode: FailureMode,
     /// Grace period after an instance's volume is lost, or its Node object is deleted or taken over by another machine.
     pub node_gone_grace: Span,
-    /// Grace period while a machine is not ready and the other database nodes cannot reach its instance.
+    /// Grace period while a machine is not ready and the other database nodes cannot reach its instance, or while the database finds an instance sick.
     pub node_not_ready_grace: Span,
     /// Grace period while a pod is unschedulable because its volume is on a machine that does not exist.
     pub pending_volume_grace: Span,
@@ -402,7 +399,7 @@ impl Default for Rollout {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DisruptionBudget {
-    /// Creates a PodDisruptionBudget that allows one eviction at a time, and none while the database is not safe.
+    /// Creates a PodDisruptionBudget that allows one eviction at a time, and none while the database is not safe. Also keeps autoscalers from removing machines with local volumes.
     pub enabled: bool,
     /// Replaces an instance with a local volume when its machine is cordoned, and allows no eviction before. For clouds that delete drained machines.
     pub replace_on_cordon: bool,

@@ -53,6 +53,8 @@ pub const TEMPLATE: &str = "sarsen.dev/template";
 pub const UPDATING: &str = "sarsen.dev/updating-to";
 /// PVC annotation that keeps a lost instance's pod deleted, so that its replacement can use the machine.
 pub const VACATED: &str = "sarsen.dev/vacated";
+/// PVC annotation that lets autoscalers remove the machine of a local volume.
+pub const RELEASED: &str = "sarsen.dev/releases-machine";
 /// PVC annotation: the namespace of the database. In any other namespace, the PVC is a copy.
 pub const HOME: &str = "sarsen.dev/namespace";
 /// Annotation on the restored PVC that founds the separate cluster: the namespace of that cluster.
@@ -71,6 +73,9 @@ pub const PAUSE: &str = "sarsen.dev/pause";
 pub const LOSS_REQUEST: &str = "sarsen.dev/accept-loss";
 /// `SarsenCluster` annotation with the operator's response to [`LOSS_REQUEST`].
 pub const LOSS_RESPONSE: &str = "sarsen.dev/accept-loss-response";
+
+/// Prefix of a Node annotation that lists the PVCs for which the machine is protected. Their namespace follows it.
+pub const HELD_CLAIMS: &str = "claims.sarsen.dev/";
 
 /// The pod readiness gate that reports whether the instance has its shard replicas.
 pub const GATE: &str = "sarsen.dev/shards-available";

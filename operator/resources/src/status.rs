@@ -1,5 +1,5 @@
-//! The status of a `SarsenCluster`. The operator's decisions depend on only one status field: each group's highest
-//! serial number. CEL rules also read the status, to check whether a group has instances, and what its volumes allow.
+//! The status of a `SarsenCluster`. The operator's decisions depend only on each group's highest serial number, and
+//! on the replication factor. CEL rules also read the status, to check whether a group has instances, and what its volumes allow.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use schemars::JsonSchema;
@@ -29,6 +29,9 @@ pub struct ClusterStatus {
     pub cluster_id: String,
     /// Version of the shard placement. It increases with every change.
     pub placement_epoch: u64,
+    /// The last value of `spec.replicationFactor` that the database has taken.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replication_factor: Option<u8>,
     /// Start time of the last good backup (RFC 3339), with `spec.backup`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub last_backup_time: String,

@@ -163,6 +163,7 @@ fn node(instance: String, member: api::Member) -> Option<(String, Node)> {
         api::Health::Down | api::Health::Unknown => Health::Down,
     };
     let filling = member.filling.unwrap_or_default();
+    let disk = member.disk.unwrap_or_default();
     let node = Node {
         instance,
         state,
@@ -172,7 +173,10 @@ fn node(instance: String, member: api::Member) -> Option<(String, Node)> {
             (false, true) => Impairment::Partial,
             (false, false) => Impairment::None,
         },
-        bytes_used: member.disk.map_or(0, |disk| disk.total_bytes.saturating_sub(disk.free_bytes)),
+        sickness: member.sick.then(|| member.why.unwrap_or_else(|| "is sick".into())),
+        bytes_used: disk.total_bytes.saturating_sub(disk.free_bytes),
+        bytes_total: disk.total_bytes,
+        bytes_reserved: disk.reserve_bytes,
         seen_by: member.seen_by.map(|seen| (seen.count, seen.of)),
         bytes_left: filling.bytes,
         eta_s: filling.eta_s,
@@ -232,7 +236,8 @@ mod tests {
                 {
                     "id": NODE, "zone": "a", "state": "up", "health": "up", "address": address("metrics-a-1"),
                     "http_address": "10.0.0.1:7420", "capacity": 100, "starts": 1, "shards": 64, "voter": true,
-                    "read_only": true, "disk": { "free_bytes": 30, "total_bytes": 100 },
+                    "read_only": true, "disk": { "free_bytes": 30, "total_bytes": 100, "reserve_bytes": 5 },
+                    "sick": true, "why": "takes no writes",
                     "version": "0.1.0", "seen_by": { "count": 2, "of": 2 }, "epoch": 42, "copies": { "initializing": 0, "available": 64, "leaving": 0 },
                 },
                 {
@@ -284,7 +289,10 @@ mod tests {
             state: NodeState::Up,
             health: Health::Up,
             impairment: Impairment::ReadOnly,
+            sickness: Some("takes no writes".into()),
             bytes_used: 70,
+            bytes_total: 100,
+            bytes_reserved: 5,
             seen_by: Some((2, 2)),
             bytes_left: 0,
             eta_s: None,

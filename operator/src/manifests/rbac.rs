@@ -61,11 +61,13 @@ pub fn namespaced(options: &Options) -> Vec<Value> {
     ]
 }
 
-/// Returns the read-only ClusterRole with which the operator detects lost machines and volumes, its binding, and the
+/// Returns the ClusterRole with which the operator protects machines and detects lost ones, its binding, and the
 /// ClusterRoles that add the custom resources to the built-in roles `admin`, `edit` and `view`.
 pub fn cluster_scoped(options: &Options) -> Vec<Value> {
     let rules = json!([
         rule("", &["nodes", "persistentvolumes"], &READ),
+        // Needed to annotate the machines of local volumes against autoscalers.
+        rule("", &["nodes"], &["patch"]),
         rule("storage.k8s.io", &["storageclasses", "csidrivers"], &READ),
         // Needed for `ruleNamespaceSelector`.
         rule("", &["namespaces"], &["list"]),
@@ -134,7 +136,7 @@ mod tests {
     #[test]
     fn roles_have_no_wildcards() {
         let objects: Vec<Value> = namespaced("db").into_iter().chain(cluster_scoped("db")).collect();
-        assert_eq!(rules(&objects).count(), 20);
+        assert_eq!(rules(&objects).count(), 21);
         for rule in rules(&objects) {
             for field in ["apiGroups", "resources", "verbs"] {
                 assert!(!has(rule, field, "*"), "{rule}");
@@ -144,9 +146,9 @@ mod tests {
     }
 
     #[test]
-    fn cluster_role_is_read_only_and_volumes_cannot_be_deleted() {
+    fn cluster_role_writes_only_to_nodes_and_volumes_cannot_be_deleted() {
         let global = cluster_scoped("db");
-        for rule in rules(&global) {
+        for rule in rules(&global).filter(|other| **other != rule("", &["nodes"], &["patch"])) {
             let verbs = rule["verbs"].as_array().unwrap();
             assert!(verbs.iter().all(|verb| READ.contains(&verb.as_str().unwrap())), "{rule}");
             assert!(!has(rule, "resources", "secrets") && !has(rule, "resources", "pods"), "{rule}");

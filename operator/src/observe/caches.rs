@@ -32,8 +32,7 @@ pub struct Caches {
     pub machines: Option<Index<Machine>>,
     pub volumes: Option<Index<volumes::ParsedVolume>>,
     pub classes: Option<Index<Class>>,
-    /// Names of the CSI drivers that do not attach their volumes.
-    pub attachless: Option<Index<()>>,
+    pub drivers: Option<Index<volumes::Driver>>,
 }
 
 /// Identifies a `SarsenCluster`.
@@ -75,9 +74,9 @@ impl Caches {
             classes: capabilities
                 .machines
                 .then(|| triggers.keep_wide::<StorageClass, _>(client, volumes::class)),
-            attachless: capabilities
+            drivers: capabilities
                 .drivers
-                .then(|| triggers.keep_wide::<CSIDriver, _>(client, volumes::attachless)),
+                .then(|| triggers.keep_wide::<CSIDriver, _>(client, volumes::driver)),
         };
         (caches, triggers)
     }
@@ -96,8 +95,8 @@ impl Caches {
             volumes.filled().await?;
             classes.filled().await?;
         }
-        if let Some(attachless) = &self.attachless {
-            attachless.filled().await?;
+        if let Some(drivers) = &self.drivers {
+            drivers.filled().await?;
         }
         Ok(())
     }

@@ -5,13 +5,13 @@ use crate::plan::{
     Claim, ClaimPhase, Contents, DrillMark, Host, Leaving, Machine, Ms, Pod, Replaces, Suspect, Trouble,
     TroubleKind, bytes, instant,
 };
-use crate::render::variants;
+use crate::render::{HELD, variants};
 use k8s_openapi::api::core::v1 as core;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The taint that marks a machine as permanently shut down.
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
@@ -87,6 +87,7 @@ pub fn claim(object: &core::PersistentVolumeClaim) -> Option<(String, Claim)> {
         template: None,
         updating: note(names::UPDATING),
         vacated: note(names::VACATED).is_some(),
+        released: note(names::RELEASED).is_some(),
         home: note(names::HOME),
         founds: note(names::FOUNDS),
     };
@@ -235,8 +236,17 @@ pub fn machine(object: &core::Node) -> Option<(String, Machine)> {
             .cloned()
             .collect(),
         allocatable: status.and_then(|status| status.allocatable.clone()).unwrap_or_default(),
+        is_protected: HELD
+            .iter()
+            .all(|(key, value)| object.annotations().get(*key).is_some_and(|it| it == value)),
+        held_claims: object.annotations().iter().filter_map(held_claims).collect(),
     };
     Some((object.name_any(), machine))
+}
+
+/// Parses the namespace and the PVCs of a Node annotation, if it begins with [`names::HELD_CLAIMS`].
+fn held_claims((key, list): (&String, &String)) -> Option<(String, BTreeSet<String>)> {
+    Some((key.strip_prefix(names::HELD_CLAIMS)?.to_owned(), list.split(',').map(str::to_owned).collect()))
 }
 
 /// Returns the object's creation time.
@@ -325,6 +335,7 @@ mod tests {
             template: None,
             updating: Some("0123456789ab".into()),
             vacated: true,
+            released: false,
             home: Some("production".into()),
             founds: Some("db".into()),
         };
@@ -561,6 +572,7 @@ mod tests {
             cordoned: true,
             taints: of(json!([{ "key": OUT_OF_SERVICE, "effect": "NoExecute" }])),
             allocatable: [("memory".to_owned(), Quantity("8Gi".into()))].into(),
+            ..Machine::default()
         };
         let read = machine(&object("node.kubernetes.io/out-of-service", "True"));
         assert_eq!(read, Some(("machine-1".into(), wanted)));

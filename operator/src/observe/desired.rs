@@ -23,6 +23,9 @@ pub(super) struct Rendered {
     of: (Option<String>, Option<i64>, Budget),
     /// Hash of the pod spec, by group.
     hashes: BTreeMap<String, String>,
+    /// The hash that a pod spec with another replication factor stands for. The setting only matters when a database
+    /// is created, so it restarts no pod.
+    equivalents: BTreeMap<String, String>,
     objects: Vec<DynamicObject>,
     problems: Vec<String>,
 }
@@ -30,9 +33,18 @@ pub(super) struct Rendered {
 impl Rendered {
     fn new(cluster: &SarsenCluster, budget: Budget) -> Rendered {
         let hash = |group: &Group| (group.name.clone(), render::spec_hash(cluster, group));
+        let hashes: BTreeMap<String, String> = cluster.spec.groups.iter().map(hash).collect();
+        let mut equivalents = BTreeMap::new();
+        let mut other = cluster.clone();
+        for factor in [1, 3, 5, 7] {
+            other.spec.replication_factor = factor;
+            let pair = |group: &Group| (render::spec_hash(&other, group), hashes[&group.name].clone());
+            equivalents.extend(cluster.spec.groups.iter().map(pair));
+        }
         Rendered {
             of: (cluster.uid(), cluster.metadata.generation, budget),
-            hashes: cluster.spec.groups.iter().map(hash).collect(),
+            hashes,
+            equivalents,
             objects: render::shared(cluster, budget),
             problems: render::invalid_settings(&cluster.spec.config),
         }
@@ -72,6 +84,10 @@ impl Observer {
         let rendered = known.unwrap_or_else(|| Arc::new(Rendered::new(cluster, budget)));
         memory.rendered = Some(rendered.clone());
         self.recheck_conflicts(cluster, key, memory).await;
+        let updating = observed.claims.values_mut().filter_map(|claim| claim.updating.as_mut());
+        for hash in observed.pods.values_mut().map(|pod| &mut pod.hash).chain(updating) {
+            rendered.equivalents.get(hash).into_iter().for_each(|wanted| hash.clone_from(wanted));
+        }
 
         let earlier = earlier_configs(cluster, observed);
         let (wanted, mut needed) = (&mut observed.wanted, BTreeSet::new());

@@ -69,6 +69,13 @@ impl<V> Index<V> {
 }
 
 impl<K> Index<Object<K>> {
+    /// Returns the objects of all clusters by name.
+    pub fn by_name(&self) -> BTreeMap<String, Object<K>> {
+        let clusters = self.clusters.read();
+        let objects = clusters.values().flat_map(|objects| objects.iter());
+        objects.map(|(name, object)| (name.clone(), Object(object.0.clone()))).collect()
+    }
+
     pub fn list(&self, key: &Key) -> Vec<Arc<K>> {
         self.of(key).values().map(|object| object.0.clone()).collect()
     }

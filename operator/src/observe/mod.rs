@@ -16,5 +16,6 @@ mod volumes;
 pub use caches::{Caches, Key, Triggers};
 pub use capabilities::{Capabilities, has_ipv6};
 pub use desired::{earlier_configs, identify};
-pub use index::ShuttingDown;
+pub use index::{Object, ShuttingDown};
 pub use observer::{Freshness, Observer, ready_ips};
+pub use volumes::ParsedVolume;

@@ -91,8 +91,7 @@ impl Observer {
         let machines =
             self.cluster_scoped(self.caches.machines.as_ref(), convert::machine, freshness).await?;
         let volumes = self.cluster_scoped(self.caches.volumes.as_ref(), volumes::volume, freshness).await?;
-        let attachless =
-            self.cluster_scoped(self.caches.attachless.as_ref(), volumes::attachless, freshness).await?;
+        let drivers = self.cluster_scoped(self.caches.drivers.as_ref(), volumes::driver, freshness).await?;
         let mut members = Members::new(cluster, pods, claims);
         for instance in members.incomplete() {
             members.recover(&self.client, &instance).await?;
@@ -138,8 +137,9 @@ impl Observer {
         }
         let of_claims = claims.values().filter_map(|claim| claim.volume.as_ref());
         let volumes = volumes.map(|known| {
-            let read = |name: &String| Some((name.clone(), known.get(name)?.volume(attachless.as_deref())));
-            of_claims.filter_map(read).collect()
+            let read = |name: &String| Some((name.clone(), known.get(name)?.volume(drivers.as_deref())));
+            let free = known.iter().filter(|(_, volume)| volume.is_free()).map(|(name, _)| name);
+            of_claims.filter_map(read).chain(free.filter_map(read)).collect()
         });
         let mut observed = Observed {
             now,

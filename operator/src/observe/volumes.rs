@@ -1,15 +1,25 @@
 //! Converts PersistentVolumes, StorageClasses and CSIDrivers into the planner's types.
 
-use crate::plan::{Class, Volume};
+use crate::plan::{Affinity, Class, Term, Volume};
 use k8s_openapi::api::core::v1 as core;
 use k8s_openapi::api::storage::v1::{CSIDriver, StorageClass};
 use kube::ResourceExt;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// The annotation that marks the default storage class.
 const DEFAULT_CLASS: &str = "storageclass.kubernetes.io/is-default-class";
 
-/// A parsed PersistentVolume and its CSI driver, which also determines whether the volume is exclusive.
+/// The provisioner of a storage class whose volumes are created in advance.
+const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
+
+/// The fields of a CSIDriver that affect its volumes.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Driver {
+    attaches: bool,
+    publishes_capacity: bool,
+}
+
+/// A parsed PersistentVolume and the name of its CSI driver.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ParsedVolume {
     volume: Volume,
@@ -17,13 +27,23 @@ pub struct ParsedVolume {
 }
 
 impl ParsedVolume {
-    /// Returns the volume, given the drivers that do not attach their volumes. If `attachless` is `None`, the drivers
-    /// are unknown and no CSI volume counts as exclusive.
-    pub fn volume(&self, attachless: Option<&BTreeMap<String, ()>>) -> Volume {
-        let attaches =
-            |driver: &String| attachless.is_some_and(|attachless| !attachless.contains_key(driver));
-        let exclusive = self.volume.exclusive && self.driver.as_ref().is_none_or(attaches);
-        Volume { exclusive, ..self.volume.clone() }
+    pub fn affinity(&self) -> &Affinity {
+        &self.volume.affinity
+    }
+
+    pub fn is_free(&self) -> bool {
+        self.volume.free_in.is_some()
+    }
+
+    /// Returns the volume. If the `drivers` are unknown, no CSI volume counts as exclusive.
+    pub fn volume(&self, drivers: Option<&BTreeMap<String, Driver>>) -> Volume {
+        let driver = self.driver.as_ref().and_then(|name| drivers?.get(name));
+        let attaches = self.driver.is_none() || drivers.is_some() && driver.is_none_or(|it| it.attaches);
+        Volume {
+            exclusive: self.volume.exclusive && attaches,
+            is_scheduled_by_capacity: driver.is_some_and(|driver| driver.publishes_capacity),
+            ..self.volume.clone()
+        }
     }
 }
 
@@ -35,8 +55,10 @@ pub fn volume(object: &core::PersistentVolume) -> Option<(String, ParsedVolume)>
     let phase = object.status.as_ref().and_then(|status| status.phase.as_deref());
     let volume = Volume {
         failed: phase == Some("Failed"),
-        pinned: required.and_then(|required| pinned(&required.node_selector_terms)),
+        affinity: Affinity(required.iter().flat_map(|it| &it.node_selector_terms).map(term).collect()),
         exclusive: spec.is_some_and(exclusive),
+        is_scheduled_by_capacity: false,
+        free_in: spec.and_then(|spec| spec.storage_class_name.clone()).filter(|_| phase == Some("Available")),
     };
     let driver = spec.and_then(|spec| spec.csi.as_ref()).map(|csi| csi.driver.clone());
     Some((object.name_any(), ParsedVolume { volume, driver }))
@@ -59,33 +81,27 @@ fn exclusive(spec: &core::PersistentVolumeSpec) -> bool {
     one && (spec.csi.is_some() || of_old)
 }
 
-/// Returns the driver's name if it does not attach its volumes.
-pub fn attachless(object: &CSIDriver) -> Option<(String, ())> {
-    (object.spec.attach_required == Some(false)).then(|| (object.name_any(), ()))
+/// Returns the name and the parsed fields of a CSIDriver.
+pub fn driver(object: &CSIDriver) -> Option<(String, Driver)> {
+    let attaches = object.spec.attach_required != Some(false);
+    let publishes_capacity = object.spec.storage_capacity == Some(true);
+    Some((object.name_any(), Driver { attaches, publishes_capacity }))
 }
 
-/// Returns the label key and values that tie a volume to specific machines. Ignores zone and region labels, because the
-/// volume can follow its pod within a zone. The planner checks whether several machines share any other label.
-fn pinned(terms: &[core::NodeSelectorTerm]) -> Option<(String, BTreeSet<String>)> {
-    let requirements = terms.iter().flat_map(|term| term.match_expressions.iter().flatten());
+/// Returns the requirements that may tie a volume to specific machines. Ignores zone and region labels, because the
+/// volume can follow its pod within a zone, even if that has only one machine now.
+fn term(term: &core::NodeSelectorTerm) -> Term {
     let of_a_machine = |label: &str| {
         let name = label.rsplit('/').next().unwrap_or(label);
         !label.starts_with("topology.kubernetes.io/")
             && !label.starts_with("failure-domain.")
             && !["zone", "region", "location"].iter().any(|place| name.contains(place))
     };
-    let mut found: Option<(String, BTreeSet<String>)> = None;
-    for requirement in
-        requirements.filter(|requirement| requirement.operator == "In" && of_a_machine(&requirement.key))
-    {
-        let values = requirement.values.iter().flatten().cloned();
-        match &mut found {
-            Some((key, known)) if *key == requirement.key => known.extend(values),
-            Some(_) => {}
-            None => found = Some((requirement.key.clone(), values.collect())),
-        }
-    }
-    found
+    let requirements = term.match_expressions.iter().chain(&term.match_fields).flatten();
+    requirements
+        .filter(|requirement| requirement.operator == "In" && of_a_machine(&requirement.key))
+        .map(|requirement| (requirement.key.clone(), requirement.values.iter().flatten().cloned().collect()))
+        .collect()
 }
 
 /// Returns the name and the parsed fields of a StorageClass.
@@ -93,6 +109,7 @@ pub fn class(object: &StorageClass) -> Option<(String, Class)> {
     let class = Class {
         expands: object.allow_volume_expansion.unwrap_or(false),
         is_default: object.annotations().get(DEFAULT_CLASS).is_some_and(|text| text == "true"),
+        is_static: object.provisioner == NO_PROVISIONER,
     };
     Some((object.name_any(), class))
 }
@@ -108,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_is_pinned_by_a_label_of_one_machine_and_not_by_its_zone() {
+    fn affinity_keeps_every_key_except_those_of_zones() {
         let read = |terms: Value| {
             let object = json!({
                 "metadata": { "name": "pv-1" },
@@ -116,23 +133,19 @@ mod tests {
                 "status": { "phase": "Failed" },
             });
             let (name, known) = volume(&of(object)).unwrap();
-            let volume = known.volume(None);
-            assert_eq!((name.as_str(), volume.failed), ("pv-1", true));
-            volume.pinned
+            assert_eq!((name.as_str(), known.volume(None).failed), ("pv-1", true));
+            json!(known.affinity().0)
         };
-        let is = |key: &str, values: &[&str]| json!({ "key": key, "operator": "In", "values": values });
-        let pinned = |key: &str, values: &[&str]| {
-            Some((key.to_owned(), values.iter().map(|value| (*value).to_owned()).collect()))
-        };
-        let host = is("kubernetes.io/hostname", &["machine-1"]);
-        let zone = is("topology.kubernetes.io/zone", &["eu-1a"]);
-        let by_host = pinned("kubernetes.io/hostname", &["machine-1"]);
-        assert_eq!(read(json!([{ "matchExpressions": [host] }])), by_host);
-        assert_eq!(read(json!([{ "matchExpressions": [zone, host] }])), by_host);
-        let own = is("topology.topolvm.io/node", &["machine-1"]);
+        let is = |key: &str| json!({ "key": key, "operator": "In", "values": ["x"] });
+        let direct =
+            ["identity", "rack", "zone", "region", "node"].map(|key| is(&format!("directpv.min.io/{key}")));
         assert_eq!(
-            read(json!([{ "matchExpressions": [own] }])),
-            pinned("topology.topolvm.io/node", &["machine-1"])
+            read(json!([{ "matchExpressions": direct }])),
+            json!([{ "directpv.min.io/identity": ["x"], "directpv.min.io/rack": ["x"], "directpv.min.io/node": ["x"] }])
+        );
+        assert_eq!(
+            read(json!([{ "matchFields": [is("metadata.name")] }, { "matchExpressions": [is("host")] }])),
+            json!([{ "metadata.name": ["x"] }, { "host": ["x"] }])
         );
         for key in [
             "topology.kubernetes.io/zone",
@@ -142,14 +155,12 @@ mod tests {
             "csi.hetzner.cloud/location",
             "region",
         ] {
-            assert_eq!(read(json!([{ "matchExpressions": [is(key, &["eu-1a"])] }])), None, "{key}");
+            assert_eq!(read(json!([{ "matchExpressions": [is(key)] }])), json!([{}]), "{key}");
         }
-        let two = json!([
-            { "matchExpressions": [host] },
-            { "matchExpressions": [is("kubernetes.io/hostname", &["machine-2"])] },
-        ]);
-        assert_eq!(read(two), pinned("kubernetes.io/hostname", &["machine-1", "machine-2"]));
-        assert_eq!(read(json!([{ "matchExpressions": [{ "key": "gpu", "operator": "Exists" }] }])), None);
+        assert_eq!(
+            read(json!([{ "matchExpressions": [{ "key": "gpu", "operator": "Exists" }] }])),
+            json!([{}])
+        );
         let network =
             of(json!({ "metadata": { "name": "pv-2" }, "spec": {}, "status": { "phase": "Bound" } }));
         assert_eq!(volume(&network).unwrap().1.volume(None), Volume::default());
@@ -157,12 +168,10 @@ mod tests {
 
     #[test]
     fn a_volume_is_exclusive_if_it_is_attached_and_to_one_machine_at_a_time() {
-        let driver = |attaches: Value| {
-            let object = json!({ "metadata": { "name": "shares.example.org" }, "spec": { "attachRequired": attaches } });
-            attachless(&of(object))
-        };
-        let attachless = BTreeMap::from_iter(driver(json!(false)));
-        assert_eq!((attachless.len(), driver(json!(true)), driver(Value::Null)), (1, None, None));
+        let spec = json!({ "attachRequired": false, "storageCapacity": true });
+        let drivers = BTreeMap::from_iter(driver(&of(
+            json!({ "metadata": { "name": "shares.example.org" }, "spec": spec }),
+        )));
         let csi = |driver: &str| json!({ "csi": { "driver": driver, "volumeHandle": "1" } });
         let (disk, share) = (csi("disks.example.org"), csi("shares.example.org"));
         let nfs = json!({ "nfs": { "server": "files", "path": "/1" } });
@@ -181,7 +190,8 @@ mod tests {
             let mut object = json!({ "metadata": { "name": "pv-1" }, "spec": source });
             object["spec"]["accessModes"] = modes.clone();
             let (_, known) = volume(&of(object)).unwrap();
-            assert_eq!(known.volume(Some(&attachless)).exclusive, exclusive, "{source} {modes}");
+            assert_eq!(known.volume(Some(&drivers)).exclusive, exclusive, "{source} {modes}");
+            assert_eq!(known.volume(Some(&drivers)).is_scheduled_by_capacity, *source == share);
             // If CSIDrivers are unreadable, only in-tree volume types count as exclusive.
             let is_trusted = exclusive && source.get("cinder").is_some();
             assert_eq!(known.volume(None).exclusive, is_trusted, "{source} {modes}");
@@ -198,6 +208,7 @@ mod tests {
         assert_eq!(read(json!({})), Class::default());
         let annotation = json!({ "storageclass.kubernetes.io/is-default-class": "true" });
         let more = json!({ "allowVolumeExpansion": true, "metadata": { "name": "local", "annotations": annotation } });
-        assert_eq!(read(more), Class { expands: true, is_default: true });
+        assert_eq!(read(more), Class { expands: true, is_default: true, is_static: false });
+        assert!(read(json!({ "provisioner": NO_PROVISIONER })).is_static);
     }
 }

@@ -69,6 +69,12 @@ pub const KEEP: [(&str, &str); 4] = [
 pub const PINNED: [(&str, &str); 2] =
     [("cluster-autoscaler.kubernetes.io/safe-to-evict", "false"), ("karpenter.sh/do-not-disrupt", "true")];
 
+/// Annotations that keep autoscalers from removing a machine, even if it has no pods.
+pub const HELD: [(&str, &str); 2] = [
+    ("cluster-autoscaler.kubernetes.io/scale-down-disabled", "true"),
+    ("karpenter.sh/do-not-disrupt", "true"),
+];
+
 /// Returns the API resource of a kind that the operator creates. Panics for any other kind.
 pub fn resource(kind: &str) -> ApiResource {
     match kind {

@@ -116,8 +116,11 @@ const ALWAYS: &[&str] = &[
     "ui::the sources are formatted",
 ];
 
-/// Name prefixes of the tests that only the full tier runs, because they need a long build or a quarter of an hour.
+/// Name prefixes of the tests that only the full tier runs, because they need a long build or several minutes.
 const FULL_ONLY: &[&str] = &[
+    "kubernetes::operator::autoscalers::",
+    "kubernetes::operator::factor::",
+    "kubernetes::operator::provisioners::",
     "tests::cluster::fragments::the_shards_of_an_older_node",
     "tests::cluster::ordinary::",
     "tests::cluster::sick::an_overloaded",

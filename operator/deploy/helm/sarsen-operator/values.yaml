@@ -24,7 +24,7 @@ replicaCount: 1
 
 rbac:
   create: true
-# Creates ClusterRoles: read access to Nodes and volumes, which is needed to replace lost machines automatically, and
+# Creates ClusterRoles: access to Nodes and volumes, which is needed to protect machines and to replace lost ones, and
 # access to the custom resources for the roles admin, edit and view.
 clusterRole: true
 

@@ -76,6 +76,12 @@ impl World {
                 health: if heard { Health::Up } else { Health::Down },
                 seen_by: Some(if heard { (others - 1, others - 1) } else { (0, others) }),
                 impairment: if self.is_full(id) { Impairment::ReadOnly } else { Impairment::None },
+                sickness: self
+                    .objects
+                    .sick
+                    .contains(&member.instance)
+                    .then(|| "is slow".into())
+                    .filter(|_| heard),
                 bytes_used: self.objects.bytes_used.get(&member.instance).copied().unwrap_or(0),
                 ..Node::default()
             };
@@ -344,7 +350,10 @@ impl World {
                     }
                 }
             }
-            Request::Restore(_) | Request::Schedule(_) | Request::Tenancy(_) => {
+            Request::ReplicationFactor { .. }
+            | Request::Restore(_)
+            | Request::Schedule(_)
+            | Request::Tenancy(_) => {
                 panic!("no history has this in its spec")
             }
             Request::Heal { node, epoch } => {

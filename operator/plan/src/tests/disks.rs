@@ -125,7 +125,7 @@ impl World {
     /// Returns whether `why` would replace an instance with an intact network disk because of a machine failure.
     pub fn is_of_machine(&self, instance: &str, why: &str) -> bool {
         let network = self.disk_of(instance).is_some_and(|disk| disk.network.is_some() && disk.object);
-        network && !["Requested", "VolumeLost", "StorageGrowth"].contains(&why)
+        network && !["Requested", "VolumeLost", "StorageGrowth", "NodeSick"].contains(&why)
     }
 
     /// Returns whether treating `node` as lost would be a mistake: its network disk is intact, and its removal was not

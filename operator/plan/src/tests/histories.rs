@@ -74,7 +74,7 @@ fn trouble(world: &mut World, dice: &mut Dice) {
     let Some(name) = dice.pick(&names).cloned() else { return };
     let may_lose = world.may_lose(&name);
     let zone = world.boxes[&name].zone.clone();
-    let what = dice.below(52);
+    let what = dice.below(54);
     world.tell(format_args!("trouble {what} at {name}, may be lost: {may_lose}"));
     match what {
         0..=2 => world.boxes.get_mut(&name).unwrap().power ^= true,
@@ -224,7 +224,7 @@ fn mistake(world: &mut World, dice: &mut Dice, machine: &str, what: usize) {
     }
 }
 
-/// Does to a machine what a cloud does routinely, or fills its disk.
+/// Does to a machine what a cloud does routinely, fills its disk, or makes its node sick.
 fn cloud(world: &mut World, dice: &mut Dice, machine: &str, what: usize) {
     let there = world.pods.iter().find(|(_, pod)| pod.machine.as_deref() == Some(machine));
     match (what, there.map(|(name, _)| name.clone())) {
@@ -237,6 +237,8 @@ fn cloud(world: &mut World, dice: &mut Dice, machine: &str, what: usize) {
             let capacity = world.claims.get(&instance).map_or(0, |claim| claim.capacity);
             world.objects.bytes_used.insert(instance, capacity);
         }
+        (10, Some(instance)) => drop(world.objects.sick.insert(instance)),
+        (11, _) => world.objects.sick.clear(),
         (8, _) => world.spec.disruption_budget.replace_on_cordon ^= true,
         // The annotations of a retired PVC are copied to one in use, while the operator reaches no node.
         (9, Some(instance)) if world.claims.get(&instance).is_some_and(|claim| claim.is_used()) => {
@@ -276,6 +278,7 @@ fn mend(world: &mut World) {
     }
     world.objects.all_crash = false;
     world.objects.bytes_used.clear();
+    world.objects.sick.clear();
     for zone in ["a", "b", "c"] {
         for _ in 0..5 {
             world.new_box(zone);

@@ -99,7 +99,8 @@ fn every_kind_of_evidence_leads_to_a_replacement_after_its_grace_and_not_before(
                 cannot_be_placed(observed);
                 observed.claims.get_mut(VICTIM).unwrap().host = None;
                 let volume = observed.volumes.as_mut().unwrap().get_mut("pv-db-b-1").unwrap();
-                volume.pinned = Some(("kubernetes.io/hostname".into(), ["elsewhere".to_owned()].into()));
+                volume.affinity.0 =
+                    vec![[("kubernetes.io/hostname".into(), ["elsewhere".into()].into())].into()];
             }
         }),
         ("NodeNotReady", 120, |story| story.seen = |observed| silent(observed, Some((0, 2)))),

@@ -9,6 +9,7 @@ mod drills;
 mod histories;
 mod interplay;
 mod losses;
+mod machines;
 mod mistakes;
 mod named;
 mod networks;

@@ -17,6 +17,8 @@ pub struct Objects {
     pub all_crash: bool,
     /// Used bytes by instance. A node whose volume is full refuses writes.
     pub bytes_used: BTreeMap<String, u64>,
+    /// Instances that the database finds sick while they run.
+    pub sick: BTreeSet<String>,
     pub unpullable: BTreeSet<String>,
     /// Check pods by instance.
     pub checks: BTreeMap<String, Pod>,

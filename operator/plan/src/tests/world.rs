@@ -289,19 +289,16 @@ impl World {
                 ready: on.power && on.kubelet,
                 out_of_service: on.out_of_service,
                 cordoned: on.cordoned,
-                deleting: false,
                 taints: Vec::from_iter(on.tainted.then(super::clouds::taint)),
-                allocatable: BTreeMap::new(),
+                ..Machine::default()
             };
             (name.clone(), machine)
         });
         let volumes = self.disks.iter().filter(|(_, disk)| disk.object).map(|(name, disk)| {
-            let here = ("kubernetes.io/hostname".to_owned(), BTreeSet::from([disk.machine.clone()]));
+            let here = Term::from([("kubernetes.io/hostname".to_owned(), [disk.machine.clone()].into())]);
+            let affinity = Affinity(Vec::from_iter(disk.network.is_none().then_some(here)));
             let exclusive = disk.network.as_ref().is_some_and(|network| network.exclusive);
-            (
-                name.clone(),
-                Volume { failed: false, pinned: disk.network.is_none().then_some(here), exclusive },
-            )
+            (name.clone(), Volume { affinity, exclusive, ..Volume::default() })
         });
         let groups = self.spec.groups.iter().map(|group| group.name.clone());
         Observed {
@@ -324,7 +321,8 @@ impl World {
             machines: self.may_look.then(|| Arc::new(machines.collect())),
             volumes: self.may_look.then(|| volumes.collect()),
             classes: Some(Arc::new(
-                [("local".to_owned(), Class { expands: self.expands, is_default: true })].into(),
+                [("local".to_owned(), Class { expands: self.expands, is_default: true, is_static: false })]
+                    .into(),
             )),
             has_token: self.token,
             database: answers.then(|| self.seen_database()),
@@ -591,6 +589,15 @@ impl World {
                     }
                     Note::Revert => claim.updating = None,
                     Note::Vacate => claim.vacated = true,
+                    Note::Release(is_released) => {
+                        let is_member = self.db.nodes.values().any(|member| member.instance == *instance);
+                        let is_wanted = !is_member || !self.spec.disruption_budget.enabled;
+                        assert!(
+                            !is_released || is_wanted,
+                            "the machine of {instance} is released with its data"
+                        );
+                        claim.released = *is_released;
+                    }
                     Note::Origin(namespace) => claim.home = Some(namespace.clone()),
                     Note::Found => claim.founds = Some("here".into()),
                     Note::Leave(why) => claim.leaving = Some(*why),

@@ -73,16 +73,13 @@ fn copies_are_an_odd_number_and_each_has_a_group_with_nodes() {
 }
 
 #[test]
-fn the_number_of_copies_stays() {
-    let old = cluster();
-    check_change(&old, "/spec/replicationFactor", json!(1), "cannot be changed here");
-    // Setting the default explicitly is not a change.
-    check_change(&old, "/spec/replicationFactor", json!(3), "");
+fn replication_factor_can_change() {
+    check_change(&cluster(), "/spec/replicationFactor", json!(1), "");
     check_change(
-        &with(&old, "/spec/replicationFactor", json!(1)),
+        &with(&cluster(), "/spec/replicationFactor", json!(1)),
         "/spec/replicationFactor",
         Value::Null,
-        "cannot be",
+        "",
     );
 }
 

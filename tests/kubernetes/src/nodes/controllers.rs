@@ -5,7 +5,7 @@
 use super::collector::Collector;
 use super::shared::Shared;
 use super::status::second;
-use super::volumes::{self, Hosts, LOCAL, NETWORK, PROVISIONED_BY, SELECTED, Volumes};
+use super::volumes::{self, BY_HOSTNAME, Hosts, LOCAL, NETWORK, PROVISIONED_BY, SELECTED, TERM, Volumes};
 use super::world::{OUT_OF_SERVICE, Snapshot, has_taint, is_over, node_of};
 use super::{dns, record::Record};
 use anyhow::Result;
@@ -176,8 +176,9 @@ impl Controller {
             let Some(host) = host.filter(|host| host.is_connected()) else { return Ok(()) };
             let folder = host.disk().join(&name);
             volume["spec"]["local"] = json!({"path": folder});
-            volume["spec"]["nodeAffinity"] = json!({"required": {"nodeSelectorTerms": [{"matchExpressions": [
-                {"key": "kubernetes.io/hostname", "operator": "In", "values": [node]}]}]}});
+            let term = class.parameters.as_ref().and_then(|parameters| parameters.get(TERM));
+            volume["spec"]["nodeAffinity"] =
+                volumes::affinity(term.map_or(BY_HOSTNAME, String::as_str), &node);
             folder
         } else {
             let folder = self.shared.network_disk().join(&name);

@@ -20,7 +20,7 @@ pub struct Device {
 impl Kubernetes {
     /// Mounts a new device at a host's volume directory, which must be empty.
     pub fn device(&self, host: &str) -> Device {
-        let mounted = self.host(host, |host, _| host.disk());
+        let mounted = self.disk(host);
         assert!(
             fs::read_dir(&mounted).is_ok_and(|mut disk| disk.next().is_none()),
             "{host} has no volumes yet"

@@ -168,6 +168,11 @@ impl Kubernetes {
         self.must(async move { nodes.patch(host, &PatchParams::default(), &Patch::Merge(patch)).await });
     }
 
+    /// Returns the directory that holds a machine's local volumes.
+    pub fn disk(&self, host: &str) -> PathBuf {
+        self.host(host, |host, _| host.disk())
+    }
+
     /// Returns the directory of a claim's volume, whether it is local or a network volume.
     pub fn folder(&self, namespace: &str, claim: &str) -> PathBuf {
         let client = self.client();

@@ -85,7 +85,13 @@ impl Agent {
             let node = {
                 let machines = self.shared.machines.lock();
                 let host = &machines.hosts[self.index];
-                let labels = json!({"kubernetes.io/hostname": host.name, "kubernetes.io/os": "linux", ZONE: host.zone});
+                let labels = json!({
+                    "kubernetes.io/hostname": host.name, "kubernetes.io/os": "linux", ZONE: host.zone,
+                    // The topology keys of TopoLVM, OpenEBS and DirectPV.
+                    "topology.topolvm.io/node": host.name, "openebs.io/nodename": host.name,
+                    "directpv.min.io/identity": "directpv-min-io", "directpv.min.io/rack": "default",
+                    "directpv.min.io/zone": "default", "directpv.min.io/node": host.name,
+                });
                 json!({"metadata": {"name": host.name, "labels": labels}, "spec": {"podCIDR": format!("10.244.{}.0/24", host.number)}})
             };
             nodes.create(&PostParams::default(), &serde_json::from_value(node)?).await?;

@@ -28,6 +28,12 @@ pub const LOCAL: &str = "local.nodes.test";
 /// The provisioner of network volumes, which any host can attach.
 pub const NETWORK: &str = "network.nodes.test";
 
+/// The parameter of a local storage class with its volumes' node selector term, as JSON. `MACHINE` stands for the host.
+pub const TERM: &str = "term";
+/// The default value of [`TERM`].
+pub const BY_HOSTNAME: &str =
+    r#"{"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": ["MACHINE"]}]}"#;
+
 /// Size of the largest volume that can be provisioned.
 const BYTES_MAX: u64 = 500 << 30;
 
@@ -207,6 +213,13 @@ fn volume_action(volume: &PersistentVolume, world: &Snapshot, hosts: &Hosts) -> 
 fn is_reachable(volume: &PersistentVolume, node: &k8s_openapi::api::core::v1::Node) -> bool {
     let affinity = volume.spec.as_ref().and_then(|spec| spec.node_affinity.as_ref()?.required.as_ref());
     affinity.is_none_or(|affinity| affinity::allows(affinity, node))
+}
+
+/// Returns the node affinity of a volume on `host`, given a [`TERM`].
+pub fn affinity(term: &str, host: &str) -> serde_json::Value {
+    let term: serde_json::Value =
+        serde_json::from_str(&term.replace("MACHINE", host)).expect("a term is JSON");
+    serde_json::json!({"required": {"nodeSelectorTerms": [term]}})
 }
 
 /// Returns whether this is a network volume, which any host can attach.

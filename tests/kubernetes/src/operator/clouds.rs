@@ -24,7 +24,7 @@ impl Case {
     }
 
     /// Asserts that each shard has three complete copies on disks that exist, without that of `instance`.
-    fn assert_three_copies_without(&self, instance: &str) {
+    pub fn assert_three_copies_without(&self, instance: &str) {
         let client = &self.clients()[0];
         let get =
             |what| client.get(&format!("/api/v1/status/{what}")).expect("an answer").json()["data"].take();
@@ -94,6 +94,10 @@ fn pool_is_replaced_without_losing_a_copy() {
         }
         case.await_ready();
     });
+    // AKS begins no upgrade while a budget demands all pods.
+    case.await_field(BUDGET, NAME, "/spec/minAvailable", &json!(3));
+    case.change(json!({"disruptionBudget": {"replaceOnCordon": false}}));
+    case.await_field(BUDGET, NAME, "/spec/minAvailable", &json!(2));
     assert_eq!(Vec::from_iter(case.pods().into_keys()), ["db-a-2", "db-b-2", "db-c-2"]);
 }
 

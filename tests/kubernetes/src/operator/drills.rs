@@ -17,7 +17,7 @@ impl Case {
         Api::namespaced_with(self.kubernetes.client(), NAMESPACE, &kind)
     }
 
-    fn create_drill(&self, name: &str, spec: Value) {
+    pub fn create_drill(&self, name: &str, spec: Value) {
         let object = json!({
             "apiVersion": "sarsen.dev/v1alpha1", "kind": "SarsenDrill", "metadata": {"name": name}, "spec": spec,
         });
@@ -32,7 +32,7 @@ impl Case {
     }
 
     /// Waits until a drill has passed and its finalizer is removed, and returns the report of its run.
-    fn await_passed(&self, name: &str) -> Value {
+    pub fn await_passed(&self, name: &str) -> Value {
         until(&format!("drill {name} to pass"), HEALED, || {
             let drill = self.drill(name);
             let status = &drill.data["status"];
@@ -47,7 +47,7 @@ impl Case {
 }
 
 /// Waits until the loads have written past the time range that a drill compares, so that the range no longer changes.
-fn await_range_written(loads: &[Load]) {
+pub fn await_range_written(loads: &[Load]) {
     until("the range to be written", HEALED, || {
         let written = |load: &Load| load.start + (load.acknowledged() - 1) * load.step;
         match loads.iter().all(|load| written(load) > now_ms() - DAY_MS + 10_000) {

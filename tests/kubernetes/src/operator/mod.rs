@@ -1,6 +1,7 @@
 //! End-to-end tests of the operator with a real control plane, simulated machines and real databases. After a failure,
 //! replicas must be rebuilt without manual work and without losing acknowledged writes.
 
+mod autoscalers;
 mod backups;
 mod clouds;
 mod creation;
@@ -8,6 +9,7 @@ mod drains;
 mod drills;
 mod ended;
 mod everyday;
+mod factor;
 mod installed;
 mod kubectl;
 mod losses;
@@ -17,11 +19,13 @@ mod objects;
 mod others;
 mod platforms;
 mod plugin;
+mod provisioners;
 mod refusals;
 mod restores;
 mod rollouts;
 mod scale;
 mod security;
+mod sick;
 mod specs;
 mod templates;
 mod tenants;
@@ -508,12 +512,22 @@ fn three_zones() -> Parameters {
     Parameters { zones, ..Parameters::default() }
 }
 
+/// Returns five zones of `machines` machines each.
+fn five_zones(machines: usize) -> Parameters {
+    let zones = ["a", "b", "c", "d", "e"].map(|zone| (zone.to_string(), machines)).to_vec();
+    Parameters { zones, ..Parameters::default() }
+}
+
+/// Returns a group in the zone of its name.
+fn group(zone: &str, nodes: u32) -> Value {
+    json!({"name": zone, "nodes": nodes, "topology": {"values": [zone]}})
+}
+
 /// Returns a spec with two nodes in each of three zones, and short grace periods.
 fn spec() -> Value {
-    let group = |zone: &str| json!({"name": zone, "nodes": 2, "topology": {"values": [zone]}});
     json!({
         "image": "sarsen:1",
-        "groups": [group("a"), group("b"), group("c")],
+        "groups": [group("a", 2), group("b", 2), group("c", 2)],
         "storage": {"size": "1Gi", "storageClassName": "local"},
         "config": {"self_scrape_interval": "0", "repair_interval": "2s", "limits": {"disk_free_min": "1MiB"}},
         "failurePolicy": {

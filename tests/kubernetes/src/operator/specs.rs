@@ -23,7 +23,7 @@ fn invalid_spec_touches_no_pod_until_it_is_corrected() {
             "add groups, or add nodes to empty groups",
         ),
         (json!({"storage": {"size": "100Mi"}}), "storage cannot shrink"),
-        (json!({"replicationFactor": 5}), "sarsen cluster replication-factor"),
+        (json!({"replicationFactor": 5}), "fewer groups with nodes than replicationFactor"),
         (
             json!({"groups": [groups[0], groups[1], {"name": "c", "nodes": 2, "topology": {"values": ["a"]}}]}),
             "add a group with the new topology",

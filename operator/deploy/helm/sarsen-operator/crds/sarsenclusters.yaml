@@ -94,7 +94,8 @@ spec:
                     default: true
                     description: >-
                       Creates a PodDisruptionBudget that allows one eviction at a time, and none
-                      while the database is not safe.
+                      while the database is not safe. Also keeps autoscalers from removing machines with
+                      local volumes.
                     type: boolean
                   replaceOnCordon:
                     default: false
@@ -153,7 +154,7 @@ spec:
                     default: 15m
                     description: >-
                       Grace period while a machine is not ready and the other database nodes cannot
-                      reach its instance.
+                      reach its instance, or while the database finds an instance sick.
                     maxLength: 32
                     pattern: ^(0|([0-9]{1,9}(ms|s|m|h|d))+)$
                     type: string
@@ -509,17 +510,13 @@ spec:
                 default: 3
                 description: >-
                   Number of copies of each shard, each in a different group. Must be odd.
-                  Immutable.
+                  Changing it restarts no pod.
                 maximum: 7.0
                 minimum: 1.0
                 type: integer
                 x-kubernetes-validations:
                 - message: "replicationFactor must be odd: an even number of copies needs a larger majority without tolerating more failures"
                   rule: self % 2 == 1
-                - message: >-
-                    replicationFactor cannot be changed here; use `sarsen cluster
-                    replication-factor` and recreate the SarsenCluster, keeping its claims
-                  rule: self == oldSelf
               resources:
                 description: Compute resources of each node.
                 properties:
@@ -945,6 +942,11 @@ spec:
               replacing:
                 description: Number of replacements in progress.
                 type: string
+              replicationFactor:
+                description: The last value of `spec.replicationFactor` that the database has taken.
+                maximum: 255.0
+                minimum: 0.0
+                type: integer
               shards:
                 default: ""
                 description: Fully replicated and total shards, such as `64/64`.
