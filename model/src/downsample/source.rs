@@ -130,8 +130,15 @@ impl Source for Downsampled {
         }
         let mut all = Vec::new();
         for selection in selections {
+            // A group of rows covers much more time than was asked for, so the limit applies after the join.
+            let series_max =
+                |range: TimeRange| if range.max <= SAMPLES.max { selection.series_max } else { usize::MAX };
             let ranges = self.tiers.stored(selection.range).flatten();
-            all.extend(ranges.map(|range| Selection { range, ..selection.clone() }));
+            all.extend(ranges.map(|range| Selection {
+                range,
+                series_max: series_max(range),
+                ..selection.clone()
+            }));
         }
         let mut sets = if all.is_empty() { Vec::new() } else { self.stored.select_all(&all)? }.into_iter();
         let join = |selection: &Selection| {
@@ -221,11 +228,38 @@ impl Joined {
                 indexes[at as usize * levels.len() + level] = index as u32;
             }
         }
-        if ids.len() > selection.series_max {
-            let (what, key) = ("series selected by one query", "limits.query_series_max");
-            return Err(Error::Limit { what, key, max: selection.series_max as u64, got: ids.len() as u64 });
+        let mut joined = Joined { levels, indexes, len: ids.len(), tiers, warnings, _memory };
+        if joined.len > selection.series_max {
+            joined.keep_within(selection)?;
         }
-        Ok(Joined { levels, indexes, len: ids.len(), tiers, warnings, _memory })
+        Ok(joined)
+    }
+
+    /// Removes the series without data in the selected time. Fails if too many remain.
+    fn keep_within(&mut self, selection: &Selection) -> Result<(), Error> {
+        let finest_first = Vec::from_iter(self.tiers.resolutions.iter().map(|tier| tier.0));
+        let width = self.levels.len();
+        let mut kept = 0;
+        for index in 0..self.len {
+            let mut has_data = self.at(index, 0).is_some();
+            if !has_data {
+                self.tiers.read((self, index), selection.range, &finest_first, |summaries| {
+                    has_data |= !summaries.is_empty();
+                    Ok::<(), Error>(())
+                })?;
+            }
+            if has_data {
+                self.indexes.copy_within(index * width..(index + 1) * width, kept * width);
+                kept += 1;
+            }
+            if kept > selection.series_max {
+                let what = "series selected by one query";
+                let key = "limits.query_series_max";
+                return Err(Error::Limit { what, key, max: selection.series_max as u64, got: kept as u64 });
+            }
+        }
+        self.len = kept;
+        Ok(())
     }
 
     fn at(&self, index: usize, level: usize) -> Option<(&dyn SeriesSet, usize)> {
