@@ -46,6 +46,8 @@ pub struct LabelCount {
     pub series: u64,
     /// Number of matching series that would remain if the label were dropped.
     pub series_without: u64,
+    /// Whether queries have used the label lately, or its series cannot be added, like those of `le`.
+    pub is_needed: bool,
 }
 
 /// The series count of one label-value pair.

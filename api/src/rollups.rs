@@ -53,7 +53,7 @@ pub struct RollupPreview {
     pub bytes_after: u64,
     /// The recording and alerting rules that would fail, because they need replaced samples.
     pub failing_rules: Vec<String>,
-    /// The recent queries of this node that would have no data behind the horizon.
+    /// The recent queries that would have no data behind the horizon.
     pub unanswered_queries: Vec<String>,
     pub warnings: Vec<String>,
 }

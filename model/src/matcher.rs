@@ -76,6 +76,15 @@ impl Matcher {
         Matcher { op: MatchOp::NotEqual, ..Matcher::equal(name, value) }
     }
 
+    /// Creates a matcher for exactly these values. Fails if they are too many for a regular expression.
+    pub fn any_of<'a>(
+        name: &str,
+        values: impl IntoIterator<Item = &'a str>,
+    ) -> Result<Matcher, regex::Error> {
+        let pattern = Vec::from_iter(values.into_iter().map(regex_syntax::escape)).join("|");
+        Matcher::new(name, MatchOp::Matches, pattern)
+    }
+
     /// Returns whether a label with this value satisfies the matcher.
     pub fn matches(&self, value: &str) -> bool {
         match (self.op, &self.regex) {

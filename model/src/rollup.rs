@@ -10,9 +10,9 @@
 //!
 //! Invariant: within [`Rollup::times`] only the groups count, and outside of them only the raw samples.
 
-use crate::downsample::{DAY_MS, Resolution, floor_day};
+use crate::downsample::{DAY_MS, Resolution, TIMES, floor_day};
 use crate::labels::{self, METRIC_NAME};
-use crate::{Labels, MatchOp, Matcher, TimeRange};
+use crate::{Labels, MatchOp, Matcher, SeriesKey, TimeRange};
 use std::sync::Arc;
 
 /// The label of a group's series that holds [`Rule::id`].
@@ -23,7 +23,7 @@ pub const FIELD: &str = "__sarsen_field__";
 pub const PLACEHOLDER: &str = "<aggregated>";
 /// The labels that no rule drops.
 pub const ALWAYS_KEPT: [&str; 5] = [METRIC_NAME, "__type__", "__unit__", "le", "quantile"];
-/// Time before an interval in which a sample's predecessor is looked for. This much raw data stays behind a horizon.
+/// Time behind a horizon in which raw samples stay as predecessors. A [`Seam::Carry`] stands for older ones.
 pub const PREDECESSOR_MS: i64 = 3_600_000;
 /// Minimum step of a horizon.
 const WINDOW_MS: i64 = 2 * 3_600_000;
@@ -37,7 +37,7 @@ pub enum Field {
     Sum,
     Min,
     Max,
-    /// Sum of the increases of the samples since their predecessors.
+    /// Sum of the increases of the samples, each spread evenly over the time since its predecessor.
     Increase,
     /// 1 if `Sum` or `Increase` is missing, because the values cannot be added.
     Irregular,
@@ -56,6 +56,46 @@ impl Field {
     pub fn of(labels: &Labels) -> Option<Field> {
         let name = labels.get(FIELD)?;
         Field::ALL.into_iter().find(|field| field.name() == name)
+    }
+}
+
+/// A series of a group that concerns the increases across a horizon. It has a sample only at that horizon.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Seam {
+    /// 1 if the group has its share of the increases since the predecessors that stay. Otherwise the time after the
+    /// horizon gets them whole.
+    Spread,
+    /// The increase of one series in the `length_ms` after the horizon, which end a gap whose start is deleted. It
+    /// stands for all increases of that time, so that samples which arrive later count nothing twice.
+    Carry { series: u64, length_ms: i64 },
+}
+
+impl Seam {
+    /// The regular expression for the [names](Seam::name) of all seams.
+    pub const NAMES: &str = "spread|carry:.*";
+
+    /// Returns the value of the label [`FIELD`].
+    pub fn name(self) -> String {
+        match self {
+            Seam::Spread => "spread".to_owned(),
+            Seam::Carry { series, length_ms } => format!("carry:{series:016x}:{length_ms}"),
+        }
+    }
+
+    /// Returns the seam that a series stores, if it stores one.
+    pub fn of(labels: &Labels) -> Option<Seam> {
+        let name = labels.get(FIELD)?;
+        let Some((series, length)) = name.strip_prefix("carry:").and_then(|rest| rest.split_once(':')) else {
+            return (name == "spread").then_some(Seam::Spread);
+        };
+        let length_ms = length.parse().ok().filter(|ms| (1..TIMES.max.0).contains(ms))?;
+        Some(Seam::Carry { series: u64::from_str_radix(series, 16).ok()?, length_ms })
+    }
+
+    /// Returns the number by which a carry names a raw series, in any namespace or cluster.
+    pub fn series(raw: &Labels) -> u64 {
+        let own = raw.retain_names(|name| name != crate::namespace::TENANT_LABEL.as_bytes());
+        SeriesKey([0; 4]).hash(own.as_bytes()).0 as u64
     }
 }
 
@@ -241,6 +281,11 @@ fn tells_values_apart(matcher: &Matcher) -> bool {
 pub fn is_split(labels: &Labels, selector: &[Matcher]) -> bool {
     labels.get(RULE).is_some()
         && selector.iter().any(|one| labels.get(&one.name) == Some(PLACEHOLDER) && tells_values_apart(one))
+}
+
+/// Returns whether `name` is that of a label which only the series of groups have.
+pub fn is_internal(name: &[u8]) -> bool {
+    name == RULE.as_bytes() || name == FIELD.as_bytes()
 }
 
 /// Returns the matcher for all series that are not those of groups.

@@ -54,6 +54,27 @@ impl Expr {
         }
     }
 
+    /// Returns the labels by which the expression groups or joins, or that its functions read.
+    pub fn labels(&self) -> Vec<String> {
+        let text = |expr: &Expr| match &expr.kind {
+            Kind::String(bytes) => String::from_utf8(bytes.clone()).ok(),
+            _ => None,
+        };
+        let own = match &self.kind {
+            Kind::Aggregate(node) if !node.without => node.grouping.clone(),
+            Kind::Binary(node) if let Some(Matching { labels, on, include, .. }) = &node.matching => {
+                labels.iter().filter(|_| *on).chain(include).cloned().collect()
+            }
+            Kind::Call(Call { function, args }) => match function.name {
+                "label_replace" => args.iter().skip(3).take(1).filter_map(text).collect(),
+                "label_join" => args.iter().skip(3).filter_map(text).collect(),
+                _ => Vec::new(),
+            },
+            _ => Vec::new(),
+        };
+        own.into_iter().chain(self.children().into_iter().flat_map(Expr::labels)).collect()
+    }
+
     /// Mutable version of [`Expr::children`].
     pub fn children_mut(&mut self) -> Vec<&mut Expr> {
         match &mut self.kind {

@@ -191,9 +191,9 @@ impl Engine {
         at: Timestamp,
         params: &Params,
     ) -> Result<Answer, Error> {
-        let expr = parser::parse_within(text, &params.account)??;
+        let mut expr = parser::parse_within(text, &params.account)??;
         let mut evaluator = self.evaluator(source, text, &expr, params, Steps::once(at.0), 0);
-        let is_answered = plan_rollups(&mut evaluator, &expr)?.is_empty();
+        let is_answered = plan_rollups(&mut evaluator, &mut expr)?.is_empty();
         let value = match expr.value_type() {
             ValueType::Scalar if !is_answered => Value::Scalar(at.0, f64::NAN),
             ValueType::Vector if !is_answered => Value::Vector(Vec::new()),
@@ -232,11 +232,11 @@ impl Engine {
                 grouped(self.options.steps_max)
             )));
         }
-        let expr = parser::parse_within(text, &params.account)??;
+        let mut expr = parser::parse_within(text, &params.account)??;
         let steps = Steps { start: start.0, step: step_ms, count: count as usize };
         let mut evaluator = self.evaluator(source, text, &expr, params, steps, step_ms);
         evaluator.query_end = end.0;
-        let unanswered = plan_rollups(&mut evaluator, &expr)?;
+        let unanswered = plan_rollups(&mut evaluator, &mut expr)?;
         let value = range_value(&evaluator, &expr, steps, &unanswered)?;
         finish(evaluator, value)
     }
@@ -305,9 +305,12 @@ impl Engine {
 }
 
 /// Prepares the use of rollups. Returns the indexes of the steps that have no answer.
-fn plan_rollups(evaluator: &mut Evaluator, expr: &Expr) -> Result<Vec<Range<usize>>, Error> {
+fn plan_rollups(evaluator: &mut Evaluator, expr: &mut Expr) -> Result<Vec<Range<usize>>, Error> {
     let source = evaluator.source;
     let plan = evaluator.plan_rollups(expr, &|selector, range| source.replacements(selector, range))?;
+    if !plan.replacements.is_empty() {
+        plan.wrap(expr);
+    }
     for (span, text) in plan.warnings {
         if evaluator.params.needs_all_steps && !plan.unanswered.is_empty() {
             return Err(Error::Execution(text));

@@ -6,20 +6,26 @@ use tokio::sync::oneshot;
 
 /// A task handle that cancels the task when dropped.
 pub struct Task {
-    _alive: oneshot::Sender<()>,
+    alive: oneshot::Sender<()>,
+}
+
+impl Task {
+    pub fn is_finished(&self) -> bool {
+        self.alive.is_closed()
+    }
 }
 
 impl dyn Performer {
     /// Spawns a task that runs until it completes or its handle is dropped.
     pub fn task(&self, task: impl Future<Output = ()> + Send + 'static) -> Task {
-        let (_alive, dropped) = oneshot::channel();
+        let (alive, dropped) = oneshot::channel();
         self.spawn(Box::pin(async {
             tokio::select! { biased;
                 _ = dropped => {}
                 () = task => {}
             }
         }));
-        Task { _alive }
+        Task { alive }
     }
 
     /// Returns a future that completes after `ms` milliseconds.

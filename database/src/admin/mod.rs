@@ -9,6 +9,7 @@ mod node;
 mod relabeling;
 mod rollups;
 mod shards;
+mod sizes;
 
 pub use change::Wanted;
 pub use cluster::Cluster;

@@ -76,7 +76,7 @@ impl Namespaces {
                 answer.created.push(name.clone());
             }
             if update.differences.iter().any(|one| one.setting == DOWNSAMPLE) {
-                answer.summaries.extend(self.retention.estimate_summaries(name, &update.after.downsample));
+                answer.summaries.extend(self.estimate_summaries(name, &update.after.downsample));
             }
             if dry_run
                 && !update.is_new

@@ -6,21 +6,26 @@ use crate::Error;
 use crate::namespace::Config;
 use crate::namespace::rollups::Setting;
 use crate::read::{Reader, Scan};
-use common::time::print_rfc3339;
+use crate::resources::query_log;
+use crate::usage::Usage;
+use common::time::{print_duration_ms, print_rfc3339};
 use model::downsample::{DAY_MS, TIMES};
-use model::rollup::{PREDECESSOR_MS, Replacement, Rollup};
+use model::rollup::{Replacement, Rollup, Rule};
 use model::{Labels, Matcher, Samples, ShardSet, TimeRange, Timestamp};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::hash::BuildHasher;
+use std::sync::Arc;
 
 /// The ages up to which series count. The next is tried if there are none.
 const AGES_MS: [i64; 3] = [3 * 3_600_000, DAY_MS, 30 * DAY_MS];
 /// Number of metrics whose scrape interval is measured. Their average stands for the others.
 const MEASURED_METRICS: usize = 500;
-/// Size of the fields of one group in one interval, by the benchmark `rollups`.
-const INTERVAL_BYTES: f64 = 4.6;
-/// Maximum number of rules and of queries that a preview lists.
-const LISTED_MAX: usize = 20;
+/// Size of the increase of one group in one interval. It is a share of time, and has all digits.
+const INCREASE_BYTES: f64 = 8.0;
+/// Size of the other fields, in multiples of the size of a sample.
+const OTHER_FIELDS: f64 = 3.0;
+/// Number of characters with which a warning quotes a query.
+const QUOTED_MAX: usize = 100;
 
 pub(super) fn describe(config: &Config) -> Vec<api::RolledUp> {
     let of_rollup = |Rollup { rule, times, .. }: &Rollup| {
@@ -42,11 +47,17 @@ pub(super) fn describe(config: &Config) -> Vec<api::RolledUp> {
 #[derive(Default)]
 struct Census {
     series: u64,
-    /// The number of series of each metric, and the labels of one.
-    metrics: BTreeMap<String, (u64, Labels)>,
+    metrics: BTreeMap<String, Metric>,
     labels: BTreeSet<String>,
     /// The hashes of the groups.
     groups: HashSet<u64>,
+}
+
+struct Metric {
+    series: u64,
+    /// The labels of one of them.
+    example: Labels,
+    has_dropped_label: bool,
 }
 
 impl Census {
@@ -58,7 +69,7 @@ impl Census {
             let mut scan = Scan::new(&[rule.inputs()], range, usize::MAX, Some(ShardSet::from_iter([shard])));
             scan.labels_only = true;
             while let Some(labels) = scan.next(reader, &mut samples)? {
-                census.add(&labels, &rule.group(&labels));
+                census.add(&labels, rule);
                 memory
                     .cover(24 * census.groups.len() + 512 * (census.metrics.len() + census.labels.len()))?;
             }
@@ -67,11 +78,13 @@ impl Census {
         Ok(census)
     }
 
-    fn add(&mut self, labels: &Labels, group: &Labels) {
-        self.metrics
-            .entry(labels.metric_name().unwrap_or_default().to_owned())
-            .or_insert_with(|| (0, labels.clone()))
-            .0 += 1;
+    fn add(&mut self, labels: &Labels, rule: &Rule) {
+        let group = &rule.group(labels);
+        let metric = self.metrics.entry(labels.metric_name().unwrap_or_default().to_owned());
+        let metric =
+            metric.or_insert_with(|| Metric { series: 0, example: labels.clone(), has_dropped_label: false });
+        metric.series += 1;
+        metric.has_dropped_label |= group != labels;
         self.series += 1;
         if self.groups.insert(self.groups.hasher().hash_one(group)) {
             self.labels.extend(labels.iter().map(|(name, _)| name.to_owned()));
@@ -124,9 +137,9 @@ fn preview(
     }
     let groups = census.groups.len() as u64;
     let mut measured = Vec::new();
-    for (name, (series, labels)) in census.metrics.iter().take(MEASURED_METRICS) {
+    for (name, Metric { series, example, .. }) in census.metrics.iter().take(MEASURED_METRICS) {
         measured.extend(
-            scrape_interval_ms(reader, labels, start_ms.min(now_ms - DAY_MS))?
+            scrape_interval_ms(reader, example, start_ms.min(now_ms - DAY_MS))?
                 .map(|ms| (name, *series as f64, ms)),
         );
     }
@@ -139,7 +152,8 @@ fn preview(
         series: census.series,
         groups,
         bytes_before: (census.series as f64 * samples_per_day * bytes_per_sample) as u64,
-        bytes_after: ((groups * (DAY_MS / rule.interval.ms()) as u64) as f64 * INTERVAL_BYTES) as u64,
+        bytes_after: ((groups * (DAY_MS / rule.interval.ms()) as u64) as f64
+            * (INCREASE_BYTES + OTHER_FIELDS * bytes_per_sample)) as u64,
         ..api::RollupPreview::default()
     };
     let absent = Vec::from_iter(
@@ -152,17 +166,25 @@ fn preview(
     } else if !absent.is_empty() {
         preview.warnings.push(format!("no series has the label {}", absent.join(" or ")));
     }
+    let mut advise = |metrics: Vec<&str>, problem: String| {
+        let advice = "leave them out with an earlier rule that has no `keep_raw`";
+        preview
+            .warnings
+            .extend((!metrics.is_empty()).then(|| format!("{}: {problem}; {advice}", metrics.join(", "))));
+    };
     let limits = [
-        (PREDECESSOR_MS, "their increase would be 0"),
+        (rule.interval.ms(), "`min` and `max` miss series"),
         (reader.settings.query.lookback_ms, "their sums and counts may have gaps"),
     ];
     for (limit_ms, effect) in limits {
-        let sparse = shorten(
-            measured.iter().filter(|(.., ms)| *ms > limit_ms).map(|(name, ..)| (*name).clone()).collect(),
-        );
-        let limit = common::time::print_duration_ms(limit_ms);
-        preview.warnings.extend((!sparse.is_empty()).then(|| format!("the samples of {} are over {limit} apart, so {effect}; leave them out with an earlier rule that has no `keep_raw`", sparse.join(", "))));
+        // Scrapes are never exactly one interval apart.
+        let sparse = measured.iter().filter(|(.., ms)| *ms > limit_ms + limit_ms / 100);
+        let problem = format!("their samples are over {} apart, so {effect}", print_duration_ms(limit_ms));
+        advise(sparse.map(|(name, ..)| name.as_str()).collect(), problem);
     }
+    let whole = census.metrics.iter().filter(|(_, metric)| !metric.has_dropped_label);
+    let problem = "their series have no label to drop, so they lose samples and save nothing";
+    advise(whole.map(|(name, _)| name.as_str()).collect(), problem.to_owned());
     if 10 * groups > census.series {
         preview.warnings.push(
             "the groups are more than a tenth of the series, so their five fields save little".to_owned(),
@@ -177,11 +199,11 @@ fn preview(
     let find = |selector: &[Matcher], _| {
         let names = || selector.iter().filter(|one| one.name == model::labels::METRIC_NAME);
         let is_named = names().any(|one| one.op == model::MatchOp::Equal) && rule.may_concern(selector);
-        let is_selected =
-            is_named || census.metrics.keys().any(|metric| names().all(|one| one.matches(metric)));
-        Ok(Vec::from_iter(is_selected.then(|| Replacement {
-            dropped:
-                census.labels.iter().chain(&rule.labels).filter(|label| rule.drops(label)).cloned().collect(),
+        let selected = census.metrics.iter().filter(|(name, _)| names().all(|one| one.matches(name)));
+        let has_dropped_label = selected.map(|(_, metric)| metric.has_dropped_label).max();
+        let labels = census.labels.iter().chain(&rule.labels).filter(|_| has_dropped_label != Some(false));
+        Ok(Vec::from_iter((is_named || has_dropped_label.is_some()).then(|| Replacement {
+            dropped: labels.filter(|label| rule.drops(label)).cloned().collect(),
             is_split: rule.splitting_label(selector).is_some(),
             ..Replacement::new(rollup.clone())
         })))
@@ -190,18 +212,13 @@ fn preview(
     let is_lost =
         |text: &str, at| matches!(engine.is_answered(&reader.source, text, Timestamp(at), &find), Ok(false));
     let failing = rules.iter().filter(|(_, expr)| is_lost(expr, now_ms)).map(|(name, _)| name.clone());
-    preview.failing_rules = shorten(failing.collect());
-    preview.unanswered_queries =
-        shorten(queries.iter().filter(|text| is_lost(text, horizon)).cloned().collect());
-    Ok(preview)
-}
-
-fn shorten(mut list: Vec<String>) -> Vec<String> {
-    if let Some(more @ 1..) = list.len().checked_sub(LISTED_MAX) {
-        list.truncate(LISTED_MAX);
-        list.push(format!("and {more} more"));
+    preview.failing_rules = failing.collect();
+    preview.unanswered_queries = queries.iter().filter(|text| is_lost(text, horizon)).cloned().collect();
+    for text in queries.iter().filter(|text| query_log::is_shortened(text)) {
+        let start = String::from_iter(text.chars().take(QUOTED_MAX));
+        preview.warnings.push(format!("this recent query is too long to be checked: {start}…"));
     }
-    list
+    Ok(preview)
 }
 
 impl Namespaces {
@@ -210,6 +227,7 @@ impl Namespaces {
     pub async fn preview_rollups(
         &self,
         wanted: &Wanted,
+        usage: &Arc<Usage>,
         rules_of: impl Fn(&str) -> Vec<(String, String)>,
     ) -> Result<Vec<api::RollupPreview>, Error> {
         let view = self.env.cluster.view();
@@ -227,8 +245,8 @@ impl Namespaces {
             };
             for setting in after.rollups.into_iter().filter(|one| !is_new && !is_known(one)) {
                 let rules = rules_of(name);
-                let queries = self.env.resources.query_log.expressions(name);
-                let bytes_per_sample = self.retention.bytes_per_sample();
+                let (queries, missing) = usage.recent_queries(name).await;
+                let bytes_per_sample = self.bytes_per_sample();
                 let rule = setting.rule.to_string();
                 let found = self
                     .read(name, move |reader| preview(reader, &setting, bytes_per_sample, &rules, &queries))
@@ -239,8 +257,12 @@ impl Namespaces {
                     warnings: vec![format!("its effect is unknown: {error}")],
                     ..Default::default()
                 };
-                previews
-                    .push(api::RollupPreview { namespace: name.clone(), ..found.unwrap_or_else(unknown) });
+                let mut preview =
+                    api::RollupPreview { namespace: name.clone(), ..found.unwrap_or_else(unknown) };
+                preview
+                    .warnings
+                    .extend(missing.iter().map(|node| format!("not all queries are checked: {node}")));
+                previews.push(preview);
             }
         }
         Ok(previews)

@@ -7,6 +7,7 @@ mod purge;
 mod retention;
 mod rollup;
 mod shortened;
+mod steps;
 mod workers;
 
 pub use chores::Chore;

@@ -1,17 +1,17 @@
 //! Removes hidden data without waiting for the grace period: plan, measure, run.
 
 use super::Retention;
+use super::steps::{Mode, Order, Wait};
 use crate::Error;
 use crate::namespace::Namespace;
 use crate::read::survey::{self, Question, Reclaim, Survey};
+use cluster_core::placement::NodeId;
 use cluster_node::Subject;
-use model::downsample::floor_day;
-use model::{Deletion, Lane, Replica, TimeRange, rollup};
+use model::{Deletion, Lane, Replica, TimeRange};
 use prost::Message;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use storage::{Loss, Removal};
+use storage::Removal;
 
 /// Timeout for the control plane. A node must be able to free a full disk without it.
 const CONTROL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -40,21 +40,16 @@ impl Retention {
         if let Some(name) = &namespace {
             self.catalog.resolve(name).await?;
         }
-        let is_chosen = |name: &str| namespace.as_ref().is_none_or(|chosen| chosen == name);
+        let is_chosen = |one: &Namespace| namespace.as_ref().is_none_or(|chosen| chosen == one.name());
         let snapshot = self.catalog.snapshot();
-        let is_whole = snapshot.namespaces.iter().all(|one| is_chosen(one.name()));
-        let now_ms = self.env.clock().now().0;
+        let chosen = Vec::from_iter(snapshot.namespaces.iter().filter(|one| is_chosen(one)));
+        let is_whole = chosen.len() == snapshot.namespaces.len();
+        let order = Order { mode: Mode::Preview, now_ms: self.env.clock().now().0 };
         // The clock may be right again by the end of the measurement.
         let doubt = self.env.clock().doubt();
-        let mut plan = self.plan(is_chosen, now_ms, None);
-        for (name, removal) in &mut plan {
-            removal.replaced.extend(
-                snapshot
-                    .get(name)
-                    .into_iter()
-                    .flat_map(|one| one.lifetimes(Some(now_ms)).due_for_rollups(|_| true)),
-            );
-        }
+        let mut plan = Vec::from_iter(
+            chosen.iter().map(|one| (one.name().to_owned(), order.preview(&snapshot.view, one))),
+        );
         let mut survey = self.env.measure(&plan, is_whole).await;
         let doubt = doubt
             .or_else(|| self.env.clock().doubt())
@@ -79,54 +74,27 @@ impl Retention {
                 retry_after_s: 5,
             }),
         };
-        let mut kept = Vec::new();
-        let mut rolled_up = None;
-        let with_rollups = snapshot.namespaces.iter().filter(|one| is_chosen(one.name()));
-        let with_rollups =
-            Vec::from_iter(with_rollups.filter(|one| one.config.rollup_rules().next().is_some()));
-        if !with_rollups.is_empty() {
+        let has_rollups = chosen.iter().any(|one| one.config.rollup_rules().next().is_some());
+        if has_rollups || chosen.iter().any(|one| one.horizon.is_some()) {
             require_leader()?;
-            for namespace in with_rollups {
-                if let Err(error) = Box::pin(self.roll_up(namespace, now_ms, true)).await {
-                    kept.push(format!(
-                        "some raw samples of `{}` are kept, because their rollup has failed: {error}",
-                        namespace.name()
-                    ));
-                }
-            }
-            // The rest of the purge concerns what the rollups have left.
-            plan.iter_mut().for_each(|(_, removal)| {
-                removal.replaced.retain(|one| !one.selectors[0].contains(&rollup::raw()))
-            });
-            rolled_up = Some(std::mem::replace(&mut survey, self.env.measure(&plan, is_whole).await));
         }
-        let snapshot = self.catalog.snapshot();
-        if snapshot.namespaces.iter().any(|one| is_chosen(one.name()) && one.horizon.is_some()) {
-            require_leader()?;
-            let summarize = Reclaim { summarizes: true, ..Reclaim::default() };
-            // A failure only keeps the data that lacks summaries, which is reported below.
-            let _ = self.reclaim_on(&survey, true, summarize, &mut Vec::new()).await;
-            let due = |name: &str, retention_ms| {
-                is_chosen(name).then(|| floor_day(now_ms.saturating_sub(retention_ms)))
-            };
-            self.move_horizons_to(&snapshot.view, due).await?;
-            let are_tiers_complete = self.are_tiers_complete().await?;
-            self.env.cluster.catch_up().await?;
-            let previewed =
-                std::mem::replace(&mut plan, self.plan(is_chosen, now_ms, Some(are_tiers_complete)));
-            if plan != self.plan(is_chosen, now_ms, None) || previewed.len() != plan.len() {
-                let rows = |loss: &Loss| loss.samples + loss.summaries;
-                let expected: BTreeMap<_, _> =
-                    previewed.iter().map(|(name, _)| name).zip(survey.losses.iter().map(rows)).collect();
-                survey = self.env.measure(&plan, is_whole).await;
-                let partial = plan
-                    .iter()
-                    .zip(&survey.losses)
-                    .filter(|((name, _), loss)| Some(&rows(loss)) < expected.get(name));
-                kept.extend(partial.map(|((name, _), _)| {
-format!("some expired data of `{name}` is kept, because no majority of copies has summarized it yet; purge again later")
-}));
-            }
+        let mut nodes = Vec::from_iter(survey.nodes.keys().copied().filter(|node| *node != snapshot.view.me));
+        let order = Order { mode: Mode::Purge, ..order };
+        let mut pass = self.take_steps(order, is_chosen, &nodes).await?;
+        nodes.retain(|_| cluster);
+        let mut kept = pass.problems;
+        for ((name, removal), loss) in plan.iter_mut().zip(&survey.losses) {
+            let after = pass.deletions.remove(name).unwrap_or_default();
+            *removal = Removal { after, horizon: i64::MAX, ..Removal::default() };
+            // The preview leaves out the steps that wait for a restore.
+            let is_relevant = |wait| loss.series > 0 || wait == Wait::Restore;
+            let wait = pass.waits.iter().find(|(own, _, wait)| own == name && is_relevant(*wait));
+            kept.extend(wait.map(|(.., wait)| {
+                format!("some old data of `{name}` is kept, because {wait}; purge again later")
+            }));
+        }
+        if !kept.is_empty() {
+            survey = self.env.measure(&plan, is_whole).await;
         }
 
         self.catalog.apply_to_engine();
@@ -134,8 +102,8 @@ format!("some expired data of `{name}` is kept, because no majority of copies ha
         let is_direct = is_whole && (!cluster || survey.warnings.is_empty());
         let cut_off = self.env.engine.visible(TimeRange::ALL).min;
         let is_needed = |deletion: &&Deletion| !is_direct || deletion.range.max >= cut_off;
-        let cleans = rolled_up.is_some()
-            || plan.iter().flat_map(|(_, removal)| &removal.after).any(|one| is_needed(&one));
+        let cleans =
+            has_rollups || plan.iter().flat_map(|(_, removal)| &removal.after).any(|one| is_needed(&one));
         let affected =
             plan.iter().zip(&survey.losses).filter(|(_, loss)| loss.series > 0 || loss.is_estimate);
         let deletions: Vec<_> =
@@ -143,47 +111,22 @@ format!("some expired data of `{name}` is kept, because no majority of copies ha
         let retention_ms = is_whole.then(|| snapshot.view.shared_settings().retention_ms);
         let reclaim = Reclaim { retention_ms, trusts_clock: trust_clock, ..Reclaim::default() };
         // Whole blocks go first, because that needs no free space.
-        self.reclaim_on(&survey, cluster, reclaim, &mut kept).await?;
+        self.reclaim_on(&nodes, reclaim, &mut kept).await?;
         let by_size = self.size_expiry().filter(|_| is_whole);
         if cleans || by_size.is_some() {
             deletions.first().map_or(Ok(()), |_| require_leader())?;
             self.expire(deletions.into_iter().chain(by_size).collect()).await?;
-            self.reclaim_on(&survey, cluster, Reclaim { cleans: true, ..Reclaim::default() }, &mut kept)
-                .await?;
+            self.reclaim_on(&nodes, Reclaim { cleans: true, ..Reclaim::default() }, &mut kept).await?;
         }
         for (name, removal) in &plan {
             if removal.after.iter().any(|one| one.range == Lane::Summaries.rows()) {
                 self.env.cluster.clear_horizon(name).await?;
             }
         }
-        let survey =
-            rolled_up.filter(|all| kept.is_empty() && all.losses.len() == plan.len()).unwrap_or(survey);
         let api::Amount { samples, bytes, .. } = survey.local;
 
         tracing::info!(namespace, samples, bytes, "purged expired samples on request");
         Ok(api::Purged { kept, ..self.report(&plan, survey) })
-    }
-
-    /// Returns the removal of each chosen namespace. Until it is known whether the tiers are complete, it assumes that
-    /// everything that has expired is summarized.
-    fn plan(
-        &self,
-        is_chosen: impl Fn(&str) -> bool,
-        now_ms: i64,
-        are_tiers_complete: Option<bool>,
-    ) -> Vec<(String, Removal)> {
-        let plan = |namespace: &Arc<Namespace>| {
-            let lifetimes = namespace.lifetimes(Some(now_ms));
-            let lifetimes = if are_tiers_complete.is_some() { lifetimes.for_removal() } else { lifetimes };
-            let mut removal = Removal { after: lifetimes.hidden(), horizon: i64::MAX, ..Removal::default() };
-            removal
-                .after
-                .retain(|one| are_tiers_complete != Some(false) || Lane::of(one.range) == Lane::Samples);
-            let removal =
-                if are_tiers_complete.is_none() { lifetimes.with_due_horizon(removal) } else { removal };
-            (lifetimes.name, removal)
-        };
-        self.catalog.snapshot().namespaces.iter().filter(|one| is_chosen(one.name())).map(plan).collect()
     }
 
     fn report(&self, plan: &[(String, Removal)], survey: Survey) -> api::Purged {
@@ -199,25 +142,22 @@ format!("some expired data of `{name}` is kept, because no majority of copies ha
         }
     }
 
-    /// Frees the space on this node, and on the others of `survey` if `cluster` is set.
-    async fn reclaim_on(
+    /// Frees the space on this node and on `others`.
+    pub(super) async fn reclaim_on(
         self: &Arc<Self>,
-        survey: &Survey,
-        cluster: bool,
+        others: &[NodeId],
         reclaim: Reclaim,
         kept: &mut Vec<String>,
     ) -> Result<(), Error> {
         let view = self.env.cluster.view();
-        let others: Vec<_> =
-            survey.nodes.keys().copied().filter(|node| cluster && *node != view.me).collect();
         let question =
             Question { deleted: self.env.engine.deleted(), reclaim: Some(reclaim), ..Question::default() };
         let retention = self.clone();
         let own = self.env.blocking("purge", move || retention.reclaim(reclaim));
         let (own, answers) =
-            futures_util::future::join(own, self.env.ask(others.clone(), &question, RECLAIM_TIMEOUT_MS))
+            futures_util::future::join(own, self.env.ask(others.to_vec(), &question, RECLAIM_TIMEOUT_MS))
                 .await;
-        for node in others {
+        for &node in others {
             let failure = answers
                 .get(&node)
                 .map_or(Some("it has not answered in time"), |answer| answer.failure.as_deref());

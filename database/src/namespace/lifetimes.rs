@@ -11,7 +11,7 @@
 use super::config::Config;
 use super::description::Description;
 use super::retention::Rule;
-use super::rollups::Setting;
+use super::rollups::{Setting, may_overlap};
 use cluster_core::details::NamespaceDetails;
 use cluster_core::view::{self, View};
 use common::time::print_rfc3339;
@@ -177,17 +177,38 @@ impl Lifetimes {
 
     /// Returns the deletions of the raw samples that the chosen rules replace when their horizons catch up.
     pub(crate) fn due_for_rollups(&self, is_chosen: impl Fn(&Setting) -> bool) -> Vec<Deletion> {
-        let deletion = |(Setting { rule, .. }, due): &(Setting, i64)| Deletion {
-            number: 0,
-            selectors: vec![namespace::confine(&self.name, &rule.inputs())],
-            range: TimeRange::new(self.first_for_rollups(rule), due.saturating_sub(PREDECESSOR_MS)),
+        let mut deletions = Vec::new();
+        for (Setting { rule, .. }, due) in self.due_rollups.iter().filter(|(setting, _)| is_chosen(setting)) {
+            for times in self.open_to(rule, *due) {
+                let range = TimeRange::new(times.min.0, times.max.0 - PREDECESSOR_MS);
+                let selectors = vec![namespace::confine(&self.name, &rule.inputs())];
+                deletions.extend((range.min <= range.max).then_some(Deletion {
+                    number: 0,
+                    selectors,
+                    range,
+                }));
+            }
+        }
+        deletions
+    }
+
+    /// Returns the times up to `due` that `rule` may roll up. If a former rule has replaced a part of one of its
+    /// intervals, the other samples of that interval stay.
+    pub(crate) fn open_to(&self, rule: &rollup::Rule, due: i64) -> Vec<TimeRange> {
+        let is_former = |one: &&Rollup| {
+            may_overlap(&one.rule.metrics, &rule.metrics)
+                && self.due_rollups.iter().all(|(setting, _)| setting.rule.id != one.rule.id)
         };
-        let chosen = self.due_rollups.iter().filter(|(setting, _)| is_chosen(setting));
-        chosen.map(deletion).filter(|one| one.range.min <= one.range.max).collect()
+        let horizons =
+            self.rolled_up.iter().filter(is_former).flat_map(|one| &one.times).map(|times| times.max.0);
+        let divided = horizons.map(|horizon| TimeRange::new(rule.floor(horizon) + 1, rule.ceil(horizon)));
+        let is_empty = |times: &TimeRange| times.min > times.max;
+        let open = Some(TimeRange::new(self.first_for_rollups(rule), due)).filter(|open| !is_empty(open));
+        without(open, divided.filter(|interval| !is_empty(interval)))
     }
 
     /// Returns the earliest time that `rule` can still roll up. Older samples are summarized, or about to expire.
-    pub(crate) fn first_for_rollups(&self, rule: &rollup::Rule) -> i64 {
+    fn first_for_rollups(&self, rule: &rollup::Rule) -> i64 {
         let after = match self.cut_off {
             Some(cut_off) if !self.is_downsampled() => cut_off.saturating_add(2 * PREDECESSOR_MS),
             _ => self.tiers.horizon,

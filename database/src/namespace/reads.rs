@@ -20,7 +20,7 @@ const EVERYTHING: &str = "{}";
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ReadKey {
-    /// A label that a selector has a matcher for.
+    /// A label by which a query selects, groups or joins.
     Label(String),
     Metric(String),
     /// A selector that does not name one metric.

@@ -89,7 +89,7 @@ fn normal_form(metrics: &str, labels: &[String], is_by: bool, interval: Resoluti
 }
 
 /// Returns false if two patterns begin with different literals. A change of one rule then leaves the other's id alone.
-fn may_overlap(a: &str, b: &str) -> bool {
+pub(super) fn may_overlap(a: &str, b: &str) -> bool {
     fn prefix(pattern: &str) -> &str {
         let end =
             pattern.find(|c: char| !c.is_ascii_alphanumeric() && !"_:".contains(c)).unwrap_or(pattern.len());

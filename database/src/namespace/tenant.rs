@@ -42,6 +42,17 @@ pub(crate) struct RollupStatus {
     pub failure: Option<(std::time::Duration, String)>,
 }
 
+impl RollupStatus {
+    /// Returns the time up to which summaries may replace samples, because none of `rules` still needs them.
+    pub fn released(&self, rules: &[super::rollups::Setting]) -> i64 {
+        let finished = |id: &String| {
+            self.finished.iter().find(|(known, _)| known == id).map_or(i64::MIN, |(_, due)| *due)
+        };
+        let replacing = rules.iter().filter(|setting| setting.keep_raw_ms.is_some());
+        replacing.map(|setting| finished(&setting.rule.id)).min().unwrap_or(i64::MAX)
+    }
+}
+
 /// One node's part of an [`api::NamespaceUsage`].
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct Counters {

@@ -3,7 +3,7 @@
 use super::Reader;
 use crate::Error;
 use model::labels::METRIC_NAME;
-use model::{Labels, MatchOp, Matcher, Source, TimeRange, Timestamp};
+use model::{Labels, Matcher, Source, TimeRange, Timestamp};
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -79,8 +79,7 @@ pub(crate) fn count_hour(
 
 /// Restricts `selectors` to the given metric names.
 pub(crate) fn narrow(selectors: &[Vec<Matcher>], metrics: &[String]) -> Result<Vec<Vec<Matcher>>, Error> {
-    let pattern = metrics.iter().map(|name| regex_syntax::escape(name)).collect::<Vec<_>>().join("|");
-    let matcher = Matcher::new(METRIC_NAME, MatchOp::Matches, pattern)
+    let matcher = Matcher::any_of(METRIC_NAME, metrics.iter().map(String::as_str))
         .map_err(|error| Error::Invalid(error.to_string()))?;
     let mut narrowed = if selectors.is_empty() { vec![Vec::new()] } else { selectors.to_vec() };
     narrowed.iter_mut().for_each(|selector| selector.push(matcher.clone()));
@@ -156,6 +155,7 @@ impl Census {
                 values_before: before.value_count(name),
                 series: self.values(name).map(|(_, count)| count).sum(),
                 series_without: self.series - self.labels[name].saved,
+                is_needed: false,
             });
         let pairs = names()
             .filter(|name| label.is_none_or(|label| label == *name))

@@ -7,6 +7,7 @@
 
 pub(crate) mod cardinality;
 mod export;
+pub(crate) mod groups;
 mod plan;
 mod queries;
 mod reader;

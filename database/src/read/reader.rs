@@ -65,6 +65,10 @@ impl Reader {
         self.source.plan.scope.is_everything().then_some(namespace.name())
     }
 
+    pub(crate) fn namespace_names(&self) -> impl Iterator<Item = &str> {
+        self.namespaces.iter().map(|one| one.name())
+    }
+
     /// Returns the `limit` largest metrics, labels and label pairs of a [whole namespace](Reader::whole_namespace) in this
     /// node's memory. The statistics are empty if they would cover other namespaces.
     pub fn head_cardinality(&self, limit: usize) -> Option<(Stats, Cardinality)> {
@@ -104,7 +108,15 @@ impl Reader {
         self.source.take_reads();
     }
 
+    /// Counts the labels that a query uses outside of its selectors as read.
+    fn note_labels(&self, text: &str) {
+        if let Ok(Ok(expr)) = query::parser::parse_within(text, &self.account().nested()) {
+            self.source.note_labels(&expr.labels());
+        }
+    }
+
     pub fn instant(&self, text: &str, at: Timestamp, params: Params) -> Result<Answer, Error> {
+        self.note_labels(text);
         self.evaluate(params, |engine, params| engine.instant(&self.source, text, at, params))
     }
 
@@ -117,6 +129,7 @@ impl Reader {
     }
 
     pub fn range(&self, text: &str, range: TimeRange, step_ms: i64, params: Params) -> Result<Answer, Error> {
+        self.note_labels(text);
         self.evaluate(params, |engine, params| {
             engine.range(&self.source, text, range.min, range.max, step_ms, params)
         })
@@ -134,6 +147,7 @@ impl Reader {
         let Environment { cluster, engine: storage, .. } = &*self.env;
         let plan = &self.source.plan;
         let Some(key) = plan.cache_key() else { return self.range(text, range, step_ms, params) };
+        self.note_labels(text);
         let mut readable =
             plan.cacheable(storage.visible(TimeRange { min: Timestamp::MIN, max: storage.clock().now() }));
         // Steps that need rollups read beyond the samples whose digests are compared.
@@ -225,17 +239,19 @@ impl Reader {
     }
 
     pub fn series(&self, query: &LabelQuery) -> Result<Limited<Labels>, Error> {
-        let found = self.source.series(query)?;
+        let found = self.warn_of_rollups(query, self.source.series(query)?, |_| true)?;
         self.keep(&found.items, Labels::memory).map(|()| found)
     }
 
     pub fn label_names(&self, query: &LabelQuery) -> Result<Limited<String>, Error> {
-        let found = self.source.label_names(query)?;
+        let found = self.warn_of_rollups(query, self.source.label_names(query)?, |_| false)?;
         self.keep(&found.items, String::len).map(|()| found)
     }
 
     pub fn label_values(&self, name: &str, query: &LabelQuery) -> Result<Limited<String>, Error> {
         let found = self.source.label_values(name, query)?;
+        let found =
+            self.warn_of_rollups(query, found, |one| one.dropped.iter().any(|label| label == name))?;
         self.keep(&found.items, String::len).map(|()| found)
     }
 

@@ -5,10 +5,11 @@ use super::{Reader, Scan};
 use crate::Error;
 use crate::namespace::description::Description;
 use common::time::print_rfc3339;
-use model::rollup::{Replacement, Rollup, Rule};
-use model::{Labels, Limited, Matcher, Samples, ShardSet, TimeRange};
+use model::rollup::{self, Replacement, Rollup, Rule};
+use model::{LabelQuery, Labels, Limited, Matcher, Samples, ShardSet, Source, TimeRange};
 use query::{Params, RollupInput};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// Maximum number of samples that a rollup holds in memory, unless it computes a single interval. They take 150 MB.
 const SAMPLES_MAX: u64 = 4_000_000;
@@ -39,6 +40,30 @@ impl Reader {
         (!all.is_empty()).then(|| {
             format!("raw samples are missing, because rollups have replaced them: {}", all.join(", "))
         })
+    }
+
+    /// Adds a warning to a list for each rollup that has replaced series of `query`, and that `lacks` its items.
+    pub(super) fn warn_of_rollups<T>(
+        &self,
+        query: &LabelQuery,
+        mut found: Limited<T>,
+        lacks: impl Fn(&Replacement) -> bool,
+    ) -> Result<Limited<T>, Error> {
+        let all = query.selectors.is_empty().then(Vec::new);
+        for selector in query.selectors.iter().chain(&all).filter(|one| !rollup::is_named_in(one)) {
+            for one in self.source.replacements(selector, query.range)? {
+                let Some(horizon) = one.rollup.horizon().filter(|_| one.is_split || lacks(&one)) else {
+                    continue;
+                };
+                let warning = format!(
+                    "the list is incomplete up to {}, where the rollup `{}` has replaced the raw series",
+                    print_rfc3339(horizon),
+                    one.rollup.rule
+                );
+                found.warnings.extend(Some(warning).filter(|warning| !found.warnings.contains(warning)));
+            }
+        }
+        Ok(found)
     }
 
     /// Returns the stored descriptions of rollups, those that end first at the front.
@@ -74,7 +99,7 @@ impl Reader {
     /// Returns the stored series of the groups of one metric, in whole intervals of `rule`.
     pub(crate) fn roll_up(
         &self,
-        rule: &Rule,
+        rule: &Arc<Rule>,
         metric: &str,
         times: TimeRange,
     ) -> Result<BTreeMap<Labels, Samples>, Error> {
@@ -82,10 +107,14 @@ impl Reader {
         if times.max.0 - times.min.0 >= rule.interval.ms() {
             options.samples_max = options.samples_max.min(SAMPLES_MAX);
         }
-        let others = self.source.plan.rolled_up().filter(|one| one.rule.id != rule.id);
-        let others = Vec::from_iter(others.cloned().map(Replacement::new));
-        let input =
-            RollupInput { rule, metric, times, others: &others, shards: self.env.cluster.view().shards() };
+        let input = RollupInput {
+            rule,
+            metric,
+            times,
+            rolled_up: &Vec::from_iter(self.source.plan.rolled_up().cloned()),
+            newest: self.env.clock().now().0,
+            shards: self.env.cluster.view().shards(),
+        };
         let params =
             Params { account: self.account().clone(), pacer: self.pacer.clone(), ..Params::default() };
         let engine = query::Engine::new(options);

@@ -18,6 +18,7 @@ use totals::Totals;
 /// Duration from which a query counts as slow.
 const SLOW: Duration = Duration::from_secs(1);
 const SLOW_COUNT_MAX: usize = 100;
+const TEXT_BYTES_MAX: usize = 4096;
 
 pub struct QueryLog(Mutex<State>);
 
@@ -137,11 +138,15 @@ fn is_within(namespaces: &str, only: Option<&[String]>) -> bool {
 
 /// Truncates `text` for storage in the query log. A query can be a megabyte long.
 pub fn shorten(text: &str) -> String {
-    const BYTES_MAX: usize = 4096;
-    match text.len() > BYTES_MAX {
-        true => format!("{}…", &text[..text.floor_char_boundary(BYTES_MAX)]),
+    match text.len() > TEXT_BYTES_MAX {
+        true => format!("{}…", &text[..text.floor_char_boundary(TEXT_BYTES_MAX)]),
         false => text.to_owned(),
     }
+}
+
+/// Returns whether [`shorten`] has truncated a query.
+pub(crate) fn is_shortened(text: &str) -> bool {
+    text.len() >= TEXT_BYTES_MAX && text.ends_with('…')
 }
 
 /// Guard that removes a query from the running list on drop, including when the client disconnects.

@@ -23,6 +23,8 @@ use wire::{Answer, Question, Topic};
 const LOAD_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout for a node to measure its shards.
 const MEASURE_TIMEOUT_MS: u64 = 60_000;
+/// Timeout for a node to list its queries.
+const QUERIES_TIMEOUT_MS: u64 = 3_000;
 /// Interval at which the reads are saved, and the sizes in the node's metrics are measured.
 const SAVE_INTERVAL: Duration = Duration::from_secs(15 * 60);
 /// Interval at which the free space is divided among the namespaces.
@@ -135,23 +137,24 @@ impl Usage {
                     names_bytes <= NAMES_BYTES_MAX
                 };
                 answer.bytes_by_metric = metrics.into_iter().take_while(fits).collect();
-                self.catalog.with_reads(|reads| {
-                    answer.reads_since_ms = reads.since_ms;
-                    for (key, &Read { last_ms, seconds }) in
-                        reads.namespaces.get(&question.namespace).into_iter().flatten()
-                    {
-                        let (kind, text) = key.parts();
-                        answer.reads.push(wire::Read {
-                            kind: kind.into(),
-                            text: text.into(),
-                            last_ms,
-                            seconds,
-                        });
-                    }
-                });
+                self.add_reads(&question.namespace, &mut answer);
+            }
+            Topic::Queries => {
+                answer.queries = self.env.resources.query_log.expressions(&question.namespace);
+                self.add_reads(&question.namespace, &mut answer);
             }
         }
         Some(answer)
+    }
+
+    fn add_reads(&self, namespace: &str, answer: &mut Answer) {
+        self.catalog.with_reads(|reads| {
+            answer.reads_since_ms = reads.since_ms;
+            for (key, &Read { last_ms, seconds }) in reads.namespaces.get(namespace).into_iter().flatten() {
+                let (kind, text) = key.parts();
+                answer.reads.push(wire::Read { kind: kind.into(), text: text.into(), last_ms, seconds });
+            }
+        });
     }
 
     /// Asks every node, and assigns each shard to one of them. Returns the answers, and warnings about missing ones.
@@ -164,7 +167,7 @@ impl Usage {
         let empty = Question { topic: topic.into(), namespace: namespace.to_owned(), shards: Vec::new() };
         let mut questions: BTreeMap<NodeId, Question> =
             view.nodes.keys().map(|node| (*node, empty.clone())).collect();
-        for shard in (0..view.shards()).filter(|_| topic != Topic::Load) {
+        for shard in (0..view.shards()).filter(|_| matches!(topic, Topic::Namespaces | Topic::Metrics)) {
             let holders = view.placement.holding(Shard(shard as u16));
             let load =
                 |node: &NodeId| (!view.answers(*node), questions.get(node).map(|asked| asked.shards.len()));
@@ -174,8 +177,11 @@ impl Usage {
                 .into_iter()
                 .for_each(|asked| asked.shards.push(shard));
         }
-        let timeout_ms =
-            if topic == Topic::Load { LOAD_INTERVAL.as_millis() as u64 } else { MEASURE_TIMEOUT_MS };
+        let timeout_ms = match topic {
+            Topic::Load => LOAD_INTERVAL.as_millis() as u64,
+            Topic::Queries => QUERIES_TIMEOUT_MS,
+            Topic::Namespaces | Topic::Metrics => MEASURE_TIMEOUT_MS,
+        };
         let asked = questions.into_iter().filter(|(node, _)| view.is_live(*node));
         let asking: Vec<_> =
             asked.map(|(node, question)| self.clone().ask(node, question, timeout_ms)).collect();

@@ -1,6 +1,6 @@
 //! Combines the answers of all nodes into the costs of namespaces, metrics and labels.
 
-use super::wire::Topic;
+use super::wire::{Answer, Topic};
 use super::{Usage, suggestion};
 use crate::Error;
 use crate::namespace::reads::{ReadKey, UNREAD_MS};
@@ -9,15 +9,48 @@ use crate::read::Reader;
 use crate::read::cardinality::count_hour;
 use model::labels::METRIC_NAME;
 use model::namespace::DEFAULT;
+use model::rollup::ALWAYS_KEPT;
 use model::{Matcher, Source, TimeRange};
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Maximum number of metrics that are examined for a rollup.
 const SUGGESTIONS_MAX: usize = 10;
 
+/// Returns the query time of everything that was read lately.
+fn recent_reads<'a>(answers: impl Iterator<Item = &'a Answer>, now_ms: i64) -> BTreeMap<ReadKey, f64> {
+    let mut reads = BTreeMap::new();
+    for read in answers.flat_map(|answer| &answer.reads).filter(|read| read.last_ms >= now_ms - UNREAD_MS) {
+        if let Some(key) = ReadKey::from_parts(&read.kind, &read.text) {
+            *reads.entry(key).or_default() += read.seconds;
+        }
+    }
+    reads
+}
+
+/// Returns whether no advice may drop a label.
+fn is_needed(label: &str, reads: &BTreeMap<ReadKey, f64>) -> bool {
+    ALWAYS_KEPT.contains(&label) || reads.contains_key(&ReadKey::Label(label.to_owned()))
+}
+
 impl Usage {
+    /// Returns the distinct recent queries of a namespace on all nodes, and warnings about missing nodes.
+    pub async fn recent_queries(self: &Arc<Self>, namespace: &str) -> (Vec<String>, Vec<String>) {
+        let (answers, warnings) = self.ask_all(Topic::Queries, namespace).await;
+        let queries = BTreeSet::from_iter(answers.into_values().flat_map(|answer| answer.queries));
+        (Vec::from_iter(queries), warnings)
+    }
+
+    /// Marks the labels that the queries of the reader's namespaces need. Blocks.
+    pub fn mark_needed(self: &Arc<Self>, reader: &Reader, labels: &mut [api::LabelCount]) {
+        for namespace in reader.namespace_names() {
+            let (answers, _) = self.env.cluster.performer().block_on(self.ask_all(Topic::Queries, namespace));
+            let reads = recent_reads(answers.values(), self.env.clock().now().0);
+            labels.iter_mut().for_each(|label| label.is_needed |= is_needed(&label.name, &reads));
+        }
+    }
+
     /// Returns the usage of the namespaces in `only`, or of all, and warnings.
     pub async fn of_namespaces(
         self: &Arc<Self>,
@@ -70,14 +103,7 @@ impl Usage {
         }
         let since_ms =
             answers.values().map(|answer| answer.reads_since_ms).fold(now_ms - UNREAD_MS, i64::max);
-        let mut reads = BTreeMap::<ReadKey, f64>::new();
-        for read in answers.values().flat_map(|answer| &answer.reads) {
-            if let Some(key) =
-                ReadKey::from_parts(&read.kind, &read.text).filter(|_| read.last_ms >= now_ms - UNREAD_MS)
-            {
-                *reads.entry(key).or_default() += read.seconds;
-            }
-        }
+        let reads = recent_reads(answers.values(), now_ms);
         for (key, seconds) in &reads {
             let names = match key {
                 ReadKey::Label(_) => continue,
@@ -125,7 +151,9 @@ impl Usage {
         labels.truncate(limit);
         let config = self.catalog.find(namespace).map(|one| one.config.clone()).unwrap_or_default();
         let is_candidate = |usage: &&api::MetricUsage| {
-            usage.series >= suggestion::SERIES_MIN
+            // The queries of a missing node may use any label.
+            is_complete
+                && usage.series >= suggestion::SERIES_MIN
                 && !config.rollups.iter().any(|one| one.rule.has_metric(&usage.name))
         };
         let mut rollups = Vec::new();
@@ -138,7 +166,8 @@ impl Usage {
                 TimeRange::new(now_ms - 3_600_000, now_ms),
                 reader.settings.query.series_max,
             );
-            rollups.extend(suggestion::suggest(&usage.name, &reader.source.series(&query)?.items));
+            let series = reader.source.series(&query)?.items;
+            rollups.extend(suggestion::suggest(&usage.name, &series, |label| is_needed(label, &reads)));
         }
         let metrics = metrics.into_iter().map(|(usage, _)| usage).take(limit).collect();
         Ok((api::Usage { metrics, labels, unread, rollups }, warnings))

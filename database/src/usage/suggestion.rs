@@ -1,7 +1,6 @@
 //! Suggests rollups for metrics whose series differ mostly in a few labels.
 
 use model::Labels;
-use model::rollup::ALWAYS_KEPT;
 use std::collections::{BTreeMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
 
@@ -11,10 +10,13 @@ pub(super) const SERIES_MIN: u64 = 100;
 /// Returns few labels whose removal leaves at most a tenth of `series`, and the number of groups that remain.
 ///
 /// Labels such as `pod` and `instance` go together, so that dropping only one of them saves nothing.
-pub(super) fn suggest(metric: &str, series: &[Labels]) -> Option<api::RollupSuggestion> {
+pub(super) fn suggest(
+    metric: &str,
+    series: &[Labels],
+    is_needed: impl Fn(&str) -> bool,
+) -> Option<api::RollupSuggestion> {
     let mut values = BTreeMap::<&str, HashSet<&str>>::new();
-    for (name, value) in series.iter().flat_map(Labels::iter).filter(|(name, _)| !ALWAYS_KEPT.contains(name))
-    {
+    for (name, value) in series.iter().flat_map(Labels::iter).filter(|(name, _)| !is_needed(name)) {
         values.entry(name).or_default().insert(value);
     }
     let hasher = RandomState::new();
@@ -58,10 +60,12 @@ mod tests {
     }
 
     #[test]
-    fn correlated_labels_are_dropped_together_and_buckets_are_kept() {
-        let suggestion = suggest("m", &series(40, 50)).unwrap();
+    fn correlated_labels_are_dropped_together_and_needed_ones_are_kept() {
+        let is_needed = |label: &str| ["__name__", "le"].contains(&label);
+        let suggestion = suggest("m", &series(40, 50), is_needed).unwrap();
         assert_eq!(suggestion.without, ["instance", "pod"]);
         assert_eq!([suggestion.series, suggestion.groups], [2000, 100]);
-        assert_eq!(suggest("m", &series(4, 50)), None);
+        assert_eq!(suggest("m", &series(4, 50), is_needed), None);
+        assert_eq!(suggest("m", &series(40, 50), |label| is_needed(label) || label == "pod"), None);
     }
 }

@@ -12,6 +12,8 @@ pub(super) enum Topic {
     Namespaces = 1,
     /// The reads of one namespace, and the bytes of its metrics in some shards.
     Metrics = 2,
+    /// The reads and the recent queries of one namespace.
+    Queries = 3,
 }
 
 #[derive(Clone, Message)]
@@ -35,6 +37,8 @@ pub(super) struct Answer {
     /// The time at which the node began to record reads.
     #[prost(sint64, tag = "4")]
     pub reads_since_ms: i64,
+    #[prost(string, repeated, tag = "5")]
+    pub queries: Vec<String>,
 }
 
 /// An entry of the record of reads.

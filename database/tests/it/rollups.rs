@@ -1,13 +1,13 @@
-//! A rollup takes no data without proof, and an imported one holds up nothing else.
+//! A rollup takes no data without proof, an imported one holds up nothing else, and answers and advice are safe.
 
-use crate::node::{NOW, Node, until, wanted};
+use crate::node::{NOW, Node, scope, until, wanted};
 use cluster::backups::{Change, Event, Job, RESTARTS_MAX, Restore, Task};
 use cluster::state::Command;
-use database::{Error, Origin, Rows};
+use database::{Error, Origin, Reader, Rows};
 use ingest::Limits;
 use ingest::exposition::{self, Format};
 use model::downsample::DAY_MS;
-use model::{Batch, SeriesKey};
+use model::{Batch, SeriesKey, TimeRange, Timestamp};
 use std::sync::Arc;
 
 const HOUR: i64 = 3_600_000;
@@ -167,4 +167,118 @@ async fn import_does_not_hold_up_the_horizon_of_another_namespace() {
         Vec::from_iter(moves.iter().filter(|one| one.is_done).map(|one| &one.namespace)),
         ["unrelated"]
     );
+}
+
+const RULE: &str = "[{metrics: m, without: [pod], keep_raw: 1d}]";
+
+async fn read<T: Send + 'static>(
+    node: &Node,
+    work: impl FnOnce(&Reader) -> Result<T, Error> + Send + 'static,
+) -> T {
+    node.db.queries.run(scope("team"), work).await.unwrap()
+}
+
+/// Returns the result of an instant query that may select `series_max` series.
+async fn value(node: &Node, text: &'static str, time: i64, series_max: usize) -> Result<f64, Error> {
+    let engine = query::Engine::new(query::Options { series_max, ..Default::default() });
+    let at = Timestamp(NOW + time);
+    let ask = move |reader: &Reader| {
+        Ok(reader.custom(|_, source, params| engine.instant(source, text, at, params)))
+    };
+    match read(node, ask).await?.value {
+        query::Value::Scalar(_, value) => Ok(value),
+        other => panic!("{text} gives {other:?}"),
+    }
+}
+
+async fn downsample(node: &Node) {
+    node.set("downsample", "1h:1y").await;
+    node.set("retention", "2d").await;
+    node.engine.flush_all().unwrap();
+    until("the horizon", async || node.purge().await.is_empty()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lists_that_lack_replaced_values_have_a_warning() {
+    let node = Node::start().await;
+    node.write(&node.ticket(Origin::Client), &[r#"m{job="a",pod="1"}"#, "other"], &[OLD + HOUR / 2])
+        .await
+        .unwrap();
+    node.set("rollups", RULE).await;
+    node.purge().await;
+    let old = TimeRange::new(NOW + OLD, NOW);
+    let recent = TimeRange::new(NOW - HOUR, NOW);
+    let cases = [
+        ("m", old, [1, 1, 0]),
+        ("m{pod='1'}", old, [1, 1, 1]),
+        ("other", old, [0; 3]),
+        ("m", recent, [0; 3]),
+    ];
+    for (selector, range, expected) in cases {
+        let warnings = read(&node, move |reader| {
+            let query = reader.lookup(vec![database::parse_selector(selector).unwrap()], range, 10);
+            let [pods, jobs] = ["pod", "job"].map(|name| reader.label_values(name, &query));
+            Ok([reader.series(&query)?.warnings, pods?.warnings, jobs?.warnings].map(|all| all.len()))
+        });
+        assert_eq!(warnings.await, expected, "{selector}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn summaries_of_groups_show_an_outage_within_their_interval() {
+    let node = Node::start().await;
+    for (series, away) in [(r#"m{pod="1"}"#, 0..0), (r#"m{pod="2"}"#, 70..110)] {
+        let times = (0..180).filter(|minute| !away.contains(minute)).map(|minute| OLD + minute * 60_000);
+        node.write(&node.ticket(Origin::Client), &[series], &Vec::from_iter(times)).await.unwrap();
+    }
+    node.set("rollups", RULE).await;
+    downsample(&node).await;
+    let text = "scalar(count_over_time((sum(m) < 2)[2h:1m]))";
+    assert_eq!(value(&node, text, OLD + 2 * HOUR, 100).await.unwrap(), 36.0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn series_limit_counts_only_the_summaries_of_the_selected_time() {
+    let node = Node::start().await;
+    for day in 0..4 {
+        let series = format!(r#"m{{pod="{day}"}}"#);
+        node.write(&node.ticket(Origin::Client), &[&series], &[OLD + day * DAY_MS + HOUR]).await.unwrap();
+    }
+    downsample(&node).await;
+    assert_eq!(value(&node, "scalar(count(m))", OLD + HOUR, 1).await.unwrap(), 1.0);
+    let all = value(&node, "scalar(count(count_over_time(m[9d])))", 0, 1).await;
+    assert!(matches!(all, Err(Error::Data(model::Error::Limit { .. }))), "{all:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn advice_names_every_query_and_keeps_the_labels_of_all() {
+    let node = Node::start().await;
+    let series = Vec::from_iter((0..200).map(|n| format!(r#"m{{app="{}",pod="{n}"}}"#, n % 40)));
+    let series = Vec::from_iter(series.iter().map(String::as_str).chain(["m:total"]));
+    node.write(&node.ticket(Origin::Client), &series, &[-300_000, 0]).await.unwrap();
+    let usage = node.db.usage.clone();
+    let suggest = move |reader: &Reader| Ok(usage.of_metrics(reader, 10)?.0.rollups);
+    assert_eq!(read(&node, suggest.clone()).await[0].without, ["app", "pod"]);
+    read(&node, |reader| reader.instant("sum by (app) (m)", Timestamp(NOW), Default::default())).await;
+    assert_eq!(read(&node, suggest).await, []);
+
+    let long = database::query_log::shorten(&format!("m{{pod=~'{}'}}", "1|".repeat(3000)));
+    for query in (0..30).map(|n| format!("m{{pod='{n}'}}")).chain([long, "m:total".to_owned()]) {
+        let record = api::QueryRecord {
+            namespace: "team".into(),
+            path: "/api/v1/query".into(),
+            query,
+            ..Default::default()
+        };
+        node.db.queries.track(Default::default(), record, async { Ok::<_, Error>(()) }).await.unwrap();
+    }
+    let wanted = wanted("team", "rollups", "[{metrics: m.*, without: [pod], keep_raw: 1d}]");
+    let preview =
+        node.db.namespaces.preview_rollups(&wanted, &node.db.usage, |_| Vec::new()).await.unwrap().remove(0);
+    assert_eq!(preview.unanswered_queries.len(), 30);
+    for text in
+        ["too long to be checked: m{pod=~", "m:total: their series have no label to drop", "over 1m apart"]
+    {
+        assert!(preview.warnings.iter().any(|warning| warning.contains(text)), "{:?}", preview.warnings);
+    }
 }

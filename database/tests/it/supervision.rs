@@ -15,7 +15,7 @@ async fn loops_that_panic_appear_in_the_status_and_run_again() {
     PANICS.store(true, Relaxed);
     until("the condition", async || {
         let text = node.db.conditions().remove(&Condition::WorkRestarted).unwrap_or_default();
-        ["expiry", "horizons", "series rate", "maintain"].iter().all(|name| text.contains(name))
+        ["expiry", "series rate", "maintain"].iter().all(|name| text.contains(name))
     })
     .await;
     let steps = || node.db.cluster.view().details.round.as_ref().map(|round| round.steps);

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, HashMap};
 
 /// Applies an operator to two floats. Returns `None` if a comparison is false.
 #[inline]
-fn apply(op: BinaryOp, a: f64, b: f64) -> Option<f64> {
+pub(super) fn apply(op: BinaryOp, a: f64, b: f64) -> Option<f64> {
     use BinaryOp::*;
     let holds = |condition: bool| condition.then_some(a);
     match op {

@@ -54,7 +54,6 @@ use crate::ast::{At, Duration, Expr, Kind, Span, UnaryOp};
 use crate::engine::{Error, Options, Params};
 use budget::{Budget, Held};
 use model::histogram::FloatHistogram;
-use model::rollup::Replacement;
 use model::{SeriesSet, Source};
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -88,7 +87,7 @@ pub struct Evaluator<'a> {
     /// The selectors that do not need histogram buckets.
     pub(crate) totals_only: TotalsOnly,
     /// See [`rollup::plan::RollupPlan::replacements`].
-    pub(crate) replacements: HashMap<Span, Vec<Replacement>>,
+    pub(crate) replacements: HashMap<Span, rollup::plan::Answered>,
 }
 
 /// Returns an execution error.

@@ -121,7 +121,7 @@ pub async fn apply_namespaces(app: Shared, id: CommandId, mut params: Params) ->
     if dry_run {
         let rules_of =
             |namespace: &str| app.ruler.get().map(|ruler| ruler.expressions(namespace)).unwrap_or_default();
-        done.rollups = db.namespaces.preview_rollups(&wanted, rules_of).await?;
+        done.rollups = db.namespaces.preview_rollups(&wanted, &db.usage, rules_of).await?;
     }
     let changes = done.changes.iter().map(|one| format!("{}.{}={}", one.namespace, one.setting, one.to));
     let created = done.created.iter().map(|name| format!("created {name}"));

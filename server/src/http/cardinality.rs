@@ -11,8 +11,9 @@ const LIMIT_DEFAULT: usize = 20;
 pub fn cardinality(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
     let limit = params.limit()?.unwrap_or(LIMIT_DEFAULT);
     let end = params.optional_time("time")?.unwrap_or(context.now);
-    let (report, warnings) =
+    let (mut report, warnings) =
         context.reader.cardinality(&params.selectors(context.account())?, end, params.get("label"), limit)?;
+    context.app.database()?.usage.mark_needed(context.reader, &mut report.labels);
     json::success(&Notes { warnings, ..Notes::default() }, |json| {
         json.value(&report);
         Ok(context.check_answer(json.0.len())?)

@@ -37,7 +37,7 @@ fn cardinality_counts_more_series_than_one_query_may_hold() {
         "series_before": 10,
         "metrics": [{ "name": "steady", "series": 10, "series_before": 10 }],
         "growing": [{ "name": "new.(x", "series": 8, "series_before": 0 }],
-        "labels": [{ "name": "pod", "values": 10, "values_before": 10, "series": 18, "series_without": 4 }],
+        "labels": [{ "name": "pod", "values": 10, "values_before": 10, "series": 18, "series_without": 4, "is_needed": false }],
         "pairs": [{ "name": "zone", "value": "0", "series": 9, "series_before": 5 }],
     });
     assert_eq!(count("").json(), json!({ "status": "success", "data": expected }));

@@ -71,10 +71,12 @@ function Growth({ by }: { by: number }) {
   );
 }
 
-/** Shows the totals, and the effect of dropping the chosen label. The default is the label that adds the most series. */
+/** Shows the totals, and the effect of dropping the chosen label. The default is the costliest one that is not needed. */
 function Summary({ data: { series, series_before, labels }, label }: { data: Cardinality; label: string }) {
   const byCost = labels.toSorted((a, b) => a.series_without - b.series_without);
-  const shown = byCost.find(({ name, series_without }) => (label ? name === label : series_without < series));
+  const shown = byCost.find(({ name, series_without, is_needed }) =>
+    label ? name === label : series_without < series && !is_needed,
+  );
   return (
     <>
       <Figures
@@ -87,7 +89,7 @@ function Summary({ data: { series, series_before, labels }, label }: { data: Car
       {shown && (
         <Notice tone="info">
           Without label <code>{shown.name}</code>: <strong>{count(shown.series_without)} series</strong>{" "}
-          instead of {count(series)}.
+          instead of {count(series)}.{shown.is_needed && " Queries need this label."}
         </Notice>
       )}
     </>

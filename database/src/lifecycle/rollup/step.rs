@@ -8,13 +8,14 @@
 //!
 //! Writes of that day have been refused for a grace period, so the second comparison normally succeeds.
 
-use super::Run;
 use crate::Error;
 use crate::lifecycle::Retention;
+use crate::lifecycle::steps::{Mode, Order, Wait};
 use crate::namespace::config::LIFETIMES;
 use crate::namespace::description::Description;
 use crate::namespace::{Namespace, Snapshot};
-use crate::read::{Reader, Scan, require_complete};
+use crate::read::groups::compare;
+use crate::read::{Reader, require_complete};
 use crate::resources::{Purpose, Scope};
 use crate::write::{Origin, Ticket};
 use cluster_core::details::DetailsPatch;
@@ -26,96 +27,20 @@ use model::downsample::{DAY_MS, TIMES, floor_day};
 use model::labels::METRIC_NAME;
 use model::rollup::{PREDECESSOR_MS, Rollup, Rule, whole_days};
 use model::time::without;
-use model::{
-    Batch, Deletion, Labels, Matcher, Reservation, Samples, Share, Sink, Source, TimeRange, merge, namespace,
-};
-use std::collections::BTreeMap;
+use model::{Batch, Deletion, Matcher, Share, Sink, Source, TimeRange, namespace};
 use std::sync::Arc;
 
 /// Number of comparisons of one day before its step fails.
 const PASSES_MAX: usize = 3;
-/// Size at which a batch of rows is written.
-const BATCH_BYTES: usize = 1 << 20;
 
 pub(super) struct Step {
     retention: Arc<Retention>,
     snapshot: Arc<Snapshot>,
     namespace: Arc<Namespace>,
     ticket: Ticket,
-    now_ms: i64,
-    /// The time at which reads apply the retentions. Unlike `now_ms`, more than one reading of a clock has confirmed it.
+    order: Order,
+    /// The time at which reads apply the retentions. Unlike that of `order`, more than one reading of a clock has confirmed it.
     as_of: i64,
-    is_purge: bool,
-}
-
-/// The result of comparing computed rows with the stored ones.
-#[derive(Default)]
-struct Comparison {
-    /// The timestamp of the first computed row.
-    first: Option<i64>,
-    /// The computed rows that are not stored.
-    missing: Vec<Batch>,
-    /// Whether a stored row is not among the computed ones.
-    has_others: bool,
-    _memory: Option<Reservation>,
-}
-
-/// Returns the rows of `computed` that are not `stored`, or `None` if `stored` has other rows.
-fn missing_rows(computed: &Samples, stored: &Samples) -> Option<Samples> {
-    let mut missing = Samples::default();
-    let mut floats = stored.timestamps.iter().zip(&stored.values).peekable();
-    for (time, value) in computed.timestamps.iter().zip(&computed.values) {
-        if floats.next_if(|known| known.0 == time && known.1.to_bits() == value.to_bits()).is_none() {
-            merge::push_float(&mut missing, *time, *value, 0);
-        }
-    }
-    let mut histograms = stored.histograms.iter().peekable();
-    for row in &computed.histograms {
-        if histograms.next_if(|known| known.0 == row.0 && known.2.cmp_conflict(&row.2).is_eq()).is_none() {
-            missing.histograms.push(row.clone());
-        }
-    }
-    (floats.next().is_none() && histograms.next().is_none()).then_some(missing)
-}
-
-fn compare(
-    reader: &Reader,
-    name: &str,
-    rule: &Rule,
-    metric: &str,
-    times: TimeRange,
-) -> Result<Comparison, Error> {
-    let mut computed: BTreeMap<Labels, Samples> = reader.roll_up(rule, metric, times)?;
-    let memory = reader
-        .account()
-        .reserve(computed.iter().map(|(labels, rows)| 2 * (labels.memory() + rows.memory()) as u64).sum())?;
-    let starts = computed.values().flat_map(|rows| {
-        rows.timestamps.first().into_iter().chain(rows.histograms.first().map(|row| &row.0))
-    });
-    let first = starts.min().copied();
-    let mut scan =
-        Scan::new(&[vec![Matcher::equal(METRIC_NAME, metric), rule.groups()]], times, usize::MAX, None);
-    let mut stored = Samples::default();
-    while let Some(labels) = scan.next(reader, &mut stored)? {
-        let Some(missing) = computed.get(&labels).and_then(|rows| missing_rows(rows, &stored)) else {
-            return Ok(Comparison { has_others: true, ..Comparison::default() });
-        };
-        computed.insert(labels, missing);
-    }
-    require_complete(scan.warnings())?;
-    let mut missing = Vec::<Batch>::new();
-    let mut bytes = BATCH_BYTES;
-    for (labels, rows) in computed.iter().filter(|(_, rows)| !rows.is_empty()) {
-        if bytes >= BATCH_BYTES {
-            missing.push(Batch::default());
-            bytes = 0;
-        }
-        let labels = [&namespace::prefix(name), labels.as_bytes()].concat();
-        bytes += missing
-            .last_mut()
-            .map_or(0, |batch| batch.push(reader.env.engine.key().id(&labels), &labels, rows));
-    }
-    Ok(Comparison { first, missing, has_others: false, _memory: Some(memory) })
 }
 
 /// Returns whether a smaller read may succeed.
@@ -124,9 +49,9 @@ fn is_too_large(error: &Error) -> bool {
 }
 
 impl Step {
-    /// Fails if the lifetimes are no longer those of `run`, or if a restore may be adding samples.
-    pub async fn begin(retention: &Arc<Retention>, run: Run<'_>) -> Result<Step, Error> {
-        let Run { namespace: planned, time_ms: as_of, is_purge } = run;
+    /// Fails if the lifetimes are no longer those of `planned`, or if a restore may be adding samples.
+    pub async fn begin(retention: &Arc<Retention>, planned: &Namespace, order: Order) -> Result<Step, Error> {
+        let as_of = order.now_ms;
         retention.env.cluster.catch_up().await?;
         let name = planned.name();
         let ticket = retention.writes.ticket(
@@ -146,14 +71,21 @@ impl Step {
             return Err(Error::Conflict("the settings have changed meanwhile".to_owned()));
         };
         if snapshot.view.restore_of(name).is_some() {
-            return Err(Error::Conflict("a restore is running".to_owned()));
+            return Err(Error::Conflict(Wait::Restore.to_string()));
         }
         let now_ms = retention
             .env
             .clock()
             .cut_off(Some(0))
             .ok_or_else(|| Error::Conflict("this node doubts its clock".to_owned()))?;
-        Ok(Step { retention: retention.clone(), now_ms, as_of, is_purge, snapshot, namespace, ticket })
+        Ok(Step {
+            retention: retention.clone(),
+            order: Order { now_ms, ..order },
+            as_of,
+            snapshot,
+            namespace,
+            ticket,
+        })
     }
 
     fn name(&self) -> &str {
@@ -164,21 +96,6 @@ impl Step {
     pub fn is_outdated(&self) -> bool {
         self.retention.env.cluster.view().fingerprint(self.name())
             != self.snapshot.view.fingerprint(self.name())
-    }
-
-    /// Fails if a backup holds the horizons, or if a new grace period has begun during the run, as after an accepted
-    /// loss, or a change that was undone.
-    fn check_may_advance(&self) -> Result<(), Error> {
-        let view = self.retention.env.cluster.view();
-        if !self.is_purge && view.backup_holds_horizons(self.now_ms) {
-            return Err(Error::Conflict("a backup is running".to_owned()));
-        }
-        if !self.is_purge
-            && view.details.round.as_ref().and_then(|round| round.expired_at(self.name())).is_none()
-        {
-            return Err(Error::Conflict("a new grace period has begun".to_owned()));
-        }
-        Ok(())
     }
 
     /// Reads all acknowledged samples, in the namespace's turn at the query gate.
@@ -245,8 +162,7 @@ impl Step {
     pub async fn advance(&self, rule: &Arc<Rule>, due: i64) -> Result<bool, Error> {
         let recorded = self.namespace.config.rolled_up.iter().find(|one| one.rule.id == rule.id);
         let replaced = recorded.map(|one| one.times.clone()).unwrap_or_default();
-        let first = self.namespace.lifetimes(Some(self.now_ms)).first_for_rollups(rule);
-        let open = Some(TimeRange::new(first, due)).filter(|open| open.min <= open.max);
+        let open = self.namespace.lifetimes(Some(self.order.now_ms)).open_to(rule, due);
         // An earlier attempt may have left groups, and a sample counts until the end of the lookback.
         let selectors = [rule.inputs(), vec![rule.groups()]];
         let lookback_ms = self.retention.env.settings().query.lookback_ms;
@@ -262,7 +178,9 @@ impl Step {
                     if continues { gap.min.0 } else { rule.floor(first_row - 1) + 1 },
                     day.max.0,
                 );
-                self.check_may_advance()?;
+                // A backup or a new grace period may have begun during the run, as after an accepted loss.
+                let is_due = self.order.replaces_at(&self.retention.env.cluster.view(), self.name());
+                is_due.map_err(|wait| Error::Conflict(wait.to_string()))?;
                 self.record(rule, Times::from_iter([times])).await?;
                 tracing::info!(
                     namespace = self.name(),
@@ -417,7 +335,9 @@ impl Step {
                 }
             }
             // Expired groups stay on disk for an unknown time, and need their rule. Only a purge removes them at once.
-            if self.is_purge && self.metrics(vec![vec![rule.groups()]], TIMES).await?.is_empty() {
+            if self.order.mode == Mode::Purge
+                && self.metrics(vec![vec![rule.groups()]], TIMES).await?.is_empty()
+            {
                 let descriptions =
                     [Description::selector(), vec![Matcher::equal("rule", &rule.definition)]].concat();
                 match self.occupied(&descriptions, TIMES).await? {

@@ -7,6 +7,7 @@ use model::downsample::{Downsampled, Resolution, Summary, Tiers};
 use model::fragment::{Division, EachPart, Fragment, Part};
 use model::namespace::{self, DEFAULT, LABEL};
 use model::rollup::{self, Replacement, Rollup};
+use model::time::without;
 use model::{
     Account, Deletion, Error, Exemplar, LabelQuery, Labels, Limited, Matcher, Metadata, Samples, Selection,
     SeriesId, SeriesSet, Source, TimeRange, Timestamp,
@@ -199,24 +200,34 @@ impl Source for Confined {
                 .sampled
                 .map(|sampled| rollup.unreadable(sampled.intersection(range)))
                 .unwrap_or_default();
-            // A row has the timestamp of the end of its interval.
-            let range = rule.interval.align(range);
-            let query = LabelQuery {
-                selectors: vec![whole],
-                range,
-                limit: None,
-                shards: None,
-                account: self.account.clone(),
+            let labels_in = |range| {
+                let selectors = vec![whole.clone()];
+                // A row has the timestamp of the end of its interval.
+                let range = rule.interval.align(range);
+                let query =
+                    LabelQuery { selectors, range, limit: None, shards: None, account: self.account.clone() };
+                self.source.label_names(&self.lookup(&query))
             };
-            let Limited { items: mut dropped, warnings, .. } =
-                self.source.label_names(&self.lookup(&query))?;
+            let Limited { items: mut dropped, warnings, .. } = labels_in(range)?;
             if !dropped.is_empty() || !warnings.is_empty() || !unreadable.is_empty() {
                 dropped.retain(|label| rule.drops(label));
+                // A rule also passes the time of other rules, where they have left it nothing of these series.
+                let mut rollup = rollup.clone();
+                let others =
+                    rolled_up.iter().filter(|one| one.rule.id != rule.id && one.rule.may_concern(selector));
+                for times in others.flat_map(|one| &one.times).filter(|times| times.overlaps(&range)) {
+                    if rollup.summarized_until.is_none() && rollup.overlaps(times) {
+                        let Limited { items, warnings, .. } = labels_in(*times)?;
+                        if items.is_empty() && warnings.is_empty() {
+                            rollup.times = without(rollup.times, [*times]);
+                        }
+                    }
+                }
                 found.push(Replacement {
                     dropped,
                     is_split: !splitting.is_empty(),
                     unreadable,
-                    ..Replacement::new(rollup.clone())
+                    ..Replacement::new(rollup)
                 });
             }
         }

@@ -37,6 +37,12 @@ impl Restricted {
         has_changed
     }
 
+    pub fn note_labels(&self, labels: &[String]) {
+        self.parts
+            .iter()
+            .for_each(|part| part.reads.lock().extend(labels.iter().cloned().map(ReadKey::Label)));
+    }
+
     /// Removes and returns the metrics and labels that were selected so far, for each part.
     pub fn take_reads(&self) -> Vec<BTreeSet<ReadKey>> {
         self.parts.iter().map(|part| std::mem::take(&mut *part.reads.lock())).collect()

@@ -78,6 +78,14 @@ impl Amount {
         }
     }
 
+    /// Returns the size on the heap.
+    pub fn memory(&self) -> usize {
+        match self {
+            Amount::Histogram(histogram) => crate::eval::column::histogram_bytes(histogram),
+            _ => 0,
+        }
+    }
+
     /// Returns a zero of the same type.
     pub fn zero(&self) -> Amount {
         match self {

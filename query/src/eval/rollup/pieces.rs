@@ -3,29 +3,34 @@
 
 use super::Request;
 use super::amount::Amount;
+use super::increase::{Counter, Replaced};
 use crate::engine::Error;
 use crate::eval::budget::Held;
-use crate::eval::{Evaluator, is_absent};
-use model::downsample::{Resolution, Stamp, Summary, summarized_rows};
+use crate::eval::{Evaluator, Steps, is_absent};
+use model::downsample::{Curve, Resolution, Stamp, Summary, Times, summarized_rows};
 use model::histogram::FloatHistogram;
-use model::rollup::{Field, PREDECESSOR_MS};
-use model::value::is_restart;
+use model::rollup::Field;
 use model::{Samples, SeriesSet, TimeRange};
 use std::sync::Arc;
 
 /// The amount of the time `(after, end]`.
 #[derive(Clone)]
 pub(super) struct Piece {
-    after: i64,
-    end: i64,
-    amount: Amount,
+    pub after: i64,
+    pub end: i64,
+    pub amount: Amount,
+    /// The time of the predecessor, if the amount is the increase between two samples.
+    pub since: Option<i64>,
 }
 
 impl Piece {
+    pub fn new(after: i64, end: i64, amount: Amount) -> Piece {
+        Piece { after, end, amount, since: None }
+    }
+
     /// Returns the part that lies in `(after, end]`, which must overlap the piece. An increase is spread evenly.
-    fn cut(&self, after: i64, end: i64, field: Field) -> Piece {
-        let mut part =
-            Piece { after: after.max(self.after), end: end.min(self.end), amount: self.amount.clone() };
+    pub fn cut(&self, after: i64, end: i64, field: Field) -> Piece {
+        let mut part = Piece { after: after.max(self.after), end: end.min(self.end), ..self.clone() };
         if field == Field::Increase && part.end - part.after < self.end - self.after {
             part.amount.divide((self.end - self.after) as f64 / (part.end - part.after) as f64);
         }
@@ -42,7 +47,7 @@ pub(super) struct Input {
     samples: Vec<(Stamp, Option<Amount>)>,
     read: Samples,
     /// Sorted and disjoint.
-    pieces: Vec<Piece>,
+    pub pieces: Vec<Piece>,
 }
 
 /// Returns the first value, the last value and the sum of a summary.
@@ -140,7 +145,7 @@ impl Input {
                 (Field::Count, _) => Amount::Float(1.0),
                 (_, Some(value)) => value.clone(),
             };
-            self.pieces.push(Piece { after: time - 1, end, amount });
+            self.pieces.push(Piece::new(time - 1, end, amount));
         };
         for summary in &self.summaries {
             let [first, last, _] = values_of(summary);
@@ -161,76 +166,92 @@ impl Input {
     pub fn extremes(&mut self, field: Field) {
         self.pieces.clear();
         for summary in self.summaries.iter().filter(|summary| summary.count > 0) {
-            let piece = |amount| Piece { after: summary.first.time - 1, end: summary.last.time, amount };
+            let piece = |amount| Piece::new(summary.first.time - 1, summary.last.time, amount);
             self.pieces.extend(extreme_of(summary, field).map(piece));
         }
         for (Stamp { time, .. }, value) in &self.samples {
             if let Some(Amount::Float(value)) = value {
-                self.pieces.push(Piece { after: time - 1, end: *time, amount: Amount::Float(*value) });
+                self.pieces.push(Piece::new(time - 1, *time, Amount::Float(*value)));
             }
         }
     }
 
-    /// Makes a piece of the increase of each raw sample since its predecessor. NaN is skipped like a stale marker.
-    pub fn increases(&mut self, interval_ms: i64, use_starts: bool) {
-        self.pieces.clear();
-        let increase = |before: Option<(Stamp, &Amount)>, Stamp { time, start }: Stamp, value: &Amount| {
-            let is_recent = |earlier: i64| {
-                time - earlier < PREDECESSOR_MS
-                    || earlier > time - 1 - (time - 1).rem_euclid(interval_ms) - PREDECESSOR_MS
-            };
-            match before.filter(|(stamp, _)| is_recent(stamp.time)) {
-                Some((stamp, _)) if use_starts && is_restart(stamp.time, stamp.start, time, start) => {
-                    value.clone()
-                }
-                Some((_, before)) => value.since(before),
-                None if use_starts && start != 0 && start < time && is_recent(start) => value.clone(),
-                None => value.zero(),
-            }
+    /// Iterates over the last value of each summary, and over the samples that are neither stale markers nor NaN.
+    pub fn levels(&self) -> impl DoubleEndedIterator<Item = (Stamp, Amount)> {
+        let summaries = self.summaries.iter().filter(|summary| summary.count > 0);
+        let last = |summary: &Summary| {
+            let [_, last, _] = values_of(summary);
+            (summary.last, last)
         };
-        let mut summarized: Option<(Stamp, Amount)> = None;
+        summaries.map(last).chain(self.sampled_levels())
+    }
+
+    fn sampled_levels(&self) -> impl DoubleEndedIterator<Item = (Stamp, Amount)> {
+        let levels = self.samples.iter().filter_map(|(stamp, value)| Some((*stamp, value.clone()?)));
+        levels.filter(|(_, value)| !matches!(value, Amount::Float(value) if value.is_nan()))
+    }
+
+    /// Makes a piece of each increase that no group has counted.
+    pub fn increases(&mut self, replaced: &[Replaced], use_starts: bool) {
+        let mut pieces = std::mem::take(&mut self.pieces);
+        pieces.clear();
+        let mut counter = Counter { last: None, replaced, use_starts };
         for summary in self.summaries.iter().filter(|summary| summary.count > 0) {
             let [first, last, _] = values_of(summary);
-            let mut amount =
-                increase(summarized.as_ref().map(|(stamp, last)| (*stamp, last)), summary.first, &first);
-            amount.add_scaled(&increase_in(summary, use_starts), 1.0);
-            self.pieces.push(Piece { after: summary.first.time - 1, end: summary.last.time, amount });
-            summarized = Some((summary.last, last));
+            pieces.push(counter.advance(summary.first, first));
+            if summary.count > 1 {
+                pieces.push(Piece::new(
+                    summary.first.time,
+                    summary.last.time,
+                    increase_in(summary, use_starts),
+                ));
+            }
+            counter.last = Some((summary.last, last));
         }
-        let mut before = summarized.as_ref().map(|(stamp, last)| (*stamp, last));
-        for (stamp, value) in &self.samples {
-            let Some(value) = value.as_ref().filter(|one| !matches!(one, Amount::Float(one) if one.is_nan()))
-            else {
-                continue;
-            };
-            self.pieces.push(Piece {
-                after: stamp.time - 1,
-                end: stamp.time,
-                amount: increase(before, *stamp, value),
-            });
-            before = Some((*stamp, value));
-        }
+        pieces.extend(self.sampled_levels().map(|(stamp, value)| counter.advance(stamp, value)));
+        self.pieces = pieces;
     }
 
-    /// Makes a piece of each row of a group's `field`.
-    pub fn rows(&mut self, field: Field, interval_ms: i64) {
+    /// Makes a piece of each row of a group's `field`. Returns whether it has estimated the rows at `ends` from a summary.
+    pub fn rows(&mut self, field: Field, interval_ms: i64, ends: Option<Steps>) -> bool {
         self.pieces.clear();
         let mut push = |first: i64, end: i64, amount: Amount| {
             let after = (first - interval_ms).max(self.pieces.last().map_or(i64::MIN, |before| before.end));
             let amount = if field == Field::Irregular { Amount::Irregular } else { amount };
-            self.pieces.extend((after < end).then_some(Piece { after, end, amount }));
+            self.pieces.extend((after < end).then(|| Piece::new(after, end, amount)));
         };
+        let mut times = Times::default();
+        let mut curve = Curve::default();
+        let mut is_estimate = false;
         for summary in self.summaries.iter().filter(|summary| summary.count > 0) {
-            let [mut first, last, sum] = values_of(summary);
-            let amount = match field {
+            let [mut first, last, mut sum] = values_of(summary);
+            let amount = match (field, ends) {
                 // After a change of type, the sum has only the later rows.
-                Field::Increase if summary.is_irregular => {
+                (Field::Increase, _) if summary.is_irregular => {
                     first.add_scaled(&last, 1.0);
                     let is_whole = u64::from(summary.count) == summarized_rows(summary.version);
                     if is_whole && !matches!(first, Amount::Irregular) { sum } else { Amount::Irregular }
                 }
-                Field::Increase => sum,
-                Field::Min | Field::Max => extreme_of(summary, field).unwrap_or(last),
+                (Field::Increase, _) => sum,
+                (Field::Min | Field::Max, _) => extreme_of(summary, field).unwrap_or(last),
+                (Field::Sum | Field::Count, None) => {
+                    sum.divide(summary.count.into());
+                    sum
+                }
+                (Field::Sum | Field::Count, Some(ends)) if summary.histograms.is_none() => {
+                    let inner = ends.before(summary.first.time - interval_ms + 1)
+                        ..ends.before(summary.last.time - interval_ms + 1);
+                    if !inner.is_empty() {
+                        is_estimate = true;
+                        times.set(summary);
+                        curve.set(summary, &times);
+                    }
+                    for number in inner.map(|step| times.last_until(ends.at(step) + interval_ms - 1)) {
+                        push(times.of(number), times.of(number), Amount::Float(curve.value(number)));
+                    }
+                    push(summary.last.time, summary.last.time, last);
+                    continue;
+                }
                 _ => last,
             };
             push(summary.first.time, summary.last.time, amount);
@@ -238,11 +259,17 @@ impl Input {
         for (stamp, value) in &self.samples {
             value.iter().for_each(|value| push(stamp.time, stamp.time, value.clone()));
         }
+        is_estimate
     }
 
-    /// Returns the parts of the pieces that lie in the sorted `times`.
-    pub fn pieces_within(&mut self, times: &[TimeRange], field: Field) -> &[Piece] {
-        let Some((first, last)) = self.pieces.first().zip(self.pieces.last()) else { return &[] };
+    /// Multiplies each value by the length of its piece, so that the pieces add up like increases.
+    pub fn integrate(&mut self) {
+        self.pieces.iter_mut().for_each(|piece| piece.amount.divide(1.0 / (piece.end - piece.after) as f64));
+    }
+
+    /// Keeps the parts of the pieces that lie in the sorted `times`.
+    pub fn restrict(&mut self, times: &[TimeRange], field: Field) {
+        let Some((first, last)) = self.pieces.first().zip(self.pieces.last()) else { return };
         if !times.iter().any(|times| times.contains(first.after + 1) && times.contains(last.end)) {
             let parts = times.iter().flat_map(|times| {
                 let overlapping =
@@ -251,85 +278,5 @@ impl Input {
             });
             self.pieces = parts.collect();
         }
-        &self.pieces
-    }
-}
-
-/// A window that moves forward over pieces, in amortized constant time per piece.
-///
-/// The pieces that lie wholly inside are `from..to`. The total of `middle..to` is kept as pieces enter. For each earlier
-/// piece, `suffixes` has the total up to `middle`, so that nothing is ever subtracted.
-pub(super) struct Window<'a> {
-    pieces: &'a [Piece],
-    field: Field,
-    from: usize,
-    middle: usize,
-    to: usize,
-    /// In reverse order: the last element is that of `from`.
-    suffixes: Vec<Option<Amount>>,
-    entered: Option<Amount>,
-    /// Whether the last window had only a part of a piece.
-    pub has_cut: bool,
-}
-
-impl<'a> Window<'a> {
-    pub fn new(pieces: &'a [Piece], field: Field) -> Window<'a> {
-        Window {
-            pieces,
-            field,
-            from: 0,
-            middle: 0,
-            to: 0,
-            suffixes: Vec::new(),
-            entered: None,
-            has_cut: false,
-        }
-    }
-
-    /// Returns whether a piece ends at the `end` of the last window.
-    pub fn is_at_end(&self, end: i64) -> bool {
-        self.to.checked_sub(1).is_some_and(|last| self.pieces[last].end == end)
-    }
-
-    /// Returns the total of `(start, end]`. Neither may be less than in the previous call.
-    #[inline]
-    pub fn slide_to(&mut self, start: i64, end: i64) -> Option<Amount> {
-        let Window { pieces, field, .. } = *self;
-        let entering = self.to;
-        while pieces.get(self.from).is_some_and(|piece| piece.after < start) {
-            self.from += 1;
-        }
-        while pieces.get(self.to).is_some_and(|piece| piece.end <= end) {
-            self.to += 1;
-        }
-        if self.from >= entering {
-            self.middle = self.from;
-            self.entered = None;
-        }
-        if self.from > self.middle {
-            self.middle = self.to;
-            self.entered = None;
-            self.suffixes.clear();
-            let mut total = None;
-            for piece in pieces[self.from..self.to].iter().rev() {
-                Amount::merge(&mut total, Some(&piece.amount), field);
-                self.suffixes.push(total.clone());
-            }
-        }
-        for piece in pieces.get(entering.max(self.middle)..self.to).unwrap_or_default() {
-            Amount::merge(&mut self.entered, Some(&piece.amount), field);
-        }
-        self.suffixes.truncate(self.middle - self.from);
-        let mut total = self.entered.clone();
-        Amount::merge(&mut total, self.suffixes.last().and_then(Option::as_ref), field);
-
-        // If the window lies inside one piece, `to` is that piece, and is less than `from`.
-        let first = self.from.checked_sub(1).map(|before| &pieces[before]).filter(|piece| piece.end > start);
-        let last = pieces.get(self.to).filter(|piece| self.to >= self.from && piece.after < end);
-        self.has_cut = first.is_some() || last.is_some();
-        for piece in first.into_iter().chain(last) {
-            Amount::merge(&mut total, Some(&piece.cut(start, end, field).amount), field);
-        }
-        total
     }
 }

@@ -4,8 +4,11 @@
 //! selector would not do: `absent`, `or`, `unless` and subqueries turn missing series into wrong numbers.
 
 use crate::annotations::rfc3339;
-use crate::ast::{Aggregate, AggregateOp, Call, Expr, Extension, Kind, Span, VectorSelector};
+use crate::ast::{
+    Aggregate, AggregateOp, BinaryOp, Call, Expr, Extension, Kind, Span, UnaryOp, VectorSelector,
+};
 use crate::engine::Error;
+use crate::eval::binary::apply;
 use crate::eval::matching::LabelChoice;
 use crate::eval::{Evaluator, Steps, strip_parens};
 use model::labels::METRIC_NAME;
@@ -54,7 +57,7 @@ pub(super) enum Function {
     Selector,
     Rate,
     Irate,
-    /// `increase`, `min_over_time` or `max_over_time`.
+    /// `increase`, or the minimum, maximum or average over time.
     Total,
 }
 
@@ -65,25 +68,107 @@ pub(super) struct Shape<'a> {
     pub function: Function,
     /// The field of the result. For an average, its divisor follows.
     pub fields: &'static [Field],
+    /// The constant by which the argument is multiplied.
+    pub factor: Option<f64>,
 }
 
 impl Shape<'_> {
     /// Returns whether even aligned steps differ from the answer of raw samples.
     pub fn is_approximate(&self) -> bool {
         self.function == Function::Irate
+            || self.function == Function::Total && self.fields.len() > 1
             || self.function == Function::Selector && matches!(self.fields, [Field::Min | Field::Max])
     }
+}
+
+/// Returns the value of an expression that has only numbers and arithmetic operators.
+fn constant(expr: &Expr) -> Option<f64> {
+    match &strip_parens(expr).kind {
+        Kind::Number(value, _) => Some(*value),
+        Kind::Unary(op, inner) => {
+            Some(if *op == UnaryOp::Minus { -constant(inner)? } else { constant(inner)? })
+        }
+        Kind::Binary(binary) if binary.op.is_arithmetic() => {
+            apply(binary.op, constant(&binary.lhs)?, constant(&binary.rhs)?)
+        }
+        _ => None,
+    }
+}
+
+/// Splits off the constant factors of an expression, and returns their product if there are any.
+fn without_factors(mut expr: &Expr) -> (&Expr, Option<f64>) {
+    let mut product = None;
+    loop {
+        let (inner, factor) = match &strip_parens(expr).kind {
+            Kind::Unary(UnaryOp::Minus, inner) => (&**inner, -1.0),
+            Kind::Binary(binary) => match (binary.op, constant(&binary.lhs), constant(&binary.rhs)) {
+                (BinaryOp::Mul, Some(factor), None) => (&binary.rhs, factor),
+                (BinaryOp::Mul, None, Some(factor)) => (&binary.lhs, factor),
+                (BinaryOp::Div, None, Some(divisor)) => (&binary.lhs, 1.0 / divisor),
+                _ => return (expr, product),
+            },
+            _ => return (expr, product),
+        };
+        expr = inner;
+        product = Some(product.unwrap_or(1.0) * factor);
+    }
+}
+
+/// Returns the aggregation that leaves `expr` as it is if each group has one series, and that groups may answer.
+fn neutral_op(expr: &Expr) -> Option<AggregateOp> {
+    match &expr.kind {
+        Kind::Vector(_) => Some(AggregateOp::Sum),
+        Kind::Call(call) => match call.function.name {
+            "rate" | "irate" | "increase" => Some(AggregateOp::Sum),
+            "min_over_time" => Some(AggregateOp::Min),
+            "max_over_time" => Some(AggregateOp::Max),
+            "avg_over_time" => Some(AggregateOp::Avg),
+            _ => None,
+        },
+        _ => None,
+    }
+}
+
+/// The rollups that answer an expression.
+pub struct Answered {
+    pub(super) replacements: Vec<Replacement>,
+    /// Whether the query does not aggregate it. Its groups have no dropped label, so each is one series.
+    pub(super) is_per_series: bool,
+}
+
+/// The use that a query makes of a selector.
+#[derive(Clone, Copy)]
+enum Use<'a> {
+    Aggregated(&'a Aggregate),
+    PerSeries,
+    /// One that groups cannot answer.
+    Samples,
 }
 
 /// The use of rollups by one query.
 #[derive(Default)]
 pub struct RollupPlan {
-    /// The rollups that answer an aggregation, by the span of its argument.
-    pub replacements: HashMap<Span, Vec<Replacement>>,
+    /// The answers of aggregations, by the spans of their arguments.
+    pub replacements: HashMap<Span, Answered>,
     /// The indexes of the steps that have no answer.
     pub unanswered: Vec<Range<usize>>,
     /// The reasons for these.
     pub warnings: Vec<(Span, String)>,
+}
+
+impl RollupPlan {
+    /// Wraps each expression that is answered per series in an aggregation, so that no shortcut reads its samples.
+    pub fn wrap(&self, expr: &mut Expr) {
+        let is_per_series = self.replacements.get(&expr.span).is_some_and(|one| one.is_per_series);
+        match neutral_op(expr).filter(|_| is_per_series) {
+            Some(op) => {
+                let aggregate =
+                    Aggregate { op, expr: expr.clone(), param: None, grouping: Vec::new(), without: true };
+                expr.kind = Kind::Aggregate(Box::new(aggregate));
+            }
+            None => expr.children_mut().into_iter().for_each(|child| self.wrap(child)),
+        }
+    }
 }
 
 struct Planner<'a> {
@@ -112,13 +197,24 @@ impl Evaluator<'_> {
         Some((selector, Reach { ends, before, after }))
     }
 
-    pub(super) fn shape<'e>(&self, aggregate: &'e Aggregate, steps: Steps) -> Option<Shape<'e>> {
+    pub(super) fn shape<'e>(
+        &self,
+        op: AggregateOp,
+        expr: &'e Expr,
+        is_per_series: bool,
+        steps: Steps,
+    ) -> Option<Shape<'e>> {
         use AggregateOp::*;
-        let (name, argument) = match &strip_parens(&aggregate.expr).kind {
+        let (expr, factor) = without_factors(expr);
+        if factor.is_some_and(|factor| !factor.is_normal() || factor < 0.0 && matches!(op, Min | Max)) {
+            return None;
+        }
+        let (name, argument) = match &strip_parens(expr).kind {
             Kind::Call(Call { function, args }) => (function.name, args.first()?),
-            _ => ("", &aggregate.expr),
+            _ => ("", expr),
         };
-        let (function, fields): (_, &[Field]) = match (aggregate.op, name) {
+        let (function, fields): (_, &[Field]) = match (op, name) {
+            (Avg, "avg_over_time") if is_per_series => (Function::Total, &[Field::Sum, Field::Count]),
             (Sum, "rate") => (Function::Rate, &[Field::Increase]),
             (Sum, "irate") => (Function::Irate, &[Field::Increase]),
             (Sum, "increase") => (Function::Total, &[Field::Increase]),
@@ -134,10 +230,9 @@ impl Evaluator<'_> {
         let (selector, reach) = self.reach(argument, steps)?;
         let is_plain = match selector.extension {
             Extension::None => function != Function::Selector || reach.before == 1,
-            Extension::Anchored => ["rate", "increase"].contains(&name),
-            Extension::Smoothed => false,
+            Extension::Anchored | Extension::Smoothed => ["rate", "increase"].contains(&name),
         };
-        is_plain.then_some(Shape { matchers: &selector.matchers, reach, function, fields })
+        is_plain.then_some(Shape { matchers: &selector.matchers, reach, function, fields, factor })
     }
 }
 
@@ -146,13 +241,18 @@ impl Planner<'_> {
     fn visit(&mut self, expr: &Expr, steps: Steps) -> Result<Vec<Range<usize>>, Error> {
         let evaluator = self.evaluator;
         match &expr.kind {
-            Kind::Vector(_) | Kind::Matrix(_) => match evaluator.reach(expr, steps) {
-                Some((selector, reach)) => self.selector(&selector.matchers, reach, expr.span, None),
-                None => Ok(Vec::new()),
-            },
-            Kind::Aggregate(aggregate) if let Some(shape) = evaluator.shape(aggregate, steps) => self
-                .selector(shape.matchers, shape.reach, strip_parens(&aggregate.expr).span, Some(aggregate)),
+            _ if let Some(shape) = neutral_op(expr).and_then(|op| evaluator.shape(op, expr, true, steps)) => {
+                self.selector(shape.matchers, shape.reach, expr.span, Use::PerSeries)
+            }
+            Kind::Vector(_) | Kind::Matrix(_) => self.samples(expr, steps),
+            Kind::Aggregate(one) if let Some(shape) = evaluator.shape(one.op, &one.expr, false, steps) => {
+                self.selector(shape.matchers, shape.reach, strip_parens(&one.expr).span, Use::Aggregated(one))
+            }
             Kind::Call(call) if call.function.name == "info" => self.info(call, expr.span, steps),
+            // These use more of a selector than its values.
+            Kind::Call(call) if ["absent", "timestamp", "start_timestamp"].contains(&call.function.name) => {
+                self.samples(&call.args[0], steps)
+            }
             Kind::Subquery(subquery) => {
                 let resolve = || {
                     let ends = evaluator.evaluation_times(
@@ -185,10 +285,20 @@ impl Planner<'_> {
         }
     }
 
+    /// Like [`Planner::visit`], except that a selector needs its raw samples.
+    fn samples(&mut self, expr: &Expr, steps: Steps) -> Result<Vec<Range<usize>>, Error> {
+        let expr = strip_parens(expr);
+        match (&expr.kind, self.evaluator.reach(expr, steps)) {
+            (_, Some((selector, reach))) => self.selector(&selector.matchers, reach, expr.span, Use::Samples),
+            (Kind::Vector(_) | Kind::Matrix(_), None) => Ok(Vec::new()),
+            _ => self.visit(expr, steps),
+        }
+    }
+
     /// Visits a call of `info`, which selects series that its arguments do not name.
     #[inline(never)]
     fn info(&mut self, call: &Call, span: Span, steps: Steps) -> Result<Vec<Range<usize>>, Error> {
-        let mut unanswered = self.visit(&call.args[0], steps)?;
+        let mut unanswered = self.samples(&call.args[0], steps)?;
         let mut names = call.args.get(1).map(Expr::selectors).unwrap_or_default().concat();
         names.retain(|matcher| matcher.name == METRIC_NAME);
         names.extend(names.is_empty().then(|| Matcher::equal(METRIC_NAME, "target_info")));
@@ -196,25 +306,23 @@ impl Planner<'_> {
             let (at, offset) = sampled.unwrap_or_default();
             let reach =
                 Reach { ends: self.evaluator.evaluation_times(at, offset, steps), before: 1, after: 0 };
-            unanswered.extend(self.selector(&names, reach, span, None)?);
+            unanswered.extend(self.selector(&names, reach, span, Use::Samples)?);
         }
         Ok(unanswered)
     }
 
-    /// Visits a selector, with its `aggregate` if that has a [`Shape`].
     #[inline(never)]
     fn selector(
         &mut self,
         matchers: &[Matcher],
         reach: Reach,
         span: Span,
-        aggregate: Option<&Aggregate>,
+        usage: Use,
     ) -> Result<Vec<Range<usize>>, Error> {
         if rollup::is_named_in(matchers) {
             return Ok(Vec::new());
         }
         let mut replacements = (self.find)(matchers, reach.times())?;
-        let choice = aggregate.map(|aggregate| LabelChoice::new(&aggregate.grouping, !aggregate.without));
         let mut unanswered = Vec::new();
         replacements.retain(|Replacement { rollup, dropped, is_split, unreadable, .. }| {
             let Some(horizon) = rollup.horizon().filter(|_| reach.affected(rollup).next().is_some()) else {
@@ -226,13 +334,17 @@ impl Planner<'_> {
                 self.plan.warnings.push((span, text));
                 unanswered.extend(waiting);
             }
-            let reason = match &choice {
+            let reason = match usage {
                 _ if *is_split => "the request filters by a dropped label".to_owned(),
-                None => "it answers only sum(rate(…)), sum(increase(…)), sum(irate(…)), min(min_over_time(…)), max(max_over_time(…)), and sum, count, avg, group, min and max of a selector".to_owned(),
-                Some(choice) => match dropped.iter().find(|label| choice.takes(label.as_bytes())) {
-                    Some(label) => format!("the result needs the dropped label `{label}`"),
-                    None => return true,
-                },
+                Use::PerSeries if dropped.is_empty() => return true,
+                Use::PerSeries | Use::Samples => "it answers only sum(rate(…)), sum(increase(…)), sum(irate(…)), min(min_over_time(…)), max(max_over_time(…)), and sum, count, avg, group, min and max of a selector".to_owned(),
+                Use::Aggregated(aggregate) => {
+                    let choice = LabelChoice::new(&aggregate.grouping, !aggregate.without);
+                    match dropped.iter().find(|label| choice.takes(label.as_bytes())) {
+                        Some(label) => format!("the result needs the dropped label `{label}`"),
+                        None => return true,
+                    }
+                }
             };
             let text = format!("no data up to {}, where the rollup `{}` has replaced the raw samples: {reason}", rfc3339(horizon), rollup.rule);
             self.plan.warnings.push((span, text));
@@ -240,7 +352,8 @@ impl Planner<'_> {
             false
         });
         if !replacements.is_empty() {
-            self.plan.replacements.insert(span, replacements);
+            let is_per_series = matches!(usage, Use::PerSeries);
+            self.plan.replacements.insert(span, Answered { replacements, is_per_series });
         }
         Ok(unanswered)
     }

@@ -1,4 +1,4 @@
-//! Tests of rollups against their oracle: anchored increases, and plain aggregations of the raw samples.
+//! Tests of rollups against their oracle: smoothed increases, and plain aggregations of the raw samples.
 
 use super::Memory;
 use crate::{Answer, Engine, Error, Options, Params, Point, RollupInput, Value};
@@ -31,13 +31,30 @@ impl RolledUp {
             interval: Resolution::from_ms(interval_ms).unwrap(),
         });
         let times = TimeRange::new(1 - 120 * MINUTE, HORIZON);
-        let input = RollupInput { rule: &rule, metric: "m", times, others: &[], shards: 1 };
-        let groups = Engine::new(options).roll_up(raw, &input, &Params::default()).unwrap();
         let mut stored = raw.clone();
-        for (_, samples) in stored.0.iter_mut().filter(|(labels, _)| labels.metric_name() == Some("m")) {
-            samples.restrict(TimeRange::new(HORIZON - PREDECESSOR_MS + 1, i64::MAX));
+        let mut start = times.min.0;
+        for end in [0, 120 * MINUTE, HORIZON] {
+            let rolled_up = [Rollup::new(rule.clone(), vec![TimeRange::new(times.min.0, start - 1)])];
+            let source = RolledUp(stored, rolled_up[0].clone());
+            let rolled_up = if start == times.min.0 { &[][..] } else { &rolled_up };
+            let times = TimeRange::new(start, end);
+            let input =
+                RollupInput { rule: &rule, metric: "m", times, rolled_up, newest: 100 * END, shards: 1 };
+            let groups = Engine::new(options.clone()).roll_up(&source, &input, &Params::default()).unwrap();
+            stored = source.0;
+            let is_raw =
+                |labels: &Labels| labels.metric_name() == Some("m") && labels.get(rollup::RULE).is_none();
+            for (_, samples) in stored.0.iter_mut().filter(|(labels, _)| is_raw(labels)) {
+                samples.restrict(TimeRange::new(end - PREDECESSOR_MS + 1, i64::MAX));
+            }
+            for (labels, rows) in groups {
+                match stored.0.iter_mut().find(|(known, _)| *known == labels) {
+                    Some((_, samples)) => model::merge::append(samples, &rows),
+                    None => stored.0.push((labels, rows)),
+                }
+            }
+            start = end + 1;
         }
-        stored.0.extend(groups);
         RolledUp(stored, Rollup::new(rule, vec![times]))
     }
 
@@ -71,8 +88,9 @@ impl Source for RolledUp {
     fn replacements(&self, selector: &[Matcher], _: TimeRange) -> Result<Vec<Replacement>, model::Error> {
         let rule = &self.1.rule;
         let is_split = selector.iter().any(|one| rule.is_split_by(one));
-        let found =
-            Replacement { dropped: rule.labels.clone(), is_split, ..Replacement::new(self.1.clone()) };
+        let has_label = |name: &&String| self.0.0.iter().any(|(labels, _)| labels.get(name).is_some());
+        let dropped = rule.labels.iter().filter(has_label).cloned().collect();
+        let found = Replacement { dropped, is_split, ..Replacement::new(self.1.clone()) };
         Ok(Vec::from_iter(rule.may_concern(selector).then_some(found)))
     }
 
@@ -146,7 +164,7 @@ fn assert_same(
 
 /// Generates the values of a counter that starts late, pauses, goes stale and is reset. `None` is a stale marker.
 fn counter() -> impl Strategy<Value = Vec<(usize, Option<u32>)>> {
-    let pause = prop_oneof![40 => Just(0), 3 => 1..8usize, 1 => 50..70usize];
+    let pause = prop_oneof![40 => Just(0), 3 => 1..8usize, 1 => 50..200usize];
     let steps = prop::collection::vec((pause, 0..30u32), 0..300);
     (0..200usize, steps).prop_map(|(start, steps)| {
         let mut total = 1000;
@@ -183,29 +201,27 @@ fn fleet(pods: &[Vec<(usize, Option<u32>)>], offsets: &[i64], print: impl Fn(u32
 /// Checks the steps that need rollups against the oracle, and the later ones against the same query of raw samples.
 fn check_counters(raw: &Memory, interval_ms: i64, wrap: impl Fn(&str) -> String) {
     let rolled_up = RolledUp::new(raw, interval_ms, Options::default());
-    let oracle = |width_ms: i64| {
-        let one = format!("sum by (job) (increase(m[{interval_ms}ms] anchored))");
-        format!("sum_over_time({one}[{width_ms}ms:{interval_ms}ms])")
-    };
     for intervals in [1, 3, 40] {
         let width_ms = intervals * interval_ms;
-        for (function, divisor) in [("increase", 1), ("rate", width_ms / 1000)] {
-            let text = wrap(&format!("sum by (job) ({function}(m{{pod!=\"\"}}[{width_ms}ms]))"));
-            let mut expected = points(
-                raw,
-                &wrap(&format!("{} / {divisor}", oracle(width_ms))),
-                interval_ms,
-                Some(PREDECESSOR_MS),
-            );
-            expected.retain(|(_, time), _| time - width_ms < HORIZON);
-            expected.extend(
-                points(raw, &text, interval_ms, None)
-                    .into_iter()
-                    .filter(|((_, time), _)| time - width_ms >= HORIZON),
-            );
-            assert_same(&text, &points(&rolled_up, &text, interval_ms, None), &expected);
+        for function in ["increase", "rate"] {
+            let text = |modifier| {
+                wrap(&format!("sum by (job) ({function}(m{{pod!=\"\"}}[{width_ms}ms] {modifier}))"))
+            };
+            let mut expected = points(raw, &text("smoothed"), interval_ms, Some(100 * END));
+            expected.retain(|(_, time), _| *time <= HORIZON);
+            let later = points(raw, &text(""), interval_ms, None);
+            expected.extend(later.into_iter().filter(|((_, time), _)| time - width_ms >= HORIZON));
+            let mut found = points(&rolled_up, &text(""), interval_ms, None);
+            found.retain(|(_, time), _| *time <= HORIZON || time - width_ms >= HORIZON);
+            // With its long lookback, the oracle also has zeros after the end of a series.
+            for points in [&mut found, &mut expected] {
+                points.retain(|_, numbers| numbers[0].abs() > 1e-9);
+            }
+            assert_same(&text(""), &found, &expected);
         }
     }
+    let total = wrap("sum by (job) (increase(m[100d] anchored @ 8000000))");
+    assert_same(&total, &points(&rolled_up, &total, END, None), &points(raw, &total, END, None));
 }
 
 proptest! {
@@ -239,7 +255,7 @@ proptest! {
         let print = |value: u32| format!("{{{{{layout} count:{} sum:{} buckets:[{value} {}]}}}}", value + value / 7, 3 * value, value / 7);
         let raw = fleet(&pods, &offsets, print);
         check_counters(&raw, 5 * MINUTE, str::to_owned);
-        check_counters(&raw, 5 * MINUTE, |text| format!("histogram_quantile(0.9, {text})"));
+        check_counters(&raw, 5 * MINUTE, |text| format!("histogram_count({text})"));
         let rolled_up = RolledUp::new(&raw, 5 * MINUTE, Options::default());
         for text in ["sum by (job) (m)", "avg(m)", "count(m)"] {
             assert_same(text, &points(&rolled_up, text, 5 * MINUTE, None), &points(&raw, text, 5 * MINUTE, None));
@@ -263,6 +279,90 @@ proptest! {
 fn input_that_returns_after_a_pause_adds_only_its_increase() {
     let rolled_up = RolledUp::of(&["m{pod='a'} 1000x5 _x4 1000x5 _x100 1000x5"]);
     assert_eq!(rolled_up.value("sum(increase(m[3h]))", 150), 0.0);
+}
+
+#[test]
+fn increase_of_a_gap_is_spread_over_it() {
+    // The gaps end before the horizon, after it, and after a whole step of the rollup.
+    for (before, gap) in [(30, 20), (30, 75), (230, 20), (170, 75), (10, 250)] {
+        let after = 60 * (before + gap + 1);
+        let rolled_up = RolledUp::of(&[&format!("m{{pod='a'}} 0+60x{before} _x{gap} {after}+60x60")]);
+        for minute in 5..=(before + gap + 60).min(240) {
+            let rate = rolled_up.value("sum(rate(m[5m]))", minute);
+            assert!((rate - 1.0).abs() < 1e-9, "{rate} at {minute}, with a gap of {gap} after {before}");
+        }
+        let total = rolled_up.value("sum(increase(m[1d]))", 400);
+        assert!((total - (after + 3600) as f64).abs() < 1e-6, "{total}, with a gap of {gap} after {before}");
+    }
+}
+
+#[test]
+fn groups_that_were_not_spread_leave_a_whole_increase_to_the_next_sample() {
+    let mut raw = load(&["m{pod='a'} 0+60x300"]);
+    raw.0[0].1.timestamps.iter_mut().for_each(|time| *time += 20_000);
+    let mut rolled_up = RolledUp::new(&raw, MINUTE, Options::default());
+    let field = |labels: &Labels| labels.get(rollup::FIELD).map(str::to_owned);
+    rolled_up.0.0.retain(|(labels, _)| field(labels).is_none_or(|name| name != "spread"));
+    for (_, rows) in
+        rolled_up.0.0.iter_mut().filter(|(labels, _)| field(labels).is_some_and(|name| name == "increase"))
+    {
+        rows.values.fill(60.0);
+        rows.values[0] = 0.0;
+    }
+    assert!((rolled_up.value("sum(increase(m[1d]))", 400) - 18_000.0).abs() < 1e-6);
+}
+
+#[test]
+fn samples_that_arrive_in_a_carried_gap_count_nothing_twice() {
+    let mut rolled_up = RolledUp::of(&["m{pod='a'} 0+60x100 _x179 16800+60x20"]);
+    // The name of the field is part of the format.
+    let is_carry = |labels: &Labels| labels.get(rollup::FIELD) == Some("carry:3b1f775842340ee3:2400000");
+    assert!(rolled_up.0.0.iter().any(|(labels, _)| is_carry(labels)));
+    let whole = load(&["m{pod='a'} 0+60x300"]).0.remove(0).1;
+    for first in [270, 241] {
+        rolled_up.0.0[0].1 = whole.clone();
+        rolled_up.0.0[0].1.restrict(TimeRange::new(first * MINUTE, END));
+        assert!((rolled_up.value("sum(increase(m[1d]))", 300) - 18_000.0).abs() < 1e-6);
+    }
+}
+
+#[test]
+fn constant_factors_apply_to_the_total() {
+    let raw = load(&["m{job='a',pod='a'} 0+1x300", "m{job='a',pod='b'} 0+2x300"]);
+    let rolled_up = RolledUp::new(&raw, MINUTE, Options::default());
+    let texts = [
+        "sum(8 * (m))",
+        "avg by (__name__) (m / 1024^2)",
+        "max(max_over_time(m[5m]) * 2)",
+        "count(-m)",
+        "sum(-m * -3)",
+    ];
+    for text in texts {
+        assert_same(text, &points(&rolled_up, text, MINUTE, None), &points(&raw, text, MINUTE, None));
+    }
+    for text in ["max(-m)", "sum(1 / m)", "sum(m + 1)", "sum(m * 0)", "sum(m * time())"] {
+        assert_eq!(rolled_up.at(text, 100).warnings.len(), 1, "{text}");
+    }
+}
+
+#[test]
+fn series_without_a_dropped_label_need_no_aggregation() {
+    let raw = load(&["m{job='a'} 0+1x300", "m{job='b'} 5x300"]);
+    let rolled_up = RolledUp::new(&raw, MINUTE, Options::default());
+    let texts = [
+        "m",
+        "topk(1, m > 2)",
+        "max_over_time(m[1h])",
+        "avg(min_over_time(m[5m]))",
+        "avg_over_time(m{job='b'}[1h])",
+    ];
+    for text in texts {
+        assert_same(text, &points(&rolled_up, text, MINUTE, None), &points(&raw, text, MINUTE, None));
+    }
+    assert_eq!(rolled_up.value("rate(m{job='a'}[1m]) * 60", 100), 1.0);
+    for text in ["timestamp(m)", "count_over_time(m[5m])", "absent(m)"] {
+        assert_eq!(rolled_up.at(text, 100).warnings.len(), 1, "{text}");
+    }
 }
 
 #[test]

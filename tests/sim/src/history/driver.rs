@@ -255,6 +255,7 @@ impl Driver {
                 from.map_or(i64::MIN, |ago| now - ago.0)..=to.map_or(i64::MAX, |ago| now - ago.0),
             ),
             Step::Purge { ns } => self.purge(&ns),
+            Step::Twin { variant } => self.compare_twins(variant),
             Step::Rules { ns } => self.toggle_rules(ns),
             Step::Read { ns } => drop(self.read(&ns)),
             Step::Query { ns, range } => drop(self.query(&ns, range.0)),

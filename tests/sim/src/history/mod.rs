@@ -23,6 +23,7 @@ mod script;
 mod shrink;
 #[cfg(test)]
 pub(crate) mod tests;
+mod twin;
 mod writes;
 
 pub use driver::run;

@@ -84,7 +84,8 @@ impl Driver {
     }
 
     pub fn existing(&self) -> Vec<String> {
-        self.view.namespaces_in_use().map(|(name, _)| name.to_owned()).collect()
+        let names = self.view.namespaces_in_use().map(|(name, _)| name.to_owned());
+        names.filter(|name| !name.starts_with(super::twin::PREFIX)).collect()
     }
 
     /// Passes the committed settings to the model. The steps check that these are the requested ones.
@@ -145,9 +146,7 @@ impl Driver {
                 if is_restoring { Problem::RestoreHidesOwnSamples } else { Problem::WrongSummary },
                 now,
             );
-            let is_current =
-                !is_restoring && !matches!(self.step, Some(Step::Delete { .. } | Step::AcceptLoss { .. }));
-            self.model(&ns).roll_up(is_current, now);
+            self.model(&ns).roll_up(now);
         }
     }
 

@@ -91,6 +91,8 @@ problems! {
         WrongRollup,
         /// A query that a rollup cannot answer has a result there, or no warning.
         RollupGivesWrongNumber,
+        /// A panel differs from that of a namespace that keeps all samples, beyond the manual's bound.
+        PanelDiffersFromTwin,
         WrongDeltaTotal,
         DeltaOmitsFirstPoint,
         DeltaRestartsAfterPause,

@@ -2,7 +2,7 @@
 
 use super::Problem;
 use super::driver::{Driver, Effect, Failure};
-use super::reference::rollup::{INCREASE, INPUT, VALUE};
+use super::reference::rollup::{INPUT, VALUE};
 use super::reference::{Aggregate, Found, HOUR, Key, SECOND, Series, Settings, WINDOW};
 use super::script::Step;
 use crate::program::server::GRACE_MS;
@@ -42,12 +42,9 @@ impl Driver {
             times[0].start() / WINDOW * WINDOW,
             times[times.len() - 1].end() / WINDOW * WINDOW + WINDOW,
         );
-        let queries = [
-            (Aggregate::Sum, INCREASE, "sum(increase"),
-            (Aggregate::Max, VALUE, "max(max_over_time"),
-            (Aggregate::Min, VALUE, "min(min_over_time"),
-        ];
-        for (aggregate, shadow, functions) in queries {
+        for (aggregate, functions) in
+            [(Aggregate::Max, "max(max_over_time"), (Aggregate::Min, "min(min_over_time")]
+        {
             let began = self.now();
             let before = self.model(ns).settings.clone();
             let text = format!("{functions}({INPUT}[{WINDOW}ms]))");
@@ -57,7 +54,7 @@ impl Driver {
                     unreachable!("BUG: {text} returns no matrix")
                 };
                 let points = matrix.iter().flat_map(|(_, points)| points.floats());
-                let total = Series { metric: shadow, id: 0, replica: None };
+                let total = Series { metric: VALUE, id: 0, replica: None };
                 super::reads::complete(
                     points.map(|(time, value)| ((total, time), value)).collect(),
                     &answer.warnings,
@@ -78,13 +75,13 @@ impl Driver {
             };
             found.retain(|(_, end), _| is_whole(*end));
             let group = |(series, end): Key| {
-                (series.metric == shadow && is_whole(end))
+                (series.metric == VALUE && is_whole(end))
                     .then_some((Series { id: 0, replica: None, ..series }, end))
             };
             for finding in model.check_windows(aggregate, group, &found, read) {
                 self.report(finding);
             }
-            self.count_if(found.values().any(|value| *value > 0.0) && shadow == INCREASE, Effect::RollupRead);
+            self.count_if(found.values().any(|value| *value > 0.0), Effect::RollupRead);
         }
         Ok(())
     }

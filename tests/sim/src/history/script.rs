@@ -109,6 +109,11 @@ pub enum Step {
     Purge {
         ns: String,
     },
+    /// Gives two new namespaces the same samples, replaces them in one, and compares the panels of both. `variant`
+    /// determines the samples and the settings.
+    Twin {
+        variant: u64,
+    },
     /// Loads the rules, or deletes them if they are loaded.
     Rules {
         ns: String,

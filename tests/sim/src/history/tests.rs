@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 
 /// Default number of generated histories.
 const HISTORIES: u64 = 100;
+/// Default number of comparisons with a twin.
+const TWINS: u64 = 8;
 /// Maximum number of further histories that run until the rare operations have taken effect too.
 const EXTRA_HISTORIES_MAX: u64 = 500;
 /// Number of seeds with which a script may try to show its failure. Any change of timing can shift a race.
@@ -69,6 +71,21 @@ fn histories_keep_the_promises_and_use_every_operation() {
         "these checks were mostly excused: {:?}",
         verdicts.mostly_excused()
     );
+}
+
+#[test]
+fn panels_of_rollups_and_summaries_agree_with_a_twin() {
+    let first = setting("SIM_FIRST", 0);
+    let mut failures = Vec::new();
+    for seed in first..first + setting("SIM_TWINS", TWINS) {
+        let cluster = match seed % 4 {
+            0 => format!("Cluster nodes=3 seed={seed} rough=true\nOutage node={} time=20s", seed / 4 % 3),
+            _ => format!("Cluster nodes=1 seed={seed}"),
+        };
+        let script: Script = format!("{cluster}\nTwin variant={seed}").parse().unwrap();
+        failures.extend(run(&script, false).violation.map(|violation| format!("# {violation}\n{script}")));
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
 #[test]

@@ -39,7 +39,7 @@ fn dry_run_lists_sizes_rules_and_queries_and_changes_nothing() {
     let rare = Series::named("http_rare", "pod", "a").sample(now - 3 * HOUR, 1.0).sample(now - HOUR, 2.0);
     assert_eq!(write(client, &[rare]).0, 204);
     let sparse = sarsen(client, &["ns", "apply", &format!("rollups={RULE}"), "--dry-run"]).unwrap();
-    assert!(sparse.contains("the samples of http_rare are over 1h apart"), "{sparse}");
+    assert!(sparse.contains("http_rare: their samples are over 5m apart"), "{sparse}");
     let usage = sarsen(client, &["ns", "usage", "default"]).unwrap();
     assert!(usage.contains(r#""metrics":"http_total""#) && usage.contains("instance, pod"), "{usage}");
 

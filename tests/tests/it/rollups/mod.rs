@@ -137,10 +137,10 @@ impl Period {
     /// Compares the answers of `client` with those of `oracle`, behind, across and after the horizon.
     fn compare(self, client: &Client, oracle: &Client) -> Result<(), String> {
         let queries = [
-            ("sum by (job) (rate(http_total[1h] anchored))", "1h"),
-            ("sum(increase(http_total{pod=~'.+'}[10h] anchored))", "1h"),
-            ("histogram_quantile(0.3, sum by (le) (rate(http_bucket[30m] anchored)))", "1h"),
-            ("histogram_quantile(0.9, sum by (job) (rate(http_seconds[30m] anchored))) > 0", "1h"),
+            ("sum by (job) (rate(http_total[1h] smoothed))", "1h"),
+            ("sum(increase(http_total{pod=~'.+'}[10h] smoothed))", "1h"),
+            ("histogram_quantile(0.3, sum by (le) (rate(http_bucket[30m] smoothed)))", "1h"),
+            ("histogram_quantile(0.9, sum by (job) (rate(http_seconds[30m] smoothed))) > 0", "1h"),
             ("count without (pod) (http_total)", "5m"),
             ("avg(http_total{job='1'})", "5m"),
             ("max(max_over_time(http_total[2h]))", "5m"),

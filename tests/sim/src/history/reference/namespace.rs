@@ -122,7 +122,7 @@ impl Namespace {
 
     /// Gives up the forms that have been hidden for the grace period.
     pub fn age(&mut self, now: i64) {
-        self.roll_up(false, now);
+        self.roll_up(now);
         let Some(settings) = self.settings.last().cloned() else { return };
         self.revise(|key, promise| {
             promise.forms.retain(|resolution, visible_at| {
@@ -230,7 +230,7 @@ impl Namespace {
     /// Returns the content of a backup that `began` at some time and ends now.
     pub fn backup(&self, began: i64, now: i64) -> Namespace {
         let mut saved = self.clone();
-        saved.roll_up(false, now);
+        saved.roll_up(now);
         saved.purge(now, |_| true);
         saved.revise(|_, promise| promise.since < began && !promise.is_of_pair());
         saved
