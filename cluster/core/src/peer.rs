@@ -135,6 +135,8 @@ pub struct PeerAddress {
     pub address: String,
     /// The peer's known start count. A peer that reports a lower count runs on a stale copy of its data directory.
     pub starts: u64,
+    /// Whether the peer is a voter of the control plane.
+    pub is_voter: bool,
 }
 
 /// A notification from the transport about a peer.

@@ -312,15 +312,16 @@ impl Control {
         if is_early || self.peers_at.replace(state.applied()) == Some(state.applied()) {
             return;
         }
-        let (mut peers, mut gone) = (BTreeMap::new(), BTreeSet::new());
+        let voters = self.controller.voters();
+        let mut peers = BTreeMap::new();
+        let mut gone = BTreeSet::new();
         for (id, node) in state.nodes().iter().filter(|(id, _)| **id != self.controller.me()) {
             if node.state == NodeState::Gone {
                 gone.insert(*id);
             } else {
-                peers.insert(
-                    *id,
-                    PeerAddress { address: node.profile.address.clone(), starts: node.profile.starts },
-                );
+                let address = node.profile.address.clone();
+                let is_voter = voters.contains(id);
+                peers.insert(*id, PeerAddress { address, starts: node.profile.starts, is_voter });
             }
         }
         self.shared.performer.set_peers(&peers, &gone);

@@ -31,7 +31,7 @@ pub struct Options {
     /// `host:port` of the HTTP API, advertised to users and to the clients of other nodes.
     pub http_address: String,
     /// `host:port` of nodes in the cluster to join. If the list names no other node, a new cluster is created. A
-    /// member also tries these addresses when no peer is reachable.
+    /// member also tries these addresses while it reaches too few voters.
     pub join: Vec<String>,
     /// The cluster's shared secret.
     pub token: Option<String>,

@@ -86,7 +86,7 @@ pub trait Performer: Send + Sync {
     /// Starts responding to callers that this node has no cluster yet.
     fn wait(&self, me: ProcessId);
 
-    /// Starts passing requests from peers to `port`. While no peer is reachable, the `join` addresses are also tried.
+    /// Starts passing requests from peers to `port`. The `join` addresses are fallbacks for moved peers.
     fn open(&self, me: ProcessId, cluster: u128, advertised: String, join: Vec<String>, port: Port);
 
     /// Connects to `peers`, disconnects from all other nodes, and rejects connections from the `removed` nodes.

@@ -92,7 +92,7 @@ pub(super) struct LinkContext {
     pub table: Arc<Table>,
     /// The peer's address according to the replicated state.
     pub address: String,
-    /// Fallback addresses to try while no peer is reachable.
+    /// Fallback addresses to try while too few voters are connected.
     pub join: Arc<[String]>,
     pub seed: u64,
     pub events: mpsc::UnboundedSender<Event>,

@@ -64,6 +64,21 @@ impl Drop for Peer {
     }
 }
 
+impl Peer {
+    fn is_up(&self) -> bool {
+        self.links[Lane::Control as usize].is_up()
+    }
+}
+
+impl Peers {
+    /// Returns whether this node is connected to enough voters to elect or follow a leader, which records addresses.
+    fn reach_voters(&self) -> bool {
+        let voters = || self.peers.values().filter(|peer| peer.at.is_voter);
+        let connected = voters().filter(|peer| peer.is_up()).count();
+        self.peers.values().any(Peer::is_up) && 2 * connected >= voters().count()
+    }
+}
+
 impl Table {
     pub fn new(events: mpsc::UnboundedSender<Event>) -> Table {
         Table { peers: Mutex::default(), events }
@@ -76,12 +91,12 @@ impl Table {
     }
 
     /// Returns the candidate addresses of a peer, most likely first: the address from its handshake, the address in the
-    /// replicated state and, while no peer is connected, the `join` addresses.
+    /// replicated state and, while too few voters are connected, the `join` addresses.
     pub fn addresses(&self, node: NodeId, join: &[String]) -> Vec<String> {
         let table = self.peers.lock();
         let Some(peer) = table.peers.get(&node) else { return Vec::new() };
         let mut all: Vec<String> = peer.heard.iter().chain([&peer.at.address]).cloned().collect();
-        if !table.peers.values().any(|peer| peer.links[Lane::Control as usize].is_up()) {
+        if !table.reach_voters() {
             all.extend(join.iter().filter(|address| **address != peer.at.address).cloned());
         }
         all
@@ -146,8 +161,8 @@ impl Known for Table {
 }
 
 impl Transport {
-    /// Starts serving peers on `listener`. The `join` addresses are tried while no peer is reachable at its known
-    /// address. `seed` seeds the jitter of the reconnect backoff.
+    /// Starts serving peers on `listener`. The `join` addresses are also tried while too few voters are
+    /// connected. `seed` seeds the jitter of the reconnect backoff.
     pub fn start(
         listener: Listener,
         identity: Identity,
@@ -207,7 +222,7 @@ impl Transport {
                 continue;
             }
             match table.peers.get_mut(node) {
-                Some(peer) if peer.at.address == at.address => peer.at.starts = at.starts,
+                Some(peer) if peer.at.address == at.address => peer.at = at.clone(),
                 Some(peer) => {
                     // A peer whose address was given to another one is reached only where it says that it is.
                     let heard =

@@ -144,7 +144,7 @@ async fn start(own: Identity, bounds: Bounds, peer: &Arc<Peer>) -> Running {
 
 fn table(peers: &[(u128, String)]) -> BTreeMap<NodeId, PeerAddress> {
     let entry = |(node, address): &(u128, String)| {
-        (NodeId(*node), PeerAddress { address: address.clone(), starts: 5 })
+        (NodeId(*node), PeerAddress { address: address.clone(), starts: 5, is_voter: true })
     };
     peers.iter().map(entry).collect()
 }
@@ -461,7 +461,7 @@ async fn a_peer_that_falls_silent_is_noticed_by_pings() {
 /// Returns node 2's refusal of a node 1 whose identity is modified by `change`, and checks that it is counted.
 async fn refusal(change: impl Fn(&mut Identity), known: u64, removed: bool) -> (Refusal, String) {
     let (two, _e2) = start(identity(2), quick(), &Peer::new(Manner::Echo)).await;
-    let peer = PeerAddress { address: "127.0.0.1:1".to_owned(), starts: known };
+    let peer = PeerAddress { address: "127.0.0.1:1".to_owned(), starts: known, is_voter: true };
     let gone = if removed { BTreeSet::from([NodeId(1)]) } else { BTreeSet::new() };
     two.set_peers(&BTreeMap::from([(NodeId(1), peer)]), &gone);
     let mut own = identity(1);
@@ -532,7 +532,7 @@ async fn a_start_is_remembered_by_who_was_called_and_an_old_copy_of_that_moment_
     assert_eq!(attempt(7, 70).await, Event::Seen(TWO));
     wait_for(&mut events, Event::Started(NodeId(1), Run { starts: 7, boot: 70 })).await;
     // The start is now committed: no event is needed, and the boot id must still be remembered.
-    let agreed = PeerAddress { address: "127.0.0.1:2".to_owned(), starts: 7 };
+    let agreed = PeerAddress { address: "127.0.0.1:2".to_owned(), starts: 7, is_voter: true };
     two.set_peers(&BTreeMap::from([(NodeId(1), agreed)]), &BTreeSet::new());
     assert!(matches!(attempt(7, 71).await, Event::Refused { reason: Refusal::Copied, .. }));
 }
@@ -592,6 +592,27 @@ async fn another_node_at_the_address_is_refused() {
     connect(&one, 3, two.address());
     let event = next(&mut events).await;
     assert!(matches!(event, Event::Refused { by: NodeId(3), reason: Refusal::Node, .. }), "{event:?}");
+}
+
+#[tokio::test]
+async fn join_addresses_are_tried_until_enough_voters_are_connected() {
+    let echo = Peer::new(Manner::Echo);
+    let (two, _e2) = start(identity(2), quick(), &echo).await;
+    // Node 3, the only voter, has moved.
+    let moved = Listener::bind("127.0.0.1:0").await.unwrap();
+    let join = vec![moved.address().to_string()];
+    let listener = Listener::bind("127.0.0.1:0").await.unwrap();
+    let handler = Arc::new(Serving(echo.clone()));
+    let (one, mut events) = Transport::start(listener, identity(1), join, quick(), 1, handler.clone());
+    let mut peers = table(&[(2, two.address().to_string())]);
+    peers.get_mut(&TWO).unwrap().is_voter = false;
+    one.set_peers(&peers, &BTreeSet::new());
+    wait_for(&mut events, Event::Seen(TWO)).await;
+
+    peers.extend(table(&[(3, "127.0.0.1:1".to_owned())]));
+    one.set_peers(&peers, &BTreeSet::new());
+    let _three = Transport::start(moved, identity(3), Vec::new(), quick(), 1, handler);
+    wait_for(&mut events, Event::Seen(NodeId(3))).await;
 }
 
 #[tokio::test]
