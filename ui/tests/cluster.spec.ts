@@ -1,4 +1,4 @@
-// Tests with a real three-node cluster.
+// Tests with real clusters.
 
 import { range, shop } from "./support/data";
 import type { Flags, Node } from "./support/node";
@@ -113,4 +113,39 @@ test("a drain shows its plan and progress, and is cancelled, paused and throttle
   await expect(page.getByRole("img", { name: `${name}: 64 no copy` })).toBeVisible();
   await expect(page.getByRole("article", { name }).locator(".badge").first()).toHaveText("empty");
   await expect(rows(page, "Events")).toContainText([/drain \w+\) finished/, /drain \w+\) was resumed/]);
+});
+
+test("the copies of a lost node are shown while they are rebuilt", async ({ page, newNode }) => {
+  const start = async (flags: Flags) =>
+    (await newNode({ "self-scrape-interval": "2s", "node-loss-grace": "10s", ...flags })).start();
+  const a = await start({ "replication-factor": "3" });
+  await start({ join: a.address });
+  await start({ join: a.address });
+  const lost = await start({ join: a.address });
+  await expect
+    .poll(
+      async () => {
+        const { nodes, moves } = await a.cluster();
+        return [moves.copies, ...nodes.map(({ shards }) => shards)];
+      },
+      { timeout: 180_000 },
+    )
+    .toEqual([0, 48, 48, 48, 48]);
+  await a.write([...shop(), ...range(20_000).map((n) => `spread{n="${n}"} 1`)]);
+  const name = await lost.name();
+  await page.setViewportSize({ width: 1366, height: 860 });
+  await open(page, a, "cluster");
+  await expect(region(page, "Safety").getByRole("heading")).toHaveText("Safe");
+
+  await lost.kill();
+  await expect(page.getByRole("article", { name })).toContainText("Not responding since");
+  await expect(region(page, "Moves")).toContainText(/Copies left[1-9]/);
+  if (process.env.SCREENSHOTS) {
+    // The picture for the README, with some of the 48 copies done.
+    await expect(region(page, "Moves")).toContainText(/Copies left[123]\d/);
+    const { y, height } = (await region(page, "Shards and copies").boundingBox())!;
+    const clip = { x: 0, y: 0, width: 1366, height: y + height + 12 };
+    await page.screenshot({ path: "../docs/images/healing.png", fullPage: true, clip });
+  }
+  await expect(region(page, "Safety")).toContainText("Under-replicated shards0 of 64");
 });

@@ -25,6 +25,11 @@ test("a metric is found by its help, and its costliest label is named", async ({
   await expect(rows(page, "By pair")).toHaveCount(10);
   await inspect(page, "cardinality");
 
+  // Only `le` distinguishes these series, and it is never proposed.
+  await open(page, node, "cardinality", { match: "shop_latency_seconds_bucket" });
+  await expect(page.getByRole("main")).toContainText("Series in the last hour8Same");
+  await expect(page.getByRole("main")).not.toContainText("Without label");
+
   await open(page, node, "explore", { metric: "sarsen_query_queue_seconds_total" });
   await expect(region(page, "sarsen_query_queue").locator(".badge")).toHaveText(["counter", "seconds"]);
 });

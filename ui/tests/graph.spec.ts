@@ -7,9 +7,9 @@ import { button, expect, inspect, open, rows, test } from "./support/test";
 
 const END = "2025-06-02T10:00:00.000Z";
 
-async function openGraph(page: Page, node: Node, expr = "rate(shop_requests_total[5m])", step = "") {
+async function openGraph(page: Page, node: Node, expr = "rate(shop_requests_total[5m])") {
   await node.write(shop(Date.parse(END)));
-  await open(page, node, "query", { expr, step, end: END });
+  await open(page, node, "query", { expr, end: END });
   return page.getByRole("img", { name: "Graph" });
 }
 
@@ -96,11 +96,41 @@ test("a double click undoes all zooms, and the caption names the times", async (
   await expect(button(page, "Reset zoom")).toBeHidden();
 });
 
-test("the example of the README fits in a small window", async ({ page, node }) => {
-  await page.setViewportSize({ width: 1200, height: 760 });
-  const graph = await openGraph(page, node, "sum by (route) (rate(shop_requests_total[5m]))", "30s");
-  await graph.hover({ position: { x: 330, y: 30 } });
-  await expect(page.getByRole("tooltip")).toBeInViewport({ ratio: 1 });
-  await expect(rows(page, "Legend").first()).toBeInViewport({ ratio: 1 });
-  if (process.env.SCREENSHOTS) await page.screenshot({ path: "../docs/images/graph.png", fullPage: true });
+test("a stacked graph is kept in the URL, and its tooltip has the value of the area under the pointer", async ({
+  page,
+  node,
+}) => {
+  await open(page, node, "query", {
+    expr: 'label_replace(vector(10), "n", "low", "", "") or label_replace(vector(30), "n", "top", "", "")',
+  });
+  await page.getByRole("checkbox", { name: "Stacked" }).check();
+  await expect(page).toHaveURL(/&stacked=1$/);
+  await page.reload();
+  const area = page.getByRole("img", { name: "Stacked graph of 2 series" }).locator(".u-over");
+  const { height } = (await area.boundingBox())!;
+  // The axis ends a little above 40, so the second position is just above the lower area.
+  for (const [share, text] of [
+    [0.1, '10{n="low"}'],
+    [0.3, '30{n="top"}'],
+  ] as const) {
+    await area.hover({ position: { x: 300, y: height * (1 - share) } });
+    await expect(page.getByRole("tooltip")).toContainText(text);
+  }
+  await inspect(page, "query-stacked");
+  await page.getByRole("checkbox", { name: "Stacked" }).uncheck();
+  await expect(page.getByRole("img", { name: "Graph of 2 series", exact: true })).toBeVisible();
+});
+
+test("a phone folds the controls, so that the whole graph is on the first screen", async ({ page, node }) => {
+  const graph = await openGraph(page, node);
+  await expect(button(page, "Format")).toBeVisible();
+  await expect(button(page, "Options")).toBeHidden();
+  await page.setViewportSize({ width: 390, height: 740 });
+  await expect(graph).toBeInViewport({ ratio: 1 });
+  await expect(page.getByLabel("Range")).toBeVisible();
+  await expect(page.getByLabel("Step")).toBeHidden();
+  await button(page, "Options").click();
+  await expect(button(page, "Format")).toBeVisible();
+  await page.getByLabel("Step").selectOption("1m");
+  await expect(page.locator(".caption")).toContainText("step 1m");
 });

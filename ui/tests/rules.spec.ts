@@ -1,5 +1,6 @@
 // Tests the Alerts page.
 
+import { range } from "./support/data";
 import { expect, inspect, open, rows, test } from "./support/test";
 
 const GROUP = `name: heat
@@ -15,7 +16,7 @@ test("alerts and failing rules are shown, and link to their graphs", async ({ pa
   await open(page, node, "alerts");
   await expect(page.getByRole("article")).toContainText([
     /^samefailing/,
-    /^Hot1 firing.*<b>attic<\/b> has 35/,
+    /^Hot1 firing.*, value 35.*<b>attic<\/b> has 35/,
   ]);
   await expect(rows(page, "Rules")).toContainText([/^failingsame.*same labelset/, /^firingHot.*home: heat/]);
   await inspect(page, "alerts");
@@ -60,4 +61,37 @@ test("alerts are grouped by rule, filtered, and counted in other namespaces", as
   await page.getByRole("searchbox").fill("");
   await page.getByRole("button", { name: "Pending 1" }).click();
   await expect(rules).toHaveText([/^Filling/]);
+});
+
+test("a long expression is shortened until it is clicked", async ({ page, node }) => {
+  const body = `{name: long, rules: [{record: total, expr: ${Array(80).fill("sum(heat)").join(" + ")}}]}`;
+  expect((await fetch(`${node.url}/config/v1/rules/home`, { method: "POST", body })).status).toBe(202);
+  await open(page, node, "alerts");
+  const expression = rows(page, "Rules").locator("summary");
+  const hiddenHeight = () => expression.evaluate((text) => text.scrollHeight - text.clientHeight);
+  await expect(expression).toHaveCSS("-webkit-line-clamp", "3");
+  await expect.poll(hiddenHeight).toBeGreaterThan(0);
+  await inspect(page, "alerts-long");
+  await expression.click();
+  await expect.poll(hiddenHeight).toBe(0);
+});
+
+test("a node that cannot deliver alerts is not reported as a failing rule", async ({ page, newNode }) => {
+  const a = await (await newNode()).start();
+  const unreachable = await newNode();
+  await (await newNode({ join: a.address, "alertmanager-urls": unreachable.url })).start();
+  // Enough groups that each node evaluates some.
+  for (const name of range(16)) {
+    const body = `{name: g${name}, interval: 1s, rules: [{alert: On${name}, expr: vector(1)}]}`;
+    await expect
+      .poll(async () => (await fetch(`${a.url}/config/v1/rules/home`, { method: "POST", body })).status)
+      .toBe(202);
+  }
+  await open(page, a, "alerts");
+  const main = page.getByRole("main");
+  await expect(main).toContainText(
+    "Problem with rules or alert delivery: another node cannot deliver its alerts",
+  );
+  await expect(main).toContainText(/Alert delivery: the node at \S+ cannot deliver alerts/);
+  await inspect(page, "alerts-undelivered");
 });

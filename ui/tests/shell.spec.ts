@@ -58,6 +58,7 @@ test("the keyboard reaches every page of a node without data", async ({ page, ne
     j: "No job is running",
     a: "No query is running",
     n: "Namespace default",
+    o: "http_listen",
     q: "Type an expression",
   };
   for (const [key, text] of Object.entries(texts)) {
@@ -67,7 +68,7 @@ test("the keyboard reaches every page of a node without data", async ({ page, ne
   }
   await page.keyboard.press("Escape");
   await page.keyboard.press("?");
-  await expect(page.getByRole("dialog")).toContainText("Run the query");
+  await expect(page.getByRole("dialog")).toContainText(/manual in \/usr\/share\/doc\/sarsen.*Run the query/);
   await page.keyboard.press("Escape");
   await expect(page.locator("dialog")).toHaveCount(0);
   await page.keyboard.type("/6*7\n");
@@ -110,6 +111,15 @@ test("the conditions of the node are on every page", async ({ page, newNode }) =
   await open(page, await (await newNode({ "limits-disk-free-min": "1000000GiB" })).start(), "query");
   await expect(page.getByRole("status")).toContainText(/Read only: .*limits.disk_free_min/);
   await expect(page).toHaveTitle(/^Read-only/);
+});
+
+test("the footer leads to the configuration, which hides secrets", async ({ page, node }) => {
+  await page.goto(node.url);
+  await page.getByRole("contentinfo").getByRole("link", { name: "Configuration" }).click();
+  await expect(region(page, "Configuration")).toContainText(`data_dir${node.dir}`);
+  await inspect(page, "configuration");
+  await page.getByRole("searchbox").fill("join_token");
+  await expect(page.getByRole("definition")).toHaveText(["<redacted>", "none"]);
 });
 
 async function worksBehindProxy(page: Page, node: Node, keepsPath: boolean) {

@@ -1,11 +1,13 @@
 // Checks that need no browser.
 
 import { expect, test } from "@playwright/test";
-import { spawnSync } from "node:child_process";
+import { execSync, spawnSync } from "node:child_process";
 import type { Series } from "../src/api/prometheus";
 import { buckets } from "../src/charts/buckets";
 import type { TaggedSeries } from "../src/charts/labels";
+import { stack } from "../src/charts/stack";
 import { selector } from "../src/lib/promql";
+import { shellWord } from "../src/lib/shell";
 import { toCsv } from "../src/pages/query/download";
 
 test("the sources are formatted and typed, and the checked-in bundle is current and small", () => {
@@ -68,4 +70,37 @@ test("a CSV cell is never a formula, and numbers stay numbers", () => {
 test("a selector quotes names outside the classic alphabet", () => {
   expect(selector({ __name__: "a:b", c: '"\n' })).toBe('a:b{c="\\"\\n"}');
   expect(selector({ __name__: "a.b", "c.d": "e" })).toBe('{"a.b", "c.d"="e"}');
+});
+
+test("a shell reads any quoted name as one unchanged word", () => {
+  const names = [
+    "",
+    "a b",
+    "it's",
+    "'; echo x; '",
+    "$(echo x)",
+    "`echo x`",
+    "$HOME",
+    "*",
+    "~",
+    "a\n",
+    "\\",
+    '{a="é"}',
+  ];
+  for (const name of names)
+    expect(execSync(`printf '<%s>' ${shellWord(name)} end`, { encoding: "utf8" })).toBe(`<${name}><end>`);
+  expect(shellWord("http://db:7420/ns/team-a")).toBe("http://db:7420/ns/team-a");
+});
+
+test("a stack skips gaps, and keeps positive and negative values apart", () => {
+  const lines = [
+    [1, null, -1],
+    [2, 2, 2],
+    [4, 4, -4],
+  ];
+  expect(stack(lines)).toEqual([
+    [1, null, -1],
+    [3, 2, 2],
+    [7, 6, -5],
+  ]);
 });

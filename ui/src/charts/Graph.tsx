@@ -1,5 +1,5 @@
 import { useMemo, useState } from "preact/hooks";
-import type uPlot from "uplot";
+import uPlot from "uplot";
 import type { Labels, Point } from "../api/prometheus";
 import { compact } from "../lib/format";
 import { selector } from "../lib/promql";
@@ -7,7 +7,8 @@ import { SeriesName } from "../parts/SeriesName";
 import { type Column, Table } from "../parts/Table";
 import { align, type Grid } from "./grid";
 import { sharedLabels, type TaggedSeries, without } from "./labels";
-import { type Drawing, Plot, type Zoom } from "./Plot";
+import { type Drawing, type Highlight, Plot, type Zoom } from "./Plot";
+import { stack } from "./stack";
 
 /** Line colours that are readable in both themes. */
 const COLORS = "#1f9bb0 #e8803a #8f72e0 #48a855 #e0557a #c49a16 #4a82e8 #a9765a #c95fc9 #7d8f9c".split(" ");
@@ -62,6 +63,23 @@ function draw(lines: Line[]): Drawing {
   };
 }
 
+/** Draws opaque areas from zero to each edge, outermost first, so that each one covers the inner part of the previous one. */
+function drawStacked(edges: Highlight[]): Drawing {
+  return {
+    yAxis: { values: valueLabels },
+    yScale: { range: (_, min, max) => uPlot.rangeNum(Math.min(min, 0), Math.max(max, 0), 0.1, true) },
+    lines: edges.toReversed().map(({ color, values }) => ({
+      values,
+      style: {
+        stroke: color,
+        fill: color,
+        width: 0,
+        points: { show: false, size: 6, fill: color, filter: isolated(values) },
+      },
+    })),
+  };
+}
+
 function statistic(title: string, of: (values: number[]) => number): Column<Line> {
   return {
     title,
@@ -77,11 +95,19 @@ interface Props {
   /** The state of the hidden lines' ids. The parent owns it, so that it outlasts a change of the time range. */
   hidden: [Set<string>, (ids: Set<string>) => void];
   zoom?: Zoom;
+  isStacked?: boolean;
   legendRows?: number;
 }
 
 /** A line graph with a legend, which selects the lines to draw. */
-export function Graph({ series, grid, hidden: [hiddenIds, setHiddenIds], zoom, legendRows = 10 }: Props) {
+export function Graph({
+  series,
+  grid,
+  hidden: [hiddenIds, setHiddenIds],
+  zoom,
+  isStacked,
+  legendRows = 10,
+}: Props) {
   const [hoveredId, setHoveredId] = useState<string>();
   const shared = useMemo(() => sharedLabels(series), [series]);
   const lines = useMemo(
@@ -92,16 +118,28 @@ export function Graph({ series, grid, hidden: [hiddenIds, setHiddenIds], zoom, l
     const rest = lines.filter(({ id }) => !hiddenIds.has(id));
     return rest.length > 0 ? rest : lines;
   }, [lines, hiddenIds]);
-  const drawing = useMemo(() => draw(shown), [shown]);
+  // The lines at the heights where they are drawn.
+  const placed = useMemo(
+    () =>
+      isStacked
+        ? stack(shown.map(({ values }) => values)).map((values, index) => ({ ...shown[index]!, values }))
+        : shown,
+    [shown, isStacked],
+  );
+  const drawing = useMemo(() => (isStacked ? drawStacked(placed) : draw(placed)), [placed]);
   if (lines.length === 0) return <p class="empty">No series has samples in this range.</p>;
 
   function hover(column: number, y: number) {
     const distance = (line: Line) => Math.abs((line.values[column] ?? Infinity) - y);
-    const line = shown.reduce((best, line) => (distance(line) < distance(best) ? line : best));
+    // A stacked area contains the pointer if its edge is the nearest one beyond the pointer, seen from zero.
+    const beyond = isStacked ? placed.filter(({ values }) => (values[column] ?? 0) / y >= 1) : [];
+    const line = (beyond.length > 0 ? beyond : placed).reduce((best, line) =>
+      distance(line) < distance(best) ? line : best,
+    );
     if (line.values[column] == null) return undefined;
     const tooltip = (
       <>
-        <strong>{line.values[column]}</strong>
+        <strong>{shown[placed.indexOf(line)]!.values[column]}</strong>
         <div>
           <i class="swatch" style={{ background: line.color }} />
           {line.name}
@@ -121,7 +159,8 @@ export function Graph({ series, grid, hidden: [hiddenIds, setHiddenIds], zoom, l
     const isShown = shown.includes(line);
     const toggle = () => show(isShown ? shown.filter((other) => other !== line) : [...shown, line]);
     const isolate = () => show(isShown && shown.length === 1 ? lines : [line]);
-    const [enter, leave] = [() => setHoveredId(line.id), () => setHoveredId(undefined)];
+    const enter = () => setHoveredId(line.id);
+    const leave = () => setHoveredId(undefined);
     return (
       <div class="entry" onMouseEnter={enter} onMouseLeave={leave}>
         <input
@@ -144,11 +183,11 @@ export function Graph({ series, grid, hidden: [hiddenIds, setHiddenIds], zoom, l
   return (
     <div class="stack tight graph">
       <Plot
-        label={`Graph of ${shown.length} series`}
+        label={`${isStacked ? "Stacked graph" : "Graph"} of ${shown.length} series`}
         grid={grid}
         drawing={drawing}
         hover={hover}
-        highlight={shown.find(({ id }) => id === hoveredId)}
+        highlight={placed.find(({ id }) => id === hoveredId)}
         zoom={zoom}
       />
       {[...shared].map(([tag, labels]) => (

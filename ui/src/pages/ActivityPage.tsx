@@ -6,6 +6,7 @@ import { count, elapsed, localTime } from "../lib/format";
 import { printDuration } from "../lib/promql";
 import { Bar, Card } from "../parts/Card";
 import { Failure, Pending } from "../parts/Notice";
+import { QueryText } from "../parts/QueryText";
 import { type Column, Table } from "../parts/Table";
 import { POLL_MS } from "../shell/status";
 import { IsAdmin } from "../shell/user";
@@ -14,9 +15,7 @@ const QUERY: Column<QueryRecord | QueryTotal> = {
   title: "Query",
   cell: ({ namespace, query, path, client }) => (
     <>
-      <div class="series query-text" tabIndex={0}>
-        {query}
-      </div>
+      <QueryText query={query} />
       <small>
         {path} · {client}
         {namespace && namespace !== "default" && ` · ${namespace}`}

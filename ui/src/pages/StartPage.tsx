@@ -2,6 +2,7 @@ import { useState } from "preact/hooks";
 import { api, DATA_BASE } from "../api/client";
 import { useLoad } from "../api/hooks";
 import { link } from "../lib/route";
+import { shellWord } from "../lib/shell";
 import { Card } from "../parts/Card";
 import { CopyButton, Tabs } from "../parts/controls";
 import { Failure } from "../parts/Notice";
@@ -47,7 +48,7 @@ service:
   },
   shell: {
     hint: "This writes one sample.",
-    code: `echo 'hello_sarsen{from="shell"} 1' |\n  curl --data-binary @- '${DATA_BASE.replaceAll("'", "%27")}/api/v1/import/prometheus'`,
+    code: `echo 'hello_sarsen{from="shell"} 1' |\n  curl --data-binary @- ${shellWord(`${DATA_BASE}/api/v1/import/prometheus`)}`,
   },
 };
 

@@ -41,11 +41,18 @@ export function Pending({ of }: { of: Loaded<unknown> }) {
   return of.loading && !of.data ? <p class="empty">Loading…</p> : <Failure error={of.error} />;
 }
 
-export function Warnings({ of }: { of?: Answer<unknown> }) {
+/** Shows the warnings and infos of an answer. `titleOf` names the warnings that are not about missing data. */
+export function Warnings({
+  of,
+  titleOf,
+}: {
+  of?: Answer<unknown>;
+  titleOf?: (text: string) => string | undefined;
+}) {
   return (
     <>
       {of?.warnings?.map((text) => (
-        <Notice tone="warn" title="This answer may be incomplete.">
+        <Notice tone="warn" title={titleOf?.(text) ?? "This answer may be incomplete."}>
           <Prose text={text} />
         </Notice>
       ))}

@@ -48,11 +48,13 @@ export function App() {
           Sarsen
         </a>
         <nav aria-label="Pages">
-          {pages.map(({ path, title }) => (
-            <a href={addressOf(path)} aria-current={path === page ? "page" : undefined}>
-              {title}
-            </a>
-          ))}
+          {pages
+            .filter(({ isInFooter }) => !isInFooter)
+            .map(({ path, title }) => (
+              <a href={addressOf(path)} aria-current={path === page ? "page" : undefined}>
+                {title}
+              </a>
+            ))}
         </nav>
         <div class="row">
           {user && <NamespacePicker bound={user.namespaces} />}
@@ -85,7 +87,8 @@ export function App() {
       {node && (
         <footer>
           Sarsen {node.version} · node {shortIds(node.node ?? "–")} · up for{" "}
-          {elapsed(node.uptimeSeconds || 1)} · <a href={`${BASE}/ui/licenses.txt`}>Licences</a>
+          {elapsed(node.uptimeSeconds || 1)} · <a href={link("configuration")}>Configuration</a> ·{" "}
+          <a href={`${BASE}/ui/licenses.txt`}>Licences</a>
         </footer>
       )}
     </Dark.Provider>

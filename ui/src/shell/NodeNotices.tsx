@@ -6,9 +6,17 @@ import type { Explosion, NodeStatus } from "../api/types";
 import { bytes, capitalize, count, localTime } from "../lib/format";
 import { selector } from "../lib/promql";
 import { link } from "../lib/route";
+import { shellWord } from "../lib/shell";
 import { Card } from "../parts/Card";
 import { Failure, Notice, Prose } from "../parts/Notice";
 import { isAuthError, type Status } from "./status";
+
+/** Returns the title of a condition, which is normally its name in words. */
+function titleOf(condition: string) {
+  // This condition is also raised when every rule succeeds, but another node cannot deliver alerts.
+  if (condition === "rules_failing") return "Problem with rules or alert delivery";
+  return capitalize(condition.replaceAll("_", " "));
+}
 
 export function NodeNotices({ status: { data, error } }: { status: Loaded<Status> }) {
   if (error) return isAuthError(error) ? <Failure error={error} /> : <Unreachable last={data} />;
@@ -22,7 +30,7 @@ export function NodeNotices({ status: { data, error } }: { status: Loaded<Status
         </Notice>
       )}
       {conditions.map(({ condition, text }) => (
-        <Notice tone="warn" title={`${capitalize(condition.replaceAll("_", " "))}:`}>
+        <Notice tone="warn" title={`${titleOf(condition)}:`}>
           <Prose text={text} />.
         </Notice>
       ))}
@@ -81,7 +89,8 @@ export function StartupCard({ node: { state, reason, progress } }: { node: NodeS
         )}
         {state === "waiting" && (
           <p>
-            If there is no cluster yet, create one with <code>sarsen cluster create --url {BASE}</code>.
+            If there is no cluster yet, create one with{" "}
+            <code>sarsen cluster create --url {shellWord(BASE)}</code>.
           </p>
         )}
         <small>This page updates automatically when the node is ready.</small>

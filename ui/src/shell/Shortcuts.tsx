@@ -12,7 +12,7 @@ const KEYS = [
   ...PAGES.map(({ key, title }) => [`g ${key}`, title]),
 ];
 
-/** Handles the global keyboard shortcuts, and shows a dialog that lists all shortcuts. */
+/** Handles the global keyboard shortcuts, and shows the help dialog, which lists all shortcuts. */
 export function Shortcuts({ addressOf }: { addressOf: (path: string) => string }) {
   const [open, setOpen] = useState(false);
   useLayoutEffect(() => {
@@ -35,11 +35,16 @@ export function Shortcuts({ addressOf }: { addressOf: (path: string) => string }
   }, []);
   return (
     <>
-      <button class="quiet" aria-label="Keyboard shortcuts" onClick={() => setOpen(true)}>
+      <button class="quiet" aria-label="Help" onClick={() => setOpen(true)}>
         ?
       </button>
       {open && (
-        <Dialog title="Keyboard shortcuts" onClose={() => setOpen(false)}>
+        <Dialog title="Help" onClose={() => setOpen(false)}>
+          <p>
+            Packages install the manual in <code>/usr/share/doc/sarsen</code>. The command{" "}
+            <code>sarsen help KEY</code> explains a configuration key.
+          </p>
+          <h3>Keyboard shortcuts</h3>
           <dl class="keys">
             {KEYS.map(([keys, effect]) => (
               <>

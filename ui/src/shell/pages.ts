@@ -1,6 +1,7 @@
 import { ActivityPage } from "../pages/ActivityPage";
 import { CardinalityPage } from "../pages/CardinalityPage";
 import { ClusterPage } from "../pages/cluster/ClusterPage";
+import { ConfigurationPage } from "../pages/ConfigurationPage";
 import { ExplorePage } from "../pages/explore/ExplorePage";
 import { JobsPage } from "../pages/cluster/JobsPage";
 import { NamespacesPage } from "../pages/namespaces/NamespacesPage";
@@ -19,4 +20,11 @@ export const PAGES = [
   { path: "activity", title: "Activity", key: "a", Page: ActivityPage },
   { path: "namespaces", title: "Namespaces", key: "n", Page: NamespacesPage },
   { path: "start", title: "Send data", key: "s", Page: StartPage },
+  {
+    path: "configuration",
+    title: "Configuration",
+    key: "o",
+    ClusterPage: ConfigurationPage,
+    isInFooter: true,
+  },
 ];

@@ -4,10 +4,11 @@ import { useAction, useLoad } from "../../api/hooks";
 import { bytes, count } from "../../lib/format";
 import { setParams } from "../../lib/route";
 import { Card, Figures } from "../../parts/Card";
-import { matches, Search, Select } from "../../parts/controls";
+import { Select } from "../../parts/controls";
 import { Failure, Pending } from "../../parts/Notice";
 import { type PageProps, POLL_MS } from "../../shell/status";
 import { IsAdmin } from "../../shell/user";
+import { ConfigurationCard } from "../ConfigurationPage";
 import { Costs, MetricCosts } from "./Costs";
 import { Review, Settings } from "./Settings";
 
@@ -26,7 +27,13 @@ export function NamespacesPage({ params, node }: PageProps) {
       {node && name && <Administration name={name} onChanged={costs.reload} />}
       {name && <MetricCosts name={name} />}
       {node && <Stored />}
-      {node && <Limits />}
+      {node && (
+        <ConfigurationCard
+          title="Limits"
+          note="From this node's configuration; they apply to all namespaces"
+          keys={/^(limits\.|retention_)/}
+        />
+      )}
     </>
   );
 }
@@ -105,28 +112,6 @@ function Stored() {
           "Size of blocks": bytes(storage.blockBytes),
         }}
       />
-    </Card>
-  );
-}
-
-function Limits() {
-  const flags = useLoad(api.flags, []);
-  const [search, setSearch] = useState("");
-  const limits = Object.entries(flags.data ?? {}).filter(
-    ([key]) => /^(limits\.|retention_)/.test(key) && matches(key, search),
-  );
-  return (
-    <Card title="Limits" aside={<small>From this node's configuration; they apply to all namespaces</small>}>
-      <Search label="Search limits" value={search} onInput={setSearch} />
-      <Pending of={flags} />
-      <dl class="limits">
-        {limits.map(([key, value]) => (
-          <div>
-            <dt class="series">{key}</dt>
-            <dd>{/^\d+$/.test(value) ? count(Number(value)) : value}</dd>
-          </div>
-        ))}
-      </dl>
     </Card>
   );
 }

@@ -33,6 +33,8 @@ export function QueryPage({ params, node }: PageProps) {
   const result = useLoad((signal) => evaluate(settings, signal), [settings], refresh && refresh * 1000);
   // Edits are written to the URL only when the query is run.
   const [drafts, setDrafts] = useState(expressions);
+  // Folding hides the optional controls, but only in a narrow window.
+  const [isFolded, setFolded] = useState(true);
   const hidden = useState(new Set<string>());
   useLayoutEffect(() => {
     setDrafts(expressions);
@@ -88,22 +90,29 @@ export function QueryPage({ params, node }: PageProps) {
   }
 
   const Result = RESULTS[view];
+  const isStacked = params.get("stacked") === "1";
+  const card = isFolded ? "card folded" : "card";
   return (
     <>
-      <section class="card" aria-label="Expressions">
+      <section class={card} aria-label="Expressions">
         {drafts.map(expression)}
         <div class="row">
           <button class="primary" onClick={() => run()}>
             Run
           </button>
-          <button onClick={() => setDrafts([...drafts, ""])}>Add expression</button>
-          <button onClick={() => formatting.run(format)}>Format</button>
-          <History current={expressions} onChoose={(entry) => run(drafts.with(-1, entry))} />
-          <CopyButton label="Copy link" text={location.href} />
+          <button class="fold" aria-expanded={!isFolded} onClick={() => setFolded(!isFolded)}>
+            Options
+          </button>
+          <div class="optional">
+            <button onClick={() => setDrafts([...drafts, ""])}>Add expression</button>
+            <button onClick={() => formatting.run(format)}>Format</button>
+            <History current={expressions} onChoose={(entry) => run(drafts.with(-1, entry))} />
+            <CopyButton label="Copy link" text={location.href} />
+          </div>
         </div>
         <Failure error={formatting.error} />
       </section>
-      <section class="card" aria-label="Answer" aria-busy={result.loading}>
+      <section class={card} aria-label="Answer" aria-busy={result.loading}>
         <header>
           <Tabs
             label="View"
@@ -111,11 +120,28 @@ export function QueryPage({ params, node }: PageProps) {
             options={VIEWS}
             onChange={(view) => run(drafts, { view, limit: undefined })}
           />
-          <TimePicker settings={settings} now={(node ? Date.parse(node.clock.now) : Date.now()) / 1000} />
+          <TimePicker settings={settings} now={(node ? Date.parse(node.clock.now) : Date.now()) / 1000}>
+            {view === "graph" && (
+              <label>
+                <input
+                  type="checkbox"
+                  checked={isStacked}
+                  onChange={() => setParams({ stacked: isStacked ? undefined : "1" })}
+                />
+                Stacked
+              </label>
+            )}
+          </TimePicker>
         </header>
         {expressions.some(Boolean) ? <Pending of={result} /> : <Examples />}
         {result.data?.outcomes.some(({ answer }) => answer) && (
-          <Result series={result.data.series} grid={result.data.grid} hidden={hidden} zoom={zoomOf(params)} />
+          <Result
+            series={result.data.series}
+            grid={result.data.grid}
+            hidden={hidden}
+            zoom={zoomOf(params)}
+            isStacked={isStacked}
+          />
         )}
       </section>
     </>

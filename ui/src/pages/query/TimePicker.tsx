@@ -1,3 +1,4 @@
+import type { ComponentChildren } from "preact";
 import { useLayoutEffect, useState } from "preact/hooks";
 import type { Zoom } from "../../charts/Plot";
 import { localTime, parseTime } from "../../lib/format";
@@ -76,9 +77,12 @@ function End({ label, seconds }: { label: string; seconds?: number }) {
 export function TimePicker({
   settings: { view, range, end, step, refresh },
   now,
+  children,
 }: {
   settings: Settings;
   now: number;
+  /** Further controls for the end of the row. */
+  children: ComponentChildren;
 }) {
   const [isUtc, storeUtc] = useStored("utc", false);
   function toggleUtc() {
@@ -94,22 +98,25 @@ export function TimePicker({
       {view !== "table" && (
         <Duration label="Range" seconds={range} choices={RANGES} also={{ unzoomed: undefined }} />
       )}
-      <End label={view === "table" ? "At" : "Until"} seconds={end} />
-      <button aria-label="Earlier" onClick={() => shift(-1)}>
-        ←
-      </button>
-      <button aria-label="Later" disabled={!end} onClick={() => shift(1)}>
-        →
-      </button>
-      <button disabled={!end} onClick={() => setParams({ end: undefined })}>
-        Now
-      </button>
-      {view !== "table" && <Duration label="Step" seconds={step} choices={STEPS} none="auto" />}
-      <Duration label="Refresh" seconds={refresh} choices={REFRESHES} none="off" />
-      <label>
-        <input type="checkbox" checked={isUtc} onChange={toggleUtc} />
-        UTC
-      </label>
+      <div class="optional">
+        <End label={view === "table" ? "At" : "Until"} seconds={end} />
+        <button aria-label="Earlier" onClick={() => shift(-1)}>
+          ←
+        </button>
+        <button aria-label="Later" disabled={!end} onClick={() => shift(1)}>
+          →
+        </button>
+        <button disabled={!end} onClick={() => setParams({ end: undefined })}>
+          Now
+        </button>
+        {view !== "table" && <Duration label="Step" seconds={step} choices={STEPS} none="auto" />}
+        <Duration label="Refresh" seconds={refresh} choices={REFRESHES} none="off" />
+        <label>
+          <input type="checkbox" checked={isUtc} onChange={toggleUtc} />
+          UTC
+        </label>
+        {children}
+      </div>
     </div>
   );
 }

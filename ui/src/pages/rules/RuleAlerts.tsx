@@ -28,10 +28,10 @@ function AlertItem({ labels: { alertname: _, ...labels }, annotations, state, va
     <li>
       <SeriesName labels={labels} />
       <div>
-        <b title={String(number)}>{compact(number)}</b>{" "}
         <small>
-          {state}, active since {localTime(Date.parse(activeAt))}
-        </small>
+          {state}, active since {localTime(Date.parse(activeAt))}, value
+        </small>{" "}
+        <b title={String(number)}>{compact(number)}</b>
       </div>
       {Object.entries(annotations).map(([name, text]) => (
         <div>

@@ -4,9 +4,11 @@ import { useLoad } from "../../api/hooks";
 import { capitalize, count, elapsed, localTime, plural } from "../../lib/format";
 import { selector } from "../../lib/promql";
 import { link, setParams } from "../../lib/route";
+import { shellWord } from "../../lib/shell";
 import { Badge, Card } from "../../parts/Card";
 import { matches, Search, Tabs } from "../../parts/controls";
 import { Failure, Pending, Warnings } from "../../parts/Notice";
+import { QueryText } from "../../parts/QueryText";
 import { type Column, Table } from "../../parts/Table";
 import { currentNamespace } from "../../shell/NamespacePicker";
 import type { PageProps } from "../../shell/status";
@@ -29,9 +31,7 @@ const RULE_COLUMNS: Column<RuleRow>[] = [
     cell: ({ rule }) => (
       <>
         <a href={link("query", { expr: rule.query })}>{rule.name}</a> <small>{timing(rule)}</small>
-        <div class="series query-text" tabIndex={0}>
-          {rule.query}
-        </div>
+        <QueryText query={rule.query} />
         {rule.lastError && <div class="outcome toned bad">{rule.lastError}</div>}
       </>
     ),
@@ -93,10 +93,12 @@ function narrow(row: RuleRow, filter: string, search: string): RuleRow[] {
   return isShown ? [{ ...row, rule: { ...rule, alerts } }] : [];
 }
 
+const isAboutDelivery = (warning: string) => warning.includes("Alertmanager");
+
 /** Tells whether alerts leave the cluster. The warnings of the rules name the nodes that have trouble. */
 function Delivery({ warnings = [] }: { warnings?: string[] }) {
   const urls = useLoad(api.flags, [], POLL_MS).data?.["alertmanager_urls"];
-  if (warnings.some((text) => text.includes("Alertmanager"))) return <Badge tone="bad">delivery fails</Badge>;
+  if (warnings.some(isAboutDelivery)) return <Badge tone="bad">delivery fails</Badge>;
   if (urls === "none") return <Badge tone="warn">this node has no Alertmanager</Badge>;
   return urls ? <Badge tone="good">no delivery has failed recently</Badge> : null;
 }
@@ -118,7 +120,10 @@ export function RulesPage({ params }: PageProps) {
   return (
     <>
       <Failure error={answer.error} />
-      <Warnings of={answer.data} />
+      <Warnings
+        of={answer.data}
+        titleOf={(text) => (isAboutDelivery(text) ? "Alert delivery:" : undefined)}
+      />
       <Card
         title={`Alerts in ${namespace}`}
         aside={<Search label="Search alerts and rules" value={search} onInput={setSearch} />}
@@ -149,7 +154,7 @@ export function RulesPage({ params }: PageProps) {
           empty={
             rules.length
               ? "No rule matches."
-              : `There are no rules in ${namespace}. Add some with: sarsen rules load -n ${namespace} FILE`
+              : `There are no rules in ${namespace}. Add some with: sarsen rules load -n ${shellWord(namespace)} FILE`
           }
           columns={RULE_COLUMNS}
         />
