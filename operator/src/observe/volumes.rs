@@ -168,10 +168,14 @@ mod tests {
 
     #[test]
     fn a_volume_is_exclusive_if_it_is_attached_and_to_one_machine_at_a_time() {
-        let spec = json!({ "attachRequired": false, "storageCapacity": true });
-        let drivers = BTreeMap::from_iter(driver(&of(
-            json!({ "metadata": { "name": "shares.example.org" }, "spec": spec }),
-        )));
+        let specs = [
+            ("shares.example.org", json!({ "attachRequired": false, "storageCapacity": true })),
+            ("disks.example.org", json!({ "attachRequired": true })),
+            ("plain.example.org", json!({})),
+        ];
+        let read = |(name, spec)| driver(&of(json!({ "metadata": { "name": name }, "spec": spec })));
+        let drivers = BTreeMap::from_iter(specs.into_iter().filter_map(read));
+        assert!(drivers["plain.example.org"].attaches);
         let csi = |driver: &str| json!({ "csi": { "driver": driver, "volumeHandle": "1" } });
         let (disk, share) = (csi("disks.example.org"), csi("shares.example.org"));
         let nfs = json!({ "nfs": { "server": "files", "path": "/1" } });

@@ -11,7 +11,7 @@ use crate::eval::column::is_metadata;
 use crate::eval::matching::LabelChoice;
 use crate::eval::{Evaluator, Output, Series, Steps, same_labelset, strip_parens};
 use model::rollup::{self, Field, PREDECESSOR_MS, Replacement};
-use model::{Labels, MatchOp, Matcher, TimeRange};
+use model::{Labels, Matcher, TimeRange};
 use std::collections::BTreeSet;
 
 impl Evaluator<'_> {
@@ -137,8 +137,7 @@ impl Evaluator<'_> {
         let mut totals = Totals { is_approximate, ..Totals::default() };
         let is_added = shape.fields.iter().any(|field| matches!(field, Field::Sum | Field::Increase));
         let fields = shape.fields.iter().copied().chain(is_added.then_some(Field::Irregular));
-        let fields =
-            Matcher::new(rollup::FIELD, MatchOp::Matches, Vec::from_iter(fields.map(Field::name)).join("|"));
+        let fields = Matcher::any_of(rollup::FIELD, fields.map(Field::name));
         let fields = fields.map_err(|error| Error::Execution(error.to_string()))?;
         let ids: BTreeSet<&str> = replacements.iter().map(|one| &*one.rollup.rule.id).collect();
         request.range.max.0 = windows.max.0.saturating_add(interval_ms - 1);

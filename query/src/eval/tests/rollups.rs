@@ -214,14 +214,35 @@ fn check_counters(raw: &Memory, interval_ms: i64, wrap: impl Fn(&str) -> String)
             let mut found = points(&rolled_up, &text(""), interval_ms, None);
             found.retain(|(_, time), _| *time <= HORIZON || time - width_ms >= HORIZON);
             // With its long lookback, the oracle also has zeros after the end of a series.
-            for points in [&mut found, &mut expected] {
-                points.retain(|_, numbers| numbers[0].abs() > 1e-9);
-            }
+            expected.retain(|key, numbers| found.contains_key(key) || numbers[0].abs() > 1e-9);
             assert_same(&text(""), &found, &expected);
         }
     }
     let total = wrap("sum by (job) (increase(m[100d] anchored @ 8000000))");
     assert_same(&total, &points(&rolled_up, &total, END, None), &points(raw, &total, END, None));
+}
+
+/// Checks the windows that cross the horizon. Each has the spread increase, except that the share of a gap at its end
+/// may be missing, because the next sample may be too far away.
+fn check_crossing(raw: &Memory, interval_ms: i64) {
+    let rolled_up = RolledUp::new(raw, interval_ms, Options::default());
+    let text = |window: &str| format!("sum by (job) (increase(m[{window}))");
+    let oracle = |window: &str| points(raw, &text(window), interval_ms, Some(100 * END));
+    let [spread_total, sampled_total] = ["100d] smoothed", "100d] anchored"].map(oracle);
+    for width_ms in [3 * interval_ms, 40 * interval_ms] {
+        let found = points(&rolled_up, &text(&format!("{width_ms}ms]")), interval_ms, None);
+        let spread = oracle(&format!("{width_ms}ms] smoothed"));
+        for key in found.keys().chain(spread.keys()).filter(|key| (1..width_ms).contains(&(key.1 - HORIZON)))
+        {
+            let [found, most, spread_total, sampled_total] = [&found, &spread, &spread_total, &sampled_total]
+                .map(|points| points.get(key).map_or(0.0, |numbers| numbers[0]));
+            let least = most - (spread_total - sampled_total);
+            assert!(
+                least - 1e-6 <= found && found <= most + 1e-6,
+                "{found} at {key:?} is not in {least}..={most}"
+            );
+        }
+    }
 }
 
 proptest! {
@@ -236,6 +257,7 @@ proptest! {
         let raw = fleet(&pods, &offsets, |value| value.to_string());
         let interval_ms = minutes * MINUTE;
         check_counters(&raw, interval_ms, str::to_owned);
+        check_crossing(&raw, interval_ms);
         let rolled_up = RolledUp::new(&raw, interval_ms, Options::default());
         let exact = [
             "sum by (job) (m)", "count without (pod) (m)", "avg(m{job='1'})", "group(m offset 1h)", "sum(m @ 7200)",
@@ -255,7 +277,9 @@ proptest! {
         let print = |value: u32| format!("{{{{{layout} count:{} sum:{} buckets:[{value} {}]}}}}", value + value / 7, 3 * value, value / 7);
         let raw = fleet(&pods, &offsets, print);
         check_counters(&raw, 5 * MINUTE, str::to_owned);
-        check_counters(&raw, 5 * MINUTE, |text| format!("histogram_count({text})"));
+        check_crossing(&raw, 5 * MINUTE);
+        // The quantile of a rounding error is arbitrary.
+        check_counters(&raw, 5 * MINUTE, |text| format!("histogram_quantile(0.9, {text}) and histogram_count({text}) > 1e-6"));
         let rolled_up = RolledUp::new(&raw, 5 * MINUTE, Options::default());
         for text in ["sum by (job) (m)", "avg(m)", "count(m)"] {
             assert_same(text, &points(&rolled_up, text, 5 * MINUTE, None), &points(&raw, text, 5 * MINUTE, None));
