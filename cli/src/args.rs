@@ -7,6 +7,12 @@ use std::path::PathBuf;
 /// The subcommands that talk to a running node.
 #[derive(Debug, Subcommand)]
 pub enum Command {
+    /// Watch a cluster heal: start four nodes in a temporary folder, destroy one under load, and check every sample.
+    Demo {
+        /// Keep the cluster running afterwards, until Ctrl-C
+        #[arg(long)]
+        keep: bool,
+    },
     /// Run PromQL queries, and list series and labels.
     #[command(subcommand)]
     Query(QueryCommand),

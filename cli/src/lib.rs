@@ -8,6 +8,7 @@ mod check;
 mod cluster;
 mod csv;
 mod deletion;
+mod demo;
 mod events;
 mod gaps;
 mod http;
@@ -36,6 +37,7 @@ use std::process::ExitCode;
 
 pub fn run(command: Command) -> anyhow::Result<ExitCode> {
     let outcome = match command {
+        Command::Demo { keep } => demo::run(keep),
         Command::Query(command) => query::run(command),
         Command::Status { check: true, remote } => return check::run(&remote.url),
         Command::Status { check: false, remote } => status::run(&remote),

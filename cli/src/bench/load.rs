@@ -102,6 +102,9 @@ impl Load<'_> {
         let behind = (due > self.began_ms).then(|| (self.now_ms() - due) as f64 / 1e3);
         report.behind_seconds = behind;
         report.behind_seconds_max = report.behind_seconds_max.into_iter().chain(behind).reduce(f64::max);
+        if self.options.is_quiet {
+            return;
+        }
         status.show(|| {
             let percent = 100 * report.samples / self.plan.samples();
             let rate = report.samples as f64 / self.began.elapsed().as_secs_f64();

@@ -3,8 +3,8 @@
 //!
 //! A sample is sent when its timestamp is due. A run that starts in the past therefore writes as fast as it can.
 
-mod check;
-mod load;
+pub(crate) mod check;
+pub(crate) mod load;
 mod report;
 mod servers;
 
@@ -12,7 +12,7 @@ use crate::args::InNamespace;
 use crate::import::{parse_duration, parse_header, progress};
 use crate::{Output, profile};
 use anyhow::{Context, Result, ensure};
-use clap::{Args, value_parser};
+use clap::{Parser, value_parser};
 use common::time::{now_ms, parse_human_time, print_duration_ms};
 use fleet::Fleet;
 use servers::Servers;
@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use ureq::http::{HeaderName, HeaderValue};
 
-#[derive(Debug, Args)]
+#[derive(Debug, Parser)]
 pub struct Options {
     /// The server's base URL, or the URL of its remote write route. Requests take turns between several [env: SARSEN_URL]
     #[arg(long = "url", value_name = "URL", default_value = profile::url(), value_delimiter = ',')]
@@ -80,6 +80,9 @@ pub struct Options {
     /// Output format
     #[arg(short, long, value_enum, default_value_t = Output::Table)]
     output: Output,
+    /// Whether the progress of the writes is hidden.
+    #[arg(skip)]
+    pub(crate) is_quiet: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -96,7 +99,7 @@ fn parse_rate(text: &str) -> Result<Rate> {
 }
 
 /// The samples of one run.
-struct Plan {
+pub(crate) struct Plan {
     fleet: Fleet,
     scrapes: Range<u64>,
     /// Time from a sample's timestamp until it is sent. It lets a run begin at once in the middle of an interval.
@@ -104,7 +107,7 @@ struct Plan {
 }
 
 impl Plan {
-    fn new(options: &Options, now: i64) -> Result<Plan> {
+    pub fn new(options: &Options, now: i64) -> Result<Plan> {
         let interval_ms = match options.rate {
             Some(Rate::PerSecond(rate)) => {
                 ensure!(options.interval.is_none(), "a --rate sets the interval; give only one of the two");

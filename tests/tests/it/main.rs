@@ -11,6 +11,7 @@ mod commands;
 mod crash;
 mod decoders;
 mod deletion;
+mod demo;
 mod downsampling;
 mod engines;
 mod exchange;

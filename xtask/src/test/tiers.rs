@@ -72,6 +72,7 @@ const SLOW: &[&str] = &[
     "tests::cluster::sick::a_hung",
     "tests::cluster::sick::a_node_whose_reads",
     "tests::cluster::sick::the_last_node",
+    "tests::demo::missing_sample",
     "tests::downsampling::summaries_outlive",
     "tests::downsampling::sums_over",
     "tests::exchange::series_move",

@@ -6,12 +6,6 @@ use tests::process::free_port;
 use tests::random::now_ms;
 
 #[test]
-fn the_first_write_of_the_readme_can_be_read_back() {
-    let printed = Terminal::new().run(Page::open("README.md").rest());
-    assert!(printed.contains("kitchen") && printed.contains("21.5"), "{printed}");
-}
-
-#[test]
 fn a_node_is_started_queried_and_given_a_retention() {
     let mut terminal = Terminal::new();
     terminal.run(Page::open("docs/start/one-node.md").rest());
