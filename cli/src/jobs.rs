@@ -5,7 +5,7 @@ use crate::{Output, cluster, http, operation, print_json, read, table};
 use anyhow::{Context, bail};
 use api::{Job, JobState};
 use common::setting::{Bytes, Setting};
-use common::terminal::escaped;
+use common::terminal::{escaped, shell_word};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::io::{IsTerminal, Write};
@@ -58,7 +58,7 @@ fn throttle(rate: &str, remote: &Remote) -> anyhow::Result<()> {
 pub fn watch_command(id: u64, remote: &Remote) -> String {
     match remote.url.as_str() {
         "http://127.0.0.1:7420" => format!("`sarsen jobs watch {id}`"),
-        url => format!("`sarsen jobs watch {id} --url {url}`"),
+        url => format!("`sarsen jobs watch {id} --url {}`", shell_word(url)),
     }
 }
 

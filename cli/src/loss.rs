@@ -4,6 +4,7 @@ use crate::args::Remote;
 use crate::cluster::fetch_names;
 use crate::{Output, backup, http, print_json, read, table};
 use anyhow::{Context, anyhow, bail};
+use common::terminal::shell_word;
 use common::time::print_rfc3339;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -91,7 +92,8 @@ pub fn run(AcceptLoss { nodes, dry_run, yes, remote }: &AcceptLoss) -> anyhow::R
 fn restore_command(request: &api::RestoreBackup) -> String {
     let api::RestoreBackup { location, backup, shards, start, .. } = request;
     let arguments = [("", location), ("--backup ", backup), ("--shards ", shards), ("--start ", start)];
-    let arguments = arguments.iter().filter_map(|(flag, value)| Some(format!("{flag}{} ", value.as_ref()?)));
+    let arguments =
+        arguments.iter().filter_map(|(flag, value)| Some(format!("{flag}{} ", shell_word(value.as_ref()?))));
     format!("sarsen backup restore {}--keep-deleted --yes", arguments.collect::<String>())
 }
 

@@ -36,12 +36,46 @@ pub struct Profile {
     ca_file: Option<String>,
     cert_file: Option<String>,
     key_file: Option<String>,
+    /// Prometheus's spellings of the keys above, which [`Profile::located`] moves there.
+    basic_auth: BasicAuth,
+    authorization: Authorization,
+    tls_config: TlsConfig,
     /// Only for Alertmanagers.
     #[serde(deserialize_with = "crate::relabel::rules")]
     pub alert_relabel_configs: Option<Vec<api::RelabelRule>>,
-    /// Base directory for relative paths.
+    /// The file with these settings, unless they come from the environment. Relative paths start beside it.
     #[serde(skip)]
-    dir: PathBuf,
+    file: Option<PathBuf>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct BasicAuth {
+    username: Option<String>,
+    password: Option<String>,
+    password_file: Option<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Authorization {
+    #[serde(rename = "type")]
+    _scheme: Option<Scheme>,
+    credentials: Option<String>,
+    credentials_file: Option<String>,
+}
+
+#[derive(Deserialize)]
+enum Scheme {
+    Bearer,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct TlsConfig {
+    ca_file: Option<String>,
+    cert_file: Option<String>,
+    key_file: Option<String>,
 }
 
 fn variable(name: &str) -> Option<String> {
@@ -59,7 +93,7 @@ pub fn choose(name: &str) -> Result<()> {
     let Some(profile) = all.remove(name) else {
         bail!("{} has no profile {name:?}; it has {:?}", path.display(), all.keys());
     };
-    assert!(CHOSEN.set(Profile { dir, ..profile }).is_ok(), "BUG: a profile is chosen twice");
+    assert!(CHOSEN.set(profile.located(&path)?).is_ok(), "BUG: a profile is chosen twice");
     Ok(())
 }
 
@@ -80,7 +114,31 @@ impl Profile {
                 path.display()
             );
         }
-        Ok(Profile { dir: path.parent().unwrap_or(path).to_owned(), ..profile })
+        profile.located(path)
+    }
+
+    /// Completes the settings that were parsed from `file`.
+    fn located(mut self, file: &Path) -> Result<Profile> {
+        for (key, own, nested) in [
+            ("username", &mut self.username, &mut self.basic_auth.username),
+            ("password", &mut self.password, &mut self.basic_auth.password),
+            ("password_file", &mut self.password_file, &mut self.basic_auth.password_file),
+            ("bearer_token", &mut self.bearer_token, &mut self.authorization.credentials),
+            ("bearer_token_file", &mut self.bearer_token_file, &mut self.authorization.credentials_file),
+            ("ca_file", &mut self.ca_file, &mut self.tls_config.ca_file),
+            ("cert_file", &mut self.cert_file, &mut self.tls_config.cert_file),
+            ("key_file", &mut self.key_file, &mut self.tls_config.key_file),
+        ] {
+            if own.is_some() && nested.is_some() {
+                bail!("{} has `{key}` in two spellings; remove one", file.display());
+            }
+            *own = own.take().or(nested.take());
+        }
+        Ok(Profile { file: Some(file.to_owned()), ..self })
+    }
+
+    fn resolve(&self, path: &str) -> PathBuf {
+        self.file.as_deref().and_then(Path::parent).unwrap_or(Path::new("")).join(path)
     }
 
     /// Returns a client for `url` that treats no status as an error.
@@ -122,7 +180,7 @@ impl Profile {
 
     fn secret(&self, key: &str, text: &Option<String>, file: &Option<String>) -> Result<Option<String>> {
         let (None, Some(file)) = (text, file) else { return Ok(text.clone()) };
-        Ok(Some(Files::default().named(key, &self.dir.join(file))?.trim_end_matches(['\r', '\n']).to_owned()))
+        Ok(Some(Files::default().named(key, &self.resolve(file))?.trim_end_matches(['\r', '\n']).to_owned()))
     }
 
     /// Returns the value of the `Authorization` header, if there are credentials.
@@ -136,14 +194,15 @@ impl Profile {
                 Some(format!("Basic {}", BASE64_STANDARD.encode(format!("{name}:{password}"))))
             }
             _ => bail!(
-                "credentials are either a bearer token, or a username with a password; check the profile, or the environment"
+                "credentials are either a bearer token, or a username with a password; check {}",
+                self.file.as_deref().unwrap_or(Path::new("the environment")).display()
             ),
         })
     }
 
     /// Builds the TLS configuration: the trusted CAs (by default the system's) and the optional client certificate.
     fn tls(&self) -> Result<ClientConfig> {
-        let pem = |key, file: &str| Files::default().pem(key, &self.dir.join(file));
+        let pem = |key, file: &str| Files::default().pem(key, &self.resolve(file));
         let trusted = match &self.ca_file {
             Some(file) => pem("ca_file", file)?.certificates()?,
             None => rustls_native_certs::load_native_certs().certs,
@@ -161,5 +220,30 @@ impl Profile {
             (None, None) => builder.with_no_client_auth(),
             _ => bail!("a client certificate needs both `cert_file` and `key_file`"),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn spellings_of_prometheus_are_accepted_and_errors_name_the_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("alertmanager.yml");
+        std::fs::write(dir.path().join("secret"), "b\n").unwrap();
+        let header = |text| {
+            std::fs::write(&path, text).unwrap();
+            Profile::read(&path)
+                .and_then(|profile| profile.authorization())
+                .map_err(|error| error.to_string())
+        };
+        assert_eq!(header("basic_auth: {username: a, password_file: secret}"), Ok(Some("Basic YTpi".into())));
+        assert_eq!(header("authorization: {type: Bearer, credentials: t}"), Ok(Some("Bearer t".into())));
+        for text in
+            ["username: a", "{username: a, basic_auth: {username: b}}", "authorization: {type: Basic}"]
+        {
+            assert!(header(text).unwrap_err().contains("alertmanager.yml"), "{text}");
+        }
     }
 }

@@ -2,9 +2,9 @@
 
 use crate::args::{InNamespace, Remote};
 use crate::{Output, http, print_json, read, table};
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 use clap::{Args, Subcommand};
-use common::terminal::escaped;
+use common::terminal::{escaped, shell_word};
 use common::time::{now_ms, parse_human_time, print_duration_ms, print_rfc3339};
 use common::yaml;
 use serde_json::{Value, json};
@@ -20,7 +20,7 @@ const NAMESPACES_MAX: usize = 100;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Load rule files. Each replaces the loaded file with the same name, without folder and extension.
+    /// Load rule files. Each replaces the loaded file with the same name, without folder and extension. Equal names keep their folders.
     Load {
         #[command(flatten)]
         files: Files,
@@ -145,6 +145,39 @@ fn name_of(path: &Path) -> String {
     path.file_stem().unwrap_or_default().to_string_lossy().into_owned()
 }
 
+/// Returns the names under which a file may be loaded, shortest first: `alerts`, `db/alerts` and so on.
+fn possible_names(path: &Path) -> anyhow::Result<Vec<String>> {
+    let mut names = vec![name_of(path)];
+    for folder in std::path::absolute(path)?.ancestors().skip(1).filter_map(Path::file_name) {
+        names.push(format!("{}/{}", folder.display(), names[names.len() - 1]));
+    }
+    Ok(names)
+}
+
+/// Chooses one of the [`possible_names`] of each file: the longest that is loaded, or else the shortest that is unique.
+/// A file thus keeps its name when it is later loaded alone.
+fn choose_names<'a>(
+    candidates: &'a [Vec<String>],
+    loaded: &BTreeSet<String>,
+    prune: bool,
+) -> anyhow::Result<Vec<&'a str>> {
+    let is_shared = |name: &&String| candidates.iter().filter(|names| names.contains(name)).count() > 1;
+    let mut chosen = Vec::new();
+    for names in candidates {
+        if let Some(name) = names.iter().filter(is_shared).find(|name| loaded.contains(*name) && !prune) {
+            bail!(
+                "several files could replace the loaded file {name:?}; delete it first, or load all files with --prune"
+            );
+        }
+        let unique = || names.iter().filter(|name| !is_shared(name));
+        let name = unique().rfind(|name| loaded.contains(*name)).or(unique().next());
+        chosen.push(
+            name.with_context(|| format!("two files have the name {:?}; rename one", names[0]))?.as_str(),
+        );
+    }
+    Ok(chosen)
+}
+
 fn is_yaml(path: &Path) -> bool {
     path.extension()
         .is_some_and(|extension| ["yml", "yaml"].iter().any(|known| extension.eq_ignore_ascii_case(known)))
@@ -205,15 +238,19 @@ fn load(
     dry_run: bool,
     yes: bool,
 ) -> anyhow::Result<()> {
-    let mut files = BTreeMap::new();
-    for path in &expand(paths)? {
-        let name = name_of(path);
-        ensure!(
-            files.insert(name.clone(), yaml::read(path)?).is_none(),
-            "two files have the name {name:?}; rename one"
-        );
-    }
     let path = namespace.checked_path("/api/v1/admin/rules")?;
+    let paths = expand(paths)?;
+    let candidates = paths.iter().map(|path| possible_names(path)).collect::<anyhow::Result<Vec<_>>>()?;
+    // Emptying a file is a change only if it is loaded.
+    let emptied = BTreeMap::from_iter(candidates.iter().flatten().map(|name| (name, "")));
+    let probe = json!({ "files": emptied, "skip_invalid": true, "dry_run": true });
+    let found: api::RuleChanges =
+        serde_json::from_value(http::send("POST", &remote.url, &path, &[], Some(&probe))?)?;
+    let loaded = BTreeSet::from_iter(found.changes.into_iter().map(|change| change.file));
+    let mut files = BTreeMap::new();
+    for (name, path) in choose_names(&candidates, &loaded, *prune)?.into_iter().zip(&paths) {
+        files.insert(name.to_owned(), yaml::read(path)?);
+    }
     let post = |files: Value, dry_run: bool| {
         http::send(
             "POST",
@@ -293,7 +330,11 @@ fn list(Target { namespace, remote }: &Target) -> anyhow::Result<()> {
             let data =
                 http::get(&remote.url, &path, &[("exclude_alerts", "true".to_owned())]).unwrap_or_default();
             if let count @ 1.. = data["groups"].as_array().map_or(0, Vec::len) {
-                println!("`-n {}` lists {}", other.name, table::counted(count as u64, "group", "groups"));
+                println!(
+                    "`-n {}` lists {}",
+                    shell_word(&other.name),
+                    table::counted(count as u64, "group", "groups")
+                );
             }
         }
         return Ok(());

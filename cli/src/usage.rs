@@ -3,6 +3,7 @@
 use crate::args::{InNamespace, Remote};
 use crate::table::{self, bytes};
 use crate::{Output, http, print_json, read};
+use common::terminal::shell_word;
 
 fn seconds(seconds: f64) -> String {
     format!("{seconds:.1}s")
@@ -27,6 +28,22 @@ pub fn namespaces(remote: &Remote) -> anyhow::Result<()> {
     let rows: Vec<Vec<String>> = read::<Vec<_>>(&data)?.into_iter().map(row).collect();
     let header = ["NAMESPACE", "SERIES", "SIZE", "SAMPLES", "REJECTED", "THROTTLED", "QUERIES", "QUERY TIME"];
     Ok(table::print(&header, &rows)?)
+}
+
+/// Returns the command that previews a suggested rollup.
+fn preview_command(
+    namespace: &str,
+    api::RollupSuggestion { metric, without, .. }: &api::RollupSuggestion,
+) -> String {
+    let mut pattern = String::new();
+    for c in metric.chars() {
+        if r"\.+*?()|[]{}^$".contains(c) {
+            pattern.push('\\');
+        }
+        pattern.push(c);
+    }
+    let rules = serde_json::json!([{"metrics": pattern, "without": without, "keep_raw": "2d"}]).to_string();
+    format!("sarsen ns apply {} --dry-run rollups={}", shell_word(namespace), shell_word(&rules))
 }
 
 /// Prints the costs of the largest metrics and labels of a namespace, and its unread metrics.
@@ -58,9 +75,7 @@ pub fn metrics(remote: &Remote, name: String, limit: usize) -> anyhow::Result<()
     table::print(&header, &Vec::from_iter(labels.into_iter().map(label)))?;
     if !rollups.is_empty() {
         println!("\nrollups could shrink the old samples of these metrics; preview one with");
-        let api::RollupSuggestion { metric, without, .. } = &rollups[0];
-        let rule = serde_json::json!([{"metrics": metric.replace('.', r"\."), "without": without, "keep_raw": "2d"}]);
-        println!("sarsen ns apply {name} --dry-run rollups='{rule}'");
+        println!("{}", preview_command(&name, &rollups[0]));
         let row = |one: api::RollupSuggestion| {
             vec![one.metric, one.without.join(", "), one.series.to_string(), one.groups.to_string()]
         };
@@ -82,4 +97,17 @@ pub fn metrics(remote: &Remote, name: String, limit: usize) -> anyhow::Result<()
         table::print(&["METRIC", "SERIES", "SIZE"], &Vec::from_iter(unread.metrics.into_iter().map(row)))?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn preview_command_keeps_names_literal() {
+        let suggestion = api::RollupSuggestion { metric: "it's.*".to_owned(), ..Default::default() };
+        let command = preview_command("(a)", &suggestion);
+        assert!(command.starts_with("sarsen ns apply '(a)' --dry-run rollups='[{"), "{command}");
+        assert!(command.contains(r#""metrics":"it'\''s\\.\\*""#), "{command}");
+    }
 }

@@ -30,10 +30,28 @@ pub fn escaped(text: &str) -> Cow<'_, str> {
     Cow::Owned(shown)
 }
 
+/// Quotes `text` if a POSIX shell would not read it as one literal word. Every argument of a printed command that comes
+/// from data or from a user passes through this function.
+pub fn shell_word(text: &str) -> Cow<'_, str> {
+    let is_literal = |c: char| c.is_ascii_alphanumeric() || "/._-:,".contains(c);
+    if !text.is_empty() && text.chars().all(is_literal) {
+        return Cow::Borrowed(text);
+    }
+    Cow::Owned(format!("'{}'", text.replace('\'', r"'\''")))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use proptest::prelude::*;
+
+    #[test]
+    fn shell_reads_each_word_literally() {
+        let words = ["", "team-a", "it's;a'metric", "$(id)`id`", "a b", "*", "!(x)", "~", "\\", "\"", "#"];
+        let script = format!("printf '[%s]' {}", words.map(shell_word).join(" "));
+        let output = std::process::Command::new("sh").args(["-c", &script]).output().unwrap();
+        assert_eq!(String::from_utf8(output.stdout).unwrap(), format!("[{}]", words.join("][")));
+    }
 
     proptest! {
         #[test]

@@ -47,18 +47,29 @@ fn parse_with<T>(
     text: &str,
     seed: impl for<'de> DeserializeSeed<'de, Value = T>,
 ) -> Result<T, Error> {
+    serde_saphyr::with_deserializer_from_str_with_options(text, options(), |from| seed.deserialize(from))
+        .map_err(|error| locate(name, text, &error))
+}
+
+/// Like [`parse`], for any number of documents. Empty ones are skipped.
+pub fn parse_all<T: DeserializeOwned>(name: &str, text: &str) -> Result<Vec<T>, Error> {
+    serde_saphyr::from_multiple_with_options(text, options()).map_err(|error| locate(name, text, &error))
+}
+
+fn options() -> serde_saphyr::Options {
     let mut options = serde_saphyr::Options::default();
     // Hundreds of rules may share one anchor. The limits on the expanded size still apply.
     options.budget.iter_mut().for_each(|budget| budget.enforce_alias_anchor_ratio = false);
-    serde_saphyr::with_deserializer_from_str_with_options(text, options, |from| seed.deserialize(from))
-        .map_err(|e| {
-            let mut what = describe(&e);
-            // A no-break space looks like a normal space, and the parser's error does not point to it.
-            if let Some(line) = text.lines().position(|line| line.contains('\u{a0}')) {
-                what += &format!("; line {} has a no-break space, type a normal one", line + 1);
-            }
-            Error { place: e.location().map_or(name.to_string(), |at| format!("{name}:{}", at.line())), what }
-        })
+    options
+}
+
+fn locate(name: &str, text: &str, error: &serde_saphyr::Error) -> Error {
+    let mut what = describe(error);
+    // A no-break space looks like a normal space, and the parser's error does not point to it.
+    if let Some(line) = text.lines().position(|line| line.contains('\u{a0}')) {
+        what += &format!("; line {} has a no-break space, type a normal one", line + 1);
+    }
+    Error { place: error.location().map_or(name.to_string(), |at| format!("{name}:{}", at.line())), what }
 }
 
 /// Deserializes a key without a value as the default. This happens when its last entry is commented out.

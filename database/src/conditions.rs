@@ -68,6 +68,30 @@ conditions! {
     CertificateExpiring = "certificate_expiring",
     /// Files with certificates or credentials have changed, and cannot be used.
     CredentialsInvalid = "credentials_invalid",
+    /// A part of this node's configuration does not have the effect that it seems to have.
+    ConfigurationIgnored = "configuration_ignored",
+    /// This node has recently rejected samples, or refused a request at one of its limits.
+    Rejecting = "rejecting",
+}
+
+impl Condition {
+    /// Returns whether clients without credentials may read the message, because it names no namespace and no series.
+    pub fn is_public(self) -> bool {
+        use Condition::*;
+        matches!(
+            self,
+            ReadOnly
+                | Sick
+                | ClockDoubted
+                | Damage
+                | WorkRestarted
+                | Unauthenticated
+                | OpenNode
+                | Unencrypted
+                | CertificateExpiring
+                | CredentialsInvalid
+        )
+    }
 }
 
 /// Active conditions. Each has a one-sentence message, without a full stop, that gives the problem, cause and fix.

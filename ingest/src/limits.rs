@@ -51,7 +51,7 @@ impl Default for Limits {
             decoded_bytes_max: 32 << 20,
             decoded_ratio_max: 100,
             batch_bytes_max: 128 << 20,
-            labels_max: 64,
+            labels_max: 256,
             label_name_bytes_max: 1024,
             label_value_bytes_max: 4096,
             metadata_bytes_max: 1024,

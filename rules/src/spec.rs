@@ -98,13 +98,15 @@ fn texts<'de, D: Deserializer<'de>>(from: D) -> Result<BTreeMap<String, String>,
     Ok(map.into_iter().map(|(name, value)| (name, value.unwrap_or_default())).collect())
 }
 
-/// A rule file of Prometheus or mimirtool, or a `PrometheusRule` object.
+/// A rule file of Prometheus or mimirtool, a `PrometheusRule` object, or a Kubernetes list of them.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct Document {
     #[serde(deserialize_with = "or_default")]
     groups: Vec<GroupSpec>,
     spec: Option<Box<Document>>,
+    #[serde(deserialize_with = "or_default")]
+    items: Vec<Document>,
     namespace: serde_json::Value,
     #[serde(rename = "apiVersion")]
     _api_version: IgnoredAny,
@@ -112,16 +114,27 @@ struct Document {
     _kind: IgnoredAny,
     #[serde(rename = "metadata")]
     _metadata: IgnoredAny,
+    #[serde(rename = "status")]
+    _status: IgnoredAny,
+}
+
+impl Document {
+    fn into_groups(self) -> Vec<GroupSpec> {
+        let Document { mut groups, spec, items, namespace, .. } = self;
+        groups.extend(spec.map(|spec| *spec).into_iter().chain(items).flat_map(Document::into_groups));
+        for group in &mut groups {
+            namespace.as_str().unwrap_or_default().clone_into(&mut group.declared);
+        }
+        groups
+    }
 }
 
 /// Parses and validates the rule file `name`.
 pub fn parse_file(name: &str, text: &str) -> Result<Vec<GroupSpec>, Invalid> {
-    let document: Option<Document> = yaml::parse(name, text).map_err(|error| Invalid(error.to_string()))?;
-    let Document { mut groups, spec, namespace, .. } = document.unwrap_or_default();
-    groups.extend(spec.into_iter().flat_map(|spec| spec.groups));
+    let documents = yaml::parse_all(name, text).map_err(|error| Invalid(error.to_string()))?;
+    let mut groups = Vec::from_iter(documents.into_iter().flat_map(Document::into_groups));
     let mut names = BTreeSet::new();
     for group in &mut groups {
-        namespace.as_str().unwrap_or_default().clone_into(&mut group.declared);
         group.validate(name)?;
         if !names.insert(&group.name) {
             return Err(Invalid(format!("{name}: the group name {:?} is repeated; rename one", group.name)));

@@ -6,7 +6,7 @@ use crate::pool::Pool;
 use crate::process::cpus;
 use crate::reload::LiveConfig;
 use crate::security::Security;
-use crate::{clock, memory, systemd};
+use crate::{clock, memory, node, systemd};
 use database::conditions::{Condition, Conditions};
 use database::{Database, Gate, Resources, Settings, Supervisor};
 use ingest::remote_write::Seen;
@@ -134,6 +134,7 @@ impl App {
             cached_samples_min: database::CACHED_SAMPLES_MIN,
             query_log: Default::default(),
             metrics: Default::default(),
+            rejections: Default::default(),
         };
         App {
             clock,
@@ -252,10 +253,15 @@ impl App {
                 .get()
                 .and_then(|ruler| Some((Condition::AlertsUndelivered, ruler.delivery_problem()?))),
         );
-        // Clients without credentials can read the conditions.
+        let namespace =
+            self.opened().and_then(|db| node::settings::ignored(&self.config, &db.cluster.view()));
+        let ignored = namespace.into_iter().chain(self.config.unexpanded());
+        all.extend(
+            ignored.reduce(|all, one| all + "; " + &one).map(|text| (Condition::ConfigurationIgnored, text)),
+        );
         let named = |names: Vec<String>| match names.len() {
             0 => None,
-            1..=5 if self.security.web().is_open() => Some(format!("`{}`", names.join("`, `"))),
+            1..=5 => Some(format!("`{}`", names.join("`, `"))),
             count => Some(format!("{count} of the namespaces")),
         };
         let Failures { namespaces, is_undelivered, lacks_alertmanager } = self.rule_failures.lock().clone();

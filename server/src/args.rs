@@ -9,6 +9,9 @@ use std::path::PathBuf;
 /// A durable database for Prometheus metrics.
 #[derive(Debug, Parser)]
 #[command(name = "sarsen", version, about, arg_required_else_help = true, max_term_width = 100)]
+#[command(
+    after_help = "The manual is in the folder docs/ of the source, or of share/doc/sarsen in a package."
+)]
 pub struct Cli {
     #[command(subcommand)]
     pub command: Command,
@@ -71,7 +74,7 @@ pub enum GenerateCommand {
     "Every other setting, with its default:\n{}\n\
      Every flag is also a key of the YAML file (http_listen) and an environment variable (SARSEN_HTTP_LISTEN).\n\
      Flags override the environment, which overrides the file. `--print-config` shows the effective values, and \
-     docs/reference/configuration.md explains each.\n\n\
+     `sarsen help KEY` explains one.\n\n\
      Exit codes: 0 stopped by a signal, 2 usage, 10 wiped (an empty directory at a known address), 11 foreign (another cluster's or node's directory), \
      12 stale (an old copy), 13 copied (in use twice), 14 removed (permanently, from the cluster), 15 token (wrong join token), \
      16 disk (failed or read-only), 1 other. The last line on standard error gives the cause and the fix.",

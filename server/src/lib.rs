@@ -9,6 +9,7 @@ pub mod config;
 pub mod environment;
 pub mod exit;
 pub mod generate;
+pub mod help;
 pub mod http;
 pub mod log;
 mod memory;

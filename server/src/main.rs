@@ -9,7 +9,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use server::args::{CheckCommand, Cli, Command, RulesCommand, ServerArgs};
 use server::config::{self, Config, Sources};
 use server::security::web::Web;
-use server::{environment, exit, generate, log, node, ruler, stderr, tsdb};
+use server::{environment, exit, generate, help, log, node, ruler, stderr, tsdb};
 use std::io;
 use std::os::fd::AsFd;
 use std::process::ExitCode;
@@ -59,7 +59,16 @@ fn main() -> ExitCode {
 }
 
 fn parse() -> anyhow::Result<Command> {
-    match Cli::parse() {
+    let words = Vec::from_iter(std::env::args_os().map(|word| word.to_string_lossy().into_owned()));
+    if let [_, command, name] = &words[..]
+        && command == "help"
+        && let Some(text) = help::setting(name)
+    {
+        exit_on_failed_print();
+        print!("{text}");
+        std::process::exit(0);
+    }
+    match Cli::try_parse().unwrap_or_else(|error| help::add_tip(error, &words).exit()) {
         Cli { command: command @ Command::Server(_), .. } | Cli { command, profile: None } => Ok(command),
         Cli { profile: Some(name), .. } => {
             cli::profile::choose(&name)?;

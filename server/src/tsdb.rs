@@ -67,6 +67,8 @@ fn dump(data: &Offline, name: &str, selector: Option<&str>, range: TimeRange) ->
     let mut out = std::io::BufWriter::new(std::io::stdout().lock());
     let (mut samples, mut value) = (Samples::default(), Vec::new());
     for (labels, index) in order {
+        let labels = labels.to_string();
+        let labels = escaped(&labels);
         set.read(index, range, &mut samples)?;
         for (t, v) in samples.timestamps.iter().zip(&samples.values) {
             value.clear();

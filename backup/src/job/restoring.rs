@@ -9,6 +9,7 @@ use cluster_core::backups::{Job, Restore, Totals};
 use cluster_core::faults::{Mistake, planted};
 use cluster_core::namespaces::NamespaceChange;
 use cluster_core::view::View;
+use common::terminal::shell_word;
 use database::namespace::{Description, Lifetimes};
 use model::rollup::Rollup;
 use model::{Batch, Labels, Samples, Shard};
@@ -174,7 +175,10 @@ impl Worker {
 fn describe(name: &str, gap: Gap) -> String {
     match gap {
         Gap::Namespace => {
-            format!("`{name}` is missing; create it with `sarsen ns apply {name}`, and restore again")
+            format!(
+                "`{name}` is missing; create it with `sarsen ns apply {}`, and restore again",
+                shell_word(name)
+            )
         }
         Gap::Samples => format!(
             "samples of `{name}` are missing, because its `retention`, `retention_rules` or `downsample` keep less than the backup's; extend them and restore again, or use --settings, or leave them out with --start"

@@ -8,6 +8,7 @@ use crate::{Error, Result, fit, rollups, settings};
 use cluster_core::backups::{Job, PROBLEMS_MAX, Restore, Task};
 use cluster_core::details::CLUSTER;
 use cluster_core::view::View;
+use common::terminal::shell_word;
 use database::Shards;
 use database::namespace::Lifetimes;
 use model::downsample::DAY_MS;
@@ -191,7 +192,8 @@ impl Service {
                     if wants_settings && view.has_data { self.find_hidden(&view, &saved)? } else { None };
                 if let Some(name) = hidden.filter(|_| request.settings) {
                     return Err(Error::Conflict(format!(
-                        "the backup's retention, downsampling or rollups would hide data that `{name}` already has, or may have in damaged files; restore without --settings or into a new cluster, or first make that change with `sarsen ns apply {name}`"
+                        "the backup's retention, downsampling or rollups would hide data that `{name}` already has, or may have in damaged files; restore without --settings or into a new cluster, or first make that change with `sarsen ns apply {}`",
+                        shell_word(name)
                     )));
                 }
                 restore.replaces_settings = wants_settings && hidden.is_none();
@@ -321,6 +323,7 @@ fn compare(view: &View, saved: &Settings, restore: &mut Restore) -> BTreeMap<Str
             && dedup[1].is_some()
             && dedup[0] != dedup[1]
         {
+            let name = shell_word(name);
             restore.warnings.push(format!("the backup's `dedup_interval` also thins the samples that {subject} already has; `sarsen ns apply {name} dedup_interval=off` shows all"));
         }
         let data = match saved.details.current_horizon() > Some(i64::MIN) {

@@ -11,6 +11,7 @@ use super::values::{Seams, digest, hash, is_close, points};
 use anyhow::{Context, Result};
 use common::time::print_rfc3339;
 use serde::{Deserialize, Serialize};
+use std::cell::Cell;
 use std::collections::HashMap;
 use std::ops::{AddAssign, Range};
 
@@ -59,6 +60,7 @@ pub struct Copier<'a> {
     parts: Vec<Part>,
     seams: Seams,
     has_shown_missing: bool,
+    has_shown_merge: Cell<bool>,
     /// Whether samples are written to the target, or only counted and compared.
     writes: bool,
 }
@@ -86,6 +88,7 @@ impl<'a> Copier<'a> {
             parts,
             seams: Seams::default(),
             has_shown_missing: false,
+            has_shown_merge: Cell::new(false),
             writes,
         }
     }
@@ -227,8 +230,19 @@ impl<'a> Copier<'a> {
         range: Range<i64>,
         consume: &mut Consumer,
     ) -> Result<(), Failure> {
+        // The hash of the labels in the source, by the hash of those in the target.
+        let mut origins = HashMap::new();
         self.source.read(selector, range, &mut |mut series| {
+            let is_checked = !self.options.labels.is_empty() && !self.has_shown_merge.get();
+            let origin = (is_checked && origins.len() < SERIES_MAX).then(|| hash(&series.labels));
             relabel(&mut series.labels, &self.options.labels);
+            if origin.is_some_and(|origin| *origins.entry(hash(&series.labels)).or_insert(origin) != origin) {
+                self.has_shown_merge.set(true);
+                progress::warn(format_args!(
+                    "--label merges several series into {}, so their samples alternate and counters seem to reset; select one of them with --match",
+                    series_name(&series.labels)
+                ));
+            }
             self.seams.join(&mut series);
             consume(series)
         })
@@ -256,18 +270,23 @@ impl<'a> Copier<'a> {
         let mut total = 0;
         let mut example = None;
         self.read_source(selector, range.clone(), &mut |series| {
-let key = hash(&series.labels);
-let found = |time: i64| stored.get(&hash((key, time)));
-let mut missing = if differs(key) { points(&series) } else { Vec::new() };
-missing.retain(|(time, value)| !found(*time).is_some_and(|other| is_close(*value, *other)));
-total += missing.len() as u64;
-if let Some((time, value)) = missing.first().filter(|_| example.is_none()) {
-let [start, end, at] = [range.start, range.end, *time].map(print_rfc3339);
-let conflict = found(*time).map(|other| format!("; the values differ: at {at} it has {other} instead of {value}. Delete the series there, or separate them with --label"));
-example = Some(format!("the target lacks {} samples of {} between {start} and {end}{}", missing.len(), series_name(&series.labels), conflict.unwrap_or_default()));
-}
-Ok(())
-})?;
+            let key = hash(&series.labels);
+            let found = |time: i64| stored.get(&hash((key, time)));
+            let mut missing = if differs(key) { points(&series) } else { Vec::new() };
+            missing.retain(|(time, value)| !found(*time).is_some_and(|other| is_close(*value, *other)));
+            total += missing.len() as u64;
+            let Some((time, value)) = missing.first().filter(|_| example.is_none()) else { return Ok(()) };
+            let [start, end, at] = [range.start, range.end, *time].map(print_rfc3339);
+            let name = series_name(&series.labels);
+            let mut text =
+                format!("the target lacks {} samples of {name} between {start} and {end}", missing.len());
+            if let Some(other) = found(*time) {
+                text += &format!("; the values differ: at {at} it has {other} instead of {value}. ");
+                text += "Delete the series there, or separate them with --label";
+            }
+            example = Some(text);
+            Ok(())
+        })?;
         if let Some(example) = example.filter(|_| !self.has_shown_missing) {
             progress::warn(format_args!("{example}"));
             self.has_shown_missing = true;
@@ -306,7 +325,6 @@ fn first_window(range: Range<i64>, may_have: impl Fn(Range<i64>) -> bool) -> i64
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::cell::Cell;
 
     #[test]
     fn the_search_finds_the_window_of_the_oldest_sample_in_few_short_reads() {

@@ -7,6 +7,7 @@ use super::{Options, progress};
 use crate::profile::Profile;
 use crate::{http, read};
 use anyhow::{Context, Result, bail};
+use common::terminal::shell_word;
 use common::time::{parse_duration_ms, parse_time, print_rfc3339};
 use prost::Message;
 
@@ -115,7 +116,7 @@ impl<'a> Target<'a> {
                 ),
                 None => (
                     format!("has a retention of {retention}"),
-                    format!("extend it with `sarsen ns apply {name} retention=…`"),
+                    format!("extend it with `sarsen ns apply {} retention=…`", shell_word(name)),
                 ),
             };
             bail!(
@@ -129,8 +130,10 @@ impl<'a> Target<'a> {
         {
             bail!(
                 "{} has the `ha_replica_label` of the namespace `{name}`, which drops the samples of a replica that is not elected; \
-                 copy one replica without that label: --match '{{{label}=\"…\"}}' --label {label}=",
-                series_name(&series.labels)
+                 copy one replica without that label: --match {} --label {}=",
+                series_name(&series.labels),
+                shell_word(&format!("{{{label}=\"…\"}}")),
+                shell_word(label)
             );
         }
         Ok(())

@@ -3,6 +3,7 @@
 use super::{RELABEL, ROLLUPS, Wanted};
 use crate::{Output, print_json};
 use anyhow::{Context, anyhow, ensure};
+use common::terminal::escaped;
 use common::yaml::{self, Entry, Value};
 use serde::de::value::SeqAccessDeserializer;
 use serde::de::{Deserialize, Deserializer, SeqAccess, Visitor};
@@ -53,20 +54,31 @@ pub fn export(all: &[api::Namespace], output: Output) -> anyhow::Result<()> {
         let values = |ns| serde_json::Value::from_iter(settings(ns).map(|(name, value, _)| (name, value)));
         return print_json(&all.iter().map(|ns| (&ns.name, values(ns))).collect());
     }
-    // A JSON string is also a YAML string.
-    let quoted = |text: &str| {
-        let is_plain = text.starts_with(|c: char| c.is_ascii_alphanumeric())
-            && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c))
-            && !text.eq_ignore_ascii_case("null");
-        let escape =
-            |c: char| if c.is_control() { format!("\\u{:04x}", u32::from(c)) } else { c.to_string() };
-        if is_plain { text.to_owned() } else { json!(text).to_string().chars().map(escape).collect() }
-    };
     for ns in all {
-        println!("{}:", quoted(&ns.name));
-        settings(ns).for_each(|(name, value, _)| println!("  {}: {}", quoted(name), quoted(value)));
+        println!("{}:", yaml_string(&ns.name));
+        for (name, value, _) in settings(ns) {
+            // A setting accepts these in any form that another program gives them.
+            let is_amount = value.starts_with(|c: char| matches!(c, '1'..='9')) && is_word(value);
+            let value = if is_amount || value == "off" { value.to_owned() } else { yaml_string(value) };
+            println!("  {}: {value}", yaml_string(name));
+        }
     }
     Ok(())
+}
+
+fn is_word(text: &str) -> bool {
+    text.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c))
+}
+
+/// Formats `text` so that parsers of YAML 1.1 and 1.2 read it as a string.
+fn yaml_string(text: &str) -> String {
+    const KEYWORDS: [&str; 9] = ["null", "true", "false", "yes", "no", "on", "off", "y", "n"];
+    let is_keyword = KEYWORDS.iter().any(|keyword| text.eq_ignore_ascii_case(keyword));
+    if text.starts_with(|c: char| c.is_ascii_alphabetic()) && is_word(text) && !is_keyword {
+        return text.to_owned();
+    }
+    // A JSON string is also a YAML string.
+    escaped(&json!(text).to_string()).into_owned()
 }
 
 pub fn from_file(file: &Path) -> anyhow::Result<Wanted> {

@@ -12,7 +12,7 @@ use ingest::otlp::deltas;
 use model::labels::METRIC_NAME;
 use model::reserved::{self, METRIC};
 use model::rollup::{self, Rollup};
-use model::{Deletion, Matcher, Samples, Share, Sink, Source, TimeRange, namespace};
+use model::{Deletion, Matcher, Samples, Share, Sink, TimeRange, namespace};
 use std::sync::Arc;
 use storage::Removal;
 
@@ -240,7 +240,7 @@ fn delta_helpers(
     let mut helpers: Vec<_> =
         whole.iter().map(|metric| vec![reserved::delta_helpers(), Matcher::equal(METRIC, metric)]).collect();
     for metrics in partial.chunks(cardinality::GROUP_METRICS_MAX) {
-        let found = reader.source.series(&lookup(cardinality::narrow(selectors, metrics)?))?;
+        let found = reader.stored_series(&lookup(cardinality::narrow(selectors, metrics)?))?;
         is_complete &= !found.truncated && found.warnings.is_empty();
         for series in found.items.chunks(deltas::STREAMS_PER_SELECTOR) {
             let streams = series.iter().map(|labels| reader.env.engine.key().hash(labels.as_bytes()));

@@ -10,6 +10,7 @@ use cluster_core::details::CLUSTER;
 use cluster_core::namespaces::NamespaceChange;
 use cluster_core::state::DETAILS;
 use cluster_core::view::View;
+use common::terminal::shell_word;
 use model::{Account, Reservation, Share, namespace};
 use parking_lot::{Mutex, RwLock};
 use std::sync::Arc;
@@ -168,7 +169,8 @@ impl Catalog {
         if self.env.cluster.view().namespaces.contains_key(name) {
             self.ensure(name).await?;
         }
-        let missing = || format!("there is no namespace `{name}`; `sarsen ns apply {name}` creates it");
+        let missing =
+            || format!("there is no namespace `{name}`; `sarsen ns apply {}` creates it", shell_word(name));
         self.find(name).ok_or_else(|| Error::NotFound(missing()))
     }
 

@@ -10,6 +10,7 @@ use cluster_core::namespaces::NamespaceChange;
 use cluster_core::quorum::Consistency;
 use cluster_core::view::{self, View};
 use common::setting::{Durability, Retention, Setting};
+use common::terminal::shell_word;
 use ingest::pairs::PairLabels;
 use ingest::relabel::Program;
 use model::downsample::{Downsampling, Tier};
@@ -163,15 +164,10 @@ impl Config {
         let mut wanted = self.clone();
         // A rule without effect would be refused.
         wanted.retention_rules.retain(|rule| rule.retention_ms <= self.longest_ms());
-        let quote = |text: &str| match text.chars().all(|c| c.is_ascii_alphanumeric() || "-_.,:".contains(c))
-        {
-            true => text.to_owned(),
-            false => format!("'{}'", text.replace('\'', r"'\''")),
-        };
-        let argument = |name: &str| format!(" {name}={}", quote(&wanted.get(name)));
+        let argument = |name: &str| format!(" {name}={}", shell_word(&wanted.get(name)));
         let arguments: String =
             self.differences(current).filter(|name| LIFETIMES.contains(name)).map(argument).collect();
-        format!("sarsen ns apply {}{arguments}", quote(namespace))
+        format!("sarsen ns apply {}{arguments}", shell_word(namespace))
     }
 
     /// Returns the current and the former rollup rules, each once.
@@ -241,7 +237,7 @@ fn standard<T: Setting>(text: &str) -> Result<T, String> {
 }
 
 fn consistency(text: &str) -> Result<Consistency, String> {
-    text.parse().map_err(|_| format!("`{text}` is not `one`, `majority` or `all`"))
+    text.to_ascii_lowercase().parse().map_err(|_| format!("`{text}` is not `one`, `majority` or `all`"))
 }
 
 fn limit(text: &str) -> Result<Option<u64>, String> {

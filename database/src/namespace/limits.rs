@@ -6,6 +6,7 @@
 
 use super::Namespace;
 use crate::Error;
+use common::terminal::shell_word;
 
 /// Time for which a namespace can save up its rate of samples, in seconds.
 const BURST_S: f64 = 10.0;
@@ -30,7 +31,8 @@ impl Limit {
         let name = namespace.name();
         let max = namespace.config.get(setting);
         format!(
-            "the namespace `{name}` has reached its limit of {max} {what}; raise it with `sarsen ns apply {name} {setting}=N`"
+            "the namespace `{name}` has reached its limit of {max} {what}; raise it with `sarsen ns apply {} {setting}=N`",
+            shell_word(name)
         )
     }
 

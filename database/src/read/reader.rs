@@ -26,6 +26,12 @@ pub(super) fn lowest(
     namespaces.iter().filter_map(|one| Some((limit(&one.config)?, &**one))).min_by_key(|(max, _)| *max)
 }
 
+/// Counts a read that `query_samples_max` of `namespace` refuses, and returns its error.
+fn too_many_samples(namespace: &Namespace) -> Error {
+    namespace.tenant.counters.lock().refused_requests += 1;
+    Error::NamespaceLimit { message: QUERY_SAMPLES.reached(namespace), key: QUERY_SAMPLES.setting }
+}
+
 /// Reads the series within a [`Scope`]. Its methods block.
 pub struct Reader {
     pub(super) pacer: query::Pacer,
@@ -221,15 +227,19 @@ impl Reader {
             (
                 Err(Error::Data(model::Error::Limit { key: "limits.query_samples_max", .. })),
                 Some((_, namespace)),
-            ) => {
-                namespace.tenant.counters.lock().refused_requests += 1;
-                let message = QUERY_SAMPLES.reached(namespace);
-                return Err(Error::NamespaceLimit { message, key: QUERY_SAMPLES.setting });
-            }
+            ) => return Err(too_many_samples(namespace)),
             (answer, _) => answer?,
         };
         self.count_query(answer.samples_read);
         Ok(answer)
+    }
+
+    /// Fails if a read without PromQL holds more samples in memory than its namespaces allow.
+    pub fn check_held(&self, samples: u64) -> Result<(), Error> {
+        match lowest(&self.namespaces, |config| config.query_samples_max) {
+            Some((max, namespace)) if samples > max => Err(too_many_samples(namespace)),
+            _ => Ok(()),
+        }
     }
 
     /// Adds a finished query to the metrics. PromQL queries are counted automatically.
@@ -238,8 +248,13 @@ impl Reader {
         self.namespaces.iter().for_each(|namespace| namespace.tenant.counters.lock().queries += 1);
     }
 
+    /// Lists series for a client, who is warned of those that rollups have replaced.
     pub fn series(&self, query: &LabelQuery) -> Result<Limited<Labels>, Error> {
-        let found = self.warn_of_rollups(query, self.source.series(query)?, |_| true)?;
+        self.warn_of_rollups(query, self.stored_series(query)?, |_| true)
+    }
+
+    pub(crate) fn stored_series(&self, query: &LabelQuery) -> Result<Limited<Labels>, Error> {
+        let found = self.source.series(query)?;
         self.keep(&found.items, Labels::memory).map(|()| found)
     }
 

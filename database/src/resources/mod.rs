@@ -5,6 +5,7 @@ pub(crate) mod gate;
 mod metrics;
 mod prefetch;
 pub mod query_log;
+mod rejections;
 mod scope;
 mod shared;
 pub(crate) mod slices;

@@ -2,6 +2,7 @@
 
 use super::metrics::Metrics;
 use super::query_log::QueryLog;
+use super::rejections::Rejections;
 use super::{Gate, Supervisor};
 use cluster_core::view::View;
 use model::Ledger;
@@ -50,6 +51,7 @@ pub struct Resources {
     pub cached_samples_min: u64,
     pub query_log: QueryLog,
     pub metrics: Metrics,
+    pub rejections: Rejections,
     pub supervisor: Arc<Supervisor>,
 }
 

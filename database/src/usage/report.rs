@@ -42,12 +42,15 @@ impl Usage {
         (Vec::from_iter(queries), warnings)
     }
 
-    /// Marks the labels that the queries of the reader's namespaces need. Blocks.
+    /// Marks the labels that the queries of the reader's namespaces need, or may need on a node that does not answer. Blocks.
     pub fn mark_needed(self: &Arc<Self>, reader: &Reader, labels: &mut [api::LabelCount]) {
         for namespace in reader.namespace_names() {
-            let (answers, _) = self.env.cluster.performer().block_on(self.ask_all(Topic::Queries, namespace));
+            let (answers, warnings) =
+                self.env.cluster.performer().block_on(self.ask_all(Topic::Queries, namespace));
             let reads = recent_reads(answers.values(), self.env.clock().now().0);
-            labels.iter_mut().for_each(|label| label.is_needed |= is_needed(&label.name, &reads));
+            labels
+                .iter_mut()
+                .for_each(|label| label.is_needed |= !warnings.is_empty() || is_needed(&label.name, &reads));
         }
     }
 

@@ -84,6 +84,13 @@ impl Pipeline {
     pub async fn write(&self, ticket: &Ticket, rows: Rows<'_>) -> Result<Stored, Error> {
         let start = self.env.now();
         let result = self.try_write(ticket, rows).await;
+        if let Ok(stored) = &result
+            && !stored.problems.is_empty()
+            && ticket.origin != Origin::Own
+        {
+            let now_ms = self.env.clock().running_ms();
+            self.env.resources.rejections.record_write(now_ms, &ticket.scope.namespace, &stored.problems);
+        }
         if ticket.origin.is_sender()
             && let Err(Error::Overloaded { .. } | Error::Data(_) | Error::Control(_)) = &result
             && !matches!(result, Err(Error::Data(model::Error::Limit { .. })))
@@ -116,7 +123,7 @@ impl Pipeline {
         }
         let namespace = self.admit(ticket).await?;
         let start = self.env.now();
-        let Appended { mut stored, relabeled, senders, _limits } =
+        let Appended { mut stored, relabeled, standby_exemplars, senders, _limits } =
             self.store(ticket, &namespace, &mut rows).await?;
         let mut standby = Counted::default();
         if !senders.is_empty() {
@@ -124,7 +131,7 @@ impl Pipeline {
             let timeout = self.env.settings().write_timeout.saturating_sub(self.env.now() - start);
             standby = self.in_time(timeout, finish).await?;
         }
-        self.count_skipped(&mut stored, relabeled, standby);
+        self.count_skipped(&mut stored, relabeled, Counted { exemplars: standby_exemplars, ..standby });
         if ticket.origin.passes(Stage::Charge) {
             self.series.finish_write(&namespace, &mut stored, rows.batch).await;
         }
@@ -266,6 +273,7 @@ impl Pipeline {
             self.env.resources.metrics.skipped(total(relabeled), total(standby));
             stored.written.samples += relabeled.samples + standby.samples;
             stored.written.histograms += relabeled.histograms + standby.histograms;
+            stored.written.exemplars += relabeled.exemplars + standby.exemplars;
         }
     }
 

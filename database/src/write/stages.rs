@@ -34,6 +34,8 @@ pub(super) struct Appended {
     pub stored: Stored,
     /// The samples that relabelling dropped.
     pub relabeled: Counted,
+    /// Number of exemplars that were dropped, because a standby replica sent them.
+    pub standby_exemplars: u64,
     pub senders: Senders,
     /// Its account holds the memory of the batch.
     pub _limits: Limits,
@@ -71,6 +73,7 @@ impl Pipeline {
             batch.series.iter_mut().for_each(|series| series.checked = false);
         }
         let mut relabeled = Counted::default();
+        let mut standby_exemplars = 0;
         let mut senders = Senders::new();
         for stage in ticket.origin.route().1 {
             match stage {
@@ -99,7 +102,11 @@ impl Pipeline {
                 Stage::ProtectRollups => {
                     self.protect_rollups(ticket.origin, namespace, batch, &limits, &mut decoded.problems)
                 }
-                Stage::SplitPairs => senders = self.pairs.split(namespace, batch, key, &limits)?,
+                Stage::SplitPairs => {
+                    let exemplars = batch.exemplars.len();
+                    senders = self.pairs.split(namespace, batch, key, &limits)?;
+                    standby_exemplars = (exemplars - batch.exemplars.len()) as u64;
+                }
                 Stage::LimitLate => {
                     if let Some(max) = namespace.config.series_max {
                         namespace.tenant.late.lock().limit(
@@ -129,7 +136,7 @@ impl Pipeline {
             }
         }
         let stored = ingest::store(&*self.sink(ticket, namespace, fence), rows.batch, decoded, &limits)?;
-        Ok(Appended { stored, relabeled, senders, _limits: limits })
+        Ok(Appended { stored, relabeled, standby_exemplars, senders, _limits: limits })
     }
 
     fn sink(&self, ticket: &Ticket, namespace: &Namespace, fence: Fence) -> Arc<dyn Sink> {

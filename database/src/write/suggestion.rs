@@ -3,6 +3,7 @@
 use crate::namespace::{Catalog, Namespace, NamespaceId};
 use crate::read::Queries;
 use crate::resources::Environment;
+use common::terminal::shell_word;
 use common::time::print_duration_ms;
 use model::{Account, Batch, Labels, Matcher, Samples, Selection, Share, Source, TimeRange, labels};
 use parking_lot::Mutex;
@@ -97,8 +98,8 @@ impl PairDetector {
     }
 
     fn advise(&self, id: &NamespaceId, series: &Labels) -> Option<String> {
-        let name = &id.name;
-        let namespace = self.catalog.find(name).filter(|found| found.id == *id)?;
+        let namespace = self.catalog.find(&id.name).filter(|found| found.id == *id)?;
+        let name = shell_word(&id.name);
         let range = TimeRange::new(self.env.clock().now().0 - RECENT_MS, i64::MAX);
         let account = self.env.resources.ledger.account(Share::Queries);
         if let Some((replica, _)) =

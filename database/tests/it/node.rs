@@ -116,6 +116,7 @@ impl Node {
             cached_samples_min: database::CACHED_SAMPLES_MIN,
             query_log: Default::default(),
             metrics: Default::default(),
+            rejections: Default::default(),
             supervisor: Supervisor::new(clock),
         };
         let key = SeriesKey::of_cluster(cluster);

@@ -160,6 +160,11 @@ impl Import {
         self.pass.is_of_summaries
     }
 
+    /// Returns whether a bare `NaN` in JSON lines has become a stale marker.
+    pub fn has_bare_nan(&self) -> bool {
+        self.pass.has_bare_nan
+    }
+
     /// Returns the number of lines decoded.
     pub fn lines(&self) -> u64 {
         self.after.progress.lines

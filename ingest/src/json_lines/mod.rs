@@ -44,6 +44,8 @@ pub(crate) struct Pass {
     pub is_of_summaries: bool,
     /// Whether lines with summaries were skipped.
     pub has_skipped: bool,
+    /// Whether a bare `NaN` has become a stale marker.
+    pub has_bare_nan: bool,
 }
 
 /// Labels in input order. A list rather than a map, so that duplicates can be detected.
@@ -111,6 +113,10 @@ pub(crate) fn decode(
             }
             match read(line, pass, &mut rows)? {
                 Ok(()) => {}
+                Err((Fault::Json(_), _)) if *number == 1 && (line == b"[" || line.starts_with(b"[{")) => {
+                    let message = "this is a JSON array, but the format has one series on each line; convert it with `jq -c '.[]'`";
+                    return Err(Refusal::new(400, message));
+                }
                 // The first pass has reported these.
                 Err((Fault::NotUtf8 | Fault::Json(_), _)) if pass.is_of_summaries => {}
                 Err((fault, samples)) => {
@@ -129,7 +135,9 @@ fn read(line: &[u8], pass: &mut Pass, rows: &mut Rows<'_>) -> Result<Result<(), 
     let series = match serde_json::from_str::<Series<'_>>(text) {
         Ok(series) => series,
         Err(error) => {
-            spelled = number::to_valid_json(text);
+            let has_bare_nan;
+            (spelled, has_bare_nan) = number::to_valid_json(text);
+            pass.has_bare_nan |= has_bare_nan;
             match serde_json::from_str(&spelled) {
                 Ok(series) => series,
                 // The rewritten line is invalid too. Report the error for the line as the client sent it.

@@ -67,8 +67,10 @@ impl<'de> Deserialize<'de> for Millis {
     }
 }
 
-/// Rewrites bare `NaN`, `+Inf`, `-Inf` and Python's `Infinity` and `-Infinity` in a line as valid JSON.
-pub(super) fn to_valid_json(line: &str) -> String {
+/// Rewrites bare `NaN`, `+Inf`, `-Inf` and Python's `Infinity` and `-Infinity` in a line as valid JSON. Also returns
+/// whether there was a `NaN`.
+pub(super) fn to_valid_json(line: &str) -> (String, bool) {
+    let mut has_nan = false;
     let mut out = String::with_capacity(line.len() + 64);
     // Track unescaped quotes so that the contents of strings are left unchanged.
     let (mut is_text, mut is_escaped) = (false, false);
@@ -79,6 +81,7 @@ pub(super) fn to_valid_json(line: &str) -> String {
             .find(|word| !is_text && rest.starts_with(word));
         let taken = match word {
             Some(word) => {
+                has_nan |= word == "NaN";
                 out.push_str(match word {
                     // In the VictoriaMetrics releases that wrote a bare NaN, it was always a stale marker.
                     "NaN" => "null",
@@ -96,5 +99,5 @@ pub(super) fn to_valid_json(line: &str) -> String {
         };
         rest = rest.get(taken..).unwrap_or_default();
     }
-    out
+    (out, has_nan)
 }

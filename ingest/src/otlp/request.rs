@@ -245,6 +245,13 @@ impl<'a> Visitor<'a> {
             self.source[2] = self.identify(metric, &[NAME, UNIT])?;
             let metric = Metric::read(metric)?;
             self.points += metric.points;
+            if metric.data.is_none() {
+                // The sender gets this as a warning. No point that could be counted is rejected.
+                self.problems.cause.get_or_insert_with(|| {
+                    let name = Quoted(metric.name.get(..200).unwrap_or(metric.name));
+                    format!("metric {name} is ignored: put its points inside `gauge`, `sum`, `histogram`, `exponentialHistogram` or `summary`")
+                });
+            }
             if let Some((kind, data)) = metric.data.filter(|_| metric.points > 0) {
                 let outcome = self.metric(&metric, kind, data);
                 self.report(outcome, metric.name, metric.points)?;

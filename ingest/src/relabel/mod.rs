@@ -65,7 +65,7 @@ impl Relabeler {
         Ok((Program::new(&self.rules, &account)?, self.ledger.charge(Share::Caches, account.used())))
     }
 
-    /// Relabels the series and exemplars of `batch`, and returns the dropped samples. The results are validated
+    /// Relabels the series and exemplars of `batch`, and returns the dropped ones. The results are validated
     /// when they are stored. `now_ms` is monotonic time.
     pub fn apply(
         &self,
@@ -128,7 +128,11 @@ impl Relabeler {
                     budget.take(labels.len())?;
                     exemplar.series = Labels::from_canonical(labels);
                 }
-                _ => continue,
+                Outcome::Rewritten(..) => continue,
+                Outcome::Dropped => {
+                    dropped.exemplars += 1;
+                    continue;
+                }
             }
             batch.exemplars.push(exemplar);
         }

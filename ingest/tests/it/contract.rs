@@ -590,12 +590,12 @@ fn metadata_references_that_lead_nowhere_are_named_and_the_sample_is_stored() {
 
 #[test]
 fn limits_on_labels_are_400_naming_limit_value_and_key_and_the_rest_is_stored() {
-    let many: Vec<(String, String)> = (0..64).map(|i| (format!("l{i}"), "v".to_string())).collect();
+    let many: Vec<(String, String)> = (0..256).map(|i| (format!("l{i}"), "v".to_string())).collect();
     let mut too_many = up(&[(1, 1.0)]);
     too_many.labels.extend(many);
     let long = "x".repeat(4097);
     let cases = [
-        (too_many, "labels of one series: 66 is over the limit of 64", "limits.labels_per_series_max"),
+        (too_many, "labels of one series: 258 is over the limit of 256", "limits.labels_per_series_max"),
         (
             Series::new(&[("__name__", "up"), ("a", &long)], &[(1, 1.0)]),
             "bytes of a label value: 4097 is over the limit of 4096",

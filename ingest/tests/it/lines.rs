@@ -122,7 +122,7 @@ fn a_bad_influx_line_is_named_and_stores_none_of_its_fields() {
         ("m a=1 9000000000000000000", "line 2: invalid timestamp"),
         ("m a=1,b=\"x\ny\" 1 2", "lines 2 to 3, joined by a string: invalid timestamp"),
         ("m,t=1,t=2 a=1", "duplicated label t"),
-        (&format!("m{} a=1", ",t=1".repeat(65)), "limits.labels_per_series_max"),
+        (&format!("m{} a=1", ",t=1".repeat(257)), "limits.labels_per_series_max"),
     ] {
         let (series, problems) = influx_with(format!("before v=1 1\r\n{line}\r\nafter v=1 1"), hours);
         assert_eq!(series, ["after_v 3600000=1", "before_v 3600000=1"], "{line}");

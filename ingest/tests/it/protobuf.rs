@@ -278,8 +278,8 @@ fn no_label_is_lost_at_the_limit() {
         let family = Family { name: Some("a".into()), help: None, kind: Some(1), metric: vec![metric] };
         import(&family.encode_length_delimited_to_vec())
     };
-    assert_eq!(with_labels(70, 1).0.dump(), [r#"a{l70="x"} 7=1"#]);
-    let (sink, reply) = with_labels(10, 70);
+    assert_eq!(with_labels(270, 1).0.dump(), [r#"a{l270="x"} 7=1"#]);
+    let (sink, reply) = with_labels(10, 270);
     assert!(sink.dump().is_empty() && reply.body.contains("limits.labels_per_series_max"), "{reply:?}");
 }
 

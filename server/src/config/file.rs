@@ -97,6 +97,9 @@ impl Config {
                 }
                 _ if form.ends_with(",…") => match value.items('=').map_err(bad)? {
                     items if items.is_empty() => apply("none"),
+                    items if key == "external_labels" && matches!(value, Value::Map(_)) => {
+                        apply(&Vec::from_iter(items.iter().map(|item| item.replace(',', ",,"))).join(","))
+                    }
                     items if items.iter().any(|item| item.contains(',')) => {
                         Err(bad("takes no comma inside an item"))
                     }
@@ -171,12 +174,13 @@ mod tests {
                 "external_labels: {region: no, rack: &r 01, row: *r}",
                 "external_labels: region=no,rack=01,row=01",
             ),
+            ("external_labels: {a: 'b,c=d,', e: f}", "external_labels: a=b,,c=d,,,e=f"),
             ("standby: On\ncapacity: 1e3", "standby: yes\ncapacity: 1000"),
             ("capacity: !!int 5", "capacity: 5"),
         ] {
             assert_eq!(load(dir.path(), text).expect(text), load(dir.path(), plain).unwrap());
         }
-        for text in ["zone: [a]", "external_labels: {a: 'b,c=d'}", "external_labels: {a: [b]}"] {
+        for text in ["zone: [a]", "external_labels: ['a=b,c=d']", "external_labels: {a: [b]}"] {
             assert_eq!(load(dir.path(), text), None, "{text}");
         }
     }

@@ -202,12 +202,14 @@ settings! {
         graphite_listen: Option<Listen> = "none",
         /// Whether `graphite_listen` accepts every sender, even if `web_config_file` requires TLS or credentials.
         graphite_anonymous: bool = "no",
+        /// Whether the last line of a Graphite connection is dropped if it has no line end, as in Carbon. It may be cut off.
+        graphite_require_line_end: bool = "no",
         /// Whether the `bucket` of a write for InfluxDB 2 becomes the label `db`.
         influx_bucket_as_db: bool = "no",
-        /// Whether M3's Influx path gives M3's names, and [its headers](../start/migrate.md#from-m3) for tags and consistency apply.
+        /// Whether M3's Influx path gives M3's names, and [its headers](../start/migrate.md#from-m3) for tags and consistency and its parameter `lookback` apply.
         m3_compatibility: bool = "no",
         /// How long samples are kept: `forever`, or a duration such as `30d`. `auto`: follow the namespace `default`, initially
-        /// `forever`. Applies only to a single node; in a cluster, use `sarsen ns apply`.
+        /// `forever`. A cluster takes it from its first node. Change it there with `sarsen ns apply`, because a different value here is then ignored.
         retention: Auto<Retention> = "auto",
         /// Disk space for blocks, such as `200GiB`. Above it the oldest are deleted, regardless of the retention. `0`: no limit. A
         /// lower limit applies after `retention_grace`.
@@ -239,10 +241,10 @@ settings! {
         alertmanager_config_file: FilePath = "none",
         /// The address at which users reach the web page, for links in alerts. `none`: this node's own address.
         external_url: Option<BaseUrl> = "none",
-        /// Labels that are added to the alerts for the Alertmanagers, such as `cluster=eu,env=prod`.
+        /// Labels that are added to the alerts for the Alertmanagers, such as `cluster=eu,env=prod`. Recorded series do not get them. Outside a YAML map, a comma in a value is doubled.
         external_labels: ExternalLabels = "none",
         /// When a write is acknowledged: `fsync` (once it survives a power cut) or `interval` (at once; a power cut can lose 200 ms).
-        /// `auto`: follow the namespace `default`, initially `fsync`. Applies only to a single node.
+        /// `auto`: follow the namespace `default`, initially `fsync`. A cluster treats it like `retention`.
         durability: Auto<Durability> = "auto",
         /// Listen address for traffic between nodes. Nodes on one machine need different addresses.
         cluster_listen: Listen = "127.0.0.1:7421",
@@ -351,7 +353,7 @@ settings! {
         /// Maximum length of one line of an import. The number of lines is unlimited.
         import_line_bytes_max: Bytes = "10MiB",
         /// Maximum number of labels per series.
-        labels_per_series_max: u64 = "64",
+        labels_per_series_max: u64 = "256",
         /// Maximum length of a label name.
         label_name_bytes_max: Bytes = "1KiB",
         /// Maximum length of a label value.
@@ -405,7 +407,7 @@ settings! {
         /// Maximum number of names or values that `labels` and `label/…/values` return.
         lookup_names_max: u64 = "100000",
         /// Maximum number of series that `series` returns.
-        lookup_series_max: u64 = "30000",
+        lookup_series_max: u64 = "500000",
     }
 }
 
@@ -475,6 +477,20 @@ impl Config {
         WARNED_BELOW.into_iter().filter_map(|(key, below)| {
             let Bytes(bytes) = Bytes::parse(&self.get(key)?)?;
             (1..below).contains(&bytes).then_some((key, bytes))
+        })
+    }
+
+    /// Describes the values that a shell would have expanded. They stay as written, because existing nodes have their
+    /// data and zone under those names.
+    pub fn unexpanded(&self) -> impl Iterator<Item = String> {
+        let is_variable = |rest: &str| rest.starts_with(|c: char| c.is_ascii_uppercase() || "{(".contains(c));
+        self.values().filter_map(move |(key, value)| {
+            let has_variable = value.split('$').skip(1).any(is_variable) || value.contains("{{");
+            let has_home = value.split([',', '=']).any(|item| item == "~" || item.starts_with("~/"));
+            (has_variable || has_home).then(|| {
+                let variable = variable(&key);
+                format!("`{key}` is literally {value:?}, because `~` and variables are not expanded; write it out, or set {variable}")
+            })
         })
     }
 

@@ -124,12 +124,18 @@ impl Setting for ExternalLabels {
     const EXPECTS: &'static str = "`none`, or labels separated by commas such as cluster=eu,env=prod";
 
     fn parse(text: &str) -> Option<Self> {
-        let pairs = items(text).map(|item| item.split_once('=')).collect::<Option<Vec<_>>>()?;
+        // A doubled comma belongs to the value. Neither a flag nor a variable can contain NUL.
+        let text = text.replace(",,", "\0");
+        let items = Vec::from_iter(items(&text).map(|item| item.replace('\0', ",")));
+        let pairs = items.iter().map(|item| item.split_once('=')).collect::<Option<Vec<_>>>()?;
+        if pairs.iter().any(|(name, _)| name.contains(',')) {
+            return None;
+        }
         Labels::from_pairs(pairs).ok().map(ExternalLabels)
     }
 
     fn print(&self) -> String {
-        join(self.0.iter().map(|(name, value)| format!("{name}={value}")))
+        join(self.0.iter().map(|(name, value)| format!("{name}={}", value.replace(',', ",,"))))
     }
 }
 

@@ -91,6 +91,9 @@ pub async fn run(State(app): State<Arc<App>>, mut request: Request<Body>, next: 
             let text = "a browser must POST /drain, because any web page can trigger a GET without revealing its origin";
             ApiError::new(Kind::Forbidden, text).into_response()
         }
+        Method::GET if let Some(to) = super::page::of_prometheus(request.uri(), request.headers()) => {
+            Redirect::to(&to).into_response()
+        }
         _ => match &cors {
             Cors::Foreign(origin) if writes(path) => {
                 let text = format!(

@@ -21,7 +21,13 @@ pub async fn healthy() -> &'static str {
 /// Kubernetes would stop routing queries to it, and to the whole cluster once every disk is full. The response body
 /// reports the read-only condition. For the same reason, a node stays ready while the whole cluster lacks a majority.
 pub async fn ready(State(app): State<Arc<App>>) -> Response {
-    let (phase, conditions) = (app.phase(), app.conditions());
+    let phase = app.phase();
+    let mut conditions = app.conditions();
+    if !app.security.web().is_open() {
+        for (_, text) in conditions.iter_mut().filter(|(condition, _)| !condition.is_public()) {
+            "`sarsen status` shows the details".clone_into(text);
+        }
+    }
     let ready = phase == Phase::Ready;
     let status = if ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     let readiness = api::Readiness {

@@ -77,6 +77,10 @@ async fn run(upload: Result<Upload<'_>, Failure>, request: &Parts, body: Body) -
         Err(failure) => return answer(None, Err(failure)),
     };
     let outcome = upload.receive(&request.headers, body).await;
+    if upload.import.has_bare_nan() {
+        let text = "a bare NaN is stored as a stale marker, which ends its series; for the value NaN, put it in quotes";
+        Warning::of(&request.extensions).set("bare_nan", text.to_owned());
+    }
     let Upload { stored, lines, .. } = upload;
     let rejected: u64 = stored.problems.tallies().map(|(_, tally)| tally.rows).sum();
     if outcome.is_ok()

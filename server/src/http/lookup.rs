@@ -17,7 +17,7 @@ pub fn series(context: &Context, params: &Params) -> Result<Text, ApiError> {
     let range = params.lookup_range()?;
     let selectors = params.selectors(context.account()).map_err(|error| error.in_parameter("match[]"))?;
     let found = context.reader.series(&context.reader.lookup(selectors, range, asked.min(ours)))?;
-    let frame = frame(&found, asked, ours, "limits.lookup_series_max");
+    let frame = frame(context, &found, asked, ours, "limits.lookup_series_max");
     let bytes_max = |labels: &Labels| json::escaped_bytes_max(labels.as_bytes().len());
     let write = |json: &mut Json, labels: &Labels| {
         json.labels(labels);
@@ -76,7 +76,7 @@ fn label_query(context: &Context, params: &Params, limit: usize) -> Result<Label
 
 /// Responds with label names or values.
 fn names(context: &Context, found: Limited<String>, asked: usize, ours: usize) -> Result<Text, ApiError> {
-    let frame = frame(&found, asked, ours, "limits.lookup_names_max");
+    let frame = frame(context, &found, asked, ours, "limits.lookup_names_max");
     let write = |json: &mut Json, name: &String| {
         json.string(name);
     };
@@ -84,11 +84,12 @@ fn names(context: &Context, found: Limited<String>, asked: usize, ours: usize) -
 }
 
 /// Returns the frame of a response, which warns if the client's limit or ours has truncated it.
-fn frame<T>(found: &Limited<T>, asked: usize, ours: usize, key: &str) -> Frame {
+fn frame<T>(context: &Context, found: &Limited<T>, asked: usize, ours: usize, key: &'static str) -> Frame {
     let mut notes = Notes { warnings: found.warnings.clone(), ..Notes::default() };
     if found.truncated && asked <= ours {
         notes.warnings.push(TRUNCATED.to_string());
     } else if found.truncated {
+        context.app.report_limit(context.request.uri.path(), key);
         notes.warnings.push(format!("{TRUNCATED} of {ours} (raise `{key}` to allow more)"));
     }
     json::success_frame("[", Json(b"]".into()), &notes)

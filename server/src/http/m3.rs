@@ -1,7 +1,8 @@
-//! The request headers of M3. `docs/start/migrate.md` has the effect of each.
+//! The request headers and parameters of M3. `docs/start/migrate.md` has the effect of each.
 
 use super::error::ApiError;
 use super::namespace::InPath;
+use super::params::Params;
 use super::warning::Warning;
 use crate::app::App;
 use axum::http::request::Parts;
@@ -40,7 +41,7 @@ fn header<'a>(request: &'a Parts, name: &str) -> Option<&'a [u8]> {
 /// Returns whether `m3_compatibility` is on, and otherwise suggests it for this request.
 pub fn is_imitated(app: &App, request: &Parts) -> bool {
     if let Some(db) = app.opened().filter(|_| !app.config.m3_compatibility) {
-        let advice = "a client uses the Influx path or headers of M3; with `m3_compatibility`, it gets the names, tags and consistency of M3";
+        let advice = "a client uses the Influx path, headers or parameters of M3; with `m3_compatibility`, it gets the names, tags and consistency of M3";
         db.writes.detector.suggest(advice, || request.uri.path().to_owned());
     }
     app.config.m3_compatibility
@@ -96,4 +97,15 @@ pub fn of_read(app: &App, request: &Parts) -> Result<Option<Consistency>, ApiErr
             "the header `{READ_CONSISTENCY}` takes one, unstrict_majority, majority, unstrict_all or all"
         ))),
     }
+}
+
+/// Returns the lookback that a query asks for with M3's parameter, in milliseconds.
+pub fn lookback_ms(app: &App, request: &Parts, params: &Params) -> Result<Option<i64>, ApiError> {
+    let Some(text) = params.get("lookback") else { return Ok(None) };
+    if !is_imitated(app, request) {
+        let text = "the parameter `lookback` needs `m3_compatibility`; use `lookback_delta`";
+        Warning::of(&request.extensions).set("unknown_parameter", text.to_owned());
+        return Ok(None);
+    }
+    Ok(params.span(if text == "step" { "step" } else { "lookback" })?.filter(|millis| *millis > 0))
 }

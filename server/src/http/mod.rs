@@ -241,6 +241,14 @@ impl App {
         self.opened().ok_or_else(|| ApiError::busy(self.phase().reason(), 1).by(Rejected("starting")))
     }
 
+    /// Shows in the status and the log that a request has reached a limit of this node. Ignores other reasons.
+    fn report_limit(&self, route: &str, reason: &'static str) {
+        if reason.starts_with("limits.") {
+            let example = || format!("a request to {route} has reached `{reason}`");
+            self.resources.rejections.record(self.clock.running_ms(), reason, example);
+        }
+    }
+
     /// Like [`App::database`], for the ruler.
     fn ruler(&self) -> Result<&Arc<::rules::ruler::Ruler>, ApiError> {
         self.database().map(|_| self.ruler.get().expect("BUG: the database is open without a ruler"))
@@ -287,6 +295,7 @@ async fn count(app: &App, path: &'static str, answer: impl Future<Output = Respo
     app.metrics.request(path, if is_throttled { 429 } else { response.status().as_u16() }, started.elapsed());
     if let Some(Rejected(reason)) = response.extensions().get() {
         app.metrics.rejected(path, reason);
+        app.report_limit(path, reason);
     }
     tracing::debug!(
         path,

@@ -2,7 +2,7 @@
 
 use super::gzip;
 use axum::extract::Path;
-use axum::http::{HeaderMap, HeaderName, StatusCode, header};
+use axum::http::{HeaderMap, HeaderName, StatusCode, Uri, header};
 use axum::response::{Html, IntoResponse, Response};
 use flate2::read::GzDecoder;
 
@@ -43,6 +43,20 @@ pub fn html(prefix: &str) -> Response {
         prefix => format!("/{}/", prefix.replace('&', "&amp;").replace('"', "&quot;")),
     };
     (HEADERS, Html(HTML.replace("./", &base))).into_response()
+}
+
+/// Returns the relative address of the page that replaces one of Prometheus's.
+pub fn of_prometheus(uri: &Uri, headers: &HeaderMap) -> Option<String> {
+    let query = uri.query().unwrap_or_default();
+    match uri.path() {
+        "/alerts" | "/rules" => Some("./#/alerts".to_owned()),
+        "/config" | "/flags" => Some("./#/configuration".to_owned()),
+        // It is also a route of InfluxDB.
+        "/query" if query.is_empty() && is_accepted(headers) || query.starts_with("g0.") => {
+            Some(format!("./graph?{query}"))
+        }
+        _ => None,
+    }
 }
 
 /// `GET /ui/{file}`

@@ -6,7 +6,8 @@ use super::error::ApiError;
 use super::json::{self, Json, Notes};
 use super::params::Params;
 use super::text::Text;
-use super::tree;
+use super::warning::Warning;
+use super::{m3, tree};
 use crate::time;
 use model::{Limited, TimeRange};
 use query::ast::Expr;
@@ -22,7 +23,7 @@ pub fn instant(context: &Context, params: &Params) -> Result<Text, ApiError> {
     let limit = params.limit()?;
     let at = params.optional_time("time")?.unwrap_or(context.now);
     let text = text(context, params)?;
-    let settings = settings(params)?;
+    let settings = settings(context, params)?;
     let started = Instant::now();
     let answer = context.reader.instant(text, at, settings)?;
     respond(context, params, answer, limit, started)
@@ -51,7 +52,7 @@ pub fn range(context: &Context, params: &Params) -> Result<Text, ApiError> {
         .by(Rejected("limits.query_steps_max")));
     }
     let text = text(context, params)?;
-    let settings = settings(params)?;
+    let settings = settings(context, params)?;
     let started = Instant::now();
     let range = TimeRange { min: start, max: end };
     // Statistics describe the whole query.
@@ -145,8 +146,11 @@ fn is_set(params: &Params, name: &str) -> bool {
     params.get(name).is_some_and(|value| !matches!(value, "" | "0" | "false"))
 }
 
-fn settings(params: &Params) -> Result<query::Params, ApiError> {
-    let lookback_ms = lookback_ms(params)?;
+fn settings(context: &Context, params: &Params) -> Result<query::Params, ApiError> {
+    let lookback_ms = match lookback_ms(params)? {
+        None => m3::lookback_ms(context.app, context.request, params)?,
+        given => given,
+    };
     let explain = is_set(params, "explain");
     let by_step = params.get("stats") == Some("all");
     Ok(query::Params { lookback_ms, explain, by_step, ..Default::default() })
@@ -168,6 +172,8 @@ fn respond(
     {
         round(&mut answer.value, digits);
     }
+    // Dashboards do not show the header.
+    answer.warnings.extend(Warning::of(&context.request.extensions).text());
     let notes =
         Notes { warnings: std::mem::take(&mut answer.warnings), infos: std::mem::take(&mut answer.infos) };
     let bytes_max = context.app.config.limits.query_response_bytes_max.0;

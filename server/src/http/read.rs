@@ -103,6 +103,7 @@ fn samples(context: &Context, queries: &[Query]) -> Result<Vec<u8>, ApiError> {
         scan.accepts_loss = true;
         while let Some(labels) = scan.next(reader, &mut samples)? {
             check(&mut held, &samples, reader.settings.query.samples_max)?;
+            reader.check_held(held)?;
             context.reserve_answer(results.bytes() + samples.memory())?;
             results.push(&labels, &samples);
             context.check_answer(results.bytes())?;

@@ -11,20 +11,26 @@ use axum::extract::{FromRequestParts, Path, State};
 use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use database::block_if;
-use model::{Share, TimeRange};
+use database::{Scope, block_if};
+use model::labels::METRIC_NAME;
+use model::{Matcher, Share, TimeRange};
 use rules::ruler::Load;
 use rules::ruler::status::NO_ALERTMANAGER;
 use rules::spec::{parse_file, parse_group, to_yaml};
-use rules::{Failure, Invalid};
+use rules::{Failure, GroupSpec, Invalid};
 use serde::Deserialize;
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 type Shared = State<Arc<App>>;
 type Reply = Result<Response, ApiError>;
 
 /// Memory for parsing rules, as a multiple of their text.
 const PARSING_FACTOR: u64 = 16;
+
+/// Timeout for the query that looks for other writers of recorded metrics.
+const OVERLAP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The namespace whose rules a request is about.
 pub struct Tenant(String);
@@ -168,11 +174,13 @@ pub async fn load(app: Shared, Tenant(namespace): Tenant, mut params: Params) ->
     let files = params.take_group("files")?;
     let Options { owner, prune, skip_invalid, dry_run } = params.parse()?;
     let load = Load { files, owner, prune, skip_invalid, dry_run, ..Load::default() };
+    let is_by_user = load.owner.is_empty() && !dry_run;
+    let overlap = if is_by_user { find_overlap(&app, &namespace, &load).await } else { None };
     let loaded = app.ruler()?.load(&namespace, &load).await?;
     let describe = |one: &api::GroupChange| {
         format!("{} {}: {}", if one.to.is_some() { "set" } else { "deleted" }, one.file, one.group)
     };
-    let mut notes = Notes::default();
+    let mut notes = Notes { warnings: Vec::from_iter(overlap), ..Notes::default() };
     if !dry_run && app.ruler()?.lacks_alertmanager(&namespace).await {
         notes.warnings.push(NO_ALERTMANAGER.to_owned());
     } else {
@@ -181,6 +189,37 @@ pub async fn load(app: Shared, Tenant(namespace): Tenant, mut params: Params) ->
     Ok(super::audit::with_changes(
         answer_with_notes(&loaded, &notes),
         loaded.changes.iter().filter(|_| !dry_run).map(describe),
+    ))
+}
+
+/// Returns a warning if `load` begins to record a metric that has current samples already. It is best effort.
+async fn find_overlap(app: &App, namespace: &str, load: &Load) -> Option<String> {
+    let db = app.opened()?;
+    let ruler = app.ruler.get()?;
+    let recorded =
+        |groups: Vec<GroupSpec>| groups.into_iter().flat_map(|group| group.rules).map(|rule| rule.record);
+    let names = block_if(true, || {
+        let loaded = BTreeSet::from_iter(ruler.files(namespace, None).into_values().flat_map(recorded));
+        let wanted = load.files.iter().flat_map(|(name, text)| parse_file(name, text)).flat_map(recorded);
+        BTreeSet::from_iter(wanted.filter(|name| !name.is_empty() && !loaded.contains(name)))
+    });
+    names.first()?;
+    let selector = Matcher::any_of(METRIC_NAME, names.iter().map(String::as_str)).ok()?;
+    let query = format!("group by ({METRIC_NAME}) ({{{selector}}})");
+    let scope = Scope {
+        namespace: namespace.to_owned().into(),
+        account: db.catalog.account(namespace, Share::Queries),
+        deadline: Some(db.env.deadline(OVERLAP_TIMEOUT)),
+        ..Scope::default()
+    };
+    let now = app.clock.now();
+    let answer =
+        db.queries.run(scope, move |reader| reader.instant(&query, now, Default::default())).await.ok()?;
+    let query::Value::Vector(found) = answer.value else { return None };
+    let (example, ..) = found.first()?;
+    Some(format!(
+        "{} of the newly recorded metrics already have samples from the last 5 minutes, such as {example}. If a Prometheus still records and sends them, sums count both; drop them there with `write_relabel_configs`",
+        found.len()
     ))
 }
 

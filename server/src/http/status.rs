@@ -98,10 +98,17 @@ pub fn tsdb(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
     }
     let several = || ApiError::bad_data("this route covers one namespace; use /api/v1/status/cardinality");
     let (stats, top) = context.reader.head_cardinality(limit).ok_or_else(several)?;
-    json::success(&Notes::default(), |json| {
+    json::success(&local_notes(context, "; /api/v1/status/cardinality covers all")?, |json| {
         write_tsdb(json, &stats, &top);
         Ok(())
     })
+}
+
+/// Returns the notes for an answer that clients of Prometheus would take for that of the whole database.
+fn local_notes(context: &Context, alternative: &str) -> Result<Notes, ApiError> {
+    let nodes = context.app.database()?.cluster.view().nodes.len();
+    let warning = (nodes > 1).then(|| format!("this answer covers only one of {nodes} nodes{alternative}"));
+    Ok(Notes { warnings: Vec::from_iter(warning), ..Notes::default() })
 }
 
 /// Appends the `data` of `/api/v1/status/tsdb`.
@@ -128,7 +135,7 @@ pub fn write_tsdb(json: &mut Json, stats: &Stats, top: &Cardinality) {
 pub fn blocks(context: &Context, _: &Params) -> Result<Vec<u8>, ApiError> {
     let mut blocks = context.unrestricted()?.blocks();
     blocks.sort_unstable_by_key(|block| (block.span.min, block.span.max, block.id));
-    json::success(&Notes::default(), |json| {
+    json::success(&local_notes(context, "")?, |json| {
         json.raw("{\"blocks\":").list(&blocks, |json, block| {
             let id = ulid(block.id);
             // In Prometheus, `maxTime` is exclusive and compaction levels start at 1.

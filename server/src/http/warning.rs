@@ -19,6 +19,10 @@ impl Warning {
         self.0.get_or_init(|| (reason, text));
     }
 
+    pub fn text(&self) -> Option<String> {
+        self.0.get().map(|(_, text)| text.clone())
+    }
+
     /// Adds the warning to the response and counts it. Logs only the first warning for each route and reason.
     pub(super) fn report(&self, metrics: &Metrics, route: &'static str, response: &mut Response) {
         let Some((reason, text)) = self.0.get() else { return };

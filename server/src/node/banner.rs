@@ -5,6 +5,7 @@ use super::token::Token;
 use crate::VERSION;
 use crate::config::{self, Config};
 use cluster::view::View;
+use common::terminal::shell_word;
 use std::io::Write;
 use std::net::{Ipv6Addr, SocketAddr};
 
@@ -34,8 +35,8 @@ fn text(config: &Config, scheme: &str, address: SocketAddr, view: &View, token: 
     };
     let (nodes, wanted) = (view.nodes.len(), usize::from(view.replication_factor));
     if nodes < wanted {
-        let [join, cluster, http] =
-            [&reached, &other_port(&reached), &other_port(&address.to_string())].map(|word| shell_word(word));
+        let addresses = [reached.clone(), other_port(&reached), other_port(&address.to_string())];
+        let [join, cluster, http] = addresses.each_ref().map(|address| shell_word(address));
         text.push_str(&format!(
             "  nodes    {nodes} of the {wanted} that {wanted} copies need. The next one:\n\n  \
              sarsen server --join {join} --join-token {} --cluster-listen {cluster} --http-listen {http} --data-dir ./sarsen-data-{}{}\n\n",
@@ -65,14 +66,6 @@ fn protection(config: &Config) -> String {
         }
     }
     flags
-}
-
-/// Quotes `text` if a shell would not read it as one literal word.
-pub(super) fn shell_word(text: &str) -> String {
-    match text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-:".contains(c)) {
-        true => text.to_owned(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
-    }
 }
 
 /// Suggests an address for another node on the same host. The port differs by ten, so that the new node's cluster and

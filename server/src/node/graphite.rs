@@ -123,6 +123,11 @@ async fn receive(
                 () = std::future::ready(()) => break,
             };
         }
+        if bytes.is_empty() && text.unfinished() > 0 {
+            anyhow::ensure!(!app.config.graphite_require_line_end, "the last line has no line end");
+            let advice = "a Graphite connection ended within a line, which is stored although it may be cut off; `graphite_require_line_end` drops such lines";
+            app.opened().inspect(|db| db.writes.detector.suggest(advice, || from.to_string()));
+        }
         text.push(&bytes)?;
         let limits = (app.resources.settings)().ingest;
         while let Some(lines) = text.lines(&limits)? {

@@ -20,7 +20,7 @@ mod graphite;
 mod listeners;
 mod open;
 mod self_scrape;
-mod settings;
+pub(crate) mod settings;
 mod token;
 
 pub use open::{Open, open, storage_options};

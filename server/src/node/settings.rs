@@ -1,12 +1,12 @@
 //! Reconciles this node's configuration with the settings of the `default` namespace.
 //!
 //! Namespace settings are cluster-wide. In a single-node cluster, the node's configuration is copied to the namespace
-//! at startup. With more nodes the namespace is authoritative, and a conflicting configuration only logs a warning.
+//! at startup. With more nodes the namespace is authoritative, and a conflicting configuration is a condition.
 
 use crate::config::{Auto, Config, Durability, Retention};
 use cluster::node::Node;
 use cluster::state::Command;
-use cluster::view::Namespace;
+use cluster::view::{Namespace, View};
 use database::namespace::{self, DEFAULT};
 
 /// Returns the namespace with this node's configured values applied, or `None` if that changes nothing.
@@ -24,6 +24,25 @@ fn configured(config: &Config, now: &Namespace) -> Option<Namespace> {
     (wanted != *now).then_some(wanted)
 }
 
+/// Returns the settings that differ, as arguments of `sarsen ns apply` with the values of `wanted`.
+fn differences(wanted: &Namespace, now: &Namespace) -> String {
+    let changed = namespace::SETTINGS
+        .into_iter()
+        .filter(|name| namespace::get(wanted, name) != namespace::get(now, name));
+    Vec::from_iter(changed.map(|name| format!("{name}={}", namespace::get(wanted, name)))).join(" ")
+}
+
+/// Describes the configured values that a cluster of several nodes does not use.
+pub fn ignored(config: &Config, view: &View) -> Option<String> {
+    let now = view.namespace();
+    let wanted = configured(config, &now).filter(|_| view.nodes.len() > 1)?;
+    Some(format!(
+        "the configuration differs from the namespace `default`, which takes precedence and has {}; run `sarsen ns apply default {}`, or remove the key and restart",
+        differences(&now, &wanted),
+        differences(&wanted, &now)
+    ))
+}
+
 /// Copies the configured values to the namespace on a single node. In a larger cluster, warns if they differ.
 pub async fn reconcile(config: &Config, cluster: &Node) {
     let view = cluster.view();
@@ -32,20 +51,13 @@ pub async fn reconcile(config: &Config, cluster: &Node) {
             "`retention_bytes` has no effect in a cluster of several nodes; set `retention_bytes_in_cluster`, or a retention with `sarsen ns apply`"
         );
     }
-    let now = view.namespace();
-    let Some(wanted) = configured(config, &now) else { return };
-    let difference = |setting: &str| {
-        let (here, there) = (namespace::get(&wanted, setting), namespace::get(&now, setting));
-        (here != there).then(|| format!("{setting}: {here} here, {there} in the namespace"))
-    };
-    let differences = namespace::SETTINGS.into_iter().filter_map(difference).collect::<Vec<_>>().join("; ");
-    if view.nodes.len() > 1 {
-        tracing::warn!(
-            differences,
-            "the configuration differs from the namespace `default`, which takes precedence; change it with `sarsen ns apply`"
-        );
+    if let Some(text) = ignored(config, &view) {
+        tracing::warn!("{text}");
         return;
     }
+    let now = view.namespace();
+    let Some(wanted) = configured(config, &now) else { return };
+    let differences = differences(&wanted, &now);
     let command = Command::ApplyNamespace { name: DEFAULT.to_string(), namespace: wanted };
     match cluster.propose(command).await {
         Ok(_) => tracing::info!(differences, "the configuration was applied to the namespace `default`"),

@@ -4,9 +4,9 @@
 //! <data>/join-token    one line, readable by its owner only
 //! ```
 
-use super::banner::shell_word;
 use crate::config::{Auto, Config, Secret, Setting};
 use anyhow::{Context, bail};
+use common::terminal::shell_word;
 use disk::{RealVfs, Vfs};
 use std::fs;
 use std::io::Write;

@@ -135,3 +135,39 @@ fn a_connection_that_says_nothing_is_closed() {
     assert!(!String::from_utf8_lossy(&rest).contains("200 OK"));
     assert_eq!(node.get("/-/healthy").status, 200);
 }
+
+#[test]
+fn defaults_admit_the_labels_of_a_kubernetes_node_and_list_many_pods() {
+    let node = Node::start();
+    let labels = String::from_iter((0..123).map(|index| format!("feature_{index}=\"true\",")));
+    let pods = String::from_iter((0..40_001).map(|index| format!("pods{{pod=\"{index}\"}} 1\n")));
+    let answer =
+        node.post("/api/v1/import/prometheus", &[], format!("wide{{{labels}}} 1\n{pods}").as_bytes());
+    assert_eq!(answer.status, 204, "{}", answer.text());
+    let listed = node.get("/api/v1/series?match[]=pods").json();
+    assert_eq!((listed["data"].as_array().unwrap().len(), listed.get("warnings")), (40_001, None));
+}
+
+#[test]
+fn rejections_appear_in_the_status_and_once_in_the_log() {
+    let node = Node::with(&[
+        ("SARSEN_SELF_SCRAPE_INTERVAL", "0"),
+        ("SARSEN_LIMITS_LABELS_PER_SERIES_MAX", "2"),
+        ("SARSEN_LIMITS_QUERY_STEPS_MAX", "5"),
+        ("SARSEN_LIMITS_LOOKUP_NAMES_MAX", "1"),
+    ]);
+    let conditions = || node.get("/api/v1/status/node").json()["data"]["conditions"].to_string();
+    assert_eq!(node.write(&[Series::new(&[("__name__", "m"), ("a", "1")], &[(T, 1.0)])]).status, 204);
+    assert_eq!(conditions(), "[]");
+    for _ in 0..3 {
+        node.write(&[Series::new(&[("__name__", "m"), ("a", "1"), ("b", "2")], &[(T, 1.0)])]);
+        node.get("/api/v1/query_range?query=1&start=0&end=100&step=1");
+        node.get("/api/v1/labels");
+    }
+    let conditions = conditions();
+    let (_, log) = node.stop();
+    for key in ["limits.labels_per_series_max", "limits.query_steps_max", "limits.lookup_names_max"] {
+        assert!(conditions.contains(key), "{conditions}");
+        assert_eq!(log.lines().filter(|line| line.contains(key)).count(), 1, "{log}");
+    }
+}

@@ -9,7 +9,7 @@ use std::path::Path;
 /// Flags of other programs that the texts mention, by program.
 const OTHERS: [(&str, &[&str]); 13] = [
     ("az", &["control-plane-only"]),
-    ("prometheus, whose flags have dots", &["web"]),
+    ("prometheus, whose flags have dots", &["web", "storage", "log", "query"]),
     ("vmctl", &["prom-snapshot", "vm-addr", "vm-extra-label"]),
     ("cargo", &["release", "bin", "bins", "workspace", "examples", "example", "features", "locked", "path"]),
     (

@@ -557,3 +557,34 @@ fn relabelling_elections_and_sums_of_deltas_are_per_namespace() {
     }
     assert_eq!(TEAMS.map(|(name, _)| values(&node, name, "d_total")), [["3"], ["30"], ["300"]]);
 }
+
+#[test]
+fn readiness_names_no_namespace_to_clients_without_credentials() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "bearer_tokens: {root: {token: root, roles: [admin]}}").unwrap();
+    let node = Node::with(&[("SARSEN_WEB_CONFIG_FILE", file.path().to_str().unwrap())]);
+    let send = |method, path, body: &[u8]| {
+        request(&node.url, method, path, &[("Authorization", "Bearer root")], body)
+    };
+    assert_eq!(send("POST", "/api/v1/admin/namespaces?team-a.query_samples_max=1", &[]).status, 200);
+    assert_eq!(send("POST", "/ns/team-a/api/v1/import/prometheus", b"a 1\nb 1\nprivate{ 1\n").status, 400);
+    let read = send("POST", "/ns/team-a/api/v1/read", &remote_read(false));
+    assert_refused(read, 400, "1 samples", "query_samples_max");
+    until("the conditions name the namespace", || {
+        (send("GET", "/api/v1/status/node", &[]).text().matches("`team-a`").count() == 2).then_some(())
+    });
+    let ready = node.get("/-/ready").text();
+    assert!(
+        ready.contains("throttled") && ready.contains("rejecting") && !ready.contains("team-a"),
+        "{ready}"
+    );
+}
+
+#[test]
+fn export_quotes_names_that_other_parsers_take_for_numbers_or_booleans() {
+    let node = Node::start();
+    for name in ["010", "on", "1e3", "2027-01-01"] {
+        run(&node, &format!("ns apply {name} read_consistency=ALL")).unwrap();
+        assert!(run(&node, &format!("ns export {name}")).unwrap().starts_with(&format!("\"{name}\":\n")));
+    }
+}

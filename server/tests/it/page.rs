@@ -60,3 +60,13 @@ fn a_brief_status_leaves_out_the_storage() {
     assert!(full["data"]["storage"].is_object() && brief["data"]["storage"].is_null());
     assert_eq!(brief["data"]["state"], "ready");
 }
+
+#[test]
+fn pages_of_prometheus_lead_to_the_web_page() {
+    let node = Node::start();
+    for path in ["/query", "/query?g0.expr=up", "/alerts", "/rules"] {
+        let page = request(&node.url, "GET", path, &[("Accept", "text/html")], &[]).text();
+        assert!(page.contains("ui/app.js"), "{path}: {page}");
+    }
+    assert!(node.get("/query?q=SHOW+DATABASES").text().contains("databases"));
+}

@@ -224,7 +224,7 @@ fn native_histograms_are_recorded() {
 #[test]
 fn the_state_of_an_alert_is_stored_although_its_result_has_as_many_labels_as_allowed() {
     let node = Node::start();
-    let labels = Vec::from_iter((0..60).map(|number| format!("l{number}=\"v\""))).join(",");
+    let labels = Vec::from_iter((0..252).map(|number| format!("l{number}=\"v\""))).join(",");
     assert_eq!(send(&node, "POST", "/api/v1/import/prometheus", &format!("m{{{labels}}} 1\n")).status, 204);
     let group = "name: g\ninterval: 200ms\nrules: [{alert: Wide, expr: m}]";
     assert_eq!(send(&node, "POST", "/config/v1/rules/f", group).status, 202);
@@ -377,4 +377,19 @@ fn the_parameters_of_grafana_are_ignored_unless_they_contradict_the_path() {
         let body = if method == "POST" { "name: g" } else { "" };
         assert_eq!(send(&node, method, &format!("/config/v1/rules{path}"), body).status, status, "{path}");
     }
+}
+
+#[test]
+fn load_warns_only_of_a_new_rule_whose_metric_has_another_writer() {
+    let node = Node::start();
+    node.post("/api/v1/import/prometheus", &[], b"job:sent:sum{site=\"berlin\"} 1\n");
+    let load = |name: &str| {
+        let body =
+            json!({"files": {name: file(&format!("{{record: '{name}', expr: vector(1)}}"))}}).to_string();
+        node.post("/api/v1/admin/rules", &[("Content-Type", "application/json")], body.as_bytes()).json()["warnings"].take()
+    };
+    assert!(load("job:sent:sum").to_string().contains("such as job:sent:sum."));
+    assert_eq!(load("job:own:sum"), Value::Null);
+    await_value(&node, "job:own:sum", "1");
+    assert_eq!(load("job:own:sum"), Value::Null);
 }

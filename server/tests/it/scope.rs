@@ -99,7 +99,7 @@ fn every_write_route_sets_extra_labels() {
             let answer = node.post(&with(&target, query), &[("X-Scope-OrgID", "a")], &body);
             assert!(answer.status < 300, "{path}: {}", answer.text());
         }
-        for query in ["extra_label=site", "extra_label==x", &"extra_label=a=b&".repeat(65)] {
+        for query in ["extra_label=site", "extra_label==x", &"extra_label=a=b&".repeat(257)] {
             assert_eq!(node.post(&with(&target, query), &[], &body).status, 400, "{path}?{query}");
         }
         assert_eq!(sites(&node, &name), json!(["north", "south"]), "{path}");

@@ -2,6 +2,7 @@
 
 use crate::node::Node;
 use common::time::now_ms;
+use ingest::remote_write::encode::{self, Exemplar, Series};
 use serde_json::{Value, json};
 
 /// Returns the exported series of the last day as labels and values, sorted.
@@ -70,4 +71,52 @@ fn buckets_and_the_conventions_of_m3_change_labels_only_with_their_settings() {
         let aggregated = [("M3-Metrics-Type", "aggregated")];
         assert_eq!(["/write", "/ns/default/write"].map(|path| write(path, &aggregated)), [400, 204]);
     }
+}
+
+#[test]
+fn lookback_of_m3_applies_or_warns_in_the_answer() {
+    for (word, found) in [("no", 0), ("yes", 1)] {
+        let node = Node::with(&[("SARSEN_M3_COMPATIBILITY", word)]);
+        node.post("/api/v1/import/prometheus", &[], format!("slow 1 {}\n", now_ms() - 480_000).as_bytes());
+        let answer = node.get("/api/v1/query?query=slow&lookback=10m").json();
+        assert_eq!(answer["data"]["result"].as_array().unwrap().len(), found);
+        assert_eq!(answer["warnings"].to_string().contains("lookback"), found == 0, "{answer}");
+        let limited = node.post("/api/v1/query?query=1", &[("M3-Limit-Max-Series", "5")], &[]).json();
+        assert!(limited["warnings"].to_string().contains("m3-limit-max-series"), "{limited}");
+    }
+}
+
+#[test]
+fn exemplars_of_standby_and_dropped_series_count_as_written() {
+    let node = Node::start();
+    let relabel =
+        r#"write_relabel_configs=[{"source_labels":["__name__"],"regex":"dropped","action":"drop"}]"#;
+    crate::namespaces::run(&node, &format!("ns apply default ha_replica_label=replica {relabel}")).unwrap();
+    for (name, replica) in [("m", "elected"), ("m", "standby"), ("dropped", "elected")] {
+        let timestamp = now_ms();
+        let labels = [("__name__", name), ("cluster", "c"), ("replica", replica)];
+        let exemplars = vec![Exemplar { labels: vec![("id".into(), "1".into())], value: 1.0, timestamp }];
+        let body = encode::v2(&[Series { exemplars, ..Series::new(&labels, &[(timestamp, 1.0)]) }]);
+        let kind = ("Content-Type", "application/x-protobuf;proto=io.prometheus.write.v2.Request");
+        let answer = node.post("/api/v1/write", &[kind], &encode::compress(&body));
+        assert_eq!(answer.header("x-prometheus-remote-write-exemplars-written"), Some("1"), "{labels:?}");
+    }
+}
+
+#[test]
+fn input_that_is_probably_a_mistake_gets_a_warning_or_one_error() {
+    let node = Node::start();
+    let line =
+        |value| format!(r#"{{"metric":{{"__name__":"m"}},"values":[{value}],"timestamps":[{}]}}"#, now_ms());
+    let import = |text: String| node.post("/api/v1/import", &[], text.as_bytes());
+    assert!(import(line("NaN")).header("warning").unwrap().contains("stale marker"));
+    assert_eq!(import(line("\"NaN\"")).header("warning"), None);
+    let array = import(format!("[\n{},\n{}\n]\n", line("1"), line("2"))).text();
+    assert!(array.contains("jq -c") && array.lines().count() == 1, "{array}");
+
+    let untyped =
+        json!({"resourceMetrics": [{"scopeMetrics": [{"metrics": [{"name": "load", "dataPoints": []}]}]}]});
+    let answer =
+        node.post("/v1/metrics", &[("Content-Type", "application/json")], untyped.to_string().as_bytes());
+    assert!(answer.status == 200 && answer.text().contains("`gauge`"), "{}", answer.text());
 }

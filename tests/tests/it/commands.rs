@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 use tests::client::Client;
-use tests::cluster::Cluster;
+use tests::cluster::{Cluster, Settings};
 use tests::process::{BOUND, Sarsen, binary, free_port};
 use tests::random::now_ms;
 use tests::until::until;
@@ -141,4 +141,38 @@ fn node_serves_during_its_shutdown_delay() {
     node.process.await_output("shutdown_delay");
     run(dir.path(), &node.client, "query instant 1 --time 2026-12-20").unwrap();
     assert!(node.process.terminate().success());
+}
+
+#[test]
+fn rule_files_with_one_name_keep_their_folders_and_may_have_several_objects() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Sarsen::start(dir.path());
+    let object = |name| format!("{{kind: PrometheusRule, spec: {{groups: [{{name: {name}, rules: []}}]}}}}");
+    save(dir.path(), "db/alerts.yml", &format!("---\n{}\n---\n{}\n---\n", object("a"), object("b")));
+    save(dir.path(), "web/alerts.yml", &format!("kind: List\nitems:\n- {}\n", object("c")));
+    let load = |arguments| run(dir.path(), &node.client, &format!("rules load {arguments}"));
+    assert_eq!(load("web").unwrap(), "added alerts: c\n");
+    assert!(load("db web").unwrap_err().contains("--prune"));
+    assert_eq!(
+        load("db web --prune").unwrap(),
+        "deleted alerts: c\nadded db/alerts: a\nadded db/alerts: b\nadded web/alerts: c\n"
+    );
+    assert_eq!(load("web/alerts.yml").unwrap(), "nothing changes\n");
+}
+
+#[test]
+fn configuration_without_effect_is_a_condition_and_local_answers_say_so() {
+    let dir = tempfile::tempdir().unwrap();
+    let environment =
+        vec![("SARSEN_RETENTION", "1y".to_owned()), ("SARSEN_EXTERNAL_LABELS", "site=${SITE}".to_owned())];
+    let cluster = Cluster::start_with(dir.path(), 2, &Settings { environment });
+    let client = &cluster.nodes[0].client;
+    let text = client.await_condition("configuration_ignored", true);
+    assert!(text.contains("SARSEN_EXTERNAL_LABELS") && !text.contains("retention"), "{text}");
+    run(dir.path(), client, "ns apply default retention=90d --yes").unwrap();
+    let text = client.await_condition("configuration_ignored", true);
+    assert!(text.contains("`sarsen ns apply default retention=1y`"), "{text}");
+    for route in ["/api/v1/status/tsdb", "/api/v1/status/tsdb/blocks"] {
+        assert!(client.get(route).unwrap().json()["warnings"].to_string().contains("only one of 2 nodes"));
+    }
 }

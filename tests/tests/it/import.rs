@@ -315,6 +315,18 @@ fn another_value_in_the_target_counts_as_missing_but_another_sample_does_not() {
 }
 
 #[test]
+fn label_that_merges_series_gives_a_warning() {
+    let dir = temporary();
+    let [source, target] = ["source", "target"].map(|name| start(&dir, name, &[]));
+    let series = |job, offset| Series::named("m", "job", job).sample(recent_window() + offset, 1.0);
+    write(&source.client, &[series("a", 0), series("b", 7)]);
+    for (label, is_merged) in [("site=x", false), ("job=", true), ("job=c", true)] {
+        let printed = succeeds(dir.path(), source.client.url(), target.client.url(), &["--label", label]);
+        assert_eq!(printed.contains("merges several series"), is_merged, "{printed}");
+    }
+}
+
+#[test]
 fn a_closed_or_full_output_hides_no_failure() {
     let dir = temporary();
     let (source, target) =

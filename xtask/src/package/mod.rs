@@ -90,11 +90,15 @@ fn gather_files(programs: &Path, files: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Collects the files for `/usr` or `/usr/local`: the binary, man pages, completions and licence.
+/// Collects the files for `/usr` or `/usr/local`: the binary, man pages, completions, manual and licence.
 fn gather_prefix(sarsen: &Path, prefix: &Path) -> Result<()> {
     let share = prefix.join("share");
     install("755", sarsen, &prefix.join("bin/sarsen"))?;
     install("644", &workspace::root().join("LICENSE"), &share.join("doc/sarsen/copyright"))?;
+    // The manual links to these pages.
+    let manual =
+        ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "docs"].map(|name| workspace::root().join(name));
+    must(Command::new("cp").arg("-r").args(manual).arg(share.join("doc/sarsen")))?;
     // Clear the environment, so that the packager's variables do not appear as defaults in the help.
     let generate = |what: &str| {
         let mut command = Command::new(sarsen);

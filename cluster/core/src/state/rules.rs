@@ -12,8 +12,7 @@ impl State {
         self.require_details()?;
         if namespace != DEFAULT && (namespace == CLUSTER || !self.details.namespaces.contains_key(namespace))
         {
-            let text =
-                format!("there is no namespace `{namespace}`; `sarsen ns apply {namespace}` creates it");
+            let text = format!("there is no namespace `{namespace}`; `sarsen ns apply` creates it");
             return Err(Refusal::new(Fault::NotFound, text));
         }
         let before = self.details.of(namespace).rules.get(name);

@@ -66,6 +66,7 @@ pub(super) fn resources(clock: Clock) -> Arc<Resources> {
         cached_samples_min: 1,
         query_log: Default::default(),
         metrics: Default::default(),
+        rejections: Default::default(),
         supervisor: Supervisor::new(clock),
     })
 }

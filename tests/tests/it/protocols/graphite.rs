@@ -104,3 +104,13 @@ LoadPlugin write_graphite
     node.await_values(r"count({__name__=~'web1\\.load\\.load\\..*term'})", &[3.0]);
     node.await_values("count({host='web1', plugin='load'})", &[3.0]);
 }
+
+#[test]
+fn last_line_without_an_end_is_stored_with_advice_or_dropped_on_request() {
+    for (arguments, values) in [(&[][..], &[1.0, 2.0][..]), (&["--graphite-require-line-end"], &[1.0])] {
+        let node = Node::start("", arguments);
+        send(&node, "cut.a 1\ncut.b 2");
+        assert_eq!(node.values("{__name__=~'cut.*'}"), values);
+        node.await_log(if arguments.is_empty() { "may be cut off" } else { "no line end" });
+    }
+}
