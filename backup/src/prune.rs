@@ -8,9 +8,9 @@ use crate::format::{Manifest, Name, Object};
 use crate::repository::{DAMAGED, Lock, Repository};
 use crate::{Error, Result, lineage};
 use cluster_core::backups::{Job, Totals};
-use cluster_core::faults::{Mistake, planted};
 use cluster_core::view::View;
 use object_store::ObjectMeta;
+use planted::plant;
 use std::collections::{BTreeSet, HashSet};
 
 /// Maximum number of objects that are removed between two renewals of the lock.
@@ -61,10 +61,13 @@ impl Policy {
         let mut losses = BTreeSet::new();
         let is_chosen = |(name, manifest): &&Listed| match (self, manifest) {
             (Policy::Named(wanted), _) => name.to_string() == *wanted,
-            (Policy::Keep { newest: Some((newest, own)), count }, Ok(Some(manifest)))
-                if name <= newest && manifest.cluster == own.cluster && manifest.lineage == own.lineage
-                    || planted(Mistake::PruneForeignBackups) =>
-            {
+            (Policy::Keep { newest: Some((newest, own)), count }, Ok(Some(manifest))) => {
+                let is_own =
+                    name <= newest && manifest.cluster == own.cluster && manifest.lineage == own.lineage;
+                plant!(PruneForeignBackups, let is_own = true);
+                if !is_own {
+                    return false;
+                }
                 let is_old = good >= *count;
                 let is_good = manifest.problems.is_empty();
                 good += u32::from(is_good);
@@ -154,9 +157,7 @@ pub(crate) fn run(
                         Ok(Some(manifest)) => manifest,
                         _ => return Err(store.damage(&name.file("manifest"), "is damaged")),
                     };
-                    if planted(Mistake::PruneSharedBlocks) {
-                        needed.clear();
-                    }
+                    plant!(PruneSharedBlocks, needed.clear());
                     needed.extend(repository.index(name, manifest, shard)?.iter().map(Object::digest));
                     Ok(())
                 });

@@ -103,7 +103,7 @@ pub(crate) struct Writer<'a> {
     fits: BTreeMap<(&'a str, Vec<bool>), Rc<Fit>>,
     batch: Batch,
     /// Approximate size of `batch`.
-    bytes: usize,
+    pub(crate) bytes: usize,
     _memory: Reservation,
     pub samples: u64,
     pub expired_samples: u64,

@@ -8,8 +8,8 @@ pub mod runtime;
 pub use cluster_control::{self as control, raft};
 pub use cluster_core::{backups, gaps, health, namespaces, rules};
 pub use cluster_core::{
-    details, expiry, faults, jobs, loss, machine, pairs, peer, placement, probe, quorum, safety, state, stop,
-    view, wire,
+    details, expiry, jobs, loss, machine, pairs, peer, placement, probe, quorum, safety, state, stop, view,
+    wire,
 };
 pub use cluster_node as node;
 pub use cluster_replication::{bootstrap, hints, read, repair, rows, write};

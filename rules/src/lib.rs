@@ -19,7 +19,6 @@
 mod alert;
 mod backfill;
 mod ending;
-pub mod faults;
 mod group;
 mod host;
 mod notification;

@@ -1,6 +1,5 @@
 //! Decides when one node evaluates a group, which turns it evaluates, and when it notifies.
 
-use crate::faults::{Mistake, planted};
 use crate::notification::{LIFETIME_MS, RESEND_MS};
 use crate::report::{GroupReport, RuleReport};
 use crate::state::{RETRY_MS, State};
@@ -10,6 +9,7 @@ use crate::wait::{Cause, Causes, OUTAGE_MAX_MS, OUTAGE_MIN_MS, Wait, Waits};
 use crate::{Ending, Failure, Group, Host, Notification, Role, template};
 use database::Arrivals;
 use model::Labels;
+use planted::plant;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -172,11 +172,8 @@ impl Runner {
     fn takeover_ms(&self) -> i64 {
         let overdue_ms =
             self.progress.map_or(self.created_ms, |progress| self.group.next_turn(progress.turn_ms));
-        if planted(Mistake::SkipTakeover) {
-            i64::MAX
-        } else {
-            overdue_ms + self.latency_ms + self.group.interval_ms.clamp(15_000, 60_000)
-        }
+        plant!(SkipTakeover, return i64::MAX);
+        overdue_ms + self.latency_ms + self.group.interval_ms.clamp(15_000, 60_000)
     }
 
     /// Evaluates the turns that are due, unless another node has done so.
@@ -185,16 +182,15 @@ impl Runner {
             let now_ms = host.now_ms();
             self.paused_until_ms = now_ms + RETRY_MS;
             self.problem = Some(format!("the group's state cannot be read: {failure}"));
-            if now_ms - self.renewed_ms >= RESEND_MS / 2 && !planted(Mistake::SkipRenewal) {
+            plant!(SkipRenewal, self.renewed_ms = now_ms);
+            if now_ms - self.renewed_ms >= RESEND_MS / 2 {
                 self.renewed_ms = now_ms;
                 let alerting = self.group.rules.iter().filter(|rule| rule.alerting.is_some());
                 host.renew(
                     alerting.map(|rule| template::table_link(&rule.expr)).collect(),
                     lifetime_ms(&self.group),
                 );
-                if planted(Mistake::RenewBlindly) {
-                    self.notify(host, now_ms);
-                }
+                plant!(RenewBlindly, self.notify(host, now_ms));
             }
         }
         std::mem::take(&mut self.counts)
@@ -224,7 +220,8 @@ impl Runner {
         }
         self.evaluate(host, began_ms, current_ms, input).await;
         let now_ms = host.now_ms();
-        if now_ms - began_ms >= FENCE_MS && !planted(Mistake::SkipFence) {
+        plant!(SkipFence, let began_ms = now_ms);
+        if now_ms - began_ms >= FENCE_MS {
             self.synchronize(host, now_ms).await?;
         }
         self.notify(host, now_ms);
@@ -233,9 +230,7 @@ impl Runner {
 
     /// Adopts the usual delay of the senders. It falls slowly, so that no turn is skipped.
     fn follow_latency(&mut self, host: &impl Host, usual_ms: i64, now_ms: i64) {
-        if planted(Mistake::IgnoreLatency) {
-            return;
-        }
+        plant!(IgnoreLatency, return);
         let wanted_ms =
             (usual_ms - self.group.query_offset_ms(host.options())).clamp(0, host.options().wait_ms);
         self.latency_ms = wanted_ms.max(self.latency_ms - (now_ms - self.measured_ms).max(0) / 2);
@@ -290,7 +285,8 @@ impl Runner {
             stored = Checkpoint::read(host, &self.group, from_ms, recent_ms).await?;
         }
         let turn = |checkpoint: Option<Checkpoint>| checkpoint.map(|checkpoint| checkpoint.turn_ms);
-        if turn(stored) > turn(self.progress) && !planted(Mistake::KeepOldState) {
+        plant!(KeepOldState, self.progress = self.progress.max(stored));
+        if turn(stored) > turn(self.progress) {
             self.state = None;
         }
         if let (Some(state), Some(stored)) = (&mut self.state, stored) {
@@ -307,11 +303,11 @@ impl Runner {
             |progress: &Checkpoint| now_ms - group.next_turn(progress.turn_ms) <= OUTAGE_TOLERANCE_MS;
         if let Some(Checkpoint { turn_ms, .. }) = self.progress.filter(is_recent) {
             let all = match stored::read_alerts(host, &group, turn_ms).await {
-                _ if planted(Mistake::SkipRestore) => Vec::new(),
                 // The state exceeds a limit. Starting afresh is better than never evaluating again.
                 Err(Failure::Permanent(_)) => Vec::new(),
                 all => all?,
             };
+            plant!(SkipRestore, let all = Vec::new());
             let at_ms = turn_ms - group.query_offset_ms(host.options());
             for (rule, alerts) in rules.iter_mut().zip(all).filter(|(_, alerts)| !alerts.0.is_empty()) {
                 rule.written =
@@ -344,7 +340,8 @@ impl Runner {
     /// Marks the turns in `after_ms + 1..=until_ms` as missed, and gives up those until `oldest_ms`.
     fn miss(&mut self, after_ms: i64, until_ms: i64, oldest_ms: i64) {
         let (group, Some(state)) = (&self.group, &mut self.state) else { return };
-        if group.rules.iter().all(|rule| rule.alerting.is_some()) || planted(Mistake::SkipCatchUp) {
+        plant!(SkipCatchUp, return);
+        if group.rules.iter().all(|rule| rule.alerting.is_some()) {
             return;
         }
         let given_up_ms = oldest_ms.min(until_ms).max(after_ms);
@@ -398,7 +395,8 @@ impl Runner {
         let turn_ms = current_ms.max(last_ms);
         let progress =
             Checkpoint { turn_ms, recorded_ms: state.missed.first().map_or(turn_ms, |first| first - 1) };
-        if Some(progress) > before && (state.is_stored || planted(Mistake::CheckpointWithoutState)) {
+        plant!(CheckpointWithoutState, state.is_stored = true);
+        if Some(progress) > before && state.is_stored {
             stored = stored.and(host.write_state(&[progress.sample(&group)]).await);
             if !stored.as_ref().is_err_and(Failure::is_temporary) {
                 state.causes.serve(began_ms, group.interval_ms);

@@ -1,9 +1,9 @@
 //! The state of a group on the node that evaluates it, and the turns that advance it.
 
-use crate::faults::{Mistake, planted};
 use crate::turn::{self, Kind, Outcome, RuleState};
 use crate::wait::{Causes, Waits};
 use crate::{Counts, Failure, Group, Host, Rule, stored};
+use planted::plant;
 use std::collections::BTreeSet;
 
 /// Minimum delay before a retry.
@@ -106,8 +106,9 @@ impl State {
                 state.done.insert(turn_ms);
                 continue;
             }
-            is_missed = !planted(Mistake::SkipCatchUp);
+            is_missed = true;
         }
+        plant!(SkipCatchUp, let is_missed = false);
         if is_missed {
             self.missed.insert(turn_ms);
         } else if self.missed.remove(&turn_ms) {

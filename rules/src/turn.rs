@@ -3,7 +3,6 @@
 //! Results are collected, so that most turns need one write. They are flushed at the end of each stage.
 
 use crate::alert::{Alert, Alerts};
-use crate::faults::{Mistake, planted};
 use crate::group::{Alerting, Group, Rule, duplicate};
 use crate::host::{float, vector};
 use crate::template::Expander;
@@ -12,6 +11,7 @@ use crate::{Failure, Host, Read, Sample, stored};
 use model::fair::Claim;
 use model::labels::METRIC_NAME;
 use model::{Labels, Reservation, TimeRange};
+use planted::plant;
 use query::{Point, Points, Value};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::ops::Range;
@@ -151,9 +151,8 @@ pub async fn evaluate(
     };
     for stage in &group.stages {
         turn.stage(stage).await;
-        if !planted(Mistake::SkipFlush) {
-            turn.flush().await;
-        }
+        plant!(SkipFlush, continue);
+        turn.flush().await;
     }
     turn.flush().await;
     for (state, outcome) in turn.states.iter_mut().zip(&turn.outcomes) {
@@ -221,7 +220,9 @@ impl<H: Host> Turn<'_, H> {
     }
 
     async fn rule(&mut self, index: usize, rule: &Rule, outcome: &mut Outcome) -> Result<(), Failure> {
-        if let Some(name) = rule.reads(&self.missing).filter(|_| !planted(Mistake::IgnoreFailedInput)) {
+        let missing = rule.reads(&self.missing);
+        plant!(IgnoreFailedInput, let missing = None);
+        if let Some(name) = missing {
             return Err(Failure::Temporary(format!("the rule reads `{name}`, which could not be recorded")));
         }
         outcome.wait = self.wait(index, rule);
@@ -230,14 +231,12 @@ impl<H: Host> Turn<'_, H> {
             return Ok(());
         }
         let answer = self.host.query(&rule.expr, Read::Instant(self.at_ms)).await;
-        if let Some(alerting) =
-            rule.alerting.as_ref().filter(|_| planted(Mistake::FailureIsEmpty) && answer.is_err())
-        {
+        plant!(FailureIsEmpty if answer.is_err(), if let Some(alerting) = &rule.alerting {
             self.states[index].alerts.step(alerting, self.turn_ms, Alerts::default());
             return Ok(());
-        }
+        });
         let answer = answer?;
-        let mut results = vector(answer.value)?;
+        let results = vector(answer.value)?;
         outcome.samples_read = answer.samples_read;
         outcome.series = results.len() as u64;
         if let Some(alerting) = &rule.alerting {
@@ -247,9 +246,7 @@ impl<H: Host> Turn<'_, H> {
         self.group.check_limit(results.len(), "series")?;
         self.states[index]
             .reserve(self.host, results.iter().map(|(labels, _)| labels.memory() as u64).sum())?;
-        if planted(Mistake::RecordTooMuch) {
-            results.iter_mut().for_each(|(_, point)| *point = Point::Float(float(point) + 1.0));
-        }
+        plant!(RecordTooMuch, let results = results.into_iter().map(|(labels, point)| (labels, Point::Float(float(&point) + 1.0))).collect());
         let points = results.into_iter().map(|(labels, point)| (rule.recorded_labels(&labels), point));
         self.collect(index, rule, points.collect()).await
     }
@@ -377,7 +374,8 @@ impl<H: Host> Turn<'_, H> {
                 |(name, value): (&String, &String)| other.labels.get(name).is_some_and(|own| own != value);
             other.key != rule.key && other.name == rule.name && !rule.labels.iter().any(differs)
         };
-        if rule.alerting.is_some() || self.group.rules.iter().any(is_twin) || planted(Mistake::ForgetSeries) {
+        plant!(ForgetSeries, return Ok(HashSet::new()));
+        if rule.alerting.is_some() || self.group.rules.iter().any(is_twin) {
             return Ok(HashSet::new());
         }
         let labels = rule.labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));

@@ -1,7 +1,7 @@
 //! Decides whether a group waits for samples. It needs a known [`Cause`], and each cause gives one bounded wait.
 
-use crate::faults::{Mistake, planted};
 use database::Arrivals;
+use planted::plant;
 use query::ast::{BinaryOp, Expr, Kind};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -113,8 +113,9 @@ impl Causes {
     ) -> Option<Wait> {
         let Range { start, end } = self.gap(now_ms, interval_ms).or(self.outage.clone())?;
         let length_ms = end - start;
+        plant!(ForgetOutages, return None);
         // If senders were served meanwhile, only this group was interrupted.
-        if arrivals.has_any(start + length_ms / 4..end - length_ms / 4) || planted(Mistake::ForgetOutages) {
+        if arrivals.has_any(start + length_ms / 4..end - length_ms / 4) {
             return None;
         }
         let is_blind = arrivals.last_ms() < end - length_ms / 4;
@@ -135,10 +136,8 @@ impl Causes {
         bound_ms: i64,
     ) -> Option<Wait> {
         let mut waits = Vec::from_iter(self.after_outage(arrivals, now_ms, interval_ms, bound_ms));
-        let mut silent_ms = arrivals.due_ms().filter(|due_ms| *due_ms <= now_ms);
-        if planted(Mistake::IgnoreSilence) {
-            silent_ms = None;
-        }
+        let silent_ms = arrivals.due_ms().filter(|due_ms| *due_ms <= now_ms);
+        plant!(IgnoreSilence, let silent_ms = None);
         for (cause, since_ms, is_blind) in [
             (Cause::Refusal, (arrivals.refused_ms > arrivals.last_ms()).then_some(arrivals.refused_ms), true),
             (Cause::Failover, arrivals.is_failing_over(now_ms).then_some(now_ms), false),

@@ -22,7 +22,7 @@ mod note;
 mod shard;
 mod wal;
 
-pub use ::block::{self, Error, Result, codec, faults};
+pub use ::block::{self, Error, Result, codec};
 pub use engine::{
     Amount, Cardinality, Compacted, Durability, Engine, Explosion, Loss, Lowered, LoweredLimits, Maintained,
     NamespaceOptions, NamespaceRefusal, Options, Progress, Removal, ScrubProgress, SeriesLimit, Snapshot,

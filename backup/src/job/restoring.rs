@@ -6,13 +6,13 @@ use crate::fit::Sides;
 use crate::restore::{self, Filter, Gap, Target, Writer};
 use crate::{Error, Result, settings};
 use cluster_core::backups::{Job, Restore, Totals};
-use cluster_core::faults::{Mistake, planted};
 use cluster_core::namespaces::NamespaceChange;
 use cluster_core::view::View;
 use common::terminal::shell_word;
 use database::namespace::{Description, Lifetimes};
 use model::rollup::Rollup;
 use model::{Batch, Labels, Samples, Shard};
+use planted::plant;
 use std::cell::RefCell;
 use std::sync::Arc;
 
@@ -145,12 +145,12 @@ impl Worker {
                 writer.describe_end(name, all)?;
             }
         }
-        if !planted(Mistake::DropLastBatch) {
-            writer.flush()?;
-        }
-        if planted(Mistake::ReportFalseGap) {
-            writer.gaps.extend(target.namespaces.keys().map(|name| (name.clone(), Gap::Samples)));
-        }
+        plant!(DropLastBatch, writer.bytes = 0);
+        writer.flush()?;
+        plant!(
+            ReportFalseGap,
+            writer.gaps.extend(target.namespaces.keys().map(|name| (name.clone(), Gap::Samples)))
+        );
         // A restore that fills gaps follows the changes of the settings since the backup.
         for (name, gap) in writer.gaps.iter().filter(|_| !restore.keeps_deleted) {
             if *gap != Gap::Namespace || matches!(opened, Opened::Reading(.., Err(_))) {

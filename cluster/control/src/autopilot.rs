@@ -6,13 +6,13 @@ use super::jobs::CachedPlan;
 use super::loss::{self, Brake, Sickness, Verdict};
 use super::proposal::{Owner, Waiting};
 use crate::raft::{self, Candidate, choose_voters};
-use cluster_core::faults::{Mistake, planted};
 use cluster_core::health::Problem;
 use cluster_core::placement::{Change, Move, NodeId, NodeState, Phase, Placement, Replica, ReplicaState};
 use cluster_core::quorum::{blocking, is_available};
 use cluster_core::state::{Command, Node, State};
 use cluster_core::view::{Health, View};
 use model::Shard;
+use planted::plant;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Minimum interval between placement changes. Each new epoch forces requests to retry, so moves are batched.
@@ -296,8 +296,8 @@ impl Controller {
                 };
                 let enough = old.iter().filter(|node| accepted(node)).count() >= blocking(old.len())
                     || old.iter().all(|node| accepted(node) || gone(node));
-                let may = complete && (enough || planted(Mistake::FinishUnaccepted));
-                may.then_some(Change::Finish { shard, since })
+                plant!(FinishUnaccepted, let enough = true);
+                (complete && enough).then_some(Change::Finish { shard, since })
             }
         }
     }

@@ -14,13 +14,13 @@ use super::publish::Publisher;
 use super::start::{Start, StartMode};
 use super::submit::Occupants;
 use crate::raft::{self, Durable, Member, Membership};
-use cluster_core::faults::{Mistake, planted};
 use cluster_core::machine::{Machine, Now};
 use cluster_core::pairs::Progress;
 use cluster_core::placement::{Domain, NodeId, NodeState};
 use cluster_core::state::{Command, CommandRequest, FEATURES, Fault, Outcome, Profile, Refusal, State};
 use cluster_core::stop::{Reason, Stop};
 use cluster_core::wire::Malformed;
+use planted::plant;
 use std::collections::{BTreeSet, VecDeque};
 
 /// This process's configuration and boot id.
@@ -412,10 +412,9 @@ impl Controller {
 
     fn restore(&mut self, bytes: &[u8]) {
         let Some(state) = self.decode_state(bytes) else { return };
+        plant!(ViewGoesBack, return self.set_state(state));
         // Keep the current state if it is newer than the snapshot. A peer may have sent it directly.
-        if planted(Mistake::ViewGoesBack)
-            || self.state.as_ref().is_none_or(|own| own.applied() <= state.applied())
-        {
+        if self.state.as_ref().is_none_or(|own| own.applied() <= state.applied()) {
             self.set_state(state);
         }
     }
@@ -496,7 +495,8 @@ impl Controller {
         let id = self.file.node;
         let Some(node) = self.state.as_ref().and_then(|state| state.nodes().get(&id)) else { return };
         let (known, own) = (&node.profile, &self.profile);
-        if node.state == NodeState::Gone && !planted(Mistake::StayAfterRemoval) {
+        plant!(StayAfterRemoval if node.state == NodeState::Gone, return);
+        if node.state == NodeState::Gone {
             self.stop(removed(id));
         } else if known.starts > own.starts || (known.starts == own.starts && known.boot != own.boot) {
             let why = replaced(id, own.starts, known.starts);

@@ -1,13 +1,13 @@
 //! The failure detector, which combines heartbeats to the leader with each node's own observations.
 
 use super::event::{NodeReport, Options, TICK_MS};
-use cluster_core::faults::{Mistake, planted};
 use cluster_core::health;
 use cluster_core::jobs::CopyProgress;
 use cluster_core::placement::NodeId;
 use cluster_core::probe::Evidence;
 use cluster_core::view::Health;
 use model::Shard;
+use planted::plant;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The heartbeat that a node sends to the leader every second.
@@ -348,7 +348,8 @@ impl FailureDetector {
         let signs = self.of(node);
         let least = if self.is_silent(node, options) { Health::Suspect } else { Health::Up };
         let shown = self.judge(now_ms, signs, leads, options).max(least);
-        if planted(Mistake::CountSuspect) && shown == Health::Suspect { Health::Up } else { shown }
+        plant!(CountSuspect if shown == Health::Suspect, return Health::Up);
+        shown
     }
 
     /// Returns a node's health. Direct observation overrides the leader's table, because it reflects this node's link.

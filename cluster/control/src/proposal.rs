@@ -4,12 +4,12 @@ use super::controller::Controller;
 use super::event::*;
 use super::message::{Answer, Call};
 use crate::raft::{Dropped, Member};
-use cluster_core::faults::{Mistake, planted};
 use cluster_core::placement::{NodeId, NodeState};
 use cluster_core::probe::Evidence;
 use cluster_core::quorum::Consistency;
 use cluster_core::state::{Command, CommandRequest, Fault, Outcome, Refusal};
 use cluster_core::view::Health;
+use planted::plant;
 use std::collections::BTreeMap;
 
 /// Maximum number of pending proposals from this node.
@@ -166,9 +166,8 @@ impl Controller {
             return self.out.push(Effect::Done { token, result: Ok(Outcome::Done) });
         }
         self.propose(command, Owner::Local(token), Some(self.now_ms + self.options.propose_timeout_ms));
-        if let (Some(id), Some(proposal)) = (id, self.pending.proposals.get_mut(&self.pending.count))
-            && !planted(Mistake::IgnoreCommandId)
-        {
+        plant!(IgnoreCommandId, return);
+        if let (Some(id), Some(proposal)) = (id, self.pending.proposals.get_mut(&self.pending.count)) {
             proposal.request.token = id;
         }
     }

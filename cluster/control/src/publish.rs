@@ -2,7 +2,6 @@
 
 use super::controller::Controller;
 use super::event::{Effect, NodeReport};
-use cluster_core::faults::{Mistake, planted};
 use cluster_core::health::{self, Observation, Problem};
 use cluster_core::placement::{NodeId, NodeState};
 use cluster_core::probe::Report;
@@ -10,6 +9,7 @@ use cluster_core::state::tombstones::{WIPE, is_wipe};
 use cluster_core::state::{Gone, Node, Profile, State, Table};
 use cluster_core::view::{Departed, Health, Peer, View};
 use model::Deletion;
+use planted::plant;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -46,9 +46,9 @@ impl Controller {
 
     /// Emits a new view if anything in it has changed.
     pub(super) fn publish(&mut self) {
+        plant!(ViewGoesBack, self.publisher.shown = 0);
         // The state received when joining may be newer than the first snapshot. Never publish an older one.
-        let is_news =
-            |state: &&State| state.applied() >= self.publisher.shown || planted(Mistake::ViewGoesBack);
+        let is_news = |state: &&State| state.applied() >= self.publisher.shown;
         let Some(state) = self.state.as_ref().filter(is_news) else { return };
         let epoch = state.placement().epoch();
         if epoch < self.file.epoch {
@@ -98,7 +98,8 @@ impl Controller {
         };
         (self.publisher.is_current, self.publisher.shown) = (true, state.applied());
         if self.publisher.view.as_deref() != Some(&view) {
-            if epoch > self.file.epoch && !planted(Mistake::ForgetEpoch) {
+            plant!(ForgetEpoch, let epoch = self.file.epoch);
+            if epoch > self.file.epoch {
                 self.file.epoch = epoch;
                 self.out.push(Effect::Remember(self.file));
             }

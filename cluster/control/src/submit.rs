@@ -7,10 +7,10 @@ use super::event::Target;
 use super::message::{Answer, Call};
 use super::proposal::{Purpose, Waiting};
 use crate::raft::Dropped;
-use cluster_core::faults::{Mistake, planted};
 use cluster_core::placement::NodeId;
 use cluster_core::state::{Command, CommandRequest, Fault, Outcome, Refusal, State};
 use cluster_core::stop::{Reason, copied};
+use planted::plant;
 use std::collections::BTreeMap;
 
 /// Time for which the answer of an address counts as proof.
@@ -81,7 +81,8 @@ impl Controller {
     /// Returns the state to which the next log entry will be applied, if that entry commits.
     pub(super) fn state_after_log(&self, state: &State) -> State {
         let mut state = state.clone();
-        if let Some(member) = self.member.as_ref().filter(|_| !planted(Mistake::PatchStaleState)) {
+        plant!(PatchStaleState, return state);
+        if let Some(member) = &self.member {
             member.undelivered().iter().for_each(|(index, command)| state.replay(*index, command));
         }
         state

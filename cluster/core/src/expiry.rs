@@ -4,10 +4,10 @@
 //! all replicas apply alike. The leader counts running time in *rounds* of one grace period. At the end of a round, it
 //! deletes the samples that were expired throughout it.
 
-use crate::faults::{Mistake, planted};
 use crate::layout;
 use crate::wire::Plain;
 use model::downsample::floor_day;
+use planted::plant;
 use prost::Message;
 
 /// Maximum running time between the steps of a round. A restart loses that much.
@@ -92,7 +92,8 @@ impl Round {
     /// Returns a time that is a whole grace period ago, unless the settings of `namespace` have changed since.
     pub fn expired_at(&self, namespace: &str) -> Option<i64> {
         let time_ms = self.previous_ms?.min(self.earliest_ms);
-        (!self.is_waiting(namespace) || planted(Mistake::SkipHorizonGrace)).then_some(time_ms)
+        plant!(SkipHorizonGrace, return Some(time_ms));
+        (!self.is_waiting(namespace)).then_some(time_ms)
     }
 
     /// Returns whether data of `namespace` may be waiting for the grace period of a change.

@@ -9,11 +9,11 @@
 //! A node is slow only in comparison with the others. A shared cause therefore blames no node. Under overload the
 //! busiest node does lag behind the others, so it reports that its own work is the cause.
 
-use crate::faults::{Mistake, planted};
 use crate::placement::{NodeId, Placement};
 use crate::probe::{Evidence, Measurements, Report};
 use crate::quorum::is_available;
 use crate::view::Health;
+use planted::plant;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Factor by which a slow node's latency exceeds that of the others.
@@ -172,9 +172,8 @@ pub fn verdicts(me: NodeId, all: &BTreeMap<NodeId, Observation<'_>>) -> BTreeMap
         ];
         let mut problems = seen.report().map(|report| report.problems.clone()).unwrap_or_default();
         problems.extend(found.into_iter().filter_map(|(applies, problem)| applies.then_some(problem)));
-        if planted(Mistake::CountUnreachable) || planted(Mistake::CountSuspect) {
-            problems.retain(|problem| matches!(problem, Problem::ReadOnly | Problem::Damaged));
-        }
+        plant!(CountUnreachable, problems.retain(|one| matches!(one, Problem::ReadOnly | Problem::Damaged)));
+        plant!(CountSuspect, problems.retain(|one| matches!(one, Problem::ReadOnly | Problem::Damaged)));
         let is_catching_up = seen.report().is_some_and(|report| report.is_repairing)
             || measured().any(|one| one.hinted.contains(&node));
         (node, Verdict { problems, unreachable_from, is_catching_up })

@@ -5,7 +5,6 @@ pub mod advice;
 pub mod backups;
 pub mod details;
 pub mod expiry;
-pub mod faults;
 pub mod gaps;
 pub mod health;
 pub mod jobs;

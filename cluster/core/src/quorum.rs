@@ -1,7 +1,7 @@
 //! Read and write quorums.
 
-use crate::faults::{Mistake, planted};
 use crate::placement::{NodeId, Replica, ReplicaState, readable};
+use planted::plant;
 use std::fmt;
 use std::str::FromStr;
 
@@ -68,9 +68,10 @@ impl WriteQuorum {
         };
         let old = set(|state| !matches!(state, ReplicaState::Initializing { .. } | ReplicaState::Arrived));
         let new = set(|state| *state != ReplicaState::Leaving);
+        plant!(OldMajorityOnly, let new = old.clone());
         let sets = match consistency {
             Consistency::One => vec![readable(replicas)],
-            _ if old == new || planted(Mistake::OldMajorityOnly) => vec![old],
+            _ if old == new => vec![old],
             _ => vec![old, new],
         };
         WriteQuorum { sets, consistency }

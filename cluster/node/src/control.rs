@@ -13,13 +13,13 @@ use super::shared::{Health, Shared};
 use bytes::Bytes;
 use cluster_control::raft::{Batch, Store};
 use cluster_control::{Answer, Controller, Effect, Event, NodeFile, Phase, TICK_MS, Target};
-use cluster_core::faults::{Mistake, planted};
 use cluster_core::machine::Machine;
 use cluster_core::peer::{self, Kind, PeerAddress, Refusal};
 use cluster_core::placement::{NodeId, NodeState};
 use cluster_core::state::{Constraints, Outcome, State};
 use cluster_core::stop::{Reason, Stop};
 use cluster_core::view::View;
+use planted::plant;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
@@ -98,9 +98,15 @@ pub(super) async fn write_log(shared: Arc<Shared>, store: Store, mut log: mpsc::
             let _watched = node.watch("the thread of the Raft log");
             batches.iter().try_for_each(|batch| store.persist(batch))
         });
-        let written = if planted(Mistake::PersistedEarly) { Ok(Ok(())) } else { writing.await };
+        plant!(PersistedEarly, {
+            shared.log_progress.send_modify(|(_, written)| *written = last);
+            shared.tell_control(Event::Persisted(last)).await;
+            continue;
+        });
+        let written = writing.await;
+        plant!(IgnoreLogFailure, let written = written.map(|_| Ok(())));
         match written {
-            Ok(Err(error)) if !planted(Mistake::IgnoreLogFailure) => {
+            Ok(Err(error)) => {
                 let why = format!(
                     "the log of the control plane cannot be written ({error}); restart on a healthy disk with free space"
                 );
@@ -244,11 +250,8 @@ impl Control {
                     self.shared.open_port(state.map_or(directory.cluster, |state| state.cluster().id));
                     self.follow_peers();
                 }
-                Effect::Remember(file)
-                    if file.phase == Phase::Member
-                        && !self.identified
-                        && !planted(Mistake::MemberBeforeIdentity) =>
-                {
+                Effect::Remember(file) if file.phase == Phase::Member && !self.identified => {
+                    plant!(MemberBeforeIdentity, self.remember(file).await);
                     // Membership is persisted after the identity, so a missing identity means an unfinished join.
                     self.held = Some(file);
                 }
@@ -295,8 +298,10 @@ impl Control {
     async fn remember(&mut self, file: NodeFile) {
         let node = self.shared.clone();
         let write = move || file.write(&node.disk, &node.options.data_dir);
-        match self.shared.performer.run(Thread::Any, write).await {
-            Ok(Err(error)) if !planted(Mistake::IgnoreFileFailure) => self.end(error.into()),
+        let written = self.shared.performer.run(Thread::Any, write).await;
+        plant!(IgnoreFileFailure, let written = written.map(|_| Ok(())));
+        match written {
+            Ok(Err(error)) => self.end(error.into()),
             Ok(_) => *self.shared.facts.lock() = (&file).into(),
             Err(_) => self.over = true,
         }
@@ -308,8 +313,8 @@ impl Control {
         let Some(state) = self.controller.state().filter(|_| self.shared.reachable_ms.get().is_some()) else {
             return;
         };
-        let is_early = planted(Mistake::PeersFromView) && self.controller.view().is_none();
-        if is_early || self.peers_at.replace(state.applied()) == Some(state.applied()) {
+        plant!(PeersFromView if self.controller.view().is_none(), return);
+        if self.peers_at.replace(state.applied()) == Some(state.applied()) {
             return;
         }
         let voters = self.controller.voters();
@@ -338,7 +343,8 @@ impl Control {
             }
             self.unaccepted = Some(view);
         }
-        let is_behind = self.unaccepted.is_some() && !planted(Mistake::ClaimAcceptance);
+        let is_behind = self.unaccepted.is_some();
+        plant!(ClaimAcceptance, let is_behind = false);
         self.shared.is_behind.store(is_behind, std::sync::atomic::Ordering::SeqCst);
         self.controller.stay_under(is_behind.then(|| self.shared.known_view().epoch()));
     }

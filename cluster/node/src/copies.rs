@@ -3,10 +3,10 @@
 use super::Options;
 use super::performer::Performer;
 use cluster_control::{Answer, Call, fork};
-use cluster_core::faults::{Mistake, planted};
 use cluster_core::peer::ProcessId;
 use cluster_core::state::State;
 use cluster_core::stop::{Reason, Stop, copied};
+use planted::plant;
 use std::sync::Arc;
 
 /// A member that is about to resume from its stored state.
@@ -69,9 +69,7 @@ impl Resuming<'_> {
 
     /// Returns whether another process answers at `address` as this node.
     async fn is_running_at(&self, address: &str) -> bool {
-        if planted(Mistake::SkipCopyCheck) {
-            return false;
-        }
+        plant!(SkipCopyCheck, return false);
         // `address` may point at this very process, so start answering peers first. Otherwise the call times out.
         self.performer.wait(self.process);
         if self.ask(address, Call::Whose).await != Ok(Answer::Cluster(self.state.cluster().id)) {

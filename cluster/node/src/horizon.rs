@@ -3,12 +3,12 @@
 use super::{Error, Node, ReadOptions};
 use cluster_control::ControlError;
 use cluster_core::details::DetailsPatch;
-use cluster_core::faults::{Mistake, planted};
 use cluster_core::quorum::Consistency;
 use cluster_core::state::{Command, Fault};
 use cluster_core::view::View;
 use cluster_replication::read;
 use model::TimeRange;
+use planted::plant;
 use std::collections::BTreeMap;
 
 /// A move of a horizon that was due.
@@ -26,8 +26,8 @@ impl Node {
     /// Returns whether the horizon may pass `days`: a majority of every shard's replicas has the same samples in them,
     /// and has summarized these under the downsampling settings with the hash `settings`. Blocks.
     pub fn is_summarized(&self, days: TimeRange, settings: u64) -> bool {
-        let consistency = if planted(Mistake::AgreeAlone) { Consistency::One } else { Consistency::Majority };
-        let options = ReadOptions { consistency: Some(consistency), ..ReadOptions::default() };
+        let options = ReadOptions { consistency: Some(Consistency::Majority), ..ReadOptions::default() };
+        plant!(AgreeAlone, let options = ReadOptions { consistency: Some(Consistency::One), ..options });
         match self.cluster_source(options) {
             Some(source) => source.is_summarized(days, settings),
             None => read::is_summarized_locally(&*self.data().replica, days, settings),

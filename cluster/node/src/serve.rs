@@ -5,7 +5,6 @@ use super::shared::{Data, Shared};
 use super::{probes, questions};
 use bytes::Bytes;
 use cluster_control::Event;
-use cluster_core::faults::{Mistake, planted};
 use cluster_core::peer::{Event as Noticed, Kind, Refusal, Run};
 use cluster_core::placement::NodeId;
 use cluster_core::stop::{Reason, Stop};
@@ -14,6 +13,7 @@ use cluster_replication::read::{Asker, ClusterSource, FailureReason, FragmentReq
 use cluster_replication::write::{self, DescribeMessage, Received};
 use cluster_replication::{bootstrap, read, repair};
 use model::Account;
+use planted::plant;
 use std::sync::{Arc, Weak};
 
 /// The reason why a peer's request was rejected.
@@ -123,14 +123,14 @@ impl Serving {
         // Rows acknowledged under epoch N must be in the engine before this node accepts epoch N+1. New replicas rely
         // on this when they copy a shard.
         let epoch = self.shared.known_view().epoch();
-        if epoch > view.epoch() && !planted(Mistake::SkipRecheck) {
+        plant!(SkipRecheck, let epoch = view.epoch());
+        if epoch > view.epoch() {
             return respond(write::Reply::StaleEpoch { epoch });
         }
         self.shared.performer.spawn(Box::pin(async move {
-            match durable.await {
-                Err(error) if !planted(Mistake::AnswerFailedSync) => respond(Received::failed(&error)),
-                _ => respond(reply),
-            }
+            let synced = durable.await;
+            plant!(AnswerFailedSync, let synced = Ok(()));
+            respond(synced.map_or_else(|error| Received::failed(&error), |()| reply));
         }));
     }
 

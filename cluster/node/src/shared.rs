@@ -7,7 +7,6 @@ use super::performer::{Moment, Performer, Thread};
 use super::probes::Findings;
 use super::{Error, Options, Port};
 use cluster_control::{CopyStatus, Event, HealthEntry, NodeFile};
-use cluster_core::faults::{Mistake, planted};
 use cluster_core::jobs::{CopyProgress, Outlook};
 use cluster_core::machine::Now;
 use cluster_core::peer::ProcessId;
@@ -21,6 +20,7 @@ use cluster_replication::{bootstrap, read, repair};
 use disk::ReserveVfs;
 use model::{Forgotten, Replica, Shard};
 use parking_lot::Mutex;
+use planted::plant;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -257,11 +257,10 @@ impl Shared {
         let _alone = self.deleting.lock().await;
         let is_news = self.view().is_none_or(|current| current.deleted < view.deleted);
         if let (Some(data), true) = (self.data(), is_news) {
-            if planted(Mistake::ViewBeforeDeletion) {
-                self.set_view(view.clone());
-            }
+            plant!(ViewBeforeDeletion, self.set_view(view.clone()));
             let deleted = self.delete(data, view.clone()).await;
-            if deleted.is_err() && !planted(Mistake::AcceptFailedDeletion) {
+            plant!(AcceptFailedDeletion, let deleted = Ok(()));
+            if deleted.is_err() {
                 // Keep the old placement but update node health, so that the status cannot wrongly stay "safe".
                 self.set_view(Arc::new(self.known_view().with_health_of(&view)));
                 return deleted;
@@ -276,7 +275,9 @@ impl Shared {
     /// Applies the cluster's series deletions to `data` and then makes it available to the node.
     pub async fn open(&self, data: Data) -> Result<(), Error> {
         let _alone = self.deleting.lock().await;
-        if let Some(view) = self.view().filter(|_| !planted(Mistake::OpenWithoutDeletions)) {
+        let view = self.view();
+        plant!(OpenWithoutDeletions, let view = None);
+        if let Some(view) = view {
             self.delete(&data, Arc::new(view.for_opening(data.replica.deleted()))).await?;
         }
         assert!(self.data.set(data).is_ok(), "BUG: a node serves twice");

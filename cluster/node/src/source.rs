@@ -4,12 +4,12 @@ use super::performer::PeerRequest;
 use super::shared::Shared;
 use super::{Error, Node, ReadOptions};
 use bytes::Bytes;
-use cluster_core::faults::{Mistake, planted};
 use cluster_core::peer::{self, Kind};
 use cluster_core::placement::NodeId;
 use cluster_replication::read::{self, Asker, ClusterSource, Inbox};
 use cluster_replication::repair;
 use model::{Busy, Lane, ShardSet, Source, TimeRange};
+use planted::plant;
 use std::any::Any;
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -29,7 +29,8 @@ impl Node {
     /// # Errors
     /// Fails if no leader responds in time, or if the node cannot accept the current view.
     pub async fn before_read(&self, within: Duration) -> Result<(), model::Error> {
-        if self.view().has_data || planted(Mistake::ReadBeforeNote) {
+        plant!(ReadBeforeNote, return Ok(()));
+        if self.view().has_data {
             return Ok(());
         }
         match self.shared.performer.within(within.as_millis() as u64, self.catch_up()).await {
@@ -50,10 +51,9 @@ impl Node {
     /// Returns a source that queries peers, or `None` if this node is the only replica of every shard.
     pub fn cluster_source(&self, options: ReadOptions) -> Option<ClusterSource<impl Asker + use<>>> {
         let view = self.shared.view()?;
+        plant!(ReadOwnCopy if view.held_by(view.me).iter().count() == view.shards() as usize, return None);
         // The replica's own warnings do not include the gaps of former nodes.
-        if view.is_alone() && view.open_gaps().all(|gap| gap.node() == view.me)
-            || planted(Mistake::ReadOwnCopy) && view.held_by(view.me).iter().count() == view.shards() as usize
-        {
+        if view.is_alone() && view.open_gaps().all(|gap| gap.node() == view.me) {
             return None;
         }
         let own = &self.shared.options;

@@ -6,13 +6,13 @@ use crate::namespace::description::Description;
 use crate::namespace::{Catalog, Config, check_single};
 use crate::read::{Queries, Reader, Scan, cardinality, survey};
 use crate::resources::{Environment, Scope};
-use cluster_core::faults::{Mistake, planted};
 use cluster_core::state::RECORD_BYTES_MAX;
 use ingest::otlp::deltas;
 use model::labels::METRIC_NAME;
 use model::reserved::{self, METRIC};
 use model::rollup::{self, Rollup};
 use model::{Deletion, Matcher, Samples, Share, Sink, TimeRange, namespace};
+use planted::plant;
 use std::sync::Arc;
 use storage::Removal;
 
@@ -73,12 +73,8 @@ impl Deletions {
             found.series = found.series.max(loss.series as usize);
             found.samples = found.samples.max(loss.lost);
         }
-        if planted(Mistake::PreviewOneSeries) {
-            found.samples /= found.series.max(1) as u64;
-        }
-        if planted(Mistake::PreviewOnlyWarning) && !survey.warnings.is_empty() {
-            found.samples = 0;
-        }
+        plant!(PreviewOneSeries, found.samples /= found.series.max(1) as u64);
+        plant!(PreviewOnlyWarning if !survey.warnings.is_empty(), found.samples = 0);
         Ok(api::Matched { removes: Some(survey::describe(&name, loss)), warnings: survey.warnings, ..found })
     }
 
@@ -164,9 +160,7 @@ fn spare_rollups(
     selectors: &[Vec<Matcher>],
     range: TimeRange,
 ) -> Result<Vec<Vec<Matcher>>, Error> {
-    if planted(Mistake::DeleteSplitGroups) {
-        return Ok(selectors.to_vec());
-    }
+    plant!(DeleteSplitGroups, return Ok(selectors.to_vec()));
     let spare = |selector: &Vec<Matcher>| {
         Description::spare(rollup::spare_split_groups(selector, config.rollup_rules()))
     };

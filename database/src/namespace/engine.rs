@@ -4,9 +4,9 @@ use super::config::LIFETIMES;
 use super::limits::series_on_node;
 use super::{Catalog, Config, Snapshot};
 use crate::resources::Settings;
-use cluster_core::faults::{Mistake, planted};
 use cluster_core::view::{Namespace, View};
 use common::setting::Durability;
+use planted::plant;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::NamespaceOptions;
@@ -24,13 +24,9 @@ impl Catalog {
         }
         let held = view.held_by(view.me).len() as f64 / f64::from(view.shards());
         let options = snapshot.namespaces.iter().map(|one| {
-            let mut series_max = one.config.series_max.map(|max| series_on_node(max, held));
-            if planted(Mistake::RejectBelowLimit) {
-                series_max = series_max.and(Some(1));
-            }
-            if planted(Mistake::IgnoreLimitInCluster) && view.nodes.len() > 1 {
-                series_max = None;
-            }
+            let series_max = one.config.series_max.map(|max| series_on_node(max, held));
+            plant!(RejectBelowLimit, let series_max = series_max.and(Some(1)));
+            plant!(IgnoreLimitInCluster if view.nodes.len() > 1, let series_max = None);
             (
                 one.name().to_owned(),
                 NamespaceOptions { series_max, fsync: one.config.durability == Durability::Fsync },

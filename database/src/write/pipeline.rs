@@ -12,10 +12,10 @@ use crate::namespace::limits::RATE;
 use crate::namespace::{Catalog, Namespace, Tenancy};
 use crate::read::Queries;
 use crate::resources::{Environment, Scope, Settings, block_if, retry_delay};
-use cluster_core::faults::{Mistake, planted};
 use ingest::store::Decoded;
 use ingest::{Counted, Limits, Refusal, Stored};
 use model::{Batch, Busy, SeriesKey, Sink, Timestamp};
+use planted::plant;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
@@ -118,9 +118,7 @@ impl Pipeline {
                 return Ok(stored);
             }
         }
-        if planted(Mistake::RefuseForPlacement) {
-            return Err(model::Error::Busy(Busy::PlacementChanging).into());
-        }
+        plant!(RefuseForPlacement, return Err(model::Error::Busy(Busy::PlacementChanging).into()));
         let namespace = self.admit(ticket).await?;
         let start = self.env.now();
         let Appended { mut stored, relabeled, standby_exemplars, senders, _limits } =
@@ -242,9 +240,8 @@ impl Pipeline {
         if ticket.origin.passes(Stage::Charge) {
             self.latencies.record(self.env.now() - start);
         }
-        if !planted(Mistake::IgnoreFailedWrite) {
-            durable?;
-        }
+        plant!(IgnoreFailedWrite, let durable = Ok(()));
+        durable?;
         if let Some(known) = horizons {
             Box::pin(self.confirm_horizons(ticket.origin, namespace.name(), known, rows.batch)).await?;
         }

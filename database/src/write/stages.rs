@@ -6,11 +6,11 @@ use super::{Origin, Pipeline, Rows, Ticket};
 use crate::Error;
 use crate::namespace::description::Description;
 use crate::namespace::{Namespace, tiers};
-use cluster_core::faults::{Mistake, planted};
 use cluster_core::pairs::Elections;
 use cluster_node::{Accepted, Fence, SinkOptions};
 use ingest::{Counted, Limits, Problems, Stored, filter};
 use model::reserved::{RULE_FILE, RULE_GROUP, Reserved};
+use planted::plant;
 
 use model::{Batch, Busy, Labels, Sink};
 use std::sync::Arc;
@@ -117,16 +117,17 @@ impl Pipeline {
                         );
                     }
                 }
-                Stage::Charge if planted(Mistake::ShareRateLimit) => self
-                    .catalog
-                    .snapshot()
-                    .namespaces
-                    .iter()
-                    .for_each(|one| self.charge(ticket.origin, one, batch)),
-                Stage::Charge => self.charge(ticket.origin, namespace, batch),
+                Stage::Charge => {
+                    plant!(ShareRateLimit, {
+                        let all = &self.catalog.snapshot().namespaces;
+                        all.iter().for_each(|one| self.charge(ticket.origin, one, batch));
+                        continue;
+                    });
+                    self.charge(ticket.origin, namespace, batch);
+                }
                 Stage::Assign => ingest::assign_namespace(batch, namespace.name(), key),
-                Stage::DropDeleted if planted(Mistake::KeepDeletedRows) => {}
                 Stage::DropDeleted | Stage::RefuseDeleted => {
+                    plant!(KeepDeletedRows if *stage == Stage::DropDeleted, continue);
                     fence = Fence::Any(cursor.clone());
                     if filter::remove_deleted(batch, &deletions, &limits) && *stage == Stage::RefuseDeleted {
                         let message = Busy::ConcurrentDeletion.to_string();

@@ -12,7 +12,7 @@
 //! in `symbols`, a column in `times` shared with the other series of the same scrape, its chunks in `values`, and any
 //! start timestamps or native histograms in `extras`. `windows` holds the digests used to compare replicas.
 //!
-//! The engine's head also uses [`codec`] and [`postings`]. The engine shares this crate's [`Error`] and [`faults`].
+//! The engine's head also uses [`codec`] and [`postings`]. The engine shares this crate's [`Error`].
 //!
 //! Invariants:
 //! * A block is written once under a temporary name, and renamed to `.block` only after it was fsynced.
@@ -28,7 +28,6 @@ mod cursor;
 mod error;
 mod extras;
 mod failures;
-pub mod faults;
 mod files;
 mod format;
 mod index;

@@ -11,8 +11,8 @@
 use super::format::{PAGE, page_checksum};
 use super::part::SYNC_BYTES;
 use crate::Result;
-use crate::faults::{Mistake, planted};
 use disk::{File, OpenMode, Vfs};
+use planted::plant;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
@@ -128,9 +128,8 @@ impl<'a> Output<'a> {
     /// Appends `tail` and fsyncs the file.
     pub fn finish(mut self, tail: &[u8]) -> Result<Synced<'a>> {
         let file = self.file.append(tail)?;
-        if !planted(Mistake::ShowUnwritten) {
-            file.sync_data()?;
-        }
+        plant!(ShowUnwritten, return Ok(Synced(self.file)));
+        file.sync_data()?;
         Ok(Synced(self.file))
     }
 }

@@ -16,10 +16,10 @@ use super::Reader;
 use super::files::{Files, filled};
 use super::format::{FOOTER_LEN, Footer, PAGE, Section, is_page_intact};
 use super::samples::LoadedPages;
-use crate::faults::{Mistake, planted};
 use crate::{Error, Result};
 use bytes::Bytes;
 use disk::File;
+use planted::plant;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
@@ -132,10 +132,11 @@ impl Reader {
         self.check_known(&pages)?;
         let bytes = self.attempt(pages.clone(), || {
             let file = self.file()?;
-            let read = filled(pages.len(), |into| match planted(Mistake::BelieveTheDisk) {
-                true => self.read_at(&*file, pages.start, into),
-                false => self.read_pages(&*file, pages.start, into),
-            });
+            plant!(
+                BelieveTheDisk,
+                return filled(pages.len(), |into| self.read_at(&*file, pages.start, into))
+            );
+            let read = filled(pages.len(), |into| self.read_pages(&*file, pages.start, into));
             // The next read opens the file again.
             read.inspect_err(|_| self.files.close(self.pages))
         })?;

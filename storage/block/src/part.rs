@@ -16,11 +16,11 @@ use super::files::Files;
 use super::format::{Footer, PAGE, is_page_intact};
 use super::reader::Reader;
 use super::{Header, Meta};
-use crate::faults::{Mistake, planted};
 use crate::{Error, Result};
 use disk::{File, OpenMode, Vfs, if_exists};
 use model::{SealedBlock, SeriesKey};
 use parking_lot::Mutex;
+use planted::plant;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -154,7 +154,8 @@ impl Part {
         }
         let first = at as usize / PAGE;
         for (number, content) in piece.chunks(PAGE).enumerate() {
-            if !self.is_intact(first + number, content) && !planted(Mistake::TrustSender) {
+            plant!(TrustSender, break);
+            if !self.is_intact(first + number, content) {
                 let place = ((first + number) * PAGE) as u64;
                 return Err(self.corrupt(place, "the received page fails its checksum"));
             }
@@ -192,8 +193,8 @@ impl Part {
         // All writes are done. Series ids are recomputed from the labels, so the sender cannot forge them.
         let (vfs, reader) = (files.vfs(), Reader::open_as(files, &self.path)?);
         let (mut cursor, mut labels) = (reader.cursor(), Vec::new());
-        let checked = if planted(Mistake::TrustSender) { 0 } else { reader.series_count() };
-        for series in 0..checked {
+        for series in 0..reader.series_count() {
+            plant!(TrustSender, break);
             labels.clear();
             cursor.bytes(series, &mut labels)?;
             if key.id(&labels).shard(shards) != self.footer.header.shard {
@@ -202,10 +203,12 @@ impl Part {
         }
         let meta = reader.meta().clone();
         // The contents must be durable before the rename, and the rename before the block is used.
-        if !planted(Mistake::ShowUnsynced) {
-            self.observe(self.file.sync_data())?;
-        }
         let path = dir.join(self.file_name());
+        plant!(ShowUnsynced, {
+            vfs.rename(&self.path, &path).and_then(|()| vfs.sync_dir(dir))?;
+            return Ok(Meta { path, ..meta });
+        });
+        self.observe(self.file.sync_data())?;
         vfs.rename(&self.path, &path)?;
         vfs.sync_dir(dir)?;
         Ok(Meta { path, ..meta })

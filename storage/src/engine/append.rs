@@ -4,7 +4,6 @@ use super::admission::Verdict;
 use super::budget::Level;
 use super::{Durability, Engine, flush};
 use crate::critical::Critical;
-use crate::faults::{Mistake, planted};
 use crate::head::{Outcome, Series, Tick};
 use crate::shard::State;
 use crate::wal::RowsWriter;
@@ -13,6 +12,7 @@ use model::{
     Appended, Batch, BatchSeries, Busy, Durable, Error, Exemplar, Lane, Metadata, RejectReason, Rejection,
     SeriesKey, Shard, Sink, TimeRange, Written, value,
 };
+use planted::plant;
 use std::cell::RefCell;
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -123,11 +123,9 @@ impl Engine {
         let now = self.clock.now().0;
         let (oldest, newest) = match origin {
             Origin::Writer => self.retention.accepted(),
-            Origin::Replica { .. } if planted(Mistake::DropByOwnClock) => {
-                (now.saturating_sub(self.retention.ms()), i64::MAX)
-            }
             Origin::Replica { .. } => (i64::MIN, i64::MAX),
         };
+        plant!(DropByOwnClock if oldest == i64::MIN, let oldest = now.saturating_sub(self.retention.ms()));
         let mut outcomes = AppendResults {
             now,
             // A full flush covers timestamps before `i64::MAX`, so a sample at `i64::MAX` could never be flushed.
@@ -161,9 +159,7 @@ impl Engine {
         if let Some(reason) = outcomes.must_wait {
             return Err(Error::Busy(reason));
         }
-        if planted(Mistake::DropByOwnClock) {
-            outcomes.rejected.clear();
-        }
+        plant!(DropByOwnClock, outcomes.rejected.clear());
         let durable: Durable = match (outcomes.upto, self.wal.durability()) {
             (Some(upto), Durability::Fsync) if outcomes.relaxed.is_none() => {
                 let ticket = log.ticket(upto);

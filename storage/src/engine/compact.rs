@@ -18,11 +18,11 @@ use super::clean::Effort;
 use super::levels::{self, Candidate};
 use super::writer::BlockWriter;
 use super::{Engine, Result};
-use crate::faults::{Mistake, planted};
 use crate::shard::{Change, ShardStore, State};
 use crate::{Error, block, merge};
 use model::downsample::Resolution;
 use model::{Labels, Pressure, Samples, Share, TimeRange};
+use planted::plant;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -83,13 +83,12 @@ fn merge_slice(inputs: &mut [&mut Input<'_>], slice: TimeRange, into: &mut Sampl
     for (input, part) in inputs.iter_mut().zip(&mut parts) {
         input.samples.read(input.block, input.next, slice, part)?;
     }
-    if planted(Mistake::MergeTheFirstOnly) {
-        parts.iter_mut().skip_while(|part| part.is_empty()).skip(1).for_each(Samples::clear);
-    }
+    plant!(
+        MergeTheFirstOnly,
+        parts.iter_mut().skip_while(|part| part.is_empty()).skip(1).for_each(Samples::clear)
+    );
     merge::merge(&parts.iter().collect::<Vec<_>>(), into);
-    if planted(Mistake::MergeFloatsOnly) {
-        into.histograms.clear();
-    }
+    plant!(MergeFloatsOnly, into.histograms.clear());
     Ok(())
 }
 
@@ -172,9 +171,9 @@ impl Engine {
             let meta = block.meta();
             Candidate { range: meta.range, bytes: meta.bytes }
         };
-        let waits = |cell: TimeRange| match planted(Mistake::WaitForOldestRow) {
-            true => cell.max.0 >= in_head.first().unwrap_or(now),
-            false => cell.contains(now) || in_head.overlaps(cell),
+        let waits = |cell: TimeRange| {
+            plant!(WaitForOldestRow, return cell.max.0 >= in_head.first().unwrap_or(now));
+            cell.contains(now) || in_head.overlaps(cell)
         };
         // Samples and each resolution of summaries have their own retention, and so their own cells.
         let resolution = |block: &Arc<block::Reader>| Resolution::of_row(block.meta().range.min.0);
@@ -237,11 +236,11 @@ impl Engine {
         let mut inputs = blocks.iter().map(Input::new).collect::<Result<Vec<_>>>()?;
         let mut merged = Samples::default();
         loop {
-            let counted = if planted(Mistake::MergeKnownSeries) { 1 } else { inputs.len() };
-            let next = inputs[..counted]
+            let next = inputs
                 .iter()
                 .filter_map(|input| input.next_labels.as_ref())
                 .min_by(|a, b| block::order(a, b));
+            plant!(MergeKnownSeries, let next = inputs[0].next_labels.as_ref());
             let Some(labels) = next.cloned() else { break };
             let id = self.key.id(labels.as_bytes());
             let mut holding: Vec<_> =

@@ -17,10 +17,10 @@ mod state;
 pub(super) use state::DeletionState;
 
 use super::Engine;
-use crate::faults::{Mistake, planted};
 use crate::shard::{Change, ShardStore};
 use crate::{Result, block, wal};
 use model::{Deletion, Lane, TimeRange};
+use planted::plant;
 use std::sync::Arc;
 
 impl Engine {
@@ -80,21 +80,18 @@ impl Engine {
         let mut state = shard.state.lock();
         let mut has_empty = false;
         for deletion in new {
-            if !planted(Mistake::DeleteBlocksOnly) {
-                has_empty |= state.head.delete(deletion, now)?;
-            }
             state.changed(now, deletion.range);
             state.changed(now, Lane::Summaries.rows());
             state.summarized.job = None;
+            plant!(DeleteBlocksOnly, continue);
+            has_empty |= state.head.delete(deletion, now)?;
         }
         for times in outdated {
             state.summarized.changed(*times);
         }
         let dropped = if has_empty { state.head.drop_idle() } else { 0 };
         self.count_head(&mut state, dropped);
-        if planted(Mistake::DeleteHeadOnly) {
-            return Ok(());
-        }
+        plant!(DeleteHeadOnly, return Ok(()));
         let concerns =
             |block: &&Arc<block::Reader>| new.iter().any(|deletion| deletion.overlaps(&block.meta().span));
         let remove: Vec<_> = state.blocks.iter().filter(concerns).cloned().collect();

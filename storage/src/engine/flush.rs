@@ -17,7 +17,6 @@ use super::blocks::{BlockStore, Disposal};
 use super::writer::BlockWriter;
 use super::{Engine, append};
 use crate::critical::Critical;
-use crate::faults::{Mistake, planted};
 use crate::head::{Flushing, Garbage, Snapshot};
 use crate::shard::{Change, State};
 use crate::wal::{self, RowsWriter};
@@ -25,6 +24,7 @@ use crate::{Result, block};
 use disk::log::SegmentNumber;
 use model::{Labels, Lane, Samples, SeriesId, Shard, Share, TimeRange, Timestamp};
 use parking_lot::MutexGuard;
+use planted::plant;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -377,10 +377,7 @@ impl Engine {
             return Ok(());
         }
         let _critical = Critical::begin("a flush");
-        if planted(Mistake::TruncateLogForOneShard) {
-            let log = self.wal.log();
-            log.remove_before(self.wal.rotate(&log)?)?;
-        }
+        plant!(TruncateLogForOneShard, self.wal.log().remove_before(self.wal.rotate(&self.wal.log())?)?);
         self.flush_shard(shard, i64::MAX).map(drop)
     }
 

@@ -9,11 +9,11 @@ use super::damage::{self, Finding};
 use super::flush::Maintenance;
 use crate::block::{self, Problem};
 use crate::directory::Directory;
-use crate::faults::{Mistake, planted};
 use crate::shard::{Change, ShardStore};
 use crate::{Error, Result};
 use disk::{OpenMode, if_exists};
 use model::{BLOCK_PAGE, BlockPage, Digest, Recovery, Replica, Shard, TimeRange};
+use planted::plant;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -164,9 +164,7 @@ impl Engine {
             add(&self.dir, file.shard, &former)?;
         }
         let opened = block::Reader::open_as(&self.blocks.files, &file.path(&self.dir));
-        if planted(Mistake::DropUnreadable) && opened.is_err() {
-            return Ok(Recovery::Complete);
-        }
+        plant!(DropUnreadable if opened.is_err(), return Ok(Recovery::Complete));
         let block = opened?;
         let meta = block.meta();
         if (meta.shard, meta.id) != (file.shard, file.id) {

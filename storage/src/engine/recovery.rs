@@ -18,7 +18,6 @@ use super::retention::Retention;
 use super::scrub::Scrub;
 use super::{Caches, Counters, Engine, Options, Progress, Tasks, flush, quarantine};
 use crate::directory::Directory;
-use crate::faults::{Mistake, planted};
 use crate::head::{Head, MINUTE_MS};
 use crate::identity::Identity;
 use crate::shard::{Blocks, ShardStore, State};
@@ -28,6 +27,7 @@ use disk::log::Log;
 use disk::{ReadOnlyVfs, Vfs};
 use model::{Clock, Lane};
 use parking_lot::{Mutex, RwLock};
+use planted::plant;
 use replay::{Replay, Setup};
 use spill::Spill;
 use std::sync::Arc;
@@ -175,9 +175,7 @@ impl Engine {
                 )),
             }
         }
-        if planted(Mistake::TakeMissingForEmpty) {
-            missing.clear();
-        }
+        plant!(TakeMissingForEmpty, missing.clear());
         // A run of missing WAL segments that has grown keeps its damage key, but may now include the segments that held
         // the repaired rows. Report it as new damage.
         missing

@@ -21,10 +21,10 @@ use super::Options;
 use super::summarize::held_from;
 use crate::Result;
 use crate::directory::Directory;
-use crate::faults::{Mistake, planted};
 use crate::shard::{ShardStore, State};
 use model::{Clock, Timestamp};
 use parking_lot::{Mutex, MutexGuard};
+use planted::plant;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
 
@@ -300,9 +300,7 @@ impl Retention {
     /// Returns the timestamp before which data may be deleted, or `i64::MIN` while the system clock is suspected to be
     /// wrong.
     pub fn removable(&self) -> i64 {
-        if planted(Mistake::RemoveAtOnce) {
-            return self.clock.now().0.saturating_sub(self.ms());
-        }
+        plant!(RemoveAtOnce, return self.clock.now().0.saturating_sub(self.ms()));
         self.expiry.lock().removable(self.cut_off(), self.grace_ms)
     }
 

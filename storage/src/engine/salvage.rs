@@ -2,9 +2,9 @@
 
 use super::Engine;
 use super::writer::BlockWriter;
-use crate::faults::{Mistake, planted};
 use crate::{Result, block};
 use model::{Deletion, Digest, Labels, Samples, SeriesId, TimeRange};
+use planted::plant;
 use std::sync::Arc;
 
 /// The samples that one pass over a block could read.
@@ -38,9 +38,7 @@ impl Engine {
         deletions: &[Arc<Deletion>],
         mut visit: impl FnMut(SeriesId, &Labels, &Samples) -> Result<()>,
     ) -> Result<Salvaged> {
-        if planted(Mistake::SkipSalvage) {
-            return Ok(Salvaged::default());
-        }
+        plant!(SkipSalvage, return Ok(Salvaged::default()));
         let meta = block.meta();
         // Match deletions against each series' labels, because the index may be corrupt.
         let deletions: Vec<_> = deletions.iter().map(|deletion| (deletion, deletion.rows())).collect();

@@ -15,7 +15,6 @@ use super::read::{Cursors, Selected};
 use super::summarized::{FILE, Saved, Summarized, times_of};
 use super::writer::BlockWriter;
 use super::{Engine, Options};
-use crate::faults::{Mistake, planted};
 use crate::shard::{Change, ShardStore};
 use crate::{Error, Result, block};
 use model::downsample::{self, DAY_MS, Downsampling, Resolution, Summary, TIMES, floor_day};
@@ -23,6 +22,7 @@ use model::{
     Deletion, Digest, Lane, Pressure, Replica, Samples, SeriesKey, Share, TimeRange, dedup, namespace,
 };
 use parking_lot::{Mutex, RwLock};
+use planted::plant;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -107,8 +107,8 @@ impl Summaries {
 
 /// Returns the timestamp from which samples are kept whatever their age.
 pub(super) fn held_from(namespaces: &BTreeMap<String, Downsampling>) -> i64 {
-    let held = namespaces.values().map(|one| downsample::held_from(one.horizon)).min();
-    held.filter(|_| !planted(Mistake::ExpireUnsummarized)).unwrap_or(i64::MAX)
+    plant!(ExpireUnsummarized, return i64::MAX);
+    namespaces.values().map(|one| downsample::held_from(one.horizon)).min().unwrap_or(i64::MAX)
 }
 
 impl Engine {

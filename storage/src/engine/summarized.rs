@@ -10,11 +10,11 @@
 //! The file names the blocks that its days hold for, so it may be out of date. Without it, all days are checked again.
 
 use crate::block::Reader;
-use crate::faults::{Mistake, planted};
 use crate::head::Head;
 use crate::shard::{ShardStore, State};
 use model::downsample::{Resolution, TIMES};
 use model::{Lane, TimeRange, dedup};
+use planted::plant;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::sync::Arc;
@@ -84,9 +84,8 @@ impl Summarized {
     pub fn changed(&mut self, rows: TimeRange) {
         for days in days_affected_by(rows) {
             self.job.take_if(|job| job.overlaps(&days));
-            if !planted(Mistake::KeepStaleSummaries) {
-                self.days.remove(days);
-            }
+            plant!(KeepStaleSummaries, continue);
+            self.days.remove(days);
         }
     }
 
@@ -108,8 +107,8 @@ fn clipped(days: &RangeSet, range: TimeRange) -> Vec<TimeRange> {
 impl State {
     /// Returns the parts of `range` in which summaries can stand in for all samples of the shard.
     pub fn summarized_in(&self, range: TimeRange) -> Vec<TimeRange> {
+        plant!(SummariesIgnoreHead, return clipped(&self.summarized.days, range));
         match self.summarized.days.iter().any(|days| days.overlaps(&range)) {
-            true if planted(Mistake::SummariesIgnoreHead) => clipped(&self.summarized.days, range),
             true => clipped(&without_head(self.summarized.days.clone(), &self.head), range),
             false => Vec::new(),
         }
@@ -118,8 +117,8 @@ impl State {
     /// Returns whether every day in `range` that has any data is summarized.
     pub fn is_summarized(&self, range: TimeRange) -> bool {
         let mut in_head = self.head.spans().iter().flat_map(days_affected_by);
-        clipped(&self.unsummarized(), range).is_empty()
-            && (planted(Mistake::SummariesIgnoreHead) || !in_head.any(|days| days.overlaps(&range)))
+        plant!(SummariesIgnoreHead, return clipped(&self.unsummarized(), range).is_empty());
+        clipped(&self.unsummarized(), range).is_empty() && !in_head.any(|days| days.overlaps(&range))
     }
 
     /// Returns the days in `range` that can be summarized now, in time order.

@@ -9,8 +9,8 @@
 //! outdated cannot hide a row.
 
 use super::MINUTE_MS;
-use crate::faults::{Mistake, planted};
 use model::{Arrival, Digest, TimeRange};
+use planted::plant;
 use std::collections::VecDeque;
 
 /// Maximum number of entries. It exceeds what another replica lists, so that its older entries are still found here.
@@ -99,11 +99,10 @@ impl Arrivals {
         while difference != 0 {
             let Entry { arrival, first, last, .. } = unlisted.next()?;
             difference = difference.wrapping_sub(arrival.digest);
-            if !planted(Mistake::OmitArrivals) {
-                slots.extend(
-                    self.slots.range(first.checked_sub(forgotten)? as usize..=(last - forgotten) as usize),
-                );
-            }
+            plant!(OmitArrivals, continue);
+            slots.extend(
+                self.slots.range(first.checked_sub(forgotten)? as usize..=(last - forgotten) as usize),
+            );
         }
         slots.sort_unstable();
         Some(slots)

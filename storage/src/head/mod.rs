@@ -32,10 +32,10 @@ use arrivals::Arrivals;
 use index::Index;
 use list::SeriesList;
 pub use minutes::{MINUTE_MS, Minutes, RING_MS};
+use planted::plant;
 pub use series::{Frozen, Garbage, Outcome, Scratch, Series, Snapshot};
 use spans::Spans;
 
-use crate::faults::{Mistake, planted};
 use crate::{Result, block, postings};
 use model::{Deletion, Digest, DigestKey, Histogram, Labels, Lane, SeriesId, Table, TimeRange};
 use std::ops::Range;
@@ -203,7 +203,9 @@ impl Head {
         let known_from = self.minutes.known_from();
         let recent = Vec::from_iter(blocks.iter().filter(|block| block.meta().span.max.0 >= known_from));
         self.minutes.restore(|minute| {
-            if self.spans.overlaps(minute) && !planted(Mistake::MinutesIgnoreHead) {
+            let is_in_head = self.spans.overlaps(minute);
+            plant!(MinutesIgnoreHead, let is_in_head = false);
+            if is_in_head {
                 return None;
             }
             let digests = recent.iter().map(|block| block.digest(minute));

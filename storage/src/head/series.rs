@@ -5,8 +5,8 @@ use super::open::Open;
 use super::run::Run;
 use super::side::Side;
 use crate::block::{FLOAT_BYTES, Slices};
-use crate::faults::{Mistake, planted};
 use model::{Histogram, Lane, Samples, SeriesId, TimeRange, value};
+use planted::plant;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -237,11 +237,9 @@ impl Series {
         if last.is_none() && runs.is_empty() {
             return None;
         }
-        let last = last.map_or(i64::MIN, |last| match planted(Mistake::ForgetUnflushedRows) {
-            true => last,
-            false => last.min(before - 1),
-        });
-        let frozen = Frozen { last, runs: runs.len(), before };
+        let frozen =
+            Frozen { last: last.map_or(i64::MIN, |last| last.min(before - 1)), runs: runs.len(), before };
+        plant!(ForgetUnflushedRows, let frozen = Frozen { last: last.unwrap_or(i64::MIN), ..frozen });
         let open = open.map(|_| self.open.clone()).unwrap_or_default();
         Some((frozen, Snapshot { chunks, open, runs, loose: Samples::default() }))
     }

@@ -306,10 +306,9 @@ fn no_crash_loses_an_acknowledged_sample_or_keeps_the_engine_from_opening() {
     assert!(total >= 20_000 / shares as u64, "only {total} states");
 }
 
-#[cfg(feature = "planted-bugs")]
 #[test]
 fn the_exploration_notices_a_log_that_is_truncated_for_one_shard() {
-    storage::faults::plant(Some(storage::faults::Mistake::TruncateLogForOneShard));
+    planted::activate(Some(planted::Bug::TruncateLogForOneShard));
     let vfs = CrashVfs::new();
     let world = world(&vfs);
     let engine = world.open();
@@ -318,7 +317,7 @@ fn the_exploration_notices_a_log_that_is_truncated_for_one_shard() {
     let acknowledged = written.iter().map(|&(series, t)| (vfs.operations(), series, t)).collect();
     let before = vfs.operations();
     SealedBlocks::flush(&*engine, Shard(0)).unwrap();
-    storage::faults::plant(None);
+    planted::activate(None);
     let history =
         History { clock: vec![(0, 1)], acknowledged, written, described_after: usize::MAX, vfs, world };
     let journal = history.vfs.journal();

@@ -552,12 +552,11 @@ fn rows_that_come_in_order_are_known_whole_also_out_of_blocks_and_after_a_restar
     }
 }
 
-#[cfg(feature = "planted-bugs")]
 #[test]
 fn the_model_notices_the_planted_bugs_of_a_flush() {
-    use storage::faults::{Mistake, plant};
-    let check = |mistake: Option<Mistake>, restarts: bool| {
-        plant(mistake);
+    use planted::{Bug, activate};
+    let check = |bug: Option<Bug>, restarts: bool| {
+        activate(bug);
         let world = spread_out();
         let mut engine = world.open();
         let mut written = Vec::new();
@@ -574,12 +573,12 @@ fn the_model_notices_the_planted_bugs_of_a_flush() {
             drop(engine);
             engine = world.open();
         }
-        plant(None);
+        activate(None);
         check_known(&engine, &[TimeRange::ALL], &written)
     };
-    for (mistake, restarts) in [(Mistake::ForgetUnflushedRows, false), (Mistake::MinutesIgnoreHead, true)] {
+    for (bug, restarts) in [(Bug::ForgetUnflushedRows, false), (Bug::MinutesIgnoreHead, true)] {
         check(None, restarts).unwrap();
-        assert!(check(Some(mistake), restarts).is_err(), "{mistake:?}");
+        assert!(check(Some(bug), restarts).is_err(), "{bug:?}");
     }
 }
 

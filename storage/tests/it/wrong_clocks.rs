@@ -105,11 +105,10 @@ fn a_summary_ends_before_a_sample_of_the_far_future() {
     }
 }
 
-#[cfg(feature = "planted-bugs")]
 #[test]
 fn waiting_for_the_oldest_row_leaves_a_block_for_every_window() {
-    storage::faults::plant(Some(storage::faults::Mistake::WaitForOldestRow));
+    planted::activate(Some(planted::Bug::WaitForOldestRow));
     let (engine, _) = run(|_| vec![5]);
-    storage::faults::plant(None);
+    planted::activate(None);
     assert_eq!(present_blocks(&engine), WINDOWS as u64 - 1);
 }

@@ -1,10 +1,10 @@
 //! `cargo xtask sim`: runs seeds of the simulator.
 
 use anyhow::{Context, Result, bail};
+#[cfg(feature = "planted-bugs")]
+use planted::Bug;
 use sim::Report;
 use sim::history::{self, Script};
-#[cfg(feature = "planted-bugs")]
-use sim::suite::Mistake;
 use sim::suite::run_all;
 use std::io::Write;
 use std::process::ExitCode;
@@ -29,7 +29,7 @@ fn run() -> Result<ExitCode> {
     let mut threads = 2;
     let mut trace = false;
     #[cfg(feature = "planted-bugs")]
-    let mut mistake = None;
+    let mut bug = None;
     let mut args = std::env::args().skip(1);
     while let Some(arg) = args.next() {
         let mut number = || -> Result<u64> {
@@ -51,9 +51,11 @@ fn run() -> Result<ExitCode> {
             #[cfg(feature = "planted-bugs")]
             "--plant" => {
                 let name = args.next().unwrap_or_default();
-                mistake = Some(
-                    Mistake::all()
-                        .find(|mistake| format!("{mistake:?}") == name)
+                bug = Some(
+                    Bug::ALL
+                        .iter()
+                        .copied()
+                        .find(|bug| format!("{bug:?}") == name)
                         .context("there is no such planted bug")?,
                 );
             }
@@ -64,7 +66,7 @@ fn run() -> Result<ExitCode> {
     }
     let prepare = || {
         #[cfg(feature = "planted-bugs")]
-        Mistake::plant(mistake);
+        planted::activate(bug);
     };
     prepare();
     if trace {

@@ -1,7 +1,7 @@
 //! A file system wrapper that implements the planted bugs `SkipFolderSync` and `RetrySync`.
 
-use cluster_core::faults::{Mistake, planted};
 use disk::{CrashVfs, Entry, FaultVfs, File, OpenMode, Space, Vfs, vfs::Result};
+use planted::{Bug, is_active};
 use std::path::Path;
 
 type Careful = FaultVfs<CrashVfs>;
@@ -19,7 +19,7 @@ impl Careless {
     /// # Errors
     /// Returns `inner` unchanged if neither bug is planted.
     pub fn planted(inner: Careful) -> std::result::Result<Careless, Careful> {
-        let (skips, retries) = (planted(Mistake::SkipFolderSync), planted(Mistake::RetrySync));
+        let (skips, retries) = (is_active(Bug::SkipFolderSync), is_active(Bug::RetrySync));
         if skips || retries { Ok(Careless { inner, skips, retries }) } else { Err(inner) }
     }
 }

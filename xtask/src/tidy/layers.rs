@@ -8,7 +8,8 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 
 /// The layers, lowest first. A crate may depend only on crates in lower layers.
-const LAYERS: [&[&str]; 13] = [
+const LAYERS: [&[&str]; 14] = [
+    &["planted"],
     &["model", "api", "common", "fleet", "operator-resources"],
     &["disk", "operator-plan"],
     &["block"],

@@ -3,8 +3,8 @@
 use super::history::History;
 use super::message::{self, Refused};
 use super::record::{self, Batch, Durable, Identity, Snapshot};
-use cluster_core::faults::{Mistake, planted};
 use cluster_core::loss::Position;
+use planted::plant;
 use protobuf::Message as _;
 use raft::eraftpb::{
     ConfChangeSingle, ConfChangeType, ConfChangeV2, ConfState, Entry, EntryType, Message, MessageType,
@@ -370,8 +370,8 @@ impl Member {
     /// Adapts the election timeout to the round trip between the voters, given in ticks.
     pub fn set_round_trip(&mut self, ticks: usize) {
         let slowdown = (ELECTION_ROUND_TRIPS * ticks).div_ceil(self.options.election_ticks);
-        self.slowdown =
-            if planted(Mistake::FixedElectionTimeout) { 1 } else { slowdown.clamp(1, SLOWDOWN_MAX) };
+        plant!(FixedElectionTimeout, let slowdown = 1);
+        self.slowdown = slowdown.clamp(1, SLOWDOWN_MAX);
     }
 
     /// Returns the membership as of the last delivered entry.
@@ -599,10 +599,8 @@ impl Member {
     /// Sends a read-index request for `reads[place]`. The reply to any attempt completes the read. Each attempt has its
     /// own context, so that the leader cannot count a late acknowledgement towards a later attempt.
     fn ask(&mut self, place: usize) {
-        let read = &mut self.reads[place];
-        if planted(Mistake::ForgetEarlierAttempts) {
-            read.context[23] = read.age as u8;
-        }
+        plant!(ForgetEarlierAttempts, self.reads[place].context[23] = self.reads[place].age as u8);
+        let read = &self.reads[place];
         self.node.read_index([&read.context[..], &read.age.to_le_bytes()].concat());
     }
 

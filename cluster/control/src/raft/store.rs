@@ -1,10 +1,10 @@
 //! A member's on-disk log. Performs each [`super::Effect::Persist`] in order, with blocking I/O.
 
 use super::record::{Batch, Durable, Identity, Replay};
-use cluster_core::faults::{Mistake, planted};
 use cluster_core::stop::{Reason, Stop};
 use disk::Vfs;
 use disk::log::{Log, Options};
+use planted::plant;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -94,7 +94,9 @@ impl Store {
         for record in &batch.records {
             self.log.append(record)?;
         }
-        if (batch.sync || batch.whole) && !planted(Mistake::SkipRaftSync) {
+        let must_sync = batch.sync || batch.whole;
+        plant!(SkipRaftSync, let must_sync = false);
+        if must_sync {
             self.log.commit(self.log.appended())?;
         }
         if let Some(first) = first {

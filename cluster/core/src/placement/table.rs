@@ -3,8 +3,8 @@
 use super::error::Error;
 use super::node::NodeId;
 use super::target::Target;
-use crate::faults::{Mistake, planted};
 use model::Shard;
+use planted::plant;
 
 /// The lifecycle state of a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -157,9 +157,10 @@ impl Placement {
     /// row is on two of three replicas, and must still be on two after one is dropped.
     pub fn completing(&self, shard: Shard) -> Vec<NodeId> {
         let replicas = self.replicas(shard);
+        plant!(DropUnpassed if matches!(self.phase(shard), Phase::CutOver), return Vec::new());
         match self.phase(shard) {
             Phase::Copying(to) => vec![to],
-            Phase::CutOver if !has_arrived(replicas) && !planted(Mistake::DropUnpassed) => {
+            Phase::CutOver if !has_arrived(replicas) => {
                 replicas.iter().filter(|r| r.state == ReplicaState::Available).map(|r| r.node).collect()
             }
             Phase::CutOver | Phase::Settled => Vec::new(),
@@ -277,7 +278,8 @@ fn settle(replicas: &mut Vec<Replica>) {
 /// and the new set afterwards.
 pub fn readable(replicas: &[Replica]) -> Vec<NodeId> {
     let initializing = |r: &&Replica| matches!(r.state, ReplicaState::Initializing { .. });
-    let copying = replicas.iter().any(|r| initializing(&r)) && !planted(Mistake::ReadBeforeCutOver);
+    let copying = replicas.iter().any(|r| initializing(&r));
+    plant!(ReadBeforeCutOver, let copying = false);
     let reads = |r: &&Replica| if copying { !initializing(r) } else { r.state != ReplicaState::Leaving };
     replicas.iter().filter(reads).map(|r| r.node).collect()
 }

@@ -1,11 +1,11 @@
 //! Applies commands to the state.
 
 use super::*;
-use crate::faults::{Mistake, planted};
 use crate::placement::Change;
 use crate::quorum::blocking;
 use crate::stop::Reason;
 use model::{Deletion, Shard};
+use planted::plant;
 
 impl State {
     pub(super) fn change(&mut self, command: &Command) -> Result<Outcome, Refusal> {
@@ -281,10 +281,10 @@ impl State {
                 "node {id} was permanently removed; it can only join as a new node, with an empty data directory"
             )));
         }
+        plant!(RemoveAnyway, let lost = None);
         if state == NodeState::Gone
             && self.has_data
             && let Some(shard) = lost
-            && !planted(Mistake::RemoveAnyway)
         {
             return Err(Refusal::new(
                 Fault::Conflict,
@@ -373,7 +373,7 @@ impl State {
                 placement.epoch()
             ));
         }
-        if self.has_data && self.nodes.len() > 1 && !planted(Mistake::AdoptOverData) {
+        if self.needs_moves() {
             return conflict("the cluster has data, so its placement can change only by moves".into());
         }
         if placement.shards().len() != self.placement.shards().len() {

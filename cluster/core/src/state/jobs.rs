@@ -1,8 +1,8 @@
 //! Effects of starting, finishing and cancelling jobs on the state.
 
 use super::*;
-use crate::faults::{Mistake, planted};
 use crate::jobs::{ACTIVE_MAX, Kind, OVER_MAX, Stage, Step, TEXT_BYTES_MAX};
+use planted::plant;
 
 fn conflict(text: String) -> Refusal {
     Refusal::new(Fault::Conflict, text)
@@ -23,13 +23,14 @@ impl State {
             )));
         }
         // Check for a retry before checking the epoch, which the original request may itself have advanced.
-        if let Some(answer) = self.previous_answer(kind, lost)
-            && !planted(Mistake::BeginTwice)
-        {
+        let previous = self.previous_answer(kind, lost);
+        plant!(BeginTwice, let previous = None);
+        if let Some(answer) = previous {
             return answer;
         }
         let now = self.placement.epoch();
-        if let Some(seen) = epoch.filter(|seen| *seen != now && !planted(Mistake::SkipOperationEpoch)) {
+        plant!(SkipOperationEpoch, let epoch = None);
+        if let Some(seen) = epoch.filter(|seen| *seen != now) {
             return Err(conflict(format!(
                 "the request is based on epoch {seen} of the placement, which is now at epoch {now}; review the plan \
                  and try again"
@@ -122,7 +123,8 @@ impl State {
         }
         let outdone = |(_, job): &(&u64, &Job)| job.is_active() && kind.supersedes(lost, &job.kind);
         let outdone: Vec<u64> = self.jobs.all.iter().filter(outdone).map(|(id, _)| *id).collect();
-        for id in outdone.iter().filter(|_| !planted(Mistake::KeepOutdone)) {
+        plant!(KeepOutdone, let outdone = Vec::new());
+        for id in &outdone {
             let Some(job) = self.jobs.all.get_mut(id) else { continue };
             (job.stage, job.revision, job.finished_ms) = (Stage::Cancelled, job.revision + 1, at_ms);
             // The superseded job's replacement node is no longer needed. Its outgoing node still leaves.

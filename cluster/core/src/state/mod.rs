@@ -33,11 +33,11 @@ mod rules;
 pub use command::{Command, CommandRequest, Fault, Outcome, Refusal, Table};
 
 use crate::details::Details;
-use crate::faults::{Mistake, planted};
 use crate::jobs::Job;
 use crate::placement::{Domain, NodeId, NodeState, Placement, Policy, Room, Target, compute_within};
 use crate::view::Namespace;
 use model::SeriesKey;
+use planted::plant;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::num::{NonZeroU8, NonZeroU32};
 use std::sync::Arc;
@@ -342,9 +342,15 @@ impl State {
         self.nodes.iter().find(|(_, node)| node.member == member).map(|(id, _)| *id)
     }
 
+    /// Returns whether the placement may change only by moves, because other nodes may hold data.
+    fn needs_moves(&self) -> bool {
+        plant!(AdoptOverData, return false);
+        self.has_data && self.nodes.len() > 1
+    }
+
     /// Returns a command that replaces the placement with the target, or `None` if they match or data may need moving.
     pub fn adoption(&self) -> Option<Command> {
-        if self.has_data && self.nodes.len() > 1 && !planted(Mistake::AdoptOverData) {
+        if self.needs_moves() {
             return None;
         }
         let target = self.target()?;
@@ -445,10 +451,8 @@ impl Node {
     /// Converts the node to placement input, or returns `None` if it was removed.
     fn placed(&self, id: NodeId) -> Option<crate::placement::Node> {
         let capacity = NonZeroU32::new(self.profile.capacity)?;
-        let domain = match planted(Mistake::IgnoreDomains) {
-            true => Domain::default(),
-            false => self.profile.zone.clone(),
-        };
+        let domain = self.profile.zone.clone();
+        plant!(IgnoreDomains, let domain = Domain::default());
         let node = crate::placement::Node { id, domain, capacity, state: self.state };
         (self.state != NodeState::Gone).then_some(node)
     }

@@ -3,12 +3,12 @@
 use super::replay::{self, Replay, Replayed, Situation};
 use super::{Chunk, Store};
 use crate::write::{FrameLimits, Session};
-use cluster_core::faults::{Mistake, planted};
 use cluster_core::machine::{self, Level, Machine, Now};
 use cluster_core::placement::NodeId;
 use cluster_core::view::View;
 use disk::log::SegmentNumber;
 use model::{Replica, Timestamp};
+use planted::plant;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -159,7 +159,8 @@ impl Delivery {
         for &node in waiting {
             if view.nodes.contains_key(&node) {
                 self.replays.entry(node).or_insert_with(|| Replay::new(node, BYTES_PER_SECOND));
-            } else if !planted(Mistake::KeepHintsOfRemoved) {
+            } else {
+                plant!(KeepHintsOfRemoved, continue);
                 self.work(HintWork::Forget(node), effects);
             }
         }

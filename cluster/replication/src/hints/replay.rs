@@ -15,11 +15,11 @@ use crate::hints::{Chunk, Hint};
 use crate::rows::{self, Decoder, Limits, NoNumbers, sections};
 use crate::write::{FrameLimits, Header, Reply, Session, encode_sections, pieces};
 use bytes::Bytes;
-use cluster_core::faults::{Mistake, planted};
 use cluster_core::placement::NodeId;
 use cluster_core::view::{Health, View};
 use disk::log::SegmentNumber;
 use model::{Batch, Replica, Shard, Timestamp};
+use planted::plant;
 use std::collections::VecDeque;
 
 /// Initial delay before a retry, and the delay before checking an empty store again.
@@ -171,7 +171,9 @@ impl Replay {
 
     /// Handles an event and returns the next effect, if any.
     pub fn step(&mut self, situation: &Situation<'_>, event: Event<'_>) -> Option<Effect> {
-        if self.deleted < situation.view.deleted && !planted(Mistake::KeepHints) {
+        let is_stale = self.deleted < situation.view.deleted;
+        plant!(KeepHints, let is_stale = false);
+        if is_stale {
             // Discard the loaded hints: they may contain deleted samples, and the store has already dropped them.
             (self.deleted, self.chunk, self.current) = (situation.view.deleted, None, Current::default());
             self.is_outdated = self.state == State::Loading;

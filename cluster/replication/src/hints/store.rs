@@ -4,12 +4,12 @@
 //! happens under it when hints are evicted, when too many bytes are pending, and when a segment is rotated or removed.
 
 use crate::write::Missed;
-use cluster_core::faults::{Mistake, planted};
 use cluster_core::placement::NodeId;
 use disk::log::{Log, Options as LogOptions, SegmentNumber};
 use disk::{Error, Vfs};
 use model::Timestamp;
 use parking_lot::Mutex;
+use planted::plant;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::path::{Path, PathBuf};
@@ -150,8 +150,9 @@ impl Store {
     /// # Errors
     /// Fails on a disk error. Repeating the call removes the remaining hints.
     pub fn delete(&self, deleted: i64) -> Result<(), Error> {
+        plant!(KeepHints, return Ok(()));
         let mut queues = self.queues.lock();
-        if deleted <= queues.cleared || planted(Mistake::KeepHints) {
+        if deleted <= queues.cleared {
             return Ok(());
         }
         queues.deleted = queues.deleted.max(deleted);

@@ -17,12 +17,12 @@
 //!   the damage.
 
 use super::latency::PeerLoad;
-use cluster_core::faults::{Mistake, planted};
 use cluster_core::health::Problem;
 use cluster_core::placement::NodeId;
 use cluster_core::quorum::{Consistency, readers};
 use cluster_core::view::{Health, Peer, View};
 use model::{Error, Shard, ShardSet};
+use planted::plant;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -235,7 +235,7 @@ impl Coordinator {
             |node: &NodeId| fitness.get(node).copied().unwrap_or(Fitness::Unresponsive(Health::Down));
         let reading = |shard: Shard| {
             let (may, need) = readers(view.placement.replicas(shard), plan.consistency);
-            let need = if planted(Mistake::ReadOne) { 1 } else { need };
+            plant!(ReadOne, let need = 1);
             let healthy = may.iter().filter(|node| **node != view.me && fitness(node) == Fitness::Healthy);
             let fastest_ms = healthy.map(|node| plan.load_of(*node).hedge_after_ms).min();
             let rank = |node: &NodeId| {
@@ -352,7 +352,8 @@ impl Coordinator {
             return None;
         }
         let answers = self.shards.iter().map(|(shard, reading)| (*shard, reading.answers())).collect();
-        let mut warnings = if planted(Mistake::SilentGaps) { Vec::new() } else { self.partial(&lost) };
+        let mut warnings = self.partial(&lost);
+        plant!(SilentGaps, warnings.clear());
         for (shard, reading) in &self.shards {
             for tried in reading.tried.iter().filter(|tried| tried.damaged && tried.is_answered()) {
                 let node = self.name_of(tried.node);

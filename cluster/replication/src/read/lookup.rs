@@ -5,9 +5,9 @@ use super::coordinator::{self, Coordinator, FailureReason, Mode, Outcome, Plan, 
 use super::range_digests::Item;
 use super::select::{Bounds, Effect, Event, count_received};
 use super::wire::{Body, Chunk, LookupKind, Question};
-use cluster_core::faults::{Mistake, planted};
 use cluster_core::view::View;
 use model::{Account, Error, LabelQuery, Labels, Limited, Reservation, ShardSet, labels};
+use planted::plant;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -195,9 +195,7 @@ impl Lookup {
     fn union(&mut self, used: &BTreeSet<u32>, mut warnings: Vec<String>) -> Limited<Vec<u8>> {
         let (mut items, mut truncated) = (BTreeSet::new(), false);
         for (_, (_, got)) in self.incoming.iter_mut().filter(|(number, _)| used.contains(number)) {
-            if planted(Mistake::LookUpOne) && !items.is_empty() {
-                break;
-            }
+            plant!(LookUpOne if !items.is_empty(), break);
             items.extend(std::mem::take(&mut got.items));
             truncated |= got.truncated;
             warnings.append(&mut got.warnings);

@@ -7,8 +7,8 @@
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
 use super::digests::half;
-use cluster_core::faults::{Mistake, planted};
 use model::{Digest, Error, Replica, Shard, ShardSet, TimeRange};
+use planted::plant;
 use prost::Message;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -110,9 +110,8 @@ pub(super) fn summarized(
     settings: u64,
 ) -> Result<Vec<Item>, Error> {
     let item = |shard: Shard| {
-        let digest = replica.summarized(shard, days, settings)?;
-        let digest =
-            digest.map(|digest| if planted(Mistake::AgreeOnAnySamples) { 1 } else { half(digest) | 1 });
+        let digest = replica.summarized(shard, days, settings)?.map(|digest| half(digest) | 1);
+        plant!(AgreeOnAnySamples, let digest = digest.and(Some(1)));
         Ok(Item { shard: shard.0.into(), digests: vec![digest.unwrap_or(UNKNOWN)] })
     };
     shards.iter().map(item).collect()

@@ -13,13 +13,13 @@ use super::lookup::Lookup;
 use super::own::{OwnAnswer, OwnAsk};
 use super::select::{self, Bounds, Select};
 use super::serve::{Stop, serve};
-use cluster_core::faults::{Mistake, planted};
 use cluster_core::machine::{Machine, Now};
 use cluster_core::placement::NodeId;
 use cluster_core::quorum::Consistency;
 use cluster_core::view::View;
 use model::{Account, Replica};
 use parking_lot::Mutex;
+use planted::plant;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -205,7 +205,9 @@ impl<R: Reader> Machine for ClientRead<R> {
             Event::Own(token, answer) => (token, select::Event::Own { number: token.number, answer }),
         };
         // Drop events from earlier attempts, because every attempt reuses the same request numbers.
-        if token.attempt != self.attempts.made() && !planted(Mistake::MixAttempts) {
+        let is_earlier = token.attempt != self.attempts.made();
+        plant!(MixAttempts, let is_earlier = false);
+        if is_earlier {
             return;
         }
         if let Some(asked) = self.asked.get_mut(&token) {
@@ -277,9 +279,10 @@ impl<R: Reader> ClientRead<R> {
 
     fn plan(&self, now_ms: u64) -> Plan {
         let latencies = self.shared.0.lock();
-        let is_lax = self.attempts.made() > 0 && planted(Mistake::RetryAtOne);
+        let consistency = self.options.consistency;
+        plant!(RetryAtOne if self.attempts.made() > 0, let consistency = Consistency::One);
         Plan {
-            consistency: if is_lax { Consistency::One } else { self.options.consistency },
+            consistency,
             partial: self.options.partial,
             digests: true,
             arrivals: self.arrivals,

@@ -16,11 +16,11 @@ use super::set::{FetchedRows, Set};
 use super::summary::{Compared, Summaries};
 use super::union::{ById, Union, Wanted};
 use super::wire::{Body, Chunk, Group, Question};
-use cluster_core::faults::{Mistake, planted};
 use cluster_core::placement::NodeId;
 use cluster_core::quorum::Consistency;
 use cluster_core::view::View;
 use model::{Account, Busy, Error, Reservation, Selection, SeriesId, Shard, ShardSet, TimeRange};
+use planted::plant;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
@@ -584,9 +584,8 @@ impl Select {
                     if got > max {
                         return self.over_series(max as u64, got as u64);
                     }
-                    if !planted(Mistake::SkipFetch) {
-                        self.fetch(now_ms, wanted, effects);
-                    }
+                    plant!(SkipFetch, let wanted = Default::default());
+                    self.fetch(now_ms, wanted, effects);
                 }
             }
         }

@@ -7,12 +7,12 @@ use super::range_digests;
 use super::summary::Compared;
 use super::wire::{Body, CHUNK_BYTES, Chunk, Group, LookupKind, Question, push_digest};
 use crate::rows::Encoder;
-use cluster_core::faults::{Mistake, planted};
 use cluster_core::view::View;
 use model::{
     Account, Batch, Digest, Error, Replica, Samples, Selection, SeriesId, SeriesSet, Shard, ShardSet,
     TimeRange, exemplar, memory,
 };
+use planted::plant;
 use prost::Message;
 use std::collections::BTreeMap;
 
@@ -61,8 +61,9 @@ pub fn serve(
 
 /// Fails unless a request was sent under this node's placement.
 pub(super) fn check_epoch(view: &View, asked: u64) -> Result<(), FailureReason> {
+    plant!(ReadAnyEpoch, return Ok(()));
     match view.epoch() {
-        epoch if asked == epoch || planted(Mistake::ReadAnyEpoch) => Ok(()),
+        epoch if asked == epoch => Ok(()),
         epoch if asked < epoch => Err(FailureReason::Stale(epoch)),
         epoch => Err(FailureReason::Behind(epoch)),
     }
@@ -78,7 +79,8 @@ pub(super) fn readable(
 ) -> (ShardSet, Vec<(Shard, FailureReason)>) {
     let held = view.readable_at(view.me);
     let mut bad: BTreeMap<Shard, String> = BTreeMap::new();
-    if !damaged && !planted(Mistake::ReadDamaged) {
+    plant!(ReadDamaged, let damaged = true);
+    if !damaged {
         let damage =
             view.uncovered(replica.damage()).into_iter().filter(|damage| damage.range.overlaps(&range));
         bad.extend(damage.map(|damage| (damage.shard, damage.what)));

@@ -3,11 +3,11 @@
 use super::answer::Packed;
 use super::packed::{ROWS_MAX, Unpacker};
 use crate::rows;
-use cluster_core::faults::{Mistake, planted};
 use model::downsample::{Resolution, Summary};
 use model::{
     Account, Error, Labels, Reservation, Samples, SeriesId, SeriesKey, SeriesSet, ShardSet, TimeRange, merge,
 };
+use planted::plant;
 use std::cell::RefCell;
 use std::sync::Arc;
 
@@ -130,9 +130,19 @@ impl SeriesSet for Set {
                 if let Some((own, index)) = own {
                     own.read(index, range, &mut all[parts.len()])?;
                 }
-                if planted(Mistake::MergeByArrival) {
-                    first_wins(&mut all[..count]);
-                }
+                plant!(
+                    MergeByArrival,
+                    for at in 1..count {
+                        let (before, later) = all.split_at_mut(at);
+                        let is_new =
+                            |t: &i64| before.iter().all(|copy| copy.timestamps.binary_search(t).is_err());
+                        let kept = Vec::from_iter(later[0].timestamps.iter().map(is_new));
+                        let mut keep = [(); 3].map(|()| kept.iter().copied());
+                        later[0].values.retain(|_| keep[0].next().unwrap_or(true));
+                        later[0].starts.retain(|_| keep[1].next().unwrap_or(true));
+                        later[0].timestamps.retain(|_| keep[2].next().unwrap_or(true));
+                    }
+                );
                 merge::merge(&all[..count].iter().collect::<Vec<_>>(), into);
                 if into.memory() > LARGE_SERIES_BYTES {
                     all.clear();
@@ -151,7 +161,8 @@ impl SeriesSet for Set {
         into: &mut Vec<Summary>,
     ) -> Result<(), Error> {
         let differs = self.parts.binary_search_by_key(&(index as u32), |part| part.series).is_ok();
-        match self.own(index).filter(|_| !differs || planted(Mistake::TrustOwnSummaries)) {
+        plant!(TrustOwnSummaries, let differs = false);
+        match self.own(index).filter(|_| !differs) {
             Some((own, index)) => own.read_summaries(index, resolution, range, into),
             None => Ok(()),
         }
@@ -159,21 +170,5 @@ impl SeriesSet for Set {
 
     fn warnings(&self) -> &[String] {
         &self.warnings
-    }
-}
-
-/// Implements [`Mistake::MergeByArrival`]: removes from each copy the timestamps that an earlier copy has.
-fn first_wins(copies: &mut [model::Samples]) {
-    for at in 1..copies.len() {
-        let (before, later) = copies.split_at_mut(at);
-        let copy = &mut later[0];
-        let known = |t: i64| before.iter().any(|earlier| earlier.timestamps.binary_search(&t).is_ok());
-        let kept: Vec<bool> = copy.timestamps.iter().map(|t| !known(*t)).collect();
-        let mut keep = kept.iter();
-        copy.values.retain(|_| keep.next().copied().unwrap_or(true));
-        keep = kept.iter();
-        copy.starts.retain(|_| keep.next().copied().unwrap_or(true));
-        keep = kept.iter();
-        copy.timestamps.retain(|_| keep.next().copied().unwrap_or(true));
     }
 }

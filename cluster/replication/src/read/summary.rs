@@ -11,8 +11,8 @@
 //! [finds the few series](Replica::reconcile) that it is ahead in. Otherwise all selected series are compared.
 
 use super::digests::half;
-use cluster_core::faults::{Mistake, planted};
 use model::{Replica, Selection, SeriesId, Shard, ShardSet, TimeRange, Timestamp};
+use planted::plant;
 use std::collections::BTreeMap;
 
 /// The digest of all of a shard's data in one time range.
@@ -72,15 +72,12 @@ impl Compared {
         let mut ahead = BTreeMap::new();
         for (&shard, pieces) in summaries.iter().filter(|(shard, _)| shards.contains(**shard)) {
             let ranges: Vec<TimeRange> = pieces.iter().map(|piece| piece.range).collect();
-            let explain = |(Piece { range, digest, arrivals }, known): (&Piece, Option<_>)| match known
-                .map(half)
-                == Some(*digest)
-                || planted(Mistake::TrustSummaries)
-            {
-                true => Some((*range, Vec::new())),
-                false => {
-                    Some((*range, replica.reconcile(shard, *range, *digest, arrivals, &selection.matchers)?))
+            let explain = |(Piece { range, digest, arrivals }, known): (&Piece, Option<_>)| {
+                plant!(TrustSummaries, return Some((*range, Vec::new())));
+                if known.map(half) == Some(*digest) {
+                    return Some((*range, Vec::new()));
                 }
+                Some((*range, replica.reconcile(shard, *range, *digest, arrivals, &selection.matchers)?))
             };
             let explained: Vec<_> =
                 pieces.iter().zip(replica.known_digests(shard, &ranges)).filter_map(explain).collect();

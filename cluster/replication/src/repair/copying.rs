@@ -17,11 +17,11 @@
 //! arrive before the passes and guarantee nothing: the passes find any rows that the files lack.
 
 use super::pair::back_off;
-use cluster_core::faults::{Mistake, planted};
 use cluster_core::placement::NodeId;
 use cluster_core::quorum::blocking;
 use cluster_core::view::View;
 use model::Shard;
+use planted::plant;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The progress of one shard copy.
@@ -94,13 +94,9 @@ impl Copying {
 
     /// Returns whether enough old replicas have been fully compared, and every healthy one has been tried.
     pub fn is_complete(&self, view: &View, shard: Shard) -> bool {
-        if planted(Mistake::CutOverUnpassed) {
-            return true;
-        }
+        plant!(CutOverUnpassed, return true);
         let old = view.placement.old_replicas(shard);
-        if planted(Mistake::PassOne) {
-            return !self.passed.is_empty();
-        }
+        plant!(PassOne, return !self.passed.is_empty());
         let passed = |node: &NodeId| *node == view.me || self.passed.contains(node);
         let tried = |node: &NodeId| passed(node) || self.failed.contains_key(node);
         let enough = old.iter().filter(|node| passed(node)).count() >= blocking(old.len());

@@ -7,13 +7,13 @@ use super::pull::{Cause, Fault, Next, Pull, Pulled, Rank, Tally};
 use super::windows;
 use super::work::{Done, RepairWork};
 use super::wound::Wound;
-use cluster_core::faults::{Mistake, planted};
 use cluster_core::loss::{Compared, Id};
 use cluster_core::machine::{self, Level, Machine, Now};
 use cluster_core::placement::{NodeId, Phase};
 use cluster_core::quorum::{Consistency, readers};
 use cluster_core::view::{Health, View};
 use model::{Damage, Lane, Shard, TimeRange};
+use planted::plant;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -365,8 +365,8 @@ impl Repair {
         }
         let Some(view) = &self.view else { return };
         let is_complete = |shard: Shard, copying: &Copying| {
-            let trusted = planted(Mistake::TrustFiles) && self.is_filled(shard, copying);
-            trusted || copying.is_complete(view, shard)
+            plant!(TrustFiles if self.is_filled(shard, copying), return true);
+            copying.is_complete(view, shard)
         };
         let complete = self.copying.iter().filter(|(shard, copying)| is_complete(**shard, copying));
         let copied: Vec<(Shard, u64)> = complete
@@ -874,10 +874,8 @@ impl Repair {
                 (shard, peer, Cause::Suspect(range, tries), ranges)
             }
             PullCandidate::Recent(shard, peer) => {
-                let mut recent = windows::recent(settled, self.options.recent_ms, floor);
-                if planted(Mistake::SkipRecentWindows) {
-                    recent.clear();
-                }
+                let recent = windows::recent(settled, self.options.recent_ms, floor);
+                plant!(SkipRecentWindows, let recent = Default::default());
                 (shard, peer, Cause::Recent, recent)
             }
             PullCandidate::Old(shard, peer) => {

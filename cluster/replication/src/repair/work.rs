@@ -7,7 +7,6 @@ use super::message::{
     EXPORT_BYTES_MAX, EXPORT_SERIES_MAX, PAGE_SERIES, RepairQuery, RepairRequest, Reply, Seen,
 };
 use crate::rows::{self, Decoder, Encoder, Limits, Name, NoNumbers};
-use cluster_core::faults::{Mistake, planted};
 use cluster_core::placement::NodeId;
 use cluster_core::view::View;
 use cluster_core::wire::Malformed;
@@ -15,6 +14,7 @@ use model::{
     Batch, BatchSeries, Busy, Damage, Digest, Error, HistogramRow, Replica, Samples, SeriesId, Shard, Share,
     TimeRange, merge,
 };
+use planted::plant;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
@@ -100,8 +100,8 @@ fn try_perform(replica: &dyn Replica, local: RepairWork) -> Result<Done, Error> 
             let ours = replica.series_digests(shard, range)?;
             let same = |(id, digest): &(SeriesId, Digest)| {
                 let at = ours.binary_search_by_key(id, |own| own.0).ok();
-                at.and_then(|at| ours.get(at))
-                    .is_some_and(|own| own.1 == *digest || planted(Mistake::CompareSeriesOnly))
+                plant!(CompareSeriesOnly, return at.is_some());
+                at.and_then(|at| ours.get(at)).is_some_and(|own| own.1 == *digest)
             };
             Done::Differ(theirs.into_iter().filter(|series| !same(series)).collect())
         }
@@ -318,7 +318,8 @@ fn answer(view: &View, replica: &dyn Replica, request: RepairRequest) -> Reply {
     if request.epoch < epoch {
         return Reply::Stale { epoch };
     }
-    if request.epoch > epoch && !planted(Mistake::PassBeforeAccepted) {
+    plant!(PassBeforeAccepted, let epoch = request.epoch);
+    if request.epoch > epoch {
         return Reply::Behind { epoch };
     }
     if u32::from(shard.0) >= view.shards() {

@@ -6,11 +6,11 @@
 //! Without that proof, all other nodes are asked too, because one may still have a copy that has moved away.
 
 use super::pair::back_off;
-use cluster_core::faults::{Mistake, planted};
 use cluster_core::placement::{NodeId, NodeState};
 use cluster_core::quorum::Consistency;
 use cluster_core::view::{Peer, View};
 use model::Damage;
+use planted::plant;
 use std::collections::BTreeMap;
 
 /// Initial and maximum delay before the damaged peers are pulled again.
@@ -46,8 +46,9 @@ impl Wound {
     /// Returns whether every acknowledged row is back, given the `others` that have a complete copy.
     pub fn is_repaired(&self, others: &[NodeId]) -> bool {
         let undamaged = others.iter().filter(|peer| self.pulled.get(peer) == Some(&true)).count();
-        let is_guessed = planted(Mistake::MendAtOnce) || planted(Mistake::MendBestEffort) && self.rounds > 0;
-        !others.is_empty() && (undamaged >= Consistency::Majority.need(others.len()) || is_guessed)
+        plant!(MendAtOnce, let undamaged = others.len());
+        plant!(MendBestEffort if self.rounds > 0, let undamaged = others.len());
+        !others.is_empty() && undamaged >= Consistency::Majority.need(others.len())
     }
 
     /// Returns the nodes to pull from in this round: the `others` that the cluster has not given up, and after the first

@@ -1,8 +1,8 @@
 //! Encodes batches and samples into sections.
 
 use super::{flag, form, integer, kind};
-use cluster_core::faults::{Mistake, planted};
 use model::{Batch, BatchSeries, Histogram, Samples, SeriesId, Shard, varint};
+use planted::plant;
 
 /// How a series is identified to the receiver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -131,9 +131,7 @@ impl Encoder {
 
     /// Adds histograms (timestamp, start timestamp, value) to the most recently added series.
     pub fn push_histograms<'a>(&mut self, rows: impl ExactSizeIterator<Item = (i64, i64, &'a Histogram)>) {
-        if planted(Mistake::DropHistograms) {
-            return;
-        }
+        plant!(DropHistograms, return);
         let out = &mut self.histograms;
         let index = self.series - 1;
         varint::put(out, index - self.histogram_last);

@@ -14,10 +14,10 @@
 
 use super::request::{Conditions, Decision, PieceWrite};
 use super::{AppendSummary, AttemptId, Effect, Event, WriteOptions, pieces};
-use cluster_core::faults::{Mistake, planted};
 use cluster_core::machine::{Machine, Now};
 use cluster_core::view::View;
 use model::{Appended, Batch, Busy, Error, Replica, SeriesId, combine_durable};
+use planted::plant;
 use std::sync::Arc;
 
 /// The state of one client write. See the module documentation.
@@ -151,7 +151,8 @@ impl ClientWrite {
         }
         // A write with only rejected rows or metadata stores nothing, so it must not mark the cluster as having data.
         let is_first = !self.conditions.view.has_data && self.pieces.iter().any(PieceWrite::stores_rows);
-        if !is_first || self.conditions.options.is_provisional || planted(Mistake::SkipNote) {
+        plant!(SkipNote, let is_first = false);
+        if !is_first || self.conditions.options.is_provisional {
             return self.open(effects);
         }
         self.gate = Gate::Proposing;
@@ -184,9 +185,8 @@ impl ClientWrite {
         if let (Err(Error::SeriesRejected(rejected)), Some(origins)) = (&mut outcome, self.origins.get(at)) {
             rejected.iter_mut().for_each(|rejection| rejection.series = origins[rejection.series as usize]);
         }
-        if at == 0 || !planted(Mistake::FirstPartOnly) {
-            self.outcome = combine_durable(std::mem::replace(&mut self.outcome, Ok(())), outcome);
-        }
+        plant!(FirstPartOnly if at > 0, let outcome = Ok(()));
+        self.outcome = combine_durable(std::mem::replace(&mut self.outcome, Ok(())), outcome);
         match self.decided < self.pieces.len() {
             true => self.drive(self.decided, effects, PieceWrite::release),
             false => effects.push(Effect::Answer(self.outcome.clone())),

@@ -15,11 +15,11 @@ use super::pieces::indices;
 use super::{AppendSummary, Header, Refused, Reply, WriteOptions};
 use crate::rows::{Encoder, Name};
 use bytes::Bytes;
-use cluster_core::faults::{Mistake, planted};
 use cluster_core::placement::NodeId;
 use cluster_core::quorum::WriteQuorum;
 use cluster_core::view::View;
 use model::{Batch, Error, RejectReason, Rejection, SeriesId, Shard};
+use planted::plant;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -372,9 +372,8 @@ impl Coordinator {
         }
         let open: BTreeSet<Shard> = missing.iter().chain(&unknown).map(|&index| shard_of(index)).collect();
         // All other shards in the frame are durable on the peer. Shards of earlier frames already have a result.
-        self.settle(from, Progress::Acknowledged, |shard| {
-            !open.contains(&shard) || planted(Mistake::AcknowledgeBeforeLabels)
-        });
+        self.settle(from, Progress::Acknowledged, |shard| !open.contains(&shard));
+        plant!(AcknowledgeBeforeLabels, self.settle(from, Progress::Acknowledged, |_| true));
         if open.is_empty() { None } else { self.repeat(from, &missing, &unknown) }
     }
 
@@ -613,15 +612,13 @@ impl ShardWrite {
     }
 
     fn standing(&self) -> Standing {
-        let hints = planted(Mistake::CountHint);
-        let acknowledged = |node: NodeId| match self.copy(node) {
-            Some(Progress::Failed) => hints,
-            copy => copy == Some(Progress::Acknowledged),
+        let copy = |node: NodeId| {
+            plant!(CountHint if self.copy(node) == Some(Progress::Failed), return Some(Progress::Acknowledged));
+            self.copy(node)
         };
-        let failed = |node: NodeId| self.copy(node) == Some(Progress::Failed) && !hints;
-        if planted(Mistake::AcknowledgeAtOne) && self.copies.iter().any(|(node, _)| acknowledged(*node)) {
-            return Standing::Met(Vec::new());
-        }
+        let acknowledged = |node: NodeId| copy(node) == Some(Progress::Acknowledged);
+        let failed = |node: NodeId| copy(node) == Some(Progress::Failed);
+        plant!(AcknowledgeAtOne if self.copies.iter().any(|(node, _)| acknowledged(*node)), return Standing::Met(Vec::new()));
         if !self.quorum.is_possible(failed) {
             return Standing::Impossible;
         }

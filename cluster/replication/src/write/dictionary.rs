@@ -3,9 +3,9 @@
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
 use crate::rows;
-use cluster_core::faults::{Mistake, planted};
 use model::{Ledger, Reservation, SeriesId, Shard, Share, Table};
 use parking_lot::{Mutex, MutexGuard};
+use planted::plant;
 
 /// Maximum number of numbered series across all shards that a receiver before feature version 5 accepts.
 const LEGACY_SERIES_MAX: u32 = 1 << 22;
@@ -167,7 +167,8 @@ impl Mirror {
     /// Returns the numbers for decoding a section. For an earlier session or generation, the result resolves nothing
     /// and ignores definitions.
     pub(super) fn of(&self, session: Session, shard: Shard, generation: u32) -> Reflection<'_> {
-        let usable = generation > 0 && (session == self.session || planted(Mistake::KeepOldNumbers));
+        plant!(KeepOldNumbers, let session = self.session);
+        let usable = generation > 0 && session == self.session;
         let numbers = self.shards.get(usize::from(shard.0)).filter(|_| usable).and_then(|shard| {
             let mut numbers = shard.lock();
             if generation > numbers.generation {

@@ -6,11 +6,11 @@
 
 use super::{Header, Mirror, Refused, Reply, Session};
 use crate::rows::{self, Decoder, Limits};
-use cluster_core::faults::{Mistake, planted};
 use cluster_core::placement::NodeId;
 use cluster_core::view::View;
 use model::{Batch, Durable, Error, Ledger, Replica};
 use parking_lot::Mutex;
+use planted::plant;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -83,22 +83,28 @@ impl Receiver {
         };
         let reply = |reply| Received::now(header.round, reply);
         // A removed node may still have an open connection, and the epoch may not have changed since its removal.
-        if view.gone.contains_key(&from) && !planted(Mistake::TakeFromRemoved) {
+        let is_removed = view.gone.contains_key(&from);
+        plant!(TakeFromRemoved, let is_removed = false);
+        if is_removed {
             let why = format!("node {from} was permanently removed from the cluster");
             return reply(Reply::Failed { why });
         }
         let epoch = view.epoch();
-        if planted(Mistake::SkipEpochCheck) {
-            // The injected bug accepts any epoch.
-        } else if header.epoch < epoch && !has_left(view, sections) {
+        plant!(SkipEpochCheck, let epoch = header.epoch);
+        plant!(
+            AcceptAfterLeaving if rows::sections(sections).flatten().all(|one| !holds(view, one.shard)),
+            let epoch = epoch.min(header.epoch)
+        );
+        if header.epoch < epoch {
             return reply(Reply::StaleEpoch { epoch });
         } else if header.epoch > epoch {
             return reply(Reply::BehindEpoch { epoch });
         }
         for section in rows::sections(sections) {
+            plant!(AcceptAfterLeaving, break);
             match section {
                 Err(error) => return reply(Reply::Never { why: error.to_string() }),
-                Ok(section) if !holds(view, section.shard) && !planted(Mistake::AcceptAfterLeaving) => {
+                Ok(section) if !holds(view, section.shard) => {
                     return reply(Reply::NotHeld { shard: section.shard });
                 }
                 Ok(_) => {}
@@ -141,8 +147,9 @@ impl Receiver {
     /// Returns a sender's mirror. A newer session replaces the mirror; an older session leaves it unchanged.
     fn mirror(&self, view: &View, from: NodeId, session: Session) -> Arc<Mirror> {
         let mut mirrors = self.mirrors.lock();
+        plant!(KeepOldNumbers, let session = mirrors.get(&from).map_or(session, |mirror| mirror.session()));
         match mirrors.get(&from) {
-            Some(mirror) if mirror.session() >= session || planted(Mistake::KeepOldNumbers) => mirror.clone(),
+            Some(mirror) if mirror.session() >= session => mirror.clone(),
             _ => {
                 mirrors.retain(|node, _| view.nodes.contains_key(node));
                 let mirror = Arc::new(Mirror::new(session, view.shards(), &self.ledger));
@@ -155,12 +162,6 @@ impl Receiver {
 
 fn holds(view: &View, shard: model::Shard) -> bool {
     view.placement.replicas(shard).iter().any(|replica| replica.node == view.me)
-}
-
-/// Returns whether the injected bug [`Mistake::AcceptAfterLeaving`] applies to these sections.
-fn has_left(view: &View, sections: &[u8]) -> bool {
-    planted(Mistake::AcceptAfterLeaving)
-        && rows::sections(sections).all(|section| section.is_ok_and(|section| !holds(view, section.shard)))
 }
 
 /// Returns an empty batch, reusing the memory of `batch` unless it is still shared.
@@ -188,7 +189,7 @@ fn append(round: u8, replica: &dyn Replica, batch: &Arc<Batch>, missing: Vec<u32
         Ok(appended) => {
             let mut unknown = appended.unknown;
             unknown.sort_unstable();
-            unknown.retain(|_| !planted(Mistake::SkipLabelRequest));
+            plant!(SkipLabelRequest, unknown.clear());
             let refused = appended.rejected.iter().map(|one| Refused {
                 position: one.series,
                 reason: one.reason,
@@ -196,8 +197,8 @@ fn append(round: u8, replica: &dyn Replica, batch: &Arc<Batch>, missing: Vec<u32
                 rows: one.rows,
             });
             let reply = Reply::Appended { missing, unknown, refused: refused.collect() };
-            let durable = Some(appended.durable).filter(|_| !planted(Mistake::AcknowledgeBeforeSync));
-            Received { round, reply, durable }
+            plant!(AcknowledgeBeforeSync, return Received::now(round, reply));
+            Received { round, reply, durable: Some(appended.durable) }
         }
     }
 }

@@ -12,11 +12,11 @@
 
 use super::pieces::indices;
 use super::{AppendSummary, AttemptId, Coordinator, Effect, Outgoing, WriteOptions};
-use cluster_core::faults::{Mistake, planted};
 use cluster_core::health::Problem;
 use cluster_core::placement::NodeId;
 use cluster_core::view::View;
 use model::{Appended, Batch, BatchSeries, Busy, Error, Replica, Written};
+use planted::plant;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -185,7 +185,8 @@ impl PieceWrite {
             self.abandon();
             return Some(Err(moved()));
         }
-        if summary.unknown.is_empty() || planted(Mistake::ForgetUnknown) {
+        plant!(ForgetUnknown, return self.release(conditions, effects));
+        if summary.unknown.is_empty() {
             return self.release(conditions, effects);
         }
         // This node has become a replica of series that the first attempt knew, so their labels are canonical.
@@ -208,7 +209,9 @@ impl PieceWrite {
 
     /// Sends the held frames, or restarts if the placement has changed since the local append.
     pub fn release(&mut self, conditions: &Conditions, effects: &mut Vec<Effect>) -> Decision {
-        if conditions.view.epoch() > self.view().epoch() && !planted(Mistake::KeepPlacement) {
+        let has_moved = conditions.view.epoch() > self.view().epoch();
+        plant!(KeepPlacement, let has_moved = false);
+        if has_moved {
             // The shards may have other replicas now, and a later shard move expects the rows to be on those.
             self.restart(conditions, effects);
             return None;

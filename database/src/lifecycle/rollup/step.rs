@@ -19,7 +19,6 @@ use crate::read::{Reader, require_complete};
 use crate::resources::{Purpose, Scope};
 use crate::write::{Origin, Ticket};
 use cluster_core::details::DetailsPatch;
-use cluster_core::faults::{Mistake, planted};
 use cluster_core::quorum::Consistency;
 use cluster_core::rollups::Times;
 use common::time::print_rfc3339;
@@ -28,6 +27,7 @@ use model::labels::METRIC_NAME;
 use model::rollup::{PREDECESSOR_MS, Rollup, Rule, whole_days};
 use model::time::without;
 use model::{Batch, Deletion, Matcher, Share, Sink, Source, TimeRange, namespace};
+use planted::plant;
 use std::sync::Arc;
 
 /// Number of comparisons of one day before its step fails.
@@ -235,10 +235,9 @@ impl Step {
                         )));
                     }
                     first = first.into_iter().chain(comparison.first).min();
-                    if !planted(Mistake::RecordUnwrittenRollup) {
-                        is_verified &= comparison.missing.is_empty();
-                        self.write(&comparison.missing).await?;
-                    }
+                    plant!(RecordUnwrittenRollup, continue);
+                    is_verified &= comparison.missing.is_empty();
+                    self.write(&comparison.missing).await?;
                 }
             }
             if is_verified {

@@ -24,9 +24,9 @@ mod tests;
 
 use super::plan::CacheKey;
 use cells::Cell;
-use cluster_core::faults::{Mistake, planted};
 use model::{Labels, Ledger, Pressure, Reservation, Share, TimeRange};
 use parking_lot::Mutex;
+use planted::plant;
 use prometheus_client::metrics::counter::Counter;
 use query::{Answer, Corrections, Error, Params, Points, Value};
 use reach::{MILLIS_MAX, Reach};
@@ -131,20 +131,14 @@ impl ResultCache {
         let earlier = entry.cells.iter().map(|cell| cell.0);
         let earlier = earlier.filter(|range| range.overlaps(&samples) && !covering.contains(range));
         let mut before = request.cells(covering.iter().copied().chain(earlier));
-        let unchanged: Vec<Cell> = entry
-            .cells
-            .iter()
-            .copied()
-            .filter(|cell| before.contains(cell) || planted(Mistake::ReuseChangedSteps))
-            .collect();
+        let unchanged = Vec::from_iter(entry.cells.iter().copied().filter(|cell| before.contains(cell)));
+        plant!(ReuseChangedSteps, let unchanged = entry.cells.to_vec());
         let reusable = request.reusable(entry.reach, &unchanged, entry.steps, steps);
         let joined = reusable.map(|reused| request.join(&entry, reused, steps)).transpose()?.flatten();
         let reused = reusable.filter(|_| joined.is_some());
         self.hits.inc_by(reused.is_some().into());
-        let mut answer = joined.map_or_else(whole, Ok)?;
-        if planted(Mistake::WarnOfReusedSteps) {
-            answer.warnings.extend(reused.map(|steps| format!("reused {steps:?}")));
-        }
+        let answer = joined.map_or_else(whole, Ok)?;
+        plant!(WarnOfReusedSteps if reused.is_some(), let answer = Answer { warnings: vec!["reused".into()], ..answer });
 
         before.retain(|cell| covering.contains(&cell.0));
         let is_gain = |next: TimeRange| reused.is_none_or(|reused| reused.hull(next) != reused);

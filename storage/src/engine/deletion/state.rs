@@ -8,11 +8,11 @@
 
 use crate::directory::Directory;
 use crate::engine::Engine;
-use crate::faults::{Mistake, planted};
 use crate::note::Note;
 use crate::{Result, block};
 use disk::log::SegmentNumber;
 use model::{Deletion, Error};
+use planted::plant;
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write;
 use std::sync::Arc;
@@ -96,7 +96,8 @@ impl DeletionState {
         // Snapshots made by older releases kept the WAL segment numbers of the original directory, which do not apply
         // to the snapshot's own WAL. Drop them for deletions that predate the snapshot (id 0 or less).
         state.logged.retain(|number, _| *number > 0);
-        for block in blocks.iter_mut().flatten().filter(|_| !planted(Mistake::ForgetDeletions)) {
+        plant!(ForgetDeletions, return Ok(state));
+        for block in blocks.iter_mut().flatten() {
             if state.blocks.contains_key(&block.meta().id) {
                 *block = Arc::new(block.with_deletions(state.pending(block.meta().id).into()));
             }

@@ -115,7 +115,7 @@ fn shrinking_keeps_only_the_steps_that_cause_the_failure() {
     let delete = "Delete ns=default\n";
     let script =
         format!("Cluster nodes=3 seed=1\nSet ns=a to=\n{write}Flush\nSkip time=1d\n{delete}Backup\n");
-    cluster_core::faults::plant(Some(cluster_core::faults::Mistake::PreviewOneSeries));
+    planted::activate(Some(planted::Bug::PreviewOneSeries));
     let (shrunk, _) = shrink(script.parse().unwrap()).unwrap();
     assert_eq!(shrunk.to_string(), format!("Cluster nodes=1 seed=1\n{write}{delete}"));
 }

@@ -4,8 +4,9 @@
 mod tests;
 
 use crate::checks::Check;
-use crate::suite::{Mistake, first_catch};
+use crate::suite::guarded;
 use anyhow::{Context, Result};
+use planted::Bug;
 
 const TABLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/planted.md");
 /// Maximum number of seeds to search. The rarest bugs show in one of several hundred.
@@ -21,30 +22,46 @@ struct Row<'a> {
 }
 
 impl<'a> Row<'a> {
-    fn find(table: &'a str, mistake: Mistake) -> Result<Row<'a>> {
-        let line = table.lines().find(|line| line.starts_with(&format!("| `{mistake:?}` |")));
-        let line = line.with_context(|| format!("{TABLE} has no row for {mistake:?}"))?;
+    fn find(table: &'a str, bug: Bug) -> Result<Row<'a>> {
+        let line = table.lines().find(|line| line.starts_with(&format!("| `{bug:?}` |")));
+        let line = line.with_context(|| format!("{TABLE} has no row for {bug:?}"))?;
         let cells: Vec<&str> = line.split('|').map(str::trim).collect();
         Ok(Row { line, check: cells[3], seed: cells[4].parse().ok() })
     }
 }
 
+/// Returns the first seed of the scenario that can detect a bug.
+fn first_seed(bug: Bug) -> u64 {
+    use Bug::*;
+    match bug {
+        _ if bug >= SkipRestore => crate::rules::FIRST_SEED,
+        _ if (AgreeAlone..TrustSender).contains(&bug) => crate::history::FIRST_SEED,
+        ExpireUnsummarized | KeepStaleSummaries | SummariesIgnoreHead => crate::history::FIRST_SEED,
+        DropUnreadable => crate::outage::FIRST_SEED,
+        SkipSalvage | MendBestEffort => crate::rot::FIRST_SEED,
+        _ => 0,
+    }
+}
+
 /// Returns a seed with which `check` catches a bug. The search begins at `first`, which saves most of its time. Any
 /// change of timing may shift the seed.
-fn search(mistake: Mistake, check: &str, first: u64) -> Result<u64> {
+fn search(bug: Bug, check: &str, first: u64) -> Result<u64> {
     let mut others = Vec::new();
-    let seeds = (first..SEEDS_MAX).chain(0..first).map(|seed| mistake.first_seed() + seed);
-    let caught = first_catch(mistake, seeds, |violation| {
+    let seeds = (first..SEEDS_MAX).chain(0..first).map(|seed| first_seed(bug) + seed);
+    planted::activate(Some(bug));
+    let caught = seeds.map(guarded).find(|report| {
+        let Some(violation) = &report.violation else { return false };
         others.push(violation.check);
         violation.check != Check::Panic && format!("{:?}", violation.check) == check
     });
+    planted::activate(None);
     let report = caught.with_context(|| {
-        format!("{check} does not catch {mistake:?} in {SEEDS_MAX} seeds; other failures: {others:?}")
+        format!("{check} does not catch {bug:?} in {SEEDS_MAX} seeds; other failures: {others:?}")
     })?;
-    let seed = report.seed - mistake.first_seed();
+    let seed = report.seed - first_seed(bug);
     let tried = (seed + SEEDS_MAX - first) % SEEDS_MAX + 1;
     if tried > LONG_SEARCH {
-        println!("the search for {mistake:?} took {tried} seeds");
+        println!("the search for {bug:?} took {tried} seeds");
     }
     Ok(seed)
 }
@@ -52,11 +69,11 @@ fn search(mistake: Mistake, check: &str, first: u64) -> Result<u64> {
 /// Updates the seeds in the table.
 pub fn refresh() -> Result<()> {
     let mut table = std::fs::read_to_string(TABLE)?;
-    for mistake in Mistake::all() {
-        let Row { line, check, seed: Some(old) } = Row::find(&table, mistake)? else { continue };
-        let new = search(mistake, check, old)?;
+    for bug in Bug::ALL.iter().copied() {
+        let Row { line, check, seed: Some(old) } = Row::find(&table, bug)? else { continue };
+        let new = search(bug, check, old)?;
         if new != old {
-            println!("{mistake:?}: seed {old} is now {new}");
+            println!("{bug:?}: seed {old} is now {new}");
             table = table.replace(line, &line.replace(&format!("| {old} |"), &format!("| {new} |")));
             std::fs::write(TABLE, &table)?;
         }

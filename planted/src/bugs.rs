@@ -1,24 +1,21 @@
-//! Bugs that can be injected on purpose, to prove that the simulator detects them.
-//!
-//! Each bug is a branch in the code that it breaks: `if faults::planted(Mistake::…)`. Release builds never enable the
-//! `planted-bugs` feature, so the condition is constant `false` and the branch is compiled out. With the feature, each
-//! thread can have one bug enabled at a time.
+//! The list of all bugs. `tests/sim/planted.md` names the check that catches each.
 
-macro_rules! mistakes {
+macro_rules! bugs {
     ($($(#[$doc:meta])* $name:ident,)*) => {
-        /// A bug that can be injected.
+        /// A bug that can be planted. The order groups the bugs by the scenario that finds them.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        pub enum Mistake {
+        pub enum Bug {
             $($(#[$doc])* $name,)*
         }
 
-        impl Mistake {
-            pub const ALL: &[Mistake] = &[$(Mistake::$name),*];
+        impl Bug {
+            pub const ALL: &[Bug] = &[$(Bug::$name),*];
         }
     };
 }
 
-mistakes! {
+bugs! {
+    // The cluster
     /// One replica's acknowledgement satisfies a write that needs more.
     AcknowledgeAtOne,
     /// A replica that failed and will get a hint counts towards the write quorum.
@@ -99,8 +96,7 @@ mistakes! {
     TakeFromRemoved,
     /// A suspect node counts as up.
     CountSuspect,
-    /// A failed fsync is retried, and the retry's result is trusted. The simulated disk injects this bug, because lower
-    /// crates cannot use this module.
+    /// A failed fsync is retried, and the retry's result is trusted. The simulated disk injects this bug.
     RetrySync,
     /// Directories are not synced after their files. The simulated disk injects this bug.
     SkipFolderSync,
@@ -160,6 +156,8 @@ mistakes! {
     IgnoreCommandId,
     /// A replica counts toward the quorum while it still waits for the labels of a series.
     AcknowledgeBeforeLabels,
+
+    // The database and its backups
     /// A horizon moves once one replica has summarized the samples.
     AgreeAlone,
     /// A horizon moves without waiting for a round after a change of the retention.
@@ -200,29 +198,86 @@ mistakes! {
     IgnoreLimitInCluster,
     /// A restore reports missing samples although it has written all.
     ReportFalseGap,
-}
 
-#[cfg(feature = "planted-bugs")]
-thread_local! {
-    static PLANTED: std::cell::Cell<Option<Mistake>> = const { std::cell::Cell::new(None) };
-}
+    // The storage
+    /// A block import verifies neither page checksums nor that the series belong to the shard.
+    TrustSender,
+    /// An imported block becomes visible without an fsync.
+    ShowUnsynced,
+    /// A replica acknowledges rows but drops them because they are too old by its own clock.
+    DropByOwnClock,
+    /// Retention deletes files immediately.
+    RemoveAtOnce,
+    /// Files missing from the data directory are treated as if they had never existed.
+    TakeMissingForEmpty,
+    /// Block pages are used without verifying their checksums.
+    BelieveTheDisk,
+    /// Compaction keeps only the first block's samples of a series that is in several blocks.
+    MergeTheFirstOnly,
+    /// Compaction drops native histograms.
+    MergeFloatsOnly,
+    /// Compaction drops series that are not in the first block.
+    MergeKnownSeries,
+    /// A newly written block becomes visible without an fsync.
+    ShowUnwritten,
+    /// Deleted samples in blocks reappear after a restart.
+    ForgetDeletions,
+    /// A deletion skips the head.
+    DeleteBlocksOnly,
+    /// A deletion skips the blocks.
+    DeleteHeadOnly,
+    /// Compaction skips every time range from the oldest in-memory sample on, so one sender with a slow clock stops it.
+    WaitForOldestRow,
+    /// Summaries count as up to date although the blocks of their day have changed.
+    KeepStaleSummaries,
+    /// Summaries count as up to date although the head has late samples of their day.
+    SummariesIgnoreHead,
+    /// Samples expire by the clock alone, whether or not they are summarized.
+    ExpireUnsummarized,
+    /// A replica does not report the series of its latest appends to a reader that lacks them.
+    OmitArrivals,
+    /// A quarantined file that cannot be opened is deleted.
+    DropUnreadable,
+    /// The intact series of a damaged block are not salvaged.
+    SkipSalvage,
+    /// A flush also removes the open rows of a series that are later than its boundary.
+    ForgetUnflushedRows,
+    /// The digest of a minute is taken from a block although the head has samples of that minute.
+    MinutesIgnoreHead,
+    /// The flush of one shard for a new replica truncates the WAL of all.
+    TruncateLogForOneShard,
 
-/// Enables `mistake` on the current thread, or disables injection if it is `None`.
-#[cfg(feature = "planted-bugs")]
-pub fn plant(mistake: Option<Mistake>) {
-    PLANTED.set(mistake);
-}
-
-/// Whether `mistake` is enabled on the current thread.
-#[cfg(feature = "planted-bugs")]
-#[inline]
-pub fn planted(mistake: Mistake) -> bool {
-    PLANTED.get() == Some(mistake)
-}
-
-/// Always false, because this build has no bug injection.
-#[cfg(not(feature = "planted-bugs"))]
-#[inline(always)]
-pub const fn planted(_: Mistake) -> bool {
-    false
+    // Rules
+    /// A new owner starts without the stored alerts.
+    SkipRestore,
+    /// A node keeps its alerts although another node has evaluated later turns.
+    KeepOldState,
+    /// A failed query counts as an empty result.
+    FailureIsEmpty,
+    /// Missed turns are not recorded.
+    SkipCatchUp,
+    /// The checkpoint is written although the state was not.
+    CheckpointWithoutState,
+    /// A rule is evaluated before the results that it reads are written.
+    SkipFlush,
+    /// A rule is evaluated although a rule whose results it reads has failed.
+    IgnoreFailedInput,
+    /// A new owner does not look up the series of the previous turn.
+    ForgetSeries,
+    /// A slow turn notifies without checking whether another node has taken over.
+    SkipFence,
+    /// A node without a majority sends its alerts unconditionally.
+    RenewBlindly,
+    /// A node without a majority sends nothing.
+    SkipRenewal,
+    /// The standby never evaluates.
+    SkipTakeover,
+    /// Rules do not wait after an outage.
+    ForgetOutages,
+    /// Rules do not wait although their namespace receives nothing.
+    IgnoreSilence,
+    /// Turns begin before the samples of a sender with a steady delay have arrived.
+    IgnoreLatency,
+    /// A recording rule stores a greater value than its query has returned.
+    RecordTooMuch,
 }
