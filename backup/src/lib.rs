@@ -15,6 +15,7 @@
 //! * No row is restored before the digest of its object has been recomputed.
 
 mod cipher;
+mod compat;
 mod conflicts;
 mod control;
 mod error;

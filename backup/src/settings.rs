@@ -1,5 +1,6 @@
 //! Saves and restores namespaces with their settings, rules and horizons, and the metadata of metrics.
 
+use crate::compat::INCOMPLETE;
 use crate::format::{Family, Namespace, Settings};
 use cluster_core::backups::{LOSS, Restore};
 use cluster_core::details::{CLUSTER, NamespaceDetails};
@@ -10,10 +11,6 @@ use database::namespace::Lifetimes;
 use model::{Metadata, MetricType, namespace};
 use prost::Message;
 use std::collections::{BTreeMap, HashSet};
-
-/// A setting that marks a namespace while it is created in several steps, so that a resumed restore completes it. A
-/// cluster with atomic changes needs none.
-const INCOMPLETE: &str = "restoring";
 
 impl Namespace {
     /// Returns the rows that these settings keep at the time `now`, if the horizon is at least `horizon`.
@@ -142,12 +139,4 @@ pub(crate) fn change(
     change.details.rollups = saved.details.rollups.clone();
     change.details.horizon = saved.details.horizon.filter(|horizon| *horizon > i64::MIN);
     Some(change)
-}
-
-/// Splits `change` for a cluster without atomic changes, so that it can be interrupted anywhere.
-pub(crate) fn resumable(mut change: NamespaceChange) -> Vec<NamespaceChange> {
-    let mut end = NamespaceChange::new(&change.details.namespace);
-    end.details.reset.push(INCOMPLETE.to_owned());
-    change.details.set.insert(INCOMPLETE.to_owned(), "yes".to_owned());
-    vec![change, end]
 }

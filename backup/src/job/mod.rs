@@ -11,6 +11,7 @@ use crate::save::Save;
 use crate::service::Service;
 use crate::snapshots::Snapshots;
 use crate::{Error, Result, lineage, settings, summarize};
+use cluster_core::Feature;
 use cluster_core::backups::{Event, Job, RESTARTS_MAX, ShardDone, Stage, Task, Totals};
 use cluster_core::state::Command;
 use cluster_core::view::View;
@@ -237,7 +238,8 @@ impl Worker {
                 (Opened::Writing(repository, name, previous), _) => {
                     if job.attempt >= RESTARTS_MAX {
                         // With this feature version, later deletions are recorded instead of causing restarts.
-                        self.control.wait(self.service.parts.cluster.enable_atomic_changes())?;
+                        self.control
+                            .wait(self.service.parts.cluster.enable_feature(Feature::AtomicChanges))?;
                     }
                     self.save(repository, name, previous, &job, shard)?
                 }

@@ -4,7 +4,8 @@ use super::{Opened, Worker};
 use crate::control::shorten;
 use crate::fit::Sides;
 use crate::restore::{self, Filter, Gap, Target, Writer};
-use crate::{Error, Result, settings};
+use crate::{Error, Result, compat, settings};
+use cluster_core::Feature;
 use cluster_core::backups::{Job, Restore, Totals};
 use cluster_core::namespaces::NamespaceChange;
 use cluster_core::view::View;
@@ -27,12 +28,11 @@ impl Worker {
                         continue;
                     };
                     if namespace.details.has_rollups() {
-                        let require =
-                            || cluster.require_feature(cluster_core::state::ROLLUPS, "a restore of rollups");
+                        let require = || cluster.require_feature(Feature::Rollups, "a restore of rollups");
                         self.control.retry(|| Ok(self.control.wait(require())??))?;
                     }
-                    let is_atomic = self.control.wait(cluster.enable_atomic_changes())?;
-                    self.change(if is_atomic { vec![change] } else { settings::resumable(change) })?;
+                    let is_atomic = self.control.wait(cluster.enable_feature(Feature::AtomicChanges))?;
+                    self.change(if is_atomic { vec![change] } else { compat::resumable(change) })?;
                 }
                 settings::metadata(saved.clone())
             }

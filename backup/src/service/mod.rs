@@ -12,7 +12,7 @@ use crate::repository::{Mode, Repository};
 use crate::scratch::Scratch;
 use crate::{Error, Result, lineage};
 use cluster_core::backups::{Backups, Change, Event, Job, Schedule, Task, Totals};
-use cluster_core::state::{Command, DETAILS, Outcome};
+use cluster_core::state::{Command, Outcome};
 use cluster_node::performer::Thread;
 use cluster_node::{Node, Subject};
 use database::Database;
@@ -246,7 +246,6 @@ impl Service {
     fn propose(&self, command_id: Option<&[u8]>, job: u64, event: Event) -> Result<Outcome> {
         let cluster = &self.parts.cluster;
         let outcome = self.control().wait(async {
-            cluster.require_feature(DETAILS, "backing up and restoring").await?;
             let outcome = cluster.propose_once(command_id, self.change(job, 0, event, None)).await?;
             let unconfirmed = |error: cluster_node::Error| cluster_node::Error::Unconfirmed(error.into());
             cluster.catch_up().await.map(|()| outcome).map_err(unconfirmed)

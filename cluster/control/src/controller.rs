@@ -14,10 +14,11 @@ use super::publish::Publisher;
 use super::start::{Start, StartMode};
 use super::submit::Occupants;
 use crate::raft::{self, Durable, Member, Membership};
+use cluster_core::Feature;
 use cluster_core::machine::{Machine, Now};
 use cluster_core::pairs::Progress;
 use cluster_core::placement::{Domain, NodeId, NodeState};
-use cluster_core::state::{Command, CommandRequest, FEATURES, Fault, Outcome, Profile, Refusal, State};
+use cluster_core::state::{Command, CommandRequest, Fault, Outcome, Profile, Refusal, State};
 use cluster_core::stop::{Reason, Stop};
 use cluster_core::wire::Malformed;
 use planted::plant;
@@ -289,7 +290,7 @@ impl Controller {
                 .refuse(Some(from), format!("the sender claims the identity of another node, {other}"));
         }
         if call == Call::Features {
-            return self.respond(id, Answer::Features(FEATURES));
+            return self.respond(id, Answer::Features(Feature::VERSION_MAX));
         }
         if call == Call::Identify {
             return self.respond(id, Answer::Node(self.file.node));

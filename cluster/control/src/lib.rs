@@ -27,6 +27,7 @@
 //! * A process stops if another start of its node is registered, since its data directory is then a copy or is stale.
 
 mod autopilot;
+mod compat;
 mod controller;
 mod event;
 mod file;

@@ -5,7 +5,6 @@ use super::event::*;
 use super::message::{Answer, Call};
 use crate::raft::{Dropped, Member};
 use cluster_core::placement::{NodeId, NodeState};
-use cluster_core::probe::Evidence;
 use cluster_core::quorum::Consistency;
 use cluster_core::state::{Command, CommandRequest, Fault, Outcome, Refusal};
 use cluster_core::view::Health;
@@ -284,14 +283,8 @@ impl Controller {
         } else if let Some(target) = target {
             proposal.way = Route::Call;
             proposal.tries += 1;
-            let mut request = proposal.request.clone();
-            // A leader of an older release does not know `PatchNamespace`, so send it the complete settings instead.
-            // Concurrent changes may then overwrite each other.
-            if let (Target::Node(node), Some(state)) = (&target, &self.state)
-                && self.detector.evidence(*node) == Some(&Evidence::Reached)
-            {
-                request.command = state.resolve(request.command);
-            }
+            let request = proposal.request.clone();
+            let request = self.adapt_request(request, &target);
             let body = Call::Propose(request).encode(self.file.cluster);
             self.call(target, body, Purpose::Proposal(key));
         }

@@ -35,7 +35,7 @@ pub struct Details {
     /// `None` until backups are first used.
     #[prost(message, optional, tag = "15")]
     pub backups: Option<crate::backups::Backups>,
-    /// `None` until the first gap. Needs [`crate::state::GAPS`].
+    /// `None` until the first gap. Needs [`crate::Feature::Gaps`].
     #[prost(message, optional, tag = "16")]
     pub gaps: Option<crate::gaps::Gaps>,
 }
@@ -77,10 +77,10 @@ pub struct DetailsPatch {
     /// A new [`NamespaceDetails::horizon`], which is ignored unless it is later.
     #[prost(sint64, optional, tag = "8")]
     pub horizon: Option<i64>,
-    /// Removes the horizon unless the namespace is downsampled. Needs [`crate::state::ATOMIC_CHANGES`].
+    /// Removes the horizon unless the namespace is downsampled. Needs [`crate::Feature::AtomicChanges`].
     #[prost(bool, tag = "9")]
     pub clears_horizon: bool,
-    /// Times to add to [`NamespaceDetails::rollups`]. Empty ones remove their rule. Needs [`crate::state::ROLLUPS`].
+    /// Times to add to [`NamespaceDetails::rollups`]. Empty ones remove their rule. Needs [`crate::Feature::Rollups`].
     #[prost(btree_map = "string, message", tag = "11")]
     pub rollups: BTreeMap<String, Times>,
 }

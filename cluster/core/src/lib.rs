@@ -5,6 +5,7 @@ pub mod advice;
 pub mod backups;
 pub mod details;
 pub mod expiry;
+mod feature;
 pub mod gaps;
 pub mod health;
 pub mod jobs;
@@ -24,3 +25,5 @@ pub mod state;
 pub mod stop;
 pub mod view;
 pub mod wire;
+
+pub use feature::Feature;

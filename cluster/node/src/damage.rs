@@ -10,7 +10,7 @@ use super::performer::Thread;
 use super::shared::Shared;
 use super::{Error, Subject};
 use cluster_core::gaps::{self, Gap, Key};
-use cluster_core::state::{Command, GAPS};
+use cluster_core::state::Command;
 use cluster_core::stop::Stop;
 use cluster_replication::repair::pages;
 use model::{BlockPage, Damage, Recovery, Replica};
@@ -166,8 +166,9 @@ impl Shared {
         let lost = view.uncovered(damage).into_iter().filter(is_lost).take(BATCH_MAX);
         let gaps: Vec<Gap> = lost.map(|damage| Gap::new(view.me, &damage)).collect();
         if let Some(extent) = gaps::describe(gaps.iter()) {
-            self.require_feature(GAPS, "recording a gap").await?;
-            self.propose(None, Command::RecordGaps { gaps }).await?;
+            let command = Command::RecordGaps { gaps };
+            self.require_feature_of(&command).await?;
+            self.propose(None, command).await?;
             tracing::error!(
                 "samples {extent} are damaged, and no other copy is known to have them; the damaged files are kept and retried"
             );

@@ -4,7 +4,7 @@ use super::{Error, Node};
 use cluster_control::ControlError;
 use cluster_core::placement::NodeId;
 use cluster_core::state::tombstones::is_wipe;
-use cluster_core::state::{Command, DELETING, Fault, Outcome, RECORD_BYTES_MAX, Refusal};
+use cluster_core::state::{Command, Fault, Outcome, RECORD_BYTES_MAX, Refusal};
 use cluster_core::view::{Health, View};
 use model::Deletion;
 
@@ -54,8 +54,6 @@ impl Node {
             return Err(Refusal::new(Fault::Limit, text).into());
         }
         self.catch_up().await?;
-        // A node of an older release would make the deleted samples reappear.
-        self.require_feature(DELETING, "deleting series").await?;
         self.propose_as(token, Command::DeleteSeries { deletion }).await
     }
 

@@ -4,6 +4,7 @@ use super::performer::PeerRequest;
 use super::shared::Shared;
 use super::{Error, Node};
 use cluster_control::{Answer, Call};
+use cluster_core::Feature;
 use cluster_core::peer::Kind;
 use cluster_core::placement::NodeId;
 use cluster_core::state::{Command, Fault, Refusal};
@@ -15,11 +16,6 @@ const ASK_MS: u64 = 3_000;
 
 /// Interval between checks for peers whose feature version is unknown.
 const INTERVAL_MS: u64 = 500;
-
-/// The version from which a node accepts the latest appends in a read request.
-pub(super) const ARRIVALS: u32 = 5;
-/// The version from which a node accepts any series number in a write.
-pub(super) const ANY_NUMBER: u32 = 5;
 
 pub(super) async fn follow(shared: Arc<Shared>) {
     loop {
@@ -55,24 +51,30 @@ impl Shared {
         (starts == view.nodes[&node].starts).then_some(version)
     }
 
-    /// Returns whether all reachable peers have reported at least `version` since their last start.
-    pub fn peers_support(&self, version: u32) -> bool {
+    /// Returns whether all reachable peers have reported their support since their last start.
+    pub fn peers_support(&self, feature: Feature) -> bool {
         let view = self.known_view();
         let mut peers = view.nodes.keys().filter(|node| **node != view.me && view.answers(**node));
-        peers.all(|node| self.known_features(&view, *node) >= Some(version))
+        peers.all(|node| self.known_features(&view, *node) >= Some(feature.version()))
     }
 
-    /// See [`Node::require_feature`].
-    pub async fn require_feature(&self, version: u32, feature: &str) -> Result<(), Error> {
-        if self.state().await?.feature_version() >= version {
+    /// Raises the cluster's feature version if `command` needs that.
+    pub async fn require_feature_of(&self, command: &Command) -> Result<(), Error> {
+        let Some((feature, purpose)) = command.feature() else { return Ok(()) };
+        self.require_feature(feature, purpose).await
+    }
+
+    async fn require_feature(&self, feature: Feature, purpose: &str) -> Result<(), Error> {
+        if self.state().await?.has(feature) {
             return Ok(());
         }
+        let version = feature.version();
         let view = self.known_view();
         for (node, peer) in view.nodes.iter().filter(|(node, _)| **node != view.me) {
             self.ask_features(&view, *node).await;
             if self.known_features(&view, *node) < Some(version) {
                 let text = format!(
-                    "{feature} requires a release that supports it on every node, but the node at {} did not confirm its support; start it, upgrade it, or remove it from the cluster",
+                    "{purpose} requires a release that supports it on every node, but the node at {} did not confirm its support; start it, upgrade it, or remove it from the cluster",
                     peer.address
                 );
                 return Err(Refusal::new(Fault::Conflict, text).into());
@@ -80,7 +82,7 @@ impl Shared {
         }
         let raised = self.propose(None, Command::RaiseFeatures { version }).await;
         // The command is refused if a concurrent request has raised the version further.
-        if self.state().await?.feature_version() >= version { Ok(()) } else { raised.map(drop) }
+        if self.state().await?.has(feature) { Ok(()) } else { raised.map(drop) }
     }
 }
 
@@ -90,11 +92,19 @@ impl Node {
         self.shared.learn_features().await;
     }
 
-    /// Raises the cluster's feature version to at least `version`. `feature` names its purpose in the error message.
+    /// Raises the cluster's feature version for `feature`, before work that ends in a command which needs it.
     ///
     /// # Errors
-    /// Fails if the version must be raised and a node has not confirmed its support since its last start.
-    pub async fn require_feature(&self, version: u32, feature: &str) -> Result<(), Error> {
-        self.shared.require_feature(version, feature).await
+    /// Fails if a node has not confirmed its support since its last start. The message begins with `purpose`.
+    pub async fn require_feature(&self, feature: Feature, purpose: &str) -> Result<(), Error> {
+        self.shared.require_feature(feature, purpose).await
+    }
+
+    /// Returns whether the cluster has `feature`, after trying to raise its feature version.
+    pub async fn enable_feature(&self, feature: Feature) -> bool {
+        let view = self.view();
+        self.shared.state().await.is_ok_and(|state| state.has(feature))
+            || view.nodes.keys().all(|node| view.answers(*node))
+                && self.require_feature(feature, "this change").await.is_ok()
     }
 }

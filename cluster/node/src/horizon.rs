@@ -2,6 +2,7 @@
 
 use super::{Error, Node, ReadOptions};
 use cluster_control::ControlError;
+use cluster_core::Feature;
 use cluster_core::details::DetailsPatch;
 use cluster_core::quorum::Consistency;
 use cluster_core::state::{Command, Fault};
@@ -96,7 +97,7 @@ impl Node {
     pub async fn clear_horizon(&self, name: &str) -> Result<(), Error> {
         let view = self.view();
         let details = view.details.of(name);
-        if details.horizon != details.current_horizon() && self.enable_atomic_changes().await {
+        if details.horizon != details.current_horizon() && self.enable_feature(Feature::AtomicChanges).await {
             let patch =
                 DetailsPatch { namespace: name.to_owned(), clears_horizon: true, ..Default::default() };
             self.propose(Command::PatchDetails { patch }).await?;

@@ -17,6 +17,7 @@
 
 mod background;
 mod bootstrap;
+mod compat;
 mod control;
 mod copies;
 mod damage;
@@ -215,6 +216,7 @@ impl Node {
     }
 
     async fn propose_as(&self, token: Option<u128>, command: Command) -> Result<Outcome, Error> {
+        self.shared.require_feature_of(&command).await?;
         self.shared.propose(token, command).await.map_err(|error| match error {
             Error::Control(ControlError::Refused(_) | ControlError::Busy) => error,
             error => Error::Unconfirmed(error.into()),

@@ -14,7 +14,7 @@ const ASK_MS: u64 = 1_000;
 
 impl Node {
     /// Reports this node's progress. Returns the leader and the progress of all nodes, or `None` if no leader answers.
-    /// Requires the feature version [`cluster_core::state::DETAILS`].
+    /// Requires the feature version [`cluster_core::Feature::Details`].
     pub async fn exchange_progress(&self, own: Progress) -> Option<(NodeId, Progress)> {
         let view = self.view();
         let (leader, body) = (view.leader?, Call::Progress(own).encode(view.cluster));

@@ -17,7 +17,7 @@ impl Node {
         self.shared.rules.get_or_init(|| Box::new(responder));
     }
 
-    /// Sends a question to a peer. Requires the feature version [`cluster_core::state::DETAILS`].
+    /// Sends a question to a peer. Requires the feature version [`cluster_core::Feature::Details`].
     pub async fn ask_rules(
         &self,
         to: NodeId,

@@ -4,6 +4,7 @@ use super::performer::PeerRequest;
 use super::shared::Shared;
 use super::{Error, Node, ReadOptions};
 use bytes::Bytes;
+use cluster_core::Feature;
 use cluster_core::peer::{self, Kind};
 use cluster_core::placement::NodeId;
 use cluster_replication::read::{self, Asker, ClusterSource, Inbox};
@@ -99,7 +100,7 @@ impl Asker for Shared {
     }
 
     fn accepts_arrivals(&self) -> bool {
-        self.peers_support(super::features::ARRIVALS)
+        self.peers_support(Feature::Arrivals)
     }
 
     fn executor(&self) -> Box<dyn read::Executor> {

@@ -8,7 +8,6 @@ use cluster_core::machine::{Machine, Now};
 use cluster_core::peer::{self, Kind};
 use cluster_replication::write::{
     AppendSummary, AttemptId, Bounds, ClientWrite, Effect, Event, FrameLimits, Outgoing, WriteOptions,
-    legacy_numbers_max,
 };
 use model::{
     Appended, Batch, BatchSeries, Busy, Durable, Error, HistogramRow, Lane, Ledger, Reservation, Share,
@@ -75,11 +74,7 @@ impl Write {
             bounds,
             dictionary: data.dictionary.clone(),
             session: data.session,
-            numbers_max: if shared.peers_support(super::features::ANY_NUMBER) {
-                u32::MAX
-            } else {
-                legacy_numbers_max(view.shards())
-            },
+            numbers_max: super::compat::numbers_max(shared, view.shards()),
             frame_limits: FrameLimits::of_frame(options.bounds.frame_bytes_max),
             deadline_ms,
         };

@@ -7,10 +7,11 @@ use crate::node::{Boot, Directory, Error, Node, Options, ReadOptions, RunFragmen
 use crate::placement::ReplicaState;
 use crate::quorum::Consistency;
 use crate::safety::{self, Shards};
-use crate::state::{Command, DELETING};
+use crate::state::Command;
 use crate::stop::Reason;
 use crate::transport::{Kind, Listener};
 use crate::view::{Health, Namespace};
+use cluster_core::Feature;
 use cluster_testing::{Memory, batch_with_key, labels};
 use disk::CrashVfs;
 use model::fragment::{Fragment, Part};
@@ -598,7 +599,7 @@ async fn a_node_that_cannot_apply_a_deletion_does_not_claim_to_be_current() {
     memory.fail(Some(DataError::Canceled));
     let selectors = vec![vec![Matcher::equal("__name__", "metric")]];
     let deletion = Deletion { number: 0, selectors, range: TimeRange::ALL }.encode();
-    node.require_feature(DELETING, "deleting series").await.unwrap();
+    node.require_feature(Feature::Deletions, "deleting series").await.unwrap();
     node.propose(Command::DeleteSeries { deletion }).await.unwrap();
     let caught_up = node.catch_up().await;
     assert!(matches!(caught_up, Err(Error::Behind)), "{caught_up:?}");
@@ -768,11 +769,11 @@ async fn dead_node_blocks_a_feature_only_if_its_version_is_unknown() {
     let address = second.node.address();
     second.kill().await;
     running.push(machines[1].start(|options| options.listen = address).await);
-    let refused = running[1].node.require_feature(crate::state::DETAILS, "a test").await.unwrap_err();
+    let refused = running[1].node.require_feature(Feature::Details, "a test").await.unwrap_err();
     assert!(refused.to_string().contains("did not confirm its support"), "{refused}");
     let deadline = Instant::now() + LONG;
     let mut often = interval(Duration::from_millis(50));
-    while let Err(error) = informed.require_feature(crate::state::DETAILS, "a test").await {
+    while let Err(error) = informed.require_feature(Feature::Details, "a test").await {
         assert!(Instant::now() < deadline, "{error}");
         often.tick().await;
     }

@@ -8,8 +8,9 @@ use crate::namespace::config::{LIFETIMES, RELABEL};
 use crate::namespace::{Catalog, Config, DEFAULT, SETTINGS, TENANCY, Tenancy, tiers};
 use crate::read::{Queries, Reader, survey};
 use crate::resources::{Environment, Scope};
+use cluster_core::Feature;
 use cluster_core::details::{CLUSTER, DOWNSAMPLE, DetailsPatch};
-use cluster_core::state::{Command, DETAILS, ROLLUPS};
+use cluster_core::state::Command;
 use cluster_core::view::{Namespace, View};
 use common::setting::Setting;
 use common::time::print_rfc3339;
@@ -110,13 +111,13 @@ impl Namespaces {
     /// Fails if the cluster is not ready for the updates yet.
     async fn check_readiness(&self, answer: &api::NamespaceChanges) -> Result<(), Error> {
         if answer.changes.iter().any(|one| one.setting == cluster_core::rollups::SETTING) {
-            self.env.cluster.require_feature(ROLLUPS, "`rollups`").await?;
+            self.env.cluster.require_feature(Feature::Rollups, "`rollups`").await?;
         } else if !answer.created.is_empty() {
-            self.env.cluster.require_feature(DETAILS, "a second namespace").await?;
+            self.env.cluster.require_feature(Feature::Details, "a second namespace").await?;
         } else if let Some(change) =
             answer.changes.iter().find(|one| !SETTINGS.contains(&one.setting.as_str()))
         {
-            self.env.cluster.require_feature(DETAILS, &format!("`{}`", change.setting)).await?;
+            self.env.cluster.require_feature(Feature::Details, &format!("`{}`", change.setting)).await?;
         }
         Ok(())
     }
@@ -233,7 +234,6 @@ impl Namespaces {
         {
             return Err(Error::Conflict("all tenants that use `X-Scope-OrgID` would write to `default`, and read each other's series; confirm with --yes, or in the API with `merge=true`".to_owned()));
         }
-        self.env.cluster.require_feature(DETAILS, "tenancy").await?;
         let set = [(TENANCY.to_owned(), word.to_owned())].into();
         let patch = DetailsPatch { namespace: CLUSTER.to_owned(), set, ..DetailsPatch::default() };
         self.env.cluster.propose_once(command_id, Command::PatchDetails { patch }).await?;

@@ -6,9 +6,9 @@ use super::reads::Reads;
 use super::{Namespace, NamespaceId, Snapshot};
 use crate::Error;
 use crate::resources::Environment;
+use cluster_core::Feature;
 use cluster_core::details::CLUSTER;
 use cluster_core::namespaces::NamespaceChange;
-use cluster_core::state::DETAILS;
 use cluster_core::view::View;
 use common::terminal::shell_word;
 use model::{Account, Reservation, Share, namespace};
@@ -141,7 +141,7 @@ impl Catalog {
         check_single(name)?;
         let create = async {
             // A sender must retry until all nodes are upgraded, and not drop its samples.
-            let supported = self.env.cluster.require_feature(DETAILS, "a second namespace").await;
+            let supported = self.env.cluster.require_feature(Feature::Details, "a second namespace").await;
             supported.map_err(|error| unconfirmed(name, error))?;
             Ok(self.env.cluster.change_namespaces(None, vec![NamespaceChange::new(name)]).await?)
         };

@@ -6,9 +6,10 @@ use crate::namespace::Namespace;
 use crate::namespace::description::{self, DESCRIPTION, Description};
 use crate::read::Reader;
 use crate::resources::{Purpose, Scope};
+use cluster_core::Feature;
 use cluster_core::details::DetailsPatch;
 use cluster_core::quorum::Consistency;
-use cluster_core::state::{Command, IMPORTS_DURING_BACKUPS, ROLLUPS};
+use cluster_core::state::Command;
 use common::time::print_rfc3339;
 use ingest::pairs::labels_of;
 use ingest::{Limits, Problems, Reason, filter};
@@ -135,7 +136,7 @@ impl Pipeline {
         descriptions: Vec<Description>,
     ) -> Result<Arc<Namespace>, Error> {
         let cluster = &self.env.cluster;
-        cluster.require_feature(ROLLUPS, "an import of rollups").await?;
+        cluster.require_feature(Feature::Rollups, "an import of rollups").await?;
         cluster.catch_up().await?;
         let view = cluster.view();
         let namespace = self.catalog.resolve(name).await?;
@@ -178,7 +179,7 @@ impl Pipeline {
             }
         }
         if view.restarted_backup().is_some() {
-            cluster.enable_feature(IMPORTS_DURING_BACKUPS).await;
+            cluster.enable_feature(Feature::ImportsDuringBackups).await;
         }
         cluster.propose(Command::PatchDetails { patch }).await?;
         for (rule, times) in adopted {

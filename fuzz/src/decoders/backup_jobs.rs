@@ -2,12 +2,14 @@
 //! most one job of each task may run, and the last good backup must have no problems.
 
 use cluster::backups::{Change, Event, Job, Restore, Schedule, ShardDone, Stage, Task, Totals};
-use cluster::state::{Command, CommandRequest, DETAILS, State};
+use cluster::state::{Command, CommandRequest, State};
+use cluster_core::Feature;
 use model::{Deletion, TimeRange};
 
 pub fn check(bytes: &[u8]) -> bool {
     let (mut state, view) = (super::control_state::first(), super::view(1));
-    let enable = CommandRequest { token: 0, command: Command::RaiseFeatures { version: DETAILS } };
+    let enable =
+        CommandRequest { token: 0, command: Command::RaiseFeatures { version: Feature::Details.version() } };
     state.apply(state.applied() + 1, &enable).expect("a supported version");
     for part in super::parts(bytes) {
         let Ok(request) = CommandRequest::decode(part) else { return false };

@@ -5,8 +5,9 @@ use cluster::details::DetailsPatch;
 use cluster::jobs::{Kind, Step};
 use cluster::pairs::Election;
 use cluster::placement::{NodeId, NodeState};
-use cluster::state::{Cluster, Command, CommandRequest, DETAILS, Profile, State, Table};
+use cluster::state::{Cluster, Command, CommandRequest, Profile, State, Table};
 use cluster::view::Namespace;
+use cluster_core::Feature;
 
 fn profile(n: u128) -> Profile {
     Profile {
@@ -78,7 +79,10 @@ fn commands() -> Vec<Command> {
         clears_horizon: false,
     };
     let created = DetailsPatch { namespace: name.clone(), ..patch.clone() };
-    all.extend([Command::RaiseFeatures { version: DETAILS }, Command::PatchDetails { patch }]);
+    all.extend([
+        Command::RaiseFeatures { version: Feature::Details.version() },
+        Command::PatchDetails { patch },
+    ]);
     all.push(Command::AdvanceExpiry { step: cluster::expiry::Step { now_ms: 5, ..Default::default() } });
     all.push(Command::CreateNamespace { patch: created });
     let event = Some(cluster::backups::Event::Start(Box::default()));
@@ -87,9 +91,9 @@ fn commands() -> Vec<Command> {
     all.push(Command::PatchRules {
         patch: cluster::rules::RulesPatch { namespace, set, ..Default::default() },
     });
-    all.push(Command::RaiseFeatures { version: cluster::state::ATOMIC_CHANGES });
+    all.push(Command::RaiseFeatures { version: Feature::AtomicChanges.version() });
     all.push(Command::ApplyNamespaces { changes: vec![cluster::namespaces::NamespaceChange::new("other")] });
-    all.push(Command::RaiseFeatures { version: cluster::state::GAPS });
+    all.push(Command::RaiseFeatures { version: Feature::Gaps.version() });
     let range = model::TimeRange::new(0, 7_199_999);
     let damage = model::Damage { number: 1, shard: model::Shard(0), range, what: String::new() };
     let gaps = vec![cluster::gaps::Gap::new(NodeId(1), &damage), cluster::gaps::Gap::new(NodeId(2), &damage)];

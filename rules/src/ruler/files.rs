@@ -4,9 +4,10 @@ use super::load::{Load, check_owner, decode, origin_for};
 use super::{Parts, Ruler};
 use crate::GroupSpec;
 use api::RuleChanges;
+use cluster_core::Feature;
 use cluster_core::namespaces::NamespaceChange;
 use cluster_core::rules::{RuleFile, RulesPatch};
-use cluster_core::state::{Command, DETAILS};
+use cluster_core::state::Command;
 use database::{Error, block_if};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -83,7 +84,7 @@ impl Ruler {
         let Some(RulesPatch { namespace, .. }) = patches.first() else { return Ok(()) };
         block_if(true, || self.check_memory(&patches))?;
         database.catalog.create_on_demand(namespace).await?;
-        cluster.require_feature(DETAILS, "loading rules").await?;
+        cluster.require_feature(Feature::Details, "loading rules").await?;
         // A missing namespace refuses a patch, while a `NamespaceChange` would create it.
         if patches.len() == 1 || cluster.view().namespace_named(namespace).is_none() {
             for patch in patches {

@@ -6,6 +6,7 @@ mod suspicion;
 
 use super::*;
 use crate::raft::Durable;
+use cluster_core::Feature;
 use cluster_core::machine::{Machine as _, Now};
 use cluster_core::placement::Domain;
 use cluster_core::placement::{NodeId, NodeState};
@@ -261,11 +262,11 @@ fn a_node_that_is_away_for_too_long_is_lost_and_gets_its_share_when_it_is_back()
 
 #[test]
 fn deletions_that_only_a_healed_node_lacks_become_one_wipe() {
-    use cluster_core::state::{DELETING, tombstones::is_wipe};
+    use cluster_core::state::tombstones::is_wipe;
     let (mut network, id, leader) = four_and_one_is_away(22);
     let report = NodeReport { disk_total: 100, disk_free: 50, ..NodeReport::default() };
     (1..=3).for_each(|n| network.step(n, Event::Report(report)));
-    network.propose(leader, Command::RaiseFeatures { version: DELETING });
+    network.propose(leader, Command::RaiseFeatures { version: Feature::Deletions.version() });
     let pending = |network: &Network, n| -> Vec<(i64, bool)> {
         let view = network.view(n);
         view.iter().flat_map(|view| view.deletions.iter()).map(|one| (one.number, is_wipe(one))).collect()

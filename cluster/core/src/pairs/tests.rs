@@ -1,9 +1,10 @@
 //! Seeded random histories of two senders and three nodes, and the cases that they do not reach.
 
 use super::*;
+use crate::Feature;
 use crate::details::DetailsPatch;
 use crate::placement::NodeId;
-use crate::state::{Cluster, Command, CommandRequest, DETAILS, Profile, State};
+use crate::state::{Cluster, Command, CommandRequest, Profile, State};
 use disk::Rng;
 use model::TimeRange;
 use std::collections::VecDeque;
@@ -28,7 +29,7 @@ fn new_state() -> State {
     let profile = Profile { address, http_address, zone, capacity: 1, standby: false, starts: 1, boot: 1 };
     let cluster = Cluster { id: 1, shards: 1, origin: None };
     let mut state = State::create(cluster, 1, NodeId(1), (1, 1), profile, false).unwrap();
-    apply(&mut state, Command::RaiseFeatures { version: DETAILS });
+    apply(&mut state, Command::RaiseFeatures { version: Feature::Details.version() });
     state
 }
 

@@ -6,7 +6,7 @@ use model::Deletion;
 
 impl State {
     pub(super) fn change_backups(&mut self, change: &Change) -> Result<Outcome, Refusal> {
-        self.require_details()?;
+        self.require(Feature::Details)?;
         let mut backups = self.details.backups.clone().unwrap_or_default();
         let outcome = backups.apply(change)?;
         Arc::make_mut(&mut self.details).backups = Some(backups);
@@ -15,7 +15,7 @@ impl State {
 
     pub(super) fn note_deletion_for_backups(&mut self, bytes: &[u8]) {
         if self.details.backups.is_some() && Deletion::decode(1, bytes).is_some_and(|one| !one.is_expiry()) {
-            let may_defer = self.feature_version >= super::ATOMIC_CHANGES;
+            let may_defer = self.has(Feature::AtomicChanges);
             Arc::make_mut(&mut self.details)
                 .backups
                 .iter_mut()

@@ -67,10 +67,11 @@ impl State {
                 Ok(Outcome::Done)
             }
             Command::RaiseFeatures { version } => {
-                if *version < self.feature_version || *version > FEATURES {
+                if *version < self.feature_version || *version > Feature::VERSION_MAX {
                     return Err(Refusal::invalid(format!(
-                        "the feature version is {} and cannot be lowered; this release supports versions up to {FEATURES}",
-                        self.feature_version
+                        "the feature version is {} and cannot be lowered; this release supports versions up to {}",
+                        self.feature_version,
+                        Feature::VERSION_MAX
                     )));
                 }
                 self.feature_version = *version;
@@ -97,9 +98,7 @@ impl State {
     }
 
     pub(super) fn delete_series(&mut self, bytes: &[u8]) -> Result<Outcome, Refusal> {
-        if self.feature_version < DELETING {
-            return Err(Refusal::invalid(format!("deletions need feature version {DELETING}")));
-        }
+        self.require(Feature::Deletions)?;
         if Deletion::decode(1, bytes).is_none() {
             return Err(Refusal::invalid("malformed deletion"));
         }

@@ -77,7 +77,7 @@ impl State {
         reader.end()?;
         let fits = state.placement.shards().len() == state.cluster.shards as usize
             && state.replication_factor > 0
-            && (1..=FEATURES).contains(&state.feature_version)
+            && (1..=Feature::VERSION_MAX).contains(&state.feature_version)
             && state.answers.len() <= TOKENS_MAX
             && state.jobs.all.len() <= jobs::ACTIVE_MAX + jobs::OVER_MAX
             && state.namespaces.contains_key("default");

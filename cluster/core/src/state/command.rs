@@ -1,6 +1,7 @@
 //! Commands that change the state, and their results.
 
 use super::Profile;
+use crate::Feature;
 use crate::details::DetailsPatch;
 use crate::jobs;
 use crate::placement::{Change, NodeId, NodeState, Placement};
@@ -186,6 +187,21 @@ impl Command {
             _ => {}
         }
         command
+    }
+
+    /// Returns the feature that the command needs, and what to call the command in an error.
+    pub fn feature(&self) -> Option<(Feature, &'static str)> {
+        match self {
+            Command::DeleteSeries { .. } => Some((Feature::Deletions, "deleting series")),
+            Command::PatchDetails { .. } => Some((Feature::Details, "this setting")),
+            Command::CreateNamespace { .. } => Some((Feature::Details, "a second namespace")),
+            Command::PatchRules { .. } => Some((Feature::Details, "loading rules")),
+            Command::ChangeBackups { .. } => Some((Feature::Details, "backing up and restoring")),
+            Command::ApplyNamespaces { .. } => Some((Feature::AtomicChanges, "this change")),
+            Command::IfUnchanged { .. } => Some((Feature::Rollups, "a rollup")),
+            Command::RecordGaps { .. } => Some((Feature::Gaps, "recording a gap")),
+            _ => None,
+        }
     }
 }
 

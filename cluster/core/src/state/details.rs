@@ -8,22 +8,8 @@ use model::downsample::floor_day;
 use prost::Message;
 
 impl State {
-    pub(super) fn require_details(&self) -> Result<(), Refusal> {
-        if self.feature_version < DETAILS {
-            return Err(Refusal::invalid(format!("these settings need feature version {DETAILS}")));
-        }
-        Ok(())
-    }
-
-    fn require_rollups(&self) -> Result<(), Refusal> {
-        if self.feature_version < ROLLUPS {
-            return Err(Refusal::invalid(format!("rollups need feature version {ROLLUPS}")));
-        }
-        Ok(())
-    }
-
     pub(super) fn require_unchanged(&self, namespace: &str, fingerprint: u64) -> Result<(), Refusal> {
-        self.require_rollups()?;
+        self.require(Feature::Rollups)?;
         let retention_ms = self.namespaces.get(namespace).map(|one| one.retention_ms);
         if rollups::fingerprint(&self.details, namespace, retention_ms, self.deleted()) != fingerprint {
             return Err(Refusal::new(
@@ -35,7 +21,7 @@ impl State {
     }
 
     pub(super) fn patch_details(&mut self, patch: &DetailsPatch) -> Result<Outcome, Refusal> {
-        self.require_details()?;
+        self.require(Feature::Details)?;
         let namespace = &patch.namespace;
         if namespace != CLUSTER && !self.namespaces.contains_key(namespace) {
             return Err(Refusal::new(Fault::NotFound, format!("there is no namespace {namespace:?}")));
@@ -73,7 +59,7 @@ impl State {
             return Err(Refusal::invalid(text));
         }
         if !patch.rollups.is_empty() || patch.set.contains_key(rollups::SETTING) {
-            self.require_rollups()?;
+            self.require(Feature::Rollups)?;
         }
         let mut rolled_up = before.rollups.clone();
         for (rule, added) in &patch.rollups {
@@ -97,8 +83,8 @@ impl State {
             self.mark_retention_changed(namespace);
         }
         // An import replaces no samples, so the shards that a backup has saved still match the horizons.
-        let is_import = self.feature_version >= IMPORTS_DURING_BACKUPS
-            && patch.rollups.values().all(|added| added.is_imported);
+        let is_import =
+            self.has(Feature::ImportsDuringBackups) && patch.rollups.values().all(|added| added.is_imported);
         let Details { namespaces, terms_given, backups, .. } = Arc::make_mut(&mut self.details);
         let details = namespaces.entry(namespace.clone()).or_default();
         if patch.horizon > details.horizon || rolled_up != details.rollups && !is_import {

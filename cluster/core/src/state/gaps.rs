@@ -5,9 +5,7 @@ use crate::gaps::{GAPS_MAX, Gap, Gaps, Key};
 
 impl State {
     pub(super) fn record_gaps(&mut self, found: &[Gap]) -> Result<Outcome, Refusal> {
-        if self.feature_version < GAPS {
-            return Err(Refusal::invalid(format!("gaps need feature version {GAPS}")));
-        }
+        self.require(Feature::Gaps)?;
         let is_valid =
             |gap: &Gap| u32::from(gap.shard().0) < self.cluster.shards && gap.rows().min <= gap.rows().max;
         if !found.iter().all(is_valid) {

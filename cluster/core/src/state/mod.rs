@@ -32,6 +32,7 @@ mod rules;
 
 pub use command::{Command, CommandRequest, Fault, Outcome, Refusal, Table};
 
+use crate::Feature;
 use crate::details::Details;
 use crate::jobs::Job;
 use crate::placement::{Domain, NodeId, NodeState, Placement, Policy, Room, Target, compute_within};
@@ -44,24 +45,6 @@ use std::sync::Arc;
 
 /// Number of results kept for deduplication. Proposers retry for seconds, and there are a few commands per second.
 pub const TOKENS_MAX: usize = 1024;
-/// Highest feature version that this binary supports.
-pub const FEATURES: u32 = 7;
-/// Feature version of a new cluster. The first request that needs a higher one raises it, if all nodes support it.
-const FEATURES_AT_FIRST: u32 = 1;
-/// Minimum feature version for deleting series.
-pub const DELETING: u32 = 2;
-/// Minimum feature version for the [`Details`] of namespaces, and for series outside `default`.
-pub const DETAILS: u32 = 3;
-/// Minimum feature version for [`Command::ApplyNamespaces`] and [`crate::backups::Job::deletions`].
-pub const ATOMIC_CHANGES: u32 = 4;
-/// Minimum feature version for rollups, and for [`Command::IfUnchanged`].
-pub const ROLLUPS: u32 = 6;
-/// Minimum feature version at which an import of rollups does not restart a backup.
-pub const IMPORTS_DURING_BACKUPS: u32 = 7;
-/// Minimum feature version for [gaps](crate::gaps).
-pub const GAPS: u32 = 7;
-/// The feature version to which [`Command::AcceptLoss`] raises the cluster.
-const ACCEPTING_LOSS: u32 = 3;
 /// Maximum number of nodes, excluding permanently removed ones.
 const NODES_MAX: usize = 256;
 const REPLICATION_FACTOR_MAX: u8 = 9;
@@ -234,7 +217,7 @@ impl State {
         let mut state = State {
             cluster,
             replication_factor: 1,
-            feature_version: FEATURES_AT_FIRST,
+            feature_version: 1,
             has_data: false,
             settings: Settings::default(),
             nodes: BTreeMap::new(),
@@ -287,6 +270,23 @@ impl State {
     /// Returns the feature version that all nodes may use.
     pub fn feature_version(&self) -> u32 {
         self.feature_version
+    }
+
+    pub fn has(&self, feature: Feature) -> bool {
+        self.feature_version >= feature.version()
+    }
+
+    fn require(&self, feature: Feature) -> Result<(), Refusal> {
+        // A refusal is part of the state, so all releases must word it alike.
+        let subject = match feature {
+            _ if self.has(feature) => return Ok(()),
+            Feature::Deletions => "deletions need",
+            Feature::Details => "these settings need",
+            Feature::Rollups => "rollups need",
+            Feature::Gaps => "gaps need",
+            _ => "this change needs",
+        };
+        Err(Refusal::invalid(format!("{subject} feature version {}", feature.version())))
     }
 
     /// Returns whether any write may have been acknowledged.

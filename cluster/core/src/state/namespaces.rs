@@ -27,9 +27,7 @@ impl State {
     }
 
     pub(super) fn apply_namespaces(&mut self, changes: &[NamespaceChange]) -> Result<Outcome, Refusal> {
-        if self.feature_version < ATOMIC_CHANGES {
-            return Err(Refusal::invalid(format!("this change needs feature version {ATOMIC_CHANGES}")));
-        }
+        self.require(Feature::AtomicChanges)?;
         let mut next = self.clone();
         // Measuring the details visits all namespaces, so it is done only at the end.
         for step in NamespaceChange::steps(changes) {
@@ -53,7 +51,7 @@ impl State {
         change_details: fn(&mut State, &DetailsPatch) -> Result<Outcome, Refusal>,
     ) -> Result<Outcome, Refusal> {
         let name = &patch.namespace;
-        self.require_details()?;
+        self.require(Feature::Details)?;
         namespace::check_name(name).map_err(Refusal::invalid)?;
         if name == DEFAULT || self.details.namespaces.contains_key(name) {
             return Ok(Outcome::Done);
@@ -88,7 +86,7 @@ impl State {
     }
 
     pub(super) fn advance_expiry(&mut self, step: &Step) -> Result<Outcome, Refusal> {
-        self.require_details()?;
+        self.require(Feature::Details)?;
         let Details { round, namespaces, .. } = Arc::make_mut(&mut self.details);
         if let Some(ended) =
             round.as_ref().filter(|round| step.ends && !step.postpones && step.after == round.steps)
@@ -127,16 +125,16 @@ mod tests {
         change
     }
 
-    fn state_with_version(version: u32) -> State {
+    fn state_with(feature: Feature) -> State {
         let mut state = first(true);
-        state.change(&Command::RaiseFeatures { version }).unwrap();
+        state.change(&Command::RaiseFeatures { version: feature.version() }).unwrap();
         state
     }
 
     #[test]
     fn atomic_change_equals_its_separate_steps() {
         let changes = [change(DEFAULT, "1"), change("Team", "2"), NamespaceChange::new("plain")];
-        let mut atomic = state_with_version(ATOMIC_CHANGES);
+        let mut atomic = state_with(Feature::AtomicChanges);
         let mut stepwise = atomic.clone();
         atomic.apply_namespaces(&changes).unwrap();
         for step in NamespaceChange::steps(&changes) {
@@ -154,15 +152,15 @@ mod tests {
     fn refused_change_leaves_all_namespaces_unchanged() {
         let large = "x".repeat(RECORD_BYTES_MAX - 100);
         for (version, more, fault) in [
-            (DETAILS, vec![], Fault::Invalid),
-            (ATOMIC_CHANGES, vec![change("b c", "1")], Fault::Invalid),
-            (ATOMIC_CHANGES, vec![change(DEFAULT, &large.repeat(2))], Fault::Limit),
-            (ATOMIC_CHANGES, (0..90).map(|n| change(&n.to_string(), &large)).collect(), Fault::Limit),
+            (Feature::Details, vec![], Fault::Invalid),
+            (Feature::AtomicChanges, vec![change("b c", "1")], Fault::Invalid),
+            (Feature::AtomicChanges, vec![change(DEFAULT, &large.repeat(2))], Fault::Limit),
+            (Feature::AtomicChanges, (0..90).map(|n| change(&n.to_string(), &large)).collect(), Fault::Limit),
         ] {
-            let mut state = state_with_version(version);
+            let mut state = state_with(version);
             let changes = [vec![change("a", "1")], more].concat();
             assert_eq!(state.apply_namespaces(&changes).unwrap_err().fault, fault);
-            assert!(state == state_with_version(version));
+            assert!(state == state_with(version));
         }
     }
 }

@@ -9,7 +9,7 @@ use prost::Message;
 impl State {
     pub(super) fn patch_rules(&mut self, patch: &RulesPatch) -> Result<Outcome, Refusal> {
         let RulesPatch { namespace, file: name, owner, set, remove } = patch;
-        self.require_details()?;
+        self.require(Feature::Details)?;
         if namespace != DEFAULT && (namespace == CLUSTER || !self.details.namespaces.contains_key(namespace))
         {
             let text = format!("there is no namespace `{namespace}`; `sarsen ns apply` creates it");
@@ -69,7 +69,7 @@ mod tests {
             ..RulesPatch::default()
         };
         assert_eq!(state.patch_rules(&patch("f", "a", 1)).unwrap_err().fault, Fault::Invalid);
-        state.change(&Command::RaiseFeatures { version: DETAILS }).unwrap();
+        state.change(&Command::RaiseFeatures { version: Feature::Details.version() }).unwrap();
         let elsewhere = RulesPatch { namespace: "other".into(), ..patch("f", "a", 1) };
         assert_eq!(state.patch_rules(&elsewhere).unwrap_err().fault, Fault::NotFound);
         for group in ["a", "b", "a"] {

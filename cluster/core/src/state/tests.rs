@@ -643,11 +643,11 @@ fn features_and_copies_only_make_sense_within_bounds() {
     assert_eq!(state.replication_factor(), 2);
     refused(
         &mut state,
-        Command::RaiseFeatures { version: FEATURES + 1 },
+        Command::RaiseFeatures { version: Feature::VERSION_MAX + 1 },
         Fault::Invalid,
         "cannot be lowered",
     );
-    apply(&mut state, Command::RaiseFeatures { version: FEATURES }).unwrap();
+    apply(&mut state, Command::RaiseFeatures { version: Feature::VERSION_MAX }).unwrap();
 }
 
 #[test]
@@ -958,7 +958,7 @@ fn a_fork_does_not_continue_the_backups_of_its_original() {
     let event = Some(crate::backups::Event::Start(Box::default()));
     let start = Command::ChangeBackups { change: crate::backups::Change { event, ..Default::default() } };
     assert!(apply(&mut state, start.clone()).is_err());
-    apply(&mut state, Command::RaiseFeatures { version: DETAILS }).unwrap();
+    apply(&mut state, Command::RaiseFeatures { version: Feature::Details.version() }).unwrap();
     apply(&mut state, start).unwrap();
     assert!(state.details.backups.is_some() && State::decode(&state.encode()).unwrap() == state);
     assert!(state.fork(2, NodeId(1), 1).details.backups.is_none());
@@ -975,7 +975,7 @@ fn only_new_gaps_start_an_epoch_and_accepted_ones_wait_for_their_node() {
     let mut state = first(true);
     let record = Command::RecordGaps { gaps: vec![gap(1), gap(99), gap(1)] };
     assert!(apply(&mut state, record.clone()).is_err());
-    apply(&mut state, Command::RaiseFeatures { version: GAPS }).unwrap();
+    apply(&mut state, Command::RaiseFeatures { version: Feature::Gaps.version() }).unwrap();
     let epoch = state.placement.epoch();
     apply(&mut state, record.clone()).unwrap();
     apply(&mut state, record).unwrap();

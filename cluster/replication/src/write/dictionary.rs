@@ -7,9 +7,6 @@ use model::{Ledger, Reservation, SeriesId, Shard, Share, Table};
 use parking_lot::{Mutex, MutexGuard};
 use planted::plant;
 
-/// Maximum number of numbered series across all shards that a receiver before feature version 5 accepts.
-const LEGACY_SERIES_MAX: u32 = 1 << 22;
-
 /// Maximum number of numbered series across all shards if memory is not limited.
 const SERIES_MAX: u64 = 1 << 27;
 
@@ -19,11 +16,6 @@ const MISSES_PER_ENTRY: u64 = 16;
 
 /// Memory per series of a dictionary whose list and table have just doubled.
 const ENTRY_BYTES_MAX: u64 = 44;
-
-/// Returns the limit for series numbers that receivers before feature version 5 enforce.
-pub fn legacy_numbers_max(shards: u32) -> u32 {
-    (LEGACY_SERIES_MAX / shards.max(1)).max(64)
-}
 
 /// Returns the number of series per shard for which numbers are kept. A dictionary uses up to half of the caches'
 /// share. A series without a number is sent by its id.

@@ -40,7 +40,7 @@ pub use bounds::Bounds;
 pub use client::ClientWrite;
 pub use coordinator::{Coordinator, Missed, Outgoing, Verdict};
 pub use describe::{DescribeMessage, MetadataCache, decode_metadata, encode_metadata, in_frames};
-pub use dictionary::{Dictionary, Mirror, Session, legacy_numbers_max};
+pub use dictionary::{Dictionary, Mirror, Session};
 pub use event::{AppendSummary, AttemptId, Effect, Event, WriteOptions};
 pub use exemplars::{by_node, encode_exemplars};
 pub use frame::{Header, Refused, Reply};
