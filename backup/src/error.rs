@@ -2,6 +2,12 @@
 
 use cluster_control::ControlError;
 
+impl From<model::Denied> for Error {
+    fn from(denied: model::Denied) -> Error {
+        model::Error::from(denied).into()
+    }
+}
+
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("{0}")]

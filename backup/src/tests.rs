@@ -8,7 +8,7 @@ use crate::repository::{Lock, Mode, Repository};
 use crate::restore::{Filter, Target, Writer};
 use crate::save::Save;
 use crate::{Access, Error, Result};
-use cluster::backups::Totals;
+use cluster_core::backups::Totals;
 use database::Shards;
 use database::namespace::Lifetimes;
 use model::downsample::{Resolution, Tiers};
@@ -111,13 +111,13 @@ fn files(dir: &Path) -> Vec<PathBuf> {
 }
 
 /// Starts the node that gives the jobs their time and files.
-async fn start_node(dir: &Path) -> Arc<cluster::node::Node> {
+async fn start_node(dir: &Path) -> Arc<cluster_node::Node> {
     let vfs = Arc::new(disk::RealVfs);
-    let options = cluster::node::Options::new(dir, database::random, || Timestamp(NOW));
-    let options = cluster::node::Options { listen: "127.0.0.1:0".into(), ..options };
+    let options = cluster_node::Options::new(dir, database::random, || Timestamp(NOW));
+    let options = cluster_node::Options { listen: "127.0.0.1:0".into(), ..options };
     let boot =
         cluster::runtime::start(options, None, vfs.clone(), None).await.unwrap().joined().await.unwrap();
-    let cluster::node::Directory { cluster, node, disk, shards } = boot.directory();
+    let cluster_node::Directory { cluster, node, disk, shards } = boot.directory();
     let identity = Some(storage::Identity { cluster, node, disk, shards });
     let options = storage::Options { identity, ..storage::Options::new(dir, database::random) };
     boot.serve(Engine::open(vfs, options, Arc::new(|| Timestamp(NOW)), &|_| ()).unwrap()).await.unwrap()
@@ -176,12 +176,12 @@ impl World {
         let indexes = (0..shards.count()).map(shard).collect();
         let manifest =
             Manifest { cluster: "c".into(), key: engine.key().0.into(), indexes, ..Manifest::default() };
-        let view = cluster::view::View::at_rest(
+        let view = cluster_core::view::View::at_rest(
             1,
-            cluster::placement::NodeId(1),
+            cluster_core::placement::NodeId(1),
             &[],
             1,
-            cluster::placement::Placement::empty(1).unwrap(),
+            cluster_core::placement::Placement::empty(1).unwrap(),
         );
         repository
             .store
@@ -419,12 +419,14 @@ fn a_prune_keeps_a_backup_whose_manifest_is_listed_but_not_found() {
 fn an_unreadable_later_backup_of_a_copy_ends_the_lineage() {
     let world = World::new();
     let repository = world.open(None).unwrap();
-    let placement = cluster::placement::Placement::empty(1).unwrap();
-    let mut view = cluster::view::View::at_rest(1, cluster::placement::NodeId(1), &[], 1, placement);
+    let placement = cluster_core::placement::Placement::empty(1).unwrap();
+    let mut view =
+        cluster_core::view::View::at_rest(1, cluster_core::placement::NodeId(1), &[], 1, placement);
     let [own, later] = [0, 1].map(|number| Name::new(NOW as u64 + number, view.key));
-    let stage = cluster::backups::Stage::Finished.into();
-    let last = Some(cluster::backups::Job { backup: own.to_string(), stage, ..Default::default() });
-    Arc::make_mut(&mut view.details).backups = Some(cluster::backups::Backups { last, ..Default::default() });
+    let stage = cluster_core::backups::Stage::Finished.into();
+    let last = Some(cluster_core::backups::Job { backup: own.to_string(), stage, ..Default::default() });
+    Arc::make_mut(&mut view.details).backups =
+        Some(cluster_core::backups::Backups { last, ..Default::default() });
     let manifest = Manifest { cluster: format!("{:032x}", view.cluster), ..Manifest::default() };
     repository.store.put_message(&own.file("manifest"), &manifest).unwrap();
     let parent_after_damage = |name: &Name| {
@@ -484,11 +486,13 @@ fn a_restore_does_not_take_a_damaged_time_for_empty() {
 
 #[test]
 fn names_increase_although_the_clock_goes_back() {
-    let placement = cluster::placement::Placement::empty(1).unwrap();
-    let mut view = cluster::view::View::at_rest(1, cluster::placement::NodeId(1), &[], 1, placement);
+    let placement = cluster_core::placement::Placement::empty(1).unwrap();
+    let mut view =
+        cluster_core::view::View::at_rest(1, cluster_core::placement::NodeId(1), &[], 1, placement);
     let early = Name::new(NOW as u64 + 999, view.key);
-    let last = Some(cluster::backups::Job { backup: early.to_string(), ..Default::default() });
-    Arc::make_mut(&mut view.details).backups = Some(cluster::backups::Backups { last, ..Default::default() });
+    let last = Some(cluster_core::backups::Job { backup: early.to_string(), ..Default::default() });
+    Arc::make_mut(&mut view.details).backups =
+        Some(cluster_core::backups::Backups { last, ..Default::default() });
     assert_eq!(crate::lineage::next_name(&view, START as u64), Name::new(NOW as u64 + 1000, view.key));
 }
 

@@ -1,74 +1,11 @@
 //! Command-line arguments. clap prints the doc comments in this file as help text.
 
-use crate::{Output, profile};
+use crate::output::Output;
+use crate::profile;
+use anyhow::Context;
 use clap::{Args, Subcommand};
+use common::setting::{Bytes, Setting};
 use std::path::PathBuf;
-
-/// The subcommands that talk to a running node.
-#[derive(Debug, Subcommand)]
-pub enum Command {
-    /// Watch a cluster heal: start four nodes in a temporary folder, destroy one under load, and check every sample.
-    Demo {
-        /// Keep the cluster running afterwards, until Ctrl-C
-        #[arg(long)]
-        keep: bool,
-    },
-    /// Run PromQL queries, and list series and labels.
-    #[command(subcommand)]
-    Query(QueryCommand),
-    /// Show whether the data is safe, and the status of the cluster and of one node.
-    Status {
-        /// Print only the verdict, and exit with its code: 0 safe, 3 as configured, 4 one node, 5 degraded, 6 read-only, 7 unavailable, 8 starting, 9 waiting. 1 means that the node gave no verdict
-        #[arg(long, conflicts_with = "output")]
-        check: bool,
-        #[command(flatten)]
-        remote: Remote,
-    },
-    /// Show the cluster's history since the node started: joins, failures, leader changes, jobs and verdicts.
-    Events(Remote),
-    /// Show nodes and shard placement; add, drain, remove and replace nodes.
-    #[command(subcommand)]
-    Cluster(ClusterCommand),
-    /// List, watch, pause and cancel cluster jobs.
-    #[command(subcommand)]
-    Jobs(JobsCommand),
-    /// Create and list namespaces, change their settings, and show their costs.
-    #[command(subcommand)]
-    Ns(NsCommand),
-    /// Back up the cluster to a folder or an object store, and restore it.
-    #[command(subcommand)]
-    Backup(crate::backup::Command),
-    /// Copy history from a server with remote read, or from VictoriaMetrics, and compare the counts. See docs/start/migrate.md.
-    Import(Box<crate::import::Options>),
-    /// Write generated metrics to any remote write server, measure it, and check the values. See docs/benchmarks.md.
-    Bench(Box<crate::bench::Options>),
-    /// Take a snapshot of a running node's data. Blocks are hard-linked, so it takes seconds. See docs/operate/backup.md.
-    Snapshot {
-        /// A new directory on the node's machine [default: under snapshots/ in its data directory]
-        #[arg(value_name = "DIR")]
-        to: Option<PathBuf>,
-        #[command(flatten)]
-        remote: Remote,
-    },
-    /// Delete the stored samples of matching series from all nodes. Later writes are not affected. Requires http_delete_series on the node.
-    Delete {
-        /// Selectors, such as 'up{job="node"}'
-        #[arg(required = true, value_name = "SELECTOR")]
-        selectors: Vec<String>,
-        #[command(flatten)]
-        between: TimeRangeArgs,
-        #[command(flatten)]
-        namespace: InNamespace,
-        /// Count the matching samples without deleting them
-        #[arg(long)]
-        dry_run: bool,
-        /// Confirm the deletion
-        #[arg(long)]
-        yes: bool,
-        #[command(flatten)]
-        remote: Remote,
-    },
-}
 
 /// The node to connect to, and the output format.
 #[derive(Debug, Args)]
@@ -121,75 +58,6 @@ impl InNamespace {
             Some(name) => format!("/ns/{}{route}", crate::http::encode(name)),
         }
     }
-}
-
-#[derive(Debug, Subcommand)]
-pub enum ClusterCommand {
-    /// Create a cluster on a node that is waiting to join one (--join).
-    Create(Remote),
-    /// List the nodes.
-    Nodes(Remote),
-    /// List the nodes that hold each shard.
-    Placement(Remote),
-    /// List the under-replicated and unavailable shards.
-    Shards {
-        /// List healthy shards too
-        #[arg(long)]
-        all: bool,
-        #[command(flatten)]
-        remote: Remote,
-    },
-    /// Move a share of the shard copies to a node.
-    Add(NodeJob),
-    /// Move all copies off a node. It stays a member, and `add` fills it again.
-    Drain(NodeJob),
-    /// Declare an unreachable node lost and rebuild its copies on other nodes now. It may return later.
-    Heal(NodeJob),
-    /// Drain a node and then remove it permanently.
-    Remove {
-        /// The node's id, a unique prefix of the id, its address, or its host
-        #[arg(value_name = "NODE")]
-        node: String,
-        /// The node will never return: remove it now and rebuild its copies from other nodes
-        #[arg(long)]
-        lost: bool,
-        #[command(flatten)]
-        options: JobOptions,
-    },
-    /// Move a node's copies to a new node, and remove the old one permanently.
-    Replace {
-        /// The node to remove, by id or address
-        #[arg(value_name = "OLD")]
-        old: String,
-        /// The replacement, which must already have joined
-        #[arg(value_name = "NEW")]
-        new: String,
-        /// The old node will never return: remove it now and rebuild its copies from other nodes
-        #[arg(long)]
-        lost: bool,
-        #[command(flatten)]
-        options: JobOptions,
-    },
-    /// List the times in which damaged disks may have lost samples, and give those samples up.
-    AcceptGaps(crate::gaps::AcceptGaps),
-    /// Continue without nodes whose disks are gone for good, although shards have lost their majority.
-    AcceptLoss(crate::loss::AcceptLoss),
-    /// Redistribute copies according to the nodes' failure domains and capacities.
-    Rebalance {
-        #[command(flatten)]
-        options: JobOptions,
-    },
-    /// Show, pause or resume the automatic healing of lost nodes.
-    #[command(subcommand)]
-    Autopilot(AutopilotCommand),
-    /// Change the number of copies of each shard.
-    ReplicationFactor {
-        /// Copies of each shard
-        #[arg(value_name = "N")]
-        factor: u8,
-        #[command(flatten)]
-        options: JobOptions,
-    },
 }
 
 #[derive(Debug, Subcommand)]
@@ -434,4 +302,13 @@ pub enum QueryCommand {
         #[command(flatten)]
         options: QueryOptions,
     },
+}
+
+/// Parses a number of bytes per second.
+pub fn parse_rate(rate: &str) -> anyhow::Result<u64> {
+    let rate = rate.strip_suffix("/s").unwrap_or(rate);
+    if let Err(fix) = Bytes::check_unit(rate, 1 << 10) {
+        eprintln!("warning: the rate {fix}");
+    }
+    Ok(Bytes::parse(rate).with_context(|| format!("the rate is {} a second", Bytes::EXPECTS))?.0)
 }

@@ -1,7 +1,8 @@
 //! `sarsen cluster autopilot …`: shows, pauses and resumes the automatic healing of lost nodes.
 
 use crate::args::{AutopilotCommand, Remote};
-use crate::{Output, cluster, http, operation, print_json, read};
+use crate::output::{Output, print_json, read};
+use crate::{http, node_names};
 use serde_json::json;
 
 const PATH: &str = "/api/v1/admin/cluster/autopilot";
@@ -25,8 +26,8 @@ pub fn run(command: &AutopilotCommand) -> anyhow::Result<()> {
         );
         return Ok(());
     }
-    let names = cluster::fetch_names(remote)?;
-    still.iter().for_each(|why| println!("{}", operation::shorten_ids(why, &names)));
+    let names = node_names::fetch_names(remote)?;
+    still.iter().for_each(|why| println!("{}", node_names::shorten_ids(why, &names)));
     Ok(())
 }
 

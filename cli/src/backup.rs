@@ -1,7 +1,8 @@
 //! `sarsen backup …`. clap prints the doc comments of the arguments as help text.
 
 use crate::args::{Remote, TimeRangeArgs};
-use crate::{Output, http, jobs, print_json, query, read, table};
+use crate::output::{Output, print_json, read};
+use crate::{http, query, table};
 use anyhow::{Context, bail};
 use api::{Backup, BackupJob, BackupTask, Backups, JobState};
 use clap::{Args, Subcommand};
@@ -95,7 +96,7 @@ pub struct Location {
 #[derive(Debug, Args)]
 pub struct Rate {
     /// Bytes per second for each node, such as 32MiB [default: no limit]
-    #[arg(long, value_name = "RATE", value_parser = jobs::parse_rate)]
+    #[arg(long, value_name = "RATE", value_parser = crate::args::parse_rate)]
     rate: Option<u64>,
 }
 
@@ -343,7 +344,7 @@ fn watch(id: u64, remote: &Remote, shown: &[String]) -> anyhow::Result<()> {
         if terminal {
             eprint!(
                 "{} {}",
-                jobs::bar(100.0 * f64::from(job.shards_done) / f64::from(job.shards.max(1))),
+                table::bar(100.0 * f64::from(job.shards_done) / f64::from(job.shards.max(1))),
                 progress(&job)
             );
         }

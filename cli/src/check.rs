@@ -1,6 +1,7 @@
 //! `sarsen status --check`: prints the first line of the status, and reports its verdict in the exit code.
 
-use crate::{cluster, http, read};
+use crate::output::read;
+use crate::{cluster, http};
 use anyhow::{Context, anyhow};
 use std::io::Write;
 use std::process::ExitCode;

@@ -1,10 +1,82 @@
 //! `sarsen cluster …`: shows nodes and shard placement, and starts cluster operations.
 
-use crate::args::{ClusterCommand, NodeJob, Remote};
-use crate::{Output, autopilot, http, jobs, operation, print_json, read, table};
+use crate::args::{AutopilotCommand, JobOptions, NodeJob, Remote};
+use crate::node_names::{fetch, short_names, shorten_ids};
+use crate::output::{Output, print_json, read};
+use crate::{autopilot, http, jobs, operation, table};
 use api::{ClusterStatus, OperationRequest};
+use clap::Subcommand;
 use common::time::print_duration_ms;
 use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Debug, Subcommand)]
+pub enum ClusterCommand {
+    /// Create a cluster on a node that is waiting to join one (--join).
+    Create(Remote),
+    /// List the nodes.
+    Nodes(Remote),
+    /// List the nodes that hold each shard.
+    Placement(Remote),
+    /// List the under-replicated and unavailable shards.
+    Shards {
+        /// List healthy shards too
+        #[arg(long)]
+        all: bool,
+        #[command(flatten)]
+        remote: Remote,
+    },
+    /// Move a share of the shard copies to a node.
+    Add(NodeJob),
+    /// Move all copies off a node. It stays a member, and `add` fills it again.
+    Drain(NodeJob),
+    /// Declare an unreachable node lost and rebuild its copies on other nodes now. It may return later.
+    Heal(NodeJob),
+    /// Drain a node and then remove it permanently.
+    Remove {
+        /// The node's id, a unique prefix of the id, its address, or its host
+        #[arg(value_name = "NODE")]
+        node: String,
+        /// The node will never return: remove it now and rebuild its copies from other nodes
+        #[arg(long)]
+        lost: bool,
+        #[command(flatten)]
+        options: JobOptions,
+    },
+    /// Move a node's copies to a new node, and remove the old one permanently.
+    Replace {
+        /// The node to remove, by id or address
+        #[arg(value_name = "OLD")]
+        old: String,
+        /// The replacement, which must already have joined
+        #[arg(value_name = "NEW")]
+        new: String,
+        /// The old node will never return: remove it now and rebuild its copies from other nodes
+        #[arg(long)]
+        lost: bool,
+        #[command(flatten)]
+        options: JobOptions,
+    },
+    /// List the times in which damaged disks may have lost samples, and give those samples up.
+    AcceptGaps(crate::gaps::AcceptGaps),
+    /// Continue without nodes whose disks are gone for good, although shards have lost their majority.
+    AcceptLoss(crate::loss::AcceptLoss),
+    /// Redistribute copies according to the nodes' failure domains and capacities.
+    Rebalance {
+        #[command(flatten)]
+        options: JobOptions,
+    },
+    /// Show, pause or resume the automatic healing of lost nodes.
+    #[command(subcommand)]
+    Autopilot(AutopilotCommand),
+    /// Change the number of copies of each shard.
+    ReplicationFactor {
+        /// Copies of each shard
+        #[arg(value_name = "N")]
+        factor: u8,
+        #[command(flatten)]
+        options: JobOptions,
+    },
+}
 
 pub fn run(command: ClusterCommand) -> anyhow::Result<()> {
     let about = |node| OperationRequest { node: Some(node), ..Default::default() };
@@ -44,7 +116,7 @@ pub fn verdict(cluster: &ClusterStatus) -> String {
 
 /// Returns the explanation of the verdict, with the nodes' short names.
 pub fn summary(cluster: &ClusterStatus) -> String {
-    operation::shorten_ids(&cluster.summary, &short_names(cluster))
+    shorten_ids(&cluster.summary, &short_names(cluster))
 }
 
 /// Prints whether the data is safe, followed by the nodes and any work in progress.
@@ -66,9 +138,7 @@ pub fn print_summary(cluster: &ClusterStatus) -> anyhow::Result<()> {
 /// Returns the short name and explanation of each node whose state has an explanation.
 fn reasons(cluster: &ClusterStatus) -> Vec<(String, String)> {
     let names = short_names(cluster);
-    let why = |node: &api::Member| {
-        Some((names[&node.id].clone(), operation::shorten_ids(node.why.as_ref()?, &names)))
-    };
+    let why = |node: &api::Member| Some((names[&node.id].clone(), shorten_ids(node.why.as_ref()?, &names)));
     cluster.nodes.iter().filter_map(why).collect()
 }
 
@@ -91,10 +161,10 @@ fn work(cluster: &ClusterStatus) -> String {
     }
     let is_shown = |why: &String| active.iter().any(|job| job.waits_for.as_ref() == Some(why));
     for why in cluster.waits_for.iter().filter(|why| !is_shown(why)) {
-        out.push_str(&format!("waits: {}\n", operation::shorten_ids(why, &names)));
+        out.push_str(&format!("waits: {}\n", shorten_ids(why, &names)));
     }
     for why in autopilot::inactive_reasons(&cluster.autopilot) {
-        out.push_str(&format!("autopilot: {}\n", operation::shorten_ids(&why, &names)));
+        out.push_str(&format!("autopilot: {}\n", shorten_ids(&why, &names)));
     }
     out
 }
@@ -299,27 +369,6 @@ fn marked_names(cluster: &ClusterStatus) -> BTreeMap<String, String> {
         }
     }
     names
-}
-
-/// Maps each node id to a unique prefix. All prefixes have the same length, which is at least eight digits.
-pub fn short_names(cluster: &ClusterStatus) -> BTreeMap<String, String> {
-    let ids: Vec<&str> = cluster.nodes.iter().map(|node| node.id.as_str()).collect();
-    let cut = |length: usize| ids.iter().map(|id| id.get(..length).unwrap_or(id)).collect::<Vec<_>>();
-    let distinct = |length: &usize| {
-        let mut short = cut(*length);
-        short.sort_unstable();
-        short.windows(2).all(|pair| pair[0] != pair[1])
-    };
-    let length = (8..32).find(distinct).unwrap_or(32);
-    ids.iter().map(ToString::to_string).zip(cut(length).into_iter().map(str::to_string)).collect()
-}
-
-pub fn fetch(remote: &Remote) -> anyhow::Result<ClusterStatus> {
-    read(&http::get(&remote.url, "/api/v1/status/cluster", &[])?)
-}
-
-pub fn fetch_names(remote: &Remote) -> anyhow::Result<BTreeMap<String, String>> {
-    Ok(short_names(&fetch(remote)?))
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
 //! `sarsen delete`.
 
 use crate::args::{InNamespace, Remote, TimeRangeArgs};
-use crate::{Output, http, print_json, query, read};
+use crate::output::{Output, print_json, read};
+use crate::{http, query};
 use anyhow::bail;
 use common::time;
 

@@ -1,7 +1,8 @@
 //! `sarsen events`: the cluster's history, as one node has observed it.
 
 use crate::args::Remote;
-use crate::{Output, http, print_json, read, table};
+use crate::output::{Output, print_json, read};
+use crate::{http, table};
 
 pub fn run(remote: &Remote) -> anyhow::Result<()> {
     let data = http::status(&remote.url, "/api/v1/status/events")?;

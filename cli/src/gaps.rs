@@ -1,9 +1,10 @@
 //! `sarsen cluster accept-gaps`: shows where samples may be lost, asks, and gives them up.
 
 use crate::args::Remote;
-use crate::cluster::fetch_names;
 use crate::loss::{confirm, second};
-use crate::{Output, http, print_json, read, table};
+use crate::node_names::fetch_names;
+use crate::output::{Output, print_json, read};
+use crate::{http, table};
 use anyhow::bail;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

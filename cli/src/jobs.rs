@@ -1,10 +1,10 @@
 //! `sarsen jobs …`: lists, watches and controls cluster jobs.
 
-use crate::args::{JobArgs, JobsCommand, Remote};
-use crate::{Output, cluster, http, operation, print_json, read, table};
+use crate::args::{JobArgs, JobsCommand, Remote, parse_rate};
+use crate::output::{Output, print_json, read};
+use crate::{http, node_names, table};
 use anyhow::{Context, bail};
 use api::{Job, JobState};
-use common::setting::{Bytes, Setting};
 use common::terminal::{escaped, shell_word};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -13,8 +13,6 @@ use std::time::Duration;
 
 const PATH: &str = "/api/v1/admin/jobs";
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Width of the progress bar, in characters.
-const BAR_WIDTH: usize = 30;
 
 pub fn run(command: JobsCommand) -> anyhow::Result<()> {
     match command {
@@ -27,15 +25,6 @@ pub fn run(command: JobsCommand) -> anyhow::Result<()> {
             step(&job, "cancel", "is cancelled, along with its moves that are no longer needed")
         }
     }
-}
-
-/// Parses a number of bytes per second.
-pub fn parse_rate(rate: &str) -> anyhow::Result<u64> {
-    let rate = rate.strip_suffix("/s").unwrap_or(rate);
-    if let Err(fix) = Bytes::check_unit(rate, 1 << 10) {
-        eprintln!("warning: the rate {fix}");
-    }
-    Ok(Bytes::parse(rate).with_context(|| format!("the rate is {} a second", Bytes::EXPECTS))?.0)
 }
 
 fn throttle(rate: &str, remote: &Remote) -> anyhow::Result<()> {
@@ -75,7 +64,7 @@ fn list(remote: &Remote) -> anyhow::Result<()> {
         println!("no jobs");
         return Ok(());
     }
-    let names = cluster::fetch_names(remote)?;
+    let names = node_names::fetch_names(remote)?;
     print!("{}", render(&jobs, &names));
     Ok(())
 }
@@ -97,7 +86,7 @@ pub fn render(jobs: &[Job], names: &BTreeMap<String, String>) -> String {
         let (copies, bytes) = (done(job.copies, job.copies_left), done(job.bytes, job.bytes_left));
         vec![
             job.id.to_string(),
-            operation::shorten_ids(&job.what, names),
+            node_names::shorten_ids(&job.what, names),
             job.phase.clone(),
             percent(job),
             format!("{copies} of {}", job.copies),
@@ -114,7 +103,7 @@ pub fn render(jobs: &[Job], names: &BTreeMap<String, String>) -> String {
     for job in jobs {
         for (why, words) in [(&job.waits_for, "waits"), (&job.error, "failed")] {
             if let Some(why) = why {
-                out.push_str(&format!("job {} {words}: {}\n", job.id, operation::shorten_ids(why, names)));
+                out.push_str(&format!("job {} {words}: {}\n", job.id, node_names::shorten_ids(why, names)));
             }
         }
     }
@@ -154,7 +143,7 @@ pub fn watch(id: u64, remote: &Remote) -> anyhow::Result<()> {
         let mut out = std::io::stdout().lock();
         if terminal {
             // Overwrite the current line and clear any leftover characters.
-            write!(out, "\r{} {line}\x1b[K", bar(job.percent.unwrap_or(0.0)))?;
+            write!(out, "\r{} {line}\x1b[K", table::bar(job.percent.unwrap_or(0.0)))?;
         } else if line != last {
             writeln!(out, "{line}")?;
         }
@@ -185,11 +174,6 @@ pub fn watch(id: u64, remote: &Remote) -> anyhow::Result<()> {
             return Ok(());
         }
     }
-}
-
-pub fn bar(percent: f64) -> String {
-    let full = (percent.clamp(0.0, 100.0) / 100.0 * BAR_WIDTH as f64) as usize;
-    format!("[{}{}]", "#".repeat(full), "-".repeat(BAR_WIDTH - full))
 }
 
 fn progress(job: &Job) -> String {
@@ -254,8 +238,11 @@ mod tests {
         37 % waiting, 3 of 8 copies, 1.5 KiB of 4.0 KiB, 512 B/s, 1m5s left, 5 copies wait for node 0123456789abcdef, which is down
         - failed
         ");
-        assert_eq!(bar(0.0), format!("[{}]", "-".repeat(BAR_WIDTH)));
-        assert_eq!(bar(50.0), format!("[{}{}]", "#".repeat(BAR_WIDTH / 2), "-".repeat(BAR_WIDTH / 2)));
-        assert_eq!(bar(130.0), format!("[{}]", "#".repeat(BAR_WIDTH)));
+        assert_eq!(table::bar(0.0), format!("[{}]", "-".repeat(table::BAR_WIDTH)));
+        assert_eq!(
+            table::bar(50.0),
+            format!("[{}{}]", "#".repeat(table::BAR_WIDTH / 2), "-".repeat(table::BAR_WIDTH / 2))
+        );
+        assert_eq!(table::bar(130.0), format!("[{}]", "#".repeat(table::BAR_WIDTH)));
     }
 }

@@ -16,8 +16,10 @@ pub mod import;
 mod jobs;
 mod loss;
 pub mod names;
+mod node_names;
 mod ns;
 mod operation;
+pub mod output;
 pub mod profile;
 pub mod query;
 mod relabel;
@@ -29,11 +31,77 @@ mod tls;
 pub mod tsdb;
 mod usage;
 
-use args::Command;
-use common::terminal::escaped;
-use serde_json::Value;
-use std::io::Write;
+use args::{InNamespace, JobsCommand, NsCommand, QueryCommand, Remote, TimeRangeArgs};
+use clap::Subcommand;
+use cluster::ClusterCommand;
+use std::path::PathBuf;
 use std::process::ExitCode;
+
+/// The subcommands that talk to a running node.
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Watch a cluster heal: start four nodes in a temporary folder, destroy one under load, and check every sample.
+    Demo {
+        /// Keep the cluster running afterwards, until Ctrl-C
+        #[arg(long)]
+        keep: bool,
+    },
+    /// Run PromQL queries, and list series and labels.
+    #[command(subcommand)]
+    Query(QueryCommand),
+    /// Show whether the data is safe, and the status of the cluster and of one node.
+    Status {
+        /// Print only the verdict, and exit with its code: 0 safe, 3 as configured, 4 one node, 5 degraded, 6 read-only, 7 unavailable, 8 starting, 9 waiting. 1 means that the node gave no verdict
+        #[arg(long, conflicts_with = "output")]
+        check: bool,
+        #[command(flatten)]
+        remote: Remote,
+    },
+    /// Show the cluster's history since the node started: joins, failures, leader changes, jobs and verdicts.
+    Events(Remote),
+    /// Show nodes and shard placement; add, drain, remove and replace nodes.
+    #[command(subcommand)]
+    Cluster(ClusterCommand),
+    /// List, watch, pause and cancel cluster jobs.
+    #[command(subcommand)]
+    Jobs(JobsCommand),
+    /// Create and list namespaces, change their settings, and show their costs.
+    #[command(subcommand)]
+    Ns(NsCommand),
+    /// Back up the cluster to a folder or an object store, and restore it.
+    #[command(subcommand)]
+    Backup(backup::Command),
+    /// Copy history from a server with remote read, or from VictoriaMetrics, and compare the counts. See docs/start/migrate.md.
+    Import(Box<import::Options>),
+    /// Write generated metrics to any remote write server, measure it, and check the values. See docs/benchmarks.md.
+    Bench(Box<bench::Options>),
+    /// Take a snapshot of a running node's data. Blocks are hard-linked, so it takes seconds. See docs/operate/backup.md.
+    Snapshot {
+        /// A new directory on the node's machine [default: under snapshots/ in its data directory]
+        #[arg(value_name = "DIR")]
+        to: Option<PathBuf>,
+        #[command(flatten)]
+        remote: Remote,
+    },
+    /// Delete the stored samples of matching series from all nodes. Later writes are not affected. Requires http_delete_series on the node.
+    Delete {
+        /// Selectors, such as 'up{job="node"}'
+        #[arg(required = true, value_name = "SELECTOR")]
+        selectors: Vec<String>,
+        #[command(flatten)]
+        between: TimeRangeArgs,
+        #[command(flatten)]
+        namespace: InNamespace,
+        /// Count the matching samples without deleting them
+        #[arg(long)]
+        dry_run: bool,
+        /// Confirm the deletion
+        #[arg(long)]
+        yes: bool,
+        #[command(flatten)]
+        remote: Remote,
+    },
+}
 
 pub fn run(command: Command) -> anyhow::Result<ExitCode> {
     let outcome = match command {
@@ -54,34 +122,4 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
         }
     };
     outcome.map(|()| ExitCode::SUCCESS)
-}
-
-/// Output format.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Output {
-    /// Aligned columns.
-    Table,
-    /// The JSON that the API returns.
-    Json,
-}
-
-/// Prints `data` as one line of JSON.
-fn print_json(data: &Value) -> anyhow::Result<()> {
-    Ok(writeln!(std::io::stdout().lock(), "{}", escaped(&data.to_string()))?)
-}
-
-/// Deserializes a response's `data` into an [`api`] type for display: control characters in its strings are escaped.
-/// JSON output should print the raw `data` instead, to preserve its strings and the fields added by newer nodes.
-fn read<T: serde::de::DeserializeOwned>(data: &Value) -> anyhow::Result<T> {
-    T::deserialize(printable(data))
-        .map_err(|error| anyhow::anyhow!("cannot parse the response: {error}; is this a Sarsen node?"))
-}
-
-fn printable(value: &Value) -> Value {
-    match value {
-        Value::String(text) => escaped(text).into(),
-        Value::Array(items) => items.iter().map(printable).collect(),
-        Value::Object(fields) => fields.iter().map(|(key, value)| (escaped(key), printable(value))).collect(),
-        other => other.clone(),
-    }
 }

@@ -1,8 +1,9 @@
 //! `sarsen cluster accept-loss`: shows what may be missing, asks, and continues without the lost nodes.
 
 use crate::args::Remote;
-use crate::cluster::fetch_names;
-use crate::{Output, backup, http, print_json, read, table};
+use crate::node_names::fetch_names;
+use crate::output::{Output, print_json, read};
+use crate::{backup, http, table};
 use anyhow::{Context, anyhow, bail};
 use common::terminal::shell_word;
 use common::time::print_rfc3339;

@@ -3,7 +3,8 @@
 mod file;
 
 use crate::args::{InNamespace, NsCommand, Remote};
-use crate::{Output, http, print_json, read, table, usage};
+use crate::output::{Output, print_json, read};
+use crate::{http, table, usage};
 use anyhow::{Context, bail};
 use file::from_file;
 use std::collections::BTreeMap;

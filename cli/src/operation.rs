@@ -1,8 +1,10 @@
 //! `sarsen cluster add | drain | heal | remove | replace | rebalance | replication-factor`: starts or previews a job.
 
 use crate::args::JobOptions;
-use crate::cluster::fetch_names;
-use crate::{Output, http, jobs, print_json, read, table};
+use crate::node_names::fetch_names;
+use crate::node_names::shorten_ids;
+use crate::output::{Output, print_json, read};
+use crate::{http, jobs, table};
 use api::Estimate;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -107,11 +109,6 @@ fn plan(plan: &api::Plan, names: &BTreeMap<String, String>) -> String {
     }
     text.push_str("nothing was changed (--dry-run)\n");
     text
-}
-
-/// Replaces the node ids in `text` with their short names.
-pub fn shorten_ids(text: &str, names: &BTreeMap<String, String>) -> String {
-    names.iter().fold(text.to_owned(), |text, (id, name)| text.replace(id, name))
 }
 
 #[cfg(test)]

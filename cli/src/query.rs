@@ -2,7 +2,8 @@
 
 use crate::args::{QueryCommand, QueryOptions, QueryOutput, RangeQuery, TimeRangeArgs};
 use crate::names::{escape_label_name, series_name};
-use crate::{csv, http, print_json, table};
+use crate::output::print_json;
+use crate::{csv, http, table};
 use anyhow::{Context, bail};
 use api::ExplainedPart;
 use common::time::{self, parse_human_time, parse_span_ms, print_rfc3339};
@@ -89,7 +90,7 @@ fn print_explanation(data: &Value, output: QueryOutput) -> anyhow::Result<()> {
     if output == QueryOutput::Json {
         return print_json(data);
     }
-    let (root, mut parts) = (crate::read(data)?, Vec::new());
+    let (root, mut parts) = (crate::output::read(data)?, Vec::new());
     flatten(&root, 0, &mut parts);
     let rows = parts.into_iter().map(|(depth, part)| {
         let (series, samples) = (part.series.to_string(), part.samples.to_string());

@@ -1,7 +1,8 @@
 //! `sarsen rules …`: recording and alerting rules. clap prints the doc comments of the arguments as help text.
 
 use crate::args::{InNamespace, Remote};
-use crate::{Output, http, print_json, read, table};
+use crate::output::{Output, print_json, read};
+use crate::{http, table};
 use anyhow::{Context, anyhow, bail, ensure};
 use clap::{Args, Subcommand};
 use common::terminal::{escaped, shell_word};

@@ -1,7 +1,8 @@
 //! `sarsen snapshot`.
 
 use crate::args::Remote;
-use crate::{Output, http, print_json, read, table};
+use crate::output::{Output, print_json, read};
+use crate::{http, table};
 use anyhow::{Context, bail};
 use std::fs::{self, File};
 use std::io::ErrorKind;

@@ -1,7 +1,8 @@
 //! `sarsen status`. The first line of output says whether the data is safe.
 
 use crate::args::Remote;
-use crate::{Output, cluster, http, print_json, read, table};
+use crate::output::{Output, print_json, read};
+use crate::{cluster, http, table};
 use serde_json::Value;
 
 /// Describes the use of the memory budget. Returns `None` for a node of a release without one.

@@ -11,6 +11,14 @@ const NAMES: [&str; 6] = ["NODE", "NODES", "FROM", "TO", "ZONE", "BY"];
 /// Maximum width of a column, in characters. A longer cell sticks out instead of padding every other row.
 const WIDTH_MAX: usize = 1000;
 
+/// Width of the progress bar, in characters.
+pub const BAR_WIDTH: usize = 30;
+
+pub fn bar(percent: f64) -> String {
+    let full = (percent.clamp(0.0, 100.0) / 100.0 * BAR_WIDTH as f64) as usize;
+    format!("[{}{}]", "#".repeat(full), "-".repeat(BAR_WIDTH - full))
+}
+
 /// Stands in for a cell longer than [`WIDTH_MAX`] during layout. Escaped text cannot contain it.
 const PLACEHOLDER: &str = "\0";
 

@@ -1,7 +1,8 @@
 //! `sarsen tsdb analyze`.
 
 use crate::args::InNamespace;
-use crate::{Output, http, print_json, profile, table};
+use crate::output::{Output, print_json};
+use crate::{http, profile, table};
 use serde_json::Value;
 
 pub fn fetch_cardinality(url: Option<&str>, namespace: &InNamespace, limit: usize) -> anyhow::Result<Value> {

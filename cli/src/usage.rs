@@ -1,8 +1,9 @@
 //! `sarsen ns usage`.
 
 use crate::args::{InNamespace, Remote};
+use crate::http;
+use crate::output::{Output, print_json, read};
 use crate::table::{self, bytes};
-use crate::{Output, http, print_json, read};
 use common::terminal::shell_word;
 
 fn seconds(seconds: f64) -> String {

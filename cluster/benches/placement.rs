@@ -1,6 +1,6 @@
 //! Measures placement computation for 100 nodes: `cargo bench -p cluster --bench placement`.
 
-use cluster::placement::{Node, NodeId, NodeState, Placement, Policy, Target, compute, plan};
+use cluster_core::placement::{Node, NodeId, NodeState, Placement, Policy, Target, compute, plan};
 use std::num::{NonZeroU8, NonZeroU32};
 use std::time::Instant;
 

@@ -3,9 +3,9 @@
 //! The replicas are in memory and delta-encoded like an open chunk, so a read includes decoding, as in the engine.
 //! Times are single-threaded. Run with `cargo bench -p cluster --bench read`.
 
-use cluster::placement::NodeId;
-use cluster::read::{Bounds, Effect, Event, Plan, Select, serve};
-use cluster::view::View;
+use cluster_core::placement::NodeId;
+use cluster_core::view::View;
+use cluster_replication::read::{Bounds, Effect, Event, Plan, Select, serve};
 use model::*;
 use std::collections::BTreeMap;
 use std::hint::black_box;
@@ -248,7 +248,7 @@ fn majority(
     selection: &Selection,
 ) -> (Box<dyn SeriesSet>, f64, usize) {
     let plan = Plan {
-        consistency: cluster::quorum::Consistency::Majority,
+        consistency: cluster_core::quorum::Consistency::Majority,
         partial: false,
         digests: true,
         arrivals: true,
@@ -288,7 +288,7 @@ fn majority(
 
 /// Returns the view of three nodes with replication factor 3.
 fn view() -> View {
-    use cluster::placement::{Node, NodeState, Placement, Policy, compute};
+    use cluster_core::placement::{Node, NodeState, Placement, Policy, compute};
     use std::num::{NonZeroU8, NonZeroU32};
     let nodes: Vec<Node> = (1..=3)
         .map(|id| Node {

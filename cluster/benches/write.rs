@@ -3,7 +3,9 @@
 //!
 //! Times are wall-clock, the best of 30 runs.
 
-use cluster::rows::{Decoder, Dictionary as Numbers, Encoder, Limits, Name, Rows, Values, sections};
+use cluster_replication::rows::{
+    Decoder, Dictionary as Numbers, Encoder, Limits, Name, Rows, Values, sections,
+};
 use model::{Batch, SeriesId, SeriesKey, Shard};
 use std::hint::black_box;
 use std::time::Instant;
@@ -88,10 +90,10 @@ fn main() {
 
 /// Measures the coordinator on 100,000 series with one sample each, written in requests of 2,000 series.
 fn path() {
-    use cluster::placement::{Node, NodeId, NodeState, Placement, Policy, compute};
-    use cluster::quorum::Consistency;
-    use cluster::view::View;
-    use cluster::write::{
+    use cluster_core::placement::{Node, NodeId, NodeState, Placement, Policy, compute};
+    use cluster_core::quorum::Consistency;
+    use cluster_core::view::View;
+    use cluster_replication::write::{
         AppendSummary, Bounds, Coordinator, Dictionary, FrameLimits, Reply, Session, WriteOptions,
     };
     use model::BatchSeries;

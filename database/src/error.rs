@@ -39,6 +39,12 @@ pub enum Error {
     Panicked,
 }
 
+impl From<model::Denied> for Error {
+    fn from(denied: model::Denied) -> Error {
+        model::Error::from(denied).into()
+    }
+}
+
 impl From<query::Error> for Error {
     fn from(error: query::Error) -> Error {
         match error {

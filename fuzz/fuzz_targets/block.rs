@@ -69,7 +69,8 @@ fn written() -> &'static (Vec<u8>, Vec<(Labels, Samples)>) {
         all.sort_by(|a, b| order(&a.0, &b.0));
         let header = Header { shard: Shard(3), range: RANGE, level: 0, id: ID };
         let add = |builder: &mut Builder<'_>| {
-            all.iter().try_for_each(|(labels, samples)| builder.add(KEY.id(labels.as_bytes()), labels, samples))
+            all.iter()
+                .try_for_each(|(labels, samples)| builder.add(KEY.id(labels.as_bytes()), labels, samples))
         };
         (in_memory(header, WINDOW_MS, add).unwrap().0, all)
     })

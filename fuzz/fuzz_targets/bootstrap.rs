@@ -1,7 +1,7 @@
 //! Fuzzes the decoders of bootstrap requests and responses.
 #![no_main]
 
-use cluster::bootstrap::{Reply, BlockRequest};
+use cluster_replication::bootstrap::{BlockRequest, Reply};
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     // The encoding is canonical, so accepted input must re-encode to the same bytes.

@@ -22,9 +22,9 @@ impl Refusal {
     }
 
     /// Creates the refusal for memory that a request's account denied.
-    pub fn of_account(error: Error) -> Refusal {
-        let status = if matches!(error, Error::Limit { .. }) { 400 } else { 503 };
-        Refusal { status, message: error.to_string(), limit: Some(model::memory::KEY) }
+    pub fn of_account(error: model::Denied) -> Refusal {
+        let status = if matches!(error, model::Denied::Limit { .. }) { 400 } else { 503 };
+        Refusal { status, message: error.to_string(), limit: Some(resources::memory::KEY) }
     }
 
     /// Returns whether the same request can succeed later.

@@ -1,6 +1,7 @@
 //! Errors of sinks, sources and replicas, classified by how a caller can react.
 
 use crate::{RejectReason, Rejection};
+use resources::memory::{self, Denied};
 use std::path::PathBuf;
 
 /// An error of a [`Sink`](crate::Sink) or a [`Source`](crate::Source). One table in `server` maps it to HTTP statuses.
@@ -62,6 +63,16 @@ pub enum Error {
     /// The request was canceled by a client disconnect, a deadline or a shutdown.
     #[error("canceled")]
     Canceled,
+}
+
+impl From<Denied> for Error {
+    fn from(denied: Denied) -> Error {
+        match denied {
+            Denied::Limit { what, max, got } => Error::Limit { what, key: memory::KEY, max, got },
+            Denied::Busy => Error::Busy(Busy::Memory),
+            Denied::Canceled => Error::Canceled,
+        }
+    }
 }
 
 /// Placeholder key for a limit that is not configurable.

@@ -3,6 +3,7 @@
 use crate::varint;
 
 /// A cursor over untrusted bytes. Its methods return `None` if the input is exhausted or malformed.
+#[derive(Clone)]
 pub struct Input<'a>(pub &'a [u8]);
 
 impl<'a> Input<'a> {
@@ -18,6 +19,13 @@ impl<'a> Input<'a> {
         let (value, rest) = varint::take(self.0)?;
         self.0 = rest;
         Some(value)
+    }
+
+    /// Reads a varint in its shortest form, so that a value has only one encoding.
+    #[inline]
+    pub fn strict_varint(&mut self) -> Option<u64> {
+        let before = self.0.len();
+        self.varint().filter(|value| varint::len(*value) == before - self.0.len())
     }
 
     /// Reads a zigzag-encoded varint.
@@ -41,9 +49,14 @@ impl<'a> Input<'a> {
     /// Reads a little-endian `u64`.
     #[inline]
     pub fn word(&mut self) -> Option<u64> {
-        let (head, rest) = self.0.split_first_chunk::<8>()?;
+        self.array().map(u64::from_le_bytes)
+    }
+
+    #[inline]
+    pub fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
+        let (head, rest) = self.0.split_first_chunk()?;
         self.0 = rest;
-        Some(u64::from_le_bytes(*head))
+        Some(*head)
     }
 
     #[inline]

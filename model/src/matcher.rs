@@ -1,7 +1,7 @@
 //! Label matchers.
 
 use crate::Account;
-use crate::regex::{self, Anchored};
+use go_regex::Anchored;
 use std::fmt;
 use std::sync::Arc;
 
@@ -34,7 +34,7 @@ impl Matcher {
         name: impl Into<String>,
         op: MatchOp,
         value: impl Into<String>,
-    ) -> Result<Matcher, regex::Error> {
+    ) -> Result<Matcher, go_regex::Error> {
         Matcher::with(name.into(), op, value.into(), Anchored::new)
     }
 
@@ -44,12 +44,12 @@ impl Matcher {
         op: MatchOp,
         value: String,
         account: &Account,
-    ) -> Result<Matcher, regex::Error> {
+    ) -> Result<Matcher, go_regex::Error> {
         Matcher::with(name, op, value, |value| Anchored::within(value, account))
     }
 
     /// Like `new`, for a matcher read from disk. Also accepts the expressions that earlier releases allowed.
-    pub(crate) fn stored(name: &str, op: MatchOp, value: &str) -> Result<Matcher, regex::Error> {
+    pub(crate) fn stored(name: &str, op: MatchOp, value: &str) -> Result<Matcher, go_regex::Error> {
         Matcher::with(name.to_owned(), op, value.to_owned(), Anchored::stored)
     }
 
@@ -57,8 +57,8 @@ impl Matcher {
         name: String,
         op: MatchOp,
         value: String,
-        compile: impl FnOnce(&str) -> Result<Anchored, regex::Error>,
-    ) -> Result<Matcher, regex::Error> {
+        compile: impl FnOnce(&str) -> Result<Anchored, go_regex::Error>,
+    ) -> Result<Matcher, go_regex::Error> {
         let regex = match op {
             MatchOp::Equal | MatchOp::NotEqual => None,
             MatchOp::Matches | MatchOp::NotMatches => Some(Arc::new(compile(&value)?)),
@@ -80,7 +80,7 @@ impl Matcher {
     pub fn any_of<'a>(
         name: &str,
         values: impl IntoIterator<Item = &'a str>,
-    ) -> Result<Matcher, regex::Error> {
+    ) -> Result<Matcher, go_regex::Error> {
         let pattern = Vec::from_iter(values.into_iter().map(regex_syntax::escape)).join("|");
         Matcher::new(name, MatchOp::Matches, pattern)
     }

@@ -10,6 +10,12 @@ pub fn put(out: &mut Vec<u8>, mut value: u64) {
     out.push(value as u8);
 }
 
+/// Returns the number of bytes that [`put`] appends.
+#[inline]
+pub fn len(value: u64) -> usize {
+    (64 - value.leading_zeros() as usize).div_ceil(7).max(1)
+}
+
 /// Decodes the first integer in `bytes` and returns it with the rest. Returns `None` if truncated or over 64 bits.
 #[inline]
 pub fn take(bytes: &[u8]) -> Option<(u64, &[u8])> {

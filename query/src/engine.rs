@@ -169,6 +169,12 @@ pub enum Error {
     Source(model::Error),
 }
 
+impl From<model::Denied> for Error {
+    fn from(denied: model::Denied) -> Error {
+        model::Error::from(denied).into()
+    }
+}
+
 impl From<model::Error> for Error {
     fn from(error: model::Error) -> Error {
         match error {

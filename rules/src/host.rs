@@ -2,9 +2,9 @@
 
 use crate::{Group, Notification};
 use database::Arrivals;
-use model::fair::{Claim, Quota};
 use model::{Account, Labels, Matcher, TimeRange};
 use query::{Answer, Point, Value};
+use resources::fair::{Claim, Quota};
 use std::sync::Arc;
 
 /// Access to the clock, to the series of one namespace, and to the Alertmanagers.
@@ -119,6 +119,12 @@ pub enum Failure {
 impl Failure {
     pub(crate) fn is_temporary(&self) -> bool {
         matches!(self, Failure::Temporary(_))
+    }
+}
+
+impl From<model::Denied> for Failure {
+    fn from(denied: model::Denied) -> Failure {
+        model::Error::from(denied).into()
     }
 }
 

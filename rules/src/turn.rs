@@ -8,11 +8,11 @@ use crate::host::{float, vector};
 use crate::template::Expander;
 use crate::wait::{Cause, Wait, Waits};
 use crate::{Failure, Host, Read, Sample, stored};
-use model::fair::Claim;
 use model::labels::METRIC_NAME;
 use model::{Labels, Reservation, TimeRange};
 use planted::plant;
 use query::{Point, Points, Value};
+use resources::fair::Claim;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::ops::Range;
 
@@ -58,7 +58,7 @@ impl RuleState {
         let refusal = || {
             Failure::Permanent(format!(
                 "the alerts and series of this namespace's rules have used up their share of the memory (`{}`); aggregate the results, or shorten the annotations",
-                model::memory::KEY
+                resources::memory::KEY
             ))
         };
         self.claim.get_or_insert_with(|| host.claim()).cover(bytes).then_some(()).ok_or_else(refusal)

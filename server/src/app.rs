@@ -97,7 +97,7 @@ pub struct App {
     /// Start time in Unix milliseconds.
     pub started_at: i64,
     phase: RwLock<Phase>,
-    node: OnceLock<cluster::node::Handle>,
+    node: OnceLock<cluster_node::Handle>,
     database: OnceLock<Arc<Database>>,
     /// Set just before the database is open.
     pub ruler: OnceLock<Arc<Ruler>>,
@@ -186,12 +186,12 @@ impl App {
     }
 
     /// Stores the cluster node's handle once its identity is known. Panics if called twice.
-    pub fn identified(&self, node: cluster::node::Handle) {
+    pub fn identified(&self, node: cluster_node::Handle) {
         assert!(self.node.set(node).is_ok(), "BUG: the node is started twice");
     }
 
     /// Returns the cluster node's handle, which is available before the database is open.
-    pub fn node(&self) -> Option<&cluster::node::Handle> {
+    pub fn node(&self) -> Option<&cluster_node::Handle> {
         self.node.get()
     }
 

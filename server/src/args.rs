@@ -2,8 +2,8 @@
 
 use crate::config::Flags;
 use clap::{Args, Parser, Subcommand};
-use cli::Output;
 use cli::args::TimeRangeArgs;
+use cli::output::Output;
 use std::path::PathBuf;
 
 /// A durable database for Prometheus metrics.
@@ -25,7 +25,7 @@ pub enum Command {
     /// Run a node. By default it forms its own cluster, stores data in ./sarsen-data and listens on 127.0.0.1:7420.
     Server(Box<ServerArgs>),
     #[command(flatten)]
-    Client(cli::args::Command),
+    Client(cli::Command),
     /// Manage recording and alerting rules.
     #[command(subcommand)]
     Rules(RulesCommand),

@@ -1,7 +1,7 @@
 //! Creates the node's clock, and warns when other evidence contradicts it.
 
 use crate::time;
-use cluster::placement::NodeId;
+use cluster_core::placement::NodeId;
 use model::clock::{Clock, ClockTrust, Doubt};
 use std::sync::Arc;
 use std::time::{Duration, Instant};

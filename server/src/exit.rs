@@ -1,6 +1,6 @@
 //! Exit codes. The code tells a supervisor why the node stopped; the last line on standard error tells the user.
 
-use cluster::stop::{Reason, Stop};
+use cluster_core::stop::{Reason, Stop};
 use std::io;
 
 /// Exit code for an invalid command line or configuration. Matches clap's code for usage errors.
@@ -28,7 +28,7 @@ fn known(error: &(dyn std::error::Error + 'static)) -> Option<Reason> {
     if let Some(stop) = error.downcast_ref::<Stop>() {
         return Some(stop.reason);
     }
-    if let Some(error) = error.downcast_ref::<cluster::node::Error>() {
+    if let Some(error) = error.downcast_ref::<cluster_node::Error>() {
         return Some(error.reason());
     }
     if let Some(error) = error.downcast_ref::<storage::Error>() {

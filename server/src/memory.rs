@@ -3,7 +3,7 @@
 use crate::config::{Bytes, Limits};
 use crate::process;
 use database::{Error, Resources, Settings, retry_delay};
-use model::{Busy, Ledger, Reservation, Share};
+use model::{Ledger, Reservation, Share};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -47,7 +47,7 @@ pub async fn reserve_body(resources: &Resources, body: &mut Reservation, bytes: 
     let Settings { write_bytes_in_flight_max, write_queue_timeout, .. } = (resources.settings)();
     // Bodies never take the whole share, or none of them could be decoded.
     let (max, key) = match bytes <= SMALL_BODY_BYTES {
-        true => (resources.ledger.limit(Share::Writes) / 16 * 15, model::memory::KEY),
+        true => (resources.ledger.limit(Share::Writes) / 16 * 15, resources::memory::KEY),
         false => (write_bytes_in_flight_max, "limits.write_bytes_in_flight_max"),
     };
     let start = Instant::now();
@@ -58,7 +58,7 @@ pub async fn reserve_body(resources: &Resources, body: &mut Reservation, bytes: 
         // One of several namespaces leaves a third to the others.
         let own = body.owner_used().map_or(0, |own| own.saturating_sub(body.bytes()));
         let error = match (fits(others, max) && fits(own, max / 3 * 2)).then(|| body.resize(bytes)) {
-            Some(Err(error @ model::Error::Busy(Busy::Memory))) => error.into(),
+            Some(Err(error @ model::Denied::Busy)) => error.into(),
             Some(outcome) => return Ok(outcome?),
             None => {
                 let message = format!("other writes are using {others} bytes of memory (`{key}`)");

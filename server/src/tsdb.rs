@@ -6,7 +6,7 @@ use crate::http::json::put_float;
 use crate::{node, time};
 use anyhow::{Context, bail};
 use cli::args::InNamespace;
-use cluster::view::Namespace;
+use cluster_core::view::Namespace;
 use common::terminal::escaped;
 use disk::{RealVfs, Vfs};
 use model::{MatchOp, Matcher, Samples, Selection, Source, TimeRange, namespace};

@@ -3,8 +3,8 @@
 //! `cargo bench -p tests --bench bootstrap -- [MiB]`
 #![allow(clippy::disallowed_methods, reason = "a benchmark looks at the clock")]
 
-use cluster::node::{Boot, Directory, Options};
-use cluster::state::Command;
+use cluster_core::state::Command;
+use cluster_node::{Boot, Directory, Options};
 use disk::{RealVfs, Vfs};
 use model::{Labels, Samples, Shard, Sink, TimeRange, Timestamp};
 use std::path::Path;
@@ -35,7 +35,7 @@ fn options(dir: &Path, seed: u128, join: Option<String>) -> Options {
         shards: SHARDS,
         replication_factor: 2,
         join: join.into_iter().collect(),
-        bootstrap: cluster::bootstrap::Options { bytes_per_s: 1 << 40, ..Default::default() },
+        bootstrap: cluster_replication::bootstrap::Options { bytes_per_s: 1 << 40, ..Default::default() },
         ..Options::new(dir, random(seed), || Timestamp(NOW))
     }
 }

@@ -10,7 +10,8 @@ mod servers;
 
 use crate::args::InNamespace;
 use crate::import::{parse_duration, parse_header, progress};
-use crate::{Output, profile};
+use crate::output::Output;
+use crate::profile;
 use anyhow::{Context, Result, ensure};
 use clap::{Parser, value_parser};
 use common::time::{now_ms, parse_human_time, print_duration_ms};

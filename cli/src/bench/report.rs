@@ -1,7 +1,8 @@
 //! The figures of a run.
 
 use super::check::Compared;
-use crate::{Output, print_json, table};
+use crate::output::{Output, print_json};
+use crate::table;
 use anyhow::{Result, bail, ensure};
 use serde::Serialize;
 use std::collections::BTreeMap;

@@ -3,7 +3,8 @@
 mod nodes;
 
 use crate::bench::{self, Plan};
-use crate::{http, read};
+use crate::http;
+use crate::output::read;
 use anyhow::{Context, Result, bail, ensure};
 use api::{ClusterStatus, Member};
 use clap::Parser;

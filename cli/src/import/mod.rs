@@ -22,8 +22,9 @@ mod target;
 mod values;
 
 use crate::args::{InNamespace, Remote, TimeRangeArgs};
+use crate::output::{Output, print_json};
 use crate::profile::Profile;
-use crate::{Output, print_json, query};
+use crate::query;
 use anyhow::{Context, Result, bail, ensure};
 use checkpoint::{Checkpoint, State};
 use clap::Args;

@@ -1,7 +1,7 @@
 //! The file that `sarsen ns apply -f` reads and `sarsen ns export` writes: a map from namespaces to their settings.
 
 use super::{RELABEL, ROLLUPS, Wanted};
-use crate::{Output, print_json};
+use crate::output::{Output, print_json};
 use anyhow::{Context, anyhow, ensure};
 use common::terminal::escaped;
 use common::yaml::{self, Entry, Value};

@@ -5,6 +5,7 @@ use super::event::Effect;
 use super::jobs::CachedPlan;
 use super::loss::{self, Brake, Sickness, Verdict};
 use super::proposal::{Owner, Waiting};
+use crate::event::{HEARTBEAT_MS, PROPOSE_TIMEOUT_MS};
 use crate::raft::{self, Candidate, choose_voters};
 use cluster_core::health::Problem;
 use cluster_core::placement::{Change, Move, NodeId, NodeState, Phase, Placement, Replica, ReplicaState};
@@ -43,7 +44,7 @@ impl Controller {
         self.count_sickness();
         let busy = self.pending.proposals().any(|(owner, _)| owner == Owner::Own);
         if !busy && let Some(command) = self.next_command() {
-            self.propose(command, Owner::Own, Some(self.now_ms + self.options.propose_timeout_ms));
+            self.propose(command, Owner::Own, Some(self.now_ms + PROPOSE_TIMEOUT_MS));
         }
         self.drive_voters();
     }
@@ -111,7 +112,7 @@ impl Controller {
         };
         self.autopilot.unregistered.retain(|node, (_, starts, _)| is_news(node, starts));
         // Give the peer one heartbeat interval to register its own start, which also updates its addresses.
-        let dead = |(since, ..): &(u64, u64, u128)| self.now_ms >= since + self.options.heartbeat_ms;
+        let dead = |(since, ..): &(u64, u64, u128)| self.now_ms >= since + HEARTBEAT_MS;
         if let Some((node, (_, starts, boot))) =
             self.autopilot.unregistered.iter().find(|(_, start)| dead(start))
         {
@@ -178,7 +179,7 @@ impl Controller {
         };
         let healing: BTreeSet<NodeId> = moves.filter(advances).filter_map(|step| step.from).collect();
         let member = |(id, node): (&NodeId, &Node)| {
-            let sighting = self.detector.sighting(now_ms, *id, &self.options);
+            let sighting = self.detector.sighting(now_ms, *id);
             let is_silent = *id != self.file.node && sighting.health == Health::Down;
             let silent = is_silent.then_some(sighting.age_ms);
             loss::Member {
@@ -186,7 +187,7 @@ impl Controller {
                 domain: node.profile.zone.clone(),
                 state: node.state,
                 silent_ms: silent,
-                seen_by: silent.and_then(|_| self.detector.seen_by(now_ms, *id, &self.options)),
+                seen_by: silent.and_then(|_| self.detector.seen_by(now_ms, *id)),
                 sickness: self.autopilot.sickness.get(id).copied().unwrap_or_default(),
                 can_be_emptied: ahead.as_ref().is_some_and(|ahead| ahead.can_be_emptied.contains(id)),
                 follows: self.follows(*id, node),
@@ -243,8 +244,7 @@ impl Controller {
     }
 
     pub(super) fn is_down(&self, node: NodeId) -> bool {
-        node != self.file.node
-            && self.detector.health(self.now_ms, node, self.leads(), &self.options) == Health::Down
+        node != self.file.node && self.detector.health(self.now_ms, node, self.leads()) == Health::Down
     }
 
     /// Returns whether the shard is unavailable only because its move depends on a node that takes no writes. Such a move
@@ -345,8 +345,7 @@ impl Controller {
     }
 
     pub(super) fn is_healthy(&self, id: NodeId, node: &Node) -> bool {
-        let up =
-            id == self.file.node || self.detector.health(self.now_ms, id, true, &self.options) == Health::Up;
+        let up = id == self.file.node || self.detector.health(self.now_ms, id, true) == Health::Up;
         up && self.member.as_ref().is_some_and(|member| member.is_caught_up(node.member))
     }
 

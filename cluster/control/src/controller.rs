@@ -232,7 +232,7 @@ impl Controller {
     fn tick(&mut self) {
         self.detector.tick(self.now_ms);
         let voters = self.voters();
-        let heard = voters.iter().filter(|voter| !self.detector.is_silent(**voter, &self.options));
+        let heard = voters.iter().filter(|voter| !self.detector.is_silent(**voter));
         let round_trip_ms = heard.filter_map(|voter| self.detector.round_trip_ms(*voter)).max().unwrap_or(0);
         self.with_member(|member| {
             member.set_round_trip((round_trip_ms / TICK_MS) as usize);

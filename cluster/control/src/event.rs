@@ -16,29 +16,30 @@ use std::sync::Arc;
 
 /// Interval between [`Event::Tick`]s.
 pub const TICK_MS: u64 = 100;
+/// Time without contact after which a node is suspect.
+pub const SUSPECT_MS: u64 = 3_000;
+/// Time without contact after which a node is down.
+pub const DOWN_MS: u64 = 10_000;
+/// Interval between pings to a silent peer, in ticks.
+pub const ASK_AFTER_TICKS: u64 = 4;
+/// Ticks of silence after which the view shows a peer as suspect, so that users see it early and reads avoid the
+/// peer. The leader's decisions use [`SUSPECT_MS`] and [`DOWN_MS`] instead.
+/// About as long as followers take to detect a failed leader.
+pub const SILENT_TICKS: u64 = 15;
+/// Interval between a node's heartbeats to the leader.
+pub const HEARTBEAT_MS: u64 = 1_000;
+/// Timeout for a call to another node.
+pub const CALL_TIMEOUT_MS: u64 = 2_000;
+/// Timeout for a proposal from this node.
+pub const PROPOSE_TIMEOUT_MS: u64 = 10_000;
 
 /// Timeouts and policies of a controller.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// Time without contact after which a node is suspect.
-    pub suspect_ms: u64,
-    /// Time without contact after which a node is down.
-    pub down_ms: u64,
-    /// Interval between pings to a silent peer, in ticks.
-    pub ask_after_ticks: u64,
-    /// Ticks of silence after which the view shows a peer as suspect, so that users see it early and reads avoid the
-    /// peer. The leader's decisions use `suspect_ms` and `down_ms` instead.
-    pub silent_ticks: u64,
     /// Policy for declaring an unreachable node lost, so that its replicas are rebuilt elsewhere.
     pub loss: super::loss::Policy,
-    /// Interval between a node's heartbeats to the leader.
-    pub heartbeat_ms: u64,
     /// Delay before retrying a join, a registration or a proposal.
     pub retry_ms: u64,
-    /// Timeout for a call to another node.
-    pub call_timeout_ms: u64,
-    /// Timeout for a proposal from this node.
-    pub propose_timeout_ms: u64,
     /// Options of the Raft member, whose tick is [`Event::Tick`]. The controller derives the seed from the boot id.
     pub raft: crate::raft::Options,
 }
@@ -46,16 +47,8 @@ pub struct Options {
 impl Default for Options {
     fn default() -> Options {
         Options {
-            suspect_ms: 3_000,
-            down_ms: 10_000,
-            ask_after_ticks: 4,
-            // About as long as followers take to detect a failed leader.
-            silent_ticks: 15,
             loss: super::loss::Policy { grace_ms: 900_000, dead_percent_max: 40 },
-            heartbeat_ms: 1_000,
             retry_ms: 500,
-            call_timeout_ms: 2_000,
-            propose_timeout_ms: 10_000,
             raft: crate::raft::Options::default(),
         }
     }

@@ -1,6 +1,7 @@
 //! The failure detector, which combines heartbeats to the leader with each node's own observations.
 
-use super::event::{NodeReport, Options, TICK_MS};
+use super::event::{NodeReport, TICK_MS};
+use crate::event::{ASK_AFTER_TICKS, DOWN_MS, SILENT_TICKS, SUSPECT_MS};
 use cluster_core::health;
 use cluster_core::jobs::CopyProgress;
 use cluster_core::placement::NodeId;
@@ -167,15 +168,15 @@ impl FailureDetector {
     }
 
     /// Returns the peers that this node has heard from recently.
-    pub fn sees(&self, now_ms: u64, options: &Options) -> Vec<NodeId> {
-        let lately = |(at, lost): (u64, bool)| !lost && now_ms.saturating_sub(at) < options.down_ms;
+    pub fn sees(&self, now_ms: u64) -> Vec<NodeId> {
+        let lately = |(at, lost): (u64, bool)| !lost && now_ms.saturating_sub(at) < DOWN_MS;
         self.nodes.iter().filter(|(_, signs)| signs.seen.is_some_and(lately)).map(|(node, _)| *node).collect()
     }
 
     /// Returns a peer that is up by its heartbeats and has recently heard from `node`, if any.
-    pub fn seen_by(&self, now_ms: u64, node: NodeId, options: &Options) -> Option<NodeId> {
+    pub fn seen_by(&self, now_ms: u64, node: NodeId) -> Option<NodeId> {
         let sees = |signs: &Liveness| {
-            signs.details.sees.contains(&node) && self.by_beat(now_ms, signs, options) == Health::Up
+            signs.details.sees.contains(&node) && self.by_beat(now_ms, signs) == Health::Up
         };
         self.nodes.iter().find(|(_, signs)| sees(signs)).map(|(from, _)| *from)
     }
@@ -199,22 +200,21 @@ impl FailureDetector {
     }
 
     /// Returns whether a node should be pinged on this tick: if it is silent, or to measure its round trip.
-    pub fn needs_ping(&self, node: NodeId, options: &Options) -> bool {
+    pub fn needs_ping(&self, node: NodeId) -> bool {
         let silence = self.ticks - self.of(node).heard_at.unwrap_or(0);
-        (silence > 0 && silence.is_multiple_of(options.ask_after_ticks))
-            || self.ticks.is_multiple_of(MEASURE_TICKS)
+        (silence > 0 && silence.is_multiple_of(ASK_AFTER_TICKS)) || self.ticks.is_multiple_of(MEASURE_TICKS)
     }
 
     /// Returns whether a node has been silent for long enough to be shown as suspect.
-    pub fn is_silent(&self, node: NodeId, options: &Options) -> bool {
-        self.of(node).heard_at.is_none_or(|at| self.ticks - at >= options.silent_ticks)
+    pub fn is_silent(&self, node: NodeId) -> bool {
+        self.of(node).heard_at.is_none_or(|at| self.ticks - at >= SILENT_TICKS)
     }
 
-    /// Returns the nodes that have been silent for less than `down_ms` of this process's running time: those among
+    /// Returns the nodes that have been silent for less than [`DOWN_MS`] of this process's running time: those among
     /// `members`, and any other that was heard.
-    pub fn not_down(&self, members: impl Iterator<Item = NodeId>, options: &Options) -> BTreeSet<NodeId> {
+    pub fn not_down(&self, members: impl Iterator<Item = NodeId>) -> BTreeSet<NodeId> {
         let silent_ms = |node: &NodeId| (self.ticks - self.of(*node).heard_at.unwrap_or(0)) * TICK_MS;
-        members.chain(self.nodes.keys().copied()).filter(|node| silent_ms(node) < options.down_ms).collect()
+        members.chain(self.nodes.keys().copied()).filter(|node| silent_ms(node) < DOWN_MS).collect()
     }
 
     /// Records the reply to a ping that was sent at `sent_ms`.
@@ -288,10 +288,10 @@ impl FailureDetector {
     }
 
     /// Builds a node's entry for the leader's health table.
-    pub fn sighting(&self, now_ms: u64, node: NodeId, options: &Options) -> HealthEntry {
+    pub fn sighting(&self, now_ms: u64, node: NodeId) -> HealthEntry {
         let signs = self.of(node);
         HealthEntry {
-            health: self.by_beat(now_ms, signs, options),
+            health: self.by_beat(now_ms, signs),
             age_ms: self.age_ms(now_ms, signs),
             beat: signs.beat.map(|(_, beat)| beat).unwrap_or_default(),
             heard: signs.heard,
@@ -304,9 +304,9 @@ impl FailureDetector {
     }
 
     /// Returns a node's health based only on its heartbeats.
-    fn by_beat(&self, now_ms: u64, signs: &Liveness, options: &Options) -> Health {
+    fn by_beat(&self, now_ms: u64, signs: &Liveness) -> Health {
         let is_leaving = signs.beat.is_some_and(|(_, beat)| beat.leaving);
-        by_age(self.age_ms(now_ms, signs), options).max(if is_leaving { Health::Suspect } else { Health::Up })
+        by_age(self.age_ms(now_ms, signs)).max(if is_leaving { Health::Suspect } else { Health::Up })
     }
 
     /// Returns the number of peers that hear from a node, as of the last [`FailureDetector::count`].
@@ -315,10 +315,9 @@ impl FailureDetector {
     }
 
     /// Recounts the peers that hear from each node. The result is cached, because this examines every pair of nodes.
-    pub fn count(&mut self, now_ms: u64, me: NodeId, nodes: &[NodeId], options: &Options) {
-        let own = self.sees(now_ms, options);
-        let is_up =
-            |node: &NodeId| *node == me || self.by_beat(now_ms, self.of(*node), options) == Health::Up;
+    pub fn count(&mut self, now_ms: u64, me: NodeId, nodes: &[NodeId]) {
+        let own = self.sees(now_ms);
+        let is_up = |node: &NodeId| *node == me || self.by_beat(now_ms, self.of(*node)) == Health::Up;
         let listeners: Vec<NodeId> = nodes.iter().copied().filter(is_up).collect();
         let mut by: BTreeMap<NodeId, u32> = BTreeMap::new();
         for listener in &listeners {
@@ -343,30 +342,30 @@ impl FailureDetector {
     }
 
     /// Returns a node's health for the view. Unlike [`FailureDetector::health`], this shows a node as
-    /// suspect after only `silent_ticks`.
-    pub fn shown(&self, now_ms: u64, node: NodeId, leads: bool, options: &Options) -> Health {
+    /// suspect after only [`SILENT_TICKS`].
+    pub fn shown(&self, now_ms: u64, node: NodeId, leads: bool) -> Health {
         let signs = self.of(node);
-        let least = if self.is_silent(node, options) { Health::Suspect } else { Health::Up };
-        let shown = self.judge(now_ms, signs, leads, options).max(least);
+        let least = if self.is_silent(node) { Health::Suspect } else { Health::Up };
+        let shown = self.judge(now_ms, signs, leads).max(least);
         plant!(CountSuspect if shown == Health::Suspect, return Health::Up);
         shown
     }
 
     /// Returns a node's health. Direct observation overrides the leader's table, because it reflects this node's link.
-    pub fn health(&self, now_ms: u64, node: NodeId, leads: bool, options: &Options) -> Health {
-        self.judge(now_ms, self.of(node), leads, options)
+    pub fn health(&self, now_ms: u64, node: NodeId, leads: bool) -> Health {
+        self.judge(now_ms, self.of(node), leads)
     }
 
-    fn judge(&self, now_ms: u64, signs: &Liveness, leads: bool, options: &Options) -> Health {
+    fn judge(&self, now_ms: u64, signs: &Liveness, leads: bool) -> Health {
         match signs.seen.map(|(at, lost)| (now_ms.saturating_sub(at), lost)) {
             // A working connection does not reveal that the peer is shutting down, so check its heartbeat.
-            Some((age, false)) if age < options.suspect_ms => match signs.said(leads) {
+            Some((age, false)) if age < SUSPECT_MS => match signs.said(leads) {
                 Some(beat) if beat.leaving => Health::Suspect,
                 _ => Health::Up,
             },
-            Some((age, true)) if age < options.down_ms => Health::Suspect,
+            Some((age, true)) if age < DOWN_MS => Health::Suspect,
             Some((_, true)) => Health::Down,
-            _ if leads => self.by_beat(now_ms, signs, options),
+            _ if leads => self.by_beat(now_ms, signs),
             _ => signs.told.map_or(Health::Up, |told| told.health),
         }
     }
@@ -383,10 +382,10 @@ impl Liveness {
     }
 }
 
-fn by_age(age_ms: u64, options: &Options) -> Health {
+fn by_age(age_ms: u64) -> Health {
     match age_ms {
-        age if age < options.suspect_ms => Health::Up,
-        age if age < options.down_ms => Health::Suspect,
+        age if age < SUSPECT_MS => Health::Up,
+        age if age < DOWN_MS => Health::Suspect,
         _ => Health::Down,
     }
 }
@@ -413,7 +412,6 @@ mod tests {
 
     #[test]
     fn who_is_heard_by_how_many_counts_those_only_that_are_heard_themselves() {
-        let options = Options::default();
         let [one, two, three, four] = [1, 2, 3, 4].map(NodeId);
         let mut detector = FailureDetector::default();
         detector.lead(0);
@@ -422,9 +420,9 @@ mod tests {
         detector.beat(1_000, four, Heartbeat::default(), sees(&[one, two, three]));
         detector.beat(20_000, two, Heartbeat::default(), sees(&[one, three, four]));
         detector.beat(20_000, three, Heartbeat::default(), sees(&[one, two, three]));
-        detector.count(20_000, one, &[one, two, three, four], &options);
+        detector.count(20_000, one, &[one, two, three, four]);
         let heard = |node| (detector.heard_of(node).by, detector.heard_of(node).of);
         assert_eq!([one, two, three, four].map(heard), [(2, 2), (2, 2), (2, 2), (1, 3)]);
-        assert_eq!(detector.sighting(20_000, four, &options).heard, Heard { by: 1, of: 3 });
+        assert_eq!(detector.sighting(20_000, four).heard, Heard { by: 1, of: 3 });
     }
 }

@@ -5,6 +5,7 @@ use super::event::{CopyStatus, Effect, NodeReport, Target};
 use super::health::{Copies, HealthEntry, Heartbeat, HeartbeatDetails};
 use super::message::{Answer, Call};
 use super::proposal::Purpose;
+use crate::event::HEARTBEAT_MS;
 use cluster_core::health::Problem;
 use cluster_core::jobs::{CopyProgress, Outlook};
 use cluster_core::placement::{NodeId, NodeState, Phase};
@@ -43,10 +44,10 @@ impl Controller {
                 let heard = if leads { self.detector.heard_of(*id) } else { told(*id).heard };
                 HealthEntry { health: Health::Up, age_ms: 0, beat: self.beat(), heard }
             }
-            true => self.detector.sighting(self.now_ms, *id, &self.options),
+            true => self.detector.sighting(self.now_ms, *id),
             false => {
                 let told = told(*id);
-                HealthEntry { health: self.detector.health(self.now_ms, *id, false, &self.options), ..told }
+                HealthEntry { health: self.detector.health(self.now_ms, *id, false), ..told }
             }
         };
         let nodes = self.state.iter().flat_map(State::nodes);
@@ -81,7 +82,7 @@ impl Controller {
     }
 
     pub(super) fn encode_heartbeat(&self) -> Vec<u8> {
-        let sees = self.detector.sees(self.now_ms, &self.options);
+        let sees = self.detector.sees(self.now_ms);
         Call::Heartbeat(self.beat(), HeartbeatDetails { copies: self.status.copies.clone(), sees })
             .encode(self.file.cluster)
     }
@@ -109,7 +110,7 @@ impl Controller {
             self.hand_over(leaves);
         }
         if self.now_ms >= self.status.next_beat_ms {
-            self.status.next_beat_ms = self.now_ms + self.options.heartbeat_ms;
+            self.status.next_beat_ms = self.now_ms + HEARTBEAT_MS;
             self.send_beat();
         }
     }
@@ -119,7 +120,7 @@ impl Controller {
     pub(super) fn ping(&mut self) {
         let nodes = self.state.iter().flat_map(State::nodes);
         let others = nodes.filter(|(id, node)| **id != self.file.node && node.state != NodeState::Gone);
-        let due = others.filter(|(id, _)| self.detector.needs_ping(**id, &self.options));
+        let due = others.filter(|(id, _)| self.detector.needs_ping(**id));
         for id in due.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.call(Target::Node(id), Call::Whose.encode(self.file.cluster), Purpose::Greeting(id));
         }
@@ -142,7 +143,7 @@ impl Controller {
                 && node.state == NodeState::Up
                 && voters.contains(&node.member)
                 && member.is_caught_up(node.member)
-                && self.detector.sighting(self.now_ms, **id, &self.options).health == Health::Up
+                && self.detector.sighting(self.now_ms, **id).health == Health::Up
         };
         let best = state.nodes().iter().filter(fit).min_by_key(|(id, _)| self.is_slow(**id));
         if let Some((_, node)) = best.filter(|(id, _)| leaves || !self.is_slow(**id)) {
@@ -157,7 +158,7 @@ impl Controller {
             Some(leader) if leader == self.file.node => {
                 let nodes = self.state.iter().flat_map(|state| state.nodes().iter());
                 let there = nodes.filter(|(_, node)| node.state != NodeState::Gone).map(|(id, _)| *id);
-                self.detector.count(self.now_ms, self.file.node, &there.collect::<Vec<_>>(), &self.options);
+                self.detector.count(self.now_ms, self.file.node, &there.collect::<Vec<_>>());
                 self.update_outlook();
                 self.emit_health();
             }

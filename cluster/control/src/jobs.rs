@@ -246,7 +246,7 @@ impl Controller {
         let mut waits = Vec::new();
         for (id, shards) in to {
             let Some(node) = state.nodes().get(&id) else { continue };
-            let how = match (self.detector.health(self.now_ms, id, true, &self.options), self.hindrance(id)) {
+            let how = match (self.detector.health(self.now_ms, id, true), self.hindrance(id)) {
                 _ if self.is_down(id) => "is down: start it again, or replace it",
                 _ if full.contains(&id) => "has no room: free or add disk space, or add a node",
                 (_, Some(problem)) => problem.predicates().0,

@@ -47,7 +47,9 @@ mod start;
 mod submit;
 
 pub use controller::{ClusterParams, Controller, NodeParams};
-pub use event::{ControlError, CopyStatus, Effect, Event, NodeReport, Options, TICK_MS, Target};
+pub use event::{
+    CALL_TIMEOUT_MS, ControlError, CopyStatus, Effect, Event, NodeReport, Options, TICK_MS, Target,
+};
 pub use file::{Directory, Error, NodeFile, Phase, raft_dir};
 pub use health::{COPIES_MAX, Copies, HealthEntry, Heard, Heartbeat, HeartbeatDetails};
 pub use message::{Answer, Call};

@@ -3,6 +3,7 @@
 use super::controller::Controller;
 use super::event::*;
 use super::message::{Answer, Call};
+use crate::event::{CALL_TIMEOUT_MS, PROPOSE_TIMEOUT_MS};
 use crate::raft::{Dropped, Member};
 use cluster_core::placement::{NodeId, NodeState};
 use cluster_core::quorum::Consistency;
@@ -164,7 +165,7 @@ impl Controller {
         if noted {
             return self.out.push(Effect::Done { token, result: Ok(Outcome::Done) });
         }
-        self.propose(command, Owner::Local(token), Some(self.now_ms + self.options.propose_timeout_ms));
+        self.propose(command, Owner::Local(token), Some(self.now_ms + PROPOSE_TIMEOUT_MS));
         plant!(IgnoreCommandId, return);
         if let (Some(id), Some(proposal)) = (id, self.pending.proposals.get_mut(&self.pending.count)) {
             proposal.request.token = id;
@@ -250,7 +251,7 @@ impl Controller {
         let voters = &self.membership().voters;
         let state = self.state.as_ref();
         let is_away = |id: &NodeId| {
-            let shown = self.detector.shown(self.now_ms, *id, self.leads(), &self.options);
+            let shown = self.detector.shown(self.now_ms, *id, self.leads());
             *id != self.file.node && shown != Health::Up
         };
         let nodes = voters.iter().filter_map(|voter| state?.node_of_member(*voter)).filter(is_away);
@@ -318,7 +319,7 @@ impl Controller {
 
     pub(super) fn call(&mut self, to: Target, body: Vec<u8>, purpose: Purpose) {
         self.pending.count += 1;
-        let (id, timeout_ms) = (self.pending.count, self.options.call_timeout_ms);
+        let (id, timeout_ms) = (self.pending.count, CALL_TIMEOUT_MS);
         self.pending.calls.insert(id, (purpose, self.now_ms));
         self.out.push(Effect::Call { to, id, body, timeout_ms });
     }
@@ -327,7 +328,7 @@ impl Controller {
     pub(super) fn expire_calls(&mut self) {
         let is_late = |(purpose, sent_ms): &(Purpose, u64)| {
             let timeouts = if matches!(purpose, Purpose::Heartbeat | Purpose::Greeting(_)) { 2 } else { 5 };
-            sent_ms + timeouts * self.options.call_timeout_ms <= self.now_ms
+            sent_ms + timeouts * CALL_TIMEOUT_MS <= self.now_ms
         };
         let late = self.pending.calls.iter().filter(|(_, call)| is_late(call));
         let late: Vec<u64> = late.map(|(id, _)| *id).collect();

@@ -5,9 +5,9 @@ use super::event::{Effect, NodeReport};
 use cluster_core::health::{self, Observation, Problem};
 use cluster_core::placement::{NodeId, NodeState};
 use cluster_core::probe::Report;
-use cluster_core::state::tombstones::{WIPE, is_wipe};
 use cluster_core::state::{Gone, Node, Profile, State, Table};
 use cluster_core::view::{Departed, Health, Peer, View};
+use cluster_core::view::{WIPE, is_wipe};
 use model::Deletion;
 use planted::plant;
 use std::collections::BTreeMap;
@@ -110,7 +110,7 @@ impl Controller {
     }
 
     fn is_heard(&self, node: NodeId) -> bool {
-        node == self.file.node || !self.detector.is_silent(node, &self.options)
+        node == self.file.node || !self.detector.is_silent(node)
     }
 
     /// Returns the report in the reply to the last probe of a node.
@@ -126,7 +126,7 @@ impl Controller {
     fn shown(&self, node: NodeId) -> Health {
         match node == self.file.node {
             true => Health::Up,
-            false => self.detector.shown(self.now_ms, node, self.leads(), &self.options),
+            false => self.detector.shown(self.now_ms, node, self.leads()),
         }
     }
 

@@ -3,9 +3,10 @@
 use super::controller::Controller;
 use super::event::Effect;
 use super::message::Answer;
-use cluster_core::loss::{Id, Recovery, Survey};
+use cluster_core::loss::{Recovery, Survey};
 use cluster_core::placement::{NodeId, NodeState};
 use cluster_core::state::{Fault, Outcome, Refusal, State};
+use cluster_core::wire::Id;
 
 impl Controller {
     /// Returns whether a caller belongs to the cluster and is not known to be removed.
@@ -24,7 +25,7 @@ impl Controller {
     fn survey(&self) -> Option<Survey> {
         let (member, state) = (self.member.as_ref()?, self.state.as_ref()?);
         let position = member.position()?;
-        let heard = self.detector.not_down(state.nodes().keys().copied(), &self.options);
+        let heard = self.detector.not_down(state.nodes().keys().copied());
         Some(Survey {
             state: self.state_after_log(state).encode(),
             applied: state.applied(),

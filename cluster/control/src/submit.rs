@@ -6,6 +6,7 @@ use super::controller::Controller;
 use super::event::Target;
 use super::message::{Answer, Call};
 use super::proposal::{Purpose, Waiting};
+use crate::event::SUSPECT_MS;
 use crate::raft::Dropped;
 use cluster_core::placement::NodeId;
 use cluster_core::state::{Command, CommandRequest, Fault, Outcome, Refusal, State};
@@ -105,15 +106,14 @@ impl Controller {
     pub(super) fn contest(&mut self, node: NodeId, starts: u64, boot: u128) -> Option<Answer> {
         let known = &self.state.as_ref()?.nodes().get(&node)?.profile;
         let (is_me, last) = (node == self.file.node, self.detector.last_beat(node).map(|beat| beat.boot));
-        let is_silent =
-            self.detector.sighting(self.now_ms, node, &self.options).age_ms >= self.options.suspect_ms;
+        let is_silent = self.detector.sighting(self.now_ms, node).age_ms >= SUSPECT_MS;
         // The state machine rejects lower start counts.
         if starts <= known.starts || last == Some(boot) || (is_silent && !is_me) {
             return None;
         }
         let refusal = Refusal::new(Fault::Directory(Reason::Copied), copied(node, &known.address));
         let contested_ms = self.now_ms - self.detector.claimed(self.now_ms, node, boot);
-        Some(match is_me || (last.is_some() && contested_ms >= 2 * self.options.suspect_ms) {
+        Some(match is_me || (last.is_some() && contested_ms >= 2 * SUSPECT_MS) {
             true => Answer::Taken { index: 0, result: Err(refusal), state: None },
             false => Answer::Busy,
         })

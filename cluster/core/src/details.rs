@@ -4,12 +4,14 @@
 //! only a feature version that keeps older releases from ignoring it. A change of a setting whose name begins with
 //! `retention`, of [`DOWNSAMPLE`] or of the rollups restarts the namespace's [grace period](crate::expiry).
 
+use crate::backups::Task;
 use crate::expiry::Round;
 use crate::layout;
 use crate::pairs::Election;
 use crate::rollups::Times;
 use crate::rules::RuleFile;
-use crate::wire::Plain;
+use crate::wire::{Plain, Shared};
+use model::SeriesKey;
 use model::downsample;
 use prost::Message;
 use std::collections::BTreeMap;
@@ -25,7 +27,7 @@ pub const DOWNSAMPLE: &str = "downsample";
 pub struct Details {
     /// Apart from `default`, only the namespaces in this map hold series. Older releases could create others.
     #[prost(btree_map = "string, message", tag = "1")]
-    pub namespaces: BTreeMap<String, NamespaceDetails>,
+    pub namespaces: BTreeMap<String, Shared<NamespaceDetails>>,
     /// The last [`Election::term`] assigned. Terms are never reused.
     #[prost(uint64, tag = "2")]
     pub terms_given: u64,
@@ -93,6 +95,11 @@ impl DetailsPatch {
 }
 
 impl NamespaceDetails {
+    /// Returns [`Times::is_imported`] for the rule with this definition.
+    pub fn is_imported(&self, definition: &str) -> bool {
+        self.rollups.get(definition).is_some_and(|times| times.is_imported)
+    }
+
     /// Returns whether the namespace has rollup rules, or the results of former ones.
     pub fn has_rollups(&self) -> bool {
         !self.rollups.is_empty() || self.settings.contains_key(crate::rollups::SETTING)
@@ -105,11 +112,31 @@ impl NamespaceDetails {
 }
 
 impl Details {
+    /// Returns a hash of all agreed state that can change the inputs or the meaning of a namespace's derived data.
+    pub(crate) fn fingerprint(&self, namespace: &str, retention_ms: Option<u64>, deleted: i64) -> u64 {
+        let NamespaceDetails { settings, horizon, rollups, .. } = self.of(namespace);
+        let own = NamespaceDetails {
+            settings: settings.clone(),
+            horizon: *horizon,
+            rollups: rollups.clone(),
+            ..NamespaceDetails::default()
+        };
+        let mut jobs = self.backups.iter().flat_map(|backups| &backups.jobs);
+        let restore = jobs.rfind(|(_, job)| job.task() == Task::Restore).map_or(0, |(id, _)| *id);
+        let loss = self.of(CLUSTER).settings.get(crate::backups::LOSS);
+        let mut bytes = own.encode_length_delimited_to_vec();
+        bytes.extend(
+            [retention_ms.unwrap_or(0), deleted as u64, restore].into_iter().flat_map(u64::to_le_bytes),
+        );
+        bytes.extend(loss.into_iter().flat_map(|epoch| epoch.bytes()));
+        SeriesKey([0; 4]).hash(&bytes).0 as u64
+    }
+
     /// Returns the timestamp from which samples are kept and compared whatever their age, if a namespace is downsampled.
     pub fn held_from(&self) -> Option<i64> {
         self.namespaces
             .values()
-            .filter_map(NamespaceDetails::current_horizon)
+            .filter_map(|details| details.current_horizon())
             .min()
             .map(downsample::held_from)
     }
@@ -123,7 +150,7 @@ impl Details {
             rules: BTreeMap::new(),
             rollups: BTreeMap::new(),
         };
-        self.namespaces.get(namespace).unwrap_or(&NONE)
+        self.namespaces.get(namespace).map_or(&NONE, |details| details)
     }
 
     /// Returns the current elections of all namespaces.

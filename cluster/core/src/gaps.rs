@@ -10,12 +10,11 @@
 //! ```
 
 use crate::layout;
-use crate::loss::Id;
 use crate::placement::NodeId;
-use crate::view::View;
+use crate::wire::Id;
 use crate::wire::Plain;
 use model::downsample::Resolution;
-use model::{Damage, Lane, Shard, ShardSet, TimeRange};
+use model::{Damage, Lane, Shard, TimeRange};
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -95,33 +94,6 @@ impl Gap {
             Lane::Samples => self.rows(),
             Lane::Summaries => summarized.reduce(TimeRange::hull).unwrap_or(TimeRange::ALL),
         }
-    }
-}
-
-impl View {
-    /// Returns all gaps with their ids, including the accepted ones that their node has not withdrawn yet.
-    pub fn gaps(&self) -> impl Iterator<Item = (u64, &Gap)> {
-        self.details.gaps.iter().flat_map(|gaps| &gaps.all).map(|(id, gap)| (*id, gap))
-    }
-
-    /// Returns the gaps that are not accepted.
-    pub fn open_gaps(&self) -> impl Iterator<Item = &Gap> {
-        self.gaps().map(|(_, gap)| gap).filter(|gap| !gap.is_accepted)
-    }
-
-    /// Returns the part of this node's `damage` that no gap covers.
-    pub fn uncovered(&self, mut damage: Vec<Damage>) -> Vec<Damage> {
-        if !damage.is_empty() {
-            let covered: BTreeSet<Key> = self.gaps().map(|(_, gap)| gap.key()).collect();
-            damage.retain(|damage| !covered.contains(&Gap::new(self.me, damage).key()));
-        }
-        damage
-    }
-
-    /// Returns the warning for a read of `rows` from `shards`, if it meets an open gap.
-    pub fn gap_warning(&self, shards: &ShardSet, rows: TimeRange) -> Option<String> {
-        let met = self.open_gaps().filter(|gap| shards.contains(gap.shard()) && gap.rows().overlaps(&rows));
-        Some(format!("samples may be missing: damaged disks have left a gap {}", describe(met)?))
     }
 }
 

@@ -4,6 +4,7 @@
 pub mod advice;
 pub mod backups;
 pub mod details;
+pub mod duties;
 pub mod expiry;
 mod feature;
 pub mod gaps;
@@ -12,6 +13,7 @@ pub mod jobs;
 pub mod loss;
 pub mod machine;
 pub mod namespaces;
+mod outcome;
 pub mod pairs;
 pub mod peer;
 pub mod placement;

@@ -90,8 +90,6 @@ pub struct Bounds {
     pub queue_bytes_max: usize,
     /// Maximum number of requests served concurrently per peer and lane. Further requests wait at the sender.
     pub served_frames_max: usize,
-    /// Maximum number of concurrent streams per connection.
-    pub streams_max: u32,
     /// Maximum number of incoming connections from all peers together.
     pub connections_max: usize,
     /// Timeout for each round trip of a new connection.
@@ -118,7 +116,6 @@ impl Default for Bounds {
             queue_frames_max: 4096,
             queue_bytes_max: 64 << 20,
             served_frames_max: 1024,
-            streams_max: 256,
             connections_max: 1024,
             connect_timeout: Duration::from_secs(2),
             ping_interval: Duration::from_secs(2),

@@ -1,9 +1,6 @@
-//! The time that each rollup has replaced, and the condition under which it grows. Rules are opaque here.
+//! The time that each rollup has replaced. Rules are opaque here.
 
-use crate::backups::Task;
-use crate::details::{CLUSTER, Details, NamespaceDetails};
-use crate::view::View;
-use model::{SeriesKey, TimeRange};
+use model::TimeRange;
 use prost::Message;
 
 /// The name of the setting that lists the rollup rules of a namespace.
@@ -50,43 +47,5 @@ impl FromIterator<TimeRange> for Times {
             bounds: joined.iter().flat_map(|range| [range.min.0, range.max.0]).collect(),
             ..Times::default()
         }
-    }
-}
-
-/// Returns a hash of all agreed state that can change the inputs or the meaning of a namespace's derived data.
-pub(crate) fn fingerprint(
-    details: &Details,
-    namespace: &str,
-    retention_ms: Option<u64>,
-    deleted: i64,
-) -> u64 {
-    let NamespaceDetails { settings, horizon, rollups, .. } = details.of(namespace);
-    let own = NamespaceDetails {
-        settings: settings.clone(),
-        horizon: *horizon,
-        rollups: rollups.clone(),
-        ..NamespaceDetails::default()
-    };
-    let mut jobs = details.backups.iter().flat_map(|backups| &backups.jobs);
-    let restore = jobs.rfind(|(_, job)| job.task() == Task::Restore).map_or(0, |(id, _)| *id);
-    let loss = details.of(CLUSTER).settings.get(crate::backups::LOSS);
-    let mut bytes = own.encode_length_delimited_to_vec();
-    bytes.extend([retention_ms.unwrap_or(0), deleted as u64, restore].into_iter().flat_map(u64::to_le_bytes));
-    bytes.extend(loss.into_iter().flat_map(|epoch| epoch.bytes()));
-    SeriesKey([0; 4]).hash(&bytes).0 as u64
-}
-
-impl NamespaceDetails {
-    /// Returns [`Times::is_imported`] for the rule with this definition.
-    pub fn is_imported(&self, definition: &str) -> bool {
-        self.rollups.get(definition).is_some_and(|times| times.is_imported)
-    }
-}
-
-impl View {
-    /// Returns the condition for [`crate::state::Command::IfUnchanged`].
-    pub fn fingerprint(&self, namespace: &str) -> u64 {
-        let retention_ms = self.namespaces.get(namespace).map(|one| one.retention_ms);
-        fingerprint(&self.details, namespace, retention_ms, self.deleted)
     }
 }

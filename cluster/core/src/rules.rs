@@ -1,8 +1,6 @@
-//! The rule files as the control plane stores them, and the nodes that can evaluate them. Groups are opaque here.
+//! The rule files as the control plane stores them. Groups are opaque here.
 
-use crate::health::Problem;
 use crate::layout;
-use crate::view::{Peer, View};
 use crate::wire::Plain;
 use prost::Message;
 use prost::bytes::Bytes;
@@ -36,17 +34,6 @@ pub struct RulesPatch {
     pub set: BTreeMap<String, Bytes>,
     #[prost(string, repeated, tag = "5")]
     pub remove: Vec<String>,
-}
-
-/// Returns the other nodes that seem able to evaluate rules.
-pub fn peers(view: &View) -> Vec<u128> {
-    let is_able = |peer: &Peer| {
-        !peer
-            .problems()
-            .any(|problem| problem.blocks_reads() || matches!(problem, Problem::Isolated | Problem::Stopping))
-    };
-    let able = view.nodes.iter().filter(|(id, peer)| **id != view.me && view.answers(**id) && is_able(peer));
-    able.map(|(id, _)| id.0).collect()
 }
 
 layout! {

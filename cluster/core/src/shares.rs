@@ -1,4 +1,4 @@
-//! Each namespace's [share](model::fair) of the control state.
+//! Each namespace's [share](resources::fair) of the control state.
 //!
 //! The node that proposes a change checks it, because all releases must agree on what the state itself accepts.
 
@@ -6,8 +6,8 @@ use crate::details::{DetailsPatch, NamespaceDetails};
 use crate::rules::{RULES_BYTES_MAX, RulesPatch};
 use crate::state::DETAILS_BYTES_MAX;
 use crate::view::View;
-use model::fair;
 use prost::Message;
+use resources::fair;
 
 /// Room that elections leave to settings.
 const SETTINGS_BYTES: usize = 256 << 10;

@@ -1,15 +1,17 @@
 //! A node's immutable snapshot of the cluster. Requests run under a view, and any change replaces the whole view.
 
 use crate::details::Details;
+use crate::gaps::{Gap, Key, describe};
 use crate::health::{Problem, Verdict};
 use crate::jobs::Job;
 use crate::placement::{Domain, Node, NodeId, NodeState, Placement, Replica};
 use crate::quorum::{Consistency, readers};
-use crate::state::tombstones::is_wipe;
 use model::namespace::DEFAULT;
+use model::{Damage, TimeRange, namespace};
 use model::{Deletion, SeriesKey, Shard, ShardSet};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::LazyLock;
 
 /// The cluster as one node sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -282,7 +284,7 @@ impl View {
     }
 
     /// Returns the namespaces that are new or gone since `old`, or have other settings or another horizon.
-    pub fn namespaces_changed_since<'a>(&'a self, old: &'a View) -> std::collections::BTreeSet<&'a str> {
+    pub fn namespaces_changed_since<'a>(&'a self, old: &'a View) -> BTreeSet<&'a str> {
         let mut names = differing(&self.namespaces, &old.namespaces, PartialEq::eq);
         if !Arc::ptr_eq(&self.details, &old.details) {
             names.extend(differing(&self.details.namespaces, &old.details.namespaces, |a, b| {
@@ -381,4 +383,45 @@ impl View {
     pub fn is_live(&self, node: NodeId) -> bool {
         self.nodes.get(&node).is_some_and(|peer| peer.health != Health::Down)
     }
+
+    /// Returns the condition for [`crate::state::Command::IfUnchanged`].
+    pub fn fingerprint(&self, namespace: &str) -> u64 {
+        let retention_ms = self.namespaces.get(namespace).map(|one| one.retention_ms);
+        self.details.fingerprint(namespace, retention_ms, self.deleted)
+    }
+
+    /// Returns all gaps with their ids, including the accepted ones that their node has not withdrawn yet.
+    pub fn gaps(&self) -> impl Iterator<Item = (u64, &Gap)> {
+        self.details.gaps.iter().flat_map(|gaps| &gaps.all).map(|(id, gap)| (*id, gap))
+    }
+
+    /// Returns the gaps that are not accepted.
+    pub fn open_gaps(&self) -> impl Iterator<Item = &Gap> {
+        self.gaps().map(|(_, gap)| gap).filter(|gap| !gap.is_accepted)
+    }
+
+    /// Returns the part of this node's `damage` that no gap covers.
+    pub fn uncovered(&self, mut damage: Vec<Damage>) -> Vec<Damage> {
+        if !damage.is_empty() {
+            let covered: BTreeSet<Key> = self.gaps().map(|(_, gap)| gap.key()).collect();
+            damage.retain(|damage| !covered.contains(&Gap::new(self.me, damage).key()));
+        }
+        damage
+    }
+
+    /// Returns the warning for a read of `rows` from `shards`, if it meets an open gap.
+    pub fn gap_warning(&self, shards: &ShardSet, rows: TimeRange) -> Option<String> {
+        let met = self.open_gaps().filter(|gap| shards.contains(gap.shard()) && gap.rows().overlaps(&rows));
+        Some(format!("samples may be missing: damaged disks have left a gap {}", describe(met)?))
+    }
+}
+
+/// The encoded [wipe](crate::state::tombstones). It differs from every client's deletion, which is confined to one namespace.
+pub static WIPE: LazyLock<Vec<u8>> = LazyLock::new(|| {
+    Deletion { number: 0, selectors: vec![vec![namespace::any()]], range: TimeRange::ALL }.encode()
+});
+
+/// Returns whether `deletion` is the [`WIPE`].
+pub fn is_wipe(deletion: &Deletion) -> bool {
+    deletion.encode() == *WIPE
 }

@@ -2,6 +2,7 @@
 
 use super::Options;
 use super::performer::Performer;
+use cluster_control::CALL_TIMEOUT_MS;
 use cluster_control::{Answer, Call, fork};
 use cluster_core::peer::ProcessId;
 use cluster_core::state::State;
@@ -109,7 +110,7 @@ impl Resuming<'_> {
     }
 
     async fn ask(&self, address: &str, call: Call) -> Result<Answer, String> {
-        let (body, timeout_ms) = (call.encode(0).into(), self.options.control.call_timeout_ms);
+        let (body, timeout_ms) = (call.encode(0).into(), CALL_TIMEOUT_MS);
         let reply = self.performer.ask_address(address.to_owned(), self.process, body, timeout_ms);
         Answer::decode(&reply.await.map_err(|error| error.to_string())?).map_err(|error| error.to_string())
     }

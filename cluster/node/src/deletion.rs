@@ -3,8 +3,8 @@
 use super::{Error, Node};
 use cluster_control::ControlError;
 use cluster_core::placement::NodeId;
-use cluster_core::state::tombstones::is_wipe;
 use cluster_core::state::{Command, Fault, Outcome, RECORD_BYTES_MAX, Refusal};
+use cluster_core::view::is_wipe;
 use cluster_core::view::{Health, View};
 use model::Deletion;
 

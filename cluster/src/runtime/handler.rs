@@ -1,11 +1,11 @@
 //! Passes peer requests from the transport to the node, and runs blocking requests on worker threads.
 
 use super::slots::{Slot, SlotPool};
-use crate::node::{Declined, Port, Respond, Serving};
-use crate::placement::NodeId;
-use crate::read;
-use crate::transport::{Emitter, Handler, Kind, Reply};
 use bytes::Bytes;
+use cluster_core::placement::NodeId;
+use cluster_node::{Declined, Port, Respond, Serving};
+use cluster_replication::read;
+use cluster_transport::{Emitter, Handler, Kind, Reply};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;

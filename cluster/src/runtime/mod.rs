@@ -6,17 +6,17 @@ mod slots;
 #[cfg(test)]
 mod tests;
 
-use crate::node::performer::{EachChunk, PeerRequest, Pending, Performer, Thread, Work};
-use crate::node::{self, Directory, Options, Port, Starting};
-use crate::peer::ProcessId;
-use crate::placement::NodeId;
-use crate::stop::Stop;
-use crate::transport::tls::Tls;
-use crate::transport::{
-    self, Bounds, Error, Identity, JoinIdentity, Kind, Listener, PeerAddress, Queues, Snapshot, Token,
-    Transport, Waiting,
-};
 use bytes::Bytes;
+use cluster_core::peer::ProcessId;
+use cluster_core::placement::NodeId;
+use cluster_core::stop::Stop;
+use cluster_node::performer::{EachChunk, PeerRequest, Pending, Performer, Thread, Work};
+use cluster_node::{self as node, Directory, Options, Port, Starting};
+use cluster_transport::tls::Tls;
+use cluster_transport::{
+    Bounds, Error, Identity, JoinIdentity, Kind, Listener, PeerAddress, Queues, Snapshot, Token, Transport,
+    Waiting,
+};
 use handler::Calls;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -105,7 +105,10 @@ impl Runtime {
             .ok_or_else(|| Error::Unreachable { node, why: "this node is starting".to_owned() })
     }
 
-    fn chunks(&self, ask: PeerRequest) -> impl Future<Output = Result<transport::Chunks, Error>> + use<> {
+    fn chunks(
+        &self,
+        ask: PeerRequest,
+    ) -> impl Future<Output = Result<cluster_transport::Chunks, Error>> + use<> {
         let transport = self.transport(ask.to).cloned();
         async move { transport?.stream(ask.to, ask.kind, ask.body, Duration::from_millis(ask.timeout_ms)).await }
     }
@@ -209,7 +212,7 @@ impl Performer for Runtime {
         timeout_ms: u64,
     ) -> Pending<Result<Bytes, Error>> {
         let (me, bounds, within) = (self.join_identity(me), self.bounds, Duration::from_millis(timeout_ms));
-        Box::pin(async move { transport::join(&address, &me, body, &bounds, within).await })
+        Box::pin(async move { cluster_transport::join(&address, &me, body, &bounds, within).await })
     }
 
     fn close(&self) -> Pending<()> {

@@ -7,7 +7,7 @@
 //!
 //! Locking: the mutex is held briefly and never together with another lock.
 
-use crate::placement::NodeId;
+use cluster_core::placement::NodeId;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,18 +1,18 @@
 //! Tests of whole nodes over loopback, with in-memory replicas.
 
 use super::Runtime;
-use crate::control::{ControlError, CopyStatus};
-use crate::node::performer::{Performer, Thread};
-use crate::node::{Boot, Directory, Error, Node, Options, ReadOptions, RunFragment, Task};
-use crate::placement::ReplicaState;
-use crate::quorum::Consistency;
-use crate::safety::{self, Shards};
-use crate::state::Command;
-use crate::stop::Reason;
-use crate::transport::{Kind, Listener};
-use crate::view::{Health, Namespace};
+use cluster_control::{ControlError, CopyStatus};
 use cluster_core::Feature;
+use cluster_core::placement::ReplicaState;
+use cluster_core::quorum::Consistency;
+use cluster_core::safety::{self, Shards};
+use cluster_core::state::Command;
+use cluster_core::stop::Reason;
+use cluster_core::view::{Health, Namespace};
+use cluster_node::performer::{Performer, Thread};
+use cluster_node::{Boot, Directory, Error, Node, Options, ReadOptions, RunFragment, Task};
 use cluster_testing::{Memory, batch_with_key, labels};
+use cluster_transport::{Kind, Listener};
 use disk::CrashVfs;
 use model::fragment::{Fragment, Part};
 use model::{
@@ -91,7 +91,7 @@ impl Machine {
 
     async fn boot_on(&self, performer: Arc<dyn Performer>, options: Options) -> Result<Boot, Error> {
         let starting =
-            crate::node::start(options, Arc::new(self.vfs.clone()), self.directory, performer).await?;
+            cluster_node::start(options, Arc::new(self.vfs.clone()), self.directory, performer).await?;
         timeout(LONG, starting.joined()).await.expect("no start")
     }
 
@@ -149,7 +149,7 @@ async fn three_with(shards: u32) -> (Vec<Machine>, Vec<Running>) {
 
 fn is_whole(node: &Node, copies: usize) -> bool {
     let view = node.view();
-    let available = |replicas: &Vec<crate::placement::Replica>| {
+    let available = |replicas: &Vec<cluster_core::placement::Replica>| {
         replicas.len() == copies && replicas.iter().all(|replica| replica.state == ReplicaState::Available)
     };
     view.placement.shards().iter().all(available)
@@ -571,7 +571,7 @@ async fn an_owner_stops_its_fragment_when_the_query_is_canceled() {
     assert!(remote.check().is_ok());
     account.cancel();
     assert!(matches!(query.await.unwrap(), Err(DataError::Canceled)));
-    until(|| matches!(remote.check(), Err(DataError::Canceled))).await;
+    until(|| matches!(remote.check(), Err(model::Denied::Canceled))).await;
     for one in [asked, owner] {
         one.node.stop().await;
     }

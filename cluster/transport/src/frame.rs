@@ -4,6 +4,7 @@
 
 use super::Kind;
 use bytes::{Buf, BufMut, Bytes};
+use model::{Input, varint};
 
 /// Maximum size of a frame body. The header adds up to [`HEADER_BYTES_MAX`].
 pub const BYTES_MAX: usize = cluster_core::peer::FRAME_BYTES_MAX;
@@ -67,83 +68,64 @@ pub trait Frame: Sized + Send + Sync + 'static {
 
 impl Frame for RequestFrame {
     fn encode(&self, out: &mut impl BufMut) {
-        out.put_u8(self.kind as u8);
-        put_varint(out, self.id);
-        put_varint(out, u64::from(self.timeout_ms));
-        out.put_slice(&self.body);
+        put(out, self.kind as u8, &[self.id, self.timeout_ms.into()], &self.body);
     }
 
     fn decode(bytes: &mut impl Buf) -> Result<RequestFrame, Malformed> {
-        let kind = bytes.try_get_u8().map_err(|_| Malformed("no kind"))?;
+        let (kind, [id, timeout_ms], body) = take(bytes)?;
         let kind = Kind::ALL.get(usize::from(kind)).copied().ok_or(Malformed("unknown kind"))?;
-        let id = take_varint(bytes)?;
-        let timeout_ms = u32::try_from(take_varint(bytes)?).map_err(|_| Malformed("time-out"))?;
-        Ok(RequestFrame { kind, id, timeout_ms, body: take_body(bytes)? })
+        let timeout_ms = u32::try_from(timeout_ms).map_err(|_| Malformed("time-out"))?;
+        Ok(RequestFrame { kind, id, timeout_ms, body })
     }
 
     fn wire_bytes(&self) -> usize {
-        let numbers = varint_bytes(self.id) + varint_bytes(u64::from(self.timeout_ms));
+        let numbers = varint::len(self.id) + varint::len(u64::from(self.timeout_ms));
         PREFIX_BYTES + 1 + numbers + self.body.len()
     }
 }
 
 impl Frame for ResponseFrame {
     fn encode(&self, out: &mut impl BufMut) {
-        out.put_u8(self.status as u8);
-        put_varint(out, self.id);
-        out.put_slice(&self.body);
+        put(out, self.status as u8, &[self.id], &self.body);
     }
 
     fn decode(bytes: &mut impl Buf) -> Result<ResponseFrame, Malformed> {
-        let status = match bytes.try_get_u8().map_err(|_| Malformed("no status"))? {
+        let (status, [id], body) = take(bytes)?;
+        let status = match status {
             0 => Status::Done,
             1 => Status::Busy,
             2 => Status::Failed,
             _ => return Err(Malformed("unknown status")),
         };
-        let id = take_varint(bytes)?;
-        Ok(ResponseFrame { status, id, body: take_body(bytes)? })
+        Ok(ResponseFrame { status, id, body })
     }
 
     fn wire_bytes(&self) -> usize {
-        PREFIX_BYTES + 1 + varint_bytes(self.id) + self.body.len()
+        PREFIX_BYTES + 1 + varint::len(self.id) + self.body.len()
     }
 }
 
-fn take_body(bytes: &mut impl Buf) -> Result<Bytes, Malformed> {
-    match bytes.remaining() {
-        length if length > BYTES_MAX => Err(Malformed("the body is too long")),
-        length => Ok(bytes.copy_to_bytes(length)),
-    }
+fn put(out: &mut impl BufMut, first: u8, numbers: &[u64], body: &[u8]) {
+    let mut header = Vec::with_capacity(HEADER_BYTES_MAX);
+    header.push(first);
+    numbers.iter().for_each(|number| varint::put(&mut header, *number));
+    out.put_slice(&header);
+    out.put_slice(body);
 }
 
-fn varint_bytes(value: u64) -> usize {
-    (64 - value.leading_zeros() as usize).div_ceil(7).max(1)
-}
-
-fn put_varint(out: &mut impl BufMut, mut value: u64) {
-    while value >= 0x80 {
-        out.put_u8(value as u8 | 0x80);
-        value >>= 7;
+/// Splits a frame into its first byte, its numbers and its body. Each frame has exactly one encoding.
+fn take<const N: usize>(bytes: &mut impl Buf) -> Result<(u8, [u64; N], Bytes), Malformed> {
+    let frame = bytes.copy_to_bytes(bytes.remaining());
+    let mut input = Input(&frame);
+    let first = input.byte().ok_or(Malformed("empty frame"))?;
+    let mut numbers = [0; N];
+    for number in &mut numbers {
+        *number = input.strict_varint().ok_or(Malformed("invalid varint"))?;
     }
-    out.put_u8(value as u8);
-}
-
-/// Decodes a varint. Only the shortest encoding is accepted, so that each frame has exactly one encoding.
-fn take_varint(bytes: &mut impl Buf) -> Result<u64, Malformed> {
-    let mut value = 0u64;
-    for shift in (0..64).step_by(7) {
-        let byte = bytes.try_get_u8().map_err(|_| Malformed("truncated varint"))?;
-        let bits = u64::from(byte & 0x7f);
-        if bits << shift >> shift != bits || (shift > 0 && byte == 0) {
-            return Err(Malformed("invalid varint"));
-        }
-        value |= bits << shift;
-        if byte & 0x80 == 0 {
-            return Ok(value);
-        }
+    if input.0.len() > BYTES_MAX {
+        return Err(Malformed("the body is too long"));
     }
-    Err(Malformed("invalid varint"))
+    Ok((first, numbers, frame.slice_ref(input.0)))
 }
 
 #[cfg(test)]

@@ -34,6 +34,9 @@ use tonic::body::Body;
 use tonic::metadata::MetadataMap;
 use tonic::{Status as GrpcStatus, Streaming};
 
+/// Maximum number of concurrent streams per connection.
+const STREAMS_MAX: u32 = 256;
+
 /// Body bytes per semaphore permit. A request takes one permit, plus one for each full multiple of this size.
 const PLACE_BYTES: usize = 64 << 10;
 /// Maximum number of chunks of a streamed response that are queued for the network.
@@ -179,7 +182,7 @@ impl Server {
                 .initial_connection_window_size(net::CONNECTION_WINDOW)
                 .max_frame_size(net::HTTP_FRAME)
                 .max_header_list_size(net::HEADERS_MAX)
-                .max_concurrent_streams(bounds.streams_max)
+                .max_concurrent_streams(STREAMS_MAX)
                 .keep_alive_interval(PING_FACTOR * bounds.ping_interval)
                 .keep_alive_timeout(bounds.ping_timeout)
                 .serve_connection(TokioIo::new(stream), service)

@@ -124,7 +124,7 @@ impl Reads {
         if !reads.contains_key(&key) {
             let selectors = || reads.range(ReadKey::Selector(String::new())..).count();
             let own = || reads.keys().map(|key| (ENTRY_BYTES + key.parts().1.len()) as u64).sum();
-            let is_full = !model::fair::admits(self.bytes as u64, self.bytes_max as u64, own)
+            let is_full = !resources::fair::admits(self.bytes as u64, self.bytes_max as u64, own)
                 || reads.len() >= KEYS_MAX
                 || key.parts().1.len() > TEXT_BYTES_MAX;
             match key {

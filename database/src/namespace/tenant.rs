@@ -3,9 +3,9 @@
 use super::Arrivals;
 use super::late::LateSeries;
 use super::limits::RateLimiter;
-use model::memory::Owner;
 use parking_lot::Mutex;
 use prost::Message;
+use resources::memory::Owner;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
 #[derive(Default)]

@@ -6,8 +6,8 @@ mod totals;
 
 use crate::Error;
 use api::QueryRecord;
-use model::fair;
 use parking_lot::Mutex;
+use resources::fair;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;

@@ -23,7 +23,7 @@ pub(crate) fn take_cpu(now: Duration) -> Duration {
 pub(crate) fn pace(permit: &Permit, slice: Duration, account: &Account, now: Duration) {
     let address = std::ptr::from_ref(permit).addr();
     // A pooled thread must not pass on the time of its earlier work.
-    if PERMIT.replace(address) != address && model::threads::is_pooled() {
+    if PERMIT.replace(address) != address && resources::threads::is_pooled() {
         take_cpu(now);
     }
     if now.saturating_sub(CHARGED.get().0) >= slice {

@@ -94,7 +94,7 @@ impl SeriesLimiter {
         if explosion.is_none() && own == Some(NamespaceRefusal::Share) {
             return Some(format!(
                 "too many series: the namespace `{namespace}` has most of this node's series, and the rest is kept for others; raise `limits.series_max` and `{}`, or send fewer",
-                model::memory::KEY
+                resources::memory::KEY
             ));
         }
         let SeriesLimit { active, key, .. } = self.env.engine.series_limit()?;

@@ -21,7 +21,7 @@ const SPEED: u64 = 20;
 pub struct Node {
     pub db: Arc<Database>,
     pub key: SeriesKey,
-    pub cluster: Arc<cluster::node::Node>,
+    pub cluster: Arc<cluster_node::Node>,
     pub engine: Arc<storage::Engine>,
     vfs: Arc<disk::CrashVfs>,
     _workers: database::Workers,
@@ -87,11 +87,11 @@ impl Node {
     /// Like [`Node::with_hook`], on a disk that always has at most `usable_bytes` above its reserve.
     pub async fn with(hook: fn(), usable_bytes: u64) -> Node {
         let vfs = Arc::new(disk::CrashVfs::new());
-        let options = cluster::node::Options::new("/data", database::random, || Timestamp(NOW));
-        let options = cluster::node::Options { listen: "127.0.0.1:0".into(), shards: 2, ..options };
+        let options = cluster_node::Options::new("/data", database::random, || Timestamp(NOW));
+        let options = cluster_node::Options { listen: "127.0.0.1:0".into(), shards: 2, ..options };
         let starting = cluster::runtime::start(options, None, vfs.clone(), None).await.unwrap();
         let boot = starting.joined().await.unwrap();
-        let cluster::node::Directory { cluster, node, disk, shards, .. } = boot.directory();
+        let cluster_node::Directory { cluster, node, disk, shards, .. } = boot.directory();
         let identity = Some(storage::Identity { cluster, node, disk, shards });
         let options = storage::Options {
             identity,

@@ -1,8 +1,8 @@
 //! A rollup takes no data without proof, an imported one holds up nothing else, and answers and advice are safe.
 
 use crate::node::{NOW, Node, scope, until, wanted};
-use cluster::backups::{Change, Event, Job, RESTARTS_MAX, Restore, Task};
-use cluster::state::Command;
+use cluster_core::backups::{Change, Event, Job, RESTARTS_MAX, Restore, Task};
+use cluster_core::state::Command;
 use database::{Error, Origin, Reader, Rows};
 use ingest::Limits;
 use ingest::exposition::{self, Format};

@@ -1,9 +1,9 @@
 //! Sequences of the commands that change backup jobs and their schedule. After each one, the state must round-trip, at
 //! most one job of each task may run, and the last good backup must have no problems.
 
-use cluster::backups::{Change, Event, Job, Restore, Schedule, ShardDone, Stage, Task, Totals};
-use cluster::state::{Command, CommandRequest, State};
 use cluster_core::Feature;
+use cluster_core::backups::{Change, Event, Job, Restore, Schedule, ShardDone, Stage, Task, Totals};
+use cluster_core::state::{Command, CommandRequest, State};
 use model::{Deletion, TimeRange};
 
 pub fn check(bytes: &[u8]) -> bool {

@@ -1,11 +1,11 @@
 //! Control plane requests and responses. Accepted input must re-encode to the same bytes.
 
-use cluster::control::{Answer, Call, Copies, HealthEntry, Heard, Heartbeat, HeartbeatDetails, NodeReport};
-use cluster::jobs::CopyProgress;
-use cluster::jobs::{Filling, Outlook, Progress};
-use cluster::placement::NodeId;
-use cluster::state::{Command, CommandRequest, Fault, Outcome, Refusal};
-use cluster::view::Health;
+use cluster_control::{Answer, Call, Copies, HealthEntry, Heard, Heartbeat, HeartbeatDetails, NodeReport};
+use cluster_core::jobs::CopyProgress;
+use cluster_core::jobs::{Filling, Outlook, Progress};
+use cluster_core::placement::NodeId;
+use cluster_core::state::{Command, CommandRequest, Fault, Outcome, Refusal};
+use cluster_core::view::Health;
 use model::Shard;
 
 pub fn check(bytes: &[u8]) -> bool {
@@ -37,7 +37,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         Call::Propose(CommandRequest { token: 9, command: Command::NoteData }),
         Call::Whose,
         Call::StateAfter(300),
-        Call::Recover(cluster::loss::Recovery { state: vec![1], term: 2, ..Default::default() }),
+        Call::Recover(cluster_core::loss::Recovery { state: vec![1], term: 2, ..Default::default() }),
         Call::Progress(Default::default()),
         Call::Heartbeat(
             beat,
@@ -70,7 +70,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     };
     let healthy = vec![(NodeId(1), sighting(Health::Up)), (NodeId(2), sighting(Health::Down))];
     let refusal = Refusal {
-        fault: Fault::Directory(cluster::stop::Reason::Stale),
+        fault: Fault::Directory(cluster_core::stop::Reason::Stale),
         text: "it is an old copy".to_owned(),
     };
     let taken = |result, state| Answer::Taken { index: 300, result, state };
@@ -85,7 +85,10 @@ pub fn seeds() -> Vec<Vec<u8>> {
         Answer::Busy,
         Answer::State(Some(vec![1, 2, 3])),
         Answer::State(None),
-        Answer::Survey(cluster::loss::Survey { compared: vec![Default::default()], ..Default::default() }),
+        Answer::Survey(cluster_core::loss::Survey {
+            compared: vec![Default::default()],
+            ..Default::default()
+        }),
         Answer::Progress(Default::default()),
         Answer::Health(healthy, outlook),
         Answer::Health(Vec::new(), Outlook::default()),

@@ -1,13 +1,13 @@
 //! The replicated state and its commands. Accepted input must re-encode to the same bytes, and applying a decoded
 //! command must leave a state that round-trips.
 
-use cluster::details::DetailsPatch;
-use cluster::jobs::{Kind, Step};
-use cluster::pairs::Election;
-use cluster::placement::{NodeId, NodeState};
-use cluster::state::{Cluster, Command, CommandRequest, Profile, State, Table};
-use cluster::view::Namespace;
 use cluster_core::Feature;
+use cluster_core::details::DetailsPatch;
+use cluster_core::jobs::{Kind, Step};
+use cluster_core::pairs::Election;
+use cluster_core::placement::{NodeId, NodeState};
+use cluster_core::state::{Cluster, Command, CommandRequest, Profile, State, Table};
+use cluster_core::view::Namespace;
 
 fn profile(n: u128) -> Profile {
     Profile {
@@ -83,20 +83,27 @@ fn commands() -> Vec<Command> {
         Command::RaiseFeatures { version: Feature::Details.version() },
         Command::PatchDetails { patch },
     ]);
-    all.push(Command::AdvanceExpiry { step: cluster::expiry::Step { now_ms: 5, ..Default::default() } });
+    all.push(Command::AdvanceExpiry { step: cluster_core::expiry::Step { now_ms: 5, ..Default::default() } });
     all.push(Command::CreateNamespace { patch: created });
-    let event = Some(cluster::backups::Event::Start(Box::default()));
-    all.push(Command::ChangeBackups { change: cluster::backups::Change { event, ..Default::default() } });
+    let event = Some(cluster_core::backups::Event::Start(Box::default()));
+    all.push(Command::ChangeBackups {
+        change: cluster_core::backups::Change { event, ..Default::default() },
+    });
     let (namespace, set) = ("default".to_owned(), [("group".to_owned(), vec![1, 2].into())].into());
     all.push(Command::PatchRules {
-        patch: cluster::rules::RulesPatch { namespace, set, ..Default::default() },
+        patch: cluster_core::rules::RulesPatch { namespace, set, ..Default::default() },
     });
     all.push(Command::RaiseFeatures { version: Feature::AtomicChanges.version() });
-    all.push(Command::ApplyNamespaces { changes: vec![cluster::namespaces::NamespaceChange::new("other")] });
+    all.push(Command::ApplyNamespaces {
+        changes: vec![cluster_core::namespaces::NamespaceChange::new("other")],
+    });
     all.push(Command::RaiseFeatures { version: Feature::Gaps.version() });
     let range = model::TimeRange::new(0, 7_199_999);
     let damage = model::Damage { number: 1, shard: model::Shard(0), range, what: String::new() };
-    let gaps = vec![cluster::gaps::Gap::new(NodeId(1), &damage), cluster::gaps::Gap::new(NodeId(2), &damage)];
+    let gaps = vec![
+        cluster_core::gaps::Gap::new(NodeId(1), &damage),
+        cluster_core::gaps::Gap::new(NodeId(2), &damage),
+    ];
     all.extend([
         Command::RecordGaps { gaps },
         Command::AcceptGaps { through: 1 },
@@ -112,8 +119,8 @@ fn commands() -> Vec<Command> {
         deletion: None,
     });
     all.push(Command::DeleteNamespace { name });
-    let nodes = vec![cluster::loss::Id::of(&NodeId(1))];
-    all.push(Command::AcceptLoss { loss: cluster::loss::Loss { nodes, at_ms: 7, epoch_min: 9 } });
+    let nodes = vec![cluster_core::wire::Id::of(&NodeId(1))];
+    all.push(Command::AcceptLoss { loss: cluster_core::loss::Loss { nodes, at_ms: 7, epoch_min: 9 } });
     all
 }
 

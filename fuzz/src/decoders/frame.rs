@@ -1,7 +1,7 @@
 //! Transport frames. Accepted input must re-encode to the same bytes.
 
-use cluster::transport::Kind;
-use cluster::transport::frame::{Frame, RequestFrame, ResponseFrame, Status};
+use cluster_transport::Kind;
+use cluster_transport::frame::{Frame, RequestFrame, ResponseFrame, Status};
 
 fn one<F: Frame>(bytes: &[u8]) -> bool {
     let Ok(frame) = F::decode(&mut &bytes[..]) else { return false };

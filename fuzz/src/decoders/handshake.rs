@@ -1,8 +1,8 @@
 //! Handshake headers. An admitted caller must have sent a valid value for every required header.
 
-use cluster::placement::NodeId;
-use cluster::transport::handshake::admit;
-use cluster::transport::{Identity, Run, Token};
+use cluster_core::placement::NodeId;
+use cluster_transport::handshake::admit;
+use cluster_transport::{Identity, Run, Token};
 
 const TOKEN: &str = "secret";
 /// The caller's latest known start count and boot id.

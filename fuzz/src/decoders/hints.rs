@@ -1,7 +1,7 @@
 //! The hint store with arbitrary records. It must return exactly the valid, unexpired hints, in order.
 
-use cluster::hints::{Options, Store};
-use cluster::placement::NodeId;
+use cluster_core::placement::NodeId;
+use cluster_replication::hints::{Options, Store};
 use disk::CrashVfs;
 use disk::log::{Log, Options as LogOptions};
 use model::Timestamp;

@@ -111,9 +111,9 @@ fn unsealed(text: &[u8]) -> Vec<u8> {
 }
 
 /// Returns node `me`'s view of a cluster with two nodes, two shards and a replication factor of two.
-fn view(me: u128) -> cluster::view::View {
-    use cluster::placement::{Node, NodeId, NodeState, Placement, Policy, compute};
-    use cluster::view::View;
+fn view(me: u128) -> cluster_core::view::View {
+    use cluster_core::placement::{Node, NodeId, NodeState, Placement, Policy, compute};
+    use cluster_core::view::View;
     use std::num::{NonZeroU8, NonZeroU32};
 
     let node = |id| Node {

@@ -1,7 +1,7 @@
 //! The `cluster/node` file. Accepted input must render to the same text.
 
-use cluster::control::{NodeFile, Phase};
-use cluster::placement::NodeId;
+use cluster_control::{NodeFile, Phase};
+use cluster_core::placement::NodeId;
 
 pub fn check(body: &[u8]) -> bool {
     // Also parse the raw input, which normally fails the checksum.

@@ -1,6 +1,6 @@
 //! The placement encoding. Accepted input must re-encode to the same bytes.
 
-use cluster::placement::Placement;
+use cluster_core::placement::Placement;
 
 pub fn check(bytes: &[u8]) -> bool {
     let Ok(placement) = Placement::decode(bytes) else { return false };

@@ -1,6 +1,6 @@
 //! Raft log records. An accepted log must reopen with the same result, and a member started from it must not panic.
 
-use cluster::raft::{Member, Options, Store};
+use cluster_control::raft::{Member, Options, Store};
 use disk::CrashVfs;
 use disk::log::{Log, Options as LogOptions};
 use std::path::Path;

@@ -1,6 +1,6 @@
 //! Raft messages between control plane members. No message may make a member panic.
 
-use cluster::raft::{Change, Effect, Identity, Member, Options};
+use cluster_control::raft::{Change, Effect, Identity, Member, Options};
 use std::collections::VecDeque;
 
 /// Size of the header before the Raft library's bytes: version, cluster id, and the member number and incarnation of
@@ -23,7 +23,7 @@ pub struct Pair {
 
 impl Pair {
     pub fn new() -> Pair {
-        let options = |seed| Options { snapshot_entries: 6, seed, ..Options::default() };
+        let options = |seed| Options { snapshot_entries: 6, seed };
         let (first, created) = Member::create(identity(1), vec![1; 20], options(1));
         let (second, joined) = Member::join(identity(2), options(2));
         let mut pair = Pair {

@@ -1,8 +1,10 @@
 //! Read requests and responses between nodes. Any input must be accepted or rejected without a panic.
 
-use cluster::placement::NodeId;
-use cluster::quorum::Consistency;
-use cluster::read::{Body, Bounds, Effect, Event, Lookup, LookupKind, Plan, Question, Select, serve};
+use cluster_core::placement::NodeId;
+use cluster_core::quorum::Consistency;
+use cluster_replication::read::{
+    Body, Bounds, Effect, Event, Lookup, LookupKind, Plan, Question, Select, serve,
+};
 use disk::CrashVfs;
 use model::{
     Batch, BatchSeries, LabelQuery, Labels, Matcher, Replica, Samples, Selection, SeriesSet, TimeRange,

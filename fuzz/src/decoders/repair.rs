@@ -1,6 +1,6 @@
 //! Repair requests and responses.
 
-use cluster::repair::{RepairRequest, Reply};
+use cluster_replication::repair::{RepairRequest, Reply};
 
 pub fn check(bytes: &[u8]) -> bool {
     // The encoding is canonical, so accepted input must re-encode to the same bytes.

@@ -1,6 +1,8 @@
 //! The encoding of rows between nodes. Decoding must respect the limits, and decoded rows must round-trip.
 
-use cluster::rows::{Decoder, Dictionary, Encoder, Limits, Name, NoNumbers, Rows, Values, sections};
+use cluster_replication::rows::{
+    Decoder, Dictionary, Encoder, Limits, Name, NoNumbers, Rows, Values, sections,
+};
 use model::histogram::{Counts, ResetHint, Span};
 use model::{Batch, Histogram, Labels, SeriesId, SeriesKey, Shard};
 use std::collections::BTreeMap;

@@ -1,6 +1,6 @@
 //! Write frame headers, write responses and metadata. Decoded values must round-trip.
 
-use cluster::write::{Header, Refused, Reply, Session, decode_metadata, encode_metadata};
+use cluster_replication::write::{Header, Refused, Reply, Session, decode_metadata, encode_metadata};
 use model::{Metadata, MetricType, RejectReason, Shard};
 
 pub fn check(bytes: &[u8]) -> bool {

@@ -117,7 +117,7 @@ fn stream_label(id: SeriesId) -> String {
 
 /// Returns the selector for the helper series of at most [`STREAMS_PER_SELECTOR`] streams. The id of a stream is the
 /// [hash](SeriesKey::hash) of its labels.
-pub fn helpers_of(streams: impl Iterator<Item = SeriesId>) -> Result<Vec<Matcher>, model::regex::Error> {
+pub fn helpers_of(streams: impl Iterator<Item = SeriesId>) -> Result<Vec<Matcher>, go_regex::Error> {
     let ids: Vec<_> = streams.map(stream_label).collect();
     Ok(vec![reserved::delta_helpers(), Matcher::new(STREAM, MatchOp::Matches, ids.join("|"))?])
 }
@@ -226,7 +226,7 @@ impl Deltas {
     }
 
     /// Returns the selections that find the helper series.
-    pub fn selections(&self, account: &Account) -> Result<Vec<Selection>, model::regex::Error> {
+    pub fn selections(&self, account: &Account) -> Result<Vec<Selection>, go_regex::Error> {
         let streams: Vec<_> = self.streams.iter().collect();
         let select = |streams: &[(&SeriesId, &Stream)]| {
             let matchers = helpers_of(streams.iter().map(|(id, _)| **id))?;

@@ -1,8 +1,8 @@
 //! Compiled relabelling rules, with the semantics of Prometheus.
 
 use api::RelabelRule;
+use go_regex::{Anchored, Rewrite};
 use model::Account;
-use model::regex::{Anchored, Rewrite};
 use std::collections::BTreeMap;
 
 /// Label values by name. No value is empty.

@@ -5,7 +5,7 @@ use crate::Refusal;
 use crate::limits::over;
 use crate::remote_write::encode;
 use crate::remote_write::wire::{Cursor, len, varint};
-use model::{Account, MatchOp, Matcher, TimeRange, regex};
+use model::{Account, MatchOp, Matcher, TimeRange};
 
 /// A `prometheus.ReadRequest`.
 #[derive(Clone, Debug, PartialEq)]
@@ -182,7 +182,7 @@ fn matcher(mut message: Cursor, account: &Account) -> Result<Matcher, Refusal> {
     };
     let (name, value) = (text(name)?, text(value)?);
     Matcher::within(name.to_owned(), op, value.to_owned(), account).map_err(|error| match error {
-        regex::Error::Account(refused) => Refusal::of_account(refused),
+        go_regex::Error::Account(refused) => Refusal::of_account(refused),
         error => Refusal::bad(format!("matcher of {name:?}: {error}")),
     })
 }

@@ -311,7 +311,7 @@ impl<'a> Evaluator<'a> {
         /// Minimum number of samples per thread. Below this, waking a thread costs more than it saves.
         const WORK_PER_THREAD: u64 = 20_000;
         let threads = (work / WORK_PER_THREAD).clamp(1, self.options.threads.max(1) as u64) as usize;
-        model::threads::in_parts(count, threads, run).into_iter().collect()
+        resources::threads::in_parts(count, threads, run).into_iter().collect()
     }
 }
 

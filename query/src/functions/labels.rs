@@ -3,8 +3,8 @@
 use crate::engine::Error;
 use crate::eval::budget::Held;
 use crate::eval::{Arguments, Evaluator, Series, fail, output};
+use go_regex::Rewrite;
 use model::labels::METRIC_NAME;
-use model::regex::{self, Rewrite};
 
 /// Returns whether `name` is a valid label name. U+FFFD is rejected because it stands in for invalid UTF-8.
 pub fn is_label_name(name: &str) -> bool {
@@ -24,7 +24,7 @@ fn replace_in(args: &Arguments, mut vector: Vec<Series>) -> Result<Vec<Series>, 
     let (source, pattern) = (&args.string(3)?, &args.string(4)?);
     let mut rewrite =
         Rewrite::new(pattern, replacement, &evaluator.params.account).map_err(|error| match error {
-            regex::Error::Account(refused) => refused.into(),
+            go_regex::Error::Account(refused) => refused.into(),
             error => Error::Execution(format!("invalid regular expression in label_replace(): {error}")),
         })?;
     if !is_label_name(target) {

@@ -11,7 +11,7 @@ use super::token::{Keyword, Token, TokenKind};
 use crate::ast::*;
 use crate::functions;
 use model::labels::{METRIC_NAME, Quoted};
-use model::{Account, MatchOp, Matcher, regex};
+use model::{Account, MatchOp, Matcher};
 
 /// Maximum nesting depth of parentheses, calls, unary operators and right operands.
 pub const NESTING_MAX: u32 = 256;
@@ -381,8 +381,8 @@ impl<'a> Parser<'a> {
             }
             let value = self.string()?;
             let matcher = Matcher::within(name, op, value, self.account).map_err(|error| {
-                if let regex::Error::Account(refused) = &error {
-                    self.refused = Some(refused.clone());
+                if let go_regex::Error::Account(refused) = &error {
+                    self.refused = Some((*refused).into());
                 }
                 Fault::new(label.span.start, error.to_string())
             })?;

@@ -57,7 +57,8 @@ impl Ruler {
         }
         let slots = catalog.namespaces.values().flat_map(|namespace| namespace.slots.values());
         let got = slots.map(|slot| slot.memory.bytes()).sum::<u64>() + added - freed;
-        let (what, key, max) = ("bytes of memory for rules", model::memory::KEY, self.ledger().budget() / 4);
+        let (what, key, max) =
+            ("bytes of memory for rules", resources::memory::KEY, self.ledger().budget() / 4);
         let namespace = &patches[0].namespace;
         let view = self.parts.cluster.view();
         let slots =
@@ -69,7 +70,7 @@ impl Ruler {
         if added > freed && got > max {
             return Err(model::Error::Limit { what, key, max, got }.into());
         }
-        if added > freed && !model::fair::admits(got, max, own)
+        if added > freed && !resources::fair::admits(got, max, own)
             || !view.has_room_for_rules(namespace, patches)
         {
             return Err(Error::Invalid(format!(

@@ -5,12 +5,12 @@ use crate::{Failure, Group, GroupSpec, Host, Notification, Options, Read, Sample
 use database::query_log::shorten;
 use database::{Arrivals, Consistency, Error, Origin, Prefetch, Purpose, Reader, Rows, Scope, Ticket};
 use ingest::store::Decoded;
-use model::fair::Claim;
 use model::histogram::ResetHint;
 use model::namespace::DEFAULT;
 use model::{Account, Batch, BatchSeries, HistogramRow, Matcher, SeriesKey, Share, TimeRange, Timestamp};
 use parking_lot::Mutex;
 use query::{Answer, Point};
+use resources::fair::Claim;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

@@ -26,14 +26,14 @@ use crate::report::GroupReport;
 use crate::{Group, GroupSpec, Options, Role};
 use bytes::Bytes;
 use cluster_core::details::Details;
-use cluster_core::rules::peers;
+use cluster_core::duties::rule_peers;
 use cluster_core::view::View;
 use cluster_node::Node;
 use database::{Database, Environment, Gate, NamespaceId};
-use model::fair::Quota;
 use model::{Ledger, Reservation, Share};
 use notifier::Notifier;
 use parking_lot::Mutex;
+use resources::fair::Quota;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -89,7 +89,7 @@ struct Inputs {
 
 impl Inputs {
     fn of(view: &View) -> Inputs {
-        Inputs { details: view.details.clone(), peers: peers(view), deleted: view.deleted }
+        Inputs { details: view.details.clone(), peers: rule_peers(view), deleted: view.deleted }
     }
 }
 

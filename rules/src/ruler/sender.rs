@@ -3,8 +3,8 @@
 use super::queue::{Queue, Queued};
 use super::{Parts, relay};
 use crate::Notification;
+use cluster_core::duties::rule_peers;
 use cluster_core::placement::NodeId;
-use cluster_core::rules::peers;
 use model::Share;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -171,7 +171,7 @@ impl Sender {
             }
         };
         let mut is_configured = !self.url.is_empty();
-        for node in peers(&self.parts.cluster.view()).into_iter().map(NodeId) {
+        for node in rule_peers(&self.parts.cluster.view()).into_iter().map(NodeId) {
             match through(node).await {
                 None => {}
                 Some(Err(Undelivered::Failed(_))) => is_configured = true,

@@ -2,9 +2,9 @@
 
 use super::TEXT_BYTES_MAX;
 use super::times::{self, go_duration, time};
+use go_regex::Search;
 use gotmpl::{FuncMap, Result, TemplateError, Value, ValueFunc, html_escape, js_escape, url_encode};
 use model::Labels;
-use model::regex::Search;
 use query::number::{general, plain, scientific};
 use std::fmt::{self, Write};
 use std::sync::{Arc, LazyLock};

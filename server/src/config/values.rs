@@ -1,6 +1,6 @@
 //! Value types of the settings that only a server has, such as addresses and secrets.
 
-use cluster::placement::Domain;
+use cluster_core::placement::Domain;
 pub use common::listen::Listen;
 use common::listen::is_host_and_port;
 use common::setting::Setting;

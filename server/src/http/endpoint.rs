@@ -53,7 +53,7 @@ impl Context<'_> {
 
     /// Reserves the memory for a body of `bytes` that is formatted whole, including its spare capacity.
     pub fn reserve_answer(&self, bytes: usize) -> Result<(), model::Error> {
-        self.buffer.borrow_mut().cover(2 * bytes)
+        Ok(self.buffer.borrow_mut().cover(2 * bytes)?)
     }
 
     /// Like [`Context::reserve_answer`], and fails if `bytes` exceed the response size limit.

@@ -4,8 +4,8 @@ use super::Rejected;
 use super::json::Json;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use cluster::control::ControlError;
-use cluster::state::{Fault, Refusal};
+use cluster_control::ControlError;
+use cluster_core::state::{Fault, Refusal};
 
 /// `errorType` of Prometheus's API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -121,6 +121,12 @@ impl Rejected {
     }
 }
 
+impl From<model::Denied> for ApiError {
+    fn from(denied: model::Denied) -> ApiError {
+        model::Error::from(denied).into()
+    }
+}
+
 impl From<model::Error> for ApiError {
     fn from(error: model::Error) -> ApiError {
         use model::Error::*;
@@ -163,9 +169,9 @@ impl From<database::Error> for ApiError {
     }
 }
 
-impl From<cluster::node::Error> for ApiError {
-    fn from(error: cluster::node::Error) -> ApiError {
-        use cluster::node::Error;
+impl From<cluster_node::Error> for ApiError {
+    fn from(error: cluster_node::Error) -> ApiError {
+        use cluster_node::Error;
         let (outcome, message, cause) = match &error {
             Error::Unconfirmed(cause) => ("unknown", error.to_string(), &**cause),
             _ => ("not_committed", format!("this request changed nothing: {error}"), &error),

@@ -15,7 +15,7 @@ use axum::Router;
 use axum::body::HttpBody;
 use axum::http::{Request, Version};
 use axum::response::Response;
-use cluster::transport::{Stream, tls};
+use cluster_transport::{Stream, tls};
 use hyper::body::Incoming;
 use hyper::server::conn::http1::Builder;
 use hyper::service::{Service, service_fn};

@@ -13,7 +13,7 @@ use crate::{VERSION, clock};
 use axum::extract::State;
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
-use cluster::safety;
+use cluster_core::safety;
 use database::conditions::Conditions;
 use database::{Cardinality, Stats, namespace};
 use std::sync::Arc;

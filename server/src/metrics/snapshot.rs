@@ -1,11 +1,11 @@
 //! The metrics that are read on each scrape. The doc comments inside `collect!` are their help texts.
 
 use crate::{VERSION, process, stderr};
-use cluster::health::Problem;
-use cluster::node::Status;
-use cluster::placement::NodeId;
-use cluster::safety;
-use cluster::transport::{Kind, Refusal};
+use cluster_core::health::Problem;
+use cluster_core::placement::NodeId;
+use cluster_core::safety;
+use cluster_node::Status;
+use cluster_transport::{Kind, Refusal};
 use common::credentials::Expiry;
 use database::conditions::{Condition, Conditions};
 use database::{Database, Resources};

@@ -4,7 +4,7 @@ use super::open::reached_at;
 use super::token::Token;
 use crate::VERSION;
 use crate::config::{self, Config};
-use cluster::view::View;
+use cluster_core::view::View;
 use common::terminal::shell_word;
 use std::io::Write;
 use std::net::{Ipv6Addr, SocketAddr};

@@ -11,8 +11,8 @@ use crate::app::App;
 use crate::config::{Auto, Bytes, Config, Listen, Secret};
 use crate::{VERSION, memory, process, time};
 use anyhow::{Context, bail};
-use cluster::control::NodeReport;
-use cluster::view::{Namespace, View};
+use cluster_control::NodeReport;
+use cluster_core::view::{Namespace, View};
 use database::{namespace, random};
 use disk::timed::Timings;
 use disk::{RealVfs, TimedVfs, Vfs};
@@ -34,7 +34,7 @@ const SERIES_BYTES: u64 = 512;
 
 /// A started node: a cluster member with an open engine.
 pub struct Open {
-    pub cluster: Arc<cluster::node::Node>,
+    pub cluster: Arc<cluster_node::Node>,
     pub engine: Arc<storage::Engine>,
     pub token: Token,
     /// The `host:port` at which clients reach this node.
@@ -71,7 +71,7 @@ pub async fn open(app: &Arc<App>, address: SocketAddr) -> anyhow::Result<Open> {
     options.disk_reserve_bytes = Arc::new(move || {
         engine.get().and_then(Weak::upgrade).map_or(0, |engine| engine.disk_reserve_bytes())
     });
-    let existing = existing.map(|id| cluster::node::Directory {
+    let existing = existing.map(|id| cluster_node::Directory {
         cluster: id.cluster,
         node: id.node,
         disk: id.disk,
@@ -125,7 +125,7 @@ pub async fn open(app: &Arc<App>, address: SocketAddr) -> anyhow::Result<Open> {
 fn save_token(
     dir: &Path,
     token: &Secret,
-    node: &cluster::node::Handle,
+    node: &cluster_node::Handle,
     is_restart: bool,
 ) -> anyhow::Result<()> {
     if !is_restart {
@@ -147,7 +147,7 @@ fn save_token(
 /// Waits until this node is assigned shards, the cluster has data, or the timeout expires. If it served earlier, the
 /// cluster's first write could finalize a shard assignment that excludes this node. A standby node gets no shards and
 /// does not wait.
-async fn await_shards(app: &App, cluster: &cluster::node::Node) {
+async fn await_shards(app: &App, cluster: &cluster_node::Node) {
     if app.config.standby {
         return;
     }
@@ -176,9 +176,9 @@ fn report(engine: Arc<OnceLock<Weak<storage::Engine>>>) -> Arc<dyn Fn() -> NodeR
     })
 }
 
-fn add_listen_advice(error: cluster::node::Error) -> anyhow::Error {
+fn add_listen_advice(error: cluster_node::Error) -> anyhow::Error {
     match &error {
-        cluster::node::Error::Listen { .. } => anyhow::anyhow!(
+        cluster_node::Error::Listen { .. } => anyhow::anyhow!(
             "{error}. Each of several nodes on one machine needs its own --cluster-listen, --http-listen and --data-dir"
         ),
         _ => error.into(),
@@ -204,9 +204,9 @@ fn cluster_options(
     app: &Arc<App>,
     address: SocketAddr,
     token: &Secret,
-) -> anyhow::Result<cluster::node::Options> {
+) -> anyhow::Result<cluster_node::Options> {
     let config = &app.config;
-    let mut options = cluster::node::Options::new(&config.data_dir, random, time::now);
+    let mut options = cluster_node::Options::new(&config.data_dir, random, time::now);
     options.listen = config.cluster_listen.0.clone();
     options.advertise = match &config.cluster_advertise {
         Auto::Set(listen) => Some(listen.0.clone()),

@@ -4,9 +4,9 @@
 //! at startup. With more nodes the namespace is authoritative, and a conflicting configuration is a condition.
 
 use crate::config::{Auto, Config, Durability, Retention};
-use cluster::node::Node;
-use cluster::state::Command;
-use cluster::view::{Namespace, View};
+use cluster_core::state::Command;
+use cluster_core::view::{Namespace, View};
+use cluster_node::Node;
 use database::namespace::{self, DEFAULT};
 
 /// Returns the namespace with this node's configured values applied, or `None` if that changes nothing.

@@ -73,7 +73,7 @@ pub fn choose(config: &Config, member: bool, random: impl Fn() -> u128) -> anyho
             if member {
                 tracing::info!(file = %path.display(), "no join token was found; generated a new one");
             }
-            let drawn = Secret::parse(&cluster::transport::Token::draw(random()))
+            let drawn = Secret::parse(&cluster_transport::Token::draw(random()))
                 .context("BUG: invalid generated token")?;
             Ok(Token::Generated(drawn))
         }

@@ -4,7 +4,7 @@ use super::alertmanager::Client;
 use crate::config::Config;
 use crate::reload::LiveConfig;
 use anyhow::Context;
-use cluster::node::{Node, Subject};
+use cluster_node::{Node, Subject};
 use common::yaml;
 use database::block_if;
 use rules::ruler::Load;

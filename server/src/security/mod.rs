@@ -12,7 +12,7 @@ pub mod web;
 use crate::config::{ClusterTls, Config, Secret};
 use crate::reload::LiveConfig;
 use anyhow::ensure;
-use cluster::transport::tls::{Provided, Tls};
+use cluster_transport::tls::{Provided, Tls};
 use common::credentials::{Expiry, Files};
 use common::trust;
 use database::conditions::{Condition, Conditions};

@@ -2,8 +2,8 @@
 
 use crate::config::{ClusterTls, Config, Secret};
 use anyhow::{Result, bail, ensure};
-use cluster::transport::Token;
-use cluster::transport::tls::{Credentials, Fallback, Provided, Tls, Trust};
+use cluster_transport::Token;
+use cluster_transport::tls::{Credentials, Fallback, Provided, Tls, Trust};
 use common::credentials::Files;
 use rustls::server::ParsedCertificate;
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 
 use crate::node::{Node, sarsen};
 use crate::protection::answering;
-use cluster::safety::Safety;
+use cluster_core::safety::Safety;
 use ingest::remote_write::encode::Series;
 use serde_json::json;
 use std::process::Output;

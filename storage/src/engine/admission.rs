@@ -252,7 +252,7 @@ impl Engine {
     /// Returns the limit if new series are currently refused.
     pub fn series_limit(&self) -> Option<SeriesLimit> {
         let (series, bytes) = self.admission.free(&self.budget);
-        let key = if series <= bytes { "limits.series_max" } else { model::memory::KEY };
+        let key = if series <= bytes { "limits.series_max" } else { resources::memory::KEY };
         let is_full = series.min(bytes) <= 0.0;
         let is_refusing = is_full || self.admission.refused_metric(&self.budget).is_some();
         is_refusing.then(|| SeriesLimit { active: self.active_series(), key, is_full })

@@ -5,8 +5,9 @@
 use super::budget::Budget;
 use crate::wal::{self, Wal};
 use disk::log::Log;
-use model::{Error, Metadata, Reservation, Share, fair, namespace};
+use model::{Error, Metadata, Reservation, Share, namespace};
 use parking_lot::Mutex;
+use resources::fair;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) struct MetadataStore {

@@ -6,11 +6,12 @@
 
 use super::Engine;
 use crate::head::Head;
+use model::Shard;
 use model::labels::METRIC_NAME;
 use model::namespace::{DEFAULT, LABEL};
 use model::reserved::Reserved;
-use model::{Shard, fair};
 use parking_lot::{Mutex, RwLock};
+use resources::fair;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 

@@ -3,7 +3,7 @@
 use crate::identity::Identity;
 use disk::log;
 use model::downsample::Downsampling;
-use model::memory::Ledger;
+use resources::memory::Ledger;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;

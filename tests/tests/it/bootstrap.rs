@@ -1,10 +1,10 @@
 //! Tests of bootstrapping a replica of all shards from two peers, with real engines and messages but no network.
 
 use crate::engines::{CLUSTER, SHARDS, WINDOWS, digests, nodes, open, two_copies, write};
-use cluster::bootstrap::{Bootstrap, Effect, Event, Filled, Options, Report, perform, serve};
-use cluster::machine::{Machine, Now};
-use cluster::placement::{Change, NodeId};
-use cluster::view::View;
+use cluster_core::machine::{Machine, Now};
+use cluster_core::placement::{Change, NodeId};
+use cluster_core::view::View;
+use cluster_replication::bootstrap::{Bootstrap, Effect, Event, Filled, Options, Report, perform, serve};
 use disk::{CrashVfs, RealVfs};
 use model::Shard;
 use std::collections::VecDeque;
@@ -21,7 +21,11 @@ fn view(me: u128) -> View {
 }
 
 /// Bootstraps all shards of `to`, stopping early after `events_max` events.
-fn fill(to: &Engine, from: &[Arc<Engine>], events_max: usize) -> (Vec<Filled>, cluster::bootstrap::Progress) {
+fn fill(
+    to: &Engine,
+    from: &[Arc<Engine>],
+    events_max: usize,
+) -> (Vec<Filled>, cluster_replication::bootstrap::Progress) {
     let options = Options { piece_bytes: 64 << 10, bytes_per_s: 1 << 40, ..Options::default() };
     let mut bootstrap = Bootstrap::new(options, 0);
     let mut events = VecDeque::from([Event::View(Arc::new(view(ME)))]);

@@ -1,6 +1,6 @@
 //! Real storage engines for tests that pass a state machine's messages between replicas without a network.
 
-use cluster::placement::{Node, NodeId, NodeState, Placement, Policy, compute};
+use cluster_core::placement::{Node, NodeId, NodeState, Placement, Policy, compute};
 use disk::Vfs;
 use model::{Batch, BatchSeries, Labels, Replica, Shard, Sink, TimeRange, Timestamp};
 use std::num::{NonZeroU8, NonZeroU32};

@@ -1,10 +1,10 @@
 //! Tests of repair between a compacted and an uncompacted replica, using real engines without a network.
 
 use crate::engines::{CLUSTER, NOW, WINDOWS, digests, nodes, open, two_copies, write};
-use cluster::machine::{Machine, Now};
-use cluster::placement::NodeId;
-use cluster::repair::{Effect, Event, Options, Progress, Repair, perform, serve};
-use cluster::view::View;
+use cluster_core::machine::{Machine, Now};
+use cluster_core::placement::NodeId;
+use cluster_core::view::View;
+use cluster_replication::repair::{Effect, Event, Options, Progress, Repair, perform, serve};
 use disk::{CrashVfs, FaultVfs};
 use model::Timestamp;
 use std::collections::VecDeque;

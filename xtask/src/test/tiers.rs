@@ -26,7 +26,7 @@ pub const OTHER_PACKAGES: [&str; 8] =
 const SLOW: &[&str] = &[
     "cluster-control::raft::tests::what_is_acknowledged",
     "cluster-control::tests::storms_end",
-    "cluster-core::pairs::tests::no_history",
+    "database::write::pairs::tests::no_history",
     "disk::log_crash::batches_that_span",
     "ingest::files::odd_line_ends",
     "kubernetes::machines::",

@@ -8,8 +8,9 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 
 /// The layers, lowest first. A crate may depend only on crates in lower layers.
-const LAYERS: [&[&str]; 14] = [
-    &["planted"],
+const LAYERS: [&[&str]; 15] = [
+    &["planted", "resources"],
+    &["go-regex"],
     &["model", "api", "common", "fleet", "operator-resources"],
     &["disk", "operator-plan"],
     &["block"],

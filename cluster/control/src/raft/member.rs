@@ -22,17 +22,18 @@ const ELECTION_ROUND_TRIPS: usize = 3;
 /// Maximum factor by which a long round trip extends the election timeout.
 const SLOWDOWN_MAX: usize = 6;
 
+/// Minimum election timeout, in ticks. The actual timeout is random, between this value and twice this value.
+const ELECTION_TICKS: usize = 10;
+/// Interval between the leader's heartbeats, in ticks.
+const HEARTBEAT_TICKS: usize = 2;
+/// Interval between retries of a read-index request, in ticks.
+const READ_RETRY_TICKS: u32 = 4;
+/// Timeout for a read, in ticks.
+const READ_TIMEOUT_TICKS: u32 = 80;
+
 /// Timeouts and other settings of a member.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// Minimum election timeout, in ticks. The actual timeout is random, between this value and twice this value.
-    pub election_ticks: usize,
-    /// Interval between the leader's heartbeats, in ticks.
-    pub heartbeat_ticks: usize,
-    /// Interval between retries of a read-index request, in ticks.
-    pub read_retry_ticks: u32,
-    /// Timeout for a read, in ticks.
-    pub read_timeout_ticks: u32,
     /// Number of entries delivered since the last snapshot that triggers [`Effect::SnapshotWanted`].
     pub snapshot_entries: u64,
     /// Random seed. Must differ on each start of a member, because it also distinguishes this run's read requests from
@@ -42,14 +43,7 @@ pub struct Options {
 
 impl Default for Options {
     fn default() -> Options {
-        Options {
-            election_ticks: 10,
-            heartbeat_ticks: 2,
-            read_retry_ticks: 4,
-            read_timeout_ticks: 80,
-            snapshot_entries: 4096,
-            seed: 0,
-        }
+        Options { snapshot_entries: 4096, seed: 0 }
     }
 }
 
@@ -252,8 +246,8 @@ impl Member {
     fn new(identity: Identity, durable: Durable, options: Options) -> Member {
         let config = Config {
             id: identity.member,
-            election_tick: options.election_ticks,
-            heartbeat_tick: options.heartbeat_ticks,
+            election_tick: ELECTION_TICKS,
+            heartbeat_tick: HEARTBEAT_TICKS,
             // Delivery starts at the snapshot, which never exceeds the commit index.
             applied: durable.snapshot.index,
             max_size_per_msg: 1 << 20,
@@ -369,7 +363,7 @@ impl Member {
 
     /// Adapts the election timeout to the round trip between the voters, given in ticks.
     pub fn set_round_trip(&mut self, ticks: usize) {
-        let slowdown = (ELECTION_ROUND_TRIPS * ticks).div_ceil(self.options.election_ticks);
+        let slowdown = (ELECTION_ROUND_TRIPS * ticks).div_ceil(ELECTION_TICKS);
         plant!(FixedElectionTimeout, let slowdown = 1);
         self.slowdown = slowdown.clamp(1, SLOWDOWN_MAX);
     }
@@ -389,8 +383,7 @@ impl Member {
     pub fn tick(&mut self) -> Vec<Effect> {
         if self.node.raft.election_elapsed == 0 {
             // Override the library's random timeout, which is not reproducible.
-            let timeout =
-                self.options.election_ticks + self.rng.next_u64() as usize % self.options.election_ticks;
+            let timeout = ELECTION_TICKS + self.rng.next_u64() as usize % ELECTION_TICKS;
             self.node.raft.set_randomized_election_timeout(timeout);
         }
         self.ticks += 1;
@@ -402,21 +395,21 @@ impl Member {
             self.unstick();
         }
         // Send heartbeats at the normal rate even if the Raft clock is slowed: a follower may time out sooner.
-        if self.slowdown > 1 && self.ticks.is_multiple_of(self.options.heartbeat_ticks) {
+        if self.slowdown > 1 && self.ticks.is_multiple_of(HEARTBEAT_TICKS) {
             self.node.ping();
         }
         let mut again = Vec::new();
         let mut failed = Vec::new();
         for (place, read) in self.reads.iter_mut().enumerate() {
             read.age += 1;
-            if read.age >= self.options.read_timeout_ticks {
+            if read.age >= READ_TIMEOUT_TICKS {
                 failed.push(read.token);
-            } else if read.index.is_none() && read.age.is_multiple_of(self.options.read_retry_ticks) {
+            } else if read.index.is_none() && read.age.is_multiple_of(READ_RETRY_TICKS) {
                 again.push(place);
             }
         }
         again.into_iter().for_each(|place| self.ask(place));
-        self.reads.retain(|read| read.age < self.options.read_timeout_ticks);
+        self.reads.retain(|read| read.age < READ_TIMEOUT_TICKS);
         failed.into_iter().for_each(|token| self.drop_one(token, Dropped::TimedOut));
         self.finish()
     }
@@ -617,7 +610,7 @@ impl Member {
             }
         }
         for (id, ticks) in &installing {
-            if *ticks % self.options.election_ticks == 0 {
+            if *ticks % ELECTION_TICKS == 0 {
                 self.node.report_snapshot(*id, SnapshotStatus::Failure);
             }
         }

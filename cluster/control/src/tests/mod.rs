@@ -262,7 +262,7 @@ fn a_node_that_is_away_for_too_long_is_lost_and_gets_its_share_when_it_is_back()
 
 #[test]
 fn deletions_that_only_a_healed_node_lacks_become_one_wipe() {
-    use cluster_core::state::tombstones::is_wipe;
+    use cluster_core::view::is_wipe;
     let (mut network, id, leader) = four_and_one_is_away(22);
     let report = NodeReport { disk_total: 100, disk_free: 50, ..NodeReport::default() };
     (1..=3).for_each(|n| network.step(n, Event::Report(report)));

@@ -2,6 +2,7 @@
 //! duplicates, reorders and partitions. Safety invariants are checked at every step.
 
 use super::super::*;
+use crate::event::PROPOSE_TIMEOUT_MS;
 use crate::raft::{Batch, Durable, Store};
 use cluster_core::health::Problem;
 use cluster_core::jobs::CopyProgress;
@@ -499,7 +500,7 @@ impl Network {
     /// Proposes a namespace with a new name, and returns the token.
     pub fn name(&mut self, n: u16) -> u64 {
         let name = format!("ns{}", self.tokens + 1);
-        self.named.insert(self.tokens + 1, (name.clone(), self.now + Options::default().propose_timeout_ms));
+        self.named.insert(self.tokens + 1, (name.clone(), self.now + PROPOSE_TIMEOUT_MS));
         self.propose(n, Command::ApplyNamespace { name, namespace: Default::default() })
     }
 

@@ -1,6 +1,10 @@
 use super::*;
+use crate::duties::HOLD_MS_MAX;
+use crate::placement::NodeId;
 use crate::placement::{Domain, Node, NodeState, Placement, Policy, compute};
 use crate::view::Health;
+use crate::view::View;
+use model::Shard;
 use std::num::{NonZeroU8, NonZeroU32};
 
 fn job(task: Task, backup: &str) -> Job {

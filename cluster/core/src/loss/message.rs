@@ -1,28 +1,8 @@
 //! The protobuf messages for accepting a loss. They are listed in `docs/format/control-state.md`.
 
 use crate::layout;
-use crate::placement::NodeId;
-use crate::wire::Plain;
+use crate::wire::{Id, Plain};
 use prost::Message;
-
-/// A [`NodeId`] in a protobuf message.
-#[derive(Clone, Copy, PartialEq, Eq, Message)]
-pub struct Id {
-    #[prost(fixed64, tag = "1")]
-    high: u64,
-    #[prost(fixed64, tag = "2")]
-    low: u64,
-}
-
-impl Id {
-    pub fn of(node: &NodeId) -> Id {
-        Id { high: (node.0 >> 64) as u64, low: node.0 as u64 }
-    }
-
-    pub fn node(&self) -> NodeId {
-        NodeId(u128::from(self.high) << 64 | u128::from(self.low))
-    }
-}
 
 /// Removes nodes permanently, even if that loses acknowledged samples.
 #[derive(Clone, PartialEq, Eq, Message)]

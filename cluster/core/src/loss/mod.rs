@@ -13,7 +13,7 @@
 mod message;
 mod plan;
 
-pub use message::{Compared, Id, Loss, Position, Recovery, Survey};
+pub use message::{Compared, Loss, Position, Recovery, Survey};
 pub use plan::{AffectedShard, Plan, Surveys};
 
 #[cfg(test)]

@@ -1,9 +1,10 @@
 //! Decides from the surveys whether a loss can be accepted, how, and which samples may be missing.
 
-use super::{Id, Loss, Recovery, Survey};
+use super::{Loss, Recovery, Survey};
 use crate::placement::{NodeId, NodeState};
 use crate::quorum::{Consistency, blocking, is_available};
 use crate::state::{Command, CommandRequest, Fault, Refusal, State};
+use crate::wire::Id;
 use model::{Shard, Timestamp};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -2,6 +2,7 @@ use super::*;
 use crate::placement::{Change, Domain, NodeId, NodeState, Phase};
 use crate::quorum::{Consistency, blocking, is_available, readers};
 use crate::state::{Cluster, Command, CommandRequest, Outcome, Profile, Refusal, State};
+use crate::wire::Id;
 use model::{Shard, Timestamp};
 use proptest::prelude::*;
 use std::collections::BTreeSet;

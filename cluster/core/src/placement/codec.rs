@@ -9,7 +9,7 @@
 use super::error::Error;
 use super::node::NodeId;
 use super::table::{Placement, Replica, ReplicaState};
-use model::{Shard, varint};
+use model::{Input, Shard, varint};
 use std::collections::BTreeSet;
 
 const VERSION: u8 = 2;
@@ -43,7 +43,7 @@ impl Placement {
 
     /// Decodes the output of [`encode`](Self::encode) and rejects any other input.
     pub fn decode(bytes: &[u8]) -> Result<Self, Error> {
-        let mut reader = Reader { bytes, rest: bytes };
+        let mut reader = Reader { bytes, input: Input(bytes) };
         let version = reader.byte("a version")?;
         if version != VERSION {
             return Err(Error::Version { got: version, known: VERSION });
@@ -51,19 +51,20 @@ impl Placement {
         let epoch = reader.varint("an epoch")?;
         let count = reader.varint("a number of nodes")?;
         // Each id takes 16 bytes. This check bounds the allocation by the input length.
-        if count > (reader.rest.len() / 16) as u64 {
+        if count > (reader.input.0.len() / 16) as u64 {
             return Err(reader.malformed("as many node ids as the header declares"));
         }
         let mut nodes = Vec::with_capacity(count as usize);
         for _ in 0..count {
-            let node = reader.node()?;
+            let id = reader.input.array().ok_or_else(|| reader.malformed("a node id"))?;
+            let node = NodeId(u128::from_le_bytes(id));
             if nodes.last().is_some_and(|&last| last >= node) {
                 return Err(reader.malformed("node ids in ascending order"));
             }
             nodes.push(node);
         }
         let bits = reader.byte("a number of shards")?;
-        if bits > 16 || reader.rest.len() < 2 << bits {
+        if bits > 16 || reader.input.0.len() < 2 << bits {
             return Err(reader.malformed("as many shards as the header declares, at most 2^16"));
         }
         let mut used = vec![false; nodes.len()];
@@ -77,7 +78,7 @@ impl Placement {
             changed.push(since);
             shards.push(reader.shard(&nodes, &mut used)?);
         }
-        if !reader.rest.is_empty() {
+        if !reader.input.0.is_empty() {
             return Err(reader.malformed("the end of the input"));
         }
         if used.contains(&false) {
@@ -89,35 +90,20 @@ impl Placement {
 
 struct Reader<'a> {
     bytes: &'a [u8],
-    rest: &'a [u8],
+    input: Input<'a>,
 }
 
 impl Reader<'_> {
     fn malformed(&self, what: &'static str) -> Error {
-        Error::Malformed { offset: self.bytes.len() - self.rest.len(), what }
+        Error::Malformed { offset: self.bytes.len() - self.input.0.len(), what }
     }
 
     fn byte(&mut self, what: &'static str) -> Result<u8, Error> {
-        let (&byte, rest) = self.rest.split_first().ok_or_else(|| self.malformed(what))?;
-        self.rest = rest;
-        Ok(byte)
+        self.input.byte().ok_or_else(|| self.malformed(what))
     }
 
     fn varint(&mut self, what: &'static str) -> Result<u64, Error> {
-        let (value, rest) = varint::take(self.rest).ok_or_else(|| self.malformed(what))?;
-        let taken = self.rest.len() - rest.len();
-        // Accepting an overlong varint would give one placement two encodings.
-        if taken > 1 && value >> (7 * (taken - 1)) == 0 {
-            return Err(self.malformed("a varint in its shortest form"));
-        }
-        self.rest = rest;
-        Ok(value)
-    }
-
-    fn node(&mut self) -> Result<NodeId, Error> {
-        let (&id, rest) = self.rest.split_first_chunk().ok_or_else(|| self.malformed("a node id"))?;
-        self.rest = rest;
-        Ok(NodeId(u128::from_le_bytes(id)))
+        self.input.strict_varint().ok_or_else(|| self.malformed(what))
     }
 
     fn shard(&mut self, nodes: &[NodeId], used: &mut [bool]) -> Result<Vec<Replica>, Error> {

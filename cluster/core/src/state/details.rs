@@ -11,7 +11,7 @@ impl State {
     pub(super) fn require_unchanged(&self, namespace: &str, fingerprint: u64) -> Result<(), Refusal> {
         self.require(Feature::Rollups)?;
         let retention_ms = self.namespaces.get(namespace).map(|one| one.retention_ms);
-        if rollups::fingerprint(&self.details, namespace, retention_ms, self.deleted()) != fingerprint {
+        if self.details.fingerprint(namespace, retention_ms, self.deleted()) != fingerprint {
             return Err(Refusal::new(
                 Fault::Conflict,
                 format!("the namespace {namespace:?} has changed meanwhile"),
@@ -86,7 +86,7 @@ impl State {
         let is_import =
             self.has(Feature::ImportsDuringBackups) && patch.rollups.values().all(|added| added.is_imported);
         let Details { namespaces, terms_given, backups, .. } = Arc::make_mut(&mut self.details);
-        let details = namespaces.entry(namespace.clone()).or_default();
+        let details = namespaces.entry(namespace.clone()).or_default().make_mut();
         if patch.horizon > details.horizon || rolled_up != details.rollups && !is_import {
             backups.iter_mut().for_each(|backups| backups.begin_again());
         }

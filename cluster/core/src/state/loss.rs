@@ -1,9 +1,10 @@
 //! Applies an accepted [`Loss`].
 
 use super::*;
-use crate::loss::{Id, Loss};
+use crate::loss::Loss;
 use crate::placement::{Replica, ReplicaState};
 use crate::quorum::is_available;
+use crate::wire::Id;
 use model::Shard;
 
 impl State {

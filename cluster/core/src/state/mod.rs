@@ -30,7 +30,8 @@ mod namespaces;
 mod preview;
 mod rules;
 
-pub use command::{Command, CommandRequest, Fault, Outcome, Refusal, Table};
+pub use crate::outcome::{Fault, Outcome, Refusal};
+pub use command::{Command, CommandRequest, Table};
 
 use crate::Feature;
 use crate::details::Details;

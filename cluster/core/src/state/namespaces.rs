@@ -1,7 +1,7 @@
 //! Applies the commands that create, change and delete namespaces.
 
 use super::*;
-use crate::details::{DOWNSAMPLE, DetailsPatch};
+use crate::details::DetailsPatch;
 use crate::expiry::{Round, Step};
 use crate::namespaces::NamespaceChange;
 use model::Deletion;
@@ -93,8 +93,8 @@ impl State {
         {
             // The round has deleted the summaries of the namespaces that were not downsampled throughout it.
             for (name, details) in namespaces.iter_mut() {
-                if !details.settings.contains_key(DOWNSAMPLE) && !ended.changed.contains(name) {
-                    details.horizon = None;
+                if details.horizon != details.current_horizon() && !ended.changed.contains(name) {
+                    details.make_mut().horizon = None;
                 }
             }
         }

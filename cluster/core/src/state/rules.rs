@@ -28,8 +28,12 @@ impl State {
             );
             return Err(Refusal::new(Fault::Limit, text));
         }
-        let files =
-            &mut Arc::make_mut(&mut self.details).namespaces.entry(namespace.clone()).or_default().rules;
+        let files = &mut Arc::make_mut(&mut self.details)
+            .namespaces
+            .entry(namespace.clone())
+            .or_default()
+            .make_mut()
+            .rules;
         match file.groups.is_empty() {
             true => files.remove(name),
             false => files.insert(name.clone(), file),

@@ -7,18 +7,7 @@
 
 use super::{Command, RECORDS_BYTES_MAX, State, Table};
 use crate::placement::{NodeId, NodeState};
-use model::{Deletion, TimeRange, namespace};
-use std::sync::LazyLock;
-
-/// The encoded wipe. It differs from every client's deletion, which is confined to one namespace.
-pub static WIPE: LazyLock<Vec<u8>> = LazyLock::new(|| {
-    Deletion { number: 0, selectors: vec![vec![namespace::any()]], range: TimeRange::ALL }.encode()
-});
-
-/// Returns whether `deletion` is the [`WIPE`].
-pub fn is_wipe(deletion: &Deletion) -> bool {
-    deletion.encode() == *WIPE
-}
+use crate::view::WIPE;
 
 impl State {
     /// Returns the next command that retires a deletion record. `has_applied` tells whether a node has applied all

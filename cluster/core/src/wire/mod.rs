@@ -5,10 +5,13 @@
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
 mod layout;
+mod shared;
 
 pub use layout::{Fixed, Plain, Rest, Wire};
+pub use shared::Shared;
 
-use model::{Shard, varint};
+use crate::placement::NodeId;
+use model::{Input, Shard, varint};
 
 /// A decoding error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -16,6 +19,25 @@ use model::{Shard, varint};
 pub struct Malformed {
     /// Name of the structure being decoded.
     pub what: &'static str,
+}
+
+/// A [`NodeId`] in a protobuf message.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct Id {
+    #[prost(fixed64, tag = "1")]
+    high: u64,
+    #[prost(fixed64, tag = "2")]
+    low: u64,
+}
+
+impl Id {
+    pub fn of(node: &NodeId) -> Id {
+        Id { high: (node.0 >> 64) as u64, low: node.0 as u64 }
+    }
+
+    pub fn node(&self) -> NodeId {
+        NodeId(u128::from(self.high) << 64 | u128::from(self.low))
+    }
 }
 
 /// Appends values to a buffer.
@@ -73,13 +95,13 @@ impl Writer {
 /// Reads values from the front of a slice.
 #[derive(Clone)]
 pub struct Reader<'a> {
-    rest: &'a [u8],
+    input: Input<'a>,
     what: &'static str,
 }
 
 impl<'a> Reader<'a> {
     pub fn new(bytes: &'a [u8], what: &'static str) -> Reader<'a> {
-        Reader { rest: bytes, what }
+        Reader { input: Input(bytes), what }
     }
 
     #[inline]
@@ -87,15 +109,8 @@ impl<'a> Reader<'a> {
         Malformed { what: self.what }
     }
 
-    #[inline]
-    fn take(&mut self, count: usize) -> Result<&'a [u8], Malformed> {
-        let (taken, rest) = self.rest.split_at_checked(count).ok_or(Malformed { what: self.what })?;
-        self.rest = rest;
-        Ok(taken)
-    }
-
     fn array<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {
-        self.take(N)?.try_into().map_err(|_| self.malformed())
+        self.input.array().ok_or(self.malformed())
     }
 
     #[inline]
@@ -116,21 +131,14 @@ impl<'a> Reader<'a> {
     /// Reads a varint. Only the shortest form is accepted, so that encodings are canonical.
     #[inline]
     pub fn varint(&mut self) -> Result<u64, Malformed> {
-        let (value, rest) = varint::take(self.rest).ok_or(self.malformed())?;
-        let used = self.rest.len() - rest.len();
-        let shortest = (64 - value.leading_zeros() as usize).div_ceil(7).max(1);
-        if used != shortest {
-            return Err(self.malformed());
-        }
-        self.rest = rest;
-        Ok(value)
+        self.input.strict_varint().ok_or(self.malformed())
     }
 
     /// Reads an element count. Elements take at least one byte each, so it must not exceed the remaining bytes.
     #[inline]
     pub fn count(&mut self) -> Result<usize, Malformed> {
         let count = usize::try_from(self.varint()?).map_err(|_| self.malformed())?;
-        if count > self.rest.len() {
+        if count > self.input.0.len() {
             return Err(self.malformed());
         }
         Ok(count)
@@ -139,7 +147,7 @@ impl<'a> Reader<'a> {
     #[inline]
     pub fn bytes(&mut self) -> Result<&'a [u8], Malformed> {
         let count = self.count()?;
-        self.take(count)
+        self.input.take(count).ok_or(self.malformed())
     }
 
     /// Reads a protobuf message with its length. Only the canonical encoding is accepted, so a field that this release
@@ -198,11 +206,11 @@ impl<'a> Reader<'a> {
     }
 
     pub fn rest(&mut self) -> &'a [u8] {
-        std::mem::take(&mut self.rest)
+        std::mem::take(&mut self.input.0)
     }
 
     /// Fails if any input remains.
     pub fn end(&self) -> Result<(), Malformed> {
-        if self.rest.is_empty() { Ok(()) } else { Err(self.malformed()) }
+        if self.input.0.is_empty() { Ok(()) } else { Err(self.malformed()) }
     }
 }

@@ -17,8 +17,10 @@ pub(super) fn digests(
     threads: usize,
     expired: &(dyn Fn() -> bool + Sync),
 ) -> Result<Vec<u64>, Error> {
-    let parts =
-        model::threads::in_parts(series.len(), threads.min(series.len() / SERIES_PER_THREAD_MIN), |part| {
+    let parts = resources::threads::in_parts(
+        series.len(),
+        threads.min(series.len() / SERIES_PER_THREAD_MIN),
+        |part| {
             let mut samples = Samples::default();
             let digest = |(i, &index): (usize, &usize)| {
                 if i % SERIES_PER_LOOK == 0 && expired() {
@@ -28,7 +30,8 @@ pub(super) fn digests(
                 Ok(half(Digest::of(set.id(index), &samples)))
             };
             series[part].iter().enumerate().map(digest).collect()
-        });
+        },
+    );
     Ok(parts.into_iter().collect::<Result<Vec<Vec<u64>>, Error>>()?.concat())
 }
 

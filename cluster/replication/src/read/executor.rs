@@ -2,7 +2,7 @@
 
 use super::request::{Event, Token};
 use super::serve::Stop;
-use model::threads::Jobs;
+use resources::threads::Jobs;
 use std::any::Any;
 
 use std::sync::Arc;

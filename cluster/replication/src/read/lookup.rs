@@ -46,7 +46,7 @@ impl Lookup {
 
     /// Handles an event and returns the effects to perform.
     pub fn step(&mut self, now_ms: u64, event: Event) -> Vec<Effect> {
-        self.end = self.end.take().or_else(|| self.account().check().err().map(Err));
+        self.end = self.end.take().or_else(|| self.account().check().err().map(|denied| Err(denied.into())));
         if self.end.is_some() {
             return Vec::new();
         }

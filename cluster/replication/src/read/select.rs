@@ -176,7 +176,7 @@ impl Select {
 
     /// Handles an event and returns the effects to perform.
     pub fn step(&mut self, now_ms: u64, event: Event) -> Vec<Effect> {
-        self.end = self.end.take().or_else(|| self.account().check().err().map(Err));
+        self.end = self.end.take().or_else(|| self.account().check().err().map(|denied| Err(denied.into())));
         if self.end.is_some() {
             return Vec::new();
         }
@@ -793,5 +793,5 @@ pub(super) fn count_received(
         let (what, key) = ("bytes fetched from other nodes by one query", "limits.query_fetch_bytes_max");
         return Err(Error::Limit { what, key, max, got });
     }
-    memory.cover(2 * got as usize)
+    Ok(memory.cover(2 * got as usize)?)
 }

@@ -10,10 +10,11 @@ use crate::rows::Encoder;
 use cluster_core::view::View;
 use model::{
     Account, Batch, Digest, Error, Replica, Samples, Selection, SeriesId, SeriesSet, Shard, ShardSet,
-    TimeRange, exemplar, memory,
+    TimeRange, exemplar,
 };
 use planted::plant;
 use prost::Message;
+use resources::memory;
 use std::collections::BTreeMap;
 
 /// Signals that the receiver wants no more chunks, or that the request timed out.

@@ -13,7 +13,7 @@ use cluster_core::wire::{Malformed, Reader, Writer};
 use model::fragment::Fragment;
 use model::{
     Account, Arrival, Exemplar, LabelQuery, MatchOp, Matcher, Metadata, MetricType, Selection, SeriesId,
-    Shard, ShardSet, TimeRange, exemplar, regex, varint,
+    Shard, ShardSet, TimeRange, exemplar, varint,
 };
 use prost::Message;
 
@@ -622,8 +622,8 @@ fn matchers(r: &mut Reader<'_>, room: &mut Room) -> Result<Vec<Matcher>, Malform
         let (name, value) = (r.string()?, r.string()?);
         room.take(name.len() + value.len()).ok_or(r.malformed())?;
         matchers.push(Matcher::within(name, op, value, room.account).map_err(|error| {
-            if let regex::Error::Account(refused) = error {
-                room.refused = Some(refused);
+            if let go_regex::Error::Account(refused) = error {
+                room.refused = Some(refused.into());
             }
             r.malformed()
         })?);

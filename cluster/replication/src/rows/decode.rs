@@ -4,7 +4,7 @@
 
 use super::{Error, INTEGER_MAX, flag, form, kind};
 use cluster_core::wire::Malformed;
-use model::{Batch, BatchSeries, Histogram, HistogramRow, SeriesId, SeriesKey, Shard, labels, varint};
+use model::{Batch, BatchSeries, Histogram, HistogramRow, Input, SeriesId, SeriesKey, Shard, labels, varint};
 
 /// Size limits for a decoded batch. They are checked before memory is allocated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,28 +106,28 @@ impl Decoder {
         into: &mut Batch,
         unresolved: &mut Vec<u32>,
     ) -> Result<(), Error> {
-        let mut input = Input(section.rest);
-        let count = input.count()?;
+        let input = &mut Input(section.rest);
+        let count = read_count(input).ok_or(MALFORMED)?;
         let first = into.series.len();
         within("series", u64::from(self.limits.series_max), (first + count) as u64)?;
-        let flags = input.byte()?;
+        let flags = input.byte().ok_or(MALFORMED)?;
         into.series.reserve(count);
-        self.names(section.shard, count, &mut input, dictionary, into, unresolved)?;
+        self.names(section.shard, count, input, dictionary, into, unresolved)?;
         let floats = into.timestamps.len();
-        self.runs(first, &mut input, into)?;
+        self.runs(first, input, into)?;
         if flags & flag::STARTS != 0 {
             into.starts.resize(floats, 0);
             into.starts.reserve(into.timestamps.len() - floats);
             let mut start = 0i64;
             for _ in floats..into.timestamps.len() {
-                start = start.wrapping_add(input.zigzag()?);
+                start = start.wrapping_add(input.signed().ok_or(MALFORMED)?);
                 into.starts.push(start);
             }
         } else if !into.starts.is_empty() {
             into.starts.resize(into.timestamps.len(), 0);
         }
         if flags & flag::HISTOGRAMS != 0 {
-            histograms(first, &mut input, into)?;
+            histograms(first, input, into).ok_or(MALFORMED)?;
         }
         match flags & !(flag::STARTS | flag::HISTOGRAMS) == 0 && input.0.is_empty() {
             true => Ok(()),
@@ -158,7 +158,7 @@ impl Decoder {
             histograms_len: 0,
         };
         while into.series.len() < end {
-            let head = input.varint()?;
+            let head = input.varint().ok_or(MALFORMED)?;
             let run = usize::try_from(head >> 3).map_err(|_| MALFORMED)?;
             if run == 0 || run > end - into.series.len() {
                 return Err(MALFORMED.into());
@@ -166,24 +166,24 @@ impl Decoder {
             for _ in 0..run {
                 match head & 7 {
                     kind::REF => {
-                        number = input.number(number)?;
+                        number = read_number(input, number).ok_or(MALFORMED)?;
                         series.id = dictionary.resolve(number).unwrap_or_else(|| {
                             unresolved.push(into.series.len() as u32);
                             SeriesId(0)
                         });
                     }
-                    kind::ID => series.id = here(input.id()?)?,
+                    kind::ID => series.id = here(read_id(input).ok_or(MALFORMED)?)?,
                     kind::DEFINE => {
-                        number = input.number(number)?;
-                        series.id = here(input.id()?)?;
+                        number = read_number(input, number).ok_or(MALFORMED)?;
+                        series.id = here(read_id(input).ok_or(MALFORMED)?)?;
                         define(dictionary, number, series.id)?;
                     }
                     named @ (kind::LABELS | kind::DEFINE_LABELS) => {
                         if named == kind::DEFINE_LABELS {
-                            number = input.number(number)?;
+                            number = read_number(input, number).ok_or(MALFORMED)?;
                         }
-                        let len = input.count()?;
-                        let labels = input.take(len)?;
+                        let len = read_count(input).ok_or(MALFORMED)?;
+                        let labels = input.take(len).ok_or(MALFORMED)?;
                         if !labels::is_canonical(labels) {
                             return Err(MALFORMED.into());
                         }
@@ -214,7 +214,7 @@ impl Decoder {
         // Offset and length of the timestamps of the most recent series with several rows.
         let mut before = (0, 0);
         while series.len() > 0 {
-            let (repeat, count) = (input.varint()?, input.varint()?);
+            let (repeat, count) = (input.varint().ok_or(MALFORMED)?, input.varint().ok_or(MALFORMED)?);
             let room = u64::from(self.limits.rows_max).saturating_sub(timestamps.len() as u64);
             let rows = repeat.saturating_mul(count);
             if rows > room {
@@ -235,12 +235,12 @@ impl Decoder {
             }
             match count {
                 0 => {}
-                1 => singles(repeat, &mut time, input, timestamps, values)?,
+                1 => singles(repeat, &mut time, input, timestamps, values).ok_or(MALFORMED)?,
                 _ => {
                     timestamps.reserve(repeat * count);
                     values.reserve(repeat * count);
                     for _ in 0..repeat {
-                        several(count, &mut time, &mut before, input, timestamps, values)?;
+                        several(count, &mut time, &mut before, input, timestamps, values).ok_or(MALFORMED)?;
                     }
                 }
             }
@@ -264,13 +264,13 @@ fn singles(
     input: &mut Input<'_>,
     timestamps: &mut Vec<i64>,
     values: &mut Vec<u64>,
-) -> Result<(), Error> {
+) -> Option<()> {
     if repeat > input.0.len() {
-        return Err(MALFORMED.into());
+        return None;
     }
     timestamps.reserve(repeat);
     for _ in 0..repeat {
-        *time = time.wrapping_add(input.zigzag()?);
+        *time = time.wrapping_add(input.signed()?);
         timestamps.push(*time);
     }
     let bitmap = input.take(repeat.div_ceil(8))?;
@@ -280,14 +280,14 @@ fn singles(
         let here = left.min(8);
         if bits >> (here - 1) >> 1 != 0 {
             // A padding bit after the last row is set.
-            return Err(MALFORMED.into());
+            return None;
         }
         for bit in 0..here {
-            values.push(if bits >> bit & 1 == 1 { float(input.zigzag()?)? } else { input.word()? });
+            values.push(if bits >> bit & 1 == 1 { float(input.signed()?)? } else { input.word()? });
         }
         left -= here;
     }
-    Ok(())
+    Some(())
 }
 
 /// Decodes a series with several rows.
@@ -298,21 +298,21 @@ fn several(
     input: &mut Input<'_>,
     timestamps: &mut Vec<i64>,
     values: &mut Vec<u64>,
-) -> Result<(), Error> {
+) -> Option<()> {
     let at = timestamps.len();
     let form = input.byte()?;
     match form & form::TIMES {
         form::TIMES_SAME => {
             let (from, same) = *before;
             if same != count {
-                return Err(MALFORMED.into());
+                return None;
             }
             timestamps.extend_from_within(from..from + count);
             *time = timestamps.get(at).copied().unwrap_or_default();
         }
         form::TIMES_REGULAR => {
-            *time = time.wrapping_add(input.zigzag()?);
-            let step = input.zigzag()?;
+            *time = time.wrapping_add(input.signed()?);
+            let step = input.signed()?;
             let mut next = *time;
             for _ in 0..count {
                 timestamps.push(next);
@@ -320,18 +320,18 @@ fn several(
             }
         }
         form::TIMES_ANY => {
-            *time = time.wrapping_add(input.zigzag()?);
-            let mut step = input.zigzag()?;
+            *time = time.wrapping_add(input.signed()?);
+            let mut step = input.signed()?;
             let mut next = time.wrapping_add(step);
             timestamps.push(*time);
             timestamps.push(next);
             for _ in 2..count {
-                step = step.wrapping_add(input.zigzag()?);
+                step = step.wrapping_add(input.signed()?);
                 next = next.wrapping_add(step);
                 timestamps.push(next);
             }
         }
-        _ => return Err(MALFORMED.into()),
+        _ => return None,
     }
     *before = (at, count);
     match form & !form::TIMES {
@@ -342,7 +342,7 @@ fn several(
         form::VALUES_INTEGERS => {
             let mut value = 0i64;
             for _ in 0..count {
-                value = value.wrapping_add(input.zigzag()?);
+                value = value.wrapping_add(input.signed()?);
                 values.push(float(value)?);
             }
         }
@@ -350,120 +350,77 @@ fn several(
             let mut value = input.word()?;
             values.push(value);
             for _ in 1..count {
-                value ^= input.xor()?;
+                value ^= read_xor(input)?;
                 values.push(value);
             }
         }
         form::VALUES_RAW => {
-            let bytes = input.take(count.checked_mul(8).ok_or(MALFORMED)?)?;
+            let bytes = input.take(count.checked_mul(8)?)?;
             values.extend(bytes.as_chunks().0.iter().map(|word| u64::from_le_bytes(*word)));
         }
-        _ => return Err(MALFORMED.into()),
+        _ => return None,
     }
-    Ok(())
+    Some(())
 }
 
 /// Returns the bits of a float that was encoded as an integer.
 #[inline]
-fn float(integer: i64) -> Result<u64, Malformed> {
+fn float(integer: i64) -> Option<u64> {
     if integer.unsigned_abs() >= INTEGER_MAX as u64 {
-        return Err(MALFORMED);
+        return None;
     }
-    Ok((integer as f64).to_bits())
+    Some((integer as f64).to_bits())
 }
 
-fn histograms(first: usize, input: &mut Input<'_>, into: &mut Batch) -> Result<(), Error> {
-    let series = into.series.get_mut(first..).ok_or(MALFORMED)?;
-    let count = input.count()?;
+fn histograms(first: usize, input: &mut Input<'_>, into: &mut Batch) -> Option<()> {
+    let series = into.series.get_mut(first..)?;
+    let count = read_count(input)?;
     let mut index = 0usize;
     for i in 0..count {
-        let step = usize::try_from(input.varint()?).map_err(|_| MALFORMED)?;
+        let step = usize::try_from(input.varint()?).ok()?;
         if i > 0 && step == 0 {
-            return Err(MALFORMED.into());
+            return None;
         }
-        index = index.checked_add(step).ok_or(MALFORMED)?;
-        let one = series.get_mut(index).ok_or(MALFORMED)?;
-        let rows = input.count()?;
-        one.histograms_at = u32::try_from(into.histograms.len()).map_err(|_| MALFORMED)?;
-        one.histograms_len = u32::try_from(rows).map_err(|_| MALFORMED)?;
+        index = index.checked_add(step)?;
+        let one = series.get_mut(index)?;
+        let rows = read_count(input)?;
+        one.histograms_at = u32::try_from(into.histograms.len()).ok()?;
+        one.histograms_len = u32::try_from(rows).ok()?;
         let mut timestamp = 0i64;
         for _ in 0..rows {
-            timestamp = timestamp.wrapping_add(input.zigzag()?);
-            let start = input.zigzag()?;
-            let (histogram, rest) = Histogram::decode(input.0).ok_or(MALFORMED)?;
+            timestamp = timestamp.wrapping_add(input.signed()?);
+            let start = input.signed()?;
+            let (histogram, rest) = Histogram::decode(input.0)?;
             input.0 = rest;
             into.histograms.push(HistogramRow { timestamp, start, histogram });
         }
     }
-    Ok(())
+    Some(())
 }
 
-/// The unread bytes of a section.
-struct Input<'a>(&'a [u8]);
+#[inline]
+fn read_id(input: &mut Input<'_>) -> Option<SeriesId> {
+    input.array().map(|id| SeriesId(u128::from_le_bytes(id)))
+}
 
-impl<'a> Input<'a> {
-    #[inline]
-    fn varint(&mut self) -> Result<u64, Malformed> {
-        let (value, rest) = varint::take(self.0).ok_or(MALFORMED)?;
-        self.0 = rest;
-        Ok(value)
-    }
+/// Reads a series number, encoded as a delta from `before`.
+#[inline]
+fn read_number(input: &mut Input<'_>, before: u32) -> Option<u32> {
+    i64::from(before).checked_add(input.signed()?)?.try_into().ok()
+}
 
-    #[inline]
-    fn zigzag(&mut self) -> Result<i64, Malformed> {
-        Ok(varint::unzigzag(self.varint()?))
-    }
+/// Reads a count of items that take at least one byte each, so it cannot exceed the remaining input.
+fn read_count(input: &mut Input<'_>) -> Option<usize> {
+    input.count(usize::MAX).filter(|count| *count <= input.0.len())
+}
 
-    #[inline]
-    fn byte(&mut self) -> Result<u8, Malformed> {
-        let (&byte, rest) = self.0.split_first().ok_or(MALFORMED)?;
-        self.0 = rest;
-        Ok(byte)
-    }
-
-    #[inline]
-    fn take(&mut self, count: usize) -> Result<&'a [u8], Malformed> {
-        let (taken, rest) = self.0.split_at_checked(count).ok_or(MALFORMED)?;
-        self.0 = rest;
-        Ok(taken)
-    }
-
-    #[inline]
-    fn word(&mut self) -> Result<u64, Malformed> {
-        let (word, rest) = self.0.split_first_chunk().ok_or(MALFORMED)?;
-        self.0 = rest;
-        Ok(u64::from_le_bytes(*word))
-    }
-
-    #[inline]
-    fn id(&mut self) -> Result<SeriesId, Malformed> {
-        let (id, rest) = self.0.split_first_chunk().ok_or(MALFORMED)?;
-        self.0 = rest;
-        Ok(SeriesId(u128::from_le_bytes(*id)))
-    }
-
-    /// Reads a series number, encoded as a delta from `before`.
-    #[inline]
-    fn number(&mut self, before: u32) -> Result<u32, Malformed> {
-        let number = i64::from(before).checked_add(self.zigzag()?).ok_or(MALFORMED)?;
-        u32::try_from(number).map_err(|_| MALFORMED)
-    }
-
-    /// Reads a count of items that take at least one byte each, so it cannot exceed the remaining input.
-    fn count(&mut self) -> Result<usize, Malformed> {
-        let count = usize::try_from(self.varint()?).map_err(|_| MALFORMED)?;
-        if count > self.0.len() { Err(MALFORMED) } else { Ok(count) }
-    }
-
-    /// Reads the XOR mask to apply to the previous value.
-    #[inline]
-    fn xor(&mut self) -> Result<u64, Malformed> {
-        let control = self.byte()?;
-        let (leading, trailing) = (usize::from(control >> 4), u32::from(control & 15));
-        let used = 8usize.checked_sub(leading + trailing as usize).ok_or(MALFORMED)?;
-        let bytes = self.take(used)?;
-        let mut word = [0; 8];
-        word.get_mut(..used).ok_or(MALFORMED)?.copy_from_slice(bytes);
-        Ok(u64::from_le_bytes(word).unbounded_shl(trailing * 8))
-    }
+/// Reads the XOR mask to apply to the previous value.
+#[inline]
+fn read_xor(input: &mut Input<'_>) -> Option<u64> {
+    let control = input.byte()?;
+    let (leading, trailing) = (usize::from(control >> 4), u32::from(control & 15));
+    let used = 8usize.checked_sub(leading + trailing as usize)?;
+    let mut word = [0; 8];
+    word.get_mut(..used)?.copy_from_slice(input.take(used)?);
+    Some(u64::from_le_bytes(word).unbounded_shl(trailing * 8))
 }

@@ -54,7 +54,7 @@ mod tests {
             let cells: Vec<Cell> = covering(samples, TimeRange::ALL).into_iter().map(|cell| (cell, 0)).collect();
             let [run] = runs(&cells).collect::<Vec<_>>()[..] else { panic!("{cells:?}") };
             prop_assert_eq!(run.intersection(samples), samples);
-            prop_assert!(cells.len() <= cluster::read::RANGES_MAX / 2, "{} cells", cells.len());
+            prop_assert!(cells.len() <= cluster_replication::read::RANGES_MAX / 2, "{} cells", cells.len());
         }
     }
 }

@@ -190,7 +190,7 @@ impl ResultCache {
         entries.retain(|other| other.key != entry.key);
         let mut total = bytes + entries.iter().map(|other| other.memory.bytes()).sum::<u64>();
         while (total > bytes_max || entries.len() >= ENTRIES_MAX)
-            && let Some(largest) = model::fair::largest(entries.iter().map(|one| {
+            && let Some(largest) = resources::fair::largest(entries.iter().map(|one| {
                 (&one.key.plan.namespaces, if total > bytes_max { one.memory.bytes() } else { 1 })
             }))
             && let Some(at) = entries.iter().position(|one| one.key.plan.namespaces == *largest)

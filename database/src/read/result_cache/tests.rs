@@ -2,10 +2,10 @@
 
 use super::*;
 use crate::resources::Scope;
-use cluster::read::{self, Asker, ClusterSource, Inbox};
 use cluster_core::placement::NodeId;
 use cluster_core::quorum::Consistency;
 use cluster_core::view::View;
+use cluster_replication::read::{self, Asker, ClusterSource, Inbox};
 use disk::{CrashVfs, Rng};
 use model::histogram::{Counts, Span};
 use model::{

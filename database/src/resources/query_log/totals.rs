@@ -52,8 +52,9 @@ impl Totals {
         self.advance(now);
         let (key, mut rank) = ((namespace, path, query), 0.0);
         if self.current.len() == QUERIES_MAX && !self.current.contains_key(&key) {
-            let largest =
-                model::fair::largest(self.current.keys().map(|key| (&key.0, 1))).cloned().unwrap_or_default();
+            let largest = resources::fair::largest(self.current.keys().map(|key| (&key.0, 1)))
+                .cloned()
+                .unwrap_or_default();
             let ranks = self.current.iter().filter(|(key, _)| key.0 == largest).map(|(_, entry)| entry.rank);
             rank = ranks.fold(f64::INFINITY, f64::min);
             self.current.extract_if(|key, entry| key.0 == largest && entry.rank == rank).next();

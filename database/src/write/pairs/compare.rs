@@ -3,7 +3,7 @@
 //! Nearly all samples of a standby are covered, which this node's own copy shows by a lookup. Only the rest takes a read
 //! of the cluster.
 
-use cluster_core::pairs::{Check, Gaps, Verdict};
+use super::gaps::{Check, Gaps, Verdict};
 use ingest::pairs::{copy_series, labels_of, range_of};
 use model::dedup::level;
 use model::labels::METRIC_NAME;
@@ -203,9 +203,9 @@ fn matchers(series: &[Sent], names: &[String], account: &Account) -> Result<Vec<
         let regex = values.into_iter().map(regex_syntax::escape).collect::<Vec<_>>().join("|");
         match Matcher::within(name.clone(), MatchOp::Matches, regex, account) {
             Ok(matcher) => matchers.push(matcher),
-            Err(model::regex::Error::Account(error)) => return Err(error),
+            Err(go_regex::Error::Account(denied)) => return Err(denied.into()),
             // The expression is too large, and the other matchers must do.
-            Err(model::regex::Error::Invalid { .. }) => {}
+            Err(go_regex::Error::Invalid { .. }) => {}
         }
     }
     Ok(matchers)

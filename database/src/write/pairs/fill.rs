@@ -1,12 +1,13 @@
 //! Stores the samples of a replica that their series lack, during the request or after they were held.
 
 use super::compare::{Comparison, Sorted};
+use super::gaps::Check;
+use super::standby::Piece;
 use super::{Held, INTERVAL, Senders, group_key, split_key};
 use crate::Error;
 use crate::namespace::Namespace;
 use crate::resources::Scope;
 use crate::write::{Origin, Pipeline, Ticket};
-use cluster_core::pairs::{Check, Piece};
 use ingest::pairs::{Packed, Part};
 use ingest::{Counted, Stored};
 use model::labels::METRIC_NAME;

@@ -1,4 +1,7 @@
-//! Stores one replica of each group of senders. [`cluster_core::pairs`] decides; this module reads, writes and proposes.
+//! Stores one replica of each group of senders. [`cluster_core::pairs`] has the elections.
+//!
+//! Each node holds the other replicas' samples in its [`Standby`], until [`gaps::Gaps`] has found each of them covered or
+//! missing. If the elected replica makes no progress, the node proposes a failover. Those two decide without I/O.
 //!
 //! ```text
 //! request ─► split ─┬─ elected replica ────────────────────────────────────► sink
@@ -8,6 +11,10 @@
 
 mod compare;
 mod fill;
+mod gaps;
+mod standby;
+#[cfg(test)]
+mod tests;
 
 use super::Ticket;
 use super::stages::Interruption;
@@ -15,13 +22,14 @@ use crate::Error;
 use crate::namespace::{Catalog, Namespace, NamespaceId, Snapshot};
 use crate::resources::{Environment, Gate};
 use cluster_core::details::DetailsPatch;
-use cluster_core::pairs::{Election, Elections, GROUPS_MAX, Piece, Standby};
+use cluster_core::pairs::{Election, Elections, GROUPS_MAX};
 use cluster_core::state::Command;
 use ingest::Refusal;
 use ingest::pairs::{Packed, Part};
 use model::namespace::{qualify, unqualify};
 use model::{Batch, Reservation, SeriesKey, Share};
 use parking_lot::Mutex;
+use standby::{Piece, Standby};
 use std::collections::HashSet;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -190,7 +198,7 @@ impl Pairs {
         if self.held.lock().hold(self.running_ms(), piece, is_own) {
             return Ok(());
         }
-        let key = model::memory::KEY;
+        let key = resources::memory::KEY;
         let message =
             format!("a standby replica is too far ahead of the elected one to hold its samples (`{key}`)");
         Err(Error::Overloaded { message, key, retry_after_s: 1 })

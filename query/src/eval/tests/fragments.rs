@@ -530,6 +530,6 @@ fn the_memory_of_an_aggregation_follows_its_groups() {
     };
     assert_eq!(ask("count(m)").unwrap()["{}"], [(0, 640_000.0)]);
     assert_eq!(ask("topk(3, m > 0)").unwrap().len(), 3);
-    assert!(ask("count by (i) (m)").is_err_and(|error| error.to_string().contains(model::memory::KEY)));
+    assert!(ask("count by (i) (m)").is_err_and(|error| error.to_string().contains(resources::memory::KEY)));
     assert_eq!(ledger.total(), 0);
 }

@@ -144,7 +144,7 @@ fn a_query_that_needs_too_much_memory_fails_and_releases_it() {
         let params = Params { account: ledger.account(model::Share::Queries), ..Params::default() };
         let (start, end) = (Timestamp(0), Timestamp(10_000));
         let got = Engine::new(Options::default()).range(&counter(), &text, start, end, 1, &params);
-        let key = model::memory::KEY;
+        let key = resources::memory::KEY;
         assert!(got.is_err_and(|error| error.to_string().contains(key)), "{}", &text[..30]);
         drop(params);
         assert_eq!(ledger.total(), 0);
@@ -166,7 +166,7 @@ fn one_series_of_wide_histograms_fails_before_its_column_is_complete() {
         let params = Params { account: ledger.account(model::Share::Queries), ..Params::default() };
         let (start, end) = (Timestamp(start), Timestamp(start + 10_000));
         match Engine::new(Options::default()).range(&source, text, start, end, 1, &params) {
-            Err(Error::Source(model::Error::Limit { key: model::memory::KEY, got, .. })) => {
+            Err(Error::Source(model::Error::Limit { key: resources::memory::KEY, got, .. })) => {
                 assert!(got < ledger.budget(), "{text} took {got} bytes")
             }
             other => panic!("{text}: {:?}", other.map(drop)),

@@ -9,7 +9,7 @@ mod values;
 pub use values::Values;
 
 use crate::Result;
-use model::regex::Anchored;
+use go_regex::Anchored;
 use model::{MatchOp, Matcher, namespace};
 use std::borrow::Cow;
 

@@ -1,7 +1,7 @@
 //! A set of label values defined by a regular expression. It can test single values or drive an FST search.
 
 use fst::Automaton;
-use model::regex::{Anchored, Table};
+use go_regex::{Anchored, Table};
 use regex_automata::dfa::Automaton as _;
 use regex_automata::util::primitives::StateID;
 use regex_automata::{Anchored as Anchor, Input};

@@ -218,7 +218,9 @@ impl Run<'_> {
     fn await_turn(&mut self) -> Option<Machine> {
         let group = self.scene.groups[0].clone();
         let (owner, process) = self.world.processes().find(|(_, process)| {
-            process.view().and_then(|view| Role::of(&group, view.me.0, &cluster_core::rules::peers(view)))
+            process
+                .view()
+                .and_then(|view| Role::of(&group, view.me.0, &cluster_core::duties::rule_peers(view)))
                 == Some(Role::Owner)
         })?;
         let shown_ms = process.clock().now().0;

@@ -62,7 +62,7 @@ pub struct Network {
 }
 
 fn options(run: u64, id: u64) -> Options {
-    Options { snapshot_entries: 12, seed: id << 32 | run, ..Options::default() }
+    Options { snapshot_entries: 12, seed: id << 32 | run }
 }
 
 pub fn identity(member: u64) -> Identity {

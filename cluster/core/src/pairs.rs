@@ -1,4 +1,4 @@
-//! Decides which samples of replicated senders are stored. `docs/decisions/0011-pairs.md` has the reasons.
+//! What the nodes share about replicated senders. `docs/decisions/0011-pairs.md` has the reasons.
 //!
 //! The replicas of a *group* scrape the same targets. The control plane records one [`Election`] for each group:
 //!
@@ -8,17 +8,6 @@
 //! former replica   stored ──────┘ late samples fill gaps
 //! new replica      held in memory, then fill gaps ─────┴ stored without a check
 //! ```
-//!
-//! Each node holds the other replicas' samples in its [`Standby`], until [`Gaps`] has found each of them covered or
-//! missing. If the [`Progress`] of the elected replica does not reach them, the node proposes a failover.
-
-mod gaps;
-mod standby;
-#[cfg(test)]
-mod tests;
-
-pub use gaps::{Check, Gaps, Verdict};
-pub use standby::{Elections, Held, Piece, Standby};
 
 use crate::layout;
 use crate::wire::Plain;
@@ -44,6 +33,9 @@ pub struct Election {
     pub settled_ms: i64,
 }
 
+/// Elections by group.
+pub type Elections = BTreeMap<String, Election>;
+
 impl Election {
     /// Returns the candidate for a group that has no election yet.
     pub fn first(replica: &str) -> Election {
@@ -59,11 +51,11 @@ pub struct Progress {
     newest_ms: BTreeMap<u64, i64>,
     /// Whether another replica has sent samples, by term.
     #[prost(btree_map = "uint64, bool", tag = "2")]
-    has_standby: BTreeMap<u64, bool>,
+    pub has_standby: BTreeMap<u64, bool>,
 }
 
 impl Progress {
-    fn advance(&mut self, term: u64, newest_ms: i64) {
+    pub fn advance(&mut self, term: u64, newest_ms: i64) {
         let known = self.newest_ms.entry(term).or_insert(newest_ms);
         *known = newest_ms.max(*known);
     }
@@ -80,7 +72,7 @@ impl Progress {
         self.has_standby.retain(|term, _| terms.contains(term));
     }
 
-    fn of(&self, election: &Election) -> i64 {
+    pub fn of(&self, election: &Election) -> i64 {
         self.newest_ms.get(&election.term).copied().unwrap_or(i64::MIN).max(election.handover_ms)
     }
 }

@@ -1,7 +1,7 @@
 //! Go's behavior was taken from Prometheus 2.42 and, for unanchored expressions, from a node exporter.
 
 use super::{Anchored, Rewrite};
-use crate::{Account, Ledger, Share};
+use resources::memory::{Account, Ledger, Share};
 
 fn check(expression: &str, matching: &[&str], others: &[&str]) {
     let compiled = Anchored::new(expression).unwrap_or_else(|e| panic!("{expression:?}: {e}"));
@@ -264,6 +264,6 @@ fn compiled_expressions_are_kept_in_their_account() {
     let small = Anchored::within("a.*", &account).unwrap();
     assert_eq!(account.used(), small.memory() as u64);
     let large = Anchored::within(&"[a-z]{1000}".repeat(300), &account);
-    assert!(matches!(large, Err(super::Error::Account(crate::Error::Limit { .. }))));
+    assert!(matches!(large, Err(super::Error::Account(resources::memory::Denied::Limit { .. }))));
     assert_eq!(account.used(), small.memory() as u64);
 }

@@ -4,9 +4,9 @@ use super::Error;
 use super::automaton::Automaton;
 use super::parse::{self, parse};
 use super::words::words;
-use crate::Account;
 use regex_automata::dfa::{StartKind, dense};
 use regex_syntax::hir::Hir;
+use resources::memory::Account;
 use std::sync::OnceLock;
 
 /// A regular expression that matches whole strings.

@@ -2,12 +2,12 @@
 
 use super::Error;
 use super::alphabet::Alphabet;
-use crate::Account;
 use regex_automata::hybrid::dfa::{Cache, DFA};
 use regex_automata::nfa::thompson::{Compiler, Config, NFA, WhichCaptures};
 use regex_automata::util::pool::Pool;
 use regex_automata::{Anchored, Input};
 use regex_syntax::hir::{Hir, Look};
+use resources::memory::Account;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 
 /// A lazy DFA that matches whole strings.

@@ -4,10 +4,10 @@ use super::Error;
 use super::automaton::Automaton;
 use super::class::{is_letter_or_digit, read};
 use super::parse::{self, parse};
-use crate::{Account, Reservation};
 use regex_automata::nfa::thompson::pikevm::{Cache, PikeVM};
 use regex_automata::util::primitives::NonMaxUsize;
 use regex_automata::{Anchored, Input};
+use resources::memory::{Account, Reservation};
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 

@@ -14,7 +14,6 @@
 //! The ledger never blocks and frees nothing itself: owners observe the pressure and react. Its counters are shared by
 //! all threads, so reserve per request, batch or column, never per sample.
 
-use crate::{Busy, Error};
 use std::cmp::Reverse;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -23,6 +22,18 @@ use std::task::{Poll, Waker};
 
 /// The configuration key from which the budget is derived.
 pub const KEY: &str = "limits.memory_bytes_max";
+
+/// The reason why work may not continue.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+pub enum Denied {
+    /// The work alone needs too much memory.
+    #[error("{what}: {got} is over the limit of {max} (raise `{KEY}` to allow more)")]
+    Limit { what: &'static str, max: u64, got: u64 },
+    #[error("the node's memory is in use by other work (`{KEY}`); try again in 1 s")]
+    Busy,
+    #[error("canceled")]
+    Canceled,
+}
 
 /// The purpose of a reservation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -172,7 +183,7 @@ impl Ledger {
     }
 
     /// Reserves `bytes` in an account of their own. Fails like [`Reservation::grow`].
-    pub fn reserve(&self, share: Share, bytes: u64) -> Result<Reservation, Error> {
+    pub fn reserve(&self, share: Share, bytes: u64) -> Result<Reservation, Denied> {
         self.account(share).reserve(bytes)
     }
 
@@ -216,7 +227,7 @@ impl Ledger {
                 used <= self.0.budget / 256 || cause == Share::Queries && query.is_responding.load(Relaxed);
             if excess > 0 && (query.end.get().is_some() || !is_spared) {
                 excess = excess.saturating_sub(used);
-                query.end_with(Error::Busy(Busy::Memory));
+                query.end_with(Denied::Busy);
             }
         }
     }
@@ -237,21 +248,21 @@ struct Balance {
     used: AtomicU64,
     is_responding: AtomicBool,
     /// The reason why the request must stop.
-    end: OnceLock<Error>,
+    end: OnceLock<Denied>,
     waker: Mutex<Option<Waker>>,
 }
 
 impl Balance {
     #[inline]
-    fn check(&self) -> Result<(), Error> {
-        self.end.get().map_or(Ok(()), |error| Err(error.clone()))
+    fn check(&self) -> Result<(), Denied> {
+        self.end.get().map_or(Ok(()), |error| Err(*error))
     }
 
     fn owner_used(&self) -> Option<u64> {
         self.owner.as_ref().map(|owner| owner.0[self.share as usize].load(Relaxed))
     }
 
-    fn end_with(&self, error: Error) {
+    fn end_with(&self, error: Denied) {
         self.end.get_or_init(|| error);
         if let Some(waker) = lock(&self.waker).take() {
             waker.wake();
@@ -280,14 +291,14 @@ impl fmt::Debug for Account {
 
 impl Account {
     /// Reserves `bytes`. Fails like [`Reservation::grow`].
-    pub fn reserve(&self, bytes: u64) -> Result<Reservation, Error> {
+    pub fn reserve(&self, bytes: u64) -> Result<Reservation, Denied> {
         let mut reservation = self.charge(0);
         reservation.grow(bytes)?;
         Ok(reservation)
     }
 
     /// Reserves `bytes` until the last clone of this account is dropped. Fails like [`Reservation::grow`].
-    pub fn keep(&self, bytes: u64) -> Result<(), Error> {
+    pub fn keep(&self, bytes: u64) -> Result<(), Denied> {
         lock(&self.kept).grow(bytes)
     }
 
@@ -309,9 +320,9 @@ impl Account {
 
     /// Fails if the request holds more than a quarter of what it may. Call this before slow work that is likely to be
     /// repeated until the memory runs out, so that the refusal comes early.
-    pub fn check_headroom(&self, what: &'static str) -> Result<(), Error> {
+    pub fn check_headroom(&self, what: &'static str) -> Result<(), Denied> {
         let (max, got) = (self.balance.ledger.limit(self.balance.share) / 4, self.used());
-        if got > max { Err(Error::Limit { what, key: KEY, max, got }) } else { Ok(()) }
+        if got > max { Err(Denied::Limit { what, max, got }) } else { Ok(()) }
     }
 
     /// Returns the size up to which a short-lived buffer need not be reserved.
@@ -321,17 +332,17 @@ impl Account {
 
     /// Fails if the request must stop: it was canceled, or revoked to free its memory.
     #[inline]
-    pub fn check(&self) -> Result<(), Error> {
+    pub fn check(&self) -> Result<(), Denied> {
         self.balance.check()
     }
 
-    /// Makes every further check and reservation fail with [`Error::Canceled`].
+    /// Makes every further check and reservation fail with [`Denied::Canceled`].
     pub fn cancel(&self) {
-        self.balance.end_with(Error::Canceled);
+        self.balance.end_with(Denied::Canceled);
     }
 
     /// Waits until [`Account::check`] fails, and returns its error. Only the latest waiter is woken.
-    pub async fn ended(&self) -> Error {
+    pub async fn ended(&self) -> Denied {
         std::future::poll_fn(|context| {
             *lock(&self.balance.waker) = Some(context.waker().clone());
             self.check().err().map_or(Poll::Pending, Poll::Ready)
@@ -341,12 +352,12 @@ impl Account {
 
     /// Declares that a streamed response begins, after which other queries cannot displace this one. Fails if streams
     /// would then hold more than three quarters of the queries' share, so that slow readers cannot take all of it.
-    pub fn begin_response(&self) -> Result<(), Error> {
+    pub fn begin_response(&self) -> Result<(), Denied> {
         let ledger = &self.balance.ledger;
         let streams = ledger.queries().into_iter().filter(|query| query.is_responding.load(Relaxed));
         let others: u64 = streams.map(|query| query.used.load(Relaxed)).sum();
         if others > 0 && others + self.used() > ledger.limit(Share::Queries) / 4 * 3 {
-            return Err(Error::Busy(Busy::Memory));
+            return Err(Denied::Busy);
         }
         self.balance.is_responding.store(true, Relaxed);
         self.check()
@@ -371,10 +382,10 @@ impl Reservation {
         self.balance.owner_used()
     }
 
-    /// Reserves `bytes` more. Fails with [`Error::Limit`] if the account alone would exceed the limit of its share,
-    /// with [`Busy::Memory`] if others are using the memory, and like [`Account::check`]. A failure leaves the
+    /// Reserves `bytes` more. Fails with [`Denied::Limit`] if the account alone would exceed the limit of its share,
+    /// with [`Denied::Busy`] if others are using the memory, and like [`Account::check`]. A failure leaves the
     /// reservation unchanged.
-    pub fn grow(&mut self, bytes: u64) -> Result<(), Error> {
+    pub fn grow(&mut self, bytes: u64) -> Result<(), Denied> {
         if bytes == 0 {
             return Ok(());
         }
@@ -383,7 +394,7 @@ impl Reservation {
         let max = self.balance.ledger.sixteenths(limit);
         self.balance.check()?;
         if got > max {
-            return Err(Error::Limit { what: "bytes of memory for one request", key: KEY, max, got });
+            return Err(Denied::Limit { what: "bytes of memory for one request", max, got });
         }
         let before = self.bytes;
         self.count(before + bytes);
@@ -395,14 +406,14 @@ impl Reservation {
         // A query may overdraw a little, while the larger ones that it displaced release their memory.
         let overdraft = u64::from(*share == Share::Queries);
         let fits = ledger.excess(*share, (limit + overdraft, ceiling + overdraft)) == 0;
-        let outcome = if fits { self.balance.check() } else { Err(Error::Busy(Busy::Memory)) };
+        let outcome = if fits { self.balance.check() } else { Err(Denied::Busy) };
         outcome.inspect_err(|_| self.count(before))
     }
 
     /// Grows to at least `bytes`, and somewhat beyond, so that a call for each series rarely reaches the ledger. Fails
     /// like [`Reservation::grow`].
     #[inline]
-    pub fn cover(&mut self, bytes: usize) -> Result<(), Error> {
+    pub fn cover(&mut self, bytes: usize) -> Result<(), Denied> {
         let bytes = bytes as u64;
         if bytes <= self.bytes {
             return Ok(());
@@ -416,7 +427,7 @@ impl Reservation {
     }
 
     /// Grows or shrinks to `bytes`. Fails like [`Reservation::grow`].
-    pub fn resize(&mut self, bytes: u64) -> Result<(), Error> {
+    pub fn resize(&mut self, bytes: u64) -> Result<(), Denied> {
         if bytes > self.bytes {
             return self.grow(bytes - self.bytes);
         }
@@ -468,8 +479,8 @@ mod tests {
         Ledger::new(16 * PART)
     }
 
-    fn is_busy<T>(result: Result<T, Error>) -> bool {
-        matches!(result, Err(Error::Busy(Busy::Memory)))
+    fn is_busy<T>(result: Result<T, Denied>) -> bool {
+        matches!(result, Err(Denied::Busy))
     }
 
     #[test]
@@ -490,7 +501,7 @@ mod tests {
     #[test]
     fn only_a_request_that_can_never_fit_fails_permanently() {
         let ledger = ledger();
-        assert!(matches!(ledger.reserve(Share::Head, 9 * PART), Err(Error::Limit { key: KEY, .. })));
+        assert!(matches!(ledger.reserve(Share::Head, 9 * PART), Err(Denied::Limit { .. })));
         let _held = ledger.reserve(Share::Head, 5 * PART).unwrap();
         assert!(is_busy(ledger.reserve(Share::Head, 5 * PART)));
         assert_eq!((ledger.total(), ledger.available(Share::Head)), (5 * PART, 3 * PART));
@@ -551,7 +562,7 @@ mod tests {
     fn a_canceled_request_can_reserve_nothing() {
         let account = Account::default();
         account.cancel();
-        assert!(matches!(account.reserve(1), Err(Error::Canceled)));
+        assert!(matches!(account.reserve(1), Err(Denied::Canceled)));
     }
 
     #[test]

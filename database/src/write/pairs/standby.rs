@@ -2,9 +2,11 @@
 //!
 //! `now_ms` is monotonic time. A piece leaves only to be compared.
 
-use super::{Check, Election, Progress};
-use crate::placement::NodeId;
-use model::{TimeRange, fair};
+use super::gaps::Check;
+use cluster_core::pairs::{Election, Elections, Progress};
+use cluster_core::placement::NodeId;
+use model::TimeRange;
+use resources::fair;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Lag of the elected replica that causes a failover, both in sample time and in running time.
@@ -29,9 +31,6 @@ const FAILURES_MAX: u32 = 2;
 const CHECK_MS: u64 = 10_000;
 /// Sample time by which one standby precedes the next, so that only one of them fills a series.
 const PRECEDENCE_MS: i64 = 20_000;
-
-/// Elections by group.
-pub type Elections = BTreeMap<String, Election>;
 
 /// The samples of one replica in one request.
 pub struct Piece<T> {

@@ -25,7 +25,7 @@ pub enum Error {
     Invalid { what: &'static str, text: String },
     /// The request's account refused the memory.
     #[error(transparent)]
-    Account(#[from] crate::Error),
+    Account(#[from] resources::memory::Denied),
 }
 
 impl Error {

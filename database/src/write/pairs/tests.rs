@@ -1,12 +1,15 @@
 //! Seeded random histories of two senders and three nodes, and the cases that they do not reach.
 
-use super::*;
-use crate::Feature;
-use crate::details::DetailsPatch;
-use crate::placement::NodeId;
-use crate::state::{Cluster, Command, CommandRequest, Profile, State};
+use super::gaps::{Check, Gaps, Verdict};
+use super::standby::{Piece, Standby};
+use cluster_core::Feature;
+use cluster_core::details::DetailsPatch;
+use cluster_core::pairs::{Election, Elections, GROUPS_MAX, Progress};
+use cluster_core::placement::NodeId;
+use cluster_core::state::{Cluster, Command, CommandRequest, Profile, State};
 use disk::Rng;
 use model::TimeRange;
+use std::collections::BTreeMap;
 use std::collections::VecDeque;
 use std::ops::Range;
 
