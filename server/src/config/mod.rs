@@ -564,26 +564,26 @@ fn nearest(key: &str) -> Option<String> {
         .or_else(|| closest(&wanted, keys.iter().copied(), wanted.len().div_ceil(3)))
 }
 
-/// Generates `docs/reference/configuration.md`.
-pub fn to_markdown() -> String {
-    let mut text = String::from(include_str!("preamble.md"));
-    let mut group = None;
-    for line in entries() {
-        if group != Some(line.group) {
-            let title = if line.group.is_empty() { "Node" } else { "Limits" };
-            text.push_str(&format!("\n## {title}\n\n| key | default | |\n|---|---|---|\n"));
-            group = Some(line.group);
-        }
-        let mark = if crate::reload::is_reloadable(line.key) { "†" } else { "" };
-        text.push_str(&format!("| `{}` | `{}` | {}{mark} |\n", line.key, line.default, line.doc.trim()));
-    }
-    text
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use std::path::Path;
+
+    /// Generates `docs/reference/configuration.md`.
+    fn to_markdown() -> String {
+        let mut text = String::from(include_str!("preamble.md"));
+        let mut group = None;
+        for line in entries() {
+            if group != Some(line.group) {
+                let title = if line.group.is_empty() { "Node" } else { "Limits" };
+                text.push_str(&format!("\n## {title}\n\n| key | default | |\n|---|---|---|\n"));
+                group = Some(line.group);
+            }
+            let mark = if crate::reload::is_reloadable(line.key) { "†" } else { "" };
+            text.push_str(&format!("| `{}` | `{}` | {}{mark} |\n", line.key, line.default, line.doc.trim()));
+        }
+        text
+    }
 
     fn yaml(text: &str) -> Result<Config, String> {
         let mut config = Config::default();

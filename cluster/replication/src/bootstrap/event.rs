@@ -48,8 +48,6 @@ pub type Effect = machine::Effect<BootstrapWork, Report>;
 pub enum Notice {
     /// Changes [`Options::bytes_per_s`]; 0 means no limit.
     Rate { bytes_per_s: u64 },
-    /// Pauses or resumes requests. A pause stalls moves to this node, including their later repair passes.
-    Pause(bool),
     /// Reports client latency, to which the rate adapts. At most one report per second takes effect.
     Foreground {
         /// Recent client latency.

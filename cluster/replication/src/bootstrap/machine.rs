@@ -94,7 +94,6 @@ struct Coming {
 pub struct Bootstrap {
     options: Options,
     budget: Budget,
-    is_paused: bool,
     view: Option<Arc<View>>,
     coming: BTreeMap<Shard, Coming>,
     given_up: GivenUp,
@@ -125,7 +124,6 @@ impl Machine for Bootstrap {
             Event::Tick => self.tick(now_ms, effects),
             Event::View(view) => self.see(now_ms, view, effects),
             Event::Notice(Notice::Rate { bytes_per_s }) => self.options.bytes_per_s = bytes_per_s,
-            Event::Notice(Notice::Pause(is_paused)) => self.is_paused = is_paused,
             Event::Notice(Notice::Foreground { latency_us, usual_us }) => {
                 self.budget.foreground(now_ms, latency_us, usual_us)
             }
@@ -153,7 +151,6 @@ impl Bootstrap {
         Bootstrap {
             options: Options { piece_bytes, ..options },
             budget: Budget::new(bounded(options.bytes_per_s)),
-            is_paused: false,
             view: None,
             coming: BTreeMap::new(),
             given_up: GivenUp::default(),
@@ -564,10 +561,8 @@ impl Bootstrap {
     /// Starts and advances shard transfers, beginning with the shards that have the fewest live replicas.
     fn go(&mut self, now_ms: u64, effects: &mut Vec<Effect>) {
         let Some(view) = self.view.clone() else { return };
-        self.budget.set(match self.is_paused {
-            true => 0,
-            false => bounded(self.options.bytes_per_s).min(bounded(view.move_bytes_per_second.unwrap_or(0))),
-        });
+        self.budget
+            .set(bounded(self.options.bytes_per_s).min(bounded(view.move_bytes_per_second.unwrap_or(0))));
         self.budget.fill(now_ms);
         if self.is_swept && self.fills.len() < FILLS_MAX {
             let mut waiting: Vec<(usize, Shard)> =

@@ -1,7 +1,7 @@
 //! Encodes batches and samples into sections.
 
 use super::{flag, form, integer, kind};
-use model::{Batch, BatchSeries, Histogram, Samples, SeriesId, Shard, varint};
+use model::{Batch, BatchSeries, Histogram, SeriesId, Shard, varint};
 use planted::plant;
 
 /// How a series is identified to the receiver.
@@ -96,15 +96,6 @@ impl Encoder {
         if series.histograms_len > 0 {
             let rows = &batch.histograms[series.histograms()];
             self.push_histograms(rows.iter().map(|row| (row.timestamp, row.start, &row.histogram)));
-        }
-    }
-
-    /// Adds a series with its samples.
-    pub fn push_samples(&mut self, name: Name<'_>, samples: &Samples) {
-        let values = Values::Floats(&samples.values);
-        self.push(name, Rows { timestamps: &samples.timestamps, values, starts: &samples.starts });
-        if !samples.histograms.is_empty() {
-            self.push_histograms(samples.histograms.iter().map(|(t, start, h)| (*t, *start, &**h)));
         }
     }
 

@@ -6,6 +6,17 @@ use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+impl Encoder {
+    /// Adds a series with its samples.
+    fn push_samples(&mut self, name: Name<'_>, samples: &Samples) {
+        let values = Values::Floats(&samples.values);
+        self.push(name, Rows { timestamps: &samples.timestamps, values, starts: &samples.starts });
+        if !samples.histograms.is_empty() {
+            self.push_histograms(samples.histograms.iter().map(|(t, start, h)| (*t, *start, &**h)));
+        }
+    }
+}
+
 const SHARDS: u32 = 4;
 
 /// A dictionary backed by a map.

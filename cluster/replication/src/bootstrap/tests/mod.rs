@@ -251,9 +251,9 @@ fn shards_with_the_fewest_live_copies_come_first() {
 }
 
 #[test]
-fn the_budget_holds_and_can_be_changed_and_paused() {
+fn the_budget_holds_and_can_be_changed() {
     let mut net = Net::new(11);
-    net.populate(8, 1 << 20);
+    net.populate(20, 1 << 20);
     let rate = 2 << 20;
     net.step(Event::Notice(Notice::Rate { bytes_per_s: rate }));
     net.fill_all();
@@ -273,19 +273,12 @@ fn the_budget_holds_and_can_be_changed_and_paused() {
     let before = asked(&net);
     net.run(4_000);
     assert!(asked(&net) - before < rate, "{} bytes in 4 s", asked(&net) - before);
-    net.step(Event::Notice(Notice::Pause(true)));
-    net.run(1_000);
-    let before = asked(&net);
-    net.run(10_000);
-    assert_eq!(asked(&net), before);
-    assert_eq!(net.bootstrap.progress().eta_ms.is_some(), net.bootstrap.progress().bytes_per_s > 0);
     // Client latency recovers. The lower of the node's and the cluster's rate limits applies.
     for _ in 0..16 {
         net.step(Event::Notice(Notice::Foreground { latency_us: 1_000, usual_us: 1_000 }));
         net.run(1_000);
     }
     net.step(Event::Notice(Notice::Rate { bytes_per_s: 0 }));
-    net.step(Event::Notice(Notice::Pause(false)));
     net.show(cluster_core::view::View { move_bytes_per_second: Some(rate / 2), ..(*net.view).clone() });
     net.run(1_000);
     let before = asked(&net);
