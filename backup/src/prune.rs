@@ -109,9 +109,10 @@ pub(crate) fn run(
 
     let all = list(repository)?;
     let chosen: BTreeSet<&Name> = policy.choose(&all).into_iter().map(|(name, _)| name).collect();
-    if let Policy::Keep { newest: Some((newest, _)), .. } = policy
+    if let Policy::Keep { newest: Some((newest, _)), count } = policy
         && !chosen.is_empty()
     {
+        assert!(*count == 0 || !chosen.contains(newest), "BUG: a prune chooses the newest backup");
         repository.check_presence(newest).map_err(|error| match error {
             Error::Damaged { .. } => Error::Conflict(format!(
                 "{error}, so the earlier backups are needed; make a new backup first"
@@ -138,6 +139,7 @@ pub(crate) fn run(
             kept.push(listed);
             continue;
         }
+        assert!(first.is_empty() || chosen.contains(name), "BUG: a prune removes a backup that it must keep");
         // The manifest goes first, so that no backup is ever listed with parts missing.
         remove(first, totals)?;
         remains.push((name, rest));

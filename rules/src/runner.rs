@@ -395,6 +395,7 @@ impl Runner {
         let turn_ms = current_ms.max(last_ms);
         let progress =
             Checkpoint { turn_ms, recorded_ms: state.missed.first().map_or(turn_ms, |first| first - 1) };
+        assert!(progress.recorded_ms <= turn_ms, "BUG: a checkpoint vouches for a turn that has not run");
         plant!(CheckpointWithoutState, state.is_stored = true);
         if Some(progress) > before && state.is_stored {
             stored = stored.and(host.write_state(&[progress.sample(&group)]).await);

@@ -312,6 +312,10 @@ impl Worker {
         let mut revision = job.revision();
         match opened {
             Opened::Writing(repository, name, _) => {
+                assert!(
+                    job.shards.iter().all(|shard| job.done.contains_key(shard)),
+                    "BUG: a manifest would lack the index of a shard"
+                );
                 let Totals { bytes, samples, .. } = job.totals;
                 let (key, indexes) = (self.shards.key().0.into(), job.done.values().copied().collect());
                 let mut manifest = Manifest {

@@ -9,6 +9,7 @@ use crate::resources::{Environment, Scope};
 use cluster_core::state::RECORD_BYTES_MAX;
 use ingest::otlp::deltas;
 use model::labels::METRIC_NAME;
+use model::namespace::{DEFAULT, is_named_in};
 use model::reserved::{self, METRIC};
 use model::rollup::{self, Rollup};
 use model::{Deletion, Matcher, Samples, Share, Sink, TimeRange, namespace};
@@ -128,6 +129,8 @@ impl Deletions {
         let mut id = command_id.map(<[u8]>::to_vec);
         let mut late = Vec::new();
         for deletion in deletions.chain(last_rows) {
+            let is_confined = |selector: &Vec<Matcher>| scope.namespace == DEFAULT || is_named_in(selector);
+            assert!(deletion.selectors.iter().all(is_confined), "BUG: a deletion leaves its namespace");
             late = self.env.cluster.delete_for(id.as_deref(), &request, &deletion).await?;
             // Each deletion needs an id of its own.
             id.iter_mut().for_each(|id| id.push(0));

@@ -66,6 +66,7 @@ impl Retention {
 
     /// Deletes expired rows on all nodes.
     pub(crate) async fn expire(&self, expiries: Vec<Deletion>) -> Result<(), Error> {
+        assert!(expiries.iter().all(Deletion::is_expiry), "BUG: an expiry would delete like a client");
         let deletions = expiry::combine(expiries);
         self.env.cluster.delete_all(&deletions).await?;
         for deletion in deletions.iter().filter(|one| Lane::of(one.range) == Lane::Samples) {

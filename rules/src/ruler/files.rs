@@ -83,6 +83,10 @@ impl Ruler {
     async fn apply(self: &Arc<Self>, patches: Vec<RulesPatch>) -> Result<(), Error> {
         let Parts { cluster, database, .. } = &self.parts;
         let Some(RulesPatch { namespace, .. }) = patches.first() else { return Ok(()) };
+        assert!(
+            patches.iter().all(|patch| patch.namespace == *namespace),
+            "BUG: rules leave their namespace"
+        );
         block_if(true, || self.check_memory(&patches))?;
         database.catalog.create_on_demand(namespace).await?;
         cluster.require_feature(Feature::Details, "loading rules").await?;

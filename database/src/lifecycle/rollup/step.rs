@@ -178,6 +178,7 @@ impl Step {
                     if continues { gap.min.0 } else { rule.floor(first_row - 1) + 1 },
                     day.max.0,
                 );
+                assert!(times.max.0 <= due, "BUG: a rollup replaces samples that are not due");
                 // A backup or a new grace period may have begun during the run, as after an accepted loss.
                 let is_due = self.order.replaces_at(&self.retention.env.cluster.view(), self.name());
                 is_due.map_err(|wait| Error::Conflict(wait.to_string()))?;
@@ -271,6 +272,7 @@ impl Step {
     }
 
     async fn delete(&self, selector: Vec<Matcher>, range: TimeRange) -> Result<(), Error> {
+        assert!(!selector.is_empty(), "BUG: a rollup deletes all series");
         let deletion =
             Deletion { number: 0, selectors: vec![namespace::confine(self.name(), &selector)], range };
         Ok(self
