@@ -94,6 +94,8 @@ impl Pipeline {
         if ticket.origin.is_sender()
             && let Err(Error::Overloaded { .. } | Error::Data(_) | Error::Control(_)) = &result
             && !matches!(result, Err(Error::Data(model::Error::Limit { .. })))
+            // A sender over its namespace's rate never catches up, so the rules would wait in vain.
+            && !matches!(result, Err(Error::Overloaded { key, .. }) if key == RATE.setting)
             && let Some(namespace) = self.catalog.find(&ticket.scope.namespace)
         {
             let start_ms = self.env.clock().now().0 - common::time::millis(self.env.now() - start);

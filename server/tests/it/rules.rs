@@ -186,6 +186,22 @@ fn an_alert_survives_a_restart_although_its_namespace_is_at_its_limits() {
 }
 
 #[test]
+fn rules_do_not_wait_for_a_throttled_sender() {
+    let node = Node::with(&[("SARSEN_RULE_WAIT_MAX", "1h")]);
+    let settings = br#"{"default":{"samples_per_second_max":"1"}}"#;
+    assert_eq!(node.post("/api/v1/admin/namespaces", &[], settings).status, 200);
+    let flood: String = (0..1000).map(|number| format!("m{{i=\"{number}\"}} 0\n")).collect();
+    let write = || node.post("/api/v1/import/prometheus", &[], flood.as_bytes()).status;
+    assert_eq!([write(), write()], [204, 503]);
+    let group = "name: g\ninterval: 200ms\nrules: [{record: r, expr: sum(m)}, {alert: Down, expr: r == 0}]";
+    assert_eq!(send(&node, "POST", "/config/v1/rules/f", group).status, 202);
+    until("the alert fires", || {
+        assert_eq!(write(), 503);
+        data(&node, "/api/v1/alerts")["alerts"].get(0).cloned()
+    });
+}
+
+#[test]
 fn rules_that_would_fill_the_memory_are_refused() {
     let node = Node::with(&[("SARSEN_LIMITS_MEMORY_BYTES_MAX", "256MiB")]);
     // Each rule has a copy of the label, so the group is small when stored and takes 30 MB when compiled.
