@@ -8,7 +8,7 @@ metadata:
   name: metrics
   namespace: sarsen
 spec:
-  image: sarsen:0.2.0
+  image: sarsen:0.3.0
   replicationFactor: 3
   groups:
   - name: a

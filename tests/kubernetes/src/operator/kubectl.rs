@@ -66,7 +66,7 @@ fn kubectl_shows_the_sample_as_invalid_and_then_as_ready() {
         text if text.contains("there are a, b, c: correct topology.values") => Ok(()),
         text => Err(text),
     });
-    let mut corrected = sample.replace("sarsen:0.2.0", "sarsen:1");
+    let mut corrected = sample.replace("sarsen:0.3.0", "sarsen:1");
     for zone in ["a", "b", "c"] {
         corrected = corrected.replace(&format!("zone-{zone}"), zone);
     }
