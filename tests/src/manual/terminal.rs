@@ -90,9 +90,10 @@ impl Terminal {
         until(&format!("`{command}` to succeed and print {shown:?}"), BOUND, || {
             let mut shell = self.start(&format!("{command}\nexport -p | grep -v ' SARSEN_' > ~/.variables"));
             let (status, printed) = (shell.await_end(), shell.output());
-            // Pages show only the `data` field of a JSON response.
+            // Pages show only the `data` field of a JSON response, unless it has warnings.
             let data = printed.trim_end().strip_prefix(r#"{"status":"success","data":"#);
-            let data = data.and_then(|data| data.strip_suffix('}')).unwrap_or(&printed);
+            let data = data.and_then(|data| data.strip_suffix('}'));
+            let data = data.filter(|_| !shown.contains(r#","warnings":"#)).unwrap_or(&printed);
             if status.success() && shows(data, shown) {
                 Ok(printed)
             } else {

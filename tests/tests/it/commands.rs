@@ -72,7 +72,10 @@ team.a: {ha_group_labels: [on, zone], write_relabel_configs: [{action: labeldrop
     on(0, "ns apply -f ns.yaml --yes").unwrap();
     assert!(on(0, "ns apply short retention=7d").unwrap().contains("short: inherits downsample=5m:1y,1h:5y"));
     let exported = on(0, "ns export").unwrap();
-    assert!(["007:", "no:", "on,zone", "labeldrop"].iter().all(|part| exported.contains(part)), "{exported}");
+    assert!(
+        [r#""007":"#, r#""no":"#, "on,zone", "labeldrop"].iter().all(|part| exported.contains(part)),
+        "{exported}"
+    );
     save(dirs[0].path(), "ns.yaml", &exported);
     assert!(on(0, "ns apply -f ns.yaml").unwrap().ends_with("no changes\n"));
     on(1, "ns apply -f ns.yaml --yes").unwrap();
