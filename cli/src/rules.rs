@@ -185,7 +185,7 @@ fn is_yaml(path: &Path) -> bool {
 }
 
 /// Replaces each folder with the visible YAML files below it.
-fn expand(paths: &[PathBuf]) -> anyhow::Result<Vec<PathBuf>> {
+pub fn expand(paths: &[PathBuf]) -> anyhow::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for path in paths {
         let count = files.len();

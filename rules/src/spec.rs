@@ -137,7 +137,10 @@ pub fn parse_file(name: &str, text: &str) -> Result<Vec<GroupSpec>, Invalid> {
     for group in &mut groups {
         group.validate(name)?;
         if !names.insert(&group.name) {
-            return Err(Invalid(format!("{name}: the group name {:?} is repeated; rename one", group.name)));
+            return Err(Invalid(format!(
+                "{name}: the group name {:?} is repeated; rename one, or move it to another file",
+                group.name
+            )));
         }
     }
     Ok(groups)

@@ -4,6 +4,8 @@ use crate::config::{entries, variable};
 use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue};
 use common::terminal::shell_word;
+use common::yaml::closest;
+use database::namespace;
 
 /// Flags of Prometheus, each with the key that replaces it.
 const RENAMED: [(&str, &str); 13] = [
@@ -26,8 +28,21 @@ const RENAMED: [(&str, &str); 13] = [
 const ALWAYS_ON: [&str; 3] =
     ["--web.enable-lifecycle", "--web.enable-remote-write-receiver", "--web.enable-otlp-receiver"];
 
-/// Describes the setting that has `name` as its key, flag or variable.
+/// Describes the settings of namespaces and nodes that have `name`.
 pub fn setting(name: &str) -> Option<String> {
+    let of_namespaces = namespace::NAMES.contains(&name).then(|| {
+        format!("A namespace has this setting. Change it with `sarsen ns apply NAME {name}=VALUE`; see docs/use/namespaces.md.\n")
+    });
+    match (of_namespaces, node_setting(name)) {
+        (Some(of_namespaces), Some(of_nodes)) => {
+            Some(format!("{of_namespaces}\nEach node has one too: {of_nodes}"))
+        }
+        (of_namespaces, of_nodes) => of_namespaces.or(of_nodes),
+    }
+}
+
+/// Describes the setting that has `name` as its key, flag or variable.
+fn node_setting(name: &str) -> Option<String> {
     let entry = entries().find(|entry| {
         [entry.key, entry.name(), entry.flag, &variable(entry.key)].contains(&name.trim_start_matches('-'))
     })?;
@@ -53,10 +68,14 @@ pub fn add_tip(mut error: clap::Error, words: &[String]) -> clap::Error {
     let query = context(ContextKind::InvalidSubcommand)
         .filter(|word| words.array_windows().any(|[command, next]| command == "query" && next == word))
         .map(|expr| format!("to evaluate an expression, run: sarsen query instant {}", shell_word(&expr)));
+    let keys = entries().map(|entry| entry.name()).chain(namespace::NAMES.iter().copied());
+    let typo = context(ContextKind::InvalidSubcommand)
+        .filter(|_| words.get(1).is_some_and(|command| command == "help"))
+        .and_then(|word| Some(format!("did you mean `sarsen help {}`?", closest(&word, keys, 2)?)));
     if flag.is_some() {
         error.remove(ContextKind::SuggestedArg);
     }
-    if let Some(tip) = flag.or(query) {
+    if let Some(tip) = flag.or(query).or(typo) {
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![StyledStr::from(tip)]));
     }
     error
@@ -97,6 +116,7 @@ mod tests {
         let config = error("sarsen server --config.file prometheus.yml");
         assert!(config.contains("does not scrape") && !config.contains("similar argument"), "{config}");
         assert!(error("sarsen query up{a='b'}").contains(r"sarsen query instant 'up{a='\''b'\''}'"));
+        assert!(error("sarsen help retension").contains("`sarsen help retention`"));
         assert!(!error("sarsen cluster up").contains("query"));
     }
 
@@ -107,6 +127,7 @@ mod tests {
                 assert!(setting(name).unwrap().contains(&format!("key       {}\n", entry.key)), "{name}");
             }
         }
+        assert!(namespace::NAMES.iter().all(|name| setting(name).unwrap().contains("sarsen ns apply")));
         assert_eq!(setting("server"), None);
     }
 }

@@ -25,6 +25,8 @@ pub(crate) const RELABEL: &str = "write_relabel_configs";
 pub(crate) const LIFETIMES: [&str; 4] = ["retention", "retention_rules", "downsample", "rollups"];
 /// Names of the settings in a [`view::Namespace`].
 pub const SETTINGS: [&str; 4] = ["retention", "durability", "write_consistency", "read_consistency"];
+/// Names of all settings.
+pub const NAMES: &[&str] = Config::NAMES;
 
 /// Declares each setting as `name: type = default, parse, print;`, in display order.
 macro_rules! settings {

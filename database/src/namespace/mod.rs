@@ -20,7 +20,7 @@ pub use arrivals::{Arrival, Arrivals};
 pub use catalog::{Catalog, Tenancy};
 pub(crate) use catalog::{TENANCY, check_single};
 pub(crate) use config::Config;
-pub use config::{SETTINGS, get};
+pub use config::{NAMES, SETTINGS, get};
 pub use description::{DESCRIPTION, Description};
 pub use engine::{configure_engine, is_replicated, storage_settings};
 pub use lifetimes::Lifetimes;

@@ -1,7 +1,6 @@
 //! Makes rejections visible to the operator. Otherwise only the client learns of them, and senders rarely show errors.
 
-use ingest::{Problems, Reason};
-use model::RejectReason;
+use ingest::Problems;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 
@@ -38,10 +37,10 @@ impl Rejections {
         causes.insert(cause, Recent { until_ms, example });
     }
 
-    /// Records the problems of a write that have lost samples. The series limit has a condition of its own.
+    /// Records the problems of a write that have lost samples.
     pub(crate) fn record_write(&self, now_ms: u64, namespace: &str, problems: &Problems) {
         for (reason, tally) in problems.tallies() {
-            if tally.rows == 0 || reason == Reason::Rejected(RejectReason::SeriesLimit) {
+            if tally.rows == 0 {
                 continue;
             }
             self.record(now_ms, reason.as_str(), || {

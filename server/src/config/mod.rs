@@ -59,6 +59,9 @@ fn unknown(key: &str) -> String {
     if !is_word(key) {
         return "unknown key; write `key: value`, with the space".to_string();
     }
+    if ["global", "scrape_configs", "remote_write"].contains(&key.split('.').next().unwrap_or(key)) {
+        return format!("`{key}` is a key of Prometheus; Sarsen does not scrape, and has a file of its own");
+    }
     match nearest(key) {
         Some(known) => format!("unknown key `{key}`; did you mean `{known}`?"),
         None => format!("unknown key `{key}`; `sarsen server --print-config` lists all keys"),
@@ -608,6 +611,7 @@ mod tests {
 
     #[test]
     fn an_unknown_key_is_refused_with_its_line_and_the_nearest_known_one() {
+        assert!(yaml("global:\n  scrape_interval: 1m\n").unwrap_err().contains("is a key of Prometheus"));
         assert_eq!(
             yaml("retention: 30d\nlimits:\n  qery_timeout: 2m\n").unwrap_err(),
             "sarsen.yaml:3: unknown key `limits.qery_timeout`; did you mean `limits.query_timeout`?"

@@ -49,8 +49,9 @@ pub fn check(config: &Config) -> anyhow::Result<()> {
 
 /// Validates rule files for `sarsen rules check`, and prints the result for each.
 pub fn check_files(paths: &[PathBuf]) -> anyhow::Result<()> {
+    let paths = cli::rules::expand(paths)?;
     let mut invalid = 0;
-    for path in paths {
+    for path in &paths {
         let name = path.display().to_string();
         let text = yaml::read(path).map_err(anyhow::Error::new);
         match text.and_then(|text| Ok(rules::spec::parse_file(&name, &text)?)) {

@@ -581,6 +581,19 @@ fn readiness_names_no_namespace_to_clients_without_credentials() {
 }
 
 #[test]
+fn status_shows_what_the_series_limit_of_a_namespace_rejects() {
+    let node = Node::start();
+    run(&node, "ns apply team-a series_max=1").unwrap();
+    assert_eq!(node.post("/ns/team-a/api/v1/import/prometheus", &[], b"a 1\nb 1\nc 1\n").status, 400);
+    until("the status has an example", || {
+        node.get("/api/v1/status/node")
+            .text()
+            .contains("rejected samples or requests: in `team-a`")
+            .then_some(())
+    });
+}
+
+#[test]
 fn export_quotes_names_that_other_parsers_take_for_numbers_or_booleans() {
     let node = Node::start();
     for name in ["010", "on", "1e3", "2027-01-01"] {

@@ -289,6 +289,7 @@ fn the_command_line_loads_all_files_or_none() {
     let bad = save("bad.yml", &file("{record: c, expr: 'lag(x[1m])'}"));
     assert!(stdout(&["rules", "check", &a]).ends_with("a.yml is valid: 1 rule\n"));
     assert!(failure(&["rules", "check", &a, &bad], 1).contains("\"lag\""));
+    assert!(failure(&["rules", "check", a.trim_end_matches("a.yml")], 1).contains("\"lag\""));
     assert!(
         failure(&["rules", "load", &a, &bad, "--url", &node.url], 1)
             .contains("bad: group \"g\": rule 1 \"c\"")
