@@ -123,8 +123,8 @@ impl State {
         }
         let outdone = |(_, job): &(&u64, &Job)| job.is_active() && kind.supersedes(lost, &job.kind);
         let outdone: Vec<u64> = self.jobs.all.iter().filter(outdone).map(|(id, _)| *id).collect();
-        plant!(KeepOutdone, let outdone = Vec::new());
         for id in &outdone {
+            plant!(KeepOutdone, break);
             let Some(job) = self.jobs.all.get_mut(id) else { continue };
             (job.stage, job.revision, job.finished_ms) = (Stage::Cancelled, job.revision + 1, at_ms);
             // The superseded job's replacement node is no longer needed. Its outgoing node still leaves.
@@ -132,7 +132,6 @@ impl State {
                 self.give_up(node)?;
             }
         }
-        // Exclude superseded jobs even if a planted bug left them active, or they would block their successor.
         let active = self.jobs.all.iter().filter(|(id, job)| job.is_active() && !outdone.contains(id));
         if active.clone().count() >= ACTIVE_MAX {
             return Err(Refusal::new(
