@@ -105,11 +105,11 @@ impl Alerts {
             alert.fired_ms.is_some()
                 && alert.resolved_ms.is_none_or(|at| turn_ms - at <= RESOLVED_RETENTION_MS)
         });
-        for (labels, Alert { source, value, annotations, is_deleted, is_held, .. }) in results.0 {
+        for (labels, Alert { source, value, annotations, absent_ms, is_deleted, is_held, .. }) in results.0 {
             let alert =
                 self.0.entry(labels).or_insert_with(|| Alert { active_ms: turn_ms, ..Alert::default() });
             (alert.source, alert.value, alert.annotations, alert.absent_ms) =
-                (source, value, annotations, None);
+                (source, value, annotations, absent_ms);
             alert.is_deleted = is_deleted;
             alert.is_held = is_held;
         }

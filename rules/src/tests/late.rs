@@ -194,6 +194,20 @@ fn refusals_and_failovers_make_rules_wait() {
 }
 
 #[test]
+fn a_wait_does_not_restart_keep_firing_for() {
+    check("rules: [{alert: High, expr: m > 0, keep_firing_for: 5m}]", |bench| {
+        bench.load("m", "1 0 0 0");
+        bench.run_all(0..2);
+        let mut arrivals = database::Arrivals::default();
+        arrivals.refused_ms = bench.time(1);
+        bench.host.arrivals.replace(Some(arrivals));
+        bench.run(2);
+        assert!(bench.report(0).late_cause.is_some());
+        assert_eq!(bench.report(0).alerts[0].absent_ms, Some(bench.time(1)));
+    });
+}
+
+#[test]
 fn a_backlog_postpones_no_page_for_present_data_and_gives_one_wait() {
     let rules = "interval: 10s\nrules: [{alert: High, expr: load > 0, for: 20s}, {alert: Gone, expr: absent(other)}, {alert: Old, expr: load < 1}]";
     check(rules, |bench| {
