@@ -398,15 +398,6 @@ impl Engine {
         add(&c.out_of_order, outcomes.out_of_order);
         add(&c.late_rows, outcomes.late_rows);
         add(&c.series_created, outcomes.created);
-        for r in &outcomes.rejected {
-            let counter = match r.reason {
-                RejectReason::TooOld => &c.too_old,
-                RejectReason::TooFarInFuture => &c.future,
-                RejectReason::SeriesLimit => &c.series_limit,
-                RejectReason::IdCollision => &c.id_collision,
-            };
-            add(counter, u64::from(r.rows));
-        }
     }
 }
 

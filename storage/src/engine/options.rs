@@ -143,14 +143,6 @@ pub struct Stats {
     pub floats: u64,
     /// Histograms accepted.
     pub histograms: u64,
-    /// Rows rejected as older than the retention.
-    pub rejected_too_old: u64,
-    /// Rows rejected as too far in the future.
-    pub rejected_future: u64,
-    /// Rows rejected because of the series limit.
-    pub rejected_series_limit: u64,
-    /// Rows rejected because a different series has the same id.
-    pub rejected_id_collision: u64,
     /// Rows that missed the fast path: out-of-order floats, floats with a start timestamp, and histograms.
     pub out_of_order: u64,
     pub series_created: u64,

@@ -98,7 +98,6 @@ fn rows_out_of_bounds_are_refused_one_by_one_and_the_rest_is_kept() {
     // A series whose rows were all rejected is not created.
     assert!(!read_all(&engine).contains_key(&b));
     assert_eq!(engine.stats().series, 1);
-    assert_eq!((engine.stats().rejected_too_old, engine.stats().rejected_future), (3, 2));
 }
 
 #[test]

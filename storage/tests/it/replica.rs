@@ -42,7 +42,7 @@ fn rows_that_this_nodes_clock_calls_too_old_are_kept_since_they_are_acknowledged
     assert_eq!((&appended.rejected, &appended.unknown), (&vec![], &vec![]));
     assert_eq!(appended.written, Written { floats: 3, histograms: 2 });
     let stats = engine.stats();
-    assert_eq!((stats.series, stats.head_samples, stats.rejected_too_old), (3, 5, 0));
+    assert_eq!((stats.series, stats.head_samples), (3, 5));
     assert_eq!(floats(&engine, &labels("m", 0)), [(95 * WINDOW, 2.0)]);
     engine.flush_all().unwrap();
     drop(engine);
