@@ -1,4 +1,4 @@
-//! What older releases do not understand.
+//! The commands and messages that older releases do not understand.
 //!
 //! A cluster begins with feature version 1. The first request that needs a higher one raises it, if all nodes support
 //! it. That prevents a downgrade. Fallbacks for older nodes are in the `compat` modules.

@@ -1,4 +1,4 @@
-//! What the nodes share about replicated senders. `docs/decisions/0011-pairs.md` has the reasons.
+//! The shared state of replicated senders. `docs/decisions/0011-pairs.md` has the reasons.
 //!
 //! The replicas of a *group* scrape the same targets. The control plane records one [`Election`] for each group:
 //!

@@ -293,11 +293,6 @@ impl Node {
         self.shared.options.bootstrap.bytes_per_s
     }
 
-    /// Sets this node's rate limit for fetching blocks; 0 means no limit. The cluster's limit applies in addition.
-    pub async fn limit_filling(&self, bytes_per_s: u64) {
-        let _ = self.data().bootstrap.send(Notice::Rate { bytes_per_s }).await;
-    }
-
     /// Reports the recent client latency and its baseline without block transfers. Bootstrap slows down when latency
     /// rises.
     pub async fn tell_latency(&self, latency: Duration, usual: Duration) {

@@ -725,12 +725,9 @@ async fn a_node_that_joins_gets_its_copies_as_files_and_then_what_these_lack() {
     first.memory.seal(TimeRange::new(NOW, NOW + 1_999), 3 << 20, 1);
     append(NOW + 5_000);
     first.node.propose(Command::NoteData).await.unwrap();
+    first.node.propose(Command::ThrottleMoves { bytes_per_second: 1 << 20 }).await.unwrap();
     let address = first.node.address();
-    let slowly = |options: &mut Options| {
-        options.join = vec![address];
-        options.bootstrap.bytes_per_s = 1 << 20;
-    };
-    let second = machines[1].start(slowly).await;
+    let second = machines[1].start(|options| options.join = vec![address]).await;
     let files = u64::from(SHARDS) * (3 << 20);
     // The leader receives progress reports.
     let is_told = || {
@@ -743,7 +740,7 @@ async fn a_node_that_joins_gets_its_copies_as_files_and_then_what_these_lack() {
     };
     until(is_told).await;
     assert!(second.node.status().copies.is_empty());
-    second.node.limit_filling(0).await;
+    first.node.propose(Command::ThrottleMoves { bytes_per_second: 0 }).await.unwrap();
     until(|| [&first, &second].iter().all(|running| is_whole(&running.node, 2))).await;
     assert_eq!(second.memory.content(), first.memory.content());
     // A stale request to forget a shard has no effect unless the current view says that the shard was given up.

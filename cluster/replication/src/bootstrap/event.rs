@@ -46,8 +46,6 @@ pub type Effect = machine::Effect<BootstrapWork, Report>;
 /// A control message for bootstrap.
 #[derive(Clone, Debug)]
 pub enum Notice {
-    /// Changes [`Options::bytes_per_s`]; 0 means no limit.
-    Rate { bytes_per_s: u64 },
     /// Reports client latency, to which the rate adapts. At most one report per second takes effect.
     Foreground {
         /// Recent client latency.

@@ -123,7 +123,6 @@ impl Machine for Bootstrap {
         match event {
             Event::Tick => self.tick(now_ms, effects),
             Event::View(view) => self.see(now_ms, view, effects),
-            Event::Notice(Notice::Rate { bytes_per_s }) => self.options.bytes_per_s = bytes_per_s,
             Event::Notice(Notice::Foreground { latency_us, usual_us }) => {
                 self.budget.foreground(now_ms, latency_us, usual_us)
             }

@@ -303,11 +303,6 @@ impl Repair {
         }
     }
 
-    /// Changes the rate limit, for example to make room for foreground traffic.
-    pub fn set_bytes_per_s(&mut self, bytes_per_s: u64) {
-        self.options.bytes_per_s = bytes_per_s;
-    }
-
     /// Returns the current status, including the counters of unfinished pulls.
     pub fn progress(&self, now: Now) -> Progress {
         let due = |pair: &&Pair| pair.recent_due_ms <= now.ms || pair.old_due_ms <= now.ms;

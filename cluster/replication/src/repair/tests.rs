@@ -81,10 +81,14 @@ impl Net {
     }
 
     fn start(&mut self, node: usize) {
+        self.start_with(node, options());
+    }
+
+    fn start_with(&mut self, node: usize, options: Options) {
         let tokens_from = self.rng.next_u64();
         let this = &mut self.nodes[node];
         (this.up, this.life) = (true, this.life + 1);
-        this.repair = Repair::new(options(), tokens_from);
+        this.repair = Repair::new(options, tokens_from);
         let view = this.view.clone();
         self.step(node, Event::View(view));
     }
@@ -861,14 +865,13 @@ fn the_budget_of_bytes_is_kept() {
     for i in 0..40 {
         net.nodes[1].replica.put(&series(i), &rows);
     }
-    net.start(0);
-    net.nodes[0].repair.set_bytes_per_s(10_000);
+    net.start_with(0, Options { bytes_per_s: 10_000, ..options() });
     net.run(20_000);
     let progress = net.nodes[0].repair.progress(net.now());
     // The rate limit may be exceeded by one chunk per pull.
     assert!(progress.bytes > 50_000 && progress.bytes < 20 * 10_000 + 4 * 10_000, "{progress:?}");
     assert!(net.nodes[0].replica.content().len() < net.nodes[1].replica.content().len());
-    net.nodes[0].repair.set_bytes_per_s(100 << 20);
+    net.start(0);
     net.run(120_000);
     assert_eq!(net.nodes[0].replica.content(), net.nodes[1].replica.content());
 }

@@ -242,7 +242,8 @@ fn shards_with_the_fewest_live_copies_come_first() {
     let placement = placement.change(&ends).unwrap();
     net.show(cluster_core::view::View { placement, ..(*net.view).clone() });
     // A low rate limit makes the order visible. Blocks that have started are finished regardless of priority.
-    net.step(Event::Notice(Notice::Rate { bytes_per_s: 2 << 20 }));
+    net.options.bytes_per_s = 2 << 20;
+    net.start();
     net.delay_ms = 1;
     net.fill_all();
     net.run_until_filled(ALL.len());
@@ -255,7 +256,8 @@ fn the_budget_holds_and_can_be_changed() {
     let mut net = Net::new(11);
     net.populate(20, 1 << 20);
     let rate = 2 << 20;
-    net.step(Event::Notice(Notice::Rate { bytes_per_s: rate }));
+    net.options.bytes_per_s = rate;
+    net.start();
     net.fill_all();
     net.run(3_000);
     let asked = |net: &Net| net.asked.iter().map(|asked| asked.2).sum::<u64>();
@@ -278,7 +280,6 @@ fn the_budget_holds_and_can_be_changed() {
         net.step(Event::Notice(Notice::Foreground { latency_us: 1_000, usual_us: 1_000 }));
         net.run(1_000);
     }
-    net.step(Event::Notice(Notice::Rate { bytes_per_s: 0 }));
     net.show(cluster_core::view::View { move_bytes_per_second: Some(rate / 2), ..(*net.view).clone() });
     net.run(1_000);
     let before = asked(&net);
