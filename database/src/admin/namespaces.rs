@@ -9,7 +9,7 @@ use crate::namespace::{Catalog, Config, DEFAULT, SETTINGS, TENANCY, Tenancy, tie
 use crate::read::{Queries, Reader, survey};
 use crate::resources::{Environment, Scope};
 use cluster_core::Feature;
-use cluster_core::details::{CLUSTER, DOWNSAMPLE, DetailsPatch};
+use cluster_core::details::{CLUSTER, DetailsPatch};
 use cluster_core::state::Command;
 use cluster_core::view::{Namespace, View};
 use common::setting::Setting;
@@ -76,9 +76,6 @@ impl Namespaces {
             if update.is_new && (has_details || !view.namespaces.contains_key(name)) {
                 answer.created.push(name.clone());
             }
-            if update.differences.iter().any(|one| one.setting == DOWNSAMPLE) {
-                answer.summaries.extend(self.estimate_summaries(name, &update.after.downsample));
-            }
             if dry_run
                 && !update.is_new
                 && answer.relabeling.is_none()
@@ -91,6 +88,7 @@ impl Namespaces {
 
             updates.push(update);
         }
+        answer.summaries = self.estimate_summaries(&updates);
         self.measure(&view, &mut updates, &mut answer).await?;
         let has_lifetimes =
             |one: &&Update| one.differences.iter().any(|one| LIFETIMES.contains(&&*one.setting));

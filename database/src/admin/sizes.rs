@@ -1,7 +1,9 @@
 //! Estimates the size of data that is not stored yet.
 
 use super::Namespaces;
+use super::change::Update;
 use crate::namespace::tiers::print_retention;
+use cluster_core::details::DOWNSAMPLE;
 use model::Lane;
 use model::downsample::{DAY_MS, Tier};
 
@@ -19,11 +21,12 @@ impl Namespaces {
         bytes as f64 / samples as f64
     }
 
-    /// Estimates the size of a namespace's `tiers`, from this node's active series and the size of its samples.
-    pub(super) fn estimate_summaries(&self, namespace: &str, tiers: &[Tier]) -> Vec<api::TierEstimate> {
-        let series = self.env.engine.active_series_by_namespace().get(namespace).copied().unwrap_or(0);
+    /// Estimates the size of the tiers that `updates` change, from this node's active series and the size of its samples.
+    pub(super) fn estimate_summaries(&self, updates: &[Update<'_>]) -> Vec<api::TierEstimate> {
+        let active = self.env.engine.active_series_by_namespace();
         let summary_bytes = SUMMARY_SAMPLES * self.bytes_per_sample();
-        let estimate = |tier: &Tier| {
+        let estimate = |namespace: &str, tier: &Tier| {
+            let series = active.get(namespace).copied().unwrap_or(0);
             let period_ms = if tier.retention_ms == i64::MAX { 365 * DAY_MS } else { tier.retention_ms };
             api::TierEstimate {
                 namespace: namespace.to_owned(),
@@ -32,6 +35,10 @@ impl Namespaces {
                 bytes: (summary_bytes * series as f64 * (period_ms / tier.resolution.ms()) as f64) as u64,
             }
         };
-        tiers.iter().map(estimate).collect()
+        updates
+            .iter()
+            .filter(|update| update.differences.iter().any(|one| one.setting == DOWNSAMPLE))
+            .flat_map(|update| update.after.downsample.iter().map(|tier| estimate(update.name, tier)))
+            .collect()
     }
 }
