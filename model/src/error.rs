@@ -178,6 +178,13 @@ mod tests {
     }
 
     #[test]
+    fn denial_keeps_its_message_when_converted() {
+        for denied in [Denied::Limit { what: "bytes", max: 1, got: 2 }, Denied::Busy, Denied::Canceled] {
+            assert_eq!(Error::from(denied).to_string(), denied.to_string());
+        }
+    }
+
+    #[test]
     fn what_is_unavailable_is_named_and_long_lists_are_counted() {
         let error = |shards: Vec<u16>, missing: &[&str]| {
             let missing = missing.iter().map(|m| m.to_string()).collect();
