@@ -36,13 +36,7 @@ fn preview_command(
     namespace: &str,
     api::RollupSuggestion { metric, without, .. }: &api::RollupSuggestion,
 ) -> String {
-    let mut pattern = String::new();
-    for c in metric.chars() {
-        if r"\.+*?()|[]{}^$".contains(c) {
-            pattern.push('\\');
-        }
-        pattern.push(c);
-    }
+    let pattern = regex_syntax::escape(metric);
     let rules = serde_json::json!([{"metrics": pattern, "without": without, "keep_raw": "2d"}]).to_string();
     format!("sarsen ns apply {} --dry-run rollups={}", shell_word(namespace), shell_word(&rules))
 }

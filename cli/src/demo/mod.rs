@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail, ensure};
 use api::{ClusterStatus, Member};
 use clap::Parser;
 use common::time::now_ms;
-use nodes::{Nodes, ZONES};
+use nodes::{GRACE, Nodes, ZONES};
 use std::fmt::Arguments;
 use std::io::Write;
 use std::time::{Duration, Instant};
@@ -19,8 +19,6 @@ const SERIES: u32 = 8_000;
 const LOAD_SECONDS: u32 = 30;
 /// Time from the first write until a node is destroyed.
 const CALM: Duration = Duration::from_secs(8);
-/// The nodes' `node_loss_grace`.
-const GRACE: &str = "10s";
 /// The index of the node that is destroyed.
 const VICTIM: usize = 3;
 
@@ -99,9 +97,9 @@ impl Demo {
 
     fn start(&self) -> Result<ClusterStatus> {
         self.say(format_args!("starting {} nodes in {}", ZONES.len(), self.nodes.dir.display()))?;
-        self.nodes.start_first(GRACE)?;
+        self.nodes.start_first()?;
         let alone = self.wait("the first node", |_| Ok(true))?;
-        self.nodes.start_others(GRACE, &alone.nodes.first().context("the cluster has no nodes")?.address)?;
+        self.nodes.start_others(&alone.nodes.first().context("the cluster has no nodes")?.address)?;
         let cluster = self.wait("the other nodes", |cluster| {
             let voters = cluster.nodes.iter().filter(|node| node.voter).count();
             let holders = cluster.nodes.iter().filter(|node| node.copies.available > 0).count();

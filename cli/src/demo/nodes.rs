@@ -15,6 +15,9 @@ use tokio::signal::unix::{SignalKind, signal};
 /// The zone of each node. It also names the node's files.
 pub const ZONES: [&str; 4] = ["a", "b", "c", "d"];
 
+/// The nodes' `node_loss_grace`.
+pub const GRACE: &str = "10s";
+
 /// The address for which a node chooses a free port.
 const ANY_PORT: &str = "127.0.0.1:0";
 
@@ -65,24 +68,24 @@ impl Nodes {
         Ok(Nodes { dir, url, running })
     }
 
-    pub fn start_first(&self, grace: &str) -> Result<()> {
-        self.spawn(0, grace, &[("SARSEN_HTTP_LISTEN", self.url.trim_start_matches("http://"))])
+    pub fn start_first(&self) -> Result<()> {
+        self.spawn(0, &[("SARSEN_HTTP_LISTEN", self.url.trim_start_matches("http://"))])
     }
 
     /// Starts the nodes that join the first one, whose cluster address is `join`.
-    pub fn start_others(&self, grace: &str, join: &str) -> Result<()> {
+    pub fn start_others(&self, join: &str) -> Result<()> {
         let token = fs::read_to_string(self.dir.join(ZONES[0]).join("join-token"))
             .context("reading the join token")?;
         let settings =
             [("SARSEN_HTTP_LISTEN", ANY_PORT), ("SARSEN_JOIN", join), ("SARSEN_JOIN_TOKEN", token.trim())];
-        (1..ZONES.len()).try_for_each(|index| self.spawn(index, grace, &settings))
+        (1..ZONES.len()).try_for_each(|index| self.spawn(index, &settings))
     }
 
     fn log(&self, index: usize) -> PathBuf {
         self.dir.join(ZONES[index]).with_extension("log")
     }
 
-    fn spawn(&self, index: usize, grace: &str, settings: &[(&str, &str)]) -> Result<()> {
+    fn spawn(&self, index: usize, settings: &[(&str, &str)]) -> Result<()> {
         let mut running = self.running.lock();
         let mut command = Command::new(std::env::current_exe()?);
         command.args([
@@ -92,7 +95,7 @@ impl Nodes {
             "--cluster-listen",
             ANY_PORT,
             "--node-loss-grace",
-            grace,
+            GRACE,
         ]);
         command.args(["--limits-disk-free-min", "16MiB", "--data-dir"]).arg(self.dir.join(ZONES[index]));
         // The user's own settings could name a real data directory or cluster.
