@@ -12,7 +12,7 @@ use super::message::{Answer, Call};
 use super::proposal::{Pending, Waiting};
 use super::publish::Publisher;
 use super::start::{Start, StartMode};
-use super::submit::Occupants;
+use super::submit::Inquiries;
 use crate::raft::{self, Durable, Member, Membership};
 use cluster_core::Feature;
 use cluster_core::machine::{Machine, Now};
@@ -66,7 +66,7 @@ pub struct Controller {
     pub(super) autopilot: Autopilot,
     pub(super) tracker: ProgressTracker,
     pub(super) publisher: Publisher,
-    pub(super) occupants: Occupants,
+    pub(super) inquiries: Inquiries,
     /// The progress of elected senders, as reported while this node was the leader.
     senders: Progress,
     pub(super) now_ms: u64,
@@ -160,7 +160,7 @@ impl Controller {
             autopilot: Autopilot::default(),
             tracker: ProgressTracker::default(),
             publisher: Publisher::default(),
-            occupants: Occupants::default(),
+            inquiries: Inquiries::default(),
             now_ms,
             wall_ms: 0,
             out: Vec::new(),

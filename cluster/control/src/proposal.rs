@@ -79,8 +79,8 @@ pub(super) enum Purpose {
     Search(String),
     /// Asks a peer for a newer state.
     Poll,
-    /// Asks which node is at an address that two members claim.
-    Identify(String),
+    /// Asks which node is at the address that the process with this boot id claims from another member.
+    Identify(u128),
 }
 
 /// An operation that is pending in the Raft member.
@@ -341,8 +341,14 @@ impl Controller {
         match self.pending.calls.remove(&id) {
             Some((Purpose::Proposal(key), _)) => self.again(key, self.options.retry_ms, why),
             Some((Purpose::Search(address), _)) => self.found_none(address, why),
-            Some((Purpose::Identify(address), _)) => self.occupants.note(self.now_ms, address, None),
-            Some((Purpose::Heartbeat | Purpose::Greeting(_) | Purpose::Probe(_) | Purpose::Poll, _))
+            Some((
+                Purpose::Heartbeat
+                | Purpose::Greeting(_)
+                | Purpose::Probe(_)
+                | Purpose::Poll
+                | Purpose::Identify(_),
+                _,
+            ))
             | None => {}
         }
     }
@@ -372,8 +378,11 @@ impl Controller {
                 match purpose {
                     Purpose::Proposal(key) => self.again(key, self.options.retry_ms, why.to_string()),
                     Purpose::Search(address) => self.found_none(address, why.to_string()),
-                    Purpose::Identify(address) => self.occupants.note(self.now_ms, address, None),
-                    Purpose::Heartbeat | Purpose::Greeting(_) | Purpose::Probe(_) | Purpose::Poll => {}
+                    Purpose::Heartbeat
+                    | Purpose::Greeting(_)
+                    | Purpose::Probe(_)
+                    | Purpose::Poll
+                    | Purpose::Identify(_) => {}
                 }
                 return;
             }
@@ -383,10 +392,7 @@ impl Controller {
             (Purpose::Search(address), _) => self.found_none(address, "it has no cluster yet".into()),
             (Purpose::Heartbeat, Answer::Health(table, outlook)) => self.tell(table, outlook),
             (Purpose::Poll, Answer::State(Some(state))) if !self.leads() => self.learn(&state),
-            (Purpose::Identify(address), Answer::Node(node)) => {
-                self.occupants.note(self.now_ms, address, Some(node))
-            }
-            (Purpose::Identify(address), _) => self.occupants.note(self.now_ms, address, None),
+            (Purpose::Identify(boot), Answer::Node(node)) => self.inquiries.answer(boot, node),
             (Purpose::Probe(address), Answer::Foreign(cluster)) => self.foreign(&address, cluster),
             (Purpose::Proposal(key), Answer::Foreign(cluster)) => self.refused_as_foreign(key, cluster),
             (Purpose::Heartbeat | Purpose::Probe(_), Answer::Stop(refusal)) => self.stop(refusal),

@@ -14,21 +14,34 @@ use cluster_core::stop::{Reason, copied};
 use planted::plant;
 use std::collections::BTreeMap;
 
-/// Time for which the answer of an address counts as proof.
-const PROOF_MS: u64 = 3_000;
+/// Time for which an address is asked, before it counts as not being that of the process that claims it.
+const INQUIRY_MS: u64 = 20_000;
 
-/// The node, if any, that recently answered at each address which two members claim.
+/// The open inquiries about addresses that two members claim, by the boot id of the starting process. An answer thus
+/// never predates the start that it decides.
 #[derive(Default)]
-pub(super) struct Occupants(BTreeMap<String, (u64, Option<NodeId>)>);
+pub(super) struct Inquiries(BTreeMap<u128, Inquiry>);
 
-impl Occupants {
-    pub fn note(&mut self, now_ms: u64, address: String, node: Option<NodeId>) {
-        self.0.retain(|_, (at_ms, _)| now_ms < *at_ms + PROOF_MS);
-        self.0.insert(address, (now_ms, node));
+#[derive(Clone, Copy)]
+struct Inquiry {
+    since_ms: u64,
+    /// The node that has answered at the address.
+    occupant: Option<NodeId>,
+}
+
+impl Inquiries {
+    pub fn answer(&mut self, boot: u128, occupant: NodeId) {
+        self.0.entry(boot).and_modify(|inquiry| inquiry.occupant = Some(occupant));
     }
 
-    fn get(&self, now_ms: u64, address: &str) -> Option<Option<NodeId>> {
-        self.0.get(address).filter(|(at_ms, _)| now_ms < at_ms + PROOF_MS).map(|(_, node)| *node)
+    /// Ends and returns the inquiry for `boot` if it is answered or has timed out. Begins one if there is none.
+    fn poll(&mut self, now_ms: u64, boot: u128) -> Option<Inquiry> {
+        self.0.retain(|_, inquiry| now_ms < inquiry.since_ms + 2 * INQUIRY_MS);
+        let inquiry = self.0.entry(boot).or_insert(Inquiry { since_ms: now_ms, occupant: None });
+        if inquiry.occupant.is_none() && now_ms < inquiry.since_ms + INQUIRY_MS {
+            return None;
+        }
+        self.0.remove(&boot)
     }
 }
 
@@ -60,8 +73,8 @@ impl Controller {
             return Ok(());
         };
         let Some(command) = self.state_after_log(state).displacement(&start.command) else { return Ok(()) };
-        let Some(occupant) = self.occupants.get(self.now_ms, &profile.address) else {
-            let purpose = Purpose::Identify(profile.address.clone());
+        let Some(inquiry) = self.inquiries.poll(self.now_ms, profile.boot) else {
+            let purpose = Purpose::Identify(profile.boot);
             if !self.pending.has_call(|pending| *pending == purpose) {
                 self.call(
                     Target::Address(profile.address.clone()),
@@ -71,7 +84,7 @@ impl Controller {
             }
             return Err(Dropped::Busy);
         };
-        if occupant == Some(*node) {
+        if inquiry.occupant == Some(*node) {
             let token = self.pending.begin(Waiting::Unheeded);
             let request = CommandRequest { token: self.profile.boot.wrapping_add(token.into()), command };
             self.with_member(|member| member.propose(request.encode(), token));

@@ -574,6 +574,46 @@ fn a_wiped_directory_is_recognised_by_its_address() {
 }
 
 #[test]
+fn nodes_swap_addresses_repeatedly_although_messages_are_lost() {
+    for seed in 0..10 {
+        println!("seed {seed}");
+        let mut network = three(seed);
+        network.add(4, &[1, 2]);
+        network.add(5, &[1, 2]);
+        network.until("five agree", |network| network.agree(5));
+        for loss in [0, 0, 0, 20, 20, 20] {
+            network.loss = loss;
+            let moved = [(4, 5), (5, 4)].map(|(from, to)| {
+                let id = network.at(from).me();
+                network.crash(from);
+                (id, to, network.machines[&from].vfs.clone())
+            });
+            moved.iter().for_each(|(_, to, vfs)| network.put(*to, vfs.clone(), &[1, 2]));
+            network.until("the new addresses are recorded", |network| {
+                assert_eq!(network.up().len(), 5, "a node has stopped");
+                let nodes = network.at(1).state().unwrap().nodes();
+                moved.iter().all(|(id, to, _)| nodes[id].profile.address == network::address(*to))
+            });
+        }
+        network.heal_and_check();
+    }
+}
+
+#[test]
+fn address_of_another_member_is_refused_if_nothing_answers_there() {
+    let mut network = three(8);
+    network.add(4, &[1, 2]);
+    network.add(5, &[1, 2]);
+    network.until("five agree", |network| network.agree(5));
+    network.crash(4);
+    network.crash(5);
+    network.advertised.insert(4, 5);
+    network.start(4);
+    let stop = fatal(&mut network, 4);
+    assert!(stop.why.contains("is already the address of node"), "{stop}");
+}
+
+#[test]
 fn a_wiped_node_joins_as_a_new_one_when_the_old_one_is_removed() {
     let mut network = three(9);
     let id = network.at(3).me();

@@ -62,6 +62,8 @@ pub struct Network {
     pub mute: BTreeSet<u16>,
     /// Whether nodes started from now on join as standbys.
     pub stand_by: bool,
+    /// For machines that advertise the address of another one, that machine.
+    pub advertised: BTreeMap<u16, u16>,
     pub delay: u64,
     /// Probability of a crash while writing the node file or identity file, in percent.
     pub tear: u64,
@@ -93,6 +95,7 @@ impl Network {
             loss: 0,
             mute: BTreeSet::new(),
             stand_by: false,
+            advertised: BTreeMap::new(),
             delay: 10,
             tear: 0,
             leaders: BTreeMap::new(),
@@ -194,7 +197,8 @@ impl Network {
         let mut options = Options::default();
         options.raft.snapshot_entries = 16;
         options.loss.grace_ms = LOSS_GRACE_MS;
-        let me = NodeParams { standby: self.stand_by, ..super::me(n, boot) };
+        let address = address(*self.advertised.get(&n).unwrap_or(&n));
+        let me = NodeParams { address, standby: self.stand_by, ..super::me(n, boot) };
         let made = Controller::new(start, me, super::MAKE, log, options, self.now, &mut out);
         let machine = self.machines.get_mut(&n).unwrap();
         match made {
