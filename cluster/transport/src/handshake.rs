@@ -301,7 +301,7 @@ pub(super) fn check(
         return refused(
             Refusal::Node,
             format!(
-                "the caller wants node {to}, and at this address is node {}; it was moved, or two nodes announce one address: set --cluster-advertise",
+                "the caller wants node {to}, and at this address is node {}; if this lasts, it was moved, or two nodes announce one address: set --cluster-advertise",
                 own.node
             ),
         );

@@ -200,7 +200,12 @@ impl Server {
         self.0.counters.refused(refused.reason);
         let mut told = self.0.told.lock();
         if told.len() < TOLD_MAX && told.insert((from, refused.reason)) {
-            tracing::warn!(%from, reason = refused.reason.as_str(), why = %refused.why, "refused a peer");
+            let reason = refused.reason.as_str();
+            match refused.reason {
+                // A node that starts looks for each peer at its join addresses. Only it knows whether to warn.
+                Refusal::Node => tracing::info!(%from, reason, why = %refused.why, "refused a peer"),
+                _ => tracing::warn!(%from, reason, why = %refused.why, "refused a peer"),
+            }
         }
     }
 

@@ -114,7 +114,8 @@ fn who_is_no_peer_or_sends_no_frames_is_refused_counted_logged_once_and_changes_
     }
     let process = first.process.as_ref().expect("it runs");
     for (reason, ..) in &attempts {
-        let told = format!("msg=\"refused a peer\" from=127.0.0.1 reason={reason} ");
+        let level = if *reason == "node" { "info" } else { "warn" };
+        let told = format!("level={level} msg=\"refused a peer\" from=127.0.0.1 reason={reason} ");
         let log = process.await_output(&told);
         assert_eq!(log.matches(&told).count(), 1, "{told}\n{log}");
     }
