@@ -26,6 +26,7 @@ pub struct Gap {
 #[serde(default, deny_unknown_fields)]
 pub struct AcceptGaps {
     /// The highest id to accept. A dry run defaults to all gaps.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub through: Option<u64>,
     /// List the gaps without accepting them.
     pub dry_run: bool,

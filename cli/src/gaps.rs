@@ -38,7 +38,9 @@ pub fn run(AcceptGaps { through, dry_run, yes, remote }: &AcceptGaps) -> anyhow:
             Some(id) => {
                 println!("nothing to do: no gap has an id up to {id}; without --through, all are listed")
             }
-            None => println!("nothing to do: the cluster has no gaps"),
+            None => println!(
+                "nothing to do: the cluster has recorded no gaps; `sarsen status` shows other damage"
+            ),
         },
         Output::Table => io::stdout().write_all(describe(&gaps, &fetch_names(remote)?).as_bytes())?,
     }

@@ -355,7 +355,7 @@ fn degradation(view: &View, copies: &[Copies]) -> Option<String> {
         let other = if fewest == 1 {
             "there is no other copy to repair them from"
         } else {
-            "they are being repaired from other copies"
+            "they are being repaired from other copies if those have them. Otherwise a gap is recorded, once all nodes run 0.3.0 or newer"
         };
         return Some(format!(
             "reads and writes work, except for queries of times that too few copies can read; {nodes}, and {other}"
