@@ -13,11 +13,12 @@ use ureq::middleware::MiddlewareNext;
 use ureq::tls::{ClientCert, PemItem, PrivateKey, RootCerts, TlsConfig, parse_pem};
 use ureq::{Agent, ResponseExt};
 
-/// A client for one server. Status 500 indicates a bug, so it fails the test even if the caller would retry.
+/// A client for one server. Status 500 from Sarsen indicates a bug, so it fails the test even if the caller would retry.
 #[derive(Clone)]
 pub struct Client {
     agent: Agent,
     base: String,
+    is_sarsen: bool,
 }
 
 /// An HTTP response with any status.
@@ -87,12 +88,21 @@ impl Client {
 
     /// Like [`Client::at`], with a custom request timeout.
     pub fn within(address: &str, timeout: Duration) -> Client {
-        Client { agent: config(Some(timeout)).build().new_agent(), base: format!("http://{address}") }
+        Client {
+            agent: config(Some(timeout)).build().new_agent(),
+            base: format!("http://{address}"),
+            is_sarsen: true,
+        }
+    }
+
+    /// Like [`Client::at`], for another program, which may answer 500 while it starts.
+    pub fn foreign(address: &str) -> Client {
+        Client { is_sarsen: false, ..Client::at(address) }
     }
 
     /// Returns a client for the series of one namespace.
     pub fn in_namespace(&self, name: &str) -> Client {
-        Client { agent: self.agent.clone(), base: format!("{}/ns/{name}", self.base) }
+        Client { base: format!("{}/ns/{name}", self.base), ..self.clone() }
     }
 
     /// Returns a TLS client for the same server that trusts the PEM certificates in `trusted`. It presents the client
@@ -120,7 +130,7 @@ impl Client {
         };
         let config =
             config(self.agent.config().timeouts().global).tls_config(tls.build()).middleware(authorize);
-        Client { agent: config.build().new_agent(), base: self.base.replace("http:", "https:") }
+        Client { agent: config.build().new_agent(), base: self.base.replace("http:", "https:"), ..*self }
     }
 
     /// Waits until the node's condition `word` is present (`is_so`) or absent. Returns its message, if present.
@@ -140,7 +150,7 @@ impl Client {
 
     /// Sends a GET request; `path` may include a query string. Returns `Err` if no response arrives.
     pub fn get(&self, path: &str) -> Result<Response, String> {
-        answer(self.agent.get(format!("{}{path}", self.base)).call())
+        self.answer(self.agent.get(format!("{}{path}", self.base)).call())
     }
 
     /// Returns whether a GET request for `path` gets status 200.
@@ -161,7 +171,7 @@ impl Client {
             request = request.header(*name, *value);
         }
         let request = request.body(body).map_err(|error| error.to_string())?;
-        answer(self.agent.run(request))
+        self.answer(self.agent.run(request))
     }
 
     /// Sends a POST request and returns the status and the binary response body.
@@ -219,7 +229,7 @@ impl Client {
 
     /// Sends a form in a POST request.
     pub fn form(&self, path: &str, fields: &[(&str, &str)]) -> Result<Response, String> {
-        answer(self.agent.post(format!("{}{path}", self.base)).send_form(fields.iter().copied()))
+        self.answer(self.agent.post(format!("{}{path}", self.base)).send_form(fields.iter().copied()))
     }
 
     /// Posts a form and returns the `data` field of a successful response. `Err` describes any other outcome.
@@ -250,29 +260,33 @@ impl Client {
         let fields = [("query", query), ("start", &*start), ("end", &*end), ("step", &*step)];
         matrix(&self.data("/api/v1/query_range", &fields)?)
     }
+
+    fn answer(&self, result: Result<HttpResponse<ureq::Body>, ureq::Error>) -> Result<Response, String> {
+        let mut response = result.map_err(|error| error.to_string())?;
+        let headers = response
+            .headers()
+            .iter()
+            .map(|(name, value)| {
+                (name.as_str().to_owned(), String::from_utf8_lossy(value.as_bytes()).into_owned())
+            })
+            .collect();
+        let body = response
+            .body_mut()
+            .with_config()
+            .limit(1 << 30)
+            .read_to_vec()
+            .map_err(|error| error.to_string())?;
+        let (status, body) = (response.status().as_u16(), String::from_utf8_lossy(&body).into_owned());
+        // As in Prometheus, a reload returns 500 for an invalid configuration.
+        let uri = response.get_uri();
+        assert!(status != 500 || !self.is_sarsen || uri.path() == "/-/reload", "{uri} answered 500: {body}");
+        Ok(Response { status, headers, body })
+    }
 }
 
 /// Formats seconds with the API's millisecond resolution.
 fn seconds(time: f64) -> String {
     format!("{time:.3}")
-}
-
-fn answer(result: Result<HttpResponse<ureq::Body>, ureq::Error>) -> Result<Response, String> {
-    let mut response = result.map_err(|error| error.to_string())?;
-    let headers = response
-        .headers()
-        .iter()
-        .map(|(name, value)| {
-            (name.as_str().to_owned(), String::from_utf8_lossy(value.as_bytes()).into_owned())
-        })
-        .collect();
-    let body =
-        response.body_mut().with_config().limit(1 << 30).read_to_vec().map_err(|error| error.to_string())?;
-    let (status, body) = (response.status().as_u16(), String::from_utf8_lossy(&body).into_owned());
-    // As in Prometheus, a reload returns 500 for an invalid configuration.
-    let uri = response.get_uri();
-    assert!(status != 500 || uri.path() == "/-/reload", "{uri} answered 500: {body}");
-    Ok(Response { status, headers, body })
 }
 
 fn matrix(data: &Value) -> Result<Matrix, String> {

@@ -66,7 +66,7 @@ impl S3 {
         command.arg(format!("-ip={}", self.ip));
         command.args(PORTS.iter().zip(self.ports).map(|(flag, port)| format!("-{flag}={port}")));
         let mut process = Process::start("weed", &mut command, &self.dir.join("log"));
-        let s3 = Client::at(&format!("{}:{}", self.ip, self.ports[0]));
+        let s3 = Client::foreign(&format!("{}:{}", self.ip, self.ports[0]));
         process.await_ready(|| s3.is_ok("/healthz") && self.try_put("ready", &[0; 4096]));
         self.process = Some(process);
     }
@@ -92,7 +92,7 @@ impl S3 {
             &BUCKET[5..],
             object.trim_start_matches(BUCKET).trim_start_matches('/')
         );
-        (Client::at(&format!("{}:{}", self.ip, self.ports[1])), path)
+        (Client::foreign(&format!("{}:{}", self.ip, self.ports[1])), path)
     }
 
     fn try_put(&self, object: &str, bytes: &[u8]) -> bool {
