@@ -132,7 +132,8 @@ fn an_empty_debian_installs_runs_and_removes_the_package_and_runs_the_tarball() 
     let user = debian.shell("printf %s:%s $(id -u sarsen) $(id -g sarsen)");
     let start = debian.shell("sed -n s/^ExecStart=//p /lib/systemd/system/sarsen.service");
     let server = debian.serve(debian.enter(&user, "/").args(start.split_whitespace()));
-    assert!(debian.shell(&commands("README.md", "write a sample")).contains("21.5"));
+    debian.shell("echo room_temperature_celsius 21.5 | curl -fsS --data-binary @- http://127.0.0.1:7420/api/v1/import/prometheus");
+    assert!(debian.shell("sarsen query instant room_temperature_celsius").contains("21.5"));
     drop(server);
 
     debian.shell("echo 'retention: 1d' >> /etc/sarsen/sarsen.yaml; dpkg -i sarsen_*.deb; grep 1d /etc/sarsen/sarsen.yaml");
