@@ -64,6 +64,9 @@ pub struct NodeStatus {
     /// Present while the node sees a pair of senders that no setting handles. It names the setting.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub suggestion: Option<String>,
+    /// Examples of the samples and requests that the node has rejected in the last three minutes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rejections: Option<String>,
     /// Present only during startup.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub progress: Option<StartProgress>,

@@ -80,6 +80,7 @@ pub fn run(remote: &Remote) -> anyhow::Result<()> {
         )
     }));
     rows.extend(node.suggestion.map(|text| ("suggestion", text)));
+    rows.extend(node.rejections.map(|text| ("rejections", text)));
     let mut rows: Vec<Vec<String>> =
         rows.into_iter().map(|(key, value)| vec![key.to_string(), value]).collect();
     // Each damaged location already has its own row, and the summary describes the gaps.

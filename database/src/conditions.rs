@@ -70,8 +70,6 @@ conditions! {
     CredentialsInvalid = "credentials_invalid",
     /// A part of this node's configuration does not have the effect that it seems to have.
     ConfigurationIgnored = "configuration_ignored",
-    /// This node has recently rejected samples, or refused a request at one of its limits.
-    Rejecting = "rejecting",
 }
 
 impl Condition {

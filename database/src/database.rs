@@ -106,7 +106,6 @@ impl Database {
             (Condition::BackupFailing, self.cluster.failing_backup()),
             (Condition::RollupsFailing, self.retention.failing_rollups()),
             (Condition::SettingsMissing, self.local.missing_settings()),
-            (Condition::Rejecting, self.env.resources.rejections.message(self.env.clock().running_ms())),
             (Condition::OpenNode, conditions::open_nodes(&self.env.cluster.view())),
         ];
         all.into_iter().filter_map(|(condition, text)| Some((condition, text?))).collect()

@@ -50,7 +50,7 @@ impl Rejections {
         }
     }
 
-    /// Returns the message of the condition, if a cause is recent.
+    /// Returns the message for the status, if a cause is recent.
     pub fn message(&self, now_ms: u64) -> Option<String> {
         let mut causes = self.0.lock();
         causes.retain(|_, recent| now_ms < recent.until_ms);

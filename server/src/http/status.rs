@@ -220,6 +220,7 @@ pub async fn node(State(app): State<Arc<App>>, params: Params) -> Result<Respons
         }),
         explosion: app.opened().and_then(|db| db.writes.series.explosion()),
         suggestion: app.opened().and_then(|db| db.writes.detector.suggestion()),
+        rejections: app.resources.rejections.message(app.clock.running_ms()),
         progress: start_progress(&phase),
         clock: clock::describe(&app.clock),
     }))

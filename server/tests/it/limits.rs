@@ -156,18 +156,20 @@ fn rejections_appear_in_the_status_and_once_in_the_log() {
         ("SARSEN_LIMITS_QUERY_STEPS_MAX", "5"),
         ("SARSEN_LIMITS_LOOKUP_NAMES_MAX", "1"),
     ]);
-    let conditions = || node.get("/api/v1/status/node").json()["data"]["conditions"].to_string();
+    let status = |field: &str| node.get("/api/v1/status/node").json()["data"][field].to_string();
     assert_eq!(node.write(&[Series::new(&[("__name__", "m"), ("a", "1")], &[(T, 1.0)])]).status, 204);
-    assert_eq!(conditions(), "[]");
+    assert_eq!(status("rejections"), "null");
     for _ in 0..3 {
         node.write(&[Series::new(&[("__name__", "m"), ("a", "1"), ("b", "2")], &[(T, 1.0)])]);
         node.get("/api/v1/query_range?query=1&start=0&end=100&step=1");
         node.get("/api/v1/labels");
     }
-    let conditions = conditions();
+    let rejections = status("rejections");
+    // Released alerts fire for every condition that they do not know.
+    assert_eq!(status("conditions"), "[]");
     let (_, log) = node.stop();
     for key in ["limits.labels_per_series_max", "limits.query_steps_max", "limits.lookup_names_max"] {
-        assert!(conditions.contains(key), "{conditions}");
+        assert!(rejections.contains(key), "{rejections}");
         assert_eq!(log.lines().filter(|line| line.contains(key)).count(), 1, "{log}");
     }
 }

@@ -574,10 +574,7 @@ fn readiness_names_no_namespace_to_clients_without_credentials() {
         (send("GET", "/api/v1/status/node", &[]).text().matches("`team-a`").count() == 2).then_some(())
     });
     let ready = node.get("/-/ready").text();
-    assert!(
-        ready.contains("throttled") && ready.contains("rejecting") && !ready.contains("team-a"),
-        "{ready}"
-    );
+    assert!(ready.contains("throttled") && !ready.contains("team-a"), "{ready}");
 }
 
 #[test]

@@ -21,7 +21,7 @@ function titleOf(condition: string) {
 export function NodeNotices({ status: { data, error } }: { status: Loaded<Status> }) {
   if (error) return isAuthError(error) ? <Failure error={error} /> : <Unreachable last={data} />;
   if (!data) return null;
-  const { state, reason, conditions, explosion, suggestion } = data.node;
+  const { state, reason, conditions, explosion, suggestion, rejections } = data.node;
   return (
     <>
       {data.cluster && state !== "ready" && (
@@ -34,6 +34,11 @@ export function NodeNotices({ status: { data, error } }: { status: Loaded<Status
           <Prose text={text} />.
         </Notice>
       ))}
+      {rejections && (
+        <Notice tone="warn" title="Rejections:">
+          <Prose text={rejections} />.
+        </Notice>
+      )}
       {explosion && <ExplosionNotice {...explosion} />}
       {suggestion && (
         <Notice tone="warn" title="Suggestion:">

@@ -83,7 +83,7 @@ const ALERTS: &[Alert] = &[
         name: "SarsenCondition",
         severity: "warning",
         minutes: 5,
-        expr: r#"sarsen_condition{condition!~"read_only|sick|damage|gap|retention_shortened|backup_overdue|alerts_undelivered|rules_failing|backup_failing|rejecting"} > 0"#,
+        expr: r#"sarsen_condition{condition!~"read_only|sick|damage|gap|retention_shortened|backup_overdue|alerts_undelivered|rules_failing|backup_failing"} > 0"#,
         summary: "The node reports {{ $labels.condition }}. `sarsen status` shows how to resolve it.",
         example: &[(r#"sarsen_condition{condition="clock_doubted"}"#, "1")],
     },
