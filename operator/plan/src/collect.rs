@@ -62,7 +62,7 @@ fn leave(draft: &mut Draft, instance: &Instance, why: Leaving) {
     // Removing a node while another is down would leave even fewer nodes to vote and hold replicas. The exception is a
     // node that can neither return nor be replaced while this standby occupies its machine.
     let lacks_machine =
-        |new: &Instance| new.group == instance.group && new.pod.is_some_and(|pod| pod.machine.is_none());
+        |new: &Instance| new.group == instance.group && new.pod.is_none_or(|pod| pod.machine.is_none());
     let unreplaced = draft.instances.replacements().filter(|(new, _)| lacks_machine(new));
     let blocked = unreplaced
         .filter_map(|(_, old)| draft.instances.get(old))
