@@ -254,7 +254,13 @@ pub fn trouble(observed: &Observed, instance: &Instance) -> Option<String> {
     let last = instance.claim.and_then(|claim| claim.host.as_ref()).filter(|_| observed.volumes.is_none());
     let occupant = last.and_then(|host| {
         let (other, _) = observed.pods.iter().find(|(_, pod)| pod.machine.as_ref() == Some(&host.name))?;
-        Some(format!("; {other} now runs on its machine {}, so if its volume is local: {replace}", host.name))
+        // Without a leader nothing is replaced, and the instance may be the missing voter.
+        let advice = if observed.database.as_ref().is_some_and(|database| !database.has_leader) {
+            format!("if that one has lost its data: kubectl delete pod {other}")
+        } else {
+            format!("if its volume is local: {replace}")
+        };
+        Some(format!("; {other} now runs on its machine {}, so {advice}", host.name))
     });
     // The machine is unknown if the pod was deleted before it first ran.
     let is_unused = |claim: &&Claim| {

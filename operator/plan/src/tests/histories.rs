@@ -393,7 +393,7 @@ fn history(seed: u64) {
     panic!("not healthy: {why}\n{:#?}\n{:#?}\n{:#?}", decided.actions, decided.deferrals, world);
 }
 
-/// Marks the instances whose volumes are lost for replacement, as an administrator would, also on the status's advice.
+/// Marks the instances whose volumes are lost for replacement, as an administrator would, and follows the status's advice.
 fn help(world: &mut World) {
     let lost: Vec<String> = world
         .claims
@@ -412,6 +412,13 @@ fn help(world: &mut World) {
         .collect();
     for name in lost {
         world.claims.get_mut(&name).unwrap().replace = true;
+    }
+    let is_in_the_way = |name: &&String| {
+        world.status.message.contains(&format!("has lost its data: kubectl delete pod {name}"))
+            && world.disk_of(name).is_none_or(|disk| disk.data.is_none())
+    };
+    if let Some(name) = world.pods.keys().find(is_in_the_way).cloned() {
+        world.pods.get_mut(&name).unwrap().deleting = true;
     }
 }
 
@@ -450,6 +457,16 @@ fn a_second_lost_volume_during_a_move_is_reported() {
 #[test]
 fn a_pod_without_its_volume_leaves_the_machine_to_a_voter() {
     history(260_102_178_394_534);
+}
+
+#[test]
+fn abandoned_standby_leaves_the_machine_while_a_replacement_waits_for_it() {
+    history(127_321_365_665_649);
+}
+
+#[test]
+fn status_names_the_pod_that_keeps_a_voter_off_its_machine() {
+    history(127_321_365_667_648);
 }
 
 #[test]
