@@ -32,6 +32,8 @@ use std::sync::Arc;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Disposal {
     Delete,
+    /// Delete the input of a merge, once the contents list no longer has it.
+    Replace,
     /// Move the damaged file of this shard to quarantine.
     Quarantine(Shard),
 }
@@ -136,7 +138,7 @@ impl BlockStore {
             if is_new {
                 state.blocks_since_ms = self.clock.running_ms();
             }
-            if is_new || disposal != Disposal::Delete {
+            if is_new || matches!(disposal, Disposal::Quarantine(_)) {
                 change
                     .add
                     .iter()
@@ -155,16 +157,21 @@ impl BlockStore {
         Some(done)
     }
 
-    fn remove_obsolete(&self) -> Result<()> {
+    /// Removes the obsolete files whose disposal passes `is_due`.
+    fn remove_obsolete(&self, is_due: impl Fn(Disposal) -> bool) -> Result<()> {
         let mut folders = BTreeSet::new();
         loop {
             let mut obsolete = self.obsolete.lock();
-            let Some(first) = obsolete.first_entry() else { break };
-            match *first.get() {
-                Disposal::Delete => _ = disk::if_exists(self.dir.vfs.remove(first.key()))?,
-                Disposal::Quarantine(shard) => quarantine::add(&self.dir, shard, first.key())?,
+            let Some((path, disposal)) = obsolete.iter().find(|(_, disposal)| is_due(**disposal)) else {
+                break;
+            };
+            let path = path.clone();
+            match *disposal {
+                Disposal::Delete | Disposal::Replace => _ = disk::if_exists(self.dir.vfs.remove(&path))?,
+                Disposal::Quarantine(shard) => quarantine::add(&self.dir, shard, &path)?,
             }
-            folders.extend(first.remove_entry().0.parent().map(Path::to_owned));
+            obsolete.remove(&path);
+            folders.extend(path.parent().map(Path::to_owned));
         }
         folders.iter().try_for_each(|folder| Ok(self.dir.vfs.sync_dir(folder)?))
     }
@@ -176,11 +183,17 @@ impl Engine {
         if self.blocks.obsolete.lock().is_empty() {
             return Ok(());
         }
-        // Update the file manifest first, unless the disk is full, which must not prevent freeing space. In that case
-        // the deleted files may be reported as missing after a crash.
-        self.list_contents_if_room()?;
+        // A full disk must not prevent freeing space, so expired blocks and forgotten shards go even while they are
+        // listed. Other files wait: a crash would make them count as missing, and their samples as lost.
+        if !self.list_contents_if_room()? {
+            self.blocks.remove_obsolete(|disposal| disposal == Disposal::Delete)?;
+            if self.blocks.obsolete.lock().is_empty() {
+                return Ok(());
+            }
+            self.list_contents(None)?;
+        }
         // Damage must be recorded durably before a damaged file is moved.
         self.damage.save()?;
-        self.blocks.remove_obsolete()
+        self.blocks.remove_obsolete(|_| true)
     }
 }

@@ -282,7 +282,7 @@ impl Engine {
         let differs =
             first.filter(|first| *first < kept.min).map(|_| TimeRange::new(i64::MIN, kept.min.0 - 1));
         let change = Change { remove: blocks.to_vec(), add: new.to_vec(), differs };
-        if self.blocks.change(shard, change, Disposal::Delete, |_| ()).is_none() {
+        if self.blocks.change(shard, change, Disposal::Replace, |_| ()).is_none() {
             self.blocks.discard(new);
         }
     }

@@ -2,6 +2,7 @@
 
 use crate::world::*;
 use disk::crash::{Exploration, Survivors};
+use disk::fault::{Fault, Operation, Rule};
 use disk::{CrashVfs, FaultVfs, RealVfs, Vfs};
 use model::{Digest, Labels, Replica, Shard, TimeRange};
 use std::collections::BTreeMap;
@@ -270,4 +271,21 @@ fn five_years_are_a_few_thousand_files_and_every_sample_is_written_three_times()
     let one = [model::Matcher::equal("i", "0")];
     let all = read(&engine, &one, TimeRange::ALL);
     assert_eq!(all.values().map(|rows| rows.floats.len()).sum::<usize>(), 50 * windows as usize);
+}
+
+#[test]
+fn merged_blocks_are_not_missing_after_a_restart_on_a_full_disk() {
+    let vfs = Arc::new(FaultVfs::new(CrashVfs::new()));
+    let world = world(vfs.clone(), 1);
+    let engine = world.open();
+    fill(&world, &engine, 0..CELL + 2);
+    let before = read_all(&engine);
+    vfs.add(Rule::new(Operation::Write, Fault::Enospc).path("contents"));
+    let _ = engine.compact(&mut || true);
+    assert!(engine.blocks().len() < CELL as usize, "the blocks are merged");
+    assert!(engine.maintain().is_err());
+    drop(engine);
+    let engine = world.open();
+    assert_eq!(engine.damage(), []);
+    assert_eq!(read_all(&engine), before);
 }
