@@ -171,6 +171,15 @@ fn act(world: &mut World) {
     }
     let now = world.env().schedule.now_ms();
     world.run_until_it(now + REPAIR_MS, |world| checks::unequal(world).is_none());
+    // Only an administrator can close the gap of a disk that is lost. The checks below still expect every row.
+    if checks::has_only_gaps_of_lost_disks(world) {
+        let machine = world.serving().next().unwrap_or_default();
+        if let Err(why) = world.demand(vec![(machine, ClientRequest::AcceptGaps)]) {
+            return world.env().violated(Check::Liveness, why);
+        }
+        let now = world.env().schedule.now_ms();
+        world.run_until_it(now + REPAIR_MS, |world| checks::unequal(world).is_none());
+    }
     if let Some(what) = checks::unequal(world) {
         world.env().violated(Check::Convergence, what);
         return;

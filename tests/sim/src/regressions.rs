@@ -70,4 +70,8 @@ pub const ALL: &[Regression] = &[
     ("the old-clock drill began as a node joined, and did not retry a write", 3_406_857_063),
     // A hedged read of a slow local disk ended after the comparison, and its series took the indexes of others.
     ("a local result that arrives during a fetch is ignored", 250),
+    // The inputs of a merge were deleted although the list of contents could not be written.
+    ("merged blocks are not missing after a full disk", 22_695_407_424),
+    // The simulator expected the gap to close by itself.
+    ("the gap of a lost disk is accepted", 22_695_407_711),
 ];

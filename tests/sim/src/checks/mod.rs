@@ -26,6 +26,12 @@ use std::sync::Arc;
 /// Time before their expiry from which samples are no longer repaired.
 const EXPIRING_MS: i64 = 4 * 3_600_000;
 
+/// Returns whether there are gaps, and all are those of nodes that have lost their disks since.
+pub fn has_only_gaps_of_lost_disks(world: &World) -> bool {
+    let Some((_, view)) = &world.env.newest else { return false };
+    view.gaps().next().is_some() && view.gaps().all(|(_, gap)| world.env.lost.contains_key(&gap.node()))
+}
+
 /// Describes why the cluster has not converged, or returns `None` if all views and replica digests agree.
 pub fn unequal(world: &World) -> Option<String> {
     if world.coming() > 0 {
@@ -51,7 +57,10 @@ pub fn unequal(world: &World) -> Option<String> {
         ));
     }
     if let Some((_, gap)) = view.gaps().next() {
-        return Some(format!("a gap stays: {gap:?}"));
+        let damage = Vec::from_iter(
+            processes.iter().filter_map(|(_, one)| one.replica()).flat_map(|engine| engine.damage()),
+        );
+        return Some(format!("a gap stays: {gap:?}; damage: {damage:?}"));
     }
     for (machine, process) in &processes {
         let Some(other) = process.view() else { return Some(format!("{machine} has no view")) };

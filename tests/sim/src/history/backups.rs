@@ -29,6 +29,8 @@ struct Saved {
     began: i64,
     ended: i64,
     namespaces: BTreeMap<String, Namespace>,
+    /// The namespaces that were created while the backup ran. It may lack them.
+    optional: BTreeSet<String>,
 }
 
 impl Saved {
@@ -96,7 +98,9 @@ impl Driver {
                     .into_iter()
                     .map(|ns| (ns.clone(), self.model(&ns).backup(began, now)))
                     .collect();
+                let created = self.tenants.iter().filter(|(_, tenant)| tenant.created_at > began);
                 self.backups.saved.push(Saved {
+                    optional: created.map(|(ns, _)| ns.clone()).collect(),
                     name: job.backup.clone(),
                     cluster: self.view.cluster,
                     began,
@@ -258,13 +262,14 @@ impl Driver {
                 format!("{:?}", job.totals.problems)
             });
         }
+        let optional = &saved.optional;
         for (ns, saved) in &saved.namespaces {
             let found = self.model(ns).settings.last().cloned();
             let is_saved = found.as_ref().is_some_and(|found| {
                 saved.settings.iter().any(|one| one.is_like(found) && one.has_rules <= found.has_rules)
             });
             self.expect(
-                is_saved || existing.contains(ns) && !settings,
+                is_saved || optional.contains(ns) || existing.contains(ns) && !settings,
                 Problem::RestoreOmitsSettings,
                 || format!("`{ns}` has {found:?}, not {:?}", saved.settings),
             );

@@ -21,6 +21,8 @@ type Changes = BTreeMap<String, String>;
 pub(super) struct Tenant {
     pub model: Namespace,
     pub changed_at: i64,
+    /// The last time at which the namespace was created.
+    pub created_at: i64,
     /// The last time at which the namespace or samples of it were being deleted.
     pub deleted_at: i64,
     /// The times at which writes were acknowledged.
@@ -120,6 +122,9 @@ impl Driver {
                 tenant.delete_recordings(|_| true, now);
                 continue;
             };
+            if old.is_none() {
+                self.tenant(&ns).created_at = now;
+            }
             if new.horizon > self.tenant(&ns).horizon_max && !is_restoring {
                 self.check_horizon(&ns, new.horizon);
             }
