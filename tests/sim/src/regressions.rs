@@ -74,4 +74,6 @@ pub const ALL: &[Regression] = &[
     ("merged blocks are not missing after a full disk", 22_695_407_424),
     // The simulator expected the gap to close by itself.
     ("the gap of a lost disk is accepted", 22_695_407_711),
+    // The second peer hung after the read had begun, so it was not known as sick.
+    ("a read with an old placement does not wait for a hung peer", 26_311_000_041),
 ];

@@ -297,17 +297,20 @@ impl Coordinator {
         self.ask(now_ms)
     }
 
-    /// Stops waiting for a sick replica where a healthy one has only had another placement, since a retry is faster.
+    /// Stops waiting for a slow peer where a healthy one has only had another placement, since a retry is faster.
+    ///
+    /// The slow peer must be known as sick, unless that placement is newer: the retry then has another view.
     fn give_up_for_retry(&mut self) {
         let Coordinator { shards, well, asks, plan, me, .. } = self;
-        let is_passing = |tried: &Tried| well.contains(&tried.node) && tried.has_other_placement();
-        for reading in
-            shards.values_mut().filter(|reading| !plan.partial && reading.tried.iter().any(is_passing))
-        {
-            for tried in
-                reading.tried.iter_mut().filter(|tried| tried.node != *me && !well.contains(&tried.node))
-            {
-                if matches!(tried.state, State::Pending { number, .. } if asks[number as usize].slow) {
+        for reading in shards.values_mut().filter(|_| !plan.partial) {
+            let healthy = || reading.tried.iter().filter(|tried| well.contains(&tried.node));
+            let is_passing = healthy().any(Tried::has_other_placement);
+            let is_stale =
+                healthy().any(|tried| matches!(tried.state, State::Failed(FailureReason::Stale(_))));
+            for tried in reading.tried.iter_mut().filter(|tried| tried.node != *me) {
+                let is_slow =
+                    matches!(tried.state, State::Pending { number, .. } if asks[number as usize].slow);
+                if is_slow && (is_stale || is_passing && !well.contains(&tried.node)) {
                     tried.state = State::Failed(FailureReason::TimedOut);
                 }
             }

@@ -111,6 +111,24 @@ fn a_replica_under_another_placement_is_no_answer() {
 }
 
 #[test]
+fn only_a_newer_placement_ends_the_wait_for_a_slow_healthy_replica() {
+    use crate::read::coordinator::{Coordinator, Event};
+    for (why, is_retried) in [(FailureReason::Stale(9), true), (FailureReason::Behind(0), false)] {
+        let world = world();
+        let mut coordinator = Coordinator::new(&world.view, &[Shard(0)].into_iter().collect(), world.plan());
+        let asks = coordinator.step(0, Event::Tick);
+        let (own, peer): (Vec<_>, Vec<_>) = asks.into_iter().partition(|ask| ask.node == ME);
+        let shards = own[0].shards.clone();
+        coordinator.step(1, Event::Answered { number: own[0].number, shards, refused: vec![] });
+        assert_eq!(coordinator.step(1, Event::Failed { number: peer[0].number, why }).len(), 1);
+        assert!(coordinator.outcome().is_none(), "the last replica has time to answer");
+        coordinator.step(1 + world.plan().hedge_after_ms, Event::Tick);
+        assert_eq!(coordinator.outcome().is_some(), is_retried);
+        assert!(coordinator.is_behind());
+    }
+}
+
+#[test]
 fn a_damaged_copy_counts_only_where_there_is_no_other() {
     let damage = |range| Damage { number: 1, shard: Shard(0), range, what: "page 7".into() };
     let mut world = world();
