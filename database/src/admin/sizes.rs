@@ -6,6 +6,7 @@ use crate::namespace::tiers::print_retention;
 use cluster_core::details::DOWNSAMPLE;
 use model::Lane;
 use model::downsample::{DAY_MS, Tier};
+use std::cell::LazyCell;
 
 /// Size of a summary, in multiples of the size of a sample in a block.
 const SUMMARY_SAMPLES: f64 = 15.0;
@@ -23,8 +24,8 @@ impl Namespaces {
 
     /// Estimates the size of the tiers that `updates` change, from this node's active series and the size of its samples.
     pub(super) fn estimate_summaries(&self, updates: &[Update<'_>]) -> Vec<api::TierEstimate> {
-        let active = self.env.engine.active_series_by_namespace();
-        let summary_bytes = SUMMARY_SAMPLES * self.bytes_per_sample();
+        let active = LazyCell::new(|| self.env.engine.active_series_by_namespace());
+        let summary_bytes = LazyCell::new(|| SUMMARY_SAMPLES * self.bytes_per_sample());
         let estimate = |namespace: &str, tier: &Tier| {
             let series = active.get(namespace).copied().unwrap_or(0);
             let period_ms = if tier.retention_ms == i64::MAX { 365 * DAY_MS } else { tier.retention_ms };
@@ -32,7 +33,7 @@ impl Namespaces {
                 namespace: namespace.to_owned(),
                 resolution: tier.resolution.to_string(),
                 period: print_retention(period_ms),
-                bytes: (summary_bytes * series as f64 * (period_ms / tier.resolution.ms()) as f64) as u64,
+                bytes: (*summary_bytes * series as f64 * (period_ms / tier.resolution.ms()) as f64) as u64,
             }
         };
         updates
