@@ -22,7 +22,6 @@ const INQUIRY_MS: u64 = 20_000;
 #[derive(Default)]
 pub(super) struct Inquiries(BTreeMap<u128, Inquiry>);
 
-#[derive(Clone, Copy)]
 struct Inquiry {
     since_ms: u64,
     /// The node that has answered at the address.

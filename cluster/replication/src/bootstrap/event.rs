@@ -43,16 +43,13 @@ pub type Event = machine::Event<Done, Notice>;
 /// An output of bootstrap. Peers handle its requests with [`super::serve`]; [`super::perform`] runs its storage work.
 pub type Effect = machine::Effect<BootstrapWork, Report>;
 
-/// A control message for bootstrap.
+/// Reports client latency, to which the rate adapts. At most one report per second takes effect.
 #[derive(Clone, Debug)]
-pub enum Notice {
-    /// Reports client latency, to which the rate adapts. At most one report per second takes effect.
-    Foreground {
-        /// Recent client latency.
-        latency_us: u64,
-        /// Baseline client latency, without block transfers.
-        usual_us: u64,
-    },
+pub struct Notice {
+    /// Recent client latency.
+    pub latency_us: u64,
+    /// Baseline client latency, without block transfers.
+    pub usual_us: u64,
 }
 
 /// A message from bootstrap to the node.

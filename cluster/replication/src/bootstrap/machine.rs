@@ -123,7 +123,7 @@ impl Machine for Bootstrap {
         match event {
             Event::Tick => self.tick(now_ms, effects),
             Event::View(view) => self.see(now_ms, view, effects),
-            Event::Notice(Notice::Foreground { latency_us, usual_us }) => {
+            Event::Notice(Notice { latency_us, usual_us }) => {
                 self.budget.foreground(now_ms, latency_us, usual_us)
             }
             Event::Answer { token, reply } => self.answered(now_ms, token, reply, effects),

@@ -269,7 +269,7 @@ fn the_budget_holds_and_can_be_changed() {
     assert!(progress.eta_ms.unwrap().abs_diff(left * 1000 / rate) < left * 500 / rate, "{progress:?}");
     // Client latency rises, so the rate drops.
     for _ in 0..6 {
-        net.step(Event::Notice(Notice::Foreground { latency_us: 9_000, usual_us: 1_000 }));
+        net.step(Event::Notice(Notice { latency_us: 9_000, usual_us: 1_000 }));
         net.run(1_000);
     }
     let before = asked(&net);
@@ -277,7 +277,7 @@ fn the_budget_holds_and_can_be_changed() {
     assert!(asked(&net) - before < rate, "{} bytes in 4 s", asked(&net) - before);
     // Client latency recovers. The lower of the node's and the cluster's rate limits applies.
     for _ in 0..16 {
-        net.step(Event::Notice(Notice::Foreground { latency_us: 1_000, usual_us: 1_000 }));
+        net.step(Event::Notice(Notice { latency_us: 1_000, usual_us: 1_000 }));
         net.run(1_000);
     }
     net.show(cluster_core::view::View { move_bytes_per_second: Some(rate / 2), ..(*net.view).clone() });
