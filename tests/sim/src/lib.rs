@@ -169,16 +169,14 @@ fn act(world: &mut World) {
         );
         return;
     }
-    let now = world.env().schedule.now_ms();
-    world.run_until_it(now + REPAIR_MS, |world| checks::unequal(world).is_none());
+    await_repair(world);
     // Only an administrator can close the gap of a disk that is lost. The checks below still expect every row.
     if checks::has_only_gaps_of_lost_disks(world) {
         let machine = world.serving().next().unwrap_or_default();
         if let Err(why) = world.demand(vec![(machine, ClientRequest::AcceptGaps)]) {
             return world.env().violated(Check::Liveness, why);
         }
-        let now = world.env().schedule.now_ms();
-        world.run_until_it(now + REPAIR_MS, |world| checks::unequal(world).is_none());
+        await_repair(world);
     }
     if let Some(what) = checks::unequal(world) {
         world.env().violated(Check::Convergence, what);
@@ -198,4 +196,10 @@ fn act(world: &mut World) {
     } else if let Some(drill) = world.env().swarm.drill {
         drill.run(world);
     }
+}
+
+/// Runs until the replicas are equal, for at most [`REPAIR_MS`].
+fn await_repair(world: &mut World) {
+    let now = world.env().schedule.now_ms();
+    world.run_until_it(now + REPAIR_MS, |world| checks::unequal(world).is_none());
 }

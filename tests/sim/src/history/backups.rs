@@ -262,7 +262,10 @@ impl Driver {
                 format!("{:?}", job.totals.problems)
             });
         }
-        let optional = &saved.optional;
+        // If the restore has created a namespace, the backup has it.
+        let restored = self.existing();
+        let mut optional = saved.optional.clone();
+        optional.retain(|ns| existing.contains(ns) || !restored.contains(ns));
         for (ns, saved) in &saved.namespaces {
             let found = self.model(ns).settings.last().cloned();
             let is_saved = found.as_ref().is_some_and(|found| {
