@@ -7,12 +7,45 @@ use tests::namespaces::inside;
 impl Case {
     /// Evicts a pod as `kubectl drain` does. Returns the HTTP status if the eviction is refused.
     pub fn evict(&self, name: &str) -> Result<(), u16> {
+        self.request_eviction(name, PostParams::default())
+    }
+
+    fn request_eviction(&self, name: &str, post_options: PostParams) -> Result<(), u16> {
         let api: Api<Pod> = Api::namespaced(self.kubernetes.client(), NAMESPACE);
-        match self.kubernetes.wait(async move { api.evict(name, &EvictParams::default()).await }) {
+        let name = name.to_owned();
+        let parameters = EvictParams { post_options, ..EvictParams::default() };
+        match self.kubernetes.wait(async move { api.evict(&name, &parameters).await }) {
             Ok(_) => Ok(()),
             Err(kube::Error::Api(status)) => Err(status.code),
             Err(error) => panic!("the API server: {error}"),
         }
+    }
+
+    /// Destroys a machine in `zone`, and asserts that evictions are refused until its copies are rebuilt. Returns their
+    /// number.
+    fn request_evictions_during_replacement(&self, zone: &str) -> usize {
+        let newcomer = format!("db-{zone}-3");
+        self.destroy(&format!("db-{zone}-1"));
+        // Throttle the transfer so that the test can act while it runs.
+        self.kubernetes.slow(NAMESPACE, &newcomer, 512);
+        self.await_status("copies to be made", |status| {
+            status["replacements"].as_array().is_some_and(|list| {
+                list.iter().any(|one| one["new"] == newcomer && one["step"] == "Bootstrapping")
+            })
+        });
+        let mut refused = 0;
+        // The disruption budget must block evictions while replicas are missing, even between two batches of moves.
+        for name in ["db-a-2", "db-b-2", &newcomer, "db-c-2"].into_iter().cycle() {
+            // The last request may be granted, and must not disturb what follows.
+            let answer = self.request_eviction(name, PostParams { dry_run: true, ..PostParams::default() });
+            if self.is_whole().is_ok() {
+                break;
+            }
+            assert_eq!(answer, Err(429), "{name}: {}", self.diagnostics());
+            refused += 1;
+        }
+        self.await_ready();
+        refused
     }
 }
 
@@ -65,33 +98,21 @@ fn no_machine_is_drained_while_copies_are_missing() {
     }
     let case = Case::start();
     case.await_ready();
+    let mut losses = 0;
     case.under_load(|loads| {
         losses::await_more_writes(loads, 50);
-        case.destroy("db-b-1");
-        // Throttle the transfer so that the test can act while it runs.
-        case.kubernetes.slow(NAMESPACE, "db-b-3", 512);
-        case.await_status("copies to be made", |status| {
-            status["replacements"].as_array().is_some_and(|list| {
-                list.iter().any(|one| one["new"] == "db-b-3" && one["step"] == "Bootstrapping")
-            })
-        });
         let mut refused = 0;
-        // The disruption budget must block evictions while replicas are missing, even between two batches of moves.
-        while case.is_whole().is_err() {
-            for name in ["db-a-1", "db-b-2", "db-b-3", "db-c-2"] {
-                let answer = case.evict(name);
-                if case.is_whole().is_ok() {
-                    break;
-                }
-                assert_eq!(answer, Err(429), "{name}: {}", case.diagnostics());
-                refused += 1;
+        // On a busy machine, the copies may be made before enough evictions are requested. Another zone then follows.
+        for zone in ["b", "a", "c"] {
+            if refused < 4 {
+                refused += case.request_evictions_during_replacement(zone);
+                losses += 1;
             }
         }
         assert!(refused >= 4, "{refused} evictions were asked for");
         println!("{refused} evictions were refused while copies were missing");
-        case.await_ready();
     });
     let events = case.events();
     let completed = events.iter().filter(|reason| *reason == "ReplacementCompleted").count();
-    assert_eq!(completed, 1, "{events:?}");
+    assert_eq!(completed, losses, "{events:?}");
 }
