@@ -102,6 +102,11 @@ fn prometheus_and_sarsen_record_the_same_series_and_send_the_same_notifications(
         let found = prometheus.client.get("/api/v1/alertmanagers")?.body;
         if found.contains("/api/v2/alerts") { Ok(()) } else { Err(found) }
     });
+    // Sarsen's rules wait while the namespace receives nothing, so the test writes while it waits for them.
+    let keep_writing = || {
+        let alive = [Series::named("alive", "of", "test").sample(now_ms(), 1.0)];
+        sarsen.client.post_bytes("/api/v1/write", &v1::request(&alive).snappy())
+    };
 
     for (phase, loads) in PHASES.into_iter().enumerate() {
         // The samples arrive before their time, so that no turn sees only some of them.
@@ -121,6 +126,7 @@ fn prometheus_and_sarsen_record_the_same_series_and_send_the_same_notifications(
         }
         for client in clients {
             until("the phase to outlast `for`", BOUND, || {
+                keep_writing()?;
                 let query =
                     format!("timestamp(rule:phase) > {} and rule:phase == {phase}", at_ms as f64 / 1e3 + 3.0);
                 if client.instant(&query, now().as_secs_f64())?.is_empty() {
@@ -131,6 +137,7 @@ fn prometheus_and_sarsen_record_the_same_series_and_send_the_same_notifications(
             });
         }
         until("equal series and notifications", BOUND, || {
+            keep_writing()?;
             let [expected, found] = [(&prometheus.client, &theirs), (&sarsen.client, &ours)]
                 .map(|(client, to)| (recorded(client), notified(to)));
             if expected.0.is_ok() && expected == found {
