@@ -28,7 +28,7 @@ fn mask_variable_parts(text: &str) -> String {
         (r"\b[0-9a-f]{32}\b", "ID"),
         (r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ", "TIME"),
         (r"(Resource Version|Placement Epoch): +\d+", "$1:  N"),
-        (r"\b(\d+m)?\d+s\b", "AGE"),
+        (r"\b(\d+[hms])+\b", "AGE"),
         // Normalize the padding after a masked age, because it depends on the original value.
         (r"AGE {2,}", "AGE   "),
     ] {
@@ -36,6 +36,13 @@ fn mask_variable_parts(text: &str) -> String {
     }
     let lines = text.lines().map(str::trim_end);
     lines.map(|line| format!("{line}\n")).collect()
+}
+
+#[test]
+fn every_form_of_an_age_is_masked() {
+    for age in ["59s", "2m59s", "3m", "12m", "3h1m"] {
+        assert_eq!(mask_variable_parts(&format!("0.3.0   {age:5}   ready")), "0.3.0   AGE   ready\n");
+    }
 }
 
 #[test]
