@@ -76,4 +76,6 @@ pub const ALL: &[Regression] = &[
     ("the gap of a lost disk is accepted", 22_695_407_711),
     // The second peer hung after the read had begun, so it was not known as sick.
     ("a read with an old placement does not wait for a hung peer", 26_311_000_041),
+    // A hedge had asked the third replica for digests too, so none was left to ask for rows.
+    ("a read with two digests does not wait for the rows of a hung peer", 26_097_524_373),
 ];

@@ -571,17 +571,19 @@ impl Reading {
             has_whole |= mode == Mode::Whole;
             have += 1;
         }
-        if !wanted.is_empty() || self.is_pending() || (have >= self.need && has_whole) {
+        if !wanted.is_empty() || !awaited.is_empty() || (have >= self.need && has_whole) {
             return wanted;
         }
-        // No untried replica is left. Use a damaged copy if it is the only copy or partial results are allowed.
-        // Otherwise ask a replica that sent digests for its rows, if that can still produce a result.
+        // No untried replica is left, and all pending ones are slow. Once none is pending, use a damaged copy if it is
+        // the only copy or partial results are allowed. Otherwise ask a replica that sent digests for its rows, if that
+        // can still produce a result.
+        let takes_less = !self.is_pending() && (self.replicas == 1 || plan.partial);
         let gaps = |t: &&Tried| matches!(t.state, State::Failed(FailureReason::Damaged(_))) && !t.damaged;
-        if self.replicas == 1 || plan.partial {
+        if takes_less {
             let mode = Mode::Whole;
             wanted.extend(self.tried.iter().filter(gaps).map(|tried| (tried.node, mode, true)));
         }
-        if wanted.is_empty() && !has_whole && (have >= self.need || plan.partial) {
+        if wanted.is_empty() && !has_whole && (have >= self.need || takes_less) {
             let digests = self.tried.iter().find(|t| t.is_answered() && !t.again);
             wanted.extend(digests.map(|tried| (tried.node, Mode::Whole, false)));
         }

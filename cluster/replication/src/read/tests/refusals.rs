@@ -129,6 +129,31 @@ fn only_a_newer_placement_ends_the_wait_for_a_slow_healthy_replica() {
 }
 
 #[test]
+fn rows_are_asked_of_a_replica_that_sent_digests_if_the_first_is_slow() {
+    use crate::read::coordinator::{Coordinator, Event, Mode, Outcome, ReplicaRead};
+    let world = World::new(4, 3, 8);
+    let is_remote = |shard: &Shard| world.view.placement.replicas(*shard).iter().all(|one| one.node != ME);
+    let shards = (0..8).map(Shard).filter(is_remote).take(1).collect();
+    let mut coordinator = Coordinator::new(&world.view, &shards, world.plan());
+    let answer = |ask: &ReplicaRead| Event::Answered {
+        number: ask.number,
+        shards: ask.shards.clone(),
+        refused: vec![],
+    };
+    let (rows, mut digests): (Vec<_>, Vec<_>) =
+        coordinator.step(0, Event::Tick).into_iter().partition(|ask| ask.mode == Mode::Whole);
+    coordinator.step(40, Event::Heard { number: rows[0].number });
+    digests.extend(coordinator.step(50, Event::Tick));
+    assert!(digests.len() == 2 && digests.iter().all(|ask| ask.mode == Mode::Digests));
+    assert!(digests.iter().all(|ask| coordinator.step(60, answer(ask)).is_empty()));
+
+    let again = coordinator.step(90, Event::Tick);
+    assert!(again.len() == 1 && again[0].mode == Mode::Whole && again[0].node != rows[0].node);
+    coordinator.step(100, answer(&again[0]));
+    assert!(matches!(coordinator.outcome(), Some(Outcome::Done { .. })));
+}
+
+#[test]
 fn a_damaged_copy_counts_only_where_there_is_no_other() {
     let damage = |range| Damage { number: 1, shard: Shard(0), range, what: "page 7".into() };
     let mut world = world();
