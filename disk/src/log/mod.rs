@@ -168,7 +168,8 @@ pub(crate) struct Shared {
     done: Condvar,
     /// Signalled when a commit is requested, and when the log is closed or fails.
     work: Condvar,
-    removal: Mutex<()>,
+    /// Serializes removals. Set while the last removal is not durable.
+    removal: Mutex<bool>,
 }
 
 struct State {
@@ -269,7 +270,7 @@ impl Log {
             state: Mutex::new(state),
             done: Condvar::new(),
             work: Condvar::new(),
-            removal: Mutex::new(()),
+            removal: Mutex::new(false),
         };
         (Log { shared: Arc::new(shared) }, opened.recovered)
     }
@@ -403,15 +404,19 @@ impl Log {
     /// before the next, so that a crash cannot leave a gap that looks like a lost segment.
     pub fn remove_before(&self, segment: SegmentNumber) -> Result<(), Error> {
         let shared = &*self.shared;
-        let _removal = shared.removal.lock();
+        let home = &shared.home;
+        let mut needs_sync = shared.removal.lock();
         loop {
+            if *needs_sync {
+                home.vfs.sync_dir(&home.dir)?;
+                *needs_sync = false;
+            }
             let first = match shared.state.lock().segments.as_slice() {
                 [first, _, ..] if first.segment < segment => first.segment,
                 _ => return Ok(()),
             };
-            let home = &shared.home;
             if_exists(home.vfs.remove(&home.path(SegmentId { log: shared.log, segment: first })))?;
-            home.vfs.sync_dir(&home.dir)?;
+            *needs_sync = true;
             shared.state.lock().segments.retain(|info| info.segment != first);
         }
     }

@@ -2,7 +2,7 @@
 
 use disk::crash::{Dropped, Exploration, Survivors};
 use disk::fault::{Fault, Operation, Rule};
-use disk::log::{Log, Options, Position};
+use disk::log::{Log, Options, Position, SegmentNumber};
 use disk::{CrashVfs, Error, FaultVfs};
 use std::future::Future;
 use std::path::Path;
@@ -290,4 +290,29 @@ fn what_a_killed_run_left_in_the_page_cache_is_durable_once_recovery_has_deliver
         }
     }
     assert!(interrupted > 20, "{interrupted}");
+}
+
+#[test]
+fn a_removal_whose_sync_failed_is_reported_and_synced_before_the_next() {
+    let crash = CrashVfs::new();
+    let vfs = FaultVfs::new(crash.clone());
+    let (log, _) = open(&vfs).unwrap();
+    for record in [b"one", b"two"] {
+        log.append(record).unwrap();
+        log.rotate().unwrap();
+    }
+    let numbers = |log: &Log| Vec::from_iter(log.segments().iter().map(|info| info.segment.0));
+    vfs.add(Rule::new(Operation::SyncFolder, Fault::Emfile));
+    for _ in 0..2 {
+        log.remove_before(SegmentNumber(3)).unwrap_err();
+        assert_eq!(numbers(&log), [2, 3]);
+    }
+    vfs.clear();
+    log.remove_before(SegmentNumber(3)).unwrap();
+    assert_eq!(numbers(&log), [3]);
+    for state in crash.journal().states(&Exploration::default()) {
+        let (_, recovered) =
+            Log::recover(Arc::new(state.vfs.clone()), Path::new(DIR), options(), &mut |_| ()).unwrap();
+        assert_eq!(recovered.missing, [], "{state}");
+    }
 }

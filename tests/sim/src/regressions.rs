@@ -78,4 +78,6 @@ pub const ALL: &[Regression] = &[
     ("a read with an old placement does not wait for a hung peer", 26_311_000_041),
     // A hedge had asked the third replica for digests too, so none was left to ask for rows.
     ("a read with two digests does not wait for the rows of a hung peer", 26_097_524_373),
+    // The folder's sync failed after the removal, and the list of contents required the segment again.
+    ("a removed log segment is not missing after a restart", 22_019_670_407),
 ];
