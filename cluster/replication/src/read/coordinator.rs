@@ -574,16 +574,21 @@ impl Reading {
         if !wanted.is_empty() || !awaited.is_empty() || (have >= self.need && has_whole) {
             return wanted;
         }
-        // No untried replica is left, and all pending ones are slow. Once none is pending, use a damaged copy if it is
-        // the only copy or partial results are allowed. Otherwise ask a replica that sent digests for its rows, if that
-        // can still produce a result.
-        let takes_less = !self.is_pending() && (self.replicas == 1 || plan.partial);
-        let gaps = |t: &&Tried| matches!(t.state, State::Failed(FailureReason::Damaged(_))) && !t.damaged;
-        if takes_less {
-            let mode = Mode::Whole;
-            wanted.extend(self.tried.iter().filter(gaps).map(|tried| (tried.node, mode, true)));
+        self.wanted_again(plan)
+    }
+
+    /// Returns the replicas to ask a second time, when no untried one is left and all pending ones are slow.
+    ///
+    /// Once none is pending, a damaged copy is used if it is the only copy or partial results are allowed. Otherwise a
+    /// replica that sent digests is asked for its rows, if that can still produce a result.
+    fn wanted_again(&self, plan: &Plan) -> Vec<(NodeId, Mode, bool)> {
+        let accepts_incomplete = !self.is_pending() && (self.replicas == 1 || plan.partial);
+        let has_gaps = |t: &&Tried| matches!(t.state, State::Failed(FailureReason::Damaged(_))) && !t.damaged;
+        let mut wanted = Vec::new();
+        if accepts_incomplete {
+            wanted.extend(self.tried.iter().filter(has_gaps).map(|tried| (tried.node, Mode::Whole, true)));
         }
-        if wanted.is_empty() && !has_whole && (have >= self.need || takes_less) {
+        if wanted.is_empty() && !self.has_whole() && (self.have() >= self.need || accepts_incomplete) {
             let digests = self.tried.iter().find(|t| t.is_answered() && !t.again);
             wanted.extend(digests.map(|tried| (tried.node, Mode::Whole, false)));
         }

@@ -1,6 +1,7 @@
 //! Tests with replicas that send invalid responses, are damaged or slow, or have a different placement.
 
 use super::*;
+use crate::read::coordinator::{Coordinator, Event as ReadEvent, Mode, Outcome, ReplicaRead};
 use crate::read::wire::{Chunk, VERSION};
 use model::Damage;
 
@@ -110,19 +111,22 @@ fn a_replica_under_another_placement_is_no_answer() {
     assert!(error.contains("knows only the older placement 0"), "{error}");
 }
 
+/// Returns the event of a replica that answered for all requested shards.
+fn answer(ask: &ReplicaRead) -> ReadEvent {
+    ReadEvent::Answered { number: ask.number, shards: ask.shards.clone(), refused: vec![] }
+}
+
 #[test]
 fn only_a_newer_placement_ends_the_wait_for_a_slow_healthy_replica() {
-    use crate::read::coordinator::{Coordinator, Event};
     for (why, is_retried) in [(FailureReason::Stale(9), true), (FailureReason::Behind(0), false)] {
         let world = world();
         let mut coordinator = Coordinator::new(&world.view, &[Shard(0)].into_iter().collect(), world.plan());
-        let asks = coordinator.step(0, Event::Tick);
+        let asks = coordinator.step(0, ReadEvent::Tick);
         let (own, peer): (Vec<_>, Vec<_>) = asks.into_iter().partition(|ask| ask.node == ME);
-        let shards = own[0].shards.clone();
-        coordinator.step(1, Event::Answered { number: own[0].number, shards, refused: vec![] });
-        assert_eq!(coordinator.step(1, Event::Failed { number: peer[0].number, why }).len(), 1);
+        coordinator.step(1, answer(&own[0]));
+        assert_eq!(coordinator.step(1, ReadEvent::Failed { number: peer[0].number, why }).len(), 1);
         assert!(coordinator.outcome().is_none(), "the last replica has time to answer");
-        coordinator.step(1 + world.plan().hedge_after_ms, Event::Tick);
+        coordinator.step(1 + world.plan().hedge_after_ms, ReadEvent::Tick);
         assert_eq!(coordinator.outcome().is_some(), is_retried);
         assert!(coordinator.is_behind());
     }
@@ -130,24 +134,18 @@ fn only_a_newer_placement_ends_the_wait_for_a_slow_healthy_replica() {
 
 #[test]
 fn rows_are_asked_of_a_replica_that_sent_digests_if_the_first_is_slow() {
-    use crate::read::coordinator::{Coordinator, Event, Mode, Outcome, ReplicaRead};
     let world = World::new(4, 3, 8);
     let is_remote = |shard: &Shard| world.view.placement.replicas(*shard).iter().all(|one| one.node != ME);
     let shards = (0..8).map(Shard).filter(is_remote).take(1).collect();
     let mut coordinator = Coordinator::new(&world.view, &shards, world.plan());
-    let answer = |ask: &ReplicaRead| Event::Answered {
-        number: ask.number,
-        shards: ask.shards.clone(),
-        refused: vec![],
-    };
     let (rows, mut digests): (Vec<_>, Vec<_>) =
-        coordinator.step(0, Event::Tick).into_iter().partition(|ask| ask.mode == Mode::Whole);
-    coordinator.step(40, Event::Heard { number: rows[0].number });
-    digests.extend(coordinator.step(50, Event::Tick));
+        coordinator.step(0, ReadEvent::Tick).into_iter().partition(|ask| ask.mode == Mode::Whole);
+    coordinator.step(40, ReadEvent::Heard { number: rows[0].number });
+    digests.extend(coordinator.step(50, ReadEvent::Tick));
     assert!(digests.len() == 2 && digests.iter().all(|ask| ask.mode == Mode::Digests));
     assert!(digests.iter().all(|ask| coordinator.step(60, answer(ask)).is_empty()));
 
-    let again = coordinator.step(90, Event::Tick);
+    let again = coordinator.step(90, ReadEvent::Tick);
     assert!(again.len() == 1 && again[0].mode == Mode::Whole && again[0].node != rows[0].node);
     coordinator.step(100, answer(&again[0]));
     assert!(matches!(coordinator.outcome(), Some(Outcome::Done { .. })));
