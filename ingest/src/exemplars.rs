@@ -36,6 +36,7 @@ pub(crate) fn set_series(exemplars: &mut Vec<Exemplar>, first: usize, raw: &[u8]
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rustix::time::{ClockId, clock_gettime};
 
     #[test]
     fn labels_of_an_exemplar_have_128_characters_at_most() {
@@ -45,8 +46,9 @@ mod tests {
         assert!(labels([(&b"id"[..], &b"\xff"[..])]).is_none() && labels([(&b""[..], &b""[..])]).is_none());
         assert!(labels([]).unwrap().is_empty(), "they may have none");
         let giant = vec![b'x'; 16 << 20];
-        let began = std::time::Instant::now();
+        let cpu_seconds = || clock_gettime(ClockId::ThreadCPUTime).tv_sec;
+        let start = cpu_seconds();
         assert!((0..100_000).all(|_| labels([(&b"id"[..], &giant[..])]).is_none()));
-        assert!(began.elapsed().as_secs() < 60, "a giant symbol is read for each exemplar that names it");
+        assert!(cpu_seconds() - start < 60, "a giant symbol is read for each exemplar that names it");
     }
 }

@@ -234,6 +234,7 @@ mod tests {
     use super::*;
     use crate::histogram::{Counts, ResetHint};
     use proptest::prelude::*;
+    use rustix::time::{ClockId, clock_gettime};
 
     fn histogram(count: u64) -> Arc<Histogram> {
         Arc::new(Histogram {
@@ -382,11 +383,12 @@ mod tests {
         let backwards: Vec<Samples> =
             (0..20_000).map(|i| if i % 40 == 0 { part(i * 100, 80) } else { part(i * 100, 1) }).collect();
         let interleaved: Vec<Samples> = (0..20_000).map(|i| part(i, 20_000)).collect();
+        let cpu_seconds = || clock_gettime(ClockId::ThreadCPUTime).tv_sec;
         for (parts, count) in [(backwards, 1_950_000..2_000_000), (interleaved, 2_000_000..2_000_001)] {
-            let begin = std::time::Instant::now();
+            let start = cpu_seconds();
             let all = merged(&parts.iter().collect::<Vec<_>>());
             assert!(count.contains(&all.timestamps.len()) && all.timestamps.is_sorted_by(|a, b| a < b));
-            assert!(begin.elapsed().as_secs() < 20, "{:?}", begin.elapsed());
+            assert!(cpu_seconds() - start < 20, "each part costs a pass");
         }
     }
 }

@@ -3,6 +3,7 @@
 use disk::log::{CorruptRange, Log, Options, Recovered, SegmentNumber, Torn, decode_segment};
 use disk::{CrashVfs, Error, OpenMode, Vfs};
 use proptest::prelude::*;
+use rustix::time::{ClockId, clock_gettime};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -408,8 +409,9 @@ fn a_long_segment_full_of_damage_is_read_in_linear_time() {
     for record in written.records.iter().step_by(2) {
         written.overwrite(record.segment, record.from + 1, &[0xff]);
     }
-    let began = std::time::Instant::now();
+    let cpu_seconds = || clock_gettime(ClockId::ThreadCPUTime).tv_sec;
+    let start = cpu_seconds();
     let (_, recovered, found) = open(&written.vfs, &written.options).unwrap();
     assert_eq!((recovered.corrupt.len(), found.len()), (10_000, 10_000));
-    assert!(began.elapsed() < std::time::Duration::from_secs(20), "{:?}", began.elapsed());
+    assert!(cpu_seconds() - start < 20, "each damaged record costs a scan");
 }

@@ -4,6 +4,7 @@ use crate::sink::{KEY, Memory};
 use ingest::exposition::{Options, Unit};
 use ingest::{Import, Limits, Reply, Stored, store};
 use model::Batch;
+use rustix::time::{ClockId, clock_gettime};
 use std::sync::Arc;
 
 const NOW: i64 = 1_797_555_618_000;
@@ -206,13 +207,14 @@ fn each_bad_line_of_a_file_with_cr_is_named() {
 
 #[test]
 fn odd_line_ends_and_marks_cost_linear_time() {
+    let cpu_seconds = || clock_gettime(ClockId::ThreadCPUTime).tv_sec;
     for unit in
         ["\r", "\u{feff}", "#\r", "#\u{feff}x", "a{b=\"\r", "\ra{b=\",\"\r", "a x\ra 1\r", "\u{feff} "]
     {
         for head in ["", "\n", "# ", "a{b=\"", "a 1\n!"] {
-            let begin = std::time::Instant::now();
+            let start = cpu_seconds();
             import(format!("{head}{}", unit.repeat((256 << 10) / unit.len())));
-            assert!(begin.elapsed().as_secs() < 20, "{head:?} and {unit:?} many times");
+            assert!(cpu_seconds() - start < 20, "{head:?} and {unit:?} many times");
         }
     }
 }
