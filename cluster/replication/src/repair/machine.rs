@@ -407,6 +407,12 @@ impl Repair {
     }
 
     fn see(&mut self, now: Now, view: Arc<View>) {
+        // Old rounds that began without a horizon left out the summaries, so they start again.
+        if has_summaries(&view) && !self.view.as_deref().is_some_and(has_summaries) {
+            self.pairs.values_mut().for_each(|pair| pair.old_due_ms = now.ms);
+            self.running.retain(|_, running| running.pull.cause != Cause::Old);
+            self.resting.retain(|_, resting| resting.pull.cause != Cause::Old);
+        }
         let came_back = |peer: NodeId| {
             let health = |view: &View| view.nodes.get(&peer).map(|peer| peer.health);
             let before = self.view.as_deref().and_then(health);
@@ -827,8 +833,6 @@ impl Repair {
         let young = now.wall.0.saturating_sub(self.options.settle_ms - 1);
         let settled = young.saturating_sub(young.rem_euclid(self.options.settle_ms.max(1)) + 1);
         let held_from = view.details.held_from();
-        // Summaries that are hidden come back if their tiers do.
-        let has_summaries = view.details.namespaces.values().any(|one| one.horizon.is_some());
         let floor = windows::floor(now.wall.0, retention_ms).min(held_from.unwrap_or(i64::MAX));
         let kept = |range: TimeRange, until: i64| {
             // Summaries are stored after all samples, and expire by deletions.
@@ -878,7 +882,7 @@ impl Repair {
                 let before = windows::recent_start(settled, self.options.recent_ms).saturating_sub(1);
                 let old = kept(TimeRange::ALL, before)
                     .into_iter()
-                    .chain(has_summaries.then_some(Lane::Summaries.rows()));
+                    .chain(has_summaries(view).then_some(Lane::Summaries.rows()));
                 (shard, peer, Cause::Old, old.flat_map(windows::split).collect())
             }
         };
@@ -891,6 +895,11 @@ impl Repair {
 /// Returns whether this node has a replica of `shard`, even an initializing one.
 pub(super) fn holds(view: &View, shard: Shard) -> bool {
     view.placement.replicas(shard).iter().any(|replica| replica.node == view.me)
+}
+
+/// Returns whether summaries have replaced samples. Hidden summaries count, because they come back if their tiers do.
+fn has_summaries(view: &View) -> bool {
+    view.details.namespaces.values().any(|one| one.horizon.is_some())
 }
 
 /// Returns the other replicas that have a complete copy of `shard`, or none if this node does not hold the shard.

@@ -6,7 +6,7 @@ use cluster_core::placement::{Change, NodeId};
 use cluster_core::view::{Health, View};
 use cluster_testing::{self as testing, Memory};
 use disk::Rng;
-use model::{Damage, Digest, Labels, Replica, SeriesId, Shard, TimeRange, Timestamp};
+use model::{Damage, Digest, Labels, Lane, Replica, SeriesId, Shard, TimeRange, Timestamp};
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -344,6 +344,29 @@ proptest! {
             prop_assert_eq!(std::mem::discriminant(&decoded), std::mem::discriminant(&reply));
         }
         let _ = (RepairRequest::decode(&junk), Reply::decode(&junk));
+    }
+}
+
+/// A restarted node begins with the view in its own log, which may be older than the first horizon.
+#[test]
+fn summaries_are_compared_as_soon_as_the_first_horizon_is_known() {
+    // The horizon arrives during the first old round, or after it.
+    for delay_ms in [0, 10_000] {
+        let mut net = Net::new(3, 3, 1);
+        let all = Memory::new(SHARDS);
+        for i in 0..20 {
+            put(&net, &all, i, Lane::Summaries.rows().min.0, 1.0, 0b011);
+        }
+        net.delay_ms = 500;
+        net.run(2_000 + delay_ms);
+        for node in 0..3 {
+            let view = Arc::make_mut(&mut net.nodes[node].view);
+            let details = Arc::make_mut(&mut view.details).namespaces.entry("default".into()).or_default();
+            details.make_mut().horizon = Some(0);
+            net.step(node, Event::View(net.nodes[node].view.clone()));
+        }
+        net.run(options().old_interval_ms / 2);
+        assert!(net.converged(&all), "after {delay_ms} ms");
     }
 }
 
