@@ -776,7 +776,7 @@ impl Repair {
 
     /// Returns the most urgent work that can start: damage, then copies of moving shards, then reported differences
     /// (newest first), then the longest-overdue recent round, then the longest-overdue old round. A recent round that
-    /// is a whole interval overdue comes before reported differences.
+    /// is a whole interval overdue comes before reported differences, and one such old round runs beside both.
     fn most_urgent(&self, now: Now) -> Option<PullCandidate> {
         let view = self.view.as_deref()?;
         for wound in self.wounds.values() {
@@ -805,17 +805,24 @@ impl Repair {
         let recent = |ms| {
             due_by(ms, |pair| pair.recent_due_ms).map(|(shard, peer)| PullCandidate::Recent(shard, peer))
         };
+        let old =
+            |ms| due_by(ms, |pair| pair.old_due_ms).map(|(shard, peer)| PullCandidate::Old(shard, peer));
+        let overdue_ms = now.ms.checked_sub(self.options.recent_interval_ms);
+        // On a busy node, some recent round or reported difference is always waiting.
+        let lowest_priority = self.running.values().map(|running| running.pull.cause.rank()).max();
+        if lowest_priority.is_some_and(|rank| rank < Rank::Old)
+            && let Some(overdue) = overdue_ms.and_then(old)
+        {
+            return Some(overdue);
+        }
         let ready = self.suspects.iter().enumerate().filter(|(_, s)| self.is_ready(now, s.0, s.1));
         // Reports with fewer failed attempts come first.
         if let Some((at, _)) = ready.min_by_key(|(_, (_, _, range, tries))| (*tries, Reverse(range.max))) {
             // Under constant writes, reads keep reporting differences, but only in the ranges that they read. Do not
             // let them starve the scheduled comparison.
-            let overdue = now.ms.checked_sub(self.options.recent_interval_ms).and_then(recent);
-            return overdue.or(Some(PullCandidate::Suspect(at)));
+            return overdue_ms.and_then(recent).or(Some(PullCandidate::Suspect(at)));
         }
-        let old =
-            || due_by(now.ms, |pair| pair.old_due_ms).map(|(shard, peer)| PullCandidate::Old(shard, peer));
-        recent(now.ms).or_else(old)
+        recent(now.ms).or_else(|| old(now.ms))
     }
 
     /// Creates or resumes the pull for `wish`, and returns it with its first action.

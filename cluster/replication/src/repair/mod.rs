@@ -14,7 +14,7 @@
 //! learns that the two copies differ, and starts its own comparison. The order of priority is: local damage, shards
 //! moving to this node, observed differences, recent windows, older windows. Within a pull, the newest data comes
 //! first. A long pull yields to more urgent work between two windows. Observed differences delay a round of the recent
-//! windows by at most one interval.
+//! windows by at most one interval. After that delay, one round of the older windows runs beside the other pulls.
 //!
 //! [`Repair`] does no I/O. It takes the time, the view, responses and the results of [`perform`], and returns
 //! [`Effect`]s. `docs/format/repair.md` describes the messages.

@@ -701,6 +701,21 @@ fn a_stream_of_reported_differences_does_not_starve_the_recent_round() {
 }
 
 #[test]
+fn recent_rounds_that_take_longer_than_their_interval_do_not_starve_the_old_rounds() {
+    let mut net = Net::new(5, 5, 1);
+    let all = Memory::new(SHARDS);
+    for i in 0..20 {
+        put(&net, &all, i, WALL - 1_000 * WINDOW_MS, 1.0, 0b01111);
+    }
+    net.delay_ms = 500;
+    for node in 0..5 {
+        net.start_with(node, Options { recent_interval_ms: 100, ..options() });
+    }
+    net.run(options().old_interval_ms);
+    assert!(net.converged(&all));
+}
+
+#[test]
 fn of_reported_differences_the_newest_comes_first_and_nothing_that_may_be_under_way() {
     let mut alone =
         Alone::new(Options { pulls_max: 1, ..options() }, testing::view(1, 2, 2, 1), |_| Digest(1));
