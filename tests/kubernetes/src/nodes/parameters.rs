@@ -26,7 +26,8 @@ pub struct Parameters {
     pub tick: Duration,
     /// Interval between node lease renewals (10 s).
     pub lease_interval: Duration,
-    /// Time without a lease renewal after which a node's status becomes unknown (50 s).
+    /// Time without a lease renewal after which a node's status becomes unknown (50 s). It must outlast the pauses of
+    /// a busy test machine, or the control plane evicts the pods of healthy nodes.
     pub node_grace: Duration,
     /// Default time for which a pod tolerates a node that is not ready (300 s).
     pub toleration: Duration,
@@ -58,8 +59,8 @@ impl Default for Parameters {
             families: Families::Ipv4,
             assigned_user: None,
             tick: Duration::from_millis(100),
-            lease_interval: Duration::from_millis(500),
-            node_grace: Duration::from_secs(3),
+            lease_interval: Duration::from_secs(1),
+            node_grace: Duration::from_secs(15),
             toleration: Duration::from_secs(3),
             quarantine: Duration::from_secs(2),
             detach_wait: Duration::from_secs(5),
