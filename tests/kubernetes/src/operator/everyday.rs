@@ -86,7 +86,8 @@ fn deleted_database_keeps_or_deletes_its_claims_by_policy() {
     };
     let claims = uids(&case);
     let id = case.status()["clusterId"].clone();
-    case.under_load(|loads| {
+    // No request can succeed until the database has been deleted and created again.
+    case.under_load_retrying(HEALED, |loads| {
         until("writes to be acknowledged", HEALED, || {
             match loads.iter().all(|load| load.acknowledged() > 20) {
                 true => Ok(()),

@@ -269,6 +269,11 @@ impl Case {
     /// Writes and reads through the Service while `disturb` runs. Then checks that all replicas are equal and that
     /// every node returns all acknowledged samples.
     fn under_load(&self, disturb: impl FnOnce(&[Load])) {
+        self.under_load_retrying(PATIENCE, disturb);
+    }
+
+    /// Like [`Case::under_load`], but the clients retry each request for `patience`.
+    fn under_load_retrying(&self, patience: Duration, disturb: impl FnOnce(&[Load])) {
         let mut random = Random::announced("operator");
         let start = now_ms() / 60_000 * 60_000 - 86_400_000;
         let pace = Duration::from_millis(200);
@@ -281,8 +286,8 @@ impl Case {
             let mut workers = Vec::new();
             for (number, load) in loads.iter().enumerate() {
                 let (stop, clients, seed) = (&stop, &clients, seed ^ (number as u64) << 32);
-                workers.push(scope.spawn(move || load.write(clients, PATIENCE, stop, seed)));
-                workers.push(scope.spawn(move || load.read(clients, PATIENCE, stop, seed ^ 1)));
+                workers.push(scope.spawn(move || load.write(clients, patience, stop, seed)));
+                workers.push(scope.spawn(move || load.read(clients, patience, stop, seed ^ 1)));
             }
             struct Stop<'a>(&'a AtomicBool);
             impl Drop for Stop<'_> {
