@@ -85,7 +85,7 @@ fn machine_is_kept_exactly_while_its_disk_holds_data() {
         let keeps_disks =
             |after: &str| assert_eq!(Vec::from_iter(&*removed.lock()), ["a2", "b2", "c2"], "{after}");
         await_removed(removed, &["a2", "b2", "c2"]);
-        case.under_load(|loads| {
+        case.under_load_retrying(HEALED, |loads| {
             let pods = case.uids();
             case.change(json!({"image": "sarsen:2"}));
             case.await_status("the rollout", |status| {
@@ -173,7 +173,7 @@ fn renamed_group_leaves_the_machine_to_the_retained_claim() {
     let mut spec = small_spec();
     spec["failurePolicy"]["pendingVolumeGrace"] = json!("1h");
     let case = Case::without_spares(spec.clone());
-    case.under_load(|_| {
+    case.under_load_retrying(HEALED, |_| {
         case.delete_cluster();
         spec["groups"][0]["name"] = json!("x");
         case.create(NAME, spec);
