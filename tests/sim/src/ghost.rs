@@ -18,11 +18,12 @@ use storage::Engine;
 /// Values by series and timestamp.
 pub type Rows = BTreeMap<(SeriesId, i64), Value>;
 
-/// Decides, given the value found, whether a row that was once durable must be present or reported as damaged.
+/// Decides whether a row that was once durable must be present or reported as damaged. The last two arguments are the
+/// value found, and whether the row was in damage that has been repaired from the other replicas.
 ///
-/// A disk with bit rot may silently lose a row unless an acknowledged value wins over the value found. An
-/// unacknowledged row may have existed only on that disk, so repair from the other replicas cannot restore it.
-pub type Owed<'a> = &'a dyn Fn(SeriesId, i64, Option<&Value>) -> bool;
+/// Such a repair, or a disk with bit rot, may lose a row unless an acknowledged value wins over the value found. An
+/// unacknowledged row may have existed only on that disk, so the other replicas cannot restore it.
+pub type Owed<'a> = &'a dyn Fn(SeriesId, i64, Option<&Value>, bool) -> bool;
 
 /// The rows that one machine has on its disk.
 #[derive(Clone, Default)]
@@ -37,6 +38,8 @@ struct Shards {
     /// Rows whose loss was allowed (see [`Owed`]) and that have not become durable again. Other replicas may
     /// acknowledge them later.
     excused: BTreeSet<(SeriesId, i64)>,
+    /// Rows that were in damage when it was marked as repaired, and that have not become durable again.
+    repaired: BTreeSet<(SeriesId, i64)>,
 }
 
 impl Ghost {
@@ -68,6 +71,7 @@ impl Ghost {
             if value.cmp_conflict(there).is_ge() {
                 *there = value;
                 shards.excused.remove(&(id, t));
+                shards.repaired.remove(&(id, t));
             }
         }
     }
@@ -204,11 +208,11 @@ impl Ghosted {
                 continue;
             }
             let damaged = damage.iter().any(|d| d.shard == shard && d.range.contains(t));
-            let excused = &mut self.ghost.1.lock().excused;
+            let Shards { excused, repaired, .. } = &mut *self.ghost.1.lock();
             if found.is_some_and(|found| found.cmp_conflict(value).is_ge()) {
                 continue;
             }
-            if !owed(id, t, found) {
+            if !owed(id, t, found, repaired.contains(&(id, t))) {
                 excused.insert((id, t));
             } else if !damaged && !excused.contains(&(id, t)) {
                 return Err(format!(
@@ -366,6 +370,14 @@ impl Replica for Ghosted {
         self.engine.restore_page(number, page, bytes)
     }
     fn mark_repaired(&self, number: u64) -> Result<(), Error> {
+        let damage = Replica::damage(&*self.engine).into_iter().find(|damage| damage.number == number);
+        // Even if this fails, the record of the damage may be gone after a restart.
+        if let Some(Damage { shard, range, .. }) = damage {
+            let is_inside =
+                |(id, t): &&(SeriesId, i64)| id.shard(self.engine.shards()) == shard && range.contains(*t);
+            let known = self.ghost.0.lock();
+            self.ghost.1.lock().repaired.extend(known.keys().filter(is_inside));
+        }
         self.engine.mark_repaired(number)
     }
     fn forget(&self, shard: Shard) -> Result<Forgotten, Error> {

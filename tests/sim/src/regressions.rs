@@ -80,4 +80,6 @@ pub const ALL: &[Regression] = &[
     ("a read with two digests does not wait for the rows of a hung peer", 26_097_524_373),
     // The folder's sync failed after the removal, and the list of contents required the segment again.
     ("a removed log segment is not missing after a restart", 22_019_670_407),
+    // The simulator required a row that was never acknowledged, and that no other replica had.
+    ("a repair from other replicas need not restore an unacknowledged row", 22_659_447_054),
 ];

@@ -30,12 +30,13 @@ pub struct Engine {
 }
 
 /// Returns the predicate for whether a row that was once durable must still exist ([`crate::ghost::Owed`]).
-fn owed(out: &Out<'_>, key: SeriesKey) -> impl Fn(SeriesId, i64, Option<&Value>) -> bool {
+fn owed(out: &Out<'_>, key: SeriesKey) -> impl Fn(SeriesId, i64, Option<&Value>, bool) -> bool {
     let (rots, values, ledger) = (out.env.has_rot(out.me), &out.env.values, &out.env.ledger);
-    move |id, t, found| {
+    move |id, t, found, is_repaired| {
         let is_it = |number: &u16| key.id(values.labels(*number).as_bytes()) == id;
         let least = (0..values.len()).find(is_it).and_then(|number| ledger.winner_at(values, number, t));
-        !rots || least.is_some_and(|least| found.is_none_or(|found| found.cmp_conflict(&least).is_lt()))
+        !(rots || is_repaired)
+            || least.is_some_and(|least| found.is_none_or(|found| found.cmp_conflict(&least).is_lt()))
     }
 }
 
