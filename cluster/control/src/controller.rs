@@ -95,7 +95,7 @@ impl Machine for Controller {
             }
             Event::Request { from, id, body } => self.requested(from, id, &body),
             Event::Reply { id, body } => self.replied(id, &body),
-            Event::Failed { id, why } => self.failed(id, why),
+            Event::Failed { id, why, is_own_address } => self.failed(id, why, is_own_address),
             Event::Local { token, id, command } => self.propose_local(token, id, command),
             Event::Create { token, cluster } => self.create_when_asked(token, cluster),
             Event::Read { token } => self.read(token),

@@ -83,6 +83,8 @@ pub enum Event {
         id: u64,
         /// Human-readable error message.
         why: String,
+        /// Whether the called address led to this process, which rejects its own calls.
+        is_own_address: bool,
     },
     /// A peer rejected this node permanently, because it knows of a later start or of the node's removal.
     Unwelcome(Stop),

@@ -333,14 +333,18 @@ impl Controller {
         let late = self.pending.calls.iter().filter(|(_, call)| is_late(call));
         let late: Vec<u64> = late.map(|(id, _)| *id).collect();
         for id in late {
-            self.failed(id, "no answer in time".into());
+            self.failed(id, "no answer in time".into(), false);
         }
     }
 
-    pub(super) fn failed(&mut self, id: u64, why: String) {
+    pub(super) fn failed(&mut self, id: u64, why: String, is_own_address: bool) {
         match self.pending.calls.remove(&id) {
             Some((Purpose::Proposal(key), _)) => self.again(key, self.options.retry_ms, why),
             Some((Purpose::Search(address), _)) => self.found_none(address, why),
+            // The leader itself may be the node that has moved.
+            Some((Purpose::Identify(boot), _)) if is_own_address => {
+                self.inquiries.answer(boot, self.file.node);
+            }
             Some((
                 Purpose::Heartbeat
                 | Purpose::Greeting(_)

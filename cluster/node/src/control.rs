@@ -361,7 +361,11 @@ impl Control {
                 Ok(body) => Event::Reply { id, body: body.into() },
                 Err(error) => match permanent_rejection(&error).filter(|_| is_joining) {
                     Some(reason) => Event::Unwelcome(Stop::new(reason, error.to_string())),
-                    None => Event::Failed { id, why: error.to_string() },
+                    None => {
+                        let is_own_address =
+                            matches!(error, peer::Error::Join { reason: Some(Refusal::Node), .. });
+                        Event::Failed { id, why: error.to_string(), is_own_address }
+                    }
                 },
             };
             // The receiver is dropped when the node stops.

@@ -600,6 +600,22 @@ fn nodes_swap_addresses_repeatedly_although_messages_are_lost() {
 }
 
 #[test]
+fn leader_takes_the_address_of_another_member() {
+    let mut network = Network::new(3);
+    network.add(1, &[]);
+    network.add(2, &[1]);
+    network.until("two agree", |network| network.agree(2));
+    let id = network.at(1).me();
+    network.crash(1);
+    network.crash(2);
+    network.put(2, network.machines[&1].vfs.clone(), &[]);
+    network.until("the new address is recorded", |network| {
+        assert_eq!(network.up(), [2], "{:?}", network.machines[&2].fatal);
+        network.at(2).state().unwrap().nodes()[&id].profile.address == network::address(2)
+    });
+}
+
+#[test]
 fn address_of_another_member_is_refused_if_nothing_answers_there() {
     let mut network = three(8);
     network.add(4, &[1, 2]);

@@ -30,7 +30,7 @@ enum Happening {
     Message { from: u16, to: u16, bytes: Vec<u8> },
     Request { from: u16, run: u64, call: u64, to: u16, named: bool, body: Vec<u8> },
     Reply { to: u16, run: u64, call: u64, body: Vec<u8> },
-    TimeOut { at: u16, run: u64, call: u64 },
+    Failure { at: u16, run: u64, call: u64, is_own_address: bool },
 }
 
 /// A simulated machine: a disk, and a process while it is up.
@@ -289,7 +289,13 @@ impl Network {
                 }
                 Effect::Call { to, id, body, timeout_ms } => {
                     machine.calls.insert(id);
-                    self.schedule(timeout_ms, Happening::TimeOut { at: n, run, call: id });
+                    // Like the transport, a node rejects a call to its own address.
+                    let is_own_address = to == Target::Address(address(n));
+                    let failure = Happening::Failure { at: n, run, call: id, is_own_address };
+                    self.schedule(if is_own_address { 1 } else { timeout_ms }, failure);
+                    if is_own_address {
+                        continue;
+                    }
                     let named = matches!(to, Target::Node(_));
                     for to in self.addressees(n, &to) {
                         self.transmit(n, to, |_| Happening::Request {
@@ -451,10 +457,13 @@ impl Network {
                         self.step(to, Event::Reply { id: call, body });
                     }
                 }
-                Happening::TimeOut { at, run, call } => {
+                Happening::Failure { at, run, call, is_own_address } => {
                     let machine = self.machines.get_mut(&at).unwrap();
                     if machine.run == run && machine.calls.remove(&call) {
-                        self.step(at, Event::Failed { id: call, why: "nobody answered".into() });
+                        self.step(
+                            at,
+                            Event::Failed { id: call, why: "nobody answered".into(), is_own_address },
+                        );
                     }
                 }
             }

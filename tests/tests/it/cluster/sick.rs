@@ -115,6 +115,25 @@ fn two_nodes_swap_their_addresses() {
 }
 
 #[test]
+fn the_leader_swaps_its_address() {
+    let dir = folder();
+    // The first of two nodes is the only voter, so it leads before its new address is recorded.
+    let mut cluster = Cluster::start(dir.path(), 2);
+    let [leader, other] = &mut cluster.nodes[..] else { unreachable!() };
+    let id = leader.status().unwrap()["me"].clone();
+    leader.kill();
+    other.kill();
+    leader.swap_addresses(other);
+    // Each knows only the former address of the other.
+    leader.set("SARSEN_JOIN", &other.address).spawn();
+    // The other node starts later, or its registration would free the address.
+    await_member(leader, leader, "the new address", |member| member["id"] == id);
+    other.spawn();
+    await_member(leader, other, "the other one", |member| member["id"] != id);
+    cluster.await_safe();
+}
+
+#[test]
 fn the_last_node_stays_ready_and_says_that_requests_fail() {
     let dir = folder();
     let mut cluster = Cluster::start(dir.path(), 3);
