@@ -35,6 +35,11 @@ struct Shards {
     given_up: ShardSet,
     /// Number of the last deletion applied on this machine.
     deleted: i64,
+    /// Deletions that failed or were interrupted. A start may replay them, also on rows that were written since.
+    unfinished: Vec<Arc<Deletion>>,
+    /// The rows in the blocks at the last start, if the engine could not read them. A copy that failed after its file
+    /// was complete first appears there.
+    unread: Rows,
     /// Rows whose loss was allowed (see [`Owed`]) and that have not become durable again. Other replicas may
     /// acknowledge them later.
     excused: BTreeSet<(SeriesId, i64)>,
@@ -45,7 +50,8 @@ struct Shards {
 impl Ghost {
     /// Returns whether the row is durable here, with this value or a value that wins over it.
     pub fn has(&self, id: SeriesId, t: i64, value: &Value) -> bool {
-        self.0.lock().get(&(id, t)).is_some_and(|there| there.cmp_conflict(value).is_ge())
+        let is_in = |rows: &Rows| rows.get(&(id, t)).is_some_and(|there| there.cmp_conflict(value).is_ge());
+        is_in(&self.0.lock()) || is_in(&self.1.lock().unread)
     }
 
     pub fn rows(&self) -> Rows {
@@ -142,16 +148,43 @@ impl Ghosted {
     }
 
     /// Runs [`Ghosted::check`] after a start, and records all recovered rows as durable: the engine acknowledges rows
-    /// that it already has without writing them again.
+    /// that it already has without writing them again. If it cannot read them, `in_blocks` is asked instead.
     ///
     /// # Errors
     /// Describes the first missing row.
-    pub fn check_start(&self, values: &Values, owed: Owed<'_>) -> Result<(), String> {
+    pub fn check_start(
+        &self,
+        values: &Values,
+        owed: Owed<'_>,
+        in_blocks: impl FnOnce() -> Vec<(SeriesId, i64, Value)>,
+    ) -> Result<(), String> {
+        let unfinished = self.ghost.1.lock().unfinished.clone();
+        unfinished.iter().for_each(|deletion| self.discard(deletion));
+        let unread = Ghost::default();
         match self.check(values, owed)? {
             Some(there) => self.ghost.keep(there.into_iter().map(|((id, t), value)| (id, t, value))),
-            None => self.has_unknown_rows.store(true, Relaxed),
+            None => {
+                self.has_unknown_rows.store(true, Relaxed);
+                unread.keep(in_blocks());
+            }
         }
+        self.ghost.1.lock().unread = unread.rows();
         Ok(())
+    }
+
+    /// Stops requiring the rows that `deletion` matches.
+    fn discard(&self, deletion: &Deletion) {
+        // Do not ask the engine for the matching series, since its data may be damaged.
+        let concerned = self.series.iter().filter(|(_, labels)| deletion.concerns(labels));
+        let ids: BTreeSet<SeriesId> = concerned.map(|(id, _)| *id).collect();
+        self.retain(|id, t| !(ids.contains(&id) && deletion.range.contains(t)));
+    }
+
+    /// Keeps only the recorded rows whose series and timestamp satisfy `stays`.
+    fn retain(&self, stays: impl Fn(SeriesId, i64) -> bool) {
+        self.pending.lock().retain(|(id, t, _)| stays(*id, *t));
+        self.ghost.0.lock().retain(|(id, t), _| stays(*id, *t));
+        self.ghost.1.lock().unread.retain(|(id, t), _| stays(*id, *t));
     }
 
     /// Checks that the digests which the engine knows without a scan are those of its samples.
@@ -287,19 +320,16 @@ impl Replica for Ghosted {
     fn delete(&self, upto: i64, deletions: &[Arc<Deletion>]) -> Result<(), Error> {
         // Even if the deletion fails, the rows that it matches are no longer required.
         let made = self.ghost.1.lock().deleted;
-        for deletion in deletions.iter().filter(|deletion| deletion.number > made) {
-            // Do not ask the engine for the matching series, since its data may be damaged.
-            let concerned = self.series.iter().filter(|(_, labels)| deletion.concerns(labels));
-            let ids: BTreeSet<SeriesId> = concerned.map(|(id, _)| *id).collect();
-            let stays = |id: &SeriesId, t: i64| !(ids.contains(id) && deletion.range.contains(t));
-            self.pending.lock().retain(|(id, t, _)| stays(id, *t));
-            self.ghost.0.lock().retain(|(id, t), _| stays(id, *t));
-        }
+        let new = Vec::from_iter(deletions.iter().filter(|deletion| deletion.number > made).cloned());
+        new.iter().for_each(|deletion| self.discard(deletion));
+        self.ghost.1.lock().unfinished = new;
         let deleted = self.engine.delete(upto, deletions);
         // A deletion makes all earlier appends durable, even if it then fails.
         let _ = self.commit();
         deleted?;
-        self.ghost.1.lock().deleted = upto.max(made);
+        let mut shards = self.ghost.1.lock();
+        shards.deleted = upto.max(made);
+        shards.unfinished.clear();
         Ok(())
     }
     fn commit(&self) -> Result<(), Error> {
@@ -382,9 +412,7 @@ impl Replica for Ghosted {
     }
     fn forget(&self, shard: Shard) -> Result<Forgotten, Error> {
         let forgotten = self.engine.forget(shard)?;
-        let is_kept = |id: &SeriesId| id.shard(self.engine.shards()) != shard;
-        self.pending.lock().retain(|(id, ..)| is_kept(id));
-        self.ghost.0.lock().retain(|(id, _), _| is_kept(id));
+        self.retain(|id, _| id.shard(self.engine.shards()) != shard);
         Ok(forgotten)
     }
     fn sealed(&self) -> Option<&dyn SealedBlocks> {

@@ -82,4 +82,8 @@ pub const ALL: &[Regression] = &[
     ("a removed log segment is not missing after a restart", 22_019_670_407),
     // The simulator required a row that was never acknowledged, and that no other replica had.
     ("a repair from other replicas need not restore an unacknowledged row", 22_659_447_054),
+    // The simulator required a row that was written between the failure of a deletion and that start.
+    ("a start replays a failed deletion", 22_032_589_043),
+    // The simulator missed the rows of a copied block that could not be opened until the next start.
+    ("a block counts although the engine cannot read it at the start", 22_032_588_846),
 ];

@@ -13,6 +13,7 @@ use cluster_core::view::View;
 use cluster_node::Directory;
 use model::value::Value;
 use model::{Replica, Samples, SeriesId, SeriesKey, Sink, TimeRange};
+use std::path::Path;
 use std::sync::Arc;
 use storage::block::{Files, Reader};
 use storage::{Engine as Storage, Options, identity::Identity};
@@ -38,6 +39,25 @@ fn owed(out: &Out<'_>, key: SeriesKey) -> impl Fn(SeriesId, i64, Option<&Value>,
         !(rots || is_repaired)
             || least.is_some_and(|least| found.is_none_or(|found| found.cmp_conflict(&least).is_lt()))
     }
+}
+
+/// Verifies the block at `path` and returns its rows. The faults of the disk do not apply.
+fn read_block(
+    out: &Out<'_>,
+    key: SeriesKey,
+    path: &Path,
+) -> Result<Vec<(SeriesId, i64, Value)>, storage::Error> {
+    let block = Reader::open(&Files::new(out.disk.contents(), 0), path)?;
+    block.verify(key)?;
+    let mut samples = Samples::default();
+    let mut all = Vec::new();
+    for series in 0..block.series_count() {
+        let id = key.id(block.labels(series)?.as_bytes());
+        samples.clear();
+        block.read(series, TimeRange::ALL, &mut samples)?;
+        all.extend(rows(&samples).into_iter().map(|(t, value)| (id, t, value)));
+    }
+    Ok(all)
 }
 
 impl Engine {
@@ -119,7 +139,11 @@ impl Process {
             &out.env.values,
             self.host.clone(),
         ));
-        let check = || ghosted.check_start(&out.env.values, &owed(out, replica.key()));
+        let in_blocks = || {
+            let blocks = replica.blocks().into_iter();
+            blocks.filter_map(|meta| read_block(out, replica.key(), &meta.path).ok()).flatten().collect()
+        };
+        let check = || ghosted.check_start(&out.env.values, &owed(out, replica.key()), in_blocks);
         let there = out.clock.by_true_time(out.now_ms(), check);
         if let Err(what) = there {
             out.env.violated(Check::Durability, format!("{} has started again and {what}", out.me));
@@ -201,21 +225,7 @@ impl Process {
         for meta in engine.replica.blocks().into_iter().filter(|block| !known.contains(&block.id)) {
             out.env.imported += 1;
             out.note(format_args!("imports {}", meta.path.display()));
-            let vfs = out.disk.contents();
-            let key = engine.replica.key();
-            let content = || {
-                let block = Reader::open(&Files::new(vfs, 0), &meta.path)?;
-                block.verify(key)?;
-                let (mut samples, mut all) = (Samples::default(), Vec::new());
-                for series in 0..block.series_count() {
-                    let id = key.id(block.labels(series)?.as_bytes());
-                    samples.clear();
-                    block.read(series, TimeRange::ALL, &mut samples)?;
-                    all.extend(rows(&samples).into_iter().map(|(t, value)| (id, t, value)));
-                }
-                Ok::<_, storage::Error>(all)
-            };
-            match content() {
+            match read_block(out, engine.replica.key(), &meta.path) {
                 Ok(rows) => engine.ghosted.came(rows),
                 Err(e) => {
                     let me = out.me;
