@@ -36,6 +36,8 @@ pub(super) enum Disposal {
     Replace,
     /// Move the damaged file of this shard to quarantine.
     Quarantine(Shard),
+    /// Sync the folder of a file that is gone. Until then, a crash may bring the file back.
+    Sync,
 }
 
 /// Manages the block files in `blocks/`. Removing a block from its shard also schedules its file for removal.
@@ -159,21 +161,21 @@ impl BlockStore {
 
     /// Removes the obsolete files whose disposal passes `is_due`.
     fn remove_obsolete(&self, is_due: impl Fn(Disposal) -> bool) -> Result<()> {
-        let mut folders = BTreeSet::new();
-        loop {
-            let mut obsolete = self.obsolete.lock();
-            let Some((path, disposal)) = obsolete.iter().find(|(_, disposal)| is_due(**disposal)) else {
-                break;
-            };
-            let path = path.clone();
+        let is_next = |disposal| disposal != Disposal::Sync && is_due(disposal);
+        while let Some((path, disposal)) = self.obsolete.lock().iter_mut().find(|(_, one)| is_next(**one)) {
             match *disposal {
-                Disposal::Delete | Disposal::Replace => _ = disk::if_exists(self.dir.vfs.remove(&path))?,
-                Disposal::Quarantine(shard) => quarantine::add(&self.dir, shard, &path)?,
+                Disposal::Quarantine(shard) => quarantine::add(&self.dir, shard, path)?,
+                _ => _ = disk::if_exists(self.dir.vfs.remove(path))?,
             }
-            obsolete.remove(&path);
-            folders.extend(path.parent().map(Path::to_owned));
+            *disposal = Disposal::Sync;
         }
-        folders.iter().try_for_each(|folder| Ok(self.dir.vfs.sync_dir(folder)?))
+        let mut removed = self.obsolete.lock().clone();
+        removed.retain(|_, disposal| *disposal == Disposal::Sync);
+        for folder in BTreeSet::from_iter(removed.keys().filter_map(|path| path.parent())) {
+            disk::if_exists(self.dir.vfs.sync_dir(folder))?;
+        }
+        self.obsolete.lock().retain(|_, disposal| *disposal != Disposal::Sync);
+        Ok(())
     }
 }
 

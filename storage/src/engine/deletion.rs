@@ -6,8 +6,8 @@
 //! ```
 //!
 //! Invariants:
-//! * A deletion takes effect once. It is reapplied after a crash before its state was saved, which is safe because no
-//!   row is accepted between the WAL record and that save.
+//! * A deletion is applied again until its state is saved. Rows that are accepted after a failed attempt count as
+//!   earlier than the deletion.
 //! * Appends, flushes, compactions, imports and salvaging hold a read lock on [`Engine::deleted`] while they move rows
 //!   that a deletion could not see.
 
@@ -46,9 +46,18 @@ impl Engine {
             self.delete_metadata(&new)?;
         }
         self.exemplars.delete(upto, &new)?;
-        let after = deletion_state.after(upto, &new, self)?;
-        after.write(&self.dir)?;
-        *deletion_state = after;
+        self.advance_deletions(&mut deletion_state, upto, &new)
+    }
+
+    /// Saves the state after the deletions `new`, if that differs from `state`.
+    fn advance_deletions(&self, state: &mut DeletionState, upto: i64, new: &[Arc<Deletion>]) -> Result<()> {
+        let after = state.after(upto, new, self)?;
+        if after != *state {
+            // `after` omits repaired files, which a start would read again if their damage were still recorded.
+            self.damage.save()?;
+            after.write(&self.dir)?;
+            *state = after;
+        }
         Ok(())
     }
 
@@ -65,12 +74,8 @@ impl Engine {
             return Ok(());
         }
         let mut deletion_state = self.deleted.write();
-        let after = deletion_state.after(deletion_state.applied(), &[], self)?;
-        if after != *deletion_state {
-            after.write(&self.dir)?;
-            *deletion_state = after;
-        }
-        Ok(())
+        let applied = deletion_state.applied();
+        self.advance_deletions(&mut deletion_state, applied, &[])
     }
 
     fn delete_in(&self, shard: &ShardStore, new: &[Arc<Deletion>], outdated: &[TimeRange]) -> Result<()> {

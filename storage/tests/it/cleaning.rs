@@ -2,7 +2,8 @@
 
 use crate::world::*;
 use disk::crash::{Exploration, Survivors};
-use disk::{CrashVfs, OpenMode, Vfs};
+use disk::fault::{Fault, Operation, Rule};
+use disk::{CrashVfs, FaultVfs, OpenMode, Vfs};
 use model::{Deletion, Exemplar, Labels, Matcher, Metadata, Replica, Sink, Source, TimeRange};
 use std::path::Path;
 use std::sync::Arc;
@@ -213,6 +214,52 @@ fn cleaning_after_an_expiry_keeps_quarantined_files() {
     engine.delete(1, &[Arc::new(Deletion { number: 1, ..expiry })]).unwrap();
     engine.clean(&mut || true).unwrap();
     assert_eq!(vfs.list(Path::new("/data/quarantine")).unwrap().len(), 1);
+}
+
+/// Returns a world on a faulty disk, and its engine. The only block has the secret, and the log has nothing.
+fn faulty(vfs: &CrashVfs) -> (Arc<FaultVfs<CrashVfs>>, World, Arc<Engine>) {
+    let faults = Arc::new(FaultVfs::new(vfs.clone()));
+    let mut world = World::on(faults.clone());
+    world.options.shards = 1;
+    world.options.compaction_quiet_ms = 0;
+    world.set_now(3 * WINDOW);
+    let engine = world.open();
+    write(&engine, &leaked("m"), &[(5, 1.0)]);
+    engine.flush_all().unwrap();
+    (faults, world, engine)
+}
+
+#[test]
+fn deleted_samples_stay_deleted_if_the_removal_of_their_block_is_not_durable() {
+    let vfs = CrashVfs::new();
+    let (faults, _world, engine) = faulty(&vfs);
+    delete(&engine);
+    faults.add(Rule::new(Operation::SyncFolder, Fault::Eio).path("/blocks"));
+    assert!(engine.clean(&mut || true).is_err());
+    assert_eq!(engine.blocks().len(), 0);
+    // This writes the file `deletions` again.
+    engine.delete(2, &[]).unwrap();
+    let after = vfs.journal().crash(vfs.operations(), Survivors::Nothing).vfs;
+    assert_eq!(floats(&world(&after).open(), &leaked("m")), []);
+}
+
+#[test]
+fn deleted_samples_stay_deleted_if_the_repair_of_their_block_is_not_recorded() {
+    let (faults, world, engine) = faulty(&CrashVfs::new());
+    delete(&engine);
+    drop(engine);
+    faults.add(Rule::new(Operation::Read, Fault::Eio).path(".block"));
+    let engine = world.open();
+    faults.clear();
+    faults.add(Rule::new(Operation::Rename, Fault::Eio).path("damage.tmp"));
+    assert!(engine.mark_repaired(engine.damage()[0].number).is_err());
+    faults.clear();
+    // This writes the file `deletions` again.
+    engine.delete(2, &[]).unwrap();
+    drop(engine);
+    let engine = world.open();
+    engine.damage().iter().for_each(|damage| drop(engine.recover(damage.number).unwrap()));
+    assert_eq!(floats(&engine, &leaked("m")), []);
 }
 
 /// Simulates a power failure at every point of a deletion and of cleaning.

@@ -86,4 +86,8 @@ pub const ALL: &[Regression] = &[
     ("a start replays a failed deletion", 22_032_589_043),
     // The simulator missed the rows of a copied block that could not be opened until the next start.
     ("a block counts although the engine cannot read it at the start", 22_032_588_846),
+    // The folder's sync failed, and a power loss brought back a block that the file `deletions` no longer named.
+    ("deleted samples do not return with a removed block", 22_724_560_525),
+    // The repair could not be recorded, so a start read the quarantined file again, without its deletions.
+    ("deleted samples do not return from a repaired block", 22_724_560_586),
 ];
