@@ -167,6 +167,25 @@ fn a_quarantined_file_is_kept_until_it_can_be_read_again() {
 }
 
 #[test]
+fn a_recovered_block_is_not_missing_after_a_restart() {
+    let (vfs, world, engine) = on_faulty_disk(0);
+    let whole = read_all(&engine);
+    let old = first(&engine);
+    vfs.add(Rule::new(Operation::Read, Fault::Eio).path(&old.file_name()));
+    vfs.add(Rule::new(Operation::Rename, Fault::Eio).path("contents"));
+    engine.scrub_step(u64::MAX).unwrap();
+    // The block is taken out of use, but its file stays and is still listed.
+    assert!(engine.maintain().is_err());
+    assert!(!engine.blocks().contains(&old) && quarantined(&world) == 0);
+    vfs.clear();
+    assert_eq!(engine.recover(engine.damage()[0].number).unwrap(), Recovery::Complete);
+    drop(engine);
+    let engine = world.open();
+    assert_eq!(engine.damage(), []);
+    assert_eq!(read_all(&engine), whole);
+}
+
+#[test]
 fn a_bad_page_is_restored_from_another_damaged_copy() {
     let copies = [1, 2].map(|page| {
         let (vfs, world, engine) = on_faulty_disk(0);

@@ -90,4 +90,6 @@ pub const ALL: &[Regression] = &[
     ("deleted samples do not return with a removed block", 22_724_560_525),
     // The repair could not be recorded, so a start read the quarantined file again, without its deletions.
     ("deleted samples do not return from a repaired block", 22_724_560_586),
+    // The list of contents could not be written when the block was taken out of use.
+    ("a recovered block is not missing after a restart", 22_724_560_510),
 ];
