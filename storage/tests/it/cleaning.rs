@@ -12,7 +12,7 @@ use storage::Engine;
 /// A label value to search files for. It shares no prefix with another value, so prefix compression leaves it whole.
 const SECRET: &str = "zq-hunter2";
 
-fn world(vfs: &CrashVfs) -> World {
+fn world(vfs: &(impl Vfs + Clone + 'static)) -> World {
     let mut world = World::on(Arc::new(vfs.clone()));
     world.options.shards = 1;
     world.options.compaction_quiet_ms = 0;
@@ -217,12 +217,9 @@ fn cleaning_after_an_expiry_keeps_quarantined_files() {
 }
 
 /// Returns a world on a faulty disk, and its engine. The only block has the secret, and the log has nothing.
-fn faulty(vfs: &CrashVfs) -> (Arc<FaultVfs<CrashVfs>>, World, Arc<Engine>) {
-    let faults = Arc::new(FaultVfs::new(vfs.clone()));
-    let mut world = World::on(faults.clone());
-    world.options.shards = 1;
-    world.options.compaction_quiet_ms = 0;
-    world.set_now(3 * WINDOW);
+fn faulty(vfs: &CrashVfs) -> (FaultVfs<CrashVfs>, World, Arc<Engine>) {
+    let faults = FaultVfs::new(vfs.clone());
+    let world = world(&faults);
     let engine = world.open();
     write(&engine, &leaked("m"), &[(5, 1.0)]);
     engine.flush_all().unwrap();
