@@ -480,7 +480,7 @@ fn who_joins_waits_until_somebody_answers() {
     assert!(network.view(2).is_none() && read_identity(&network.machines[&2].vfs).is_none());
     let said = &network.machines[&2].progress;
     assert!(
-        said.len() == 2 && said[1].contains("10.0.0.1:7421") && said[1].contains("nobody answered"),
+        said.len() == 2 && said[1].contains("10.0.0.1:7421") && said[1].contains("the call timed out"),
         "{said:?}"
     );
     network.add(1, &[]);

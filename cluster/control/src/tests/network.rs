@@ -460,10 +460,9 @@ impl Network {
                 Happening::Failure { at, run, call, is_own_address } => {
                     let machine = self.machines.get_mut(&at).unwrap();
                     if machine.run == run && machine.calls.remove(&call) {
-                        self.step(
-                            at,
-                            Event::Failed { id: call, why: "nobody answered".into(), is_own_address },
-                        );
+                        let why =
+                            if is_own_address { "the node called itself" } else { "the call timed out" };
+                        self.step(at, Event::Failed { id: call, why: why.into(), is_own_address });
                     }
                 }
             }
