@@ -208,7 +208,8 @@ pub(super) fn explain_unreadable(dir: &Directory, error: disk::Error) -> crate::
 }
 
 impl Engine {
-    /// Updates the contents file. `first` is the first required WAL segment; `None` means the oldest existing one.
+    /// Updates the contents file. `first` is the first required WAL segment; `None` means the oldest existing one,
+    /// which a concurrent flush must not be about to delete.
     pub(super) fn list_contents(&self, first: Option<SegmentNumber>) -> Result<()> {
         let mut written = self.blocks.contents.0.lock();
         let log = self.wal.log();

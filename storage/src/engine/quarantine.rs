@@ -139,7 +139,7 @@ impl Engine {
         if recovery == Recovery::Complete {
             // The digests include rows that are only in memory.
             Replica::commit(self)?;
-            self.damage.mark_repaired(number)?;
+            self.mark_repaired(number)?;
         }
         Ok(recovery)
     }
@@ -160,8 +160,6 @@ impl Engine {
         let former = self.dir.blocks(file.shard).join(&file.name);
         let is_in_use = shard.blocks().iter().any(|block| block.meta().path == former);
         if !is_in_use && self.dir.vfs.exists(&former).map_err(Error::from)? {
-            // A start reports a listed file as missing, even if its damage has been repaired since.
-            self.list_contents(None)?;
             self.damage.save()?;
             add(&self.dir, file.shard, &former)?;
         }

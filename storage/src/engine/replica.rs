@@ -163,6 +163,9 @@ impl Replica for Engine {
     }
 
     fn mark_repaired(&self, number: u64) -> Result<(), Error> {
+        // Once the record is closed, only the list tells a start which blocks must exist.
+        let _no_flush = self.tasks.maintenance.lock();
+        self.list_contents(None)?;
         Ok(self.damage.mark_repaired(number)?)
     }
 

@@ -186,6 +186,22 @@ fn a_recovered_block_is_not_missing_after_a_restart() {
 }
 
 #[test]
+fn the_loss_of_a_recovered_block_is_noticed() {
+    let (vfs, world, engine) = on_faulty_disk(0);
+    vfs.add(Rule::new(Operation::Read, Fault::Eio).path(&first(&engine).file_name()));
+    engine.scrub_step(u64::MAX).unwrap();
+    engine.maintain().unwrap();
+    vfs.clear();
+    let before = engine.blocks();
+    assert_eq!(engine.recover(engine.damage()[0].number).unwrap(), Recovery::Complete);
+    let recovered = engine.blocks().into_iter().find(|block| !before.contains(block)).unwrap();
+    drop(engine);
+    vfs.remove(&recovered.path).unwrap();
+    let damage = world.open().damage();
+    assert!(damage.iter().any(|damage| damage.what.contains(&*recovered.file_name())), "{damage:?}");
+}
+
+#[test]
 fn a_bad_page_is_restored_from_another_damaged_copy() {
     let copies = [1, 2].map(|page| {
         let (vfs, world, engine) = on_faulty_disk(0);

@@ -92,4 +92,6 @@ pub const ALL: &[Regression] = &[
     ("deleted samples do not return from a repaired block", 22_724_560_586),
     // The list of contents could not be written when the block was taken out of use.
     ("a recovered block is not missing after a restart", 22_724_560_510),
+    // The damage was closed before the list of contents had the recovered block.
+    ("the loss of a recovered block is noticed", 22_317_226_494),
 ];
