@@ -34,7 +34,8 @@ const BATCH_MAX: usize = 1024;
 /// The state of the attempts to recover one damage record.
 #[derive(Clone, Copy, Default)]
 struct Attempts {
-    due_ms: u64,
+    /// The time at which the last attempt ended, and how long it read the file.
+    last: Option<(u64, u64)>,
     /// Whether the last attempt, with the peers exhausted, has found nothing more to fetch.
     is_in_vain: bool,
     /// Number of bad pages to skip, because the last attempts have requested them.
@@ -61,12 +62,10 @@ pub(super) async fn follow(shared: Arc<Shared>) {
         for damage in &records {
             let mut state = known.get(&damage.number).copied().unwrap_or_default();
             let is_exhausted = data.exhausted.lock().contains(&damage.number);
-            let began_ms = shared.performer.now_ms();
-            if state.due_ms <= began_ms || is_exhausted && !state.is_in_vain {
+            let delay_ms = |read_ms| RETRY_MS.max(read_ms * IDLE_FACTOR * records.len() as u64);
+            let due_ms = state.last.map_or(0, |(ended_ms, read_ms)| ended_ms + delay_ms(read_ms));
+            if due_ms <= shared.performer.now_ms() || is_exhausted && !state.is_in_vain {
                 shared.recover(damage, is_exhausted, &mut state).await;
-                let now_ms = shared.performer.now_ms();
-                state.due_ms =
-                    now_ms + RETRY_MS.max((now_ms - began_ms) * IDLE_FACTOR * records.len() as u64);
             }
             attempts.insert(damage.number, state);
         }
@@ -96,7 +95,11 @@ impl Shared {
     /// Makes one attempt to recover the samples of a damage record.
     async fn recover(&self, damage: &Damage, is_exhausted: bool, state: &mut Attempts) {
         let number = damage.number;
-        let pages = match self.on_replica(move |replica| replica.recover(number)).await {
+        let began_ms = self.performer.now_ms();
+        let recovery = self.on_replica(move |replica| replica.recover(number)).await;
+        let now_ms = self.performer.now_ms();
+        state.last = Some((now_ms, now_ms - began_ms));
+        let pages = match recovery {
             Ok(Recovery::Lacks(pages)) => pages,
             Ok(Recovery::Complete) => {
                 self.open_data().recovered.fetch_add(1, Ordering::Relaxed);

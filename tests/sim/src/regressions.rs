@@ -94,4 +94,7 @@ pub const ALL: &[Regression] = &[
     ("a recovered block is not missing after a restart", 22_724_560_510),
     // The damage was closed before the list of contents had the recovered block.
     ("the loss of a recovered block is noticed", 22_317_226_494),
+    // The delay was computed from the number of records at the failed attempt, although nearly all had closed since.
+    ("a quarantined file is read again soon after the others are back", 22_317_226_570),
+    ("a move does not wait long for a readable file in quarantine", 22_317_226_515),
 ];
