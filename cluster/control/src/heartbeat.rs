@@ -35,6 +35,11 @@ impl OwnStatus {
 }
 
 impl Controller {
+    /// Returns the nodes that are not removed, including this one.
+    pub(super) fn members(&self) -> impl Iterator<Item = NodeId> {
+        self.state.iter().flat_map(State::members).map(|(id, _)| id)
+    }
+
     /// Returns the health of each node. A follower combines the leader's table with its own observations.
     pub fn health(&self) -> Vec<(NodeId, HealthEntry)> {
         let leads = self.leads();
@@ -50,8 +55,7 @@ impl Controller {
                 HealthEntry { health: self.detector.health(self.now_ms, *id, false), ..told }
             }
         };
-        let nodes = self.state.iter().flat_map(State::nodes);
-        nodes.filter(|(_, node)| node.state != NodeState::Gone).map(|(id, _)| (*id, sighting(id))).collect()
+        self.members().map(|id| (id, sighting(&id))).collect()
     }
 
     /// Returns the copy progress of moving shards, as reported by their destinations. Empty on a follower.
@@ -118,10 +122,8 @@ impl Controller {
     /// Pings the peers, more often while they are silent; any response counts. An open connection proves
     /// nothing, because it can outlive a frozen process by seconds.
     pub(super) fn ping(&mut self) {
-        let nodes = self.state.iter().flat_map(State::nodes);
-        let others = nodes.filter(|(id, node)| **id != self.file.node && node.state != NodeState::Gone);
-        let due = others.filter(|(id, _)| self.detector.needs_ping(**id));
-        for id in due.map(|(id, _)| *id).collect::<Vec<_>>() {
+        let due = self.members().filter(|id| *id != self.file.node && self.detector.needs_ping(*id));
+        for id in due.collect::<Vec<_>>() {
             self.call(Target::Node(id), Call::Whose.encode(self.file.cluster), Purpose::Greeting(id));
         }
     }
@@ -156,9 +158,8 @@ impl Controller {
         let (_, leader) = self.leader();
         match leader {
             Some(leader) if leader == self.file.node => {
-                let nodes = self.state.iter().flat_map(|state| state.nodes().iter());
-                let there = nodes.filter(|(_, node)| node.state != NodeState::Gone).map(|(id, _)| *id);
-                self.detector.count(self.now_ms, self.file.node, &there.collect::<Vec<_>>());
+                let members = Vec::from_iter(self.members());
+                self.detector.count(self.now_ms, self.file.node, &members);
                 self.update_outlook();
                 self.emit_health();
             }

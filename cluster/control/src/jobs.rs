@@ -115,10 +115,7 @@ impl Controller {
             return Some(heal);
         }
         let voters = &self.membership().voters;
-        let votes = |node: NodeId| {
-            let node = state.nodes().get(&node).filter(|node| node.state != NodeState::Gone);
-            node.is_some_and(|node| voters.contains(&node.member))
-        };
+        let votes = |node: NodeId| state.member(node).is_some_and(|node| voters.contains(&node.member));
         let step = |(id, job): (&u64, &Job)| {
             // Finish a removal only after the node is demoted. Once gone, it could not help to commit its own demotion.
             let votes = match job.kind {

@@ -7,7 +7,7 @@ use super::controller::Controller;
 use super::event::Target;
 use super::message::{Answer, Call};
 use super::proposal::{Owner, Purpose};
-use cluster_core::placement::{NodeId, NodeState};
+use cluster_core::placement::NodeId;
 use cluster_core::state::State;
 
 /// Interval between attempts.
@@ -64,9 +64,7 @@ impl Controller {
         let can_answer = |id: &NodeId| {
             self.view().is_none() || self.probed(*id).is_some_and(|report| report.measurements.is_some())
         };
-        let others =
-            state.nodes().iter().filter(|(id, node)| **id != self.me() && node.state != NodeState::Gone);
-        let peers: Vec<NodeId> = others.map(|(id, _)| *id).filter(can_answer).collect();
+        let peers: Vec<NodeId> = self.members().filter(|id| *id != self.me()).filter(can_answer).collect();
         let Some(turn) = self.meeting.polls.checked_rem(peers.len()) else { return };
         let body = Call::StateAfter(state.applied()).encode(self.file.cluster);
         self.meeting.polls += 1;

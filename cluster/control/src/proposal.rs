@@ -5,7 +5,7 @@ use super::event::*;
 use super::message::{Answer, Call};
 use crate::event::{CALL_TIMEOUT_MS, PROPOSE_TIMEOUT_MS};
 use crate::raft::{Dropped, Member};
-use cluster_core::placement::{NodeId, NodeState};
+use cluster_core::placement::NodeId;
 use cluster_core::quorum::Consistency;
 use cluster_core::state::{Command, CommandRequest, Fault, Outcome, Refusal};
 use cluster_core::view::Health;
@@ -295,14 +295,7 @@ impl Controller {
     fn target(&mut self, key: u64) -> Option<Target> {
         let own = self.file.node;
         let leader = self.leader().1.filter(|leader| *leader != own);
-        let mut all: Vec<Target> = match &self.state {
-            Some(state) => {
-                let others = state.nodes().iter();
-                let others = others.filter(|(id, node)| **id != own && node.state != NodeState::Gone);
-                others.map(|(id, _)| Target::Node(*id)).collect()
-            }
-            None => Vec::new(),
-        };
+        let mut all: Vec<Target> = self.members().filter(|id| *id != own).map(Target::Node).collect();
         let proposal = self.pending.proposals.get_mut(&key)?;
         if matches!(proposal.owner, Owner::Join | Owner::Register) {
             all.extend(self.joining.addresses.iter().cloned().map(Target::Address));

@@ -138,11 +138,11 @@ impl Controller {
     }
 
     fn peers(&self, state: &State) -> BTreeMap<NodeId, Peer> {
-        let members = || state.nodes().iter().filter(|(_, node)| node.state != NodeState::Gone);
         let observe =
             |id: NodeId| (id, Observation { health: self.shown(id), evidence: self.detector.evidence(id) });
-        let verdicts = health::verdicts(self.file.node, &members().map(|(id, _)| observe(*id)).collect());
-        let peer = |((&id, node), mut verdict): ((&NodeId, &Node), health::Verdict)| {
+        let verdicts =
+            health::verdicts(self.file.node, &state.members().map(|(id, _)| observe(id)).collect());
+        let peer = |((id, node), mut verdict): ((NodeId, &Node), health::Verdict)| {
             let Profile { address, http_address, zone, capacity, starts, .. } = node.profile.clone();
             verdict
                 .problems
@@ -166,7 +166,7 @@ impl Controller {
             };
             (id, peer)
         };
-        members().zip(verdicts.into_values()).map(peer).collect()
+        state.members().zip(verdicts.into_values()).map(peer).collect()
     }
 }
 

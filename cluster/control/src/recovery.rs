@@ -51,8 +51,7 @@ impl Controller {
                 "the control plane has changed meanwhile; check `sarsen status`, and run the command again";
             return Err(Refusal::new(Fault::Conflict, text));
         };
-        let remaining = state.nodes().values().filter(|node| node.state != NodeState::Gone);
-        let members = remaining.map(|node| (node.member, node.incarnation)).collect();
+        let members = state.members().map(|(_, node)| (node.member, node.incarnation)).collect();
         let effects = member.recover((state.applied(), term), members, bytes).map_err(Refusal::invalid)?;
         self.perform(effects);
         Ok(())

@@ -1,7 +1,7 @@
 //! Decides from the surveys whether a loss can be accepted, how, and which samples may be missing.
 
 use super::{Loss, Recovery, Survey};
-use crate::placement::{NodeId, NodeState};
+use crate::placement::NodeId;
 use crate::quorum::{Consistency, blocking, is_available};
 use crate::state::{Command, CommandRequest, Fault, Refusal, State};
 use crate::wire::Id;
@@ -68,9 +68,9 @@ impl Surveys {
     pub fn plan(&self, lost: &BTreeSet<NodeId>, at_ms: u64) -> Result<Plan, Refusal> {
         let (newest, state) = self.newest.as_ref().expect("BUG: a loss is planned without a survey");
         let state = State::decode(state).map_err(Refusal::invalid)?;
-        let (nodes, remaining): (BTreeMap<NodeId, String>, BTreeMap<NodeId, String>) = (state.nodes().iter())
-            .filter(|(_, node)| node.state != NodeState::Gone)
-            .map(|(id, node)| (*id, node.profile.address.clone()))
+        let (nodes, remaining): (BTreeMap<NodeId, String>, BTreeMap<NodeId, String>) = state
+            .members()
+            .map(|(id, node)| (id, node.profile.address.clone()))
             .partition(|(id, _)| lost.contains(id));
         self.check_silence(&state, &nodes)?;
         if let Some((id, address)) = remaining.iter().find(|(id, _)| !self.all.contains_key(id)) {

@@ -154,7 +154,7 @@ impl State {
         let known = self.nodes.get(&id);
         if let Some(node) = known {
             self.same_directory(id, node, disk, profile)?;
-        } else if self.nodes.values().filter(|node| node.state != NodeState::Gone).count() >= NODES_MAX {
+        } else if self.members().count() >= NODES_MAX {
             return Err(Refusal::new(Fault::Limit, format!("a cluster has at most {NODES_MAX} nodes")));
         }
         let (member, state) = match known {
@@ -251,9 +251,7 @@ impl State {
 
     /// Returns the member other than `id` that is registered at `address`.
     pub(super) fn holder_of(&self, address: &str, id: NodeId) -> Option<(NodeId, &Node)> {
-        let mut others =
-            self.nodes.iter().filter(|(other, node)| **other != id && node.state != NodeState::Gone);
-        others.find(|(_, node)| node.profile.address == address).map(|(other, node)| (*other, node))
+        self.members().find(|(other, node)| *other != id && node.profile.address == address)
     }
 
     /// Rejects setting a node to `Up` or `Lost` while a job empties it, since such a request may predate the job.
@@ -382,7 +380,7 @@ impl State {
                 self.placement.shards().len()
             )));
         }
-        let member = |id: &NodeId| self.nodes.get(id).is_some_and(|node| node.state != NodeState::Gone);
+        let member = |id: &NodeId| self.member(*id).is_some();
         if placement.shards().iter().any(Vec::is_empty) {
             return Err(Refusal::invalid("every shard needs a copy"));
         }

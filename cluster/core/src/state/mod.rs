@@ -304,6 +304,16 @@ impl State {
         &self.nodes
     }
 
+    /// Returns the nodes that are not removed.
+    pub fn members(&self) -> impl Iterator<Item = (NodeId, &Node)> {
+        self.nodes.iter().filter(|(_, node)| node.state != NodeState::Gone).map(|(id, node)| (*id, node))
+    }
+
+    /// Returns a node, unless it is unknown or removed.
+    pub fn member(&self, id: NodeId) -> Option<&Node> {
+        self.nodes.get(&id).filter(|node| node.state != NodeState::Gone)
+    }
+
     pub fn namespaces(&self) -> &BTreeMap<String, Namespace> {
         &self.namespaces
     }

@@ -6,7 +6,7 @@
 //! receives a replica, so this needs no feature version.
 
 use super::{Command, RECORDS_BYTES_MAX, State, Table};
-use crate::placement::{NodeId, NodeState};
+use crate::placement::NodeId;
 use crate::view::WIPE;
 
 impl State {
@@ -20,8 +20,7 @@ impl State {
         let table = Table::Tombstones;
         let records = self.records(table);
         let (oldest, first) = records.first_key_value()?;
-        let members = self.nodes.iter().filter(|(_, node)| node.state != NodeState::Gone);
-        let missing: Vec<NodeId> = members.map(|(id, _)| *id).filter(|id| !has_applied(*id)).collect();
+        let missing: Vec<NodeId> = self.members().map(|(id, _)| id).filter(|id| !has_applied(*id)).collect();
         if missing.is_empty() || records.values().skip(1).any(|record| record.bytes == *WIPE) {
             return Some(Command::Delete { table, id: *oldest, revision: first.revision });
         }
