@@ -107,8 +107,7 @@ impl Controller {
             return Some(Command::NoteData);
         }
         let is_news = |node: &NodeId, starts: &u64| {
-            let known = state.nodes().get(node).filter(|node| node.state != NodeState::Gone);
-            known.is_some_and(|known| known.profile.starts < *starts)
+            state.member(*node).is_some_and(|known| known.profile.starts < *starts)
         };
         self.autopilot.unregistered.retain(|node, (_, starts, _)| is_news(node, starts));
         // Give the peer one heartbeat interval to register its own start, which also updates its addresses.
@@ -178,24 +177,23 @@ impl Controller {
             !step.waits && !step.to.and_then(|to| self.hindrance(to)).is_some_and(Problem::is_sickness)
         };
         let healing: BTreeSet<NodeId> = moves.filter(advances).filter_map(|step| step.from).collect();
-        let member = |(id, node): (&NodeId, &Node)| {
-            let sighting = self.detector.sighting(now_ms, *id);
-            let is_silent = *id != self.file.node && sighting.health == Health::Down;
+        let member = |(id, node): (NodeId, &Node)| {
+            let sighting = self.detector.sighting(now_ms, id);
+            let is_silent = id != self.file.node && sighting.health == Health::Down;
             let silent = is_silent.then_some(sighting.age_ms);
             loss::Member {
-                id: *id,
+                id,
                 domain: node.profile.zone.clone(),
                 state: node.state,
                 silent_ms: silent,
-                seen_by: silent.and_then(|_| self.detector.seen_by(now_ms, *id)),
-                sickness: self.autopilot.sickness.get(id).copied().unwrap_or_default(),
-                can_be_emptied: ahead.as_ref().is_some_and(|ahead| ahead.can_be_emptied.contains(id)),
-                follows: self.follows(*id, node),
-                is_healing: healing.contains(id),
+                seen_by: silent.and_then(|_| self.detector.seen_by(now_ms, id)),
+                sickness: self.autopilot.sickness.get(&id).copied().unwrap_or_default(),
+                can_be_emptied: ahead.as_ref().is_some_and(|ahead| ahead.can_be_emptied.contains(&id)),
+                follows: self.follows(id, node),
+                is_healing: healing.contains(&id),
             }
         };
-        let there = state.nodes().iter().filter(|(_, node)| node.state != NodeState::Gone);
-        let members: Vec<loss::Member> = there.map(member).collect();
+        let members: Vec<loss::Member> = state.members().map(member).collect();
         let verdict = loss::judge(&members, &self.options.loss, brake);
         let held = match &verdict {
             Verdict::Held(brake) => Some(brake.clone()),
@@ -247,6 +245,16 @@ impl Controller {
         node != self.file.node && self.detector.health(self.now_ms, node, self.leads()) == Health::Down
     }
 
+    fn is_gone(&self, node: NodeId) -> bool {
+        self.state.as_ref().is_none_or(|state| state.member(node).is_none())
+    }
+
+    /// Returns whether the nodes that must complete a move are ready. Ignores a minority of removed nodes.
+    fn are_ready(&self, nodes: Vec<NodeId>, is_ready: impl Fn(NodeId) -> bool) -> bool {
+        let (gone, rest): (Vec<_>, Vec<_>) = nodes.into_iter().partition(|node| self.is_gone(*node));
+        (gone.is_empty() || gone.len() < rest.len()) && rest.into_iter().all(is_ready)
+    }
+
     /// Returns whether the shard is unavailable only because its move depends on a node that takes no writes. Such a move
     /// is cancelled and can be restarted later.
     fn blocks_its_shard(&self, placement: &Placement, shard: Shard) -> bool {
@@ -273,7 +281,7 @@ impl Controller {
             false => self.detector.has_copied(*node, shard, since),
         };
         // Ignore the last report of a node that is down.
-        let complete = placement.completing(shard).iter().all(|node| copied(node) && !self.is_down(*node));
+        let complete = self.are_ready(placement.completing(shard), |id| copied(&id) && !self.is_down(id));
         match placement.phase(shard) {
             Phase::Settled => None,
             Phase::Copying(_) => {
@@ -290,12 +298,8 @@ impl Controller {
                     false => self.detector.last_beat(*node).is_some_and(|beat| beat.epoch >= since),
                 };
                 let old = placement.old_replicas(shard);
-                let gone = |node: &NodeId| {
-                    let node = self.state.as_ref().and_then(|state| state.nodes().get(node));
-                    node.is_none_or(|node| node.state == NodeState::Gone)
-                };
                 let enough = old.iter().filter(|node| accepted(node)).count() >= blocking(old.len())
-                    || old.iter().all(|node| accepted(node) || gone(node));
+                    || old.iter().all(|node| accepted(node) || self.is_gone(*node));
                 plant!(FinishUnaccepted, let enough = true);
                 (complete && enough).then_some(Change::Finish { shard, since })
             }
@@ -322,13 +326,11 @@ impl Controller {
                 state.nodes().get(&id).is_some_and(|node| self.is_healthy(id, node))
                     && self.hindrance(id).is_none()
             };
-            // A move that only drops a replica needs all remaining replicas to be healthy, since they must catch up.
+            let holders = placement.replicas(shard).iter().map(|replica| replica.node);
+            // A move that only drops a replica needs the remaining replicas to be healthy, since they must catch up.
             let there = match to {
                 Some(to) => is_healthy(to) && !full.contains(&to),
-                None => {
-                    let stay = placement.replicas(shard).iter().map(|replica| replica.node);
-                    { stay }.filter(|node| Some(*node) != from).all(is_healthy)
-                }
+                None => self.are_ready(holders.filter(|node| Some(*node) != from).collect(), is_healthy),
             };
             if free && room && there && !self.is_paused(step) {
                 [from, to].into_iter().flatten().for_each(|node| *busy.entry(node).or_default() += 1);

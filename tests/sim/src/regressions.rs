@@ -97,4 +97,6 @@ pub const ALL: &[Regression] = &[
     // The delay was computed from the number of records at the failed attempt, although nearly all had closed since.
     ("a quarantined file is read again soon after the others are back", 22_317_226_570),
     ("a move does not wait long for a readable file in quarantine", 22_317_226_515),
+    // With five copies on three remaining nodes, dropping one removed copy waited for the other one to catch up.
+    ("the copies of two removed nodes are dropped", 772_655_563),
 ];

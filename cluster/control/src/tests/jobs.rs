@@ -113,6 +113,22 @@ fn a_copy_that_only_goes_is_kept_when_one_that_should_stay_is_lost() {
 }
 
 #[test]
+fn copies_of_two_removed_nodes_are_dropped_if_no_node_can_replace_them() {
+    let (mut network, fourth) = four(37);
+    network.add(5, &[1]);
+    network.until("five agree", |network| network.agree(5));
+    start(&mut network, 1, Kind::ReplicationFactor { from: 3, to: 5 });
+    network.until("all have every shard", |network| is(network, 1, 1, Stage::Done));
+    let removed = [fourth, network.at(5).me()];
+    [4, 5].into_iter().for_each(|n| network.crash(n));
+    network.until("another leads", |network| (1..=3).any(|n| network.at(n).leads()));
+    for id in removed {
+        network.propose(1, Command::SetNodeState { id, state: NodeState::Gone });
+    }
+    network.until("both hold nothing", |network| removed.iter().all(|node| held(network, 1, *node) == 0));
+}
+
+#[test]
 fn a_job_that_waits_says_for_what() {
     let (mut network, fourth) = four(33);
     network.crash(4);
