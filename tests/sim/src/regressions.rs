@@ -99,4 +99,6 @@ pub const ALL: &[Regression] = &[
     ("a move does not wait long for a readable file in quarantine", 22_317_226_515),
     // With five copies on three remaining nodes, dropping one removed copy waited for the other one to catch up.
     ("the copies of two removed nodes are dropped", 772_655_563),
+    // The simulator expected the gap to close by itself.
+    ("the gap of a removed node is accepted", 22_724_560_474),
 ];

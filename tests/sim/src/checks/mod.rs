@@ -26,10 +26,11 @@ use std::sync::Arc;
 /// Time before their expiry from which samples are no longer repaired.
 const EXPIRING_MS: i64 = 4 * 3_600_000;
 
-/// Returns whether there are gaps, and all are those of nodes that have lost their disks since.
+/// Returns whether there are gaps, and all are those of nodes that have lost their disks or been removed since.
 pub fn has_only_gaps_of_lost_disks(world: &World) -> bool {
     let Some((_, view)) = &world.env.newest else { return false };
-    view.gaps().next().is_some() && view.gaps().all(|(_, gap)| world.env.lost.contains_key(&gap.node()))
+    let is_lost = |node| world.env.lost.contains_key(&node) || !view.nodes.contains_key(&node);
+    view.gaps().next().is_some() && view.gaps().all(|(_, gap)| is_lost(gap.node()))
 }
 
 /// Describes why the cluster has not converged, or returns `None` if all views and replica digests agree.
