@@ -37,8 +37,8 @@ struct Shards {
     deleted: i64,
     /// Deletions that failed or were interrupted. A start may replay them, also on rows that were written since.
     unfinished: Vec<Arc<Deletion>>,
-    /// The rows in the blocks at the last start, if the engine could not read them. A copy that failed after its file
-    /// was complete first appears there.
+    /// The rows on the disk at the last start, if the engine could not read them. A write that was not committed, and a
+    /// copy that failed after its file was complete, first appear there.
     unread: Rows,
     /// Rows whose loss was allowed (see [`Owed`]) and that have not become durable again. Other replicas may
     /// acknowledge them later.
@@ -148,7 +148,7 @@ impl Ghosted {
     }
 
     /// Runs [`Ghosted::check`] after a start, and records all recovered rows as durable: the engine acknowledges rows
-    /// that it already has without writing them again. If it cannot read them, `in_blocks` is asked instead.
+    /// that it already has without writing them again. If it cannot read them, `on_disk` is asked instead.
     ///
     /// # Errors
     /// Describes the first missing row.
@@ -156,7 +156,7 @@ impl Ghosted {
         &self,
         values: &Values,
         owed: Owed<'_>,
-        in_blocks: impl FnOnce() -> Vec<(SeriesId, i64, Value)>,
+        on_disk: impl FnOnce() -> Vec<(SeriesId, i64, Value)>,
     ) -> Result<(), String> {
         let unfinished = self.ghost.1.lock().unfinished.clone();
         unfinished.iter().for_each(|deletion| self.discard(deletion));
@@ -165,7 +165,7 @@ impl Ghosted {
             Some(there) => self.ghost.keep(there.into_iter().map(|((id, t), value)| (id, t, value))),
             None => {
                 self.has_unknown_rows.store(true, Relaxed);
-                unread.keep(in_blocks());
+                unread.keep(on_disk());
             }
         }
         self.ghost.1.lock().unread = unread.rows();

@@ -55,10 +55,14 @@ impl Disk {
 
     /// Returns a disk with the same contents, like a snapshot of a volume.
     pub fn copy(&mut self) -> Disk {
-        let journal = self.vfs.inner().journal();
-        let vfs =
-            FaultVfs::dropping(journal.crash(journal.len(), Survivors::Everything).vfs, Dropped::Readable);
+        let vfs = FaultVfs::dropping(self.files(), Dropped::Readable);
         Disk { vfs, stable: 0, rng: Random::new(self.rng.number()), bad_sectors: Vec::new(), ..*self }
+    }
+
+    /// Returns a copy of the files, without faults and locks.
+    pub fn files(&self) -> CrashVfs {
+        let journal = self.vfs.inner().journal();
+        journal.crash(journal.len(), Survivors::Everything).vfs
     }
 
     /// Returns the file system for the machine's process.

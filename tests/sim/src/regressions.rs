@@ -101,4 +101,6 @@ pub const ALL: &[Regression] = &[
     ("the copies of two removed nodes are dropped", 772_655_563),
     // The simulator expected the gap to close by itself.
     ("the gap of a removed node is accepted", 22_724_560_474),
+    // The simulator missed a row that was replayed from the log, because the blocks of its series were unreadable.
+    ("the log counts although the engine cannot read a block at the start", 22_288_351_571),
 ];

@@ -11,11 +11,12 @@ use crate::values::rows;
 use crate::world::Out;
 use cluster_core::view::View;
 use cluster_node::Directory;
+use disk::Vfs;
 use model::value::Value;
 use model::{Replica, Samples, SeriesId, SeriesKey, Sink, TimeRange};
 use std::path::Path;
 use std::sync::Arc;
-use storage::block::{Files, Reader};
+use storage::block::{Files, Meta, Reader};
 use storage::{Engine as Storage, Options, identity::Identity};
 
 /// Interval between maintenance runs.
@@ -41,7 +42,7 @@ fn owed(out: &Out<'_>, key: SeriesKey) -> impl Fn(SeriesId, i64, Option<&Value>,
     }
 }
 
-/// Verifies the block at `path` and returns its rows. The faults of the disk do not apply.
+/// Verifies the block at `path` and returns its rows. Only the lasting errors of the disk apply.
 fn read_block(
     out: &Out<'_>,
     key: SeriesKey,
@@ -57,6 +58,22 @@ fn read_block(
         block.read(series, TimeRange::ALL, &mut samples)?;
         all.extend(rows(&samples).into_iter().map(|(t, value)| (id, t, value)));
     }
+    Ok(all)
+}
+
+/// Returns the rows that a start replays from the log. The faults of the disk do not apply.
+fn read_log(out: &Out<'_>, blocks: &[Meta]) -> Result<Vec<(SeriesId, i64, Value)>, model::Error> {
+    let files = out.disk.files();
+    for block in blocks {
+        files.remove(&block.path).map_err(storage::Error::from)?;
+    }
+    let options = Options { replay_threads: Some(1), ..Options::new(DATA, || 0) };
+    let engine = Storage::open_read_only(Arc::new(files), options, out.clock.reader(0), &|_| ())?;
+    let mut all = Vec::new();
+    engine.dump(&out.env.values.matchers(0), TimeRange::ALL, &mut |labels, samples| {
+        let id = engine.key().id(labels.as_bytes());
+        all.extend(rows(samples).into_iter().map(|(t, value)| (id, t, value)));
+    })?;
     Ok(all)
 }
 
@@ -139,11 +156,12 @@ impl Process {
             &out.env.values,
             self.host.clone(),
         ));
-        let in_blocks = || {
-            let blocks = replica.blocks().into_iter();
-            blocks.filter_map(|meta| read_block(out, replica.key(), &meta.path).ok()).flatten().collect()
+        let on_disk = || {
+            let blocks = replica.blocks();
+            let in_blocks = blocks.iter().filter_map(|meta| read_block(out, replica.key(), &meta.path).ok());
+            in_blocks.chain(read_log(out, &blocks)).flatten().collect()
         };
-        let check = || ghosted.check_start(&out.env.values, &owed(out, replica.key()), in_blocks);
+        let check = || ghosted.check_start(&out.env.values, &owed(out, replica.key()), on_disk);
         let there = out.clock.by_true_time(out.now_ms(), check);
         if let Err(what) = there {
             out.env.violated(Check::Durability, format!("{} has started again and {what}", out.me));
