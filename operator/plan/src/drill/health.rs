@@ -1,6 +1,7 @@
 //! The summary of a database's health that drills use.
 
 use super::super::draft::Draft;
+use super::super::evidence::Kind;
 use super::super::gates;
 use super::super::instances::{Instance, Role};
 use super::super::observed::{Copy, CopyState, Database, Health, Ms};
@@ -89,7 +90,7 @@ pub fn health(draft: &Draft, status: &ClusterStatus) -> Option<HealthSummary> {
         blocker: None,
         end: None,
         is_paused,
-        troubles: there().filter_map(|instance| trouble(draft, instance)).collect(),
+        troubles: there().filter_map(|instance| trouble(draft, database, instance)).collect(),
         marked: there().filter_map(marked).collect(),
         podless: there()
             .filter(|instance| super::is_away(instance) && instance.pod.is_none())
@@ -120,11 +121,13 @@ pub fn health(draft: &Draft, status: &ClusterStatus) -> Option<HealthSummary> {
     Some(health)
 }
 
-fn trouble(draft: &Draft, instance: &Instance) -> Option<(String, String)> {
-    let is_down = instance.is_placed() && instance.is_down();
-    let found = draft.evidence.get(instance.name).map(|found| found.message.clone());
-    let message = found.or(is_down.then(|| "it is unreachable".into()))?;
-    Some((instance.name.to_owned(), message))
+/// Sickness counts only on a node with a complete replica, because a new node is sick until its name resolves.
+fn trouble(draft: &Draft, database: &Database, instance: &Instance) -> Option<(String, String)> {
+    let down = (instance.is_placed() && instance.is_down()).then_some("it is unreachable");
+    let has_replica = |node| database.copies(node).any(|copy| copy.state != CopyState::Initializing);
+    let is_needed = instance.node_id().is_some_and(has_replica);
+    let found = draft.evidence.get(instance.name).filter(|found| found.kind != Kind::Sick || is_needed);
+    Some((instance.name.to_owned(), found.map(|found| found.message.as_str()).or(down)?.to_owned()))
 }
 
 fn place(draft: &Draft, database: &Database, group: &str) -> Option<GroupHealth> {

@@ -164,6 +164,24 @@ fn an_unrelated_failure_ends_a_drill_and_restores_its_pods() {
     }
 }
 
+/// The other nodes cannot reach a new node until its name resolves, so it may be sick for its first seconds.
+#[test]
+fn a_sick_node_ends_a_drill_only_if_it_has_a_complete_copy() {
+    for (sick, expected) in [("db-a-2", DrillResult::Passed), ("db-b-1", DrillResult::Interrupted)] {
+        let mut story = Story::settled(spec(1), 2);
+        story.world.begin_drill(Lose::Node);
+        story.until("the replacement to exist", |world, _| world.claims.contains_key("db-a-2"));
+        story.world.objects.sick.insert(sick.into());
+        story.until("the node to be suspected", |world, _| world.claims[sick].suspect.is_some());
+        story.steps(2);
+        story.world.objects.sick.clear();
+        story.until_drilled();
+        let run = story.world.drill_run().unwrap();
+        assert_eq!(run.result, expected, "{run:?}");
+        story.until_well();
+    }
+}
+
 #[test]
 fn pausing_a_cluster_restores_the_pods_of_a_drill() {
     let mut story = Story::settled(spec(1), 2);
