@@ -376,11 +376,8 @@ fn unreachable(observed: &Observed, instance: &Instance) -> Option<String> {
 fn taken(observed: &Observed, instances: &Instances, instance: &Instance) -> Option<String> {
     instance.pod.filter(|pod| pod.unschedulable.is_some() && pod.machine.is_none())?;
     let (machine, _) = *holders(observed, instance).first()?;
-    let occupant = instances.all.values().find(|other| {
-        other
-            .pod
-            .is_some_and(|pod| pod.machine.as_ref() == Some(machine) && pod.containers_ready && !pod.deleting)
-    })?;
+    let runs = |pod: &Pod| pod.machine.as_ref() == Some(machine) && pod.containers_ready && !pod.deleting;
+    let occupant = instances.all.values().find(|other| other.pod.is_some_and(runs))?;
     // An occupant without shards gives the machine back.
     let stays = occupant.role == Role::Member
         && (occupant.is_placed() || observed.database.is_none())

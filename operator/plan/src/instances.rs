@@ -1,5 +1,6 @@
 //! Joins PVCs, pods, database nodes and machines into instances, by name.
 
+use super::evidence::holders;
 use super::observed::{
     Claim, Copy, CopyState, Database, Health, Impairment, Leaving, Machine, Node, NodeState, Observed, Pod,
     Replaces,
@@ -112,12 +113,12 @@ impl<'a> Instances<'a> {
         now.or_else(|| instance.claim?.host.as_ref().map(|host| host.name.as_str()))
     }
 
-    /// Returns an instance whose pod is unschedulable, and whose last machine now runs the pod of `occupant`.
+    /// Returns an instance whose pod is unschedulable, and whose last machine or volume is where `occupant` runs.
     pub fn displaced_by(&self, occupant: &Instance) -> Option<&Instance<'a>> {
         let machine = occupant.pod?.machine.as_deref()?;
-        self.all.values().find(|other| {
-            other.pod.is_some_and(|pod| pod.unschedulable.is_some()) && self.machine(other) == Some(machine)
-        })
+        let has_volume = |other| holders(self.observed, other).iter().any(|(name, _)| *name == machine);
+        let is_home = |other| self.machine(other) == Some(machine) || has_volume(other);
+        self.all.values().find(|it| it.pod.is_some_and(|pod| pod.unschedulable.is_some()) && is_home(it))
     }
 
     /// Returns the instance's machine, or `None` if it does not exist or the operator may not read Node objects.

@@ -101,17 +101,19 @@ pub fn advance(draft: &mut Draft) {
     }
 }
 
-/// Deletes the pod of an instance whose volume is no longer on its machine, if that machine holds the volume of another
+/// Deletes the pod of an instance whose data is no longer on its machine, if that machine holds the volume of another
 /// instance. The database may need the other instance before it can replace this one.
 fn make_way(draft: &mut Draft, old: &Instance) {
     let Some(pod) = old.pod.filter(|pod| !pod.deleting) else { return };
-    let lacks_volume = draft.evidence[old.name].kind == Kind::MachineGone
-        || pod.trouble.as_ref().is_some_and(|trouble| trouble.kind == TroubleKind::VolumeMissing);
-    let is_dead = lacks_volume && old.is_down() && !draft.instances.machine_is_away(old);
-    let displaced = draft.instances.displaced_by(old).map(|other| other.name);
-    let displaced = displaced.filter(|other| !draft.evidence.contains_key(other));
+    let has = |kind| pod.trouble.as_ref().is_some_and(|trouble| trouble.kind == kind);
+    let lacks_volume = draft.evidence[old.name].kind == Kind::MachineGone || has(TroubleKind::VolumeMissing);
+    // A PVC that is being deleted would disappear with the pod, and a mounted volume may still hold samples.
+    let is_kept = old.claim.is_some_and(|claim| !claim.deleting);
+    let lacks_data = lacks_volume || (is_kept && (has(TroubleKind::Wiped) || has(TroubleKind::Foreign)));
+    let is_dead = lacks_data && old.is_down() && !draft.instances.machine_is_away(old);
+    let displaced = draft.instances.displaced_by(old).filter(|it| !draft.evidence.contains_key(it.name));
     if let Some(other) = displaced.filter(|_| is_dead && !draft.is_disruptive()) {
-        draft.delete_pod(old, Deletion::Graceful, &format!("{other} needs the machine"));
+        draft.delete_pod(old, Deletion::Graceful, &format!("{} needs the machine", other.name));
     }
 }
 

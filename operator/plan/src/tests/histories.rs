@@ -470,6 +470,11 @@ fn status_names_the_pod_that_keeps_a_voter_off_its_machine() {
 }
 
 #[test]
+fn a_pod_with_a_wiped_volume_leaves_the_machine_to_an_instance_without_a_recorded_one() {
+    history(251_687_035_066_763);
+}
+
+#[test]
 fn random_histories_lose_no_data_and_end_healthy() {
     let number = |name| std::env::var(name).ok().and_then(|text: String| text.parse::<u64>().ok());
     // Use different seeds in each run, unless `SEED` is set.
