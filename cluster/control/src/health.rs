@@ -187,9 +187,8 @@ impl FailureDetector {
     }
 
     pub fn seen(&mut self, now_ms: u64, node: NodeId) {
-        let ticks = self.ticks;
-        let signs = self.of_mut(node);
-        (signs.seen, signs.heard_at) = (Some((now_ms, false)), Some(ticks));
+        let signs = self.nodes.entry(node).or_default();
+        (signs.seen, signs.heard_at) = (Some((now_ms, false)), Some(self.ticks));
     }
 
     pub fn tick(&mut self, now_ms: u64) {
@@ -231,14 +230,15 @@ impl FailureDetector {
     }
 
     /// Returns the [`health::laggard`]. Pings do not queue behind writes, so a backlog of those does not count.
-    pub fn laggard(&self) -> Option<NodeId> {
-        health::laggard(self.nodes.iter().filter_map(|(node, signs)| {
+    pub fn laggard(&self, last: Option<NodeId>) -> Option<NodeId> {
+        let delays_ms = self.nodes.iter().filter_map(|(node, signs)| {
             let mut all = Vec::from(signs.measurements.clone());
             let distance_ms = *all.iter().min()?;
             let recent = all.get_mut(..LATENCY_SAMPLES)?;
             recent.sort_unstable();
             Some((*node, recent[LATENCY_SAMPLES - 1 - OUTLIERS] - distance_ms))
-        }))
+        });
+        health::laggard(last, delays_ms)
     }
 
     /// Returns the shorter of the last two round trips to a node, so that a single pause has no effect.
@@ -248,10 +248,7 @@ impl FailureDetector {
 
     /// Records the result of a probe, and returns whether it differs from the previous one.
     pub fn probed(&mut self, node: NodeId, evidence: Evidence) -> bool {
-        let known = &mut self.of_mut(node).evidence;
-        let differs = known.as_ref() != Some(&evidence);
-        *known = Some(evidence);
-        differs
+        self.of_mut(node).evidence.replace(evidence).as_ref() != self.evidence(node)
     }
 
     pub fn evidence(&self, node: NodeId) -> Option<&Evidence> {
@@ -403,7 +400,7 @@ mod tests {
                 detector.pinged(sent_ms + 1, NodeId(1), sent_ms);
                 detector.pinged(sent_ms + ms, NodeId(2), sent_ms);
             }
-            detector.laggard()
+            detector.laggard(None)
         };
         assert_eq!(laggard(&[1, 800, 2, 500, 300, 1, 600, 400]), Some(NodeId(2)));
         assert_eq!(laggard(&[1, 1, 1, 1, 1, 1_900, 1_500, 1]), None, "a pause");

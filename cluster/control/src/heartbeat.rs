@@ -101,9 +101,9 @@ impl Controller {
         self.status.stays_under = epoch;
     }
 
-    /// Returns the peer that responds far more slowly than all others, if any.
-    pub fn laggard(&self) -> Option<NodeId> {
-        self.detector.laggard()
+    /// Returns the peer that responds far more slowly than all others, if any. `last` is the previous result.
+    pub fn laggard(&self, last: Option<NodeId>) -> Option<NodeId> {
+        self.detector.laggard(last)
     }
 
     /// Sends the heartbeat if it is due. A leader that is stopping, draining or slow also transfers its leadership.

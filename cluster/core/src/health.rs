@@ -182,11 +182,13 @@ pub fn verdicts(me: NodeId, all: &BTreeMap<NodeId, Observation<'_>>) -> BTreeMap
 }
 
 /// Returns the one peer that responds far more slowly than all others, given each peer's delay beyond its distance.
-pub fn laggard(delays_ms: impl Iterator<Item = (NodeId, u64)>) -> Option<NodeId> {
+pub fn laggard(last: Option<NodeId>, delays_ms: impl Iterator<Item = (NodeId, u64)>) -> Option<NodeId> {
     let mut delays_ms: Vec<(u64, NodeId)> = delays_ms.map(|(node, ms)| (ms, node)).collect();
     delays_ms.sort_unstable();
     let [.., (second_ms, _), (ms, node)] = delays_ms[..] else { return None };
-    (ms >= SLOW_RESPONSE_MS.max(SLOW_FACTOR * second_ms)).then_some(node)
+    // The last laggard stays one down to half the factor, so that the jitter of the others does not clear it.
+    let factor = if last == Some(node) { SLOW_FACTOR / 2 } else { SLOW_FACTOR };
+    (ms >= SLOW_RESPONSE_MS.max(factor * second_ms)).then_some(node)
 }
 
 /// Returns whether a node lacks a majority of some shard, and has proof that the fault is its own: a peer that it reaches
@@ -257,9 +259,9 @@ mod tests {
         };
         assert_eq!(blame([Some(3), Some(3), None]), [None, None, Some(Slow)]);
         assert_eq!(blame([Some(3), None, Some(1)]), [None; 3]);
-        let of = |delays_ms: &[u64]| laggard((1..).map(NodeId).zip(delays_ms.iter().copied()));
-        assert_eq!(of(&[2, 450, 30]), Some(NodeId(2)));
-        assert_eq!([of(&[450]), of(&[2, 150]), of(&[2, 450, 400])], [None; 3]);
+        let of = |last, ms: &[u64]| laggard(Some(NodeId(last)), (1..).map(NodeId).zip(ms.iter().copied()));
+        assert_eq!([of(1, &[2, 450, 30]), of(2, &[2, 450, 200])], [Some(NodeId(2)); 2]);
+        assert_eq!([of(1, &[450]), of(2, &[2, 150]), of(1, &[2, 450, 200]), of(2, &[300, 450])], [None; 4]);
     }
 
     #[test]

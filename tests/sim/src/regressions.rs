@@ -103,4 +103,6 @@ pub const ALL: &[Regression] = &[
     ("the gap of a removed node is accepted", 22_724_560_474),
     // The simulator missed a row that was replayed from the log, because the blocks of its series were unreadable.
     ("the log counts although the engine cannot read a block at the start", 22_288_351_571),
+    // The jitter of the other nodes rose above a quarter of its delay for a moment.
+    ("a starved node stays named", 26_879_027_899),
 ];
