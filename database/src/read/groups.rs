@@ -4,7 +4,7 @@ use super::{Reader, Scan, require_complete};
 use crate::Error;
 use model::labels::METRIC_NAME;
 use model::rollup::{Rule, Seam};
-use model::{Batch, Labels, Matcher, Reservation, Samples, Sink, TimeRange, merge, namespace};
+use model::{Batch, Labels, Matcher, Reservation, Samples, Sink, TimeRange, namespace};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -16,29 +16,24 @@ const BATCH_BYTES: usize = 1 << 20;
 pub(crate) struct Comparison {
     /// The timestamp of the first computed row.
     pub first: Option<i64>,
-    /// The computed rows that are not stored.
-    pub missing: Vec<Batch>,
+    /// The computed rows.
+    pub rows: Vec<Batch>,
+    /// Whether a computed row is not stored.
+    pub has_missing: bool,
     /// Whether a stored row is not among the computed ones.
     pub has_others: bool,
     _memory: Option<Reservation>,
 }
 
-/// Returns the rows of `computed` that are not `stored`, or `None` if `stored` has other rows.
-fn missing_rows(computed: &Samples, stored: &Samples) -> Option<Samples> {
-    let mut missing = Samples::default();
-    let mut floats = stored.timestamps.iter().zip(&stored.values).peekable();
-    for (time, value) in computed.timestamps.iter().zip(&computed.values) {
-        if floats.next_if(|known| known.0 == time && known.1.to_bits() == value.to_bits()).is_none() {
-            merge::push_float(&mut missing, *time, *value, 0);
-        }
-    }
-    let mut histograms = stored.histograms.iter().peekable();
-    for row in &computed.histograms {
-        if histograms.next_if(|known| known.0 == row.0 && known.2.cmp_conflict(&row.2).is_eq()).is_none() {
-            missing.histograms.push(row.clone());
-        }
-    }
-    (floats.next().is_none() && histograms.next().is_none()).then_some(missing)
+/// Returns whether all `stored` rows are among the `computed` ones.
+fn is_subset(stored: &Samples, computed: &Samples) -> bool {
+    let mut floats = computed.timestamps.iter().zip(&computed.values);
+    let mut histograms = computed.histograms.iter();
+    let mut stored_floats = stored.timestamps.iter().zip(&stored.values);
+    let mut stored_histograms = stored.histograms.iter();
+    stored_floats.all(|row| floats.any(|it| it.0 == row.0 && it.1.to_bits() == row.1.to_bits()))
+        && stored_histograms
+            .all(|row| histograms.any(|it| it.0 == row.0 && row.2.cmp_conflict(&it.2).is_eq()))
 }
 
 /// Compares the groups of one metric of the namespace `name`.
@@ -49,7 +44,7 @@ pub(crate) fn compare(
     metric: &str,
     times: TimeRange,
 ) -> Result<Comparison, Error> {
-    let mut computed: BTreeMap<Labels, Samples> = reader.roll_up(rule, metric, times)?;
+    let computed: BTreeMap<Labels, Samples> = reader.roll_up(rule, metric, times)?;
     let memory = reader
         .account()
         .reserve(computed.iter().map(|(labels, rows)| 2 * (labels.memory() + rows.memory()) as u64).sum())?;
@@ -60,6 +55,8 @@ pub(crate) fn compare(
     let mut scan =
         Scan::new(&[vec![Matcher::equal(METRIC_NAME, metric), rule.groups()]], times, usize::MAX, None);
     let mut stored = Samples::default();
+    let count = |rows: &Samples| rows.timestamps.len() + rows.histograms.len();
+    let mut missing: usize = computed.values().map(count).sum();
     while let Some(labels) = scan.next(reader, &mut stored)? {
         // An earlier pass may have divided the day elsewhere. Nothing reads the seams that it has left.
         if Seam::of(&labels).is_some() {
@@ -68,23 +65,23 @@ pub(crate) fn compare(
         if stored.is_empty() {
             continue;
         }
-        let Some(missing) = computed.get(&labels).and_then(|rows| missing_rows(rows, &stored)) else {
+        if !computed.get(&labels).is_some_and(|rows| is_subset(&stored, rows)) {
             return Ok(Comparison { has_others: true, ..Comparison::default() });
-        };
-        computed.insert(labels, missing);
+        }
+        missing -= count(&stored);
     }
     require_complete(scan.warnings())?;
-    let mut missing = Vec::<Batch>::new();
+    let mut rows = Vec::<Batch>::new();
     let mut bytes = BATCH_BYTES;
-    for (labels, rows) in computed.iter().filter(|(_, rows)| !rows.is_empty()) {
+    for (labels, samples) in computed.iter().filter(|(_, samples)| !samples.is_empty()) {
         if bytes >= BATCH_BYTES {
-            missing.push(Batch::default());
+            rows.push(Batch::default());
             bytes = 0;
         }
         let labels = [&namespace::prefix(name), labels.as_bytes()].concat();
-        bytes += missing
+        bytes += rows
             .last_mut()
-            .map_or(0, |batch| batch.push(reader.env.engine.key().id(&labels), &labels, rows));
+            .map_or(0, |batch| batch.push(reader.env.engine.key().id(&labels), &labels, samples));
     }
-    Ok(Comparison { first, missing, has_others: false, _memory: Some(memory) })
+    Ok(Comparison { first, rows, has_missing: missing > 0, has_others: false, _memory: Some(memory) })
 }

@@ -203,7 +203,7 @@ impl Step {
         day: TimeRange,
         lookback_ms: i64,
     ) -> Result<Option<i64>, Error> {
-        for _ in 0..PASSES_MAX {
+        for pass in 0..PASSES_MAX {
             let mut first = None;
             let mut is_verified = true;
             for metric in
@@ -237,8 +237,11 @@ impl Step {
                     }
                     first = first.into_iter().chain(comparison.first).min();
                     plant!(RecordUnwrittenRollup, continue);
-                    is_verified &= comparison.missing.is_empty();
-                    self.write(&comparison.missing).await?;
+                    // The rows of a failed write can be readable without being durable, so each step writes its own.
+                    if pass == 0 || comparison.has_missing {
+                        is_verified &= comparison.rows.is_empty();
+                        self.write(&comparison.rows).await?;
+                    }
                 }
             }
             if is_verified {
