@@ -8,3 +8,5 @@ pub mod read;
 pub mod repair;
 pub mod rows;
 pub mod write;
+
+pub use fields::Refusal;

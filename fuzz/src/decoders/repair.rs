@@ -1,5 +1,6 @@
 //! Repair requests and responses.
 
+use cluster_replication::Refusal;
 use cluster_replication::repair::{RepairRequest, Reply};
 
 pub fn check(bytes: &[u8]) -> bool {
@@ -10,7 +11,7 @@ pub fn check(bytes: &[u8]) -> bool {
     }
     let reply = Reply::decode(bytes);
     if let Ok(reply) = &reply
-        && !matches!(reply, Reply::Failed { .. })
+        && !matches!(reply, Reply::Refused(Refusal::Failed { .. }))
     {
         assert_eq!(reply.encode(), bytes);
     }

@@ -6,6 +6,7 @@ use super::fill::{Fill, Key, Phase, Stage, Tally};
 use super::given_up::GivenUp;
 use super::message::{BlockQuery, BlockRequest, PIECE_BYTES_MAX, Reply};
 use super::work::{BootstrapWork, Done, sources};
+use crate::Refusal;
 use bytes::Bytes;
 use cluster_core::jobs::CopyProgress;
 use cluster_core::machine::{Level, Machine, Now};
@@ -365,7 +366,7 @@ impl Bootstrap {
         let (of, peer) = (question.of, question.peer);
         let state = self.peers.entry(peer).or_default();
         match reply {
-            Reply::Stale { .. } | Reply::Behind { .. } => {
+            Reply::Refused(Refusal::Stale { .. } | Refusal::Behind { .. }) => {
                 state.not_before_ms = now_ms + MISFIT_MS;
                 state.misfits += 1;
                 let gives_up = state.misfits > MISFITS_MAX;
@@ -375,13 +376,15 @@ impl Bootstrap {
                 }
                 return;
             }
-            Reply::Failed { why } => return self.peer_failed(now_ms, question, &why, effects),
+            Reply::Refused(Refusal::Failed { why }) => {
+                return self.peer_failed(now_ms, question, &why, effects);
+            }
             _ => (state.failures, state.misfits) = (0, 0),
         }
         let Some(fill) = self.fill(of) else { return };
         let shard = fill.shard;
         match (question.what.clone(), reply) {
-            (_, Reply::NotHeld { .. }) => fill.leave(peer),
+            (_, Reply::Refused(Refusal::NotHeld { .. })) => fill.leave(peer),
             (RequestKind::List(round), Reply::Blocks { .. }) if round != fill.round => {}
             (RequestKind::List(_), Reply::Blocks { blocks, more }) => fill.listed(peer, blocks, more),
             (RequestKind::Tail(key) | RequestKind::Piece(key, _), Reply::Gone | Reply::Damaged) => {

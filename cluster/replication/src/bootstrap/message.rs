@@ -2,7 +2,7 @@
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
-use crate::fields::{put_range, put_reason, range, reason};
+use crate::fields::{Refusal, put_range, range};
 use bytes::Bytes;
 use cluster_core::wire::{Malformed, Reader, Writer};
 use model::{Digest, SealedBlock, Shard};
@@ -59,23 +59,7 @@ pub enum Reply {
     Gone,
     /// The block is damaged.
     Damaged,
-    /// The request's epoch is older than the replica's.
-    Stale {
-        /// The replica's epoch.
-        epoch: u64,
-    },
-    /// The request's epoch is newer than the replica's.
-    Behind {
-        /// The replica's epoch.
-        epoch: u64,
-    },
-    /// The node has no readable replica of the shard.
-    NotHeld { shard: Shard },
-    /// The request failed on the replica.
-    Failed {
-        /// Human-readable error message.
-        why: String,
-    },
+    Refused(Refusal),
 }
 
 fn put_block(out: &mut Writer, block: &SealedBlock) {
@@ -184,22 +168,7 @@ impl Reply {
             }
             Reply::Gone => out.u8(3),
             Reply::Damaged => out.u8(4),
-            Reply::Stale { epoch } => {
-                out.u8(16);
-                out.u64(*epoch);
-            }
-            Reply::Behind { epoch } => {
-                out.u8(17);
-                out.u64(*epoch);
-            }
-            Reply::NotHeld { shard } => {
-                out.u8(18);
-                out.varint(u64::from(shard.0));
-            }
-            Reply::Failed { why } => {
-                out.u8(19);
-                put_reason(&mut out, why);
-            }
+            Reply::Refused(refusal) => refusal.encode(&mut out),
         }
         out.0
     }
@@ -230,11 +199,7 @@ impl Reply {
             }
             3 => Reply::Gone,
             4 => Reply::Damaged,
-            16 => Reply::Stale { epoch: input.u64()? },
-            17 => Reply::Behind { epoch: input.u64()? },
-            18 => Reply::NotHeld { shard: input.shard()? },
-            19 => Reply::Failed { why: reason(&mut input)? },
-            _ => return Err(input.malformed()),
+            code => Reply::Refused(Refusal::decode(code, &mut input)?),
         };
         input.end()?;
         Ok(reply)

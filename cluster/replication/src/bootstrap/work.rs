@@ -3,6 +3,7 @@
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
 use super::message::{self, BlockQuery, BlockRequest, PAGE_BLOCKS, Reply};
+use crate::Refusal;
 use bytes::Bytes;
 use cluster_core::health::Problem;
 use cluster_core::placement::{NodeId, ReplicaState};
@@ -119,19 +120,19 @@ pub fn serve(view: &View, replica: &dyn Replica, request: &[u8]) -> Result<Vec<u
     let BlockRequest { epoch, shard, ask } = BlockRequest::decode(request)?;
     let known = view.epoch();
     let refusal = if epoch < known {
-        Reply::Stale { epoch: known }
+        Refusal::Stale { epoch: known }
     } else if epoch > known {
-        Reply::Behind { epoch: known }
+        Refusal::Behind { epoch: known }
     } else if !view.readable_at(view.me).contains(shard) {
-        Reply::NotHeld { shard }
+        Refusal::NotHeld { shard }
     } else {
         return Ok(match look(view, replica, shard, ask) {
             Ok(reply) => reply,
             Err(Error::Corrupt { .. }) => Reply::Damaged.encode(),
-            Err(error) => Reply::Failed { why: error.to_string() }.encode(),
+            Err(error) => Reply::Refused(Refusal::Failed { why: error.to_string() }).encode(),
         });
     };
-    Ok(refusal.encode())
+    Ok(Reply::Refused(refusal).encode())
 }
 
 fn look(view: &View, replica: &dyn Replica, shard: Shard, ask: BlockQuery) -> Result<Vec<u8>, Error> {

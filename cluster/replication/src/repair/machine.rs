@@ -7,6 +7,7 @@ use super::pull::{Cause, Fault, Next, Pull, Pulled, Rank, Tally};
 use super::windows;
 use super::work::{Done, RepairWork};
 use super::wound::Wound;
+use crate::Refusal;
 use cluster_core::loss::Compared;
 use cluster_core::machine::{self, Level, Machine, Now};
 use cluster_core::placement::{NodeId, Phase};
@@ -383,8 +384,8 @@ impl Repair {
         running: &mut Running,
         reply: Result<Reply, E>,
     ) -> Option<Result<Reply, E>> {
-        let meets =
-            matches!(reply, Ok(Reply::Stale { .. } | Reply::Behind { .. })) && running.again < AGAIN_MAX;
+        let meets = matches!(reply, Ok(Reply::Refused(Refusal::Stale { .. } | Refusal::Behind { .. })))
+            && running.again < AGAIN_MAX;
         match &mut running.waiting {
             Waiting::Peer { ask, .. } if meets && ask.is_some() => {
                 let ask = ask.take()?;

@@ -2,7 +2,7 @@
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
-use crate::fields::{put_range, put_reason, range, reason};
+use crate::fields::{Refusal, put_range, range};
 use cluster_core::wire::{Malformed, Reader, Writer};
 use model::{Digest, SeriesId, Shard, TimeRange};
 
@@ -72,23 +72,7 @@ pub enum Reply {
         /// The first requested series that did not fit into this reply, if any.
         next: Option<SeriesId>,
     },
-    /// The request's placement is older than the replica's.
-    Stale {
-        /// The replica's epoch.
-        epoch: u64,
-    },
-    /// The request's placement is newer than the replica's.
-    Behind {
-        /// The replica's epoch.
-        epoch: u64,
-    },
-    /// The replica does not hold the shard.
-    NotHeld { shard: Shard },
-    /// The replica failed to serve the request.
-    Failed {
-        /// Human-readable reason.
-        why: String,
-    },
+    Refused(Refusal),
 }
 
 fn put_next(out: &mut Writer, next: Option<SeriesId>) {
@@ -186,22 +170,7 @@ impl Reply {
                 put_next(&mut out, *next);
                 out.0.extend_from_slice(rows);
             }
-            Reply::Stale { epoch } => {
-                out.u8(16);
-                out.u64(*epoch);
-            }
-            Reply::Behind { epoch } => {
-                out.u8(17);
-                out.u64(*epoch);
-            }
-            Reply::NotHeld { shard } => {
-                out.u8(18);
-                out.varint(u64::from(shard.0));
-            }
-            Reply::Failed { why } => {
-                out.u8(19);
-                put_reason(&mut out, why);
-            }
+            Reply::Refused(refusal) => refusal.encode(&mut out),
         }
         out.0
     }
@@ -231,11 +200,7 @@ impl Reply {
                 Reply::Series { series, next }
             }
             3 => Reply::Rows { next: next(&mut input)?, rows: input.rest().to_vec() },
-            16 => Reply::Stale { epoch: input.u64()? },
-            17 => Reply::Behind { epoch: input.u64()? },
-            18 => Reply::NotHeld { shard: input.shard()? },
-            19 => Reply::Failed { why: reason(&mut input)? },
-            _ => return Err(input.malformed()),
+            code => Reply::Refused(Refusal::decode(code, &mut input)?),
         };
         input.end()?;
         Ok(reply)

@@ -12,6 +12,7 @@
 use super::message::{EXPORT_SERIES_MAX, RepairQuery, Reply, Seen};
 use super::windows::{is_leaf, split};
 use super::work::{Done, RepairWork};
+use crate::Refusal;
 use cluster_core::placement::NodeId;
 use model::{Damage, Digest, SeriesId, Shard, TimeRange};
 use std::cmp::Reverse;
@@ -252,10 +253,8 @@ impl Pull {
     /// Handles the peer's reply.
     pub fn answered(&mut self, reply: Reply) -> Next {
         match reply {
-            Reply::Failed { why } => return Next::Failed(Fault::Away(why)),
-            Reply::Stale { .. } | Reply::Behind { .. } | Reply::NotHeld { .. } => {
-                return Next::Failed(Fault::Placement);
-            }
+            Reply::Refused(Refusal::Failed { why }) => return Next::Failed(Fault::Away(why)),
+            Reply::Refused(_) => return Next::Failed(Fault::Placement),
             _ => {}
         }
         match (std::mem::replace(&mut self.state, State::Idle), reply) {

@@ -6,6 +6,7 @@ use super::machine::{Notice, holds};
 use super::message::{
     EXPORT_BYTES_MAX, EXPORT_SERIES_MAX, PAGE_SERIES, RepairQuery, RepairRequest, Reply, Seen,
 };
+use crate::Refusal;
 use crate::rows::{self, Decoder, Encoder, Limits, Name, NoNumbers};
 use cluster_core::placement::NodeId;
 use cluster_core::view::View;
@@ -316,17 +317,17 @@ pub fn serve(
 fn answer(view: &View, replica: &dyn Replica, request: RepairRequest) -> Reply {
     let (epoch, shard) = (view.epoch(), request.shard);
     if request.epoch < epoch {
-        return Reply::Stale { epoch };
+        return Reply::Refused(Refusal::Stale { epoch });
     }
     plant!(PassBeforeAccepted, let epoch = request.epoch);
     if request.epoch > epoch {
-        return Reply::Behind { epoch };
+        return Reply::Refused(Refusal::Behind { epoch });
     }
     if u32::from(shard.0) >= view.shards() {
-        return Reply::NotHeld { shard };
+        return Reply::Refused(Refusal::NotHeld { shard });
     }
     look(replica, shard, holds(view, shard), request.ask)
-        .unwrap_or_else(|e| Reply::Failed { why: e.to_string() })
+        .unwrap_or_else(|e| Reply::Refused(Refusal::Failed { why: e.to_string() }))
 }
 
 fn look(replica: &dyn Replica, shard: Shard, is_held: bool, ask: RepairQuery) -> Result<Reply, Error> {

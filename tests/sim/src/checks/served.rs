@@ -9,7 +9,7 @@ use cluster_core::placement::NodeId;
 use cluster_core::view::View;
 use cluster_node::Declined;
 use cluster_replication::read::{Body, Question, serve};
-use cluster_replication::{repair, write};
+use cluster_replication::{Refusal, repair, write};
 use model::{Replica, ShardSet};
 use std::sync::Arc;
 
@@ -73,7 +73,8 @@ impl Served {
             }
             Kind::Repair => {
                 let reply = repair::Reply::decode(first).ok()?;
-                let is_refused = matches!(reply, repair::Reply::Stale { .. } | repair::Reply::Behind { .. });
+                let is_refused =
+                    matches!(reply, repair::Reply::Refused(Refusal::Stale { .. } | Refusal::Behind { .. }));
                 (repair::RepairRequest::decode(body).ok()?.epoch, !is_refused)
             }
             // A refusal is one chunk; a response has at least a header and an end marker.

@@ -2,6 +2,7 @@
 
 use super::super::message::PAGE_BLOCKS;
 use super::super::*;
+use crate::Refusal;
 use bytes::Bytes;
 use model::{Digest, SealedBlock, Shard, TimeRange};
 use proptest::prelude::*;
@@ -48,10 +49,10 @@ fn reply() -> impl Strategy<Value = Reply> {
         prop::collection::vec(any::<u8>(), 1..99).prop_map(|bytes| Reply::Piece(bytes.into())),
         Just(Reply::Gone),
         Just(Reply::Damaged),
-        any::<u64>().prop_map(|epoch| Reply::Stale { epoch }),
-        any::<u64>().prop_map(|epoch| Reply::Behind { epoch }),
-        any::<u16>().prop_map(|shard| Reply::NotHeld { shard: Shard(shard) }),
-        "[a-z ]{0,99}".prop_map(|why| Reply::Failed { why }),
+        any::<u64>().prop_map(|epoch| Reply::Refused(Refusal::Stale { epoch })),
+        any::<u64>().prop_map(|epoch| Reply::Refused(Refusal::Behind { epoch })),
+        any::<u16>().prop_map(|shard| Reply::Refused(Refusal::NotHeld { shard: Shard(shard) })),
+        "[a-z ]{0,99}".prop_map(|why| Reply::Refused(Refusal::Failed { why })),
     ]
 }
 
@@ -72,7 +73,7 @@ proptest! {
         bytes[at] = byte;
         for bytes in [&bytes[..], &bytes[..cut.index(bytes.len())], &junk] {
             match Reply::decode(Bytes::copy_from_slice(bytes)) {
-                Ok(Reply::Failed { .. }) | Err(_) => {}
+                Ok(Reply::Refused(Refusal::Failed { .. })) | Err(_) => {}
                 Ok(reply) => prop_assert_eq!(reply.encode(), bytes),
             }
             if let Ok(request) = BlockRequest::decode(bytes) {
@@ -137,10 +138,10 @@ fn the_format_page_shows_the_bytes_that_are_written() {
         hex(Reply::Piece(Bytes::from_static(b"hi")).encode()),
         hex(Reply::Gone.encode()),
         hex(Reply::Damaged.encode()),
-        hex(Reply::Stale { epoch: 3 }.encode()),
-        hex(Reply::Behind { epoch: 3 }.encode()),
-        hex(Reply::NotHeld { shard: Shard(5) }.encode()),
-        hex(Reply::Failed { why: "why".into() }.encode()),
+        hex(Reply::Refused(Refusal::Stale { epoch: 3 }).encode()),
+        hex(Reply::Refused(Refusal::Behind { epoch: 3 }).encode()),
+        hex(Reply::Refused(Refusal::NotHeld { shard: Shard(5) }).encode()),
+        hex(Reply::Refused(Refusal::Failed { why: "why".into() }).encode()),
     ] {
         assert!(page.contains(&example), "docs/format/bootstrap.md does not show {example}");
     }

@@ -2,6 +2,7 @@ mod message;
 mod network;
 
 use super::*;
+use crate::Refusal;
 use cluster_core::gaps::{Gap, Gaps};
 use cluster_core::health::Problem;
 use cluster_core::placement::{Change, NodeId};
@@ -456,12 +457,12 @@ fn only_copies_that_answer_reads_are_given_away() {
         Reply::decode(serve(view, memory, &request.encode()).unwrap().into()).unwrap()
     };
     let epoch = view.epoch();
-    assert_eq!(ask(&view, epoch, coming[0]), Reply::NotHeld { shard: coming[0] });
+    assert_eq!(ask(&view, epoch, coming[0]), Reply::Refused(Refusal::NotHeld { shard: coming[0] }));
     let theirs = cluster_core::view::View { me: view.placement.replicas(coming[0])[0].node, ..view };
     assert!(
         matches!(ask(&theirs, epoch, coming[0]), Reply::Blocks { blocks, more: false } if blocks.len() == 1)
     );
-    assert_eq!(ask(&theirs, epoch - 1, coming[0]), Reply::Stale { epoch });
-    assert_eq!(ask(&theirs, epoch + 1, coming[0]), Reply::Behind { epoch });
+    assert_eq!(ask(&theirs, epoch - 1, coming[0]), Reply::Refused(Refusal::Stale { epoch }));
+    assert_eq!(ask(&theirs, epoch + 1, coming[0]), Reply::Refused(Refusal::Behind { epoch }));
     assert!(serve(&theirs, &net.me, b"\x01nonsense").is_err());
 }

@@ -3,6 +3,7 @@ mod damage;
 use super::message::{RepairQuery, Seen};
 use super::windows::WINDOW_MS;
 use super::*;
+use crate::Refusal;
 use cluster_core::machine::{Level, Machine as _, Now};
 use cluster_core::placement::{Change, NodeId};
 use cluster_core::view::{Health, View};
@@ -338,12 +339,13 @@ proptest! {
             _ => Reply::Rows { rows: junk.clone(), next: series.first().copied() },
         };
         prop_assert_eq!(Reply::decode(&reply.encode()), Ok(reply));
-        for reply in [
-            Reply::Stale { epoch }, Reply::Behind { epoch }, Reply::NotHeld { shard: Shard(shard) },
-            Reply::Failed { why: "ö".repeat(times.len() * 100) },
+        for refusal in [
+            Refusal::Stale { epoch }, Refusal::Behind { epoch }, Refusal::NotHeld { shard: Shard(shard) },
+            Refusal::Failed { why: "ö".repeat(times.len() * 100) },
         ] {
-            let decoded = Reply::decode(&reply.encode()).unwrap();
-            prop_assert_eq!(std::mem::discriminant(&decoded), std::mem::discriminant(&reply));
+            let decoded = Reply::decode(&Reply::Refused(refusal.clone()).encode());
+            let Ok(Reply::Refused(decoded)) = decoded else { panic!("{decoded:?}") };
+            prop_assert_eq!(std::mem::discriminant(&decoded), std::mem::discriminant(&refusal));
         }
         let _ = (RepairRequest::decode(&junk), Reply::decode(&junk));
     }
@@ -501,10 +503,10 @@ fn another_placement_is_answered_so_and_nothing_is_done() {
     let held = (0..SHARDS as u16).find(|s| net.holders(Shard(*s)).contains(&0)).unwrap();
     let strange = (0..SHARDS as u16).find(|s| !net.holders(Shard(*s)).contains(&0)).unwrap();
     assert!(matches!(ask(epoch, held), Reply::Digests(_)));
-    assert_eq!(ask(epoch - 1, held), Reply::Stale { epoch });
-    assert_eq!(ask(epoch + 1, held), Reply::Behind { epoch });
+    assert_eq!(ask(epoch - 1, held), Reply::Refused(Refusal::Stale { epoch }));
+    assert_eq!(ask(epoch + 1, held), Reply::Refused(Refusal::Behind { epoch }));
     assert!(matches!(ask(epoch, strange), Reply::Digests(seen) if seen[0].damaged));
-    assert_eq!(ask(epoch, 999), Reply::NotHeld { shard: Shard(999) });
+    assert_eq!(ask(epoch, 999), Reply::Refused(Refusal::NotHeld { shard: Shard(999) }));
     assert!(serve(&node.view, &node.replica, NodeId(2), b"junk", &mut |_| panic!("no answer")).is_err());
 }
 
@@ -812,10 +814,10 @@ fn the_format_page_shows_the_bytes_that_are_sent() {
         hex(Reply::Digests(vec![Seen { digest: Digest(1), damaged: true }]).encode()),
         hex(Reply::Series { series: vec![(SeriesId(9), Digest(1))], next: None }.encode()),
         hex(Reply::Rows { rows: vec![0xaa], next: Some(SeriesId(9)) }.encode()),
-        hex(Reply::Stale { epoch: 3 }.encode()),
-        hex(Reply::Behind { epoch: 3 }.encode()),
-        hex(Reply::NotHeld { shard: Shard(5) }.encode()),
-        hex(Reply::Failed { why: "why".to_owned() }.encode()),
+        hex(Reply::Refused(Refusal::Stale { epoch: 3 }).encode()),
+        hex(Reply::Refused(Refusal::Behind { epoch: 3 }).encode()),
+        hex(Reply::Refused(Refusal::NotHeld { shard: Shard(5) }).encode()),
+        hex(Reply::Refused(Refusal::Failed { why: "why".to_owned() }).encode()),
     ];
     for bytes in shown {
         assert!(page.contains(&bytes), "docs/format/repair.md does not show {bytes}");
