@@ -187,8 +187,9 @@ impl FailureDetector {
     }
 
     pub fn seen(&mut self, now_ms: u64, node: NodeId) {
-        let signs = self.nodes.entry(node).or_default();
-        (signs.seen, signs.heard_at) = (Some((now_ms, false)), Some(self.ticks));
+        let ticks = self.ticks;
+        let signs = self.of_mut(node);
+        (signs.seen, signs.heard_at) = (Some((now_ms, false)), Some(ticks));
     }
 
     pub fn tick(&mut self, now_ms: u64) {
@@ -248,7 +249,10 @@ impl FailureDetector {
 
     /// Records the result of a probe, and returns whether it differs from the previous one.
     pub fn probed(&mut self, node: NodeId, evidence: Evidence) -> bool {
-        self.of_mut(node).evidence.replace(evidence).as_ref() != self.evidence(node)
+        let known = &mut self.of_mut(node).evidence;
+        let differs = known.as_ref() != Some(&evidence);
+        *known = Some(evidence);
+        differs
     }
 
     pub fn evidence(&self, node: NodeId) -> Option<&Evidence> {
