@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! find the first day with raw samples ─► compute ─► compare with the stored groups ─► equal: move the horizon
-//!                                           ▲                 │ missing rows: write them
+//!                                           ▲                 │ first pass, or missing rows: write all rows
 //!                                           └─────────────────┘ other rows: delete the metric's groups of that day
 //! ```
 //!

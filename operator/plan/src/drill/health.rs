@@ -121,7 +121,7 @@ pub fn health(draft: &Draft, status: &ClusterStatus) -> Option<HealthSummary> {
     Some(health)
 }
 
-/// Sickness counts only on a node with a complete replica, because a new node is sick until its name resolves.
+/// Sickness counts only on a node with a complete replica, because a new node is sick until the others reach it.
 fn trouble(draft: &Draft, database: &Database, instance: &Instance) -> Option<(String, String)> {
     let down = (instance.is_placed() && instance.is_down()).then_some("it is unreachable");
     let has_replica = |node| database.copies(node).any(|copy| copy.state != CopyState::Initializing);

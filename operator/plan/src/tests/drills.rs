@@ -164,7 +164,7 @@ fn an_unrelated_failure_ends_a_drill_and_restores_its_pods() {
     }
 }
 
-/// The other nodes cannot reach a new node until its name resolves, so it may be sick for its first seconds.
+/// A new node is sick until the others reach it, which can take some seconds.
 #[test]
 fn a_sick_node_ends_a_drill_only_if_it_has_a_complete_copy() {
     for (sick, expected) in [("db-a-2", DrillResult::Passed), ("db-b-1", DrillResult::Interrupted)] {
