@@ -48,7 +48,7 @@ const OTHERS: [(&str, &[&str]); 13] = [
 ];
 
 /// Environment variables that do not correspond to a configuration key.
-const VARIABLES: [&str; 15] = [
+const VARIABLES: [&str; 16] = [
     "SARSEN_TEST_DATA",
     "SARSEN_NAMESPACE",
     "SARSEN_PROFILE",
@@ -59,6 +59,7 @@ const VARIABLES: [&str; 15] = [
     "SARSEN_CERT_FILE",
     "SARSEN_KEY_FILE",
     "SARSEN_OLD_BIN",
+    "SARSEN_0_2_BIN",
     "SARSEN_OLDER_BIN",
     "SARSEN_EARLY_BIN",
     "SARSEN_CONFIG",

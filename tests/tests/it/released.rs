@@ -29,7 +29,7 @@
 //! series of `m` had the value 1000, which was flushed and deleted, and then the value 7.
 //!
 //! `553c19ac-features` has three nodes with namespaces, a pair, rules and summaries without their samples, and a backup
-//! folder. `8211c75c-features` also has rollups without their raw samples. Their keys are `NAMESPACE QUERY @HOURS`.
+//! folder. Those of later releases also have rollups without their raw samples. Their keys are `NAMESPACE QUERY @HOURS`.
 
 use disk::{RealVfs, Vfs};
 use serde_json::{Map, Value, json};
@@ -291,6 +291,18 @@ fn a_cluster_of_8211c75c_keeps_its_data() {
     is_gone_on_with("8211c75c-cluster");
 }
 
+#[test]
+#[ignore = "needs root"]
+fn a_node_of_a18d74f9_keeps_its_data() {
+    is_gone_on_with("a18d74f9-single");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_cluster_of_a18d74f9_keeps_its_data() {
+    is_gone_on_with("a18d74f9-cluster");
+}
+
 /// Asserts that a node has the recorded results, the settings and the rules of a `COMMIT-features` fixture.
 fn check_features(release: &str, client: &Client) {
     let recorded = recorded(release);
@@ -352,6 +364,12 @@ fn a_cluster_of_8211c75c_keeps_its_namespaces_summaries_rollups_and_rules() {
     check_features_across_restart("8211c75c-features");
 }
 
+#[test]
+#[ignore = "needs root"]
+fn a_cluster_of_a18d74f9_keeps_its_namespaces_summaries_rollups_and_rules() {
+    check_features_across_restart("a18d74f9-features");
+}
+
 /// Adds a backup to that of the release, prunes the older one, and restores the newer one.
 fn check_next_backup(release: &str) {
     if !inside() {
@@ -388,6 +406,12 @@ fn a_cluster_of_8211c75c_continues_and_prunes_its_backups() {
     check_next_backup("8211c75c-features");
 }
 
+#[test]
+#[ignore = "needs root"]
+fn a_cluster_of_a18d74f9_continues_and_prunes_its_backups() {
+    check_next_backup("a18d74f9-features");
+}
+
 fn check_restore(release: &str) {
     let dir = tempfile::tempdir().unwrap();
     unpack(dir.path(), release);
@@ -408,6 +432,11 @@ fn a_backup_of_553c19ac_restores_its_namespaces_summaries_and_rules() {
 #[test]
 fn a_backup_of_8211c75c_restores_its_namespaces_summaries_rollups_and_rules() {
     check_restore("8211c75c-features");
+}
+
+#[test]
+fn a_backup_of_a18d74f9_restores_its_namespaces_summaries_rollups_and_rules() {
+    check_restore("a18d74f9-features");
 }
 
 /// The fixture is `5c43fb3-single` after `--fork test`, with control state version 2 and node file format 3.

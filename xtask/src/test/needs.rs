@@ -6,7 +6,7 @@
 use super::catalog::Test;
 use super::full;
 use super::tally::Tally;
-use crate::process::{Missing, output};
+use crate::process::{Missing, output, which};
 use crate::{peers, ui};
 use anyhow::{Context, Result, bail, ensure};
 use std::collections::BTreeMap;
@@ -16,6 +16,8 @@ use std::process::Command;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Need {
     Root,
+    /// A loop device, and the program that creates a file system on it.
+    LoopDevice(&'static str),
     /// A folder in `SARSEN_TEST_DATA`.
     TestData(&'static str),
     /// The commit of a release, and the variable that names its program.
@@ -59,6 +61,9 @@ fn parse(reason: &str) -> Result<Vec<Need>> {
             "test data `rules`" => &[Need::TestData("rules")],
             "test data `otlp`" => &[Need::TestData("otlp")],
             "the previous release" => &[Need::Release(full::PREVIOUS_RELEASE, "SARSEN_OLD_BIN")],
+            "release 0.2" => &[Need::Release(full::RELEASE_0_2, "SARSEN_0_2_BIN")],
+            "mkfs.ext4" => &[Need::LoopDevice("mkfs.ext4")],
+            "mkfs.xfs" => &[Need::LoopDevice("mkfs.xfs")],
             "an older release" => &[Need::Release(full::OLDER_RELEASE, "SARSEN_OLDER_BIN")],
             "an early release" => &[Need::Release(full::EARLY_RELEASE, "SARSEN_EARLY_BIN")],
             "the xtask program" => &[],
@@ -142,6 +147,10 @@ impl Environment {
             Need::Root => {
                 let unshare = output(Command::new("unshare").args(["--mount", "--net", "true"]));
                 ensure!(unshare.is_ok(), Missing("root, to create network namespaces"));
+            }
+            Need::LoopDevice(mkfs) => {
+                ensure!(which(mkfs).is_some(), Missing(mkfs));
+                ensure!(output(Command::new("losetup").arg("--find")).is_ok(), Missing("a loop device"));
             }
             Need::TestData(part) => {
                 let dir =

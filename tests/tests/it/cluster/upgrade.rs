@@ -31,6 +31,10 @@ fn previous_release() -> PathBuf {
     path
 }
 
+fn release_0_2() -> PathBuf {
+    std::env::var_os("SARSEN_0_2_BIN").expect("SARSEN_0_2_BIN is set").into()
+}
+
 /// Returns the binary of a release that has namespaces and query fragments, but no deduplication or rollups.
 fn older_release() -> PathBuf {
     std::env::var_os("SARSEN_OLDER_BIN").expect("SARSEN_OLDER_BIN is set").into()
@@ -46,6 +50,12 @@ fn a_cluster_of_the_previous_release_is_upgraded_under_load() {
 #[ignore = "needs an older release"]
 fn a_cluster_of_an_older_release_is_upgraded_under_load() {
     upgrade_under_load(older_release(), check_older_node);
+}
+
+#[test]
+#[ignore = "needs release 0.2"]
+fn a_cluster_of_release_0_2_is_upgraded_under_load() {
+    upgrade_under_load(release_0_2(), |load, client| assert_eq!(load.check(client), Ok(())));
 }
 
 fn upgrade_under_load(old: PathBuf, check_old_node: fn(&Load, &Client)) {
@@ -208,6 +218,12 @@ fn namespaces_pairs_rules_and_summaries_of_an_older_release_survive_an_upgrade_u
     upgrade_with_features(older_release(), false);
 }
 
+#[test]
+#[ignore = "needs release 0.2"]
+fn namespaces_pairs_rules_and_summaries_of_release_0_2_survive_an_upgrade_under_load() {
+    upgrade_with_features(release_0_2(), true);
+}
+
 fn upgrade_with_features(old: PathBuf, has_rollups: bool) {
     let dir = folder();
     let mut cluster = Cluster { nodes: Vec::new(), token: TOKEN.into() };
@@ -290,6 +306,12 @@ fn mixed_releases_answer_queries_beside_writes() {
 #[ignore = "needs an older release"]
 fn an_older_release_answers_queries_but_gets_no_fragments_that_need_deduplication() {
     query_beside_writes(older_release(), 2);
+}
+
+#[test]
+#[ignore = "needs release 0.2"]
+fn release_0_2_answers_queries_beside_writes() {
+    query_beside_writes(release_0_2(), 3);
 }
 
 /// Adds a node that runs `program` to three new nodes. `owners` peers must evaluate the fragments of a deduplicated query.
