@@ -24,7 +24,7 @@ pub enum Error {
         what: String,
     },
     /// The log accepts no more writes, because an earlier write or fsync failed or the log is closed.
-    #[error("{} no longer accepts writes ({reason}); restart on a healthy disk with free space", path.display())]
+    #[error("{} no longer accepts writes ({reason})", path.display())]
     Failed {
         /// The log's directory.
         path: PathBuf,
@@ -33,10 +33,8 @@ pub enum Error {
         /// Whether the first failure satisfied [`Error::is_full`].
         full: bool,
     },
-    /// A memory limit was exceeded.
-    #[error(
-        "{name} would be {got} bytes, over the limit of {max}; retry after the next commit, or write less at once"
-    )]
+    /// A record is too long.
+    #[error("{name} would be {got} bytes, over the limit of {max}; write less at once")]
     Limit {
         name: &'static str,
         /// The limit, in bytes.

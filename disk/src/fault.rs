@@ -108,6 +108,9 @@ impl Rule {
 /// Callback that receives the file's path after an injected fsync failure.
 pub type AfterFailedSync = dyn Fn(&Path) + Send + Sync;
 
+/// Callback that runs before an operation. It may block, and may add rules.
+pub type Observer = dyn Fn(Operation, &Path) + Send + Sync;
+
 /// Wraps a file system and injects faults into it. Clones share the rules.
 #[derive(Clone)]
 pub struct FaultVfs<V> {
@@ -118,6 +121,7 @@ pub struct FaultVfs<V> {
 struct Plan {
     state: Mutex<State>,
     after_failed_sync: Box<AfterFailedSync>,
+    observer: Mutex<Option<Arc<Observer>>>,
 }
 
 struct State {
@@ -150,7 +154,13 @@ impl<V: Vfs> FaultVfs<V> {
             bytes_read: 0,
             rng: Rng(seed),
         };
-        FaultVfs { inner, plan: Arc::new(Plan { state: Mutex::new(state), after_failed_sync }) }
+        let plan = Plan { state: Mutex::new(state), after_failed_sync, observer: Mutex::new(None) };
+        FaultVfs { inner, plan: Arc::new(plan) }
+    }
+
+    /// Sets or removes the callback that runs before every operation.
+    pub fn observe(&self, observer: Option<Arc<Observer>>) {
+        *self.plan.observer.lock() = observer;
     }
 
     /// Adds a rule. If several rules match, the oldest applies.
@@ -205,6 +215,11 @@ impl Plan {
 
     /// Like `fault`, for an operation on a byte range of the file.
     fn fault_at(&self, operation: Operation, path: &Path, bytes: Range<u64>) -> Option<(Fault, u64)> {
+        let observer = self.observer.lock().clone();
+        if let Some(observer) = observer {
+            observer(operation, path);
+        }
+
         let mut state = self.state.lock();
         let State { rules, calls, injected, bytes_read, rng } = &mut *state;
         if operation == Operation::Read {

@@ -14,7 +14,11 @@ pub fn replace_file(vfs: &dyn Vfs, dir: &Path, name: &str, bytes: &[u8]) -> Resu
     // A crash may have left a temporary file behind.
     if_exists(vfs.remove(&temporary))?;
     let file = vfs.open(&temporary, OpenMode::Create)?;
-    file.write_all_at(bytes, 0)?;
+    if let Err(error) = file.write_all_at(bytes, 0) {
+        // The written part may occupy the last free blocks. If this fails too, the next call removes it.
+        let _ = vfs.remove(&temporary);
+        return Err(error);
+    }
     // The contents must be durable before the rename, and the rename before the caller relies on it.
     file.sync_data()?;
     vfs.rename(&temporary, &dir.join(name))?;

@@ -1,7 +1,8 @@
 //! Reserved disk space for writes that must succeed when the disk is full.
 //!
 //! [`ReserveVfs`] preallocates a reserve file and shrinks it in small steps when a write fails for lack of space. It
-//! also closes that file to free one file descriptor when the process runs out. It is meant for small, important files.
+//! also closes that file to free one file descriptor when the process runs out, and keeps a few empty files for their
+//! inodes. It is meant for small, important files.
 //! Other writers can take only the space of one step, between the shrinking and the retry of the write.
 
 use crate::vfs::{Entry, File, OpenMode, Result, Space, Vfs};
@@ -11,6 +12,8 @@ use std::sync::Arc;
 
 /// Bytes released from the reserve at a time: at least a few blocks on any file system.
 const PIECE: u64 = 64 << 10;
+/// Number of reserved inodes: enough for a few new files, and for the temporary ones of concurrent replacements.
+const INODES: usize = 8;
 
 /// A file system wrapper that falls back on reserved space. Clones share the reserve.
 #[derive(Clone)]
@@ -25,6 +28,8 @@ struct Reserve {
     bytes: u64,
     /// The reserve file. `None` until it is opened, and after it is closed to free its descriptor.
     file: Mutex<Option<Box<dyn File>>>,
+    /// Number of empty files, which have the extensions 0, 1 and so on.
+    inodes: Mutex<usize>,
 }
 
 impl Reserve {
@@ -63,6 +68,27 @@ impl Reserve {
         }
     }
 
+    /// Creates the missing empty files.
+    fn fill_inodes(&self) -> Result<()> {
+        let mut count = self.inodes.lock();
+        while self.bytes > 0 && *count < INODES {
+            let path = self.path.with_extension(count.to_string());
+            if !self.vfs.exists(&path)? {
+                self.vfs.open(&path, OpenMode::Create)?;
+            }
+            *count += 1;
+        }
+        Ok(())
+    }
+
+    /// Removes an empty file. Returns whether an inode was freed.
+    fn release_inode(&self) -> bool {
+        let mut count = self.inodes.lock();
+        let Some(last) = count.checked_sub(1) else { return false };
+        *count = last;
+        self.vfs.remove(&self.path.with_extension(last.to_string())).is_ok()
+    }
+
     /// Closes the reserve file to free its descriptor. Returns whether it was open.
     fn release_descriptor(&self) -> bool {
         self.file.lock().take().is_some()
@@ -76,11 +102,13 @@ impl Reserve {
         }
     }
 
-    /// Runs `act`. While it fails for lack of space, shrinks the reserve file by one step and retries.
+    /// Runs `act`. While it fails for lack of space, shrinks the reserve file by one step and retries. A lack of inodes
+    /// gives the same error, so those are released last.
     fn with<T>(&self, act: impl Fn() -> Result<T>) -> Result<T> {
+        let release = || self.release_space() || self.release_inode();
         loop {
             match self.with_descriptor(&act) {
-                Err(error) if error.is_full() && !error.is_out_of_files() && self.release_space() => {}
+                Err(error) if error.is_full() && !error.is_out_of_files() && release() => {}
                 outcome => return outcome,
             }
         }
@@ -90,7 +118,13 @@ impl Reserve {
 impl ReserveVfs {
     /// Reserves `bytes` in the file `path` if there is ample free space. The parent directory must exist.
     pub fn new(vfs: Arc<dyn Vfs>, path: &Path, bytes: u64) -> ReserveVfs {
-        let reserve = Reserve { vfs: vfs.clone(), path: path.to_owned(), bytes, file: Mutex::new(None) };
+        let reserve = Reserve {
+            vfs: vfs.clone(),
+            path: path.to_owned(),
+            bytes,
+            file: Mutex::new(None),
+            inodes: Mutex::new(0),
+        };
         let reserving = ReserveVfs { vfs, reserve: Arc::new(reserve) };
         reserving.refill();
         reserving
@@ -100,6 +134,7 @@ impl ReserveVfs {
     pub fn refill(&self) {
         // A failure only leaves the reserve smaller.
         let _ = self.reserve.fill();
+        let _ = self.reserve.fill_inodes();
     }
 }
 

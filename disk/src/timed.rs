@@ -13,7 +13,7 @@ use std::time::Duration;
 /// Latency from which a disk without operations is tested after every sample, so that its recovery shows.
 pub const NOTICEABLE: Duration = Duration::from_millis(50);
 /// Time without a completed sync, while one is pending, after which the disk counts as stalled.
-const STALL: Duration = Duration::from_secs(5);
+pub const STALL: Duration = Duration::from_secs(5);
 /// Number of samples without a sync after which a fast disk is tested.
 const IDLE_SAMPLES_MAX: u32 = 5;
 
@@ -83,6 +83,10 @@ struct Durations {
 }
 
 impl Durations {
+    fn is_stalled(&self, now: Duration) -> bool {
+        self.pending > 0 && now.saturating_sub(self.progress) >= STALL
+    }
+
     /// Takes a sample, and returns the latency.
     fn sample(&mut self, now: Duration) -> Duration {
         let (ended, total) = std::mem::take(&mut self.ended);
@@ -156,22 +160,43 @@ impl Timings {
         result
     }
 
+    /// Returns whether the pending syncs, or the pending reads, have made no progress for [`STALL`].
+    pub fn is_hung(&self) -> bool {
+        let now = (self.now)();
+        [&self.syncs, &self.reads].iter().any(|durations| durations.lock().is_stalled(now))
+    }
+
     /// Takes a sample. Returns the latency, and the tests that are due.
     pub fn sample(&self) -> (Latency, Vec<Test>) {
         let now = (self.now)();
         let mut syncs = self.syncs.lock();
         let mut reads = self.reads.lock();
-        let latency = Latency {
-            sync: syncs.sample(now),
-            read: reads.sample(now),
-            is_stalled: syncs.pending > 0 && now.saturating_sub(syncs.progress) >= STALL,
-        };
+        let latency =
+            Latency { sync: syncs.sample(now), read: reads.sample(now), is_stalled: syncs.is_stalled(now) };
         let idle_samples_max =
             if syncs.samples[0].max(latency.sync) >= NOTICEABLE { 1 } else { IDLE_SAMPLES_MAX };
         let sync = (syncs.idle_samples >= idle_samples_max).then_some(Test::Sync);
         let is_read_due = reads.idle_samples > 0 && reads.samples[0].max(latency.read) >= NOTICEABLE;
         let read = is_read_due.then(|| self.slow_read.lock().clone()).flatten();
         (latency, sync.into_iter().chain(read).collect())
+    }
+}
+
+/// Detects a stalled log by the age of its oldest uncommitted record. Syncs of other files may complete meanwhile.
+#[derive(Default)]
+pub struct CommitWatch {
+    oldest: Option<u64>,
+    /// Time at which `oldest` was first seen.
+    since: Duration,
+}
+
+impl CommitWatch {
+    /// Takes the position of the oldest uncommitted record. Returns whether it has been the same for [`STALL`].
+    pub fn is_stalled(&mut self, now: Duration, oldest: Option<u64>) -> bool {
+        if oldest != self.oldest {
+            *self = CommitWatch { oldest, since: now };
+        }
+        oldest.is_some() && now.saturating_sub(self.since) >= STALL
     }
 }
 

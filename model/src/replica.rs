@@ -129,6 +129,11 @@ pub trait Replica: Sink + Source {
         false
     }
 
+    /// Returns the log position of the oldest record that waits for a commit. Never waits for the disk.
+    fn oldest_uncommitted(&self) -> Option<u64> {
+        None
+    }
+
     /// Returns whether the replica currently rejects all new series, or those of a fast growing metric.
     fn is_at_series_limit(&self) -> bool {
         false

@@ -9,7 +9,7 @@
 //! The inference misses a shard that the node has given away, but whose files it still has.
 
 use crate::directory::Directory;
-use crate::engine::damage::Ledger;
+use crate::engine::damage::{Ledger, SNAPSHOT};
 use crate::{Identity, Result, block};
 use disk::{OpenMode, Vfs};
 use model::{Matcher, Shard, ShardSet};
@@ -52,7 +52,7 @@ pub fn check(vfs: Arc<dyn Vfs>, path: &Path) -> Result<Option<String>> {
         shards as usize - missing.len()
     );
     let mut ledger = Ledger::open(&dir)?;
-    ledger.add_shards(missing, "snapshot", what.clone());
+    ledger.add_shards(missing, SNAPSHOT, what.clone());
     ledger.save(&dir)?;
     Ok(Some(what))
 }

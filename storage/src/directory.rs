@@ -6,6 +6,14 @@ use disk::{Entry, Vfs, if_exists};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+/// Turns the error of a full disk into `Ok(None)`.
+pub(crate) fn if_room<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(Error::Disk(error)) if error.is_full() => Ok(None),
+        result => result.map(Some),
+    }
+}
+
 /// A data directory or a snapshot.
 #[derive(Clone)]
 pub(crate) struct Directory {
@@ -40,24 +48,22 @@ impl Directory {
         Error::Refused { dir: self.path.clone(), why: why.into() }
     }
 
-    /// Reads the small checksummed state file `name` and parses its body. It is corrupt only if two reads say so.
-    pub fn read_note<T>(&self, name: &str, parse: fn(&str) -> Option<T>) -> Result<Note<T>> {
-        match self.read_note_once(name, parse)? {
-            Note::Corrupt => self.read_note_once(name, parse),
-            note => Ok(note),
-        }
+    pub fn has(&self, name: &str) -> Result<bool> {
+        Ok(self.vfs.exists(&self.path.join(name))?)
     }
 
-    fn read_note_once<T>(&self, name: &str, parse: fn(&str) -> Option<T>) -> Result<Note<T>> {
-        let Some(bytes) = note::read(&*self.vfs, &self.path.join(name))? else { return Ok(Note::Missing) };
-        let text = std::str::from_utf8(&bytes).ok();
-        let body = text.and_then(|text| note::parse(&format!("sarsen {name}"), text));
-        Ok(body.and_then(parse).map_or(Note::Corrupt, Note::Valid))
+    /// Reads the small checksummed state file `name` and parses its body.
+    pub fn read_note<T>(&self, name: &str, parse: fn(&str) -> Option<T>) -> Result<Note<T>> {
+        Ok(note::read(&*self.vfs, &self.path.join(name))?.parse(name, parse))
     }
 
     /// Atomically and durably replaces the small checksummed state file `name`.
     pub fn write_note(&self, name: &str, body: &str) -> Result<()> {
-        let text = note::render(&format!("sarsen {name}"), body);
+        self.replace(name, &note::render(&note::title(name), body))
+    }
+
+    /// Atomically and durably replaces the file `name`.
+    pub fn replace(&self, name: &str, text: &str) -> Result<()> {
         Ok(disk::replace_file(&*self.vfs, &self.path, name, text.as_bytes())?)
     }
 }

@@ -11,10 +11,11 @@
 //! <dir>/lock       held by the process that has the directory open
 //! ```
 //!
-//! A directory is refused if it has data but no identity file, or if the file is corrupt or has another format version.
+//! A directory is refused if it has data but no identity file, if the file and its [copy](crate::mirror) are corrupt,
+//! or if it has another format version.
 //! The file is fsynced and renamed into place before any data is written.
 
-use crate::{Error, Result, note};
+use crate::{Error, Result, mirror, note};
 use disk::Vfs;
 use model::SeriesKey;
 use std::path::Path;
@@ -22,7 +23,7 @@ use std::path::Path;
 /// Format version of the whole data directory.
 pub const FORMAT: u32 = 1;
 
-const FILE: &str = "identity";
+pub(crate) const FILE: &str = "identity";
 const TITLE: &str = "sarsen data directory";
 
 /// The owner of a data directory.
@@ -126,7 +127,7 @@ impl Identity {
                 if has_data {
                     return Err(refused(
                         dir,
-                        "it has data but no identity file; restore the identity file from a backup, or choose an empty directory"
+                        "it has data but no identity file; restore the identity file from `identity.copy` or a backup, or choose an empty directory"
                             .to_owned(),
                     ));
                 }
@@ -150,8 +151,11 @@ fn refused(dir: &Path, why: String) -> Error {
 /// Reads the identity of `dir` without locking it. Returns `None` if there is none, and an error if it is corrupt.
 pub fn peek(vfs: &dyn Vfs, dir: &Path) -> Result<Option<Identity>> {
     let path = dir.join(FILE);
-    let Some(bytes) = note::read(vfs, &path)? else { return Ok(None) };
-    let text = String::from_utf8_lossy(&bytes);
+    // The copy alone is no proof that the directory has an owner: it may be left over from an interrupted wipe.
+    if !vfs.exists(&path)? {
+        return Ok(None);
+    }
+    let text = mirror::read(vfs, dir, FILE)?.valid().unwrap_or_default();
     Identity::parse(&text).map(Some).map_err(|why| {
         refused(
             dir,

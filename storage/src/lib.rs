@@ -18,6 +18,7 @@ mod directory;
 pub mod engine;
 mod head;
 pub mod identity;
+mod mirror;
 mod note;
 mod shard;
 mod wal;
@@ -25,8 +26,8 @@ mod wal;
 pub use ::block::{self, Error, Result, codec};
 pub use engine::{
     Amount, Cardinality, Compacted, Durability, Engine, Explosion, Loss, Lowered, LoweredLimits, Maintained,
-    NamespaceOptions, NamespaceRefusal, Options, Progress, Removal, ScrubProgress, SeriesLimit, Snapshot,
-    Stats, Usage, pace,
+    NamespaceOptions, NamespaceRefusal, Options, PastDeletions, Progress, Removal, ScrubProgress,
+    SeriesLimit, Snapshot, Stats, Usage, pace,
 };
 pub use identity::Identity;
 

@@ -9,6 +9,7 @@ use std::path::Path;
 const BYTES_MAX: u64 = 1 << 30;
 
 /// The result of reading a small checksummed state file.
+#[derive(PartialEq, Eq)]
 pub(crate) enum Note<T> {
     Missing,
     /// The file has a bad checksum, title or body.
@@ -25,6 +26,24 @@ impl<T> Note<T> {
     }
 }
 
+impl Note<String> {
+    /// Parses the body of the state file `name`.
+    pub fn parse<T>(self, name: &str, parse_body: fn(&str) -> Option<T>) -> Note<T> {
+        match self {
+            Note::Missing => Note::Missing,
+            Note::Corrupt => Note::Corrupt,
+            Note::Valid(text) => {
+                parse(&title(name), &text).and_then(parse_body).map_or(Note::Corrupt, Note::Valid)
+            }
+        }
+    }
+}
+
+/// Returns the first line of the state file `name`.
+pub(crate) fn title(name: &str) -> String {
+    format!("sarsen {name}")
+}
+
 pub(crate) fn render(title: &str, body: &str) -> String {
     let text = format!("{title}\n{body}");
     format!("{text}crc32 = {:08x}\n", crc32fast::hash(text.as_bytes()))
@@ -32,19 +51,26 @@ pub(crate) fn render(title: &str, body: &str) -> String {
 
 /// Returns the body of a state file, or `None` if its checksum or title line is wrong.
 pub(crate) fn parse<'a>(title: &str, text: &'a str) -> Option<&'a str> {
-    let (before, sum) = text.split_at(text.rfind("crc32 = ")?);
-    if sum != format!("crc32 = {:08x}\n", crc32fast::hash(before.as_bytes())) {
-        return None;
-    }
-    before.strip_prefix(title)?.strip_prefix('\n')
+    verify(text)?.strip_prefix(title)?.strip_prefix('\n')
 }
 
-/// Returns the bytes of a state file, or `None` if the file does not exist.
-pub(crate) fn read(vfs: &dyn Vfs, path: &Path) -> Result<Option<Vec<u8>>> {
-    let Some(file) = disk::if_exists(vfs.open(path, OpenMode::Read))? else { return Ok(None) };
-    let mut bytes = vec![0; file.len()?.min(BYTES_MAX) as usize];
-    file.read_exact_at(&mut bytes, 0)?;
-    Ok(Some(bytes))
+/// Returns the text before the checksum line, if the checksum is right.
+fn verify(text: &str) -> Option<&str> {
+    let (before, sum) = text.split_at(text.rfind("crc32 = ")?);
+    (sum == format!("crc32 = {:08x}\n", crc32fast::hash(before.as_bytes()))).then_some(before)
+}
+
+/// Returns the whole text of a state file. It is corrupt only if its checksum fails in two reads.
+pub(crate) fn read(vfs: &dyn Vfs, path: &Path) -> Result<Note<String>> {
+    let Some(file) = disk::if_exists(vfs.open(path, OpenMode::Read))? else { return Ok(Note::Missing) };
+    for _ in 0..2 {
+        let mut bytes = vec![0; file.len()?.min(BYTES_MAX) as usize];
+        file.read_exact_at(&mut bytes, 0)?;
+        if let Some(text) = String::from_utf8(bytes).ok().filter(|text| verify(text).is_some()) {
+            return Ok(Note::Valid(text));
+        }
+    }
+    Ok(Note::Corrupt)
 }
 
 #[cfg(test)]

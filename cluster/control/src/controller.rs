@@ -333,7 +333,9 @@ impl Controller {
                 self.senders.retain(self.state.iter().flat_map(|state| state.details().elections()));
                 self.respond(id, Answer::Progress(self.senders.clone()));
             }
-            Call::Propose(_) if self.pending.is_full() => self.respond(id, Answer::Busy),
+            Call::Propose(_) if self.pending.waiting_count() >= self.options.waiting_max => {
+                self.respond(id, Answer::Busy)
+            }
             Call::Propose(request) => self.submit(request, Waiting::Request { id, joins: claim.is_some() }),
         }
     }

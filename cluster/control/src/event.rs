@@ -40,6 +40,10 @@ pub struct Options {
     pub loss: super::loss::Policy,
     /// Delay before retrying a join, a registration or a proposal.
     pub retry_ms: u64,
+    /// Maximum number of pending proposals from this node.
+    pub proposals_max: usize,
+    /// Number of pending Raft operations, local and forwarded, at which forwarded proposals are rejected as busy.
+    pub waiting_max: usize,
     /// Options of the Raft member, whose tick is [`Event::Tick`]. The controller derives the seed from the boot id.
     pub raft: crate::raft::Options,
 }
@@ -49,6 +53,8 @@ impl Default for Options {
         Options {
             loss: super::loss::Policy { grace_ms: 900_000, dead_percent_max: 40 },
             retry_ms: 500,
+            proposals_max: 256,
+            waiting_max: 1024,
             raft: crate::raft::Options::default(),
         }
     }

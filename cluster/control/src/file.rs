@@ -31,6 +31,10 @@ const TITLE: &str = "sarsen cluster node";
 /// Maximum file size in bytes. A longer file is corrupt.
 const BYTES_MAX: u64 = 4096;
 
+/// The fix for damaged files of the control plane if no other node has them.
+pub(crate) const SINGLE_NODE_ADVICE: &str = "If this is the cluster's only node, move the whole folder `cluster` away \
+     instead: the samples stay, but namespaces, their settings and stored rules must be applied again";
+
 /// Returns the directory of the Raft log, for [`raft::Store::open`].
 pub fn raft_dir(data_dir: &Path) -> PathBuf {
     data_dir.join("cluster").join("raft")
@@ -96,7 +100,8 @@ pub enum Error {
     /// The file is corrupt or has an unsupported format.
     #[error(
         "{} is damaged or was written by a newer version ({what}); restore it from a backup taken since the node last \
-         started, or remove this node from the cluster and let it join again with an empty data directory",
+         started, or remove this node from the cluster and let it join again with an empty data directory. \
+         {SINGLE_NODE_ADVICE}",
         path.display()
     )]
     Damaged { path: PathBuf, what: String },

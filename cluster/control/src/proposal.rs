@@ -12,10 +12,6 @@ use cluster_core::view::Health;
 use planted::plant;
 use std::collections::BTreeMap;
 
-/// Maximum number of pending proposals from this node.
-const PROPOSALS_MAX: usize = 256;
-/// Number of pending Raft operations, local and forwarded, at which forwarded proposals are rejected as busy.
-const WAITING_MAX: usize = 1024;
 /// Delay before repeating a join that was accepted but not followed by a snapshot, or was temporarily rejected.
 const JOIN_AGAIN_MS: u64 = 5_000;
 /// Delay before following a redirect to the leader.
@@ -121,8 +117,8 @@ impl Pending {
         self.waiting.remove(&token)
     }
 
-    pub fn is_full(&self) -> bool {
-        self.waiting.len() >= WAITING_MAX
+    pub fn waiting_count(&self) -> usize {
+        self.waiting.len()
     }
 
     pub fn is_changing_voters(&self) -> bool {
@@ -158,7 +154,7 @@ impl Pending {
 
 impl Controller {
     pub(super) fn propose_local(&mut self, token: u64, id: Option<u128>, command: Command) {
-        if self.pending.proposals.len() >= PROPOSALS_MAX {
+        if self.pending.proposals.len() >= self.options.proposals_max {
             return self.out.push(Effect::Done { token, result: Err(ControlError::Busy) });
         }
         let noted = command == Command::NoteData && self.state.as_ref().is_some_and(|state| state.has_data());

@@ -19,7 +19,7 @@
 //! The node's own addresses in "--join" are ignored. Some problems can be detected only by the cluster: a fully wiped
 //! directory by its address, and a stale or duplicated one by its start count ([`cluster_core::state`]).
 
-use super::file::{Directory, NodeFile, Phase};
+use super::file::{Directory, NodeFile, Phase, SINGLE_NODE_ADVICE};
 use crate::raft::Durable;
 use cluster_core::placement::NodeId;
 use cluster_core::state::State;
@@ -75,11 +75,11 @@ pub fn decide(
     let foreign = |why: String| Err(Stop::new(Reason::Foreign, why));
     let Some(file) = file else {
         if logged.is_some() {
-            return wiped(
+            return wiped(&format!(
                 "the data directory is partly wiped: it has a Raft log and no file cluster/node, so its start count \
                  is unknown; restore the directory, or remove this node from the cluster and let it join with an \
-                 empty directory",
-            );
+                 empty directory. {SINGLE_NODE_ADVICE}"
+            ));
         }
         let (phase, cluster, node, disk) = match (directory, joins) {
             (None, false) => (Phase::Creating, random_u128(), NodeId(random_u128() | 1), random_u128()),
@@ -137,7 +137,8 @@ pub fn decide(
         (Phase::Member, _) if directory.is_none() => {
             return wiped(
                 "the data directory is partly wiped: cluster/node exists but the identity file does not; restore the \
-                 directory, or remove this node from the cluster and let it join with an empty directory",
+                 directory or copy `identity.copy` to `identity`, or remove this node from the cluster and let it join \
+                 with an empty directory",
             );
         }
         (_, Some(found)) if whole => {
@@ -162,11 +163,11 @@ pub fn decide(
             StartMode::Join
         }
         (Phase::Member, _) => {
-            return wiped(
+            return wiped(&format!(
                 "the data directory is partly wiped: this node is a member and its Raft log (cluster/raft) is gone or \
                  cut off; restore the folder, or start once with --rejoin and --join and the address of another node: \
-                 it joins as a new member and keeps its samples",
-            );
+                 it joins as a new member and keeps its samples. {SINGLE_NODE_ADVICE}"
+            ));
         }
     };
     Ok(Start { file: next, how, join })

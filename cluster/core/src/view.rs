@@ -256,10 +256,19 @@ impl View {
     /// Storage that has lost this number reports 0 and applies all deletions again. A node with a complete replica is
     /// past every [wipe](crate::state::tombstones), and must not repeat it.
     pub fn for_opening(&self, applied: i64) -> View {
-        let holds = |shard: u32| self.placement.holding(Shard(shard as u16)).contains(&self.me);
-        let skips_wipe = applied == 0 && (0..self.shards()).any(holds);
+        let skips_wipe = applied == 0 && self.has_complete_replica();
         let deletions = self.deletions.iter().filter(|one| !(skips_wipe && is_wipe(one))).cloned().collect();
         View { deletions, ..self.clone() }
+    }
+
+    /// Returns whether this node must have applied a deletion whose record the cluster has since retired.
+    pub fn is_past_retired_deletion(&self) -> bool {
+        let recorded = self.deletions.iter().filter(|one| !is_wipe(one)).count();
+        self.deleted > recorded as i64 && self.has_complete_replica()
+    }
+
+    fn has_complete_replica(&self) -> bool {
+        (0..self.shards()).any(|shard| self.placement.holding(Shard(shard as u16)).contains(&self.me))
     }
 
     /// Returns a node's address for use in messages, or its id if the node is unknown.

@@ -8,9 +8,6 @@ use cluster_core::peer::Kind;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
-/// Maximum number of notices queued for one state machine.
-pub(super) const NOTICES_MAX: usize = 1024;
-
 /// Connects a background state machine to the node.
 pub(super) trait Background:
     Machine<Event = Event<Self::Done, Self::Notice>, Effect = Effect<Self::Work, Self::Report>> + Send

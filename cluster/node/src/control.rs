@@ -24,8 +24,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 
-/// Capacity of the controller's input queue. When it is full, Raft messages are dropped and requests are rejected.
-pub(super) const INPUTS_MAX: usize = 4096;
 /// Maximum number of (peer, reason) pairs that are remembered so that each kind of rejected message is logged once.
 const LOGGED_MAX: usize = 1024;
 /// Maximum lateness of a tick that keeps the original schedule. A longer delay shifts the schedule instead, because a
@@ -89,7 +87,7 @@ pub(super) struct Control {
 /// Persists the controller's batches to the Raft log until the controller's task ends or a write fails.
 pub(super) async fn write_log(shared: Arc<Shared>, store: Store, mut log: mpsc::UnboundedReceiver<Batch>) {
     let (store, mut waiting) = (Arc::new(store), Vec::new());
-    while log.recv_many(&mut waiting, INPUTS_MAX).await > 0 {
+    while log.recv_many(&mut waiting, shared.options.inputs_max).await > 0 {
         let (mut batches, store, node) = (std::mem::take(&mut waiting), store.clone(), shared.clone());
         let last = batches[batches.len() - 1].sequence;
         // Group commit: only the last batch that needs an fsync performs one.

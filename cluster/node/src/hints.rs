@@ -5,7 +5,7 @@
 //! ```
 
 use super::background::Background;
-use super::performer::Thread;
+use super::performer::{Moment, Queue, Thread};
 use super::shared::{Data, Shared};
 use cluster_core::machine::Now;
 use cluster_core::peer::Kind;
@@ -107,7 +107,7 @@ impl Hints {
 pub(super) fn keep(shared: &Arc<Shared>, missed: Missed) {
     let bytes_max = shared.options.bounds.queue_bytes_max;
     if !shared.open_data().hints.backlog.lock().admit(missed.sections.len(), bytes_max) {
-        return;
+        return shared.performer.observe(Moment::Full(Queue::Hints));
     }
     let node = shared.clone();
     let add = move || {

@@ -63,7 +63,14 @@ pub struct Options {
     pub bootstrap: bootstrap::Options,
     /// Limits and timeouts of the transport between nodes.
     pub bounds: Bounds,
-    /// Disk space reserved so that the control plane can still write when the disk is full.
+    /// Capacity of the controller's input queue. When it is full, Raft messages are dropped and requests are rejected.
+    pub inputs_max: usize,
+    /// Maximum number of notices queued for repair, and for bootstrap.
+    pub notices_max: usize,
+    /// Maximum memory held by answered writes that still wait for slow replicas. Above it, or above an eighth of the share
+    /// of writes, those replicas get hints.
+    pub lingering_bytes_max: usize,
+    /// Disk space reserved so that the control plane and deletions can still write when the disk is full.
     pub reserve_bytes: u64,
     /// Maximum time by which a sample's timestamp may be in the future.
     pub future_max: Duration,
@@ -119,6 +126,9 @@ impl Options {
             repair: repair::Options::default(),
             bootstrap: bootstrap::Options::default(),
             bounds: Bounds::default(),
+            inputs_max: 4096,
+            notices_max: 1024,
+            lingering_bytes_max: 256 << 20,
             // Enough disk space for a few thousand Raft log entries.
             reserve_bytes: 8 << 20,
             future_max: Duration::from_secs(600),

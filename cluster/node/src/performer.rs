@@ -47,6 +47,21 @@ pub enum Moment<'a> {
     Stepped(&'a Controller),
     /// The node is switching to this view.
     Accepted(&'a Arc<View>),
+    /// A queue has refused an item.
+    Full(Queue),
+}
+
+/// A bounded queue of the node.
+#[derive(Clone, Copy, Debug)]
+pub enum Queue {
+    /// Inputs of the control plane.
+    Inputs,
+    /// Notices for repair.
+    Notices,
+    /// Hints that wait for the disk.
+    Hints,
+    /// Answered writes that wait for slow replicas.
+    Lingering,
 }
 
 /// Executes a node's effects and makes no decisions. Implemented by `cluster::runtime` and by the simulator.

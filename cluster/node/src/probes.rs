@@ -2,7 +2,6 @@
 //!
 //! Nothing here waits for the disk or for the controller, so that a sick node still knows and tells what is wrong.
 
-use super::control::Input;
 use super::performer::{PeerRequest, Thread};
 use super::race::Race;
 use super::shared::Shared;
@@ -154,6 +153,7 @@ impl Target {
 struct SelfCheck {
     due_ms: u64,
     lag: Lag,
+    commits: timed::CommitWatch,
     isolated_since_ms: Option<u64>,
     /// The time and the number of received samples at the recent checks, newest first.
     samples: VecDeque<(u64, u64)>,
@@ -163,7 +163,9 @@ impl SelfCheck {
     fn run(&mut self, shared: &Arc<Shared>, view: &View, targets: &BTreeMap<NodeId, Target>) {
         let now_ms = shared.performer.now_ms();
         self.due_ms = now_ms + INTERVAL_MS;
-        let (disk, tests) = shared.options.disk_timings.sample();
+        let (mut disk, tests) = shared.options.disk_timings.sample();
+        let oldest = shared.open_data().replica.oldest_uncommitted();
+        disk.is_stalled |= self.commits.is_stalled(Duration::from_millis(now_ms), oldest);
         // A single node's disk has nothing to be compared with, and may rest.
         tests.into_iter().filter(|_| view.nodes.len() > 1).for_each(|test| test_disk(shared, test));
         let samples = shared.samples.load(Ordering::Relaxed);
@@ -217,7 +219,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
                     let evidence = target.evidence(reply, sent_ms, shared.known_view().epoch());
                     target.due_ms = sent_ms + record(&shared, node, &evidence, samples_per_s);
                     // If the queue is full, the next probe brings the evidence.
-                    let _ = shared.inputs.try_send(Input::Event(Event::Probed { node, evidence }));
+                    shared.offer_control(Event::Probed { node, evidence });
                 }
             }
             () = &mut tick => {

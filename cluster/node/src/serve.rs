@@ -86,7 +86,7 @@ impl Serving {
         match (kind, from, respond) {
             // If the queue is full the message is dropped, and Raft retransmits it.
             (Kind::Raft, Some(from), _) => {
-                let _ = inputs.try_send(Input::Event(Event::Message { from, bytes: body.to_vec() }));
+                self.shared.offer_control(Event::Message { from, bytes: body.to_vec() });
             }
             (Kind::Control, from, Some(respond)) => match inputs.try_reserve() {
                 Ok(room) => room.send(Input::Request { from, body: body.to_vec(), respond }),
@@ -226,8 +226,7 @@ impl Serving {
             Kind::Repair => {
                 let served = repair::serve(view, replica, from, body, &mut |chunk| emit(chunk).unwrap_or(()));
                 if let Some(suspect) = served.map_err(|malformed| refused(&malformed))? {
-                    // If the queue is full, a scheduled repair round finds the difference later.
-                    let _ = data.repair.try_send(suspect);
+                    self.shared.offer_repair(suspect);
                 }
             }
             Kind::Bootstrap => {

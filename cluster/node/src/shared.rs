@@ -3,7 +3,7 @@
 use super::control::Input;
 use super::fence::Announcements;
 use super::hints::Hints;
-use super::performer::{Moment, Performer, Thread};
+use super::performer::{Moment, Performer, Queue, Thread};
 use super::probes::Findings;
 use super::{Error, Options, Port};
 use cluster_control::{CopyStatus, Event, HealthEntry, NodeFile};
@@ -24,6 +24,7 @@ use planted::plant;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
+use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot, watch};
 
 /// The health of each node, and the progress of the replicas being copied.
@@ -245,6 +246,20 @@ impl Shared {
             Err(error) => {
                 tracing::warn!(shard = shard.0, %error, "cannot remove the local data of a shard that has moved away")
             }
+        }
+    }
+
+    /// Passes an event to the control plane, or drops it if the queue is full.
+    pub fn offer_control(&self, event: Event) {
+        if let Err(TrySendError::Full(_)) = self.inputs.try_send(Input::Event(event)) {
+            self.performer.observe(Moment::Full(Queue::Inputs));
+        }
+    }
+
+    /// Reports a difference to repair. If the queue is full, a scheduled round finds the difference later.
+    pub fn offer_repair(&self, notice: repair::Notice) {
+        if let Err(TrySendError::Full(_)) = self.open_data().repair.try_send(notice) {
+            self.performer.observe(Moment::Full(Queue::Notices));
         }
     }
 

@@ -113,8 +113,7 @@ impl Asker for Shared {
         let minutes = TimeRange::new(minute(range.min.0), minute(range.max.0).saturating_add(MINUTE_MS - 1));
         let range = minutes.intersection(Lane::of(range).rows());
         for shard in shards.iter() {
-            // If the queue is full, a scheduled repair round finds the difference later.
-            let _ = self.open_data().repair.try_send(repair::Notice::Suspect { shard, range, peer: None });
+            self.offer_repair(repair::Notice::Suspect { shard, range, peer: None });
         }
     }
 }

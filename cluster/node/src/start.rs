@@ -1,7 +1,7 @@
 //! The stages of startup: [`start`], [`Starting`], [`Boot`], and finally the running [`Node`].
 
-use super::background::{self, NOTICES_MAX};
-use super::control::{Control, INPUTS_MAX, Input, write_log};
+use super::background;
+use super::control::{Control, Input, write_log};
 use super::copies::{Fork, Resuming};
 use super::hints::Hints;
 use super::performer::{Performer, Thread};
@@ -126,7 +126,7 @@ pub async fn start(
     let mut effects = Vec::new();
     let controller =
         Controller::new(start, me, make, durable, options.control, performer.now_ms(), &mut effects)?;
-    let (inputs, queue) = mpsc::channel(INPUTS_MAX);
+    let (inputs, queue) = mpsc::channel(options.inputs_max);
     let shared = Shared::new(options, vfs, disk, performer.clone(), process, inputs, (&file).into());
     match how {
         StartMode::Open => shared.open_port(file.cluster),
@@ -241,6 +241,11 @@ impl Boot {
         self.shared.known_view()
     }
 
+    /// Returns the file system whose writes may use [`Options::reserve_bytes`].
+    pub fn reserved(&self) -> Arc<dyn disk::Vfs> {
+        Arc::new(self.shared.disk.clone())
+    }
+
     /// Returns the address on which this node listens for peers.
     pub fn address(&self) -> String {
         self.shared.performer.address()
@@ -260,8 +265,8 @@ impl Boot {
             .run(Thread::Any, move || cluster_replication::hints::Store::open(vfs, settings))
             .await?;
         let session = Session::new(shared.process.run.starts, (options.random)() as u32);
-        let ((repair, for_repair), (bootstrap, for_bootstrap)) =
-            (mpsc::channel(NOTICES_MAX), mpsc::channel(NOTICES_MAX));
+        let (repair, for_repair) = mpsc::channel(options.notices_max);
+        let (bootstrap, for_bootstrap) = mpsc::channel(options.notices_max);
         let data = Data {
             replica: replica.clone(),
             receiver: Receiver::with_ledger(replica.ledger()),

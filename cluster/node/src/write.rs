@@ -1,6 +1,6 @@
 //! Drives one client write: its [`ClientWrite`] is stepped first on the caller's thread, and then asynchronously.
 
-use super::performer::PeerRequest;
+use super::performer::{Moment, PeerRequest, Queue};
 use super::race::Race;
 use super::shared::Shared;
 use super::{Accepted, Fence, SinkOptions, hints};
@@ -15,10 +15,6 @@ use model::{
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::sync::oneshot;
-
-/// Maximum memory held by answered writes that still wait for slow replicas. Above it, or above an eighth of the share of
-/// writes, those replicas get hints.
-const LINGERING_BYTES_MAX: usize = 256 << 20;
 
 /// Callback that lets the simulator inspect a request at the moment it is answered.
 pub type Witness = Box<dyn FnOnce(&ClientWrite) + Send>;
@@ -146,8 +142,12 @@ impl Write {
     fn step(&mut self, event: Event) {
         let (now, view) = (Now::at(self.shared.performer.now_ms()), self.shared.known_view());
         let changed = (!Arc::ptr_eq(&view, self.request.view())).then_some(Event::ViewChanged(view));
-        let lingering_max = LINGERING_BYTES_MAX.min((self.ledger.limit(Share::Writes) / 8) as usize);
+        let lingering_max =
+            self.shared.options.lingering_bytes_max.min((self.ledger.limit(Share::Writes) / 8) as usize);
         let is_short_of_memory = self.shared.lingering_bytes.load(Ordering::Relaxed) > lingering_max;
+        if is_short_of_memory {
+            self.shared.performer.observe(Moment::Full(Queue::Lingering));
+        }
         // Ignore the view carried by the event: it may be older than the current view.
         let event = (!matches!(event, Event::ViewChanged(_))).then_some(event);
         for event in

@@ -140,7 +140,7 @@ impl Deletions {
         warnings.extend(remaining_groups(config, &request.selectors, range));
         if !late.is_empty() {
             warnings.push(format!(
-                "the deletion is committed, but {} may return the samples until it is applied there",
+                "the deletion is committed, but {} may return the samples until it is applied there; matching samples that are written until then may be deleted too",
                 late.join(", ")
             ));
         }

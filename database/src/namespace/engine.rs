@@ -84,7 +84,17 @@ pub fn configure_engine(options: &mut storage::Options, view: &Arc<View>, settin
     options.retention_bytes = settings.size_limit(view);
     options.is_replicated = is_replicated(view);
     options.alone = !options.is_replicated;
+    options.past_deletions = past_deletions(view);
     options.downsampling = Snapshot::new(Default::default(), view.clone()).downsampling();
+}
+
+/// Returns what `view` proves about the deletions in this node's data directory.
+pub fn past_deletions(view: &View) -> storage::PastDeletions {
+    match view.deleted {
+        0 => storage::PastDeletions::None,
+        _ if view.is_past_retired_deletion() => storage::PastDeletions::Applied,
+        _ => storage::PastDeletions::Unknown,
+    }
 }
 
 /// Returns whether other nodes have copies of this node's data.

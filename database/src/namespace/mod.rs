@@ -22,7 +22,7 @@ pub(crate) use catalog::{TENANCY, check_single};
 pub(crate) use config::Config;
 pub use config::{NAMES, SETTINGS, get};
 pub use description::{DESCRIPTION, Description};
-pub use engine::{configure_engine, is_replicated, storage_settings};
+pub use engine::{configure_engine, is_replicated, past_deletions, storage_settings};
 pub use lifetimes::Lifetimes;
 pub use model::namespace::DEFAULT;
 pub use snapshot::NamespaceId;

@@ -1,5 +1,5 @@
 //! The end marker: a file next to the log's directory that records how far the log extends. Without it, the loss of the
-//! last segments would leave no trace.
+//! last segments would leave no trace, and damage to the last commit would look like a torn tail.
 //!
 //! ```text
 //! <folder>.end     two slots, at offsets 0 and 4096, written alternately; the slot with the higher count is current:
@@ -9,6 +9,9 @@
 //! A segment is recorded after its creation and before its first record is written. A recorded segment therefore
 //! existed, as did all bytes up to the position. The slots are overwritten in place, which works on a full disk, and a
 //! torn write leaves the other slot intact.
+//!
+//! Each commit writes its position after its own fsync, without a second one. Until the marker is synced, these writes
+//! go to the same slot, so the other one stays durable.
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
@@ -24,6 +27,7 @@ const VERSION: u32 = 1;
 const BYTES: usize = 48;
 /// Distance between the two slots in bytes, chosen so that they never share a sector or page.
 const SLOT_DISTANCE: u64 = 4096;
+const FILE_BYTES: u64 = SLOT_DISTANCE + BYTES as u64;
 
 /// The point up to which a log is known to have been durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,8 +59,16 @@ impl EndMarker {
     }
 }
 
-fn path(dir: &Path) -> PathBuf {
+pub(super) fn path(dir: &Path) -> PathBuf {
     dir.with_extension("end")
+}
+
+/// Durably removes the end marker of the log in `dir`, if it has one.
+pub(super) fn remove(vfs: &dyn Vfs, dir: &Path) -> Result<(), Error> {
+    match if_exists(vfs.remove(&path(dir)))? {
+        Some(()) => vfs.sync_dir(dir.parent().unwrap_or(dir)),
+        None => Ok(()),
+    }
 }
 
 fn read_from(file: &dyn File) -> Result<Option<(u64, EndMarker)>, Error> {
@@ -79,8 +91,10 @@ pub(super) fn read(vfs: &dyn Vfs, dir: &Path) -> Result<Option<EndMarker>, Error
 /// The end marker file, open for writing.
 pub(super) struct EndMarkerFile {
     file: Box<dyn File>,
+    /// The count of the durable slot.
     count: u64,
-    last: Option<EndMarker>,
+    last: EndMarker,
+    is_synced: bool,
 }
 
 impl EndMarkerFile {
@@ -90,32 +104,49 @@ impl EndMarkerFile {
         let file = match vfs.open(&path, OpenMode::Write) {
             Err(error) if error.is_not_found() => {
                 let file = vfs.open(&path, OpenMode::Create)?;
-                file.allocate(SLOT_DISTANCE + BYTES as u64)?;
                 vfs.sync_dir(path.parent().unwrap_or(&home.dir))?;
                 file
             }
             file => file?,
         };
-        let newest = read_from(&*file)?;
-        let (count, last) = newest.map_or((0, None), |(count, reach)| (count, Some(reach)));
-        let mut file = EndMarkerFile { file, count, last };
-        file.write(reach)?;
+        if file.len()? < FILE_BYTES {
+            file.allocate(FILE_BYTES)?;
+        }
+
+        let (count, last) = read_from(&*file)?.unwrap_or((0, reach));
+        let mut file = EndMarkerFile { file, count, last, is_synced: false };
+        file.advance(reach)?;
+        file.sync()?;
         Ok(file)
     }
 
-    /// Durably records `reach`, unless the same or a later point of the same log is already recorded.
-    pub fn write(&mut self, reach: EndMarker) -> Result<(), Error> {
-        let is_newer = self.last.is_none_or(|last| {
-            last.place.log != reach.place.log
-                || (last.place.segment, last.position) < (reach.place.segment, reach.position)
-        });
+    /// Records `reach` without an fsync, unless the same or a later point of the same log is already recorded.
+    pub fn advance(&mut self, reach: EndMarker) -> Result<(), Error> {
+        let is_newer = self.last.place.log != reach.place.log
+            || (self.last.place.segment, self.last.position) < (reach.place.segment, reach.position);
         if is_newer {
-            self.count += 1;
-            self.file.write_all_at(&reach.encode(self.count), self.count % 2 * SLOT_DISTANCE)?;
-            self.file.sync_data()?;
-            self.last = Some(reach);
+            self.last = reach;
+            self.is_synced = false;
+            self.write_slot()?;
         }
         Ok(())
+    }
+
+    /// Makes the last recorded point durable.
+    pub fn sync(&mut self) -> Result<(), Error> {
+        if !self.is_synced {
+            // A failed write or fsync may have dropped the slot's page.
+            self.write_slot()?;
+            self.file.sync_data()?;
+            self.count += 1;
+            self.is_synced = true;
+        }
+        Ok(())
+    }
+
+    fn write_slot(&self) -> Result<(), Error> {
+        let count = self.count + 1;
+        self.file.write_all_at(&self.last.encode(count), count % 2 * SLOT_DISTANCE)
     }
 }
 
@@ -142,10 +173,12 @@ mod tests {
         let home = LogDir::new(Arc::new(vfs.clone()), dir, Options::default());
         let mut file = EndMarkerFile::open(&home, reach(1, 100)).unwrap();
         for segment in 1..6 {
-            file.write(reach(segment, segment * 100)).unwrap();
+            file.sync().unwrap();
+            file.advance(reach(segment, segment * 100 - 1)).unwrap();
+            file.advance(reach(segment, segment * 100)).unwrap();
             assert_eq!(read(&vfs, dir).unwrap(), Some(reach(segment, segment * 100)));
         }
-        file.write(reach(4, 400)).unwrap();
+        file.advance(reach(4, 400)).unwrap();
         assert_eq!(read(&vfs, dir).unwrap(), Some(reach(5, 500)));
         // Writes alternate between the file's two slots. Corrupt the second slot, which holds the newest value.
         vfs.open(&path(dir), OpenMode::Write).unwrap().write_all_at(b"torn", SLOT_DISTANCE + 20).unwrap();

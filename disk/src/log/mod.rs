@@ -17,9 +17,10 @@
 //! * A segment is fully durable before the next one is created, so only the last segment can be torn.
 //! * After a failed write or fsync, the log has failed permanently. fsync is never retried, because the kernel may have
 //!   dropped the dirty pages and would then report success.
+//! * Only the log that has the [`Ownership`] writes to the files. [`Log::reopen`] moves it to a successor.
 //! * After a crash, recovery delivers a prefix of the appended records that includes every successful commit.
 //!
-//! Lock order: `writer` before the [`end_marker`] or `state`; `removal` before `state`. No I/O is done under `state`.
+//! Lock order: `ownership` or `removal` before `state`. No I/O is done under `state`.
 
 mod end_marker;
 mod frame;
@@ -33,7 +34,6 @@ pub use ticket::Ticket;
 
 use crate::Error;
 use crate::vfs::{OpenMode, Vfs, if_exists};
-use end_marker::EndMarker;
 use frame::{FRAME_BYTES, Frame, HEADER_BYTES, Header, Kind, SegmentId};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use recovery::{Access, Opened};
@@ -42,7 +42,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
-use writer::{Batch, LogDir, Run, Writer};
+use writer::{Batch, LogDir, Ownership, Run};
 
 /// Pending bytes at which the commit thread is woken even if more records are about to follow, to keep the disk busy.
 /// A request with 2,000 new series produces half as much, so it needs only one fsync.
@@ -56,28 +56,30 @@ const CONCURRENT_MIN: usize = 3;
 pub struct Options {
     /// Maximum segment size. A segment exceeds it only to hold a single larger record.
     pub segment_bytes: u64,
-    /// Uncommitted bytes at which appends are rejected. This bounds memory use when the disk stalls: there are at most
-    /// two batches (one being written, one filling), each of this size plus one record.
+    /// Size of the pending batch from which [`Log::has_room`] returns false.
     pub pending_bytes_max: usize,
-    /// Whether to allocate a segment's full size on creation, so that fsync does not have to update the file length and
-    /// a full disk is detected early.
+    /// Whether to allocate a segment's full size on creation if the disk has room, so that fsync does not have to update
+    /// the file length.
     pub preallocate: bool,
-    /// Whether to record the end of the log in a file next to its directory, so that recovery can detect missing final
-    /// segments or a missing directory.
+    /// Whether to record the end of the log in a file next to its directory, so that recovery can detect the loss of
+    /// the last commits, the last segments or the directory.
     pub reach: bool,
     /// Whether recovery reports a page that cannot be read as corrupt, and continues. Otherwise it fails, because the
     /// page may be readable later.
     pub skips_unreadable: bool,
+    /// Whether recovery succeeds on a full disk. The log has then failed, and can be [reopened](Log::reopen).
+    pub opens_when_full: bool,
 }
 
 impl Default for Options {
     fn default() -> Options {
         Options {
             segment_bytes: 64 << 20,
-            pending_bytes_max: 64 << 20,
+            pending_bytes_max: 32 << 20,
             preallocate: true,
             reach: false,
             skips_unreadable: false,
+            opens_when_full: false,
         }
     }
 }
@@ -161,8 +163,7 @@ pub struct Log {
 pub(crate) struct Shared {
     home: Arc<LogDir>,
     log: u64,
-    /// `None` if the log is read-only.
-    writer: Mutex<Option<Writer>>,
+    ownership: Mutex<Ownership>,
     state: Mutex<State>,
     /// Signalled when a commit succeeds or fails.
     done: Condvar,
@@ -207,6 +208,12 @@ struct Failure {
     full: bool,
 }
 
+impl From<&Error> for Failure {
+    fn from(error: &Error) -> Failure {
+        Failure { reason: error.to_string(), full: error.is_full() }
+    }
+}
+
 impl Log {
     /// Opens the log in `dir`, creating the directory if needed, and passes every record to `visit` in order, using
     /// constant memory. Truncates a torn tail. Corruption is reported in [`Recovered`] and is not an error.
@@ -219,7 +226,6 @@ impl Log {
         visit: &mut dyn FnMut(Record<'_>),
     ) -> Result<(Log, Recovered), Error> {
         let home = LogDir::new(vfs, dir, options);
-        home.vfs.create_dir_all(dir)?;
         Ok(Log::opened(home.clone(), recovery::recover(&home, Access::Write, visit)?))
     }
 
@@ -237,10 +243,42 @@ impl Log {
         Ok(Log::opened(home.clone(), recovery::recover(&home, Access::Read, visit)?))
     }
 
+    /// Returns the successor of a log that has failed on a full disk. Returns `None` if the log works, has failed for
+    /// another reason, or has a successor already.
+    ///
+    /// This log stays failed, so a position from before the failure can never be mistaken for a durable one.
+    pub fn reopen(&self) -> Result<Option<Log>, Error> {
+        let mut ownership = self.shared.ownership.lock();
+        if !matches!(*ownership, Ownership::Interrupted) {
+            return Ok(None);
+        }
+
+        let home = &self.shared.home;
+        let options = Options { opens_when_full: false, ..home.options.clone() };
+        let (successor, _) = Log::recover(home.vfs.clone(), &home.dir, options, &mut |_| ())?;
+        *ownership = Ownership::None;
+        Ok(Some(successor))
+    }
+
+    /// Removes the end marker of the log in `dir`, which must not be open. Its next recovery then misses nothing.
+    pub fn forget_end(vfs: &dyn Vfs, dir: &Path) -> Result<(), Error> {
+        end_marker::remove(vfs, dir)
+    }
+
+    /// Returns whether the log in `dir` has a directory or an end marker.
+    pub fn exists(vfs: &dyn Vfs, dir: &Path) -> Result<bool, Error> {
+        Ok(vfs.exists(dir)? || vfs.exists(&end_marker::path(dir))?)
+    }
+
     fn opened(home: Arc<LogDir>, opened: Opened) -> (Log, Recovered) {
-        let (place, offset) = match &opened.writer {
-            Some(writer) => (writer.place(), writer.end()),
-            None => (SegmentId { log: opened.log, segment: SegmentNumber(0) }, HEADER_BYTES),
+        let (ownership, failed) = match opened.writer {
+            None => (Ownership::None, None),
+            Some(Ok(writer)) => (Ownership::Writing(writer), None),
+            Some(Err(error)) => (Ownership::Interrupted, Some(Failure::from(&error))),
+        };
+        let (place, offset) = match &ownership {
+            Ownership::Writing(writer) => (writer.place(), writer.end()),
+            _ => (SegmentId { log: opened.log, segment: SegmentNumber(0) }, HEADER_BYTES),
         };
         let mut state = State {
             pending: Batch::default(),
@@ -256,8 +294,8 @@ impl Log {
             requests: 0,
             requests_before: 0,
             requests_awaited: 1,
-            closed: opened.writer.is_none(),
-            failed: None,
+            closed: matches!(ownership, Ownership::None),
+            failed,
             segments: opened.segments,
             wakers: BTreeMap::new(),
             tickets: 0,
@@ -266,7 +304,7 @@ impl Log {
         let shared = Shared {
             home,
             log: place.log,
-            writer: Mutex::new(opened.writer),
+            ownership: Mutex::new(ownership),
             state: Mutex::new(state),
             done: Condvar::new(),
             work: Condvar::new(),
@@ -279,8 +317,7 @@ impl Log {
     /// performs or waits for I/O.
     ///
     /// # Errors
-    /// [`Error::Failed`] after a failed commit or [`Log::close`]. [`Error::Limit`] if the pending batch is full or the
-    /// record is too long.
+    /// [`Error::Failed`] after a failed commit or [`Log::close`]. [`Error::Limit`] if the record is too long.
     pub fn append(&self, record: &[u8]) -> Result<Position, Error> {
         let position = self.append_without_wake(record)?;
         self.wake_committer();
@@ -304,11 +341,6 @@ impl Log {
         let shared = &*self.shared;
         let mut state = shared.state.lock();
         shared.check_open(&state)?;
-        let max = shared.home.options.pending_bytes_max.min(u32::MAX as usize / 4);
-        if state.pending.bytes.len() >= max {
-            let got = (state.pending.bytes.len() + record.len()) as u64;
-            return Err(Error::Limit { name: "the log data waiting to be written", max: max as u64, got });
-        }
         state.push(shared, Kind::Record, record, payload_crc);
         if state.pending.bytes.len() >= WAKE_BYTES {
             state.requests = state.requests.max(1);
@@ -341,6 +373,33 @@ impl Log {
         };
         self.shared.work.wait_while_for(&mut state, is_early, timeout);
         state.requests_awaited = 1;
+    }
+
+    /// Returns whether the pending batch is below [`Options::pending_bytes_max`].
+    ///
+    /// Callers ask before they begin a change, which bounds the memory while the disk stalls. An append itself is never
+    /// refused for a full batch, because its caller may be unable to undo the change.
+    pub fn has_room(&self) -> bool {
+        self.pending_bytes() < self.shared.home.options.pending_bytes_max
+    }
+
+    /// Returns an error if the log has failed or is closed.
+    pub fn check_open(&self) -> Result<(), Error> {
+        self.shared.check_open(&self.shared.state.lock())
+    }
+
+    /// Returns the start of the oldest record that waits for a commit. A failed log has none.
+    pub fn oldest_uncommitted(&self) -> Option<Position> {
+        let state = self.shared.state.lock();
+        (state.failed.is_none() && state.durable < state.appended).then_some(state.durable)
+    }
+
+    /// Makes the end marker durable. A commit only writes it, so until then it may fall back in a power cut.
+    pub fn sync_end(&self) -> Result<(), Error> {
+        match &mut *self.shared.ownership.lock() {
+            Ownership::Writing(writer) => writer.sync_end(),
+            Ownership::Interrupted | Ownership::None => Ok(()),
+        }
     }
 
     /// Returns the size of the pending batch.
@@ -421,22 +480,17 @@ impl Log {
         }
     }
 
-    /// Passes the records of a finished segment to `visit`. Loads the whole segment into memory.
-    ///
-    /// # Errors
-    /// [`Error::Corrupt`] if the segment has no valid header. Other damage is reported in [`Decoded::corrupt`].
+    /// Passes the intact records of a finished segment to `visit`, and skips damaged ones.
     pub fn read_segment(
         &self,
         segment: SegmentNumber,
         visit: &mut dyn FnMut(Record<'_>),
-    ) -> Result<Decoded, Error> {
+    ) -> Result<(), Error> {
         let home = &self.shared.home;
-        let path = home.path(SegmentId { log: self.shared.log, segment });
-        let file = home.vfs.open(&path, OpenMode::Read)?;
-        let mut bytes = vec![0; file.len()? as usize];
-        let whole = file.read_exact_at(&mut bytes, 0)?;
-        let decoded = if whole { decode_segment(&bytes, visit) } else { None };
-        decoded.ok_or_else(|| Error::Corrupt { path, offset: 0, what: "invalid segment header".to_owned() })
+        let place = SegmentId { log: self.shared.log, segment };
+        let file = home.vfs.open(&home.path(place), OpenMode::Read)?;
+        let mut bytes = scan::FileBytes::new(file, false)?;
+        scan::walk(&mut bytes, place, scan::Durable::All(None), visit).map(drop)
     }
 
     /// Returns the log's random id.
@@ -470,12 +524,8 @@ impl Log {
             }
         }
         if result.is_ok() {
-            let state = shared.state.lock();
-            let place = SegmentId { log: shared.log, segment: state.segment };
-            let reach = EndMarker { place, position: state.durable.0 };
-            drop(state);
             // Best effort: an outdated end marker only makes recovery's check for missing data less precise.
-            let _ = shared.home.reached(reach);
+            let _ = self.sync_end();
         }
         // Any failure is stored in the state, where waiters and later callers see it.
         drop(result);
@@ -554,24 +604,21 @@ impl Shared {
             drop(state);
             let mut leader = Leader { shared: self, finished: false };
             let mut sealed = Vec::new();
-            let mut writer = self.writer.lock();
-            let writer = writer.as_mut().expect("BUG: a commit on a read-only log");
-            let result = writer.write(&batch, &mut |info| sealed.push(info));
-            let last = SegmentInfo { segment: writer.place().segment, bytes: writer.end() };
+            let result = self.ownership.lock().write(&batch, &mut |info| sealed.push(info));
             batch.trim();
             state = self.state.lock();
             leader.finished = true;
             state.committing = false;
             state.spare = batch;
             let outcome = match result {
-                Ok(()) => {
+                Ok(last) => {
                     state.durable = upto;
                     state.batches_durable += 1;
                     state.note_segments(sealed, last);
                     Ok(())
                 }
                 Err(error) => {
-                    state.failed = Some(Failure { reason: error.to_string(), full: error.is_full() });
+                    state.failed = Some(Failure::from(&error));
                     Err(error)
                 }
             };
@@ -655,8 +702,7 @@ impl State {
             self.begin_segment(shared.log);
         }
         let run = self.pending.runs.last().expect("BUG: a batch without a run");
-        // Fits in a `u32`: `pending_bytes_max` plus one record is below 4 GiB.
-        let back = (self.offset - run.offset) as u32;
+        let back = u32::try_from(self.offset - run.offset).expect("BUG: a segment has over 4 GiB");
         let frame = Frame { kind, len: payload.len() as u32, back, payload_crc };
         self.pending.bytes.extend_from_slice(&frame.encode(self.seed, self.offset));
         self.pending.bytes.extend_from_slice(payload);

@@ -1,6 +1,6 @@
 //! Log recovery: reads all segments and prepares the last one for appending.
 
-use super::end_marker::{self, EndMarker, EndMarkerFile};
+use super::end_marker::{self, EndMarker};
 use super::frame::{HEADER_BYTES, Header, SegmentId, VERSION};
 use super::scan::{self, Bytes, Durable, FileBytes, Walked};
 use super::writer::{LogDir, Writer};
@@ -19,8 +19,8 @@ pub(super) enum Access {
 pub(super) struct Opened {
     /// The log's id.
     pub log: u64,
-    /// `None` for [`Access::Read`].
-    pub writer: Option<Writer>,
+    /// `None` for [`Access::Read`]. The error is that of a full disk.
+    pub writer: Option<Result<Writer, Error>>,
     pub segments: Vec<SegmentInfo>,
     /// The position at the end of the log.
     pub end: u64,
@@ -48,7 +48,10 @@ pub(super) fn recover(
     visit: &mut dyn FnMut(Record<'_>),
 ) -> Result<Opened, Error> {
     let mut recovered = Recovered::default();
-    let known = end_marker::read(&*home.vfs, &home.dir)?;
+    let known = match end_marker::read(&*home.vfs, &home.dir) {
+        Err(Error::Io { op: "read", .. }) if home.options.skips_unreadable => None,
+        known => known?,
+    };
     let (log, places) = places(home, known, &mut recovered)?;
     let known = known.filter(|known| known.place.log == log);
     let mut segments = Vec::new();
@@ -91,7 +94,7 @@ pub(super) fn recover(
     }
     let tail = match last {
         None => Tail::Create { place: SegmentId { log, segment: SegmentNumber(1) }, base: 0 },
-        Some((found, base)) => read_last(found, base, known, &mut recovered, visit)?,
+        Some((found, base)) => read_last(found, base, known, &mut segments, &mut recovered, visit)?,
     };
     let tail = match known {
         Some(known) => tail.skip_missing(known, &mut segments, &mut recovered),
@@ -103,32 +106,17 @@ pub(super) fn recover(
         }
         return Ok(Opened { log, writer: None, segments, end, recovered });
     }
-    let writer = match tail {
+    let (place, base, bytes) = match tail {
         Tail::Unreadable(error) => return Err(error),
-        Tail::Create { place, base } => {
-            end = base;
-            Writer::create(home, place, base)?
-        }
-        Tail::Recreate { place, base } => {
-            end = base;
-            Writer::recreate(home, place, base)?
-        }
-        Tail::Reopen { place, base, durable, end: last, cut } => {
-            end = base + (last - HEADER_BYTES);
-            Writer::reopen(home, place, durable, last, cut)?
-        }
+        Tail::Create { place, base } | Tail::Recreate { place, base } => (place, base, HEADER_BYTES),
+        Tail::Reopen { place, base, end, .. } => (place, base, end),
     };
-    segments.push(SegmentInfo { segment: writer.place().segment, bytes: writer.end() });
-    if home.options.reach {
-        // Overwriting the end marker hides no data loss: missing segments now show as a gap in the segment numbers.
-        match EndMarkerFile::open(home, EndMarker { place: writer.place(), position: end }) {
-            Ok(file) => *home.reach.lock() = Some(file),
-            // The log works without the end marker.
-            Err(error) if error.is_full() => {}
-            Err(error) => return Err(error),
-        }
+    segments.push(SegmentInfo { segment: place.segment, bytes });
+    let end = base + (bytes - HEADER_BYTES);
+    match tail.open(home, end) {
+        Err(error) if !(error.is_full() && home.options.opens_when_full) => Err(error),
+        writer => Ok(Opened { log, writer: Some(writer), segments, end, recovered }),
     }
-    Ok(Opened { log, writer: Some(writer), segments, end, recovered })
 }
 
 /// The action needed before the log can be appended to.
@@ -144,6 +132,26 @@ enum Tail {
 }
 
 impl Tail {
+    /// Prepares the last segment for appending at the log position `position`.
+    fn open(self, home: &Arc<LogDir>, position: u64) -> Result<Writer, Error> {
+        home.vfs.create_dir_all(&home.dir)?;
+        let mut writer = match self {
+            Tail::Unreadable(error) => return Err(error),
+            Tail::Create { place, base } => Writer::create(home, place, base)?,
+            Tail::Recreate { place, base } => Writer::recreate(home, place, base)?,
+            Tail::Reopen { place, durable, end, cut, .. } => Writer::reopen(home, place, durable, end, cut)?,
+        };
+
+        if home.options.reach {
+            // Overwriting the end marker hides no data loss: missing segments now show as a gap in the segment numbers.
+            match writer.open_marker(position) {
+                Err(Error::Io { op: "read", .. }) if home.options.skips_unreadable => {}
+                opened => opened?,
+            }
+        }
+        Ok(writer)
+    }
+
     /// Reports final segments that the end marker file records but that are missing, and continues the log with a
     /// higher segment number. The missing files can thus be restored later. Until then, every recovery reports the gap.
     fn skip_missing(
@@ -229,20 +237,29 @@ fn read_last(
     mut found: SegmentFile,
     base: u64,
     known: Option<EndMarker>,
+    segments: &mut Vec<SegmentInfo>,
     recovered: &mut Recovered,
     visit: &mut dyn FnMut(Record<'_>),
 ) -> Result<Tail, Error> {
     let place = found.place;
+    let next = SegmentId { segment: place.segment.next(), ..place };
     let len = found.bytes.len();
     match found.header {
         HeaderState::Good(_) => {}
         HeaderState::Damaged if !scan::any_frame(&mut found.bytes, place)? => {
-            // The header is durable before any frame is written, so the crash happened while creating this segment.
             let used = scan::used(&mut found.bytes, 0, len)?;
             if let Some((from, error)) = found.bytes.unreadable() {
                 recovered.corrupt.push(CorruptRange { segment: place.segment, from, to: len });
                 return Ok(Tail::Unreadable(error));
             }
+            if let Some(known) = known.filter(|known| known.place.segment >= place.segment) {
+                // The segment once had a header. Keep the file, and report the range that later recoveries will find.
+                let to = if used > HEADER_BYTES { len } else { HEADER_BYTES };
+                recovered.corrupt.push(CorruptRange { segment: place.segment, from: 0, to });
+                segments.push(SegmentInfo { segment: place.segment, bytes: to });
+                return Ok(Tail::Create { place: next, base: base.max(known.position) });
+            }
+            // The header is durable before any frame is written, so the crash happened while creating this segment.
             if used > 0 {
                 recovered.torn = Some(Torn { segment: place.segment, offset: 0, bytes_cut: used });
             }
@@ -252,7 +269,8 @@ fn read_last(
         HeaderState::Foreign => {
             // The file contains another segment's data. Keep it and continue in a new segment.
             recovered.corrupt.push(CorruptRange { segment: place.segment, from: 0, to: len });
-            return Ok(Tail::Create { place: SegmentId { segment: place.segment.next(), ..place }, base });
+            segments.push(SegmentInfo { segment: place.segment, bytes: len });
+            return Ok(Tail::Create { place: next, base });
         }
     }
     // The end marker holds a position in the whole log. Mapping it to a file offset requires the segment's start

@@ -5,7 +5,6 @@ use super::frame::{HEADER_BYTES, Header, SegmentId, VERSION};
 use super::{Options, SegmentInfo, SegmentNumber};
 use crate::Error;
 use crate::vfs::{File, OpenMode, Vfs};
-use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -36,22 +35,43 @@ pub(super) struct LogDir {
     pub vfs: Arc<dyn Vfs>,
     pub dir: PathBuf,
     pub options: Options,
-    /// The end marker file. Set at the end of recovery if [`Options::reach`] is enabled.
-    pub reach: Mutex<Option<EndMarkerFile>>,
 }
 
 impl LogDir {
     pub fn new(vfs: Arc<dyn Vfs>, dir: &Path, options: Options) -> Arc<LogDir> {
-        Arc::new(LogDir { vfs, dir: dir.to_owned(), options, reach: Mutex::new(None) })
-    }
-
-    /// Records `reach` in the end marker file, if there is one.
-    pub fn reached(&self, reach: EndMarker) -> Result<(), Error> {
-        self.reach.lock().as_mut().map_or(Ok(()), |file| file.write(reach))
+        Arc::new(LogDir { vfs, dir: dir.to_owned(), options })
     }
 
     pub fn path(&self, place: SegmentId) -> PathBuf {
         self.dir.join(place.file_name())
+    }
+}
+
+/// The right to write to a log's files. It cannot be cloned, so they have at most one writer.
+pub(super) enum Ownership {
+    Writing(Writer),
+    /// The disk was full. The files are closed, and a successor may take them over.
+    Interrupted,
+    /// The log is read-only, has failed permanently, or has a successor.
+    None,
+}
+
+impl Ownership {
+    /// Writes and fsyncs a batch, and returns the last segment. Calls `sealed` for every finished segment. An error
+    /// closes the files, because their state is then unknown.
+    pub fn write(
+        &mut self,
+        batch: &Batch,
+        sealed: &mut dyn FnMut(SegmentInfo),
+    ) -> Result<SegmentInfo, Error> {
+        let Ownership::Writing(writer) = self else { panic!("BUG: a commit without a writer") };
+        match writer.write(batch, sealed) {
+            Ok(()) => Ok(SegmentInfo { segment: writer.place.segment, bytes: writer.end }),
+            Err(error) => {
+                *self = if error.is_full() { Ownership::Interrupted } else { Ownership::None };
+                Err(error)
+            }
+        }
     }
 }
 
@@ -61,6 +81,20 @@ pub(super) struct Writer {
     place: SegmentId,
     file: Box<dyn File>,
     end: u64,
+    marker: Option<EndMarkerFile>,
+}
+
+/// Extends a segment to its full size, if the options ask for that and the disk has room.
+fn preallocate(file: &dyn File, options: &Options) -> Result<(), Error> {
+    let len = file.len()?;
+    if !options.preallocate || len >= options.segment_bytes {
+        return Ok(());
+    }
+    match file.allocate(options.segment_bytes) {
+        // A failed allocation may keep the last free blocks, which a flush needs.
+        Err(error) if error.is_full() => file.set_len(len),
+        allocated => allocated,
+    }
 }
 
 impl Writer {
@@ -78,13 +112,11 @@ impl Writer {
     }
 
     fn begin(home: &Arc<LogDir>, place: SegmentId, base: u64, file: Box<dyn File>) -> Result<Writer, Error> {
-        if home.options.preallocate {
-            file.allocate(home.options.segment_bytes)?;
-        }
+        preallocate(&*file, &home.options)?;
         file.write_all_at(&Header { version: VERSION, place, base }.encode(), 0)?;
         file.sync_data()?;
         home.vfs.sync_dir(&home.dir)?;
-        Ok(Writer { home: home.clone(), place, file, end: HEADER_BYTES })
+        Ok(Writer { home: home.clone(), place, file, end: HEADER_BYTES, marker: None })
     }
 
     /// Opens the last segment to append at `end`. The last commit wrote the bytes in `durable..end`.
@@ -116,16 +148,26 @@ impl Writer {
             file.write_all_at(part, at)?;
             at += part.len() as u64;
         }
-        if home.options.preallocate && file.len()? < home.options.segment_bytes {
-            match file.allocate(home.options.segment_bytes) {
-                // A full disk must not prevent reading the log. The next commit fails if it finds no space.
-                Err(error) if !error.is_full() => return Err(error),
-                _ => {}
-            }
-        }
+        preallocate(&*file, &home.options)?;
         file.sync_data()?;
         home.vfs.sync_dir(&home.dir)?;
-        Ok(Writer { home: home.clone(), place, file, end })
+        Ok(Writer { home: home.clone(), place, file, end, marker: None })
+    }
+
+    /// Opens the end marker, and records that the log ends at `position`.
+    pub fn open_marker(&mut self, position: u64) -> Result<(), Error> {
+        self.marker = Some(EndMarkerFile::open(&self.home, EndMarker { place: self.place, position })?);
+        Ok(())
+    }
+
+    /// See [`super::Log::sync_end`].
+    pub fn sync_end(&mut self) -> Result<(), Error> {
+        self.marker.as_mut().map_or(Ok(()), EndMarkerFile::sync)
+    }
+
+    fn advance_end(&mut self, position: u64) -> Result<(), Error> {
+        let end = EndMarker { place: self.place, position };
+        self.marker.as_mut().map_or(Ok(()), |marker| marker.advance(end))
     }
 
     pub fn place(&self) -> SegmentId {
@@ -137,9 +179,8 @@ impl Writer {
         self.end
     }
 
-    /// Writes and fsyncs a batch, creating segments as needed. Calls `sealed` for every finished segment.
-    /// After an error the state on disk is unknown, and nothing more may be written.
-    pub fn write(&mut self, batch: &Batch, sealed: &mut dyn FnMut(SegmentInfo)) -> Result<(), Error> {
+    fn write(&mut self, batch: &Batch, sealed: &mut dyn FnMut(SegmentInfo)) -> Result<(), Error> {
+        let mut position = 0;
         for (index, run) in batch.runs.iter().enumerate() {
             if run.segment != self.place.segment {
                 // Make this segment fully durable before creating the next, so that only the last can be torn.
@@ -147,9 +188,11 @@ impl Writer {
                 self.file.sync_data()?;
                 sealed(SegmentInfo { segment: self.place.segment, bytes: self.end });
                 let place = SegmentId { segment: run.segment, ..self.place };
-                *self = Writer::create(&self.home, place, run.base)?;
+                let next = Writer::create(&self.home, place, run.base)?;
+                *self = Writer { marker: self.marker.take(), ..next };
                 // Update the end marker first, so that it covers every segment that contains a record.
-                self.home.reached(EndMarker { place, position: run.base })?;
+                self.advance_end(run.base)?;
+                self.sync_end()?;
             }
             let to = batch.runs.get(index + 1).map_or(batch.bytes.len(), |next| next.at);
             let bytes = &batch.bytes[run.at..to];
@@ -158,10 +201,14 @@ impl Writer {
                 self.file.write_all_at(bytes, run.offset)?;
                 self.end = run.offset + bytes.len() as u64;
             }
+            position = run.base + bytes.len() as u64;
         }
         if self.end > HEADER_BYTES {
             self.file.sync_data()?;
         }
+
+        // The batch is durable even if this fails. `sync_end` writes the marker again, and reports the error.
+        let _ = self.advance_end(position);
         Ok(())
     }
 }

@@ -415,3 +415,32 @@ fn a_long_segment_full_of_damage_is_read_in_linear_time() {
     assert_eq!((recovered.corrupt.len(), found.len()), (10_000, 10_000));
     assert!(cpu_seconds() - start < 20, "each damaged record costs a scan");
 }
+
+#[test]
+fn end_marker_reveals_any_damage_to_the_last_segment_of_a_killed_log() {
+    let options = Options { segment_bytes: 1 << 10, reach: true, ..Options::default() };
+    let end = HEADER + 2 * (FRAME + 10);
+    for (at, damage) in (0..end).flat_map(|at| ["cut", "zeroed", "flipped"].map(|damage| (at, damage))) {
+        let written = Written { vfs: CrashVfs::new(), options: options.clone(), records: Vec::new() };
+        let (log, _, _) = open(&written.vfs, &options).unwrap();
+        for _ in 0..2 {
+            log.commit(log.append(&[7; 10]).unwrap()).unwrap();
+        }
+        drop(log);
+
+        let segment = SegmentNumber(1);
+        match damage {
+            "cut" => written.vfs.open(&written.path(segment), OpenMode::Write).unwrap().set_len(at).unwrap(),
+            "zeroed" => written.overwrite(segment, at, &vec![0; (end - at) as usize]),
+            _ => written.flip(segment, at),
+        }
+        let (log, recovered, _) = open(&written.vfs, &options).unwrap();
+        assert_ne!(recovered.corrupt, [], "{damage} at {at}");
+
+        log.commit(log.append(b"more").unwrap()).unwrap();
+        drop(log);
+        let (_, again, mut records) = open(&written.vfs, &options).unwrap();
+        assert_eq!(again.corrupt, recovered.corrupt, "{damage} at {at}");
+        assert_eq!(records.pop().unwrap().payload, b"more", "{damage} at {at}");
+    }
+}

@@ -120,7 +120,8 @@ fn every_failing_operation_fails_the_log_and_loses_nothing_acknowledged() {
                         }
                     }
                 }
-                assert_eq!(failed.is_some(), vfs.injected() > 0);
+                let is_optional = operation == Operation::Allocate && fault != Fault::Eio;
+                assert_eq!(failed.is_some(), vfs.injected() > 0 && !is_optional);
                 failures += vfs.injected();
                 drop(log);
                 vfs.clear();
@@ -242,17 +243,35 @@ fn a_stalled_disk_costs_bounded_memory() {
     let vfs = FaultVfs::new(CrashVfs::new());
     let (log, _) = open(&vfs).unwrap();
     let mut appended = Position(0);
-    let refused = loop {
-        match log.append(&[1; 100]) {
-            Ok(position) => appended = position,
-            Err(error) => break error,
-        }
-    };
-    assert!(matches!(refused, Error::Limit { max: 16384, .. }), "{refused}");
-    assert!(log.pending_bytes() < (16 << 10) + 200);
+    while log.has_room() {
+        appended = log.append(&[1; 100]).unwrap();
+        assert!(log.pending_bytes() < (16 << 10) + 200);
+    }
+    assert_eq!(log.oldest_uncommitted(), Some(Position(0)));
     log.commit(appended).unwrap();
-    assert_eq!(log.pending_bytes(), 0);
-    log.append(&[1; 100]).unwrap();
+    assert_eq!((log.pending_bytes(), log.oldest_uncommitted()), (0, None));
+    assert!(log.has_room());
+}
+
+#[test]
+fn only_a_log_that_failed_on_a_full_disk_gets_a_successor_and_only_one() {
+    let vfs = FaultVfs::new(CrashVfs::new());
+    let (log, _) = open(&vfs).unwrap();
+    assert!(log.reopen().unwrap().is_none());
+
+    vfs.add(Rule::new(Operation::Write, Fault::Enospc));
+    let lost = log.append(b"lost").unwrap();
+    log.commit(lost).unwrap_err();
+    assert!(log.reopen().unwrap_err().is_full());
+    vfs.clear();
+    let successor = log.reopen().unwrap().unwrap();
+    assert!(log.reopen().unwrap().is_none());
+    successor.commit(successor.append(b"longer than the lost one").unwrap()).unwrap();
+    assert!(is_failed(log.commit(lost)));
+
+    vfs.add(Rule::new(Operation::Sync, Fault::Eio).nth(1));
+    successor.commit(successor.append(b"record").unwrap()).unwrap_err();
+    assert!(successor.reopen().unwrap().is_none());
 }
 
 #[test]

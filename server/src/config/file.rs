@@ -25,7 +25,10 @@ pub struct Ambiguity {
 impl Ambiguity {
     /// Makes later starts of a new node choose the same reading.
     pub fn save(&self, data_dir: &Path) -> Result<(), disk::Error> {
-        if self.reading == Reading::Inferred || self.warnings.is_empty() {
+        if self.reading == Reading::Inferred
+            || self.warnings.is_empty()
+            || RealVfs.exists(&data_dir.join(MARKER))?
+        {
             return Ok(());
         }
         RealVfs.create_dir_all(data_dir)?;

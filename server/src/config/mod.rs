@@ -311,7 +311,7 @@ settings! {
         self_scrape_interval: Duration = "15s",
         /// Time for which the node keeps serving after SIGTERM, while Kubernetes removes it from its Services.
         shutdown_delay: Duration = "0",
-        /// Time that in-flight requests may take to finish after SIGTERM.
+        /// Time that in-flight requests may take to finish after SIGTERM. A node whose disk is stalled exits within this time.
         shutdown_timeout: Duration = "30s",
         /// Whether SIGTERM flushes samples from memory to blocks, as `/drain` does. The next start then has little to replay.
         shutdown_flush: bool = "no",

@@ -7,6 +7,7 @@
 //!           maintain  flushes and retention
 //!           compact   merges blocks, at low priority
 //!           scrub     verifies every block once per scrub period
+//!           watchdog  ends a shutdown that waits for a stalled disk
 //! ```
 //!
 //! The listener starts before the database opens, so that `/-/ready` can report progress. On shutdown the node reports
@@ -22,6 +23,7 @@ mod open;
 mod self_scrape;
 pub(crate) mod settings;
 mod token;
+mod watchdog;
 
 pub use open::{Open, open, storage_options};
 
@@ -37,6 +39,7 @@ use rules::ruler::{Parts, Ruler};
 use std::sync::Arc;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{Mutex, watch};
+use watchdog::Watchdog;
 
 /// Runs a node until it receives a stop signal or fails. All acknowledged writes are durable when this returns.
 pub async fn run(config: Config, sources: Sources, credentials: security::Loaded) -> anyhow::Result<()> {
@@ -62,7 +65,7 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
     let (stop, stopped) = watch::channel(false);
     let serving = tokio::spawn(listeners.serve(app.clone(), stopped.clone()));
 
-    let Open { cluster, engine, token, http_address } = tokio::select! {
+    let Open { cluster, engine, disk_timings, token, http_address } = tokio::select! {
         opened = open(&app, address) => opened?,
         () = signals.next() => {
             // Exiting is safe: nothing has been acknowledged yet, and the WAL being replayed is still on disk.
@@ -70,6 +73,10 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
             return Ok(());
         }
     };
+    let shutdown_timeout = app.config.shutdown_timeout;
+    let watchdog =
+        Watchdog { cluster: cluster.clone(), engine: engine.clone(), disk_timings, shutdown_timeout };
+    watchdog.start().context("starting threads")?;
     let database = Database::new(cluster.clone(), engine, app.resources.clone());
     let workers = database.start_workers();
     settings::reconcile(&app.config, &cluster).await;
@@ -137,13 +144,12 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
         cluster.leave().await;
     }
     stop.send_replace(true);
-    let cut = tokio::select! {
-        cut = serving => cut.unwrap_or(0),
-        () = signals.next() => {
-            tracing::warn!("stopped immediately by a second signal; acknowledged writes are durable");
-            std::process::exit(1);
-        }
-    };
+    tokio::spawn(async move {
+        signals.next().await;
+        tracing::warn!("stopped immediately by a second signal; acknowledged writes are durable");
+        std::process::exit(1);
+    });
+    let cut = serving.await.unwrap_or(0);
     if cut > 0 {
         tracing::warn!(
             connections = cut,

@@ -36,6 +36,7 @@ const SERIES_BYTES: u64 = 512;
 pub struct Open {
     pub cluster: Arc<cluster_node::Node>,
     pub engine: Arc<storage::Engine>,
+    pub disk_timings: Arc<Timings>,
     pub token: Token,
     /// The `host:port` at which clients reach this node.
     pub http_address: String,
@@ -66,7 +67,7 @@ pub async fn open(app: &Arc<App>, address: SocketAddr) -> anyhow::Result<Open> {
     options.token_is_new = is_new && token::path(dir).exists();
     let reported = Arc::new(OnceLock::new());
     options.report = report(reported.clone());
-    options.disk_timings = timings;
+    options.disk_timings = timings.clone();
     let engine = reported.clone();
     options.disk_reserve_bytes = Arc::new(move || {
         engine.get().and_then(Weak::upgrade).map_or(0, |engine| engine.disk_reserve_bytes())
@@ -104,19 +105,24 @@ pub async fn open(app: &Arc<App>, address: SocketAddr) -> anyhow::Result<Open> {
         shards: directory.shards,
     };
     let opening = {
-        let (app, view) = (app.clone(), boot.view());
-        tokio::task::spawn_blocking(move || open_engine(&app, vfs, identity, &view))
+        let app = app.clone();
+        let view = boot.view();
+        let reserved = boot.reserved();
+        tokio::task::spawn_blocking(move || open_engine(&app, vfs, reserved, identity, &view))
     };
     let engine = tokio::select! {
         opened = opening => opened.context("a bug caused a panic while opening the database")??,
         stop = boot.failed() => return Err(stop.into()),
     };
+    for file in engine.damaged_copies() {
+        tracing::warn!(file, "a file was damaged or missing, and its other copy is used; check the disk");
+    }
     if reported.set(Arc::downgrade(&engine)).is_err() {
         unreachable!("BUG: the data is opened once");
     }
     let cluster = boot.serve(engine.clone()).await.map_err(add_listen_advice)?;
     await_shards(app, &cluster).await;
-    Ok(Open { cluster, engine, token, http_address })
+    Ok(Open { cluster, engine, disk_timings: timings, token, http_address })
 }
 
 /// Saves a new token in the data directory. A node that has just created or joined a cluster has the right token and
@@ -269,12 +275,14 @@ fn http_address(address: SocketAddr, host: &str) -> String {
 fn open_engine(
     app: &App,
     vfs: Arc<dyn Vfs>,
+    reserved: Arc<dyn Vfs>,
     identity: storage::Identity,
     view: &Arc<View>,
 ) -> anyhow::Result<Arc<storage::Engine>> {
     let mut options = storage_options(&app.config, &view.shared_settings(), &*vfs)?;
     namespace::configure_engine(&mut options, view, &(app.resources.settings)());
     options.identity = Some(identity);
+    options.reserved = Some(reserved);
     options.ledger = app.resources.ledger.clone();
     let logged = Mutex::new(Instant::now());
     let progress = |p: storage::Progress| {
@@ -305,7 +313,7 @@ pub fn storage_options(
     options.exemplars_max = usize::try_from(limits.exemplars_max).unwrap_or(usize::MAX);
     options.head_bytes_max = ledger.budget() / 3;
     // The log has two buffers: one is being written while the other fills.
-    options.wal_backlog_bytes_max = memory::queue_bytes_max(&ledger) / 2;
+    options.wal.pending_bytes_max = memory::queue_bytes_max(&ledger) / 2;
     options.wal_bytes_max = limits.wal_bytes_max.0;
     options.block_cache_bytes = limits.block_cache_bytes_max.or(|| Bytes(ledger.limit(Share::Caches) / 3)).0;
     let floor = || Bytes((total / 50).clamp(2 << 30, 20 << 30));

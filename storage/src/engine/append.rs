@@ -112,11 +112,12 @@ impl Engine {
         only: Option<&[u32]>,
     ) -> Result<Appended, Error> {
         let _critical = Critical::begin("an append");
+        // The wait for a deletion may be long, so the limits are checked after it.
+        let deletion_state = self.deleted.read();
         let log = self.wal.admit()?;
         if self.lacks_room_for(batch) {
             return Err(Error::Busy(Busy::HeadFull));
         }
-        let deletion_state = self.deleted.read();
         if let Origin::Replica { deleted, .. } = origin {
             deletion_state.admit(deleted)?;
         }

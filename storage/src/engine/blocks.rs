@@ -2,8 +2,10 @@
 //!
 //! ```text
 //! change: atomically replace blocks in the shard's list ─▶ their files become obsolete
-//! sweep (maintenance): update the contents list ─▶ delete them, or move damaged ones to quarantine/
+//! sweep (maintenance): mark the obsolete files ─▶ update the contents list ─▶ delete or quarantine the marked ones
 //! ```
+//!
+//! A merge may end while the contents list is written. That list still has its inputs, so they wait for the next sweep.
 //!
 //! After a crash between the two steps, the obsolete blocks are loaded again. Compaction inputs are then merged again,
 //! and blocks that expired or belong to a forgotten shard are removed again.
@@ -18,7 +20,7 @@ use super::contents::Contents;
 use super::flush::Maintenance;
 use super::sealed::Imports;
 use super::{Engine, Options, quarantine};
-use crate::directory::Directory;
+use crate::directory::{Directory, if_room};
 use crate::head::{MINUTE_MS, RING_MS};
 use crate::shard::{Change, ShardStore, State};
 use crate::{Result, block};
@@ -31,13 +33,30 @@ use std::sync::Arc;
 /// The action to take on an obsolete block file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Disposal {
+    /// Delete a block that has expired, or whose shard was given up.
     Delete,
+    /// Delete a new file that never entered a shard's list.
+    Discard,
     /// Delete the input of a merge, once the contents list no longer has it.
     Replace,
     /// Move the damaged file of this shard to quarantine.
     Quarantine(Shard),
     /// Sync the folder of a file that is gone. Until then, a crash may bring the file back.
     Sync,
+}
+
+/// A block file that waits for its removal.
+#[derive(Clone, Copy)]
+struct Obsolete {
+    disposal: Disposal,
+    /// Whether it was already obsolete when the current sweep began.
+    is_marked: bool,
+}
+
+impl From<Disposal> for Obsolete {
+    fn from(disposal: Disposal) -> Obsolete {
+        Obsolete { disposal, is_marked: false }
+    }
 }
 
 /// Manages the block files in `blocks/`. Removing a block from its shard also schedules its file for removal.
@@ -55,7 +74,7 @@ pub(super) struct BlockStore {
     pub window_ms: i64,
     random: Arc<dyn Fn() -> u128 + Send + Sync>,
     /// Obsolete block files that the next maintenance run will delete or quarantine.
-    obsolete: Mutex<BTreeMap<PathBuf, Disposal>>,
+    obsolete: Mutex<BTreeMap<PathBuf, Obsolete>>,
 }
 
 impl BlockStore {
@@ -104,13 +123,18 @@ impl BlockStore {
         publish: impl FnOnce() -> Result<block::Meta>,
     ) -> Result<Arc<block::Reader>> {
         let opened = publish().and_then(|_| self.open(path));
-        opened.inspect_err(|_| _ = self.obsolete.lock().insert(path.to_owned(), Disposal::Delete))
+        opened.inspect_err(|_| self.dispose(path, Disposal::Discard))
+    }
+
+    /// Schedules the removal of a file that is in no shard's list.
+    pub fn dispose(&self, path: &Path, disposal: Disposal) {
+        self.obsolete.lock().insert(path.to_owned(), disposal.into());
     }
 
     /// Schedules the deletion of blocks that never entered a shard's list.
     pub fn discard<'a>(&self, blocks: impl IntoIterator<Item = &'a Arc<block::Reader>>) {
         for block in blocks {
-            self.obsolete.lock().insert(block.meta().path.clone(), Disposal::Delete);
+            self.dispose(&block.meta().path, Disposal::Discard);
         }
     }
 
@@ -154,27 +178,44 @@ impl BlockStore {
         }?;
         for block in removed {
             block.detach();
-            obsolete.insert(block.meta().path.clone(), disposal);
+            obsolete.insert(block.meta().path.clone(), disposal.into());
         }
         Some(done)
     }
 
-    /// Removes the obsolete files whose disposal passes `is_due`.
-    fn remove_obsolete(&self, is_due: impl Fn(Disposal) -> bool) -> Result<()> {
-        let is_next = |disposal| disposal != Disposal::Sync && is_due(disposal);
-        while let Some((path, disposal)) = self.obsolete.lock().iter_mut().find(|(_, one)| is_next(**one)) {
-            match *disposal {
+    /// Marks all obsolete files, and returns their disposals.
+    fn mark_obsolete(&self) -> Vec<Disposal> {
+        let mut disposals = Vec::new();
+        for file in self.obsolete.lock().values_mut() {
+            file.is_marked = true;
+            disposals.push(file.disposal);
+        }
+        disposals
+    }
+
+    /// Removes the marked files whose disposal passes `is_due`.
+    fn remove_marked(&self, is_due: impl Fn(Disposal) -> bool) -> Result<()> {
+        let paths: Vec<PathBuf> = self.obsolete.lock().keys().cloned().collect();
+        for path in &paths {
+            let mut obsolete = self.obsolete.lock();
+            let Some(file) = obsolete.get_mut(path).filter(|file| file.is_marked && is_due(file.disposal))
+            else {
+                continue;
+            };
+            match file.disposal {
+                Disposal::Sync => {}
                 Disposal::Quarantine(shard) => quarantine::add(&self.dir, shard, path)?,
                 _ => _ = disk::if_exists(self.dir.vfs.remove(path))?,
             }
-            *disposal = Disposal::Sync;
+            file.disposal = Disposal::Sync;
         }
+
         let mut removed = self.obsolete.lock().clone();
-        removed.retain(|_, disposal| *disposal == Disposal::Sync);
+        removed.retain(|_, file| file.disposal == Disposal::Sync);
         for folder in BTreeSet::from_iter(removed.keys().filter_map(|path| path.parent())) {
             disk::if_exists(self.dir.vfs.sync_dir(folder))?;
         }
-        self.obsolete.lock().retain(|_, disposal| *disposal != Disposal::Sync);
+        self.obsolete.lock().retain(|_, file| file.disposal != Disposal::Sync);
         Ok(())
     }
 }
@@ -182,20 +223,26 @@ impl BlockStore {
 impl Engine {
     /// Deletes or quarantines the files of blocks that were replaced, expired or damaged.
     pub(super) fn sweep(&self, _only_maintenance: &Maintenance) -> Result<()> {
-        if self.blocks.obsolete.lock().is_empty() {
+        let marked = self.blocks.mark_obsolete();
+        if marked.is_empty() {
             return Ok(());
         }
-        // A full disk must not prevent freeing space, so expired blocks and forgotten shards go even while they are
-        // listed. Other files wait: a crash would make them count as missing, and their samples as lost.
-        if !self.list_contents_if_room()? {
-            self.blocks.remove_obsolete(|disposal| disposal == Disposal::Delete)?;
+
+        // The reserve is spent only if the new list lets files go.
+        let frees_space = marked.iter().any(|one| matches!(one, Disposal::Delete | Disposal::Replace));
+        let dir = if frees_space { &self.reserved_dir } else { &self.dir };
+        if if_room(self.list_contents_through(dir, None))?.is_none() {
+            // A full disk must not prevent freeing space, so expired blocks and forgotten shards go even while they are
+            // listed. Other files wait: a crash would make them count as missing, and their samples as lost.
+            self.blocks.remove_marked(|one| matches!(one, Disposal::Delete | Disposal::Discard))?;
             if self.blocks.obsolete.lock().is_empty() {
                 return Ok(());
             }
             self.list_contents(None)?;
         }
-        // Damage must be recorded durably before a damaged file is moved.
-        self.damage.save()?;
-        self.blocks.remove_obsolete(|_| true)
+
+        // A move to quarantine may need space, so it comes last.
+        self.blocks.remove_marked(|one| !matches!(one, Disposal::Quarantine(_)))?;
+        self.blocks.remove_marked(|_| true)
     }
 }

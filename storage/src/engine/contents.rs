@@ -10,6 +10,7 @@
 //! Invariants:
 //! * A file is durable before it is listed, and is unlisted before it is deleted. Unlisted files are harmless; a crash
 //!   may leave some.
+//! * The damage of a block is recorded before the block is unlisted.
 //! * The list, the blocks and the WAL are cross-checked. They may come from different points in time only if no WAL
 //!   segment was deleted in between.
 //! * An older version that keeps no list logs no `LISTED` marker after a flush. The list is then stale and is rebuilt.
@@ -19,6 +20,7 @@
 use super::Engine;
 use super::damage::{Finding, Ledger, parse_digest, render_digest};
 use crate::directory::Directory;
+use crate::note::Note;
 use crate::{Result, block, wal};
 use disk::log::{Log, SegmentNumber};
 use model::{Digest, Shard, TimeRange};
@@ -87,7 +89,7 @@ pub(super) fn write(
     let blocks =
         (0..=u16::MAX).zip(blocks).flat_map(|(shard, all)| all.iter().map(move |block| (shard, block)));
     let list = List { log, first, blocks: blocks.map(listed).collect() };
-    dir.write_note(FILE, &format!("{FORMAT}{}", list.render()))
+    dir.write_mirrored(FILE, &format!("{FORMAT}{}", list.render()))
 }
 
 impl List {
@@ -123,10 +125,10 @@ impl List {
         self.blocks.iter().find(|block| block.shard == shard && block.name == name)?.digest
     }
 
-    /// Reads the file manifest of `dir`. Returns `None` if it is corrupt or absent. It is absent if an older version
-    /// wrote the directory, or if an administrator removed it to accept a data loss.
-    pub fn open(dir: &Directory) -> Result<Option<List>> {
-        Ok(dir.read_note(FILE, List::parse)?.valid())
+    /// Reads the file manifest of `dir`. It is missing if an older version wrote the directory, or if an administrator
+    /// removed it to accept a data loss. Its copy is then ignored.
+    pub fn open(dir: &Directory) -> Result<Note<List>> {
+        if dir.has(FILE)? { dir.read_mirrored(FILE, List::parse) } else { Ok(Note::Missing) }
     }
 
     /// Returns damage findings for the listed WAL segments and blocks that are missing.
@@ -184,6 +186,13 @@ pub(super) fn missing_segments((first, last): (SegmentNumber, SegmentNumber), so
     Finding::anywhere(source, what)
 }
 
+/// Returns the damage report for a manifest that has no intact copy.
+pub(super) fn corrupt() -> Finding {
+    let what =
+        format!("the file `{FILE}` is corrupt, so it is unknown whether blocks or log segments are missing");
+    Finding::anywhere(FILE.to_owned(), what)
+}
+
 /// Returns the error message for a directory with missing files and no replica, including the possible fixes.
 pub(super) fn refusal(missing: &[&str]) -> String {
     const SHOWN: usize = 3;
@@ -211,12 +220,19 @@ impl Engine {
     /// Updates the contents file. `first` is the first required WAL segment; `None` means the oldest existing one,
     /// which a concurrent flush must not be about to delete.
     pub(super) fn list_contents(&self, first: Option<SegmentNumber>) -> Result<()> {
+        self.list_contents_through(&self.dir, first)
+    }
+
+    /// Like [`Engine::list_contents`], through another handle of the same directory.
+    pub(super) fn list_contents_through(&self, dir: &Directory, first: Option<SegmentNumber>) -> Result<()> {
         let mut written = self.blocks.contents.0.lock();
         let log = self.wal.log();
         let there = || log.segments().first().map(|info| info.segment);
         let first = first.or_else(there).unwrap_or_default();
         let blocks: Vec<Arc<Blocks>> =
             self.shards.iter().map(|s| s.state.lock().blocks.shared().clone()).collect();
+        self.damage.save_through(dir)?;
+
         let is_written = written.as_ref().is_some_and(|written| {
             let same =
                 |(old, new): (&Weak<Blocks>, &Arc<Blocks>)| std::ptr::addr_eq(old.as_ptr(), Arc::as_ptr(new));
@@ -225,18 +241,12 @@ impl Engine {
         if is_written {
             return Ok(());
         }
-        write(&self.dir, (log.id(), first), &blocks)?;
+        // After an error, the files may have either list.
+        *written = None;
+        write(dir, (log.id(), first), &blocks)?;
         *written =
             Some(Written { log: log.id(), first, blocks: blocks.iter().map(Arc::downgrade).collect() });
         Ok(())
-    }
-
-    /// Updates the contents file unless the disk is full, and returns whether it is up to date.
-    pub(super) fn list_contents_if_room(&self) -> Result<bool> {
-        match self.list_contents(None) {
-            Err(crate::Error::Disk(error)) if error.is_full() => Ok(false),
-            listed => listed.map(|()| true),
-        }
     }
 
     /// Appends a WAL marker stating that the file manifest reflects the last flush. Older versions read the marker as a
@@ -249,8 +259,8 @@ impl Engine {
 
     /// Writes the file manifest at startup, so that the files found now are required from here on.
     pub(super) fn create_list(&self, is_flush_listed: bool) -> Result<()> {
-        // On a full disk reads still work, and maintenance writes the manifest once there is space.
-        if self.list_contents_if_room()? && !is_flush_listed {
+        self.list_contents(None)?;
+        if !is_flush_listed {
             self.log_listed(&self.wal.log())?;
             self.commit()?;
         }
@@ -270,7 +280,7 @@ mod tests {
         let blocks = vec![Listed { shard: Shard(3), name: name.to_owned(), digest }];
         let list = List { log: 0x0123_4567_89ab_cdef, first: SegmentNumber(7), blocks };
         dir.write_note(FILE, &format!("{FORMAT}{}", list.render())).unwrap();
-        assert_eq!(List::open(&dir).unwrap(), Some(list));
+        assert_eq!(List::open(&dir).unwrap().valid(), Some(list));
         let released = List::parse(&format!("log = 0123456789abcdef\nfirst = 7\n3/{name}\n")).unwrap();
         assert_eq!(released.blocks, [Listed { shard: Shard(3), name: name.to_owned(), digest: None }]);
         let text = dir.text_of(FILE);

@@ -30,7 +30,9 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
-const FILE: &str = "damage";
+pub(super) const FILE: &str = "damage";
+/// The source of the entry for the shards that a snapshot lacks.
+pub(crate) const SNAPSHOT: &str = "snapshot";
 /// Maximum number of entries without a quarantined file. Beyond it, the unrepaired ones collapse into one for all shards
 /// and all time.
 const ENTRIES_MAX: usize = 4096;
@@ -208,10 +210,10 @@ impl Ledger {
         (numbered && ledger.render() == body).then_some(ledger)
     }
 
-    /// Loads the ledger of `dir`. If the file is corrupt, all data is reported as possibly damaged.
+    /// Loads the ledger of `dir`. If the file and its copy are corrupt, all data is reported as possibly damaged.
     pub fn open(dir: &Directory) -> Result<Ledger> {
         let mut ledger = Ledger::default();
-        match dir.read_note(FILE, Ledger::parse)? {
+        match dir.read_mirrored(FILE, Ledger::parse)? {
             Note::Valid(found) => ledger = found,
             Note::Missing => {}
             Note::Corrupt => {
@@ -225,13 +227,17 @@ impl Ledger {
                 }
             }
         }
+        if !dir.has(FILE)? {
+            // The warning about a partial snapshot says that removing the file accepts it.
+            ledger.remove(SNAPSHOT);
+        }
         Ok(ledger)
     }
 
     /// Writes the ledger if it has unsaved changes.
     pub fn save(&mut self, dir: &Directory) -> Result<()> {
         if self.dirty {
-            dir.write_note(FILE, &self.render())?;
+            dir.write_mirrored(FILE, &self.render())?;
             self.dirty = false;
         }
         Ok(())
@@ -338,7 +344,7 @@ impl Ledger {
     }
 
     /// Deletes the quarantined files that have no entry. A crash during repair can leave them behind, and so does an
-    /// administrator who removes the ledger to accept the loss.
+    /// administrator who removes the ledger and its copy to accept the loss.
     pub fn sweep_quarantine(&self, dir: &Directory) -> Result<()> {
         let wanted = self.files();
         for (file, _) in quarantine::list(dir)?.iter().filter(|(file, _)| !wanted.contains(file)) {
@@ -473,12 +479,17 @@ impl DamageLog {
     }
 
     pub fn save(&self) -> Result<()> {
+        self.save_through(&self.dir)
+    }
+
+    /// Like [`DamageLog::save`], through another handle of the same directory.
+    pub fn save_through(&self, dir: &Directory) -> Result<()> {
         let _saving = self.saving.lock();
         let mut ledger = self.ledger.lock();
         if std::mem::take(&mut ledger.dirty) {
             let text = ledger.render();
             drop(ledger);
-            self.dir.write_note(FILE, &text).inspect_err(|_| self.ledger.lock().dirty = true)?;
+            dir.write_mirrored(FILE, &text).inspect_err(|_| self.ledger.lock().dirty = true)?;
         }
         Ok(())
     }
@@ -488,7 +499,7 @@ impl DamageLog {
         let ledger = self.ledger.lock();
         let text = (!ledger.entries.is_empty()).then(|| ledger.render());
         drop(ledger);
-        text.map_or(Ok(()), |text| dir.write_note(FILE, &text))
+        text.map_or(Ok(()), |text| dir.write_mirrored(FILE, &text))
     }
 
     /// See [`model::Replica::mark_repaired`].

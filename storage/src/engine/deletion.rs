@@ -8,17 +8,21 @@
 //! Invariants:
 //! * A deletion is applied again until its state is saved. Rows that are accepted after a failed attempt count as
 //!   earlier than the deletion.
+//! * A deletion whose WAL record finds the disk full is saved as *unlogged*, and a replay applies it after the last
+//!   record. So the engine accepts no rows until a flush has emptied the WAL.
 //! * Appends, flushes, compactions, imports and salvaging hold a read lock on [`Engine::deleted`] while they move rows
 //!   that a deletion could not see.
 
 mod metadata;
 mod state;
 
-pub(super) use state::DeletionState;
+pub(super) use state::{DeletionState, FILE, UNLOGGED};
 
 use super::Engine;
+use crate::directory::if_room;
 use crate::shard::{Change, ShardStore};
 use crate::{Result, block, wal};
+use disk::log::SegmentNumber;
 use model::{Deletion, Lane, TimeRange};
 use planted::plant;
 use std::sync::Arc;
@@ -32,39 +36,55 @@ impl Engine {
         }
         let new: Vec<_> =
             deletions.iter().filter(|deletion| deletion.number > deletion_state.applied()).cloned().collect();
+        let mut logged = Vec::new();
         if !new.is_empty() {
-            let (log, mut record) = (self.wal.log(), Vec::new());
-            for deletion in &new {
-                wal::encode_deletion(deletion, &mut record);
-                self.wal.append(&log, &record)?;
-            }
-            self.wal.commit(&log)?;
+            let segment = if_room(self.log_deletions(&new))?;
             let outdated = Vec::from_iter(new.iter().filter_map(|one| self.summaries.outdated_by(one)));
             for shard in &self.shards {
                 self.delete_in(shard, &new, &outdated)?;
             }
-            self.delete_metadata(&new)?;
+            let segment = if_room(self.delete_metadata(&new))?.and(segment).unwrap_or(UNLOGGED);
+            logged.extend(new.iter().map(|deletion| (segment, deletion.clone())));
         }
         self.exemplars.delete(upto, &new)?;
-        self.advance_deletions(&mut deletion_state, upto, &new)
+
+        let after = deletion_state.after(upto, &logged, self);
+        self.advance_deletions(&mut deletion_state, after)
     }
 
-    /// Saves the state after the deletions `new`, if that differs from `state`.
-    fn advance_deletions(&self, state: &mut DeletionState, upto: i64, new: &[Arc<Deletion>]) -> Result<()> {
-        let after = state.after(upto, new, self)?;
+    /// Makes the WAL records of `new` durable, and returns the last segment that can have them.
+    fn log_deletions(&self, new: &[Arc<Deletion>]) -> Result<SegmentNumber> {
+        let log = self.wal.log();
+        let mut record = Vec::new();
+        for deletion in new {
+            wal::encode_deletion(deletion, &mut record);
+            self.wal.append(&log, &record)?;
+        }
+        self.wal.commit(&log)?;
+        Ok(log.segments().last().expect("BUG: a commit without a segment").segment)
+    }
+
+    /// Records that a flush has removed the rows of the unlogged deletions up to the number `last` from the WAL.
+    pub(super) fn settle_unlogged(&self, state: &mut DeletionState, last: i64) -> Result<()> {
+        let after = state.without_unlogged(last).after(state.applied(), &[], self);
+        self.advance_deletions(state, after)
+    }
+
+    /// Saves `after` and makes it the current state, if it differs from `state`.
+    fn advance_deletions(&self, state: &mut DeletionState, after: DeletionState) -> Result<()> {
         if after != *state {
             // `after` omits repaired files, which a start would read again if their damage were still recorded.
-            self.damage.save()?;
-            after.write(&self.dir)?;
+            self.damage.save_through(&self.reserved_dir)?;
+            after.write(&self.reserved_dir)?;
             *state = after;
         }
         Ok(())
     }
 
     /// Returns the deletion state to write into a snapshot of the current blocks.
-    pub(super) fn deletions_for_snapshot(&self) -> Result<DeletionState> {
+    pub(super) fn deletions_for_snapshot(&self) -> DeletionState {
         let deletion_state = self.deleted.read();
-        Ok(deletion_state.after(deletion_state.applied(), &[], self)?.for_snapshot())
+        deletion_state.after(deletion_state.applied(), &[], self).for_snapshot()
     }
 
     /// Drops fully applied deletions from the `deletions` state file, because their selectors may contain sensitive
@@ -74,8 +94,8 @@ impl Engine {
             return Ok(());
         }
         let mut deletion_state = self.deleted.write();
-        let applied = deletion_state.applied();
-        self.advance_deletions(&mut deletion_state, applied, &[])
+        let after = deletion_state.after(deletion_state.applied(), &[], self);
+        self.advance_deletions(&mut deletion_state, after)
     }
 
     fn delete_in(&self, shard: &ShardStore, new: &[Arc<Deletion>], outdated: &[TimeRange]) -> Result<()> {

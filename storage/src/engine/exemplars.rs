@@ -7,8 +7,8 @@
 //! ```
 //!
 //! Writes do not wait for the fsync, so a crash may lose the last few seconds of exemplars. Corruption in this log
-//! loses only exemplars and is not reported. They are kept out of the WAL because a release without exemplar support
-//! would report their records as damage.
+//! loses only exemplars, so it gives their queries a warning but no damage record. They are kept out of the WAL because
+//! a release without exemplar support would report their records as damage.
 //!
 //! Forgetting a shard keeps its exemplars until they expire or are deleted. Exemplar queries ask all nodes.
 //!
@@ -21,10 +21,10 @@ mod latest;
 
 use super::budget::Budget;
 use crate::Result;
-use crate::directory::Directory;
+use crate::directory::{Directory, if_room};
 use disk::log::{self, Log};
 use latest::Latest;
-use model::{Deletion, Exemplar, Matcher, Reservation, Share, TimeRange, exemplar, varint};
+use model::{Deletion, Exemplar, Limited, Matcher, Reservation, Share, TimeRange, exemplar, varint};
 use parking_lot::Mutex;
 use std::sync::Arc;
 
@@ -40,6 +40,8 @@ const GROWTH_BYTES: u64 = 16 << 20;
 pub(super) struct Exemplars {
     dir: Directory,
     state: Mutex<State>,
+    /// The time of the start, if it found the log damaged.
+    damaged_at: Option<i64>,
 }
 
 struct State {
@@ -74,12 +76,12 @@ fn read(record: &[u8]) -> Option<(i64, Vec<Exemplar>)> {
 
 /// Returns the options of the exemplar log. Exemplars are best effort, so a bad sector must not prevent a start.
 fn log_options() -> log::Options {
-    log::Options { preallocate: false, skips_unreadable: true, ..log::Options::default() }
+    log::Options { preallocate: false, reach: true, skips_unreadable: true, ..log::Options::default() }
 }
 
 /// Opens or creates the exemplar log in `dir`.
-fn open(dir: &Directory, visit: &mut dyn FnMut(log::Record<'_>)) -> Result<Arc<Log>> {
-    Ok(Arc::new(Log::recover(dir.vfs.clone(), &dir.path.join(FOLDER), log_options(), visit)?.0))
+fn open(dir: &Directory) -> Result<Arc<Log>> {
+    Ok(Arc::new(Log::recover(dir.vfs.clone(), &dir.path.join(FOLDER), log_options(), &mut |_| ())?.0))
 }
 
 fn length(log: &Log) -> u64 {
@@ -105,11 +107,15 @@ impl Exemplars {
         max: usize,
         budget: &Budget,
         deleted: i64,
+        now: i64,
         is_read_only: bool,
     ) -> Result<Exemplars> {
         let empty = || Latest::new(max, budget.exemplar_bytes_max());
-        let (mut latest, mut journal, folder) = (empty(), Journal::None, dir.path.join(FOLDER));
-        if disk::if_exists(dir.vfs.list(&folder))?.is_some() {
+        let folder = dir.path.join(FOLDER);
+        let mut latest = empty();
+        let mut journal = Journal::None;
+        let mut damaged_at = None;
+        if Log::exists(&*dir.vfs, &folder)? {
             let mut last = i64::MIN;
             let mut visit = |record: log::Record<'_>| {
                 if let Some((deleted, all)) = read(record.payload) {
@@ -117,22 +123,30 @@ impl Exemplars {
                     all.iter().for_each(|one| _ = latest.insert(one));
                 }
             };
-            if is_read_only {
-                Log::read(dir.vfs.clone(), &folder, log_options(), &mut visit)?;
-            } else {
-                journal = Journal::Open(open(dir, &mut visit)?);
-            }
+            let recover = if is_read_only { Log::read } else { Log::recover };
+            let options = log::Options { opens_when_full: true, ..log_options() };
+            let (log, recovered) = recover(dir.vfs.clone(), &folder, options, &mut visit)?;
+
+            damaged_at = (!recovered.corrupt.is_empty()).then_some(now);
+            let is_usable = damaged_at.is_none() && last >= deleted && log.check_open().is_ok();
+            journal = if is_usable { Journal::Open(Arc::new(log)) } else { Journal::Failed };
             if last < deleted {
-                (latest, journal) = (empty(), Journal::Failed);
+                latest = empty();
             }
         }
         let reservation = budget.ledger.charge(Share::Head, latest.bytes() as u64);
         let state = Mutex::new(State { latest, reservation, journal, written_bytes: 0 });
-        Ok(Exemplars { dir: dir.clone(), state })
+        Ok(Exemplars { dir: dir.clone(), state, damaged_at })
     }
 
-    pub fn select(&self, selectors: &[Vec<Matcher>], range: TimeRange) -> Vec<Exemplar> {
-        self.state.lock().latest.select(selectors, range)
+    pub fn select(&self, selectors: &[Vec<Matcher>], range: TimeRange) -> Limited<Exemplar> {
+        let items = self.state.lock().latest.select(selectors, range);
+        let mut warnings = Vec::new();
+        if self.damaged_at.is_some_and(|at| range.min.0 <= at) {
+            warnings
+                .push(format!("exemplars may be missing: `{FOLDER}/` was damaged when this node started"));
+        }
+        Limited { items, truncated: false, warnings }
     }
 
     /// Removes the exemplars before timestamp `oldest` from memory.
@@ -150,7 +164,7 @@ impl Exemplars {
         reservation.set(latest.bytes() as u64);
         if let Journal::Open(log) = journal
             && exemplar::parts(&added, RECORD_BYTES)
-                .any(|part| log.append_without_wake(&record(deleted, part)).is_err())
+                .any(|part| !log.has_room() || log.append_without_wake(&record(deleted, part)).is_err())
         {
             *journal = Journal::Failed;
         }
@@ -169,10 +183,24 @@ impl Exemplars {
                 _ => None,
             }
         };
-        self.observe(match log {
+        let written = self.observe(match log {
             Some(log) => write(&log, deleted, &[]),
             None => self.rewrite(deleted),
-        })
+        });
+        if if_room(written)?.is_none() {
+            self.remove_segments()?;
+        }
+        Ok(())
+    }
+
+    /// Removes the files of a failed log, which needs no space. [`Exemplars::save`] writes them again from memory.
+    fn remove_segments(&self) -> Result<()> {
+        let folder = self.dir.path.join(FOLDER);
+        for entry in self.dir.list(&folder)? {
+            self.dir.vfs.remove(&folder.join(entry.name))?;
+        }
+        disk::if_exists(self.dir.vfs.sync_dir(&folder))?;
+        Ok(())
     }
 
     /// Makes new exemplars durable, rewriting the log if necessary.
@@ -201,7 +229,7 @@ impl Exemplars {
             Journal::Open(log) => Some(log.clone()),
             Journal::None | Journal::Failed => None,
         };
-        let log = known.map_or_else(|| open(&self.dir, &mut |_| ()), Ok)?;
+        let log = known.map_or_else(|| open(&self.dir), Ok)?;
         let first = log.rotate()?;
         let all = {
             let mut state = self.state.lock();
@@ -218,7 +246,7 @@ impl Exemplars {
     pub fn copy_to(&self, dir: &Directory) -> Result<()> {
         let all = self.state.lock().latest.all();
         if !all.is_empty() {
-            let log = open(dir, &mut |_| ())?;
+            let log = open(dir)?;
             write(&log, 0, &all)?;
             log.close();
         }

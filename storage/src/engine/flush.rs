@@ -200,7 +200,8 @@ impl Engine {
         let forgotten = self.forget_deletions();
         let saved = self.save_exemplars();
         let outcome = read.and(expired).and(looked).and(quarantined).and(flushed).and(listed).and(forgotten);
-        outcome.and(saved).map(|()| done)
+        let marked = self.wal.log().sync_end().map_err(Into::into);
+        outcome.and(saved).and(marked).map(|()| done)
     }
 
     /// Makes new exemplars durable, unless the engine is read-only.
@@ -298,9 +299,10 @@ impl Engine {
                     self.carry_over(shard.number, &mut state, range, &mut writer, &mut record)?;
                 }
             }
-            if log.pending_bytes() > CARRY_BYTES {
+            if log.pending_bytes() > CARRY_BYTES || !log.has_room() {
                 self.commit()?;
             }
+            log.wake_committer();
         }
         self.metadata.log_all(|record| self.wal.append(&log, record))?;
         Ok(Cut { before, segment, generation, at: self.clock.now() })

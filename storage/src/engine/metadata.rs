@@ -81,15 +81,14 @@ impl MetadataStore {
         Ok(wal.append(&log, &record)?)
     }
 
-    /// Logs the removal of `families`, and removes them.
+    /// Removes `families`, and then logs that.
     pub fn remove(&self, wal: &Wal, log: &Log, families: &BTreeSet<String>) -> crate::Result<()> {
         let mut record = Vec::new();
         wal::encode_metadata_removal(families, &mut record);
         let mut known = self.families.lock();
-        wal.append(log, &record)?;
         known.retain(|family, _| !families.contains(family));
         self.reservation.lock().set(known.values().map(bytes).sum());
-        Ok(())
+        wal.append(log, &record)
     }
 
     /// Calls `append` with one record of all metadata, unless there is none.

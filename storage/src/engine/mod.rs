@@ -66,7 +66,7 @@ pub use expiry::{Amount, Lowered, LoweredLimits};
 pub use explosion::Explosion;
 pub use flush::Maintained;
 pub use namespaces::{NamespaceOptions, NamespaceRefusal};
-pub use options::{Cardinality, Durability, Options, Progress, Stats};
+pub use options::{Cardinality, Durability, Options, PastDeletions, Progress, Stats};
 pub use removal::{Loss, Removal};
 pub use scrub::{ScrubProgress, pace};
 pub use snapshot::Snapshot;
@@ -87,6 +87,9 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 pub struct Engine {
     options: Options,
     dir: Directory,
+    /// `dir` on [`Options::reserved`].
+    reserved_dir: Directory,
+    damaged_copies: Vec<String>,
     identity: Identity,
     key: SeriesKey,
     clock: Clock,
@@ -147,6 +150,11 @@ struct Counters {
 impl Engine {
     pub fn identity(&self) -> Identity {
         self.identity
+    }
+
+    /// Returns the names of the state files that were damaged or missing at the start, and whose other copy was used.
+    pub fn damaged_copies(&self) -> &[String] {
+        &self.damaged_copies
     }
 
     pub fn clock(&self) -> &Clock {

@@ -55,15 +55,26 @@ pub struct Options {
     pub exemplars_max: usize,
     /// Free disk space below which writes are rejected, so that flushes, retention and cleaning still work.
     pub disk_reserve_bytes: u64,
+    /// The same file system with reserved space. A full disk must not keep the engine from recording a deletion, or the
+    /// removal of blocks.
+    pub reserved: Option<Arc<dyn disk::Vfs>>,
     pub wal: log::Options,
-    /// Uncommitted bytes in the WAL above which appends must be retried. Appends that have begun may exceed it, up to
-    /// the limit in `wal`, where the WAL is interrupted.
-    pub wal_backlog_bytes_max: usize,
+    pub past_deletions: PastDeletions,
     /// Whether no other node has replicas. If so, missing files make opening fail, so the operator can decide.
     pub alone: bool,
     pub durability: Durability,
     /// Source of 128 random bits, for block ids and the identity of a new directory.
     pub random: Arc<dyn Fn() -> u128 + Send + Sync>,
+}
+
+/// The cluster's knowledge of the deletions that a data directory has applied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PastDeletions {
+    Unknown,
+    /// The cluster has made none, so those of the directory are from an earlier cluster.
+    None,
+    /// The directory has applied some that the cluster cannot repeat.
+    Applied,
 }
 
 /// Determines when a write is acknowledged.
@@ -102,7 +113,8 @@ impl Options {
             exemplars_max: 100_000,
             disk_reserve_bytes: 64 << 20,
             wal: log::Options::default(),
-            wal_backlog_bytes_max: 32 << 20,
+            reserved: None,
+            past_deletions: PastDeletions::Unknown,
             alone: false,
             durability: Durability::Fsync,
             random: Arc::new(random),

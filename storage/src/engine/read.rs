@@ -533,7 +533,6 @@ impl Source for Engine {
     }
 
     fn exemplars(&self, selectors: &[Vec<Matcher>], range: TimeRange) -> Result<Limited<Exemplar>, Error> {
-        let items = self.exemplars.select(selectors, self.visible(range));
-        Ok(Limited { items, ..Limited::default() })
+        Ok(self.exemplars.select(selectors, self.visible(range)))
     }
 }

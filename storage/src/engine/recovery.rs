@@ -1,25 +1,28 @@
 //! Opens a data directory: checks its identity, opens the blocks, and replays the WAL into the heads.
+//!
+//! Invariant: reads depend on no write of the start. On a full disk those are skipped, and maintenance repeats them.
 
 mod active;
 mod replay;
 mod spill;
 
 use super::admission::Admission;
-use super::blocks::BlockStore;
+use super::blocks::{BlockStore, Disposal};
 use super::budget::{Budget, Level};
 use super::contents::{self, List};
 use super::damage::{self, DamageLog, Finding, Ledger};
-use super::deletion::DeletionState;
+use super::deletion::{self, DeletionState};
 use super::digests::Digests;
 use super::exemplars::Exemplars;
 use super::lru::Lru;
 use super::metadata::MetadataStore;
 use super::retention::Retention;
 use super::scrub::Scrub;
-use super::{Caches, Counters, Engine, Options, Progress, Tasks, flush, quarantine};
-use crate::directory::Directory;
+use super::{Caches, Counters, Engine, Options, Progress, Tasks, flush};
+use crate::directory::{Directory, if_room};
 use crate::head::{Head, MINUTE_MS};
-use crate::identity::Identity;
+use crate::identity::{self, Identity};
+use crate::note::Note;
 use crate::shard::{Blocks, ShardStore, State};
 use crate::wal::{Health, Wal};
 use crate::{Error, Result, block};
@@ -58,7 +61,6 @@ impl Engine {
         };
         let identity =
             Identity::open(&*dir.vfs, &dir.path, options.identity, options.shards, &*options.random)?;
-        dir.vfs.create_dir_all(&dir.wal())?;
         Engine::load(dir, options, clock.into(), progress, identity, OpenFor::Serve(lock))
     }
 
@@ -94,10 +96,20 @@ impl Engine {
         let (vfs, is_read_only) = (&dir.vfs, matches!(usage, OpenFor::Inspect(_)));
         options.shards = identity.shards;
         options.wal.reach = true;
+        options.wal.opens_when_full = true;
+        let reserved = options.reserved.clone().filter(|_| !is_read_only);
+        let reserved_dir = Directory { vfs: reserved.unwrap_or_else(|| vfs.clone()), ..dir.clone() };
+
         let list = List::open(&dir)?;
         // An administrator who removes the file manifest accepts the loss of whatever cannot be read.
-        options.wal.skips_unreadable = is_read_only || list.is_none();
+        let has_list = list != Note::Missing;
+        options.wal.skips_unreadable = is_read_only || !has_list;
         let mut ledger = Ledger::open(&dir)?;
+        if list == Note::Corrupt {
+            ledger.add(contents::corrupt());
+        }
+        let list = list.valid();
+
         let mut unreadable = Vec::new();
         let mut blocks = Vec::new();
         // The label cache and the selector cache get an eighth each, and the page cache gets the rest.
@@ -122,12 +134,18 @@ impl Engine {
         }
 
         let mut lost: Vec<(String, String)> = Vec::new();
-        let deleted = DeletionState::open(&dir, &mut blocks, &mut lost)?;
+        let deleted = DeletionState::open(&reserved_dir, options.past_deletions, &mut blocks, &mut lost)?;
+        let has_lost_deletions = !lost.is_empty();
         let wal = dir.wal();
         let total_bytes = dir.list(&wal)?.iter().map(|entry| entry.len).sum();
         let (threads, key, now) = (options.replay_threads, identity.key(), clock.now().0);
         let heads = blocks.iter().map(|blocks| head_after(blocks, now)).collect();
-        let bytes_max = if is_read_only { u64::MAX } else { budget.bytes_at(Level::Flush) };
+        let bytes_max = match usage {
+            OpenFor::Inspect(_) => u64::MAX,
+            OpenFor::Serve(_) if dir.has_room(total_bytes, 0)? => budget.bytes_at(Level::Flush),
+            // The flush that was due may have found the disk full, and so would a spill.
+            OpenFor::Serve(_) => budget.bytes_at(Level::Full),
+        };
         let setup = Setup { key, now, ledger: options.ledger.clone(), bytes_max };
         let (outcome, replayed) = Replay::run(threads, &setup, heads, deleted.logged(), |replay| {
             let (mut done_bytes, mut told) = (0u64, 0u64);
@@ -184,7 +202,7 @@ impl Engine {
             .for_each(|gap| ledger.remove_if_changed(gap));
         // Refuse to start only if there is a file manifest. Without one, an administrator has accepted the data loss,
         // or an older version has already run with it.
-        if options.alone && list.is_some() && !is_read_only {
+        if options.alone && has_list && !is_read_only {
             let news = missing.iter().filter(|finding| !ledger.has_entry(&finding.source));
             let news: Vec<&str> = news.map(|finding| &*finding.what).collect();
             if !news.is_empty() {
@@ -197,7 +215,7 @@ impl Engine {
             (source, format!("{place}: the record is malformed and was skipped"))
         }));
         let exemplars =
-            Exemplars::open(&dir, options.exemplars_max, &budget, deleted.applied(), is_read_only)?;
+            Exemplars::open(&dir, options.exemplars_max, &budget, deleted.applied(), now, is_read_only)?;
         let orphans: u64 = replayed.orphans.values().sum();
         if let Some((newest, _)) = replayed.orphans.last_key_value().filter(|_| orphans > 0) {
             let what = format!(
@@ -214,12 +232,18 @@ impl Engine {
         for (source, what) in lost {
             ledger.add(Finding::anywhere(source, what));
         }
+        let mut damaged_copies = Vec::new();
         if !is_read_only {
-            ledger.save(&dir)?;
-            for (shard, path) in unreadable {
-                quarantine::add(&dir, shard, &path)?;
+            let listed = has_list.then_some(contents::FILE);
+            for name in [identity::FILE, deletion::FILE, damage::FILE].into_iter().chain(listed) {
+                damaged_copies.extend(dir.restore_mirrored(name)?);
             }
-            ledger.sweep_quarantine(&dir)?;
+            if if_room(ledger.save(&dir))?.is_some() {
+                ledger.sweep_quarantine(&dir)?;
+                if has_lost_deletions {
+                    if_room(deleted.write(&dir))?;
+                }
+            }
         }
         let scrub = Scrub::open(&dir)?;
 
@@ -246,6 +270,9 @@ impl Engine {
             });
         let shards: Box<[ShardStore]> = shards.collect();
         let store = BlockStore::new(&dir, files, &clock, &options, &budget);
+        for (shard, path) in &unreadable {
+            store.dispose(path, Disposal::Quarantine(*shard));
+        }
         if replayed.is_too_large {
             let spill = Spill {
                 setup: &setup,
@@ -267,10 +294,11 @@ impl Engine {
         }
         let maintenance = Mutex::new(flush::Maintenance::new(generation, clock.now()));
         let (lock, health) = match usage {
-            OpenFor::Serve(lock) => (Some(lock), Health::default()),
+            OpenFor::Serve(lock) if deleted.unlogged().is_empty() => (Some(lock), Health::default()),
+            OpenFor::Serve(lock) => (Some(lock), Health::interrupted()),
             OpenFor::Inspect(lock) => (lock, Health::read_only()),
         };
-        let wal = Wal::new(log, options.wal.clone(), options.wal_backlog_bytes_max, health);
+        let wal = Wal::new(log, health);
         wal.set_durability(options.durability);
         let engine = Arc::new(Engine {
             identity,
@@ -299,20 +327,41 @@ impl Engine {
             budget,
             options,
             dir,
+            reserved_dir,
+            damaged_copies,
             clock,
             _lock: lock,
         });
         engine.restore_summarized()?;
         if !is_read_only {
             engine.restore_active(last_use);
-            engine.create_list(replayed.is_listed)?;
-            engine.check_free_space(&mut engine.tasks.maintenance.lock())?;
+            engine.prepare_for_writes(replayed.is_listed, !recovered.corrupt.is_empty())?;
         }
         if replayed.is_too_large {
             // Truncate the WAL, or the next start would write the same blocks again.
-            engine.flush_all()?;
+            if_room(engine.flush_all())?;
         }
         Ok(engine)
+    }
+
+    /// Brings the files up to date with what the start has found, as far as the disk has room.
+    fn prepare_for_writes(&self, is_flush_listed: bool, is_log_damaged: bool) -> Result<()> {
+        let mut maintenance = self.tasks.maintenance.lock();
+        let deleted = self.deleted.write();
+        let unlogged = deleted.unlogged();
+        if !unlogged.is_empty() {
+            if_room(self.delete_metadata(&unlogged))?;
+        }
+        if is_log_damaged && deleted.is_logged() {
+            // A deletion whose record is lost applies to its whole segment, so new rows need another one.
+            if_room(self.wal.rotate(&self.wal.log()))?;
+        }
+        drop(deleted);
+
+        if_room(self.create_list(is_flush_listed))?;
+        if_room(self.sweep(&maintenance))?;
+        if_room(self.check_free_space(&mut maintenance))?;
+        Ok(())
     }
 }
 

@@ -162,6 +162,10 @@ impl Replica for Engine {
         self.read_only().is_some()
     }
 
+    fn oldest_uncommitted(&self) -> Option<u64> {
+        self.wal.log().oldest_uncommitted().map(|position| position.0)
+    }
+
     fn mark_repaired(&self, number: u64) -> Result<(), Error> {
         // Once the record is closed, only the list tells a start which blocks must exist.
         let _no_flush = self.tasks.maintenance.lock();

@@ -61,7 +61,7 @@ impl Engine {
         self.exemplars.copy_to(&copy)?;
         let first = log.segments().first().map(|info| info.segment).unwrap_or_default();
         self.damage.copy_to(&copy)?;
-        self.deletions_for_snapshot()?.write(&copy)?;
+        self.deletions_for_snapshot().write(&copy)?;
         contents::write(&copy, (log.id(), first), &all)?;
         identity::write(vfs, to, &self.identity)?;
         Ok(snapshot)
@@ -70,7 +70,7 @@ impl Engine {
     /// Creates a WAL in `dir` that contains only the metric metadata.
     fn log_of_metadata(&self, dir: &Path) -> Result<Log> {
         self.dir.vfs.create_dir_all(dir)?;
-        let options = log::Options { preallocate: false, ..self.options.wal.clone() };
+        let options = log::Options { preallocate: false, opens_when_full: false, ..self.options.wal.clone() };
         let (log, _) = Log::recover(self.dir.vfs.clone(), dir, options, &mut |_| ())?;
         self.metadata.log_all(|record| Ok(log.append(record).map(drop)?))?;
         log.commit(log.appended())?;

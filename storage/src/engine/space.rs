@@ -55,7 +55,8 @@ impl Engine {
 
     /// Reopens the WAL after it hit a full disk, flushes the heads, and resumes writes if there is enough space.
     fn resume(&self, maintenance: &mut flush::Maintenance) -> Result<()> {
-        let log = self.wal.reopen(&self.dir)?;
+        let log = self.wal.reopen()?;
+        let deleted_before = self.deleted.read().applied();
         let generation = maintenance.next_generation();
         for shard in &self.shards {
             let mut state = shard.state.lock();
@@ -66,7 +67,13 @@ impl Engine {
             state.next_number = 0;
         }
         self.flush_everything(maintenance, &mut flush::Maintained::default())?;
-        self.wal.resume(self.shortage()?);
+
+        // A replay would apply an unlogged deletion to new rows too, so it must be settled before writes resume.
+        let mut deletion_state = self.deleted.write();
+        self.settle_unlogged(&mut deletion_state, deleted_before)?;
+        if deletion_state.unlogged().is_empty() {
+            self.wal.health.resume(self.shortage()?);
+        }
         Ok(())
     }
 }

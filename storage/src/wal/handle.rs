@@ -1,14 +1,17 @@
 //! The engine's handle on the WAL: appends, group commits, and reopening after a full disk.
 //!
-//! Invariant: a failed append, commit or rotation makes the engine read-only before the error is returned.
+//! Invariants:
+//! * A failed append, commit or rotation makes the engine read-only before the error is returned.
+//! * A full buffer refuses a write before it changes a head. A write that has begun is logged completely, so the buffer
+//!   exceeds its limit by at most the running writes.
+//! * A log is replaced only after it has failed, by its own successor.
 //!
 //! Lock order: `closing` ▸ `log` or the health state.
 
 use super::Health;
 use crate::critical::Critical;
-use crate::directory::Directory;
 use crate::{Durability, Result, Stats};
-use disk::log::{self, Log, Position, SegmentNumber};
+use disk::log::{Log, Position, SegmentNumber};
 use model::Error;
 use parking_lot::{Condvar, Mutex, RwLock};
 use std::sync::Arc;
@@ -22,8 +25,6 @@ pub struct Wal {
     pub health: Health,
     /// The current log. Each shard appends rows through its own reference, which is replaced under the shard's lock.
     log: RwLock<Arc<Log>>,
-    options: log::Options,
-    backlog_bytes_max: usize,
     /// Interval between fsyncs. 0 means that each write waits for its fsync.
     interval_ms: AtomicU64,
     closing: Mutex<bool>,
@@ -34,12 +35,12 @@ pub struct Wal {
 }
 
 impl Wal {
-    pub fn new(log: Arc<Log>, options: log::Options, backlog_bytes_max: usize, health: Health) -> Wal {
+    pub fn new(log: Arc<Log>, health: Health) -> Wal {
+        // On a full disk, the log may have failed from the start.
+        let _ = health.observe(log.check_open());
         Wal {
             health,
             log: RwLock::new(log),
-            options,
-            backlog_bytes_max,
             interval_ms: AtomicU64::new(0),
             closing: Mutex::new(false),
             changed: Condvar::new(),
@@ -71,7 +72,7 @@ impl Wal {
     pub fn admit(&self) -> std::result::Result<Arc<Log>, Error> {
         self.health.check_writable()?;
         let log = self.log();
-        if log.pending_bytes() > self.backlog_bytes_max {
+        if !log.has_room() {
             return Err(Error::Busy(model::Busy::LogBacklog));
         }
         Ok(log)
@@ -134,18 +135,15 @@ impl Wal {
         Ok(())
     }
 
-    /// Replaces a log that failed on a full disk. Nothing is replayed, because the heads have all logged rows.
-    pub fn reopen(&self, dir: &Directory) -> Result<Arc<Log>> {
-        let log = Arc::new(Log::recover(dir.vfs.clone(), &dir.wal(), self.options.clone(), &mut |_| ())?.0);
-        *self.log.write() = log.clone();
-        Ok(log)
-    }
-
-    /// Resumes after a WAL write failed on a full disk, and switches the commit loop to the reopened log.
-    pub fn resume(&self, shortage: Option<String>) {
-        self.health.resume(shortage);
-        let _closing = self.closing.lock();
-        self.changed.notify_all();
+    /// Replaces the log if it has failed on a full disk, and returns the current one. Nothing is replayed, because the
+    /// heads have all logged rows.
+    pub fn reopen(&self) -> Result<Arc<Log>> {
+        if let Some(successor) = self.log().reopen()? {
+            let _closing = self.closing.lock();
+            *self.log.write() = Arc::new(successor);
+            self.changed.notify_all();
+        }
+        Ok(self.log())
     }
 
     /// Ends the commit loop, commits the pending records, and closes the log.

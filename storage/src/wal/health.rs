@@ -14,6 +14,8 @@ use model::Error;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
+const FREE_SPACE: &str = "writes resume automatically when there is room";
+
 /// The reason for rejecting writes.
 enum ReadOnly {
     Full(String),
@@ -33,6 +35,12 @@ impl Health {
     /// Creates the state of an engine that never accepts writes.
     pub fn read_only() -> Health {
         let state = ReadOnly::Failed("the data directory was opened read-only".to_owned());
+        Health { state: Mutex::new(Some(state)), is_read_only: true.into() }
+    }
+
+    /// Creates the state of an engine that must flush everything before it accepts writes.
+    pub fn interrupted() -> Health {
+        let state = ReadOnly::Interrupted(format!("a deletion found the disk full; {FREE_SPACE}"));
         Health { state: Mutex::new(Some(state)), is_read_only: true.into() }
     }
 
@@ -76,9 +84,11 @@ impl Health {
         if let Err(error) = &outcome {
             let mut state = self.state.lock();
             if !matches!(*state, Some(ReadOnly::Failed(_))) {
-                let new = match error.is_full() || matches!(error, disk::Error::Limit { .. }) {
-                    true => ReadOnly::Interrupted(error.to_string()),
-                    false => ReadOnly::Failed(format!("{error}; restart on a healthy disk")),
+                let new = match error {
+                    // The log works, but a head has the rows of a record that was too long.
+                    disk::Error::Limit { .. } => ReadOnly::Interrupted(error.to_string()),
+                    _ if error.is_full() => ReadOnly::Interrupted(format!("{error}; {FREE_SPACE}")),
+                    _ => ReadOnly::Failed(format!("{error}; restart on a healthy disk")),
                 };
                 self.set(&mut state, Some(new));
             }
@@ -97,7 +107,7 @@ impl Health {
 
     /// Resumes after a WAL write failed on a full disk. The engine stays read-only if the reopened WAL has failed
     /// permanently meanwhile.
-    pub(super) fn resume(&self, shortage: Option<String>) {
+    pub fn resume(&self, shortage: Option<String>) {
         let mut state = self.state.lock();
         if matches!(*state, Some(ReadOnly::Interrupted(_))) {
             self.set(&mut state, shortage.map(ReadOnly::Full));

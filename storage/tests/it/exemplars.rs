@@ -120,6 +120,7 @@ fn what_a_release_without_exemplars_has_deleted_does_not_come_back() {
     drop(engine);
     let (folder, aside) = (world.options.dir.join("exemplars"), world.options.dir.join("aside"));
     world.vfs.rename(&folder, &aside).unwrap();
+    world.vfs.remove(&folder.with_extension("end")).unwrap();
     delete(&world.open(), 1, "1", TimeRange::ALL);
     world.vfs.rename(&aside, &folder).unwrap();
     let engine = world.open();

@@ -138,6 +138,40 @@ fn the_commit_loop_outlives_a_full_disk_and_ends_with_the_engine() {
     thread.join().unwrap().unwrap();
 }
 
+#[test]
+fn write_that_overflows_the_log_buffer_is_durable_and_only_delays_the_next() {
+    let (mut world, _) = faulty();
+    world.options.wal.pending_bytes_max = 1;
+    let engine = world.open();
+    let burst =
+        (0..100).fold(Rows::default(), |rows, i| rows.floats(&*engine, &labels("burst", i), &[(1, 1.0)]));
+    let mut appended = burst.append(&engine);
+    assert!(matches!(try_write(&engine, 1), Err(Error::Busy(model::Busy::LogBacklog))));
+    assert_eq!(engine.read_only(), None);
+
+    engine.commit().unwrap();
+    assert!(matches!(is_durable(&mut appended), Poll::Ready(Ok(()))));
+    try_write(&engine, 1).unwrap();
+    drop(engine);
+    assert_eq!(read_all(&world.open()).len(), 103);
+}
+
+#[test]
+fn working_log_is_not_opened_again_while_the_flush_after_a_full_disk_fails() {
+    let (world, vfs) = faulty();
+    let engine = world.open();
+    vfs.add(Rule::new(Operation::Write, Fault::Enospc).path("/wal/").nth(1));
+    vfs.add(Rule::new(Operation::Write, Fault::Enospc).path("/blocks/"));
+    try_write(&engine, 1).unwrap_err();
+    engine.maintain().unwrap_err();
+
+    let opened = vfs.calls(Operation::Open, "/wal/");
+    vfs.clear();
+    engine.maintain().unwrap();
+    assert_eq!(vfs.calls(Operation::Open, "/wal/"), opened);
+    try_write(&engine, 1).unwrap();
+}
+
 /// Blocks the current thread on a future.
 fn wait<T>(mut future: std::pin::Pin<Box<dyn Future<Output = T> + Send>>) -> T {
     struct Unpark(std::thread::Thread);

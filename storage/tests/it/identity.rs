@@ -51,7 +51,9 @@ fn data_without_identity_or_with_a_damaged_one_is_refused() {
     let world = World::real();
     write(&world.open(), &labels("a", 1), &[(1, 1.0)]);
     let text = std::fs::read_to_string(file(&world, "identity")).unwrap();
-    std::fs::write(file(&world, "identity"), text.replace("shards = 4", "shards = 8")).unwrap();
+    for name in ["identity", "identity.copy"] {
+        std::fs::write(file(&world, name), text.replace("shards = 4", "shards = 8")).unwrap();
+    }
     assert!(refusal(&world).contains("damaged"));
     std::fs::remove_file(file(&world, "identity")).unwrap();
     assert!(refusal(&world).contains("no identity"));

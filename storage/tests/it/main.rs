@@ -4,6 +4,7 @@
 #[path = "../../../ingest/tests/it/allocations.rs"]
 mod allocations;
 mod append;
+mod background;
 mod blocks;
 mod cleaning;
 mod compact;
@@ -20,6 +21,7 @@ mod identity;
 mod import;
 mod lookup;
 mod memory;
+mod mirror;
 mod read_only;
 mod recovery;
 mod replica;

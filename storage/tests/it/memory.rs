@@ -370,7 +370,7 @@ fn metadata_and_exemplars_are_bounded_in_bytes() {
 #[test]
 fn writes_wait_for_a_stalled_disk_before_the_log_overflows() {
     let mut world = world(64 * MIB, 4);
-    (world.options.wal.pending_bytes_max, world.options.wal_backlog_bytes_max) = (2 << 20, 1 << 20);
+    world.options.wal.pending_bytes_max = 1 << 20;
     let engine = world.open();
     let append = |i: u32| {
         let rows = Rows::default().floats(&*engine, &long(i), &[(NOW, 1.0)]);

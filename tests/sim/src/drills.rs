@@ -22,6 +22,8 @@ pub const ROUND_TRIP_MS_MAX: u64 = 1_000;
 const ELECTION_MS: u64 = 60_000;
 /// The time shown by a clock that is stuck in 2020.
 const OLD_CLOCK_MS: i64 = 1_600_000_000_000;
+/// Maximum number of attempts of a request that meets full buffers.
+const ATTEMPTS_MAX: u32 = 20;
 /// The namespace that commands change. No client uses it.
 pub const NAMESPACE: &str = "other";
 
@@ -185,13 +187,28 @@ impl World {
         Ok(())
     }
 
-    /// Sends all requests at once, and describes the first one that does not succeed.
-    pub fn demand(&mut self, requests: Vec<(Machine, ClientRequest)>) -> Result<(), String> {
-        let machines: Vec<Machine> = requests.iter().map(|(machine, _)| *machine).collect();
-        let mut answers = machines.into_iter().zip(self.audit(requests));
-        match answers.find(|(_, answer)| matches!(answer, Answer::Failed(_) | Answer::Refused(_))) {
-            Some((machine, answer)) => Err(format!("{machine} answers {answer:?}")),
-            None => Ok(()),
+    /// Sends all requests at once, and describes the first one that does not succeed. A request is repeated only if a
+    /// buffer that this run has made small was full.
+    pub fn demand(&mut self, mut requests: Vec<(Machine, ClientRequest)>) -> Result<(), String> {
+        let capacities = self.env.swarm.capacities;
+        for attempt in 1.. {
+            let answers = self.audit(requests.clone());
+            for ((machine, request), answer) in std::mem::take(&mut requests).into_iter().zip(answers) {
+                match &answer {
+                    Answer::Failed(why) if attempt < ATTEMPTS_MAX && capacities.explain(why) => {
+                        requests.push((machine, request));
+                    }
+                    Answer::Failed(_) | Answer::Refused(_) => {
+                        return Err(format!("{machine} answers {answer:?}"));
+                    }
+                    _ => {}
+                }
+            }
+            if requests.is_empty() {
+                break;
+            }
+            self.run_for(1_000);
         }
+        Ok(())
     }
 }

@@ -116,6 +116,12 @@ impl Ghosted {
         self.series.iter().any(|(known, _)| *known == id)
     }
 
+    fn note_refusal(&self, error: &Error) {
+        if matches!(error, Error::Busy(model::Busy::LogBacklog)) {
+            self.host.note_full(crate::capacity::Buffer::Log);
+        }
+    }
+
     fn watch(&self, batch: &Batch, only: Option<&[u32]>, appended: &Appended) {
         self.host.later(Process::sync_soon);
         let mut pending = self.pending.lock();
@@ -262,7 +268,7 @@ impl Sink for Ghosted {
         self.engine.key()
     }
     fn append(&self, batch: &Arc<Batch>, only: Option<&[u32]>) -> Result<Appended, Error> {
-        let appended = self.engine.append(batch, only)?;
+        let appended = self.engine.append(batch, only).inspect_err(|error| self.note_refusal(error))?;
         self.watch(batch, only, &appended);
         Ok(appended)
     }
@@ -305,12 +311,16 @@ impl Replica for Ghosted {
         only: Option<&[u32]>,
         deleted: i64,
     ) -> Result<Appended, Error> {
-        let appended = self.engine.append_replicated(batch, only, deleted)?;
+        let appended = self
+            .engine
+            .append_replicated(batch, only, deleted)
+            .inspect_err(|error| self.note_refusal(error))?;
         self.watch(batch, only, &appended);
         Ok(appended)
     }
     fn append_repaired(&self, batch: &Arc<Batch>, deleted: i64) -> Result<Appended, Error> {
-        let appended = self.engine.append_repaired(batch, deleted)?;
+        let appended =
+            self.engine.append_repaired(batch, deleted).inspect_err(|error| self.note_refusal(error))?;
         self.watch(batch, None, &appended);
         Ok(appended)
     }
@@ -422,6 +432,10 @@ impl Replica for Ghosted {
     }
     fn is_at_series_limit(&self) -> bool {
         self.engine.is_at_series_limit()
+    }
+
+    fn oldest_uncommitted(&self) -> Option<u64> {
+        self.engine.oldest_uncommitted()
     }
 
     fn is_read_only(&self) -> bool {

@@ -20,6 +20,7 @@
 //!
 //! A seed determines every event. Nothing may depend on threads, real clocks, other randomness or hash map order.
 
+pub mod capacity;
 pub mod careless;
 pub mod checks;
 pub mod clients;
@@ -58,6 +59,7 @@ mod tests;
 
 use checks::{Check, Violation};
 use clients::ClientRequest;
+use std::collections::BTreeSet;
 use swarm::Swarm;
 use world::World;
 
@@ -86,6 +88,12 @@ pub struct Report {
     pub imported: u64,
     /// Number of results of fragments that went into an answer.
     pub delegated: u64,
+    /// The buffers that were full at some time.
+    pub filled: BTreeSet<capacity::Buffer>,
+    /// Number of notifications that reached the Alertmanager.
+    pub notifications: u64,
+    /// Number of times that another node took over the rules of a failed one.
+    pub takeovers: u64,
     /// How often each operation and check of a [`history`] took effect.
     pub effects: history::Effects,
     /// Number of runs and excuses of each check of a history.
@@ -132,7 +140,9 @@ pub fn run(seed: u64, with_text: bool) -> Report {
         faults,
         imported: env.imported,
         delegated: env.delegated,
-
+        filled: env.filled,
+        notifications: env.notifications,
+        takeovers: env.takeovers,
         removed,
         excused: env.excused,
         gaps: env

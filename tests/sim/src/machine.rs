@@ -28,6 +28,8 @@ pub struct Disk {
     /// Whether no sync completes.
     pub is_hung: bool,
     is_full: bool,
+    /// Whether the space for deletions is used up when the disk is full.
+    lacks_reserve: bool,
     outage: Option<Outage>,
     /// The offsets at which files can never be read again, with their names.
     bad_sectors: Vec<(String, u64)>,
@@ -42,6 +44,7 @@ impl Disk {
             vfs,
             stable: 0,
             weather,
+            lacks_reserve: rng.clone().percent(50),
             rng,
             slow: false,
             delay_ms: 0,
@@ -130,7 +133,8 @@ impl Disk {
             .chain(self.lasting_errors())
             .for_each(|rule| self.vfs.add(rule));
         // The control plane's files have reserved space, so they stay writable.
-        for folder in ["/wal", "/blocks", "/hints"].into_iter().filter(|_| self.is_full) {
+        let deletions = self.lacks_reserve.then_some("/deletions");
+        for folder in ["/wal", "/blocks", "/hints"].into_iter().chain(deletions).filter(|_| self.is_full) {
             for operation in [Operation::Create, Operation::Write, Operation::Allocate] {
                 self.vfs.add(Rule::new(operation, Fault::Enospc).path(folder));
             }

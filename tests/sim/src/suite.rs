@@ -2,6 +2,7 @@
 
 use super::operator::Operated;
 use super::{Report, run};
+use crate::capacity::Buffer;
 use crate::checks::{Check, Violation};
 use crate::history::{self, Problem};
 use crate::random::now;
@@ -38,6 +39,10 @@ pub struct Tally {
     pub imported: (u64, u64),
     /// Number of results of fragments that went into an answer.
     pub delegated: u64,
+    /// Number of runs in which each buffer was full.
+    pub filled: BTreeMap<Buffer, u64>,
+    pub notifications: u64,
+    pub takeovers: u64,
     pub effects: history::Effects,
     pub verdicts: history::Verdicts,
     /// The seeds of the histories that have found each problem.
@@ -67,6 +72,11 @@ impl Tally {
         self.imported.0 += u64::from(report.imported > 0);
         self.imported.1 += report.imported;
         self.delegated += report.delegated;
+        self.notifications += report.notifications;
+        self.takeovers += report.takeovers;
+        for buffer in &report.filled {
+            *self.filled.entry(*buffer).or_default() += 1;
+        }
         for (effect, count) in &report.effects {
             *self.effects.entry(effect.clone()).or_default() += count;
         }
@@ -107,6 +117,7 @@ impl fmt::Display for Tally {
             );
         }
         let (importing, imported) = self.imported;
+        let Tally { filled, notifications, takeovers, .. } = self;
         let Operated { granted, heals, lost_under_way, replaced_again, stale, repeated } = self.operated;
         let ((answered, not), failed) = (self.answered, self.failures.len());
         let (hours, times) =
@@ -118,7 +129,8 @@ impl fmt::Display for Tally {
              accepted ({heals} heal an absent node, {lost_under_way} declare a leaving node lost, {replaced_again} \
              replace an incoming node), {stale} refused for their epoch, {repeated} asked again, {acknowledged} rows \
              acknowledged, {answered} requests answered, {not} tries failed, {delegated} fragments delegated, \
-             {gaps} gaps recorded, {excused} rows lost in a gap or with a node; \
+             {gaps} gaps recorded, {excused} rows lost in a gap or with a node, {notifications} notifications, \
+             {takeovers} takeovers of rules; runs with a full buffer: {filled:?}; \
              {hours:.1} simulated hours, {times} times as fast as real ones"
         )
     }
@@ -127,9 +139,21 @@ impl fmt::Display for Tally {
 /// Runs seeds on `threads` threads, each of which first calls `prepare`. With `stop_early`, starts no seed after the
 /// first failure.
 pub fn run_all(seeds: Range<u64>, threads: usize, stop_early: bool, prepare: impl Fn() + Sync) -> Tally {
+    run_more(Tally::default(), seeds, threads, stop_early, prepare)
+}
+
+/// Like [`run_all`], and adds the results to `before`.
+pub fn run_more(
+    before: Tally,
+    seeds: Range<u64>,
+    threads: usize,
+    stop_early: bool,
+    prepare: impl Fn() + Sync,
+) -> Tally {
     let begun = now();
+    let all = before.seeds + seeds.end - seeds.start;
     let (next, stop) = (AtomicU64::new(seeds.start), AtomicBool::new(false));
-    let tally = Mutex::new(Tally::default());
+    let tally = Mutex::new(before);
     std::thread::scope(|scope| {
         for _ in 0..threads {
             scope.spawn(|| {
@@ -149,7 +173,7 @@ pub fn run_all(seeds: Range<u64>, threads: usize, stop_early: bool, prepare: imp
                     let mut tally = tally.lock().expect("BUG: a run panicked outside of its guard");
                     tally.add(report);
                     if tally.seeds.is_multiple_of(PROGRESS_SEEDS) {
-                        let (all, failed) = (seeds.end - seeds.start, tally.failures.len());
+                        let failed = tally.failures.len();
                         eprintln!("{} of {all} seeds, {failed} failed", tally.seeds);
                     }
                 }
@@ -157,7 +181,7 @@ pub fn run_all(seeds: Range<u64>, threads: usize, stop_early: bool, prepare: imp
         }
     });
     let mut tally = tally.into_inner().expect("BUG: a run panicked outside of its guard");
-    tally.real_ms = now().saturating_sub(begun).as_millis() as u64;
+    tally.real_ms += now().saturating_sub(begun).as_millis() as u64;
     tally.failures.sort_by_key(|report| report.seed);
     tally
 }

@@ -3,6 +3,7 @@
 //! Most seeds omit most faults, because a bug that needs one fault in isolation is masked when all faults are active
 //! ("Swarm Testing", Groce et al., 2012).
 
+use super::capacity::Capacities;
 use super::drills::Drill;
 use super::errand::{self, Errand, Ground, Step};
 use super::network::Machine;
@@ -12,6 +13,7 @@ use crate::random::{Random, mix};
 #[derive(Clone, Debug)]
 pub struct Swarm {
     pub seed: u64,
+    pub capacities: Capacities,
     /// Number of machines, including those used only as replacements.
     pub nodes: usize,
     /// Failure domain of each machine.
@@ -231,6 +233,8 @@ impl Swarm {
             skew_ms: random.skew_ms.min(1_000),
             retention_ms: None,
             drill: None,
+            // These scenarios require that a healthy node refuses nothing.
+            capacities: Capacities::default(),
             work: Work { writers: 0, readers: 0, ..random.work },
             ..random
         }
@@ -349,6 +353,7 @@ impl Swarm {
         }
         Swarm {
             seed,
+            capacities: Capacities::of(seed),
             nodes: zones.len(),
             zones,
             starts_ms,

@@ -1,7 +1,8 @@
 //! Runs seeds with debug assertions.
 
+use crate::capacity::Buffer;
 use crate::operator::Operated;
-use crate::suite::{Tally, describe, guarded, run_all};
+use crate::suite::{Tally, describe, guarded, run_more};
 use crate::{loss, outage, regressions, rot, rules, run, sick};
 
 #[global_allocator]
@@ -15,13 +16,14 @@ pub fn setting(name: &str, default: u64) -> u64 {
     }
 }
 
-/// Runs seeds in batches of `count`, and asserts that they pass. Guards against a vacuous pass by going on until a batch
-/// `does_enough`.
+/// Runs seeds in batches of `count`, and asserts that they pass. Guards against a vacuous pass by going on until the sum
+/// of all batches `does_enough`.
 fn run_batches(first_seed: u64, count: u64, does_enough: impl Fn(&Tally) -> bool) {
+    let mut tally = Tally::default();
     for batch in 0..10 {
         let first = first_seed + setting("SIM_FIRST", 0) + batch * count;
         println!("seeds {:?}", first..first + count);
-        let tally = run_all(first..first + count, 2, false, || ());
+        tally = run_more(tally, first..first + count, 2, false, || ());
         let failures: Vec<String> = tally.failures.iter().map(describe).collect();
         assert!(failures.is_empty(), "{} of {count} seeds failed\n{}", failures.len(), failures.join("\n"));
         println!("{tally}");
@@ -34,8 +36,8 @@ fn run_batches(first_seed: u64, count: u64, does_enough: impl Fn(&Tally) -> bool
 
 #[test]
 fn nothing_acknowledged_is_lost_whatever_fails_and_everything_heals() {
-    let seeds = setting("SIM_SEEDS", 400);
-    run_batches(0, seeds, |tally| {
+    run_batches(0, setting("SIM_SEEDS", 400), |tally| {
+        let seeds = tally.seeds;
         let work =
             tally.acknowledged > 100 * seeds && tally.answered.0 > 50 * seeds && tally.delegated > seeds;
         let trouble = tally.faults > seeds && tally.removed > seeds / 4 && tally.epochs > 4 * seeds;
@@ -43,7 +45,8 @@ fn nothing_acknowledged_is_lost_whatever_fails_and_everything_heals() {
         let Operated { granted, heals, lost_under_way, replaced_again, stale, repeated } = tally.operated;
         let hard = heals.min(lost_under_way).min(replaced_again) > seeds / 200;
         let operated = granted > seeds / 4 && hard && stale.min(repeated) > seeds / 20;
-        work && trouble && copied && operated
+        let filled = Buffer::ALL.iter().all(|buffer| tally.filled.get(buffer) > Some(&(seeds / 100)));
+        work && trouble && copied && operated && filled
     });
 }
 
@@ -74,18 +77,31 @@ fn a_sick_node_is_avoided_named_and_emptied() {
 
 #[test]
 fn no_fault_resolves_an_alert_restarts_its_for_or_leaves_a_hole() {
-    run_batches(rules::FIRST_SEED, setting("SIM_RULES_SEEDS", 12), |_| true);
+    run_batches(rules::FIRST_SEED, setting("SIM_RULES_SEEDS", 12), |tally| {
+        tally.notifications > 10 * tally.seeds && tally.takeovers > tally.seeds / 4
+    });
+}
+
+#[test]
+fn three_seeds_repeat_their_traces() {
+    let first = setting("SIM_FIRST", 0);
+    assert_deterministic([first, first + 1, rules::FIRST_SEED + first]);
 }
 
 #[test]
 fn the_same_seed_is_the_same_run() {
-    for seed in (0..20).chain([
+    assert_deterministic(0..20);
+    assert_deterministic([
         rules::FIRST_SEED,
         loss::FIRST_SEED,
         outage::FIRST_SEED,
         rot::FIRST_SEED,
         sick::FIRST_SEED,
-    ]) {
+    ]);
+}
+
+fn assert_deterministic(seeds: impl IntoIterator<Item = u64>) {
+    for seed in seeds {
         let (once, again) = (run(seed, true).trace, run(seed, true).trace);
         assert!(once.is_some() && once == again, "seed {seed} is not the same twice");
     }

@@ -84,6 +84,12 @@ pub struct Env {
     pub fragments: Vec<crate::checks::queries::Rows>,
     /// Number of results of fragments that went into an answer.
     pub delegated: u64,
+    /// See [`crate::Report::filled`].
+    pub filled: BTreeSet<crate::capacity::Buffer>,
+    /// See [`crate::Report::notifications`].
+    pub notifications: u64,
+    /// See [`crate::Report::takeovers`].
+    pub takeovers: u64,
     /// The node stored on each machine's disk.
     pub tenants: Vec<Option<NodeId>>,
     /// Nodes that lost their disk, with the rows that were on it.
@@ -317,7 +323,9 @@ impl World {
             imported: 0,
             fragments: Vec::new(),
             delegated: 0,
-
+            filled: BTreeSet::new(),
+            notifications: 0,
+            takeovers: 0,
             tenants: vec![None; swarm.nodes],
             lost: BTreeMap::new(),
             abandoned: BTreeSet::new(),

@@ -1,6 +1,7 @@
 //! A member's on-disk log. Performs each [`super::Effect::Persist`] in order, with blocking I/O.
 
 use super::record::{Batch, Durable, Identity, Replay};
+use crate::file::SINGLE_NODE_ADVICE;
 use cluster_core::stop::{Reason, Stop};
 use disk::Vfs;
 use disk::log::{Log, Options};
@@ -18,7 +19,8 @@ pub enum Error {
     Disk(#[from] disk::Error),
     /// The log is corrupt. It may lack a vote or an acknowledged entry, so continuing could violate Raft's safety.
     #[error(
-        "the Raft log in {} is damaged ({what}); move the folder away and let this node join again as a new member",
+        "the Raft log in {} is damaged ({what}); move the folder away, and start once with --rejoin and --join and the \
+         address of another node. {SINGLE_NODE_ADVICE}",
         dir.display()
     )]
     Damaged { dir: PathBuf, what: String },
@@ -62,7 +64,13 @@ impl Store {
         dir: &Path,
         expected: Option<Identity>,
     ) -> Result<(Store, Durable), Error> {
-        let options = Options { segment_bytes: SEGMENT_BYTES, preallocate: false, ..Options::default() };
+        // An empty folder begins a new log, for a rejoin or a fork. The node file tells whether that is allowed.
+        if disk::if_exists(vfs.list(dir))?.is_none_or(|files| files.is_empty()) {
+            Log::forget_end(&*vfs, dir)?;
+        }
+
+        let options =
+            Options { segment_bytes: SEGMENT_BYTES, preallocate: false, reach: true, ..Options::default() };
         let mut replay = Replay::default();
         let (log, recovered) = Log::recover(vfs, dir, options, &mut |record| replay.take(record.payload))?;
         let damaged = |what: String| Error::Damaged { dir: dir.to_owned(), what };
@@ -94,7 +102,7 @@ impl Store {
         for record in &batch.records {
             self.log.append(record)?;
         }
-        let must_sync = batch.sync || batch.whole;
+        let must_sync = batch.sync || batch.whole || !self.log.has_room();
         plant!(SkipRaftSync, let must_sync = false);
         if must_sync {
             self.log.commit(self.log.appended())?;

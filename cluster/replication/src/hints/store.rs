@@ -50,7 +50,7 @@ pub struct Counts {
     pub bytes: u64,
     /// Number of hints added since the process started.
     pub added: u64,
-    /// Bytes evicted for newer hints, or rejected as too large or older than a deletion.
+    /// Bytes evicted for newer hints, lost to a disk error, or rejected as too large or older than a deletion.
     pub dropped_bytes: u64,
     /// Bytes discarded for exceeding the maximum age.
     pub expired_bytes: u64,
@@ -130,9 +130,10 @@ impl Store {
             segment_bytes: self.options.segment_bytes,
             preallocate: false,
             reach: false,
+            opens_when_full: true,
             // Repair delivers the rows of a hint that is lost.
             skips_unreadable: true,
-            pending_bytes_max: (self.options.segment_bytes as usize).saturating_mul(2),
+            pending_bytes_max: self.options.segment_bytes as usize,
         };
         let mut newest = BTreeMap::new();
         let dir = folder(&self.options.dir, node);
@@ -167,7 +168,7 @@ impl Store {
     /// reached. Blocks only to create a node's log, to evict, or when a segment's worth of data is uncommitted.
     ///
     /// # Errors
-    /// Fails on a disk error. After that, the node's log accepts no more hints until the next restart.
+    /// Fails on a disk error. After that, the node's log accepts no more hints until the next [`Store::commit`].
     pub fn add(&self, now: Timestamp, missed: &Missed) -> Result<(), Error> {
         let Missed { node, sections, deleted } = missed;
         let node = *node;
@@ -197,7 +198,7 @@ impl Store {
         }
         queues.counts.added += 1;
         let Some(queue) = queues.by_node.get_mut(&node) else { return Ok(()) };
-        if queue.log.pending_bytes() as u64 >= self.options.segment_bytes {
+        if !queue.log.has_room() {
             queue.log.commit(queue.log.appended())?;
         }
         queue.log.append(&record)?;
@@ -213,10 +214,23 @@ impl Store {
     }
 
     /// Makes all previously added hints durable. Blocks.
+    ///
+    /// A log that has failed can neither take hints nor deliver them, so it is removed. Repair restores its rows.
     pub fn commit(&self) -> Result<(), Error> {
-        let logs: Vec<Arc<Log>> =
-            self.queues.lock().by_node.values().map(|queue| queue.log.clone()).collect();
-        logs.iter().try_for_each(|log| log.commit(log.appended()))
+        let logs: Vec<(NodeId, Arc<Log>, u64)> = self
+            .queues
+            .lock()
+            .by_node
+            .iter()
+            .map(|(node, one)| (*node, one.log.clone(), one.bytes()))
+            .collect();
+        for (node, log, bytes) in logs {
+            if let Err(error) = log.commit(log.appended()).and_then(|()| log.check_open()) {
+                self.queues.lock().counts.dropped_bytes += bytes;
+                return self.forget(node).and(Err(error));
+            }
+        }
+        Ok(())
     }
 
     /// Removes the segments whose hints have all exceeded the maximum age.
@@ -272,8 +286,9 @@ impl Store {
 
     /// Removes all hints for a node.
     pub fn forget(&self, node: NodeId) -> Result<(), Error> {
-        let queue = self.queues.lock().by_node.remove(&node);
-        if let Some(queue) = queue {
+        // The lock keeps a new log out of the folder until the old one is gone.
+        let mut queues = self.queues.lock();
+        if let Some(queue) = queues.by_node.remove(&node) {
             queue.log.close();
         }
         let dir = folder(&self.options.dir, node);

@@ -397,7 +397,7 @@ impl<A: Asker> Source for ClusterSource<A> {
             }
             why => format!("exemplars that only {address} has may be missing: {why}"),
         };
-        let warnings = silent.into_iter().map(warning).collect();
+        let warnings = silent.into_iter().map(warning).chain(own.warnings).collect();
         Ok(Limited { items: found.into_iter().collect(), truncated: false, warnings })
     }
 }

@@ -20,8 +20,6 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-/// Maximum number of queued reports of differences.
-const SUSPECTS_MAX: usize = 1 << 10;
 /// Maximum number of attempts for a reported difference. After that, it is left to the scheduled rounds.
 const SUSPECT_TRIES: u32 = 4;
 /// Initial delay before retrying a failed pull.
@@ -54,6 +52,8 @@ pub struct Options {
     pub timeout_ms: u32,
     /// Maximum number of concurrent pulls. Each has one request in flight.
     pub pulls_max: usize,
+    /// Maximum number of queued reports of differences.
+    pub suspects_max: usize,
     /// Rate limit for fetching, in bytes per second.
     pub bytes_per_s: u64,
     /// Retention if the namespace sets none; 0 means forever. Data that is about to expire is not compared.
@@ -69,6 +69,7 @@ impl Default for Options {
             settle_ms: 60_000,
             timeout_ms: 30_000,
             pulls_max: 4,
+            suspects_max: 1024,
             bytes_per_s: 16 << 20,
             retention_ms: 0,
         }
@@ -460,7 +461,7 @@ impl Repair {
         let Some(view) = &self.view else { return };
         for peer in others(view, shard).into_iter().filter(|peer| whose.is_none_or(|whose| whose == *peer)) {
             let known = self.suspects.iter().any(|s| (s.0, s.1, s.2) == (shard, peer, range));
-            if !known && self.suspects.len() < SUSPECTS_MAX {
+            if !known && self.suspects.len() < self.options.suspects_max {
                 self.suspects.push_back((shard, peer, range, 0));
             }
         }
@@ -721,7 +722,7 @@ impl Repair {
         effects.extend(told.map(|text| Effect::Log { level: Level::Warn, text }));
         if let Cause::Suspect(range, tries) = pull.cause
             && tries + 1 < SUSPECT_TRIES
-            && self.suspects.len() < SUSPECTS_MAX
+            && self.suspects.len() < self.options.suspects_max
         {
             self.suspects.push_back((pull.shard, pull.peer, range, tries + 1));
         }

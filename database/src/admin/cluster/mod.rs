@@ -69,11 +69,12 @@ impl Cluster {
         let mut text = format!("this node {}", predicates.reduce(|all, one| format!("{all}, and {one}"))?);
         if view.is_own_disk_slow() {
             let latency = self.env.cluster.disk_latency();
-            text += &format!(
-                ": a sync takes {} ms and a read {} ms; check the disk, or replace the node",
-                latency.sync.as_millis(),
-                latency.read.as_millis()
-            );
+            // The latency is that of all files, and says little while one of them is stalled.
+            if !latency.is_stalled {
+                let sync_ms = latency.sync.as_millis();
+                text += &format!(": a sync takes {sync_ms} ms and a read {} ms", latency.read.as_millis());
+            }
+            text += "; check the disk, or replace the node";
         }
         Some(text)
     }

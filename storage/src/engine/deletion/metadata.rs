@@ -48,7 +48,7 @@ fn exclude_stored(block: &block::Reader, namespace: &str, families: &mut BTreeSe
 impl Engine {
     /// Durably removes the metadata that `new` has left without series. The caller holds the write lock on
     /// [`Engine::deleted`], and has applied `new` to all shards.
-    pub(super) fn delete_metadata(&self, new: &[Arc<Deletion>]) -> Result<()> {
+    pub(in crate::engine) fn delete_metadata(&self, new: &[Arc<Deletion>]) -> Result<()> {
         let new: Vec<_> = new.iter().filter(|one| !one.is_expiry()).collect();
         let mut families = self.metadata.families(|family| new.iter().any(|one| may_match(one, family)));
         let namespaces: BTreeSet<String> =

@@ -1,13 +1,13 @@
 //! Persistent deletion state: which deletions were applied, and which blocks and WAL segments still need them.
 //!
 //! ```text
-//! <dir>/deletions   a checksummed state file (`crate::note`): docs/format/deletions.md
+//! <dir>/deletions   a state file with a copy (`crate::mirror`): docs/format/deletions.md
 //! ```
 //!
 //! Invariant: a block that is not in this file contains no samples that an applied deletion removed.
 
 use crate::directory::Directory;
-use crate::engine::Engine;
+use crate::engine::{Engine, PastDeletions, contents};
 use crate::note::Note;
 use crate::{Result, block};
 use disk::log::SegmentNumber;
@@ -17,7 +17,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write;
 use std::sync::Arc;
 
-const FILE: &str = "deletions";
+pub(in crate::engine) const FILE: &str = "deletions";
+/// Stands for the segment of a deletion that has no WAL record. It is after all real segments.
+pub(in crate::engine) const UNLOGGED: SegmentNumber = SegmentNumber(u64::MAX);
 
 /// The contents of the `deletions` state file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -76,26 +78,37 @@ impl DeletionState {
         Some(state)
     }
 
-    /// Loads the `deletions` file of `dir` and attaches the pending deletions to `blocks`. Reports a corrupt file in
-    /// `lost`.
+    /// Loads the `deletions` file of `dir` and attaches the pending deletions to `blocks`.
+    ///
+    /// # Errors
+    /// Fails if the file and its copy are lost, because the node would return deleted samples and repair would spread
+    /// them. If the administrator has accepted that, reports it in `lost` instead.
     pub fn open(
         dir: &Directory,
+        past: PastDeletions,
         blocks: &mut [Vec<Arc<block::Reader>>],
         lost: &mut Vec<(String, String)>,
     ) -> Result<DeletionState> {
-        let read = match dir.read_note(FILE, DeletionState::parse)? {
-            Note::Missing => Some(DeletionState::default()),
-            note => note.valid(),
+        let is_required = past == PastDeletions::Applied && blocks.iter().any(|blocks| !blocks.is_empty());
+        let mut state = match dir.read_mirrored(FILE, DeletionState::parse)? {
+            Note::Valid(state) => state,
+            Note::Missing if !is_required => DeletionState::default(),
+            _ if dir.has(contents::FILE)? => return Err(unknown(dir)),
+            _ => {
+                // The cluster reapplies the deletions that it still knows about.
+                let what = "the file `deletions` is damaged: recently deleted samples may have reappeared; delete them again";
+                lost.push((FILE.to_owned(), what.to_owned()));
+                DeletionState::default()
+            }
         };
-        let mut state = read.unwrap_or_else(|| {
-            // The cluster reapplies the deletions that it still knows about.
-            let what = "the file `deletions` is damaged: recently deleted samples may have reappeared; delete them again";
-            lost.push((FILE.to_owned(), what.to_owned()));
-            DeletionState::default()
-        });
+
+        if past == PastDeletions::None && state.applied > 0 {
+            state = state.renumbered();
+            state.write(dir)?;
+        }
         // Snapshots made by older releases kept the WAL segment numbers of the original directory, which do not apply
         // to the snapshot's own WAL. Drop them for deletions that predate the snapshot (id 0 or less).
-        state.logged.retain(|number, _| *number > 0);
+        state.logged.retain(|number, segment| *number > 0 || *segment == UNLOGGED);
         plant!(ForgetDeletions, return Ok(state));
         for block in blocks.iter_mut().flatten() {
             if state.blocks.contains_key(&block.meta().id) {
@@ -137,8 +150,27 @@ impl DeletionState {
         self.deletions.iter().filter_map(|deletion| Some((segment(deletion)?, deletion.clone()))).collect()
     }
 
-    /// Returns the state after the deletions `new`, based on the current blocks and WAL segments.
-    pub fn after(&self, applied: i64, new: &[Arc<Deletion>], engine: &Engine) -> Result<DeletionState> {
+    /// Returns the deletions that have no WAL record, although the WAL may have their rows.
+    pub fn unlogged(&self) -> Vec<Arc<Deletion>> {
+        let unlogged = self.logged().into_iter().filter(|(segment, _)| *segment == UNLOGGED);
+        unlogged.map(|(_, deletion)| deletion).collect()
+    }
+
+    /// Returns this state, with no unlogged deletion up to the number `last`.
+    pub fn without_unlogged(&self, last: i64) -> DeletionState {
+        let mut state = self.clone();
+        state.logged.retain(|number, segment| *number > last || *segment != UNLOGGED);
+        state
+    }
+
+    /// Returns the state after the deletions `new`, based on the current blocks and WAL segments. For the segments in
+    /// `new`, see [`DeletionState::logged`].
+    pub fn after(
+        &self,
+        applied: i64,
+        new: &[(SegmentNumber, Arc<Deletion>)],
+        engine: &Engine,
+    ) -> DeletionState {
         let mut blocks = BTreeMap::new();
         for shard in &engine.shards {
             let state = shard.state.lock();
@@ -155,15 +187,16 @@ impl DeletionState {
         }
         let segments = engine.wal.log().segments();
         let mut logged = self.logged.clone();
-        if let (Some(first), Some(last)) = (segments.first(), segments.last()) {
-            logged.extend(new.iter().map(|deletion| (deletion.number, last.segment)));
+        logged.extend(new.iter().map(|(segment, deletion)| (deletion.number, *segment)));
+        if let Some(first) = segments.first() {
             logged.retain(|_, segment| *segment >= first.segment);
         }
         let wanted = blocks.values().min().copied().unwrap_or(applied);
         let is_wanted =
             |deletion: &&Arc<Deletion>| deletion.number > wanted || logged.contains_key(&deletion.number);
+        let new = new.iter().map(|(_, deletion)| deletion);
         let deletions = self.deletions.iter().chain(new).filter(is_wanted).cloned().collect();
-        Ok(DeletionState { applied, deletions, logged, blocks })
+        DeletionState { applied, deletions, logged, blocks }
     }
 
     /// Returns whether no block or WAL segment contains deleted samples.
@@ -179,25 +212,41 @@ impl DeletionState {
         Ok(())
     }
 
-    /// Returns the state for a snapshot, whose WAL has no samples. Renumbers the deletions to end at 0, because a
-    /// cluster restored from the snapshot counts its own from 1.
-    pub fn for_snapshot(self) -> DeletionState {
-        let DeletionState { applied, mut deletions, blocks, .. } = self;
-        deletions.retain(|deletion| blocks.values().any(|free| deletion.number > *free));
+    /// Returns the state for a snapshot, whose WAL has no samples.
+    pub fn for_snapshot(mut self) -> DeletionState {
+        self.logged.clear();
+        self.deletions.retain(|deletion| self.blocks.values().any(|free| deletion.number > *free));
+        self.renumbered()
+    }
+
+    /// Renumbers the deletions to end at 0, because a new cluster counts its own from 1.
+    fn renumbered(self) -> DeletionState {
+        let DeletionState { applied, deletions, logged, blocks } = self;
         let earlier = |deletion: Arc<Deletion>| {
             Arc::new(Deletion { number: deletion.number - applied, ..Deletion::clone(&deletion) })
         };
         DeletionState {
             applied: 0,
             deletions: deletions.into_iter().map(earlier).collect(),
-            logged: BTreeMap::new(),
+            logged: logged.into_iter().map(|(number, segment)| (number - applied, segment)).collect(),
             blocks: blocks.into_iter().map(|(id, free)| (id, free - applied)).collect(),
         }
     }
 
     pub fn write(&self, dir: &Directory) -> Result<()> {
-        dir.write_note(FILE, &self.render())
+        dir.write_mirrored(FILE, &self.render())
     }
+}
+
+/// Returns the error for a directory that has lost its deletions.
+fn unknown(dir: &Directory) -> crate::Error {
+    let what = format!(
+        "the file and its copy are damaged or missing, so it is unknown which stored samples were deleted. If other nodes \
+         have the data, replace this node with an empty one. Otherwise remove the file `{}` in this directory to start, and \
+         repeat the recent deletions",
+        contents::FILE
+    );
+    crate::Error::Corrupt { path: dir.path.join(FILE), offset: 0, what }
 }
 
 #[cfg(test)]

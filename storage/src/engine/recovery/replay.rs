@@ -17,6 +17,7 @@
 //!
 //! Invariant: the resulting data does not depend on the number of threads or on their scheduling.
 
+use crate::engine::deletion::UNLOGGED;
 use crate::head::{self, Head};
 use crate::wal::{self, Other, Record, Rows};
 use disk::log::SegmentNumber;
@@ -172,7 +173,9 @@ impl Replay {
             }
             None => {
                 if let Ok(Record::Deletion(deletion)) = Record::decode(record.payload) {
-                    self.deletions.retain(|(_, known)| known.number != deletion.number);
+                    // A record of an unlogged deletion is from a failed attempt, and rows may have followed it.
+                    self.deletions
+                        .retain(|(last, known)| known.number != deletion.number || *last == UNLOGGED);
                 }
                 self.broadcast(record.payload, place);
             }

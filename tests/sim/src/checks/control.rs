@@ -34,6 +34,7 @@ impl Observed {
     pub fn note(&mut self, host: &Host, moment: Moment<'_>) {
         match moment {
             Moment::Stepped(controller) => self.note_step(host, controller),
+            Moment::Full(queue) => host.note_full(queue.into()),
             Moment::Accepted(view) => {
                 let view = view.clone();
                 host.later(|process, out| check_accepted(process, out, view));

@@ -1,6 +1,7 @@
 //! The simulator's transport: packets between processes, and pending calls.
 
 use super::{Process, Timer, address, blocking};
+use crate::capacity::Buffer;
 use crate::checks::served::Served;
 use crate::network::Machine;
 
@@ -58,7 +59,7 @@ impl fmt::Display for Packet {
 }
 
 /// The destination of a packet.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq)]
 pub enum Target {
     Node(NodeId),
     /// Any node that runs on the machine.
@@ -83,7 +84,7 @@ pub struct Calls {
     pub peers: BTreeMap<NodeId, Machine>,
     /// Time of the last response from each connected peer.
     heard_ms: BTreeMap<NodeId, u64>,
-    open: BTreeMap<u64, (Target, Caller)>,
+    open: BTreeMap<u64, (Target, Kind, Caller)>,
 }
 
 impl Process {
@@ -112,11 +113,20 @@ impl Process {
         timeout_ms: u64,
         caller: Caller,
     ) {
+        let kind = question.0;
+        if let Target::Node(node) = to
+            && let Some(max) = out.env.swarm.capacities.calls
+            && self.calls.open.values().filter(|(target, of, _)| (*target, *of) == (to, kind)).count() >= max
+        {
+            self.host.note_full(Buffer::Calls);
+            return drop(caller.send(Err(Error::Busy(node))));
+        }
+
         let call = self.next_number();
         if self.send(out, to, question, Some(call)).is_none() {
             return drop(caller.send(Err(to.error("its address is not known"))));
         }
-        self.calls.open.insert(call, (to, caller));
+        self.calls.open.insert(call, (to, kind, caller));
         out.timer(timeout_ms.min(CALL_MS_MAX), Timer::Expire(call));
     }
 
@@ -136,7 +146,7 @@ impl Process {
                 self.after(out, delay_ms, move |process, out| process.serve(out, serving, served, caller));
             }
             Packet::Reply { from, call, answer } => {
-                let Some((to, caller)) = self.calls.open.remove(&call) else { return };
+                let Some((to, _, caller)) = self.calls.open.remove(&call) else { return };
                 if matches!(to, Target::Node(_)) && self.calls.heard_ms.insert(from, out.now_ms()).is_none() {
                     self.notice(Event::Seen(from));
                 }
@@ -156,7 +166,7 @@ impl Process {
 
     /// Fails a call, and marks the connection as broken unless the peer has responded since `since_ms`.
     fn fail(&mut self, call: u64, why: &str, since_ms: u64) {
-        let Some((to, caller)) = self.calls.open.remove(&call) else { return };
+        let Some((to, _, caller)) = self.calls.open.remove(&call) else { return };
         if let Target::Node(node) = to
             && self.calls.heard_ms.get(&node).is_none_or(|at_ms| *at_ms < since_ms)
         {

@@ -2,6 +2,7 @@
 
 use super::calls::{Chunks, Target};
 use super::{Act, Process, Timer, address};
+use crate::capacity::Buffer;
 use crate::checks::control::Observed;
 use crate::network::Machine;
 use crate::world::Out;
@@ -42,6 +43,10 @@ impl Host {
     /// Queues `act` to run after the current task yields.
     pub fn later(&self, act: impl FnOnce(&mut Process, &mut Out<'_>) + Send + 'static) {
         self.0.acts.lock().push_back(Box::new(act));
+    }
+
+    pub fn note_full(&self, buffer: Buffer) {
+        self.later(move |_, out| _ = out.env.filled.insert(buffer));
     }
 
     /// Like [`Host::later`], but waits for the result of `act`.

@@ -20,6 +20,7 @@ use cluster_core::placement::NodeId;
 use cluster_node::performer::{Thread, Work};
 use disk::timed::{Access, Timings};
 use executor::Executor;
+use model::Replica;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -98,6 +99,10 @@ impl Process {
                 None if self.executor.poll_next() => {}
                 None => break,
             }
+        }
+        // The commit loop also syncs the records that no write waits for.
+        if self.replica().is_some_and(|engine| engine.oldest_uncommitted().is_some()) {
+            self.sync_soon(out);
         }
         out.env.trace.add_log(out.env.schedule.now_ms(), out.me);
         out.disk.settle(out.disk.position());

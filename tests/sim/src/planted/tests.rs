@@ -7,9 +7,10 @@ use crate::history::{
 };
 use planted::Bug::{self, *};
 
-fn is_caught(bug: Bug) {
+fn is_caught(test: &str, bug: Bug) {
     let table = std::fs::read_to_string(TABLE).unwrap();
     let Row { check, seed, .. } = Row::find(&table, bug).unwrap();
+    assert_eq!(test.starts_with("scripted_"), seed.is_none(), "the prefix selects the tests that always run");
     match seed {
         Some(first) => println!("{bug:?} is caught by seed {}", search(bug, check, first).unwrap()),
         None => is_caught_by_script(bug, check),
@@ -31,7 +32,7 @@ macro_rules! planted {
     ($($name:ident: $bug:expr;)*) => {
         $(#[test]
         fn $name() {
-            is_caught($bug);
+            is_caught(stringify!($name), $bug);
         })*
 
         #[test]
@@ -112,26 +113,26 @@ planted! {
     concurrent_patches_all_apply: PatchStaleState;
     a_repeated_command_applies_once: IgnoreCommandId;
     replica_without_labels_does_not_count: AcknowledgeBeforeLabels;
-    a_horizon_needs_the_summaries_of_a_majority: AgreeAlone;
-    a_horizon_waits_for_the_grace_period: SkipHorizonGrace;
-    raw_samples_stay_until_their_groups_are_stored: RecordUnwrittenRollup;
-    deletion_by_dropped_label_keeps_groups: DeleteSplitGroups;
-    summaries_of_other_samples_are_not_read: TrustOwnSummaries;
-    a_horizon_waits_for_equal_samples: AgreeOnAnySamples;
-    a_failed_write_is_not_acknowledged: IgnoreFailedWrite;
-    the_cache_notices_late_samples: ReuseChangedSteps;
-    a_preview_counts_all_series: PreviewOneSeries;
-    a_restore_writes_all_batches: DropLastBatch;
-    each_namespace_has_its_own_rate: ShareRateLimit;
-    held_rows_undo_no_deletion: KeepDeletedRows;
-    a_prune_spares_other_clusters: PruneForeignBackups;
-    a_prune_keeps_the_blocks_of_all_backups: PruneSharedBlocks;
-    a_healthy_cluster_accepts_writes: RefuseForPlacement;
-    a_healthy_cluster_answers_without_warnings: WarnOfReusedSteps;
-    a_preview_with_a_warning_still_counts: PreviewOnlyWarning;
-    series_below_the_limit_are_accepted: RejectBelowLimit;
-    the_series_limit_holds_on_several_nodes: IgnoreLimitInCluster;
-    a_complete_restore_reports_no_problem: ReportFalseGap;
+    scripted_a_horizon_needs_the_summaries_of_a_majority: AgreeAlone;
+    scripted_a_horizon_waits_for_the_grace_period: SkipHorizonGrace;
+    scripted_raw_samples_stay_until_their_groups_are_stored: RecordUnwrittenRollup;
+    scripted_deletion_by_dropped_label_keeps_groups: DeleteSplitGroups;
+    scripted_summaries_of_other_samples_are_not_read: TrustOwnSummaries;
+    scripted_a_horizon_waits_for_equal_samples: AgreeOnAnySamples;
+    scripted_a_failed_write_is_not_acknowledged: IgnoreFailedWrite;
+    scripted_the_cache_notices_late_samples: ReuseChangedSteps;
+    scripted_a_preview_counts_all_series: PreviewOneSeries;
+    scripted_a_restore_writes_all_batches: DropLastBatch;
+    scripted_each_namespace_has_its_own_rate: ShareRateLimit;
+    scripted_held_rows_undo_no_deletion: KeepDeletedRows;
+    scripted_a_prune_spares_other_clusters: PruneForeignBackups;
+    scripted_a_prune_keeps_the_blocks_of_all_backups: PruneSharedBlocks;
+    scripted_a_healthy_cluster_accepts_writes: RefuseForPlacement;
+    scripted_a_healthy_cluster_answers_without_warnings: WarnOfReusedSteps;
+    scripted_a_preview_with_a_warning_still_counts: PreviewOnlyWarning;
+    scripted_series_below_the_limit_are_accepted: RejectBelowLimit;
+    scripted_the_series_limit_holds_on_several_nodes: IgnoreLimitInCluster;
+    scripted_a_complete_restore_reports_no_problem: ReportFalseGap;
     a_block_of_others_is_checked_page_by_page: TrustSender;
     a_block_of_others_is_durable_before_it_is_visible: ShowUnsynced;
     a_replica_keeps_what_it_acknowledges: DropByOwnClock;
@@ -146,9 +147,9 @@ planted! {
     deleting_reaches_memory: DeleteBlocksOnly;
     deleting_reaches_blocks: DeleteHeadOnly;
     an_old_clock_does_not_stop_merging: WaitForOldestRow;
-    a_new_block_outdates_summaries: KeepStaleSummaries;
-    rows_in_memory_outdate_summaries: SummariesIgnoreHead;
-    samples_stay_until_they_are_summarized: ExpireUnsummarized;
+    scripted_a_new_block_outdates_summaries: KeepStaleSummaries;
+    scripted_rows_in_memory_outdate_summaries: SummariesIgnoreHead;
+    scripted_samples_stay_until_they_are_summarized: ExpireUnsummarized;
     read_includes_latest_appends_of_peers: OmitArrivals;
     an_unreadable_file_is_kept: DropUnreadable;
     intact_pages_of_a_damaged_file_are_used: SkipSalvage;
@@ -168,7 +169,7 @@ planted! {
     a_node_without_a_majority_renews_its_alerts: SkipRenewal;
     the_standby_takes_over: SkipTakeover;
     rules_wait_for_the_senders_after_an_outage: ForgetOutages;
-    rules_wait_while_nothing_arrives: IgnoreSilence;
-    turns_follow_the_delay_of_the_senders: IgnoreLatency;
-    a_rule_records_the_result_of_its_query: RecordTooMuch;
+    scripted_rules_wait_while_nothing_arrives: IgnoreSilence;
+    scripted_turns_follow_the_delay_of_the_senders: IgnoreLatency;
+    scripted_a_rule_records_the_result_of_its_query: RecordTooMuch;
 }

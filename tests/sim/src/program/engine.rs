@@ -149,6 +149,10 @@ impl Process {
             [1_000, 5_000, 20_000][(mix(out.env.swarm.seed ^ mix(19)) % 3) as usize];
         options.wal_bytes_max = 3 * segment_bytes;
         options.wal = disk::log::Options { segment_bytes, preallocate: true, ..Default::default() };
+        if let Some(bytes) = out.env.swarm.capacities.log_bytes {
+            options.wal.pending_bytes_max = bytes;
+        }
+        options.past_deletions = database::namespace::past_deletions(view);
         let replica = Storage::open(out.disk.vfs(), options, self.program.clock.clone(), &|_| ())?;
         let ghosted = Arc::new(Ghosted::new(
             replica.clone(),

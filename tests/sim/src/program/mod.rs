@@ -89,6 +89,7 @@ fn options(out: &Out<'_>, clock: Clock) -> Options {
         // The parts of a write are sent in turn, and a restore must fit its batches into the write timeout.
         bounds.frame_bytes_max = if out.env.outside.is_some() { 4 << 10 } else { 512 };
     }
+    swarm.capacities.apply(&mut options);
     options
 }
 

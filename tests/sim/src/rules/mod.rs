@@ -153,6 +153,7 @@ impl Run<'_> {
                 self.writes.push(self.world.request((now_ms / SEND_MS) as usize % NODES, write));
             }
             let received = std::mem::take(&mut self.outside.alerts.lock().received);
+            self.world.env.notifications += received.len() as u64;
             let checked = received.into_iter().try_for_each(|sent| self.scene.receive(sent, now_ms));
             self.report(checked.and(self.scene.check_alerts(now_ms)));
         }
@@ -240,6 +241,8 @@ impl Run<'_> {
         let age_ms = now_ms - recorded.keys().map(|(_, at_ms)| *at_ms).max().unwrap_or(0);
         if age_ms > STALL_MS_MAX as i64 {
             self.report(Err((Check::Takeover, format!("the last recorded turn is {age_ms} ms old"))));
+        } else {
+            self.world.env.takeovers += 1;
         }
     }
 

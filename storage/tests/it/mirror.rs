@@ -1,0 +1,95 @@
+//! Tests of the state files that have a copy, when both are lost or a second file is damaged too.
+
+use crate::world::*;
+use disk::{CrashVfs, Vfs};
+use model::{Deletion, Matcher, Replica, TimeRange};
+use std::path::Path;
+use std::sync::Arc;
+use storage::{Engine, PastDeletions};
+
+fn delete(engine: &Engine, name: &str) {
+    let selectors = vec![vec![Matcher::equal("__name__", name)]];
+    engine.delete(1, &[Arc::new(Deletion { number: 1, selectors, range: TimeRange::ALL })]).unwrap();
+}
+
+/// Returns a directory whose blocks have the series `kept`, and the deleted series `secret`.
+fn filled() -> (CrashVfs, World) {
+    let vfs = CrashVfs::new();
+    let mut world = World::on(Arc::new(vfs.clone()));
+    let engine = world.open();
+    for name in ["kept", "secret"] {
+        write(&engine, &labels(name, 0), &[(1, 1.0)]);
+    }
+    engine.flush_all().unwrap();
+    delete(&engine, "secret");
+    world.options.past_deletions = PastDeletions::Applied;
+    (vfs, world)
+}
+
+fn corrupt(vfs: &CrashVfs, name: &str) {
+    vfs.flip_bit(&Path::new("/data").join(name), 20, 0).unwrap();
+}
+
+fn remove(vfs: &CrashVfs, name: &str) {
+    vfs.remove(&Path::new("/data").join(name)).unwrap();
+}
+
+#[test]
+fn each_copy_is_restored_from_the_other() {
+    let (vfs, world) = filled();
+    for name in ["identity", "contents", "deletions"] {
+        for file in [name, &format!("{name}.copy"), name] {
+            corrupt(&vfs, file);
+            let engine = world.open();
+            assert_eq!(engine.damaged_copies(), [file]);
+            assert_eq!((read_all(&engine).len(), engine.damage()), (1, vec![]), "{file}");
+        }
+    }
+}
+
+#[test]
+fn lost_deletions_prevent_the_start_until_that_is_accepted() {
+    for lose in [corrupt, remove] {
+        let (vfs, world) = filled();
+        lose(&vfs, "deletions");
+        lose(&vfs, "deletions.copy");
+        let error = world.try_open().map(drop).unwrap_err().to_string();
+        assert!(error.contains("unknown which stored samples were deleted"), "{error}");
+
+        remove(&vfs, "contents");
+        for _ in 0..2 {
+            assert!(world.open().stats().suspect[0].contains("may have reappeared"));
+        }
+    }
+}
+
+#[test]
+fn corrupt_contents_do_not_hide_a_missing_block() {
+    for files in [&["contents"][..], &["contents", "contents.copy"]] {
+        let (vfs, world) = filled();
+        vfs.remove(&world.open().blocks()[0].path).unwrap();
+        files.iter().for_each(|file| corrupt(&vfs, file));
+        for _ in 0..2 {
+            assert!(world.open().stats().suspect[0].contains("missing"), "{files:?}");
+        }
+    }
+}
+
+#[test]
+fn new_cluster_keeps_the_deletions_of_the_directory_and_applies_its_own() {
+    let (_, mut world) = filled();
+    world.options.past_deletions = PastDeletions::None;
+    let engine = world.open();
+    assert_eq!((engine.deleted(), read_all(&engine).len()), (0, 1));
+    delete(&engine, "kept");
+    assert_eq!(read_all(&engine).len(), 0);
+}
+
+#[test]
+fn deletion_whose_log_record_is_damaged_spares_the_rows_after_the_restart() {
+    let (vfs, world) = filled();
+    let segment = Path::new("/data/wal").join(vfs.list("/data/wal".as_ref()).unwrap().remove(0).name);
+    vfs.flip_bit(&segment, vfs.read(&segment).unwrap().len() as u64 - 1, 0).unwrap();
+    write(&world.open(), &labels("secret", 0), &[(2, 2.0)]);
+    assert_eq!(floats(&world.open(), &labels("secret", 0)), [(2, 2.0)]);
+}
