@@ -7,11 +7,14 @@ use std::process::Command;
 use std::time::{Duration, UNIX_EPOCH};
 
 /// A preloaded library. It fails `pread64` for files that were last modified before the marker `failing`, delays it while
-/// the marker `slow` exists, and holds syncs while the marker `hung` exists.
+/// the marker `slow` exists, and holds syncs while the marker `hung` exists. The marker `stalled` holds only those of
+/// the write-ahead log.
 const LIBRARY: &str = r#"
 #define _GNU_SOURCE
 #include <errno.h>
+#include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
 #include <unistd.h>
@@ -26,7 +29,14 @@ ssize_t pread64(int fd, void *buffer, size_t count, off64_t offset) {
     return syscall(SYS_pread64, fd, buffer, count, offset);
 }
 
+static int is_log(int fd) {
+    char link[32], path[4096] = {0};
+    snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
+    return readlink(link, path, sizeof path - 1) > 0 && strstr(path, "/wal/");
+}
+
 static int hold(long call, int fd) {
+    while (!access(getenv("STALLED_LOG"), F_OK) && is_log(fd)) usleep(50000);
     while (!access(getenv("HUNG_SYNCS"), F_OK)) usleep(50000);
     return syscall(call, fd);
 }
@@ -36,8 +46,12 @@ int fdatasync(int fd) { return hold(SYS_fdatasync, fd); }
 "#;
 
 /// The markers, each with the variable that names it.
-const MARKERS: [(&str, &str); 3] =
-    [("failing", "FAILING_READS"), ("slow", "SLOW_READS"), ("hung", "HUNG_SYNCS")];
+const MARKERS: [(&str, &str); 4] = [
+    ("failing", "FAILING_READS"),
+    ("slow", "SLOW_READS"),
+    ("hung", "HUNG_SYNCS"),
+    ("stalled", "STALLED_LOG"),
+];
 
 /// A switch for the disk faults of one or more processes.
 pub struct FaultyDisk {
@@ -84,6 +98,11 @@ impl FaultyDisk {
 
     pub fn hang_syncs(&self) {
         self.mark("hung");
+    }
+
+    /// Holds the syncs of the write-ahead log. Those of other files complete.
+    pub fn stall_log(&self) {
+        self.mark("stalled");
     }
 
     /// Ends all faults.

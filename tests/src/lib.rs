@@ -26,4 +26,5 @@ pub mod proxy;
 pub mod random;
 pub mod s3;
 pub mod until;
+pub mod volume;
 pub mod wire;

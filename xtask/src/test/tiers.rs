@@ -1,7 +1,7 @@
 //! Decides which tests belong to each tier.
 //!
-//! The default tier, which `.ci/run` runs, has every fast test, a few slow ones of each area, and a share of the other
-//! slow ones that rotates with the commit. It runs in two parts: the database's own tests, and the rest. `--full` runs
+//! The default tier, which `.ci/run` runs, has every fast test, the slow ones that guard a promise, and a share of the
+//! other slow ones that rotates with the commit. It runs in two parts: the database's own tests, and the rest. `--full` runs
 //! all tests. A test belongs in [`SLOW`] if it takes half a minute or ten seconds of CPU time, or needs a browser.
 
 use super::catalog::Test;
@@ -11,7 +11,7 @@ use anyhow::{Result, ensure};
 use std::process::Command;
 
 /// Number of consecutive commits that together run every slow test.
-const SHARES: usize = 64;
+const SHARES: usize = 16;
 /// Number of consecutive commits that together try every crash point of `storage`.
 const CRASH_SHARES: usize = 32;
 /// Number of consecutive commits that together run the simulator's fixed seeds, and the number of seeds of each.
@@ -58,6 +58,7 @@ const SLOW: &[&str] = &[
     "tests::cluster::encryption::a_cluster_without_tls",
     "tests::cluster::encryption::no_name_is_on_the_wire",
     "tests::cluster::equal::a_prometheus_writes",
+    "tests::cluster::files::",
     "tests::cluster::fragments::fragments_read_the_summaries",
     "tests::cluster::healing::",
     "tests::cluster::history::",
@@ -72,6 +73,7 @@ const SLOW: &[&str] = &[
     "tests::cluster::sick::a_hung",
     "tests::cluster::sick::a_node_whose_reads",
     "tests::cluster::sick::the_last_node",
+    "tests::cluster::stall::prometheus",
     "tests::demo::missing_sample",
     "tests::downsampling::summaries_outlive",
     "tests::downsampling::sums_over",
@@ -104,9 +106,36 @@ const SLOW: &[&str] = &[
 
 /// Name prefixes of the slow tests that always run.
 const ALWAYS: &[&str] = &[
+    "cluster-control::raft::tests::what_is_acknowledged",
+    "kubernetes::operator::installed::an_installed_operator_is_upgraded",
     "kubernetes::operator::losses::a_machine_whose_node_object_is_deleted",
+    "kubernetes::operator::losses::a_newcomer_that_is_lost",
+    "kubernetes::operator::losses::a_zone_without_power",
+    "kubernetes::operator::losses::replaced_node_acknowledges",
+    "kubernetes::operator::losses::replacement_resumes",
+    "kubernetes::operator::losses::rollout_continues",
+    "kubernetes::operator::objects::edited_and_deleted",
+    "kubernetes::operator::others::external_changes",
+    "kubernetes::operator::restores::claims_restored_into_another",
+    "kubernetes::operator::templates::an_evicted_pod",
+    "sarsen::memory::a_random_mix",
+    "sim::history::tests::a_seed_and_its_printed_script",
+    "sim::planted::tests::every_bug",
+    "sim::planted::tests::scripted_",
+    "sim::tests::what_was_found_once",
+    "tests::backup::folder::a_prune_removes_nothing",
     "tests::backup::s3::a_backup_under_writes",
+    "tests::cluster::files::",
     "tests::cluster::healing::a_node_is_lost_with_its_disk",
+    "tests::cluster::healing::a_zone_is_lost",
+    "tests::cluster::kill::all_three",
+    "tests::cluster::moves::one_node_with_data",
+    "tests::cluster::operations::nodes_are_drained",
+    "tests::cluster::partition::the_majority",
+    "tests::cluster::restart::a_rolling_restart",
+    "tests::cluster::rules::rules_go_on",
+    "tests::cluster::stall::prometheus",
+    "tests::downsampling::summaries_outlive",
     "tests::prometheus::answers_equal",
     "ui::a CSV cell",
     "ui::a heat map sums",
@@ -124,6 +153,7 @@ const FULL_ONLY: &[&str] = &[
     "kubernetes::operator::provisioners::",
     "tests::cluster::fragments::the_shards_of_an_older_node",
     "tests::cluster::ordinary::",
+    "tests::cluster::power::",
     "tests::cluster::sick::an_overloaded",
     "tests::cluster::upgrade::",
 ];
@@ -202,7 +232,7 @@ mod tests {
 
     #[test]
     fn consecutive_commits_run_each_slow_test_once_and_the_others_always() {
-        let slow: Vec<Test> = (0..21).map(|number| test(format!("{}x{number}", SLOW[0]))).collect();
+        let slow: Vec<Test> = (0..21).map(|number| test(format!("{}x{number}", SLOW[1]))).collect();
         let all = [slow.clone(), ["model::fast", ALWAYS[0], FULL_ONLY[0]].map(test).into()].concat();
         let runs: Vec<Test> =
             (100..100 + SHARES).flat_map(|turn| default_tier(all.clone(), Some(turn))).collect();

@@ -26,7 +26,7 @@ fn flush(node: &Member) -> Result<String, String> {
 }
 
 /// Writes samples in the text format to every copy.
-fn import_to_all(node: &Member, text: &str) {
+pub fn import_to_all(node: &Member, text: &str) {
     until("a write to all copies", PATIENCE, || {
         let answer =
             node.client.send("POST", "/api/v1/import/prometheus?consistency=all", &[], text.as_bytes())?;
@@ -48,7 +48,7 @@ fn files(dir: &Path) -> Vec<PathBuf> {
         .collect()
 }
 
-fn metric(node: &Member, name: &str) -> f64 {
+pub fn metric(node: &Member, name: &str) -> f64 {
     let text = node.client.get("/metrics").expect("an answer").body;
     text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok()).expect(name)
 }

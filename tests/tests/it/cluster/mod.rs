@@ -7,6 +7,7 @@ mod damage;
 mod directories;
 mod encryption;
 mod equal;
+mod files;
 mod fragments;
 mod healing;
 mod history;
@@ -20,10 +21,12 @@ mod moves;
 mod operations;
 mod ordinary;
 mod partition;
+mod power;
 mod restart;
 mod rules;
 mod sick;
 mod snapshots;
+mod stall;
 mod truth;
 mod upgrade;
 
@@ -57,6 +60,19 @@ fn import(node: &Member, text: &str) {
         assert!([204, 503].contains(&answer.status), "{answer:?}");
         if answer.status == 204 { Ok(()) } else { Err(answer.body) }
     });
+}
+
+/// Posts a request until it has succeeded completely.
+fn post(client: &Client, path: &str, body: &str) {
+    tests::until::until(path, PATIENCE, || {
+        let answer = client.send("POST", path, &[], body.as_bytes())?;
+        if [200, 204].contains(&answer.status) { Ok(()) } else { Err(answer.body) }
+    });
+}
+
+/// Deletes a metric on all nodes. They need `http_delete_series`.
+fn delete(node: &Member, metric: &str) {
+    post(&node.client, &format!("/api/v1/admin/tsdb/delete_series?match[]={metric}"), "");
 }
 
 /// Waits until each load has `more` additional acknowledged writes. The timeout applies to each write, not to their rate.

@@ -10,7 +10,7 @@ use tests::random::Random;
 use tests::until::until;
 
 /// Starts a node in each zone. The last one has a faulty disk.
-fn with_faulty_disk(
+pub fn with_faulty_disk(
     dir: &TempDir,
     zones: &[&str],
     environment: &[(&'static str, &str)],
@@ -29,7 +29,7 @@ fn with_faulty_disk(
 }
 
 /// Waits until the entry of `node` in the status at `at` satisfies `holds`.
-fn await_member(at: &Member, node: &Member, what: &str, holds: impl Fn(&Value) -> bool) {
+pub fn await_member(at: &Member, node: &Member, what: &str, holds: impl Fn(&Value) -> bool) {
     until(what, 2 * BOUND, || {
         let status = at.status()?;
         let mut nodes = status["nodes"].as_array().into_iter().flatten();
@@ -40,7 +40,7 @@ fn await_member(at: &Member, node: &Member, what: &str, holds: impl Fn(&Value) -
     });
 }
 
-fn has(member: &Value, problem: &str) -> bool {
+pub fn has(member: &Value, problem: &str) -> bool {
     member["problems"].as_array().is_some_and(|all| all.contains(&problem.into()))
 }
 
