@@ -102,10 +102,17 @@ impl Reserve {
         }
     }
 
-    /// Runs `act`. While it fails for lack of space, shrinks the reserve file by one step and retries. A lack of inodes
-    /// gives the same error, so those are released last.
+    /// Runs `act`. While it fails for lack of space, shrinks the reserve file by one step and retries.
     fn with<T>(&self, act: impl Fn() -> Result<T>) -> Result<T> {
-        let release = || self.release_space() || self.release_inode();
+        self.retry(act, || self.release_space())
+    }
+
+    /// Like [`Reserve::with`], for a new file. A lack of inodes gives the same error, so each step also frees one.
+    fn with_inode<T>(&self, act: impl Fn() -> Result<T>) -> Result<T> {
+        self.retry(act, || self.release_inode() | self.release_space())
+    }
+
+    fn retry<T>(&self, act: impl Fn() -> Result<T>, release: impl Fn() -> bool) -> Result<T> {
         loop {
             match self.with_descriptor(&act) {
                 Err(error) if error.is_full() && !error.is_out_of_files() && release() => {}
@@ -167,7 +174,7 @@ impl File for ReserveFile {
 
 impl Vfs for ReserveVfs {
     fn open(&self, path: &Path, mode: OpenMode) -> Result<Box<dyn File>> {
-        let file = self.reserve.with(|| self.vfs.open(path, mode))?;
+        let file = self.reserve.with_inode(|| self.vfs.open(path, mode))?;
         Ok(Box::new(ReserveFile { file, reserve: self.reserve.clone() }))
     }
     fn rename(&self, from: &Path, to: &Path) -> Result<()> {
@@ -231,6 +238,22 @@ mod tests {
         assert_eq!(held(), 0);
         vfs.refill();
         assert_eq!(held(), 3 * PIECE);
+    }
+
+    #[test]
+    fn lack_of_inodes_costs_one_step_of_the_reserve() {
+        let full = FaultVfs::new(CrashVfs::new());
+        let vfs = ReserveVfs::new(Arc::new(full.clone()), Path::new("/reserve"), 3 * PIECE);
+        full.add(Rule::new(Operation::Create, Fault::Enospc));
+        let disk = full.clone();
+        full.observe(Some(Arc::new(move |operation, _| {
+            if operation == Operation::Remove {
+                disk.clear();
+            }
+        })));
+
+        vfs.open(Path::new("/node"), OpenMode::Create).unwrap();
+        assert_eq!(vfs.read(Path::new("/reserve")).unwrap().len() as u64, 2 * PIECE);
     }
 
     #[test]
