@@ -124,6 +124,8 @@ pub struct Recovered {
     pub bytes: u64,
     /// The unacknowledged tail that a crash left incomplete. [`Log::recover`] truncates it.
     pub torn: Option<Torn>,
+    /// Whether the last segment is incomplete, and no end marker tells whether a crash or damage is the cause.
+    pub is_end_unknown: bool,
     /// Damaged ranges that were once durable, so acknowledged records may be lost. Recovery does not repair them.
     pub corrupt: Vec<CorruptRange>,
     /// The first and last number of each run of missing segments. They are also reported in `corrupt`.

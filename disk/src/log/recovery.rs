@@ -96,6 +96,8 @@ pub(super) fn recover(
         None => Tail::Create { place: SegmentId { log, segment: SegmentNumber(1) }, base: 0 },
         Some((found, base)) => read_last(found, base, known, &mut segments, &mut recovered, visit)?,
     };
+    let is_incomplete = recovered.torn.is_some() || matches!(tail, Tail::Recreate { .. });
+    recovered.is_end_unknown = home.options.reach && known.is_none() && is_incomplete;
     let tail = match known {
         Some(known) => tail.skip_missing(known, &mut segments, &mut recovered),
         None => tail,

@@ -1,7 +1,7 @@
 //! The contents list: a manifest of the files that a data directory must have, so that startup detects missing ones.
 //!
 //! ```text
-//! <dir>/contents   the WAL's id, its first required segment, and the name and digest of every block
+//! <dir>/contents   the WAL's id, its first required segment, whether `deletions` must exist, and the name and digest of every block
 //!
 //! flush    write blocks ─▶ update contents ─▶ log checkpoint and LISTED marker ─▶ delete WAL segments
 //! removal  unlist blocks from the shard ─▶ update contents ─▶ delete the files
@@ -30,8 +30,12 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
 pub(super) const FILE: &str = "contents";
-/// The first line since blocks have digests. Older releases take such a file for corrupt, and write a new one.
-const FORMAT: &str = "format = 2\n";
+/// The first line of the current format. Older releases take such a file for corrupt, and write a new one.
+const FORMAT: &str = "format = 3\n";
+/// The first line of the format that never has [`DELETIONS`].
+const FORMAT_2: &str = "format = 2\n";
+/// The line that requires the file `deletions`.
+const DELETIONS: &str = "requires = deletions";
 
 pub(super) type Blocks = [Arc<block::Reader>];
 
@@ -42,6 +46,7 @@ pub(super) struct Contents(Mutex<Option<Written>>);
 struct Written {
     log: u64,
     first: SegmentNumber,
+    has_deletions: bool,
     /// Each shard's block list. Every change allocates a new list, so pointer equality detects changes.
     blocks: Vec<Weak<Blocks>>,
 }
@@ -51,6 +56,8 @@ struct Written {
 pub(super) struct List {
     log: u64,
     first: SegmentNumber,
+    /// Whether the directory must have the file `deletions`.
+    pub has_deletions: bool,
     blocks: Vec<Listed>,
 }
 
@@ -79,6 +86,7 @@ pub(super) struct Found<'a> {
 pub(super) fn write(
     dir: &Directory,
     (log, first): (u64, SegmentNumber),
+    has_deletions: bool,
     blocks: &[Arc<Blocks>],
 ) -> Result<()> {
     let listed = |(shard, block): (u16, &Arc<block::Reader>)| {
@@ -88,13 +96,16 @@ pub(super) fn write(
     };
     let blocks =
         (0..=u16::MAX).zip(blocks).flat_map(|(shard, all)| all.iter().map(move |block| (shard, block)));
-    let list = List { log, first, blocks: blocks.map(listed).collect() };
+    let list = List { log, first, has_deletions, blocks: blocks.map(listed).collect() };
     dir.write_mirrored(FILE, &format!("{FORMAT}{}", list.render()))
 }
 
 impl List {
     fn render(&self) -> String {
         let mut body = format!("log = {:016x}\nfirst = {}\n", self.log, self.first.0);
+        if self.has_deletions {
+            body += &format!("{DELETIONS}\n");
+        }
         for Listed { shard, name, digest } in &self.blocks {
             let digest = digest.map(|digest| format!(" {}", render_digest(&digest))).unwrap_or_default();
             body += &format!("{}/{name}{digest}\n", shard.0);
@@ -103,10 +114,11 @@ impl List {
     }
 
     fn parse(body: &str) -> Option<List> {
-        let body = body.strip_prefix(FORMAT).unwrap_or(body);
-        let mut lines = body.lines();
+        let body = body.strip_prefix(FORMAT).or(body.strip_prefix(FORMAT_2)).unwrap_or(body);
+        let mut lines = body.lines().peekable();
         let log = u64::from_str_radix(lines.next()?.strip_prefix("log = ")?, 16).ok()?;
         let first = SegmentNumber(lines.next()?.strip_prefix("first = ")?.parse().ok()?);
+        let has_deletions = lines.next_if_eq(&DELETIONS).is_some();
         let block = |line: &str| {
             let (path, digest) = line.split_once(' ').unwrap_or((line, ""));
             let (shard, name) = path.split_once('/')?;
@@ -116,7 +128,7 @@ impl List {
                 digest: parse_digest(digest),
             })
         };
-        let list = List { log, first, blocks: lines.map(block).collect::<Option<_>>()? };
+        let list = List { log, first, has_deletions, blocks: lines.map(block).collect::<Option<_>>()? };
         (list.render() == body).then_some(list)
     }
 
@@ -225,6 +237,7 @@ impl Engine {
 
     /// Like [`Engine::list_contents`], through another handle of the same directory.
     pub(super) fn list_contents_through(&self, dir: &Directory, first: Option<SegmentNumber>) -> Result<()> {
+        let has_deletions = self.deleted.read().needs_file();
         let mut written = self.blocks.contents.0.lock();
         let log = self.wal.log();
         let there = || log.segments().first().map(|info| info.segment);
@@ -236,16 +249,21 @@ impl Engine {
         let is_written = written.as_ref().is_some_and(|written| {
             let same =
                 |(old, new): (&Weak<Blocks>, &Arc<Blocks>)| std::ptr::addr_eq(old.as_ptr(), Arc::as_ptr(new));
-            (written.log, written.first) == (log.id(), first) && written.blocks.iter().zip(&blocks).all(same)
+            (written.log, written.first, written.has_deletions) == (log.id(), first, has_deletions)
+                && written.blocks.iter().zip(&blocks).all(same)
         });
         if is_written {
             return Ok(());
         }
         // After an error, the files may have either list.
         *written = None;
-        write(dir, (log.id(), first), &blocks)?;
-        *written =
-            Some(Written { log: log.id(), first, blocks: blocks.iter().map(Arc::downgrade).collect() });
+        write(dir, (log.id(), first), has_deletions, &blocks)?;
+        *written = Some(Written {
+            log: log.id(),
+            first,
+            has_deletions,
+            blocks: blocks.iter().map(Arc::downgrade).collect(),
+        });
         Ok(())
     }
 
@@ -278,7 +296,7 @@ mod tests {
         let name = "-1000-999-0-00000000000000000000000000000007.block";
         let digest = Some((TimeRange::new(-990, 985), Digest(0x5f0c)));
         let blocks = vec![Listed { shard: Shard(3), name: name.to_owned(), digest }];
-        let list = List { log: 0x0123_4567_89ab_cdef, first: SegmentNumber(7), blocks };
+        let list = List { log: 0x0123_4567_89ab_cdef, first: SegmentNumber(7), has_deletions: true, blocks };
         dir.write_note(FILE, &format!("{FORMAT}{}", list.render())).unwrap();
         assert_eq!(List::open(&dir).unwrap().valid(), Some(list));
         let released = List::parse(&format!("log = 0123456789abcdef\nfirst = 7\n3/{name}\n")).unwrap();

@@ -134,7 +134,7 @@ impl Engine {
         }
 
         let mut lost: Vec<(String, String)> = Vec::new();
-        let deleted = DeletionState::open(&reserved_dir, options.past_deletions, &mut blocks, &mut lost)?;
+        let deleted = DeletionState::open(&reserved_dir, &options, list.as_ref(), &mut blocks, &mut lost)?;
         let has_lost_deletions = !lost.is_empty();
         let wal = dir.wal();
         let total_bytes = dir.list(&wal)?.iter().map(|entry| entry.len).sum();
@@ -192,6 +192,10 @@ impl Engine {
                     ),
                 )),
             }
+        }
+        if recovered.is_end_unknown && has_list {
+            let what = "the log's end is incomplete and `wal.end` is damaged or missing, so acknowledged samples may be lost";
+            lost.push(("wal.end".to_owned(), what.to_owned()));
         }
         plant!(TakeMissingForEmpty, missing.clear());
         // A run of missing WAL segments that has grown keeps its damage key, but may now include the segments that held

@@ -61,8 +61,9 @@ impl Engine {
         self.exemplars.copy_to(&copy)?;
         let first = log.segments().first().map(|info| info.segment).unwrap_or_default();
         self.damage.copy_to(&copy)?;
-        self.deletions_for_snapshot().write(&copy)?;
-        contents::write(&copy, (log.id(), first), &all)?;
+        let deletions = self.deletions_for_snapshot();
+        deletions.write(&copy)?;
+        contents::write(&copy, (log.id(), first), deletions.needs_file(), &all)?;
         identity::write(vfs, to, &self.identity)?;
         Ok(snapshot)
     }

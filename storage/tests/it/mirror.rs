@@ -3,7 +3,7 @@
 use crate::world::*;
 use disk::{CrashVfs, Vfs};
 use model::{Deletion, Matcher, Replica, TimeRange};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use storage::{Engine, PastDeletions};
 
@@ -24,6 +24,10 @@ fn filled() -> (CrashVfs, World) {
     delete(&engine, "secret");
     world.options.past_deletions = PastDeletions::Applied;
     (vfs, world)
+}
+
+fn segment(vfs: &CrashVfs) -> PathBuf {
+    Path::new("/data/wal").join(vfs.list("/data/wal".as_ref()).unwrap().remove(0).name)
 }
 
 fn corrupt(vfs: &CrashVfs, name: &str) {
@@ -50,16 +54,42 @@ fn each_copy_is_restored_from_the_other() {
 #[test]
 fn lost_deletions_prevent_the_start_until_that_is_accepted() {
     for lose in [corrupt, remove] {
-        let (vfs, world) = filled();
+        let (vfs, mut world) = filled();
         lose(&vfs, "deletions");
         lose(&vfs, "deletions.copy");
         let error = world.try_open().map(drop).unwrap_err().to_string();
         assert!(error.contains("unknown which stored samples were deleted"), "{error}");
 
         remove(&vfs, "contents");
+        world.options.is_replicated = true;
+        assert!(world.try_open().is_err(), "repair would spread the deleted samples");
+        world.options.is_replicated = false;
         for _ in 0..2 {
             assert!(world.open().stats().suspect[0].contains("may have reappeared"));
         }
+    }
+}
+
+#[test]
+fn missing_deletions_are_noticed_without_a_cluster_and_in_a_snapshot() {
+    let (vfs, mut world) = filled();
+    world.open().snapshot("/snapshot".as_ref(), true).unwrap();
+    world.options.past_deletions = PastDeletions::Unknown;
+    for dir in ["/data", "/snapshot"] {
+        remove(&vfs, &format!("{dir}/deletions"));
+        remove(&vfs, &format!("{dir}/deletions.copy"));
+        world.options.dir = dir.into();
+        assert!(matches!(world.try_open(), Err(storage::Error::Corrupt { .. })), "{dir}");
+    }
+}
+
+#[test]
+fn cut_log_without_its_end_marker_is_damage() {
+    for len in [0, 45] {
+        let (vfs, world) = filled();
+        vfs.open(&segment(&vfs), disk::OpenMode::Write).unwrap().set_len(len).unwrap();
+        remove(&vfs, "wal.end");
+        assert!(world.open().stats().suspect[0].contains("wal.end"));
     }
 }
 
@@ -88,7 +118,7 @@ fn new_cluster_keeps_the_deletions_of_the_directory_and_applies_its_own() {
 #[test]
 fn deletion_whose_log_record_is_damaged_spares_the_rows_after_the_restart() {
     let (vfs, world) = filled();
-    let segment = Path::new("/data/wal").join(vfs.list("/data/wal".as_ref()).unwrap().remove(0).name);
+    let segment = segment(&vfs);
     vfs.flip_bit(&segment, vfs.read(&segment).unwrap().len() as u64 - 1, 0).unwrap();
     write(&world.open(), &labels("secret", 0), &[(2, 2.0)]);
     assert_eq!(floats(&world.open(), &labels("secret", 0)), [(2, 2.0)]);

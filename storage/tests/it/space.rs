@@ -190,3 +190,25 @@ fn a_purge_removes_blocks_from_a_disk_that_takes_no_byte() {
     assert!(engine.purge().is_err(), "the expired row in memory needs a flush");
     assert_eq!(disk.list(Path::new("/data/blocks/default/0")).unwrap().len(), 2);
 }
+
+#[test]
+fn heads_that_were_due_for_a_flush_are_replayed_on_a_full_disk() {
+    let (disk, mut world, engine) = filled(1);
+    for series in 0..2_000 {
+        Rows::default().floats(&*engine, &labels("unflushed", series), &[(8 * WINDOW, 1.0)]).append(&engine);
+    }
+    engine.commit().unwrap();
+    let head_bytes = engine.stats().head_bytes;
+    drop(engine);
+
+    // The heads take four fifths of their share.
+    let share = |budget| model::Ledger::new(budget).limit(model::Share::Head);
+    world.options.ledger = model::Ledger::new(head_bytes * 5 / 4 * (1 << 30) / share(1 << 30));
+    disk.leave(0);
+    disk.vfs.add(Rule::new(Operation::Write, Fault::Enospc));
+    assert_eq!(world.open().stats().head_samples, 2_000);
+
+    disk.leave(1 << 30);
+    disk.vfs.clear();
+    assert_eq!(world.open().stats().head_samples, 0, "with room, the replay writes blocks");
+}

@@ -74,7 +74,7 @@ fn fixture(name: &str, extension: &str) -> PathBuf {
 
 /// Returns the JSON file of a release.
 fn recorded(name: &str) -> Value {
-    let answers = fixture(name.trim_end_matches("-forked"), "json");
+    let answers = fixture(name.trim_end_matches("-forked").trim_end_matches("-mirrored"), "json");
     let text = fs::read_to_string(answers).expect("a release has its answers");
     let text = CORRECTED_BOUNDS.iter().fold(text, |text, (old, new)| text.replace(old, new));
     serde_json::from_str(&text).expect("the answers are JSON")
@@ -437,6 +437,14 @@ fn a_backup_of_8211c75c_restores_its_namespaces_summaries_rollups_and_rules() {
 #[test]
 fn a_backup_of_a18d74f9_restores_its_namespaces_summaries_rollups_and_rules() {
     check_restore("a18d74f9-features");
+}
+
+/// The fixture is `a18d74f9-single` with `contents` 3, copies of state files and all end markers. Its log has a sample
+/// of `requests_total{path="/secret"}`, whose deletion found no room there.
+#[test]
+#[ignore = "needs root"]
+fn a_directory_with_copies_of_state_files_keeps_its_unlogged_deletion() {
+    is_gone_on_with("a18d74f9-single-mirrored");
 }
 
 /// The fixture is `5c43fb3-single` after `--fork test`, with control state version 2 and node file format 3.

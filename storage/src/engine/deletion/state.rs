@@ -7,7 +7,7 @@
 //! Invariant: a block that is not in this file contains no samples that an applied deletion removed.
 
 use crate::directory::Directory;
-use crate::engine::{Engine, PastDeletions, contents};
+use crate::engine::{Engine, Options, PastDeletions, contents};
 use crate::note::Note;
 use crate::{Result, block};
 use disk::log::SegmentNumber;
@@ -82,21 +82,25 @@ impl DeletionState {
     ///
     /// # Errors
     /// Fails if the file and its copy are lost, because the node would return deleted samples and repair would spread
-    /// them. If the administrator has accepted that, reports it in `lost` instead.
+    /// them. If the node has no peers with copies and the administrator has accepted that, reports it in `lost` instead.
     pub fn open(
         dir: &Directory,
-        past: PastDeletions,
+        options: &Options,
+        list: Option<&contents::List>,
         blocks: &mut [Vec<Arc<block::Reader>>],
         lost: &mut Vec<(String, String)>,
     ) -> Result<DeletionState> {
-        let is_required = past == PastDeletions::Applied && blocks.iter().any(|blocks| !blocks.is_empty());
+        let past = options.past_deletions;
+        // The list of an older release does not mention the file.
+        let is_required = list.is_some_and(|list| list.has_deletions)
+            || past == PastDeletions::Applied && blocks.iter().any(|blocks| !blocks.is_empty());
         let mut state = match dir.read_mirrored(FILE, DeletionState::parse)? {
             Note::Valid(state) => state,
             Note::Missing if !is_required => DeletionState::default(),
-            _ if dir.has(contents::FILE)? => return Err(unknown(dir)),
+            _ if options.is_replicated || dir.has(contents::FILE)? => return Err(unknown(dir, options)),
             _ => {
                 // The cluster reapplies the deletions that it still knows about.
-                let what = "the file `deletions` is damaged: recently deleted samples may have reappeared; delete them again";
+                let what = "the file `deletions` is damaged: recently deleted samples may have reappeared; delete them again, and then run `sarsen cluster accept-gaps`";
                 lost.push((FILE.to_owned(), what.to_owned()));
                 DeletionState::default()
             }
@@ -132,6 +136,11 @@ impl DeletionState {
     /// See [`crate::Engine::cleaned`].
     pub fn cleaned(&self) -> i64 {
         self.deletions.first().map_or(self.applied, |first| first.number - 1)
+    }
+
+    /// Returns whether the state differs from that of a directory without the file.
+    pub fn needs_file(&self) -> bool {
+        *self != DeletionState::default()
     }
 
     /// Returns whether the WAL contains a deletion.
@@ -239,12 +248,15 @@ impl DeletionState {
 }
 
 /// Returns the error for a directory that has lost its deletions.
-fn unknown(dir: &Directory) -> crate::Error {
+fn unknown(dir: &Directory, options: &Options) -> crate::Error {
+    let fix = if options.is_replicated {
+        "Replace this node with an empty one, which gets its data from the others"
+    } else {
+        "To use the directory anyway, remove its file `contents`, which also accepts any missing blocks, and repeat the \
+         recent deletions afterwards"
+    };
     let what = format!(
-        "the file and its copy are damaged or missing, so it is unknown which stored samples were deleted. If other nodes \
-         have the data, replace this node with an empty one. Otherwise remove the file `{}` in this directory to start, and \
-         repeat the recent deletions",
-        contents::FILE
+        "the file and its copy are damaged or missing, so it is unknown which stored samples were deleted. {fix}"
     );
     crate::Error::Corrupt { path: dir.path.join(FILE), offset: 0, what }
 }
