@@ -113,7 +113,9 @@ impl World {
             self.write_with_retry(machines[0], first + window * SHORT_WINDOW_MS)?;
             // Let the replicas converge first: a row that arrives after the flush would rightly delay compaction.
             self.run_for(500);
-            self.run_until_it(self.env.schedule.now_ms() + REPAIR_MS, |world| unequal(world).is_none());
+            self.run_until_it(self.env.schedule.now_ms() + REPAIR_MS, |world| {
+                unequal(world).is_none() && !world.has_hints()
+            });
             for engine in self.processes().filter_map(|(_, process)| process.replica()) {
                 engine.flush_all().map_err(|error| error.to_string())?;
             }
@@ -137,6 +139,13 @@ impl World {
             }
         }
         Ok(())
+    }
+
+    /// Returns whether a running node is yet to get a hint, whose rows it may already have.
+    fn has_hints(&self) -> bool {
+        let runs = |node| self.processes().any(|(_, process)| process.id() == node);
+        let mut all = self.processes().filter_map(|(_, process)| Some(process.node()?.status().hints));
+        all.any(|hints| hints.queued_bytes > 0 || hints.waiting.iter().any(|(node, _)| runs(*node)))
     }
 
     /// Returns a request that writes a row at time `t` to every series.
