@@ -139,6 +139,11 @@ impl Process {
         self.status_kib("VmRSS:") * 1024
     }
 
+    /// Returns the resident bytes of mapped files, such as the program.
+    pub fn memory_of_files(&self) -> u64 {
+        self.status_kib("RssFile:") * 1024
+    }
+
     /// Returns the peak resident memory in bytes.
     pub fn memory_peak(&self) -> u64 {
         self.status_kib("VmHWM:") * 1024

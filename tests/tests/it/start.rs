@@ -63,7 +63,12 @@ fn a_node_at_rest_needs_less_than_60_mb() {
     let sarsen = Sarsen::start(dir.path());
     until("the node's own metrics", Duration::from_secs(5), || own_up(&sarsen.client));
     let peak = sarsen.process.memory_peak();
-    assert!(peak < 60_000_000, "{peak} bytes");
+    // The code of a debug build has over 60 MB, and the page cache decides how much of it is mapped.
+    let data = peak.saturating_sub(sarsen.process.memory_of_files());
+    assert!(data < 12_000_000, "{data} bytes without the program");
+    if std::env::var_os("SARSEN_BIN").is_some() {
+        assert!(peak < 60_000_000, "{peak} bytes");
+    }
 }
 
 #[test]

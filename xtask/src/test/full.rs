@@ -21,8 +21,8 @@ pub const OLDER_RELEASE: &str = "553c19ac";
 pub const EARLY_RELEASE: &str = "5c43fb3";
 /// Number of random event sequences on which the operator's planner is tested.
 const HISTORIES: &str = "10000";
-/// Prefix of the tests that run again with the release build.
-const RELEASE_TESTS: &str = "tests::manual::";
+/// Prefixes of the tests that run again with the release build.
+const RELEASE_TESTS: [&str; 2] = ["tests::manual::", "tests::start::"];
 
 pub fn run(
     runner: &Runner<'_>,
@@ -38,7 +38,7 @@ pub fn run(
     tally.begin("release build");
     if let Some(program) = tally.count("the release build", build_release()) {
         environment.set("SARSEN_BIN", program);
-        let is_wanted = |test: &&Test| test.name.starts_with(RELEASE_TESTS) || tiers::is_release_only(test);
+        let is_wanted = |test: &&Test| tiers::is_in(&RELEASE_TESTS, test) || tiers::is_release_only(test);
         runner.run(&tests.iter().filter(is_wanted).cloned().collect::<Vec<_>>(), &environment, tally)?;
     }
     tally.begin("histories of the operator");

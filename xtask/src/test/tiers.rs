@@ -218,7 +218,7 @@ pub fn check(all: &[Test]) -> Result<()> {
     Ok(())
 }
 
-fn is_in(prefixes: &[&str], test: &Test) -> bool {
+pub fn is_in(prefixes: &[&str], test: &Test) -> bool {
     prefixes.iter().any(|prefix| test.name.starts_with(prefix))
 }
 

@@ -127,7 +127,7 @@ impl Damage {
         let file = fs::File::options().read(true).write(true).open(path).unwrap();
         let len = file.metadata().unwrap().len();
         // The files are small, apart from their preallocated zeros.
-        let mut bytes = vec![0; 1 << 20];
+        let mut bytes = vec![0; 64 << 10];
         file.read_at(&mut bytes, 0).unwrap();
         let middle = bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0) / 2;
         match self {
