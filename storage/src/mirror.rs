@@ -20,13 +20,13 @@ fn copy_of(name: &str) -> String {
 
 /// Returns the text of the state file `name`, or else that of its copy. It is missing only if both are.
 pub(crate) fn read(vfs: &dyn Vfs, dir: &Path, name: &str) -> Result<Note<String>> {
-    let first = note::read(vfs, &dir.join(name))?;
-    if matches!(first, Note::Valid(_)) {
-        return Ok(first);
+    let first = note::read(vfs, &dir.join(name));
+    if matches!(first, Ok(Note::Valid(_))) {
+        return first;
     }
-    match note::read(vfs, &dir.join(copy_of(name)))? {
-        Note::Missing => Ok(first),
-        copy => Ok(copy),
+    match (first, note::read(vfs, &dir.join(copy_of(name)))?) {
+        (_, copy @ Note::Valid(_)) | (Ok(Note::Missing), copy) => Ok(copy),
+        (first, _) => first,
     }
 }
 
@@ -46,7 +46,10 @@ impl Directory {
     /// Makes the state file `name` and its copy equal, if one is intact and the disk has room. Returns the name of the
     /// file that was damaged, if any.
     pub fn restore_mirrored(&self, name: &str) -> Result<Option<String>> {
-        let first = note::read(&*self.vfs, &self.path.join(name))?;
+        // An unreadable file may be intact and newer than its copy, so it stays until the next change.
+        let Ok(first) = note::read(&*self.vfs, &self.path.join(name)) else {
+            return Ok(Some(name.to_owned()));
+        };
         let copy = note::read(&*self.vfs, &self.path.join(copy_of(name))).unwrap_or(Note::Corrupt);
         let (stale, text, is_damaged) = match (&first, &copy) {
             _ if first == copy => return Ok(None),

@@ -137,10 +137,9 @@ impl List {
         self.blocks.iter().find(|block| block.shard == shard && block.name == name)?.digest
     }
 
-    /// Reads the file manifest of `dir`. It is missing if an older version wrote the directory, or if an administrator
-    /// removed it to accept a data loss. Its copy is then ignored.
+    /// Reads the file manifest of `dir`. It is missing if an older version wrote the directory.
     pub fn open(dir: &Directory) -> Result<Note<List>> {
-        if dir.has(FILE)? { dir.read_mirrored(FILE, List::parse) } else { Ok(Note::Missing) }
+        dir.read_mirrored(FILE, List::parse)
     }
 
     /// Returns damage findings for the listed WAL segments and blocks that are missing.

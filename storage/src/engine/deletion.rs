@@ -8,7 +8,7 @@
 //! Invariants:
 //! * A deletion is applied again until its state is saved. Rows that are accepted after a failed attempt count as
 //!   earlier than the deletion.
-//! * A deletion whose WAL record finds the disk full is saved as *unlogged*, and a replay applies it after the last
+//! * A deletion whose WAL record finds the disk full, or is lost, is *unlogged*, and a replay applies it after the last
 //!   record. So the engine accepts no rows until a flush has emptied the WAL.
 //! * Appends, flushes, compactions, imports and salvaging hold a read lock on [`Engine::deleted`] while they move rows
 //!   that a deletion could not see.

@@ -57,6 +57,8 @@ enum Journal {
     /// No exemplar has been logged yet.
     None,
     Open(Arc<Log>),
+    /// The log works, but its buffer was full. The next save rewrites it from memory.
+    Behind(Arc<Log>),
     /// The log is incomplete or stale and must be rewritten.
     Failed,
 }
@@ -163,8 +165,13 @@ impl Exemplars {
         let added: Vec<Exemplar> = new.iter().filter(is_new).cloned().collect();
         reservation.set(latest.bytes() as u64);
         if let Journal::Open(log) = journal
+            && !log.has_room()
+        {
+            *journal = Journal::Behind(log.clone());
+        }
+        if let Journal::Open(log) = journal
             && exemplar::parts(&added, RECORD_BYTES)
-                .any(|part| !log.has_room() || log.append_without_wake(&record(deleted, part)).is_err())
+                .any(|part| log.append_without_wake(&record(deleted, part)).is_err())
         {
             *journal = Journal::Failed;
         }
@@ -226,7 +233,7 @@ impl Exemplars {
     /// Rewrites the log from memory.
     fn rewrite(&self, deleted: i64) -> Result<()> {
         let known = match &self.state.lock().journal {
-            Journal::Open(log) => Some(log.clone()),
+            Journal::Open(log) | Journal::Behind(log) => Some(log.clone()),
             Journal::None | Journal::Failed => None,
         };
         let log = known.map_or_else(|| open(&self.dir), Ok)?;

@@ -18,7 +18,7 @@ use super::lru::Lru;
 use super::metadata::MetadataStore;
 use super::retention::Retention;
 use super::scrub::Scrub;
-use super::{Caches, Counters, Engine, Options, Progress, Tasks, flush};
+use super::{Caches, Counters, Engine, Options, PastDeletions, Progress, Tasks, flush};
 use crate::directory::{Directory, if_room};
 use crate::head::{Head, MINUTE_MS};
 use crate::identity::{self, Identity};
@@ -37,8 +37,16 @@ use std::sync::Arc;
 
 /// The mode in which a directory is opened, with its directory lock.
 enum OpenFor {
-    Serve(Box<dyn Send + Sync>),
+    Serve(Box<dyn Send + Sync>, SpillAbove),
     Inspect(Option<Box<dyn Send + Sync>>),
+}
+
+/// The size of the heads above which a replay writes blocks.
+#[derive(Clone, Copy)]
+enum SpillAbove {
+    FlushLevel,
+    /// The node's whole memory budget, for a disk that has no room for blocks.
+    Budget,
 }
 
 impl Engine {
@@ -53,6 +61,31 @@ impl Engine {
         progress: &(dyn Fn(Progress) + Sync),
     ) -> Result<Arc<Engine>> {
         let dir = Directory { vfs, path: options.dir.clone() };
+        let clock = clock.into();
+        let open =
+            |spill| Engine::lock_and_load(dir.clone(), options.clone(), clock.clone(), progress, spill);
+        let engine = match if_room(open(SpillAbove::FlushLevel))? {
+            Some(engine) => engine,
+            None => open(SpillAbove::Budget)?,
+        };
+
+        if options.past_deletions == PastDeletions::None && engine.deleted.read().applied() > 0 {
+            // A new cluster counts its deletions from 1, so the directory becomes a snapshot of itself.
+            engine.flush_all()?;
+            engine.deletions_for_snapshot().write(&dir)?;
+            drop(engine);
+            return open(SpillAbove::FlushLevel);
+        }
+        Ok(engine)
+    }
+
+    fn lock_and_load(
+        dir: Directory,
+        options: Options,
+        clock: Clock,
+        progress: &(dyn Fn(Progress) + Sync),
+        spill: SpillAbove,
+    ) -> Result<Arc<Engine>> {
         dir.vfs.create_dir_all(&dir.path)?;
         let Some(lock) = dir.vfs.lock(&dir.path.join("lock"))? else {
             return Err(
@@ -61,7 +94,7 @@ impl Engine {
         };
         let identity =
             Identity::open(&*dir.vfs, &dir.path, options.identity, options.shards, &*options.random)?;
-        Engine::load(dir, options, clock.into(), progress, identity, OpenFor::Serve(lock))
+        Engine::load(dir, options, clock, progress, identity, OpenFor::Serve(lock, spill))
     }
 
     /// Opens a data directory for offline inspection. The engine never modifies it: it creates no segment, truncates no
@@ -100,9 +133,10 @@ impl Engine {
         let reserved = options.reserved.clone().filter(|_| !is_read_only);
         let reserved_dir = Directory { vfs: reserved.unwrap_or_else(|| vfs.clone()), ..dir.clone() };
 
-        let list = List::open(&dir)?;
-        // An administrator who removes the file manifest accepts the loss of whatever cannot be read.
-        let has_list = list != Note::Missing;
+        // An administrator who removes the file manifest accepts the loss of whatever cannot be read. A replica need not
+        // lose anything, so it still takes the copy to find out what to repair.
+        let has_list = dir.has(contents::FILE)?;
+        let list = if has_list || options.is_replicated { List::open(&dir)? } else { Note::Missing };
         options.wal.skips_unreadable = is_read_only || !has_list;
         let mut ledger = Ledger::open(&dir)?;
         if list == Note::Corrupt {
@@ -134,7 +168,7 @@ impl Engine {
         }
 
         let mut lost: Vec<(String, String)> = Vec::new();
-        let deleted = DeletionState::open(&reserved_dir, &options, list.as_ref(), &mut blocks, &mut lost)?;
+        let mut deleted = DeletionState::open(&dir, &options, list.as_ref(), &mut blocks, &mut lost)?;
         let has_lost_deletions = !lost.is_empty();
         let wal = dir.wal();
         let total_bytes = dir.list(&wal)?.iter().map(|entry| entry.len).sum();
@@ -142,9 +176,8 @@ impl Engine {
         let heads = blocks.iter().map(|blocks| head_after(blocks, now)).collect();
         let bytes_max = match usage {
             OpenFor::Inspect(_) => u64::MAX,
-            OpenFor::Serve(_) if dir.has_room(total_bytes, 0)? => budget.bytes_at(Level::Flush),
-            // The flush that was due may have found the disk full, and so would a spill.
-            OpenFor::Serve(_) => budget.bytes_at(Level::Full),
+            OpenFor::Serve(_, SpillAbove::FlushLevel) => budget.bytes_at(Level::Flush),
+            OpenFor::Serve(_, SpillAbove::Budget) => budget.ledger.budget(),
         };
         let setup = Setup { key, now, ledger: options.ledger.clone(), bytes_max };
         let (outcome, replayed) = Replay::run(threads, &setup, heads, deleted.logged(), |replay| {
@@ -157,10 +190,11 @@ impl Engine {
                     progress(Progress { phase: "wal", done_bytes, total_bytes });
                 }
             };
-            match usage {
-                OpenFor::Serve(_) => Log::recover(vfs.clone(), &wal, options.wal.clone(), &mut visit),
-                OpenFor::Inspect(_) => Log::read(vfs.clone(), &wal, options.wal.clone(), &mut visit),
-            }
+            let recover = if is_read_only { Log::read } else { Log::recover };
+            let outcome = recover(vfs.clone(), &wal, options.wal.clone(), &mut visit);
+            // The records of these deletions are lost, so the next replay would apply them to new rows too.
+            deleted.mark_unlogged(&replay.later_deletions());
+            outcome
         });
         let (log, recovered) = outcome.map_err(|error| contents::explain_unreadable(&dir, error))?;
         progress(Progress { phase: "wal", done_bytes: total_bytes, total_bytes });
@@ -293,13 +327,13 @@ impl Engine {
         }
         let last_use = Retention::last_use(&dir)?;
         let retention = Retention::open(&dir, &options, &clock, &shards)?;
-        if last_use.is_none() && matches!(usage, OpenFor::Serve(_)) {
+        if last_use.is_none() && !is_read_only {
             retention.save_first_use();
         }
         let maintenance = Mutex::new(flush::Maintenance::new(generation, clock.now()));
         let (lock, health) = match usage {
-            OpenFor::Serve(lock) if deleted.unlogged().is_empty() => (Some(lock), Health::default()),
-            OpenFor::Serve(lock) => (Some(lock), Health::interrupted()),
+            OpenFor::Serve(lock, _) if deleted.unlogged().is_empty() => (Some(lock), Health::default()),
+            OpenFor::Serve(lock, _) => (Some(lock), Health::interrupted()),
             OpenFor::Inspect(lock) => (lock, Health::read_only()),
         };
         let wal = Wal::new(log, health);
@@ -339,7 +373,7 @@ impl Engine {
         engine.restore_summarized()?;
         if !is_read_only {
             engine.restore_active(last_use);
-            engine.prepare_for_writes(replayed.is_listed, !recovered.corrupt.is_empty())?;
+            engine.prepare_for_writes(replayed.is_listed)?;
         }
         if replayed.is_too_large {
             // Truncate the WAL, or the next start would write the same blocks again.
@@ -349,16 +383,12 @@ impl Engine {
     }
 
     /// Brings the files up to date with what the start has found, as far as the disk has room.
-    fn prepare_for_writes(&self, is_flush_listed: bool, is_log_damaged: bool) -> Result<()> {
+    fn prepare_for_writes(&self, is_flush_listed: bool) -> Result<()> {
         let mut maintenance = self.tasks.maintenance.lock();
         let deleted = self.deleted.write();
         let unlogged = deleted.unlogged();
         if !unlogged.is_empty() {
             if_room(self.delete_metadata(&unlogged))?;
-        }
-        if is_log_damaged && deleted.is_logged() {
-            // A deletion whose record is lost applies to its whole segment, so new rows need another one.
-            if_room(self.wal.rotate(&self.wal.log()))?;
         }
         drop(deleted);
 

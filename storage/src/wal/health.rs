@@ -40,7 +40,8 @@ impl Health {
 
     /// Creates the state of an engine that must flush everything before it accepts writes.
     pub fn interrupted() -> Health {
-        let state = ReadOnly::Interrupted(format!("a deletion found the disk full; {FREE_SPACE}"));
+        let state =
+            ReadOnly::Interrupted(format!("the log lacks a deletion, and must be flushed; {FREE_SPACE}"));
         Health { state: Mutex::new(Some(state)), is_read_only: true.into() }
     }
 

@@ -1,7 +1,8 @@
 //! Tests of the state files that have a copy, when both are lost or a second file is damaged too.
 
 use crate::world::*;
-use disk::{CrashVfs, Vfs};
+use disk::fault::{Fault, Operation, Rule};
+use disk::{CrashVfs, FaultVfs, Vfs};
 use model::{Deletion, Matcher, Replica, TimeRange};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -49,6 +50,40 @@ fn each_copy_is_restored_from_the_other() {
             assert_eq!((read_all(&engine).len(), engine.damage()), (1, vec![]), "{file}");
         }
     }
+}
+
+#[test]
+fn copy_stands_in_for_a_file_with_a_bad_sector() {
+    let (vfs, mut world) = filled();
+    let faulty = FaultVfs::new(vfs);
+    let rules = faulty.clone();
+    faulty.observe(Some(Arc::new(move |_, path| {
+        rules.clear();
+        if ["identity", "contents", "deletions"].iter().any(|name| path.ends_with(name)) {
+            rules.add(Rule::new(Operation::Read, Fault::Eio));
+        }
+    })));
+    world.vfs = Arc::new(faulty);
+    let engine = world.open();
+    assert_eq!((read_all(&engine).len(), engine.damaged_copies().len()), (1, 3));
+}
+
+#[test]
+fn replica_without_contents_still_reports_a_missing_block() {
+    let (vfs, mut world) = filled();
+    vfs.remove(&world.open().blocks()[0].path).unwrap();
+    remove(&vfs, "contents");
+    world.options.is_replicated = true;
+    assert!(world.open().stats().suspect[0].contains("missing"));
+}
+
+#[test]
+fn deletion_in_a_lost_log_spares_the_rows_of_the_new_log() {
+    let (vfs, world) = filled();
+    vfs.remove(&segment(&vfs)).unwrap();
+    remove(&vfs, "wal.end");
+    write(&world.open(), &labels("secret", 0), &[(2, 2.0)]);
+    assert_eq!(floats(&world.open(), &labels("secret", 0)), [(2, 2.0)]);
 }
 
 #[test]

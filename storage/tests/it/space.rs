@@ -201,11 +201,12 @@ fn heads_that_were_due_for_a_flush_are_replayed_on_a_full_disk() {
     let head_bytes = engine.stats().head_bytes;
     drop(engine);
 
-    // The heads take four fifths of their share.
+    // The heads exceed their share, as when writes have continued during the flush.
     let share = |budget| model::Ledger::new(budget).limit(model::Share::Head);
-    world.options.ledger = model::Ledger::new(head_bytes * 5 / 4 * (1 << 30) / share(1 << 30));
+    world.options.ledger = model::Ledger::new(head_bytes * 9 / 10 * (1 << 30) / share(1 << 30));
     disk.leave(0);
     disk.vfs.add(Rule::new(Operation::Write, Fault::Enospc));
+    assert_eq!(read(&world.open(), &[Matcher::equal("i", "1999")], TimeRange::ALL).len(), 1);
     assert_eq!(world.open().stats().head_samples, 2_000);
 
     disk.leave(1 << 30);

@@ -90,10 +90,10 @@ impl DeletionState {
         blocks: &mut [Vec<Arc<block::Reader>>],
         lost: &mut Vec<(String, String)>,
     ) -> Result<DeletionState> {
-        let past = options.past_deletions;
         // The list of an older release does not mention the file.
         let is_required = list.is_some_and(|list| list.has_deletions)
-            || past == PastDeletions::Applied && blocks.iter().any(|blocks| !blocks.is_empty());
+            || options.past_deletions == PastDeletions::Applied
+                && blocks.iter().any(|blocks| !blocks.is_empty());
         let mut state = match dir.read_mirrored(FILE, DeletionState::parse)? {
             Note::Valid(state) => state,
             Note::Missing if !is_required => DeletionState::default(),
@@ -106,13 +106,9 @@ impl DeletionState {
             }
         };
 
-        if past == PastDeletions::None && state.applied > 0 {
-            state = state.renumbered();
-            state.write(dir)?;
-        }
         // Snapshots made by older releases kept the WAL segment numbers of the original directory, which do not apply
         // to the snapshot's own WAL. Drop them for deletions that predate the snapshot (id 0 or less).
-        state.logged.retain(|number, segment| *number > 0 || *segment == UNLOGGED);
+        state.logged.retain(|number, _| *number > 0);
         plant!(ForgetDeletions, return Ok(state));
         for block in blocks.iter_mut().flatten() {
             if state.blocks.contains_key(&block.meta().id) {
@@ -163,6 +159,10 @@ impl DeletionState {
     pub fn unlogged(&self) -> Vec<Arc<Deletion>> {
         let unlogged = self.logged().into_iter().filter(|(segment, _)| *segment == UNLOGGED);
         unlogged.map(|(_, deletion)| deletion).collect()
+    }
+
+    pub fn mark_unlogged(&mut self, deletions: &[Arc<Deletion>]) {
+        self.logged.extend(deletions.iter().map(|deletion| (deletion.number, UNLOGGED)));
     }
 
     /// Returns this state, with no unlogged deletion up to the number `last`.
@@ -221,23 +221,18 @@ impl DeletionState {
         Ok(())
     }
 
-    /// Returns the state for a snapshot, whose WAL has no samples.
-    pub fn for_snapshot(mut self) -> DeletionState {
-        self.logged.clear();
-        self.deletions.retain(|deletion| self.blocks.values().any(|free| deletion.number > *free));
-        self.renumbered()
-    }
-
-    /// Renumbers the deletions to end at 0, because a new cluster counts its own from 1.
-    fn renumbered(self) -> DeletionState {
-        let DeletionState { applied, deletions, logged, blocks } = self;
+    /// Returns the state for a snapshot, whose WAL has no samples. Renumbers the deletions to end at 0, because a
+    /// cluster restored from the snapshot counts its own from 1.
+    pub fn for_snapshot(self) -> DeletionState {
+        let DeletionState { applied, mut deletions, blocks, .. } = self;
+        deletions.retain(|deletion| blocks.values().any(|free| deletion.number > *free));
         let earlier = |deletion: Arc<Deletion>| {
             Arc::new(Deletion { number: deletion.number - applied, ..Deletion::clone(&deletion) })
         };
         DeletionState {
             applied: 0,
             deletions: deletions.into_iter().map(earlier).collect(),
-            logged: logged.into_iter().map(|(number, segment)| (number - applied, segment)).collect(),
+            logged: BTreeMap::new(),
             blocks: blocks.into_iter().map(|(id, free)| (id, free - applied)).collect(),
         }
     }
