@@ -34,14 +34,16 @@ pub struct Health {
 impl Health {
     /// Creates the state of an engine that never accepts writes.
     pub fn read_only() -> Health {
-        let state = ReadOnly::Failed("the data directory was opened read-only".to_owned());
-        Health { state: Mutex::new(Some(state)), is_read_only: true.into() }
+        Health::rejecting(ReadOnly::Failed("the data directory was opened read-only".to_owned()))
     }
 
     /// Creates the state of an engine that must flush everything before it accepts writes.
     pub fn interrupted() -> Health {
-        let state =
-            ReadOnly::Interrupted(format!("the log lacks a deletion, and must be flushed; {FREE_SPACE}"));
+        let reason = format!("the log lacks a deletion, and must be flushed; {FREE_SPACE}");
+        Health::rejecting(ReadOnly::Interrupted(reason))
+    }
+
+    fn rejecting(state: ReadOnly) -> Health {
         Health { state: Mutex::new(Some(state)), is_read_only: true.into() }
     }
 

@@ -3,15 +3,10 @@
 use crate::world::*;
 use disk::fault::{Fault, Operation, Rule};
 use disk::{CrashVfs, FaultVfs, Vfs};
-use model::{Deletion, Matcher, Replica, TimeRange};
+use model::Replica;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use storage::{Engine, PastDeletions};
-
-fn delete(engine: &Engine, name: &str) {
-    let selectors = vec![vec![Matcher::equal("__name__", name)]];
-    engine.delete(1, &[Arc::new(Deletion { number: 1, selectors, range: TimeRange::ALL })]).unwrap();
-}
+use storage::PastDeletions;
 
 /// Returns a directory whose blocks have the series `kept`, and the deleted series `secret`.
 fn filled() -> (CrashVfs, World) {
@@ -22,7 +17,7 @@ fn filled() -> (CrashVfs, World) {
         write(&engine, &labels(name, 0), &[(1, 1.0)]);
     }
     engine.flush_all().unwrap();
-    delete(&engine, "secret");
+    delete_metric(&engine, 1, "secret").unwrap();
     world.options.past_deletions = PastDeletions::Applied;
     (vfs, world)
 }
@@ -146,7 +141,7 @@ fn new_cluster_keeps_the_deletions_of_the_directory_and_applies_its_own() {
     world.options.past_deletions = PastDeletions::None;
     let engine = world.open();
     assert_eq!((engine.deleted(), read_all(&engine).len()), (0, 1));
-    delete(&engine, "kept");
+    delete_metric(&engine, 1, "kept").unwrap();
     assert_eq!(read_all(&engine).len(), 0);
 }
 

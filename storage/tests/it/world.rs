@@ -3,8 +3,8 @@
 use disk::Vfs;
 use disk::log;
 use model::{
-    Appended, Batch, BatchSeries, Histogram, HistogramRow, Labels, Matcher, Samples, Selection, Sink, Source,
-    TimeRange, Timestamp,
+    Appended, Batch, BatchSeries, Deletion, Histogram, HistogramRow, Labels, Matcher, Replica, Samples,
+    Selection, Sink, Source, TimeRange, Timestamp,
 };
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -221,4 +221,10 @@ pub fn floats(engine: &Engine, labels: &Labels) -> Vec<(i64, f64)> {
     let all = read_all(engine);
     let plain = all.get(labels).cloned().unwrap_or_default();
     plain.floats.iter().map(|&(t, _, bits)| (t, f64::from_bits(bits))).collect()
+}
+
+/// Deletes all samples of a metric, as the deletion `number`.
+pub fn delete_metric(engine: &Engine, number: i64, name: &str) -> Result<(), model::Error> {
+    let selectors = vec![vec![Matcher::equal("__name__", name)]];
+    engine.delete(number, &[Arc::new(Deletion { number, selectors, range: TimeRange::ALL })])
 }

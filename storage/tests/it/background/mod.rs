@@ -7,7 +7,7 @@ use crate::world::*;
 use disk::crash::Survivors;
 use disk::fault::Operation;
 use disk::{CrashVfs, FaultVfs, Vfs};
-use model::{Deletion, Exemplar, Labels, Matcher, Replica, Sink, Source, TimeRange};
+use model::{Exemplar, Labels, Matcher, Replica, Sink, Source, TimeRange};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use storage::{Durability, Engine};
@@ -43,16 +43,11 @@ impl Task {
                 engine.set_retention_and_durability(Some(7 * WINDOW), Durability::Fsync);
                 engine.maintain()?;
             }
-            Task::Deletion => delete(engine, 2, "doomed")?,
+            Task::Deletion => delete_metric(engine, 2, "doomed")?,
             Task::Cleaning => _ = engine.clean(&mut || true)?,
         }
         Ok(())
     }
-}
-
-fn delete(engine: &Engine, number: i64, name: &str) -> Result<(), model::Error> {
-    let selectors = vec![vec![Matcher::equal("__name__", name)]];
-    engine.delete(number, &[Arc::new(Deletion { number, selectors, range: TimeRange::ALL })])
 }
 
 /// Returns a single node without retention, which refuses to start if any listed file is missing.
@@ -84,7 +79,7 @@ fn prepare() -> CrashVfs {
     let exemplar =
         Exemplar { series: labels("doomed", 0), timestamp: NOW, value: 1.0, labels: Labels::default() };
     engine.append_exemplars(&[exemplar]).unwrap();
-    delete(&engine, 1, "deleted").unwrap();
+    delete_metric(&engine, 1, "deleted").unwrap();
     engine.close().unwrap();
     copy(&vfs, Survivors::Everything)
 }
