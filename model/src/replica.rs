@@ -27,6 +27,22 @@ pub trait Replica: Sink + Source {
         self.append_replicated(batch, None, deleted)
     }
 
+    /// Appends a further piece of a write that this replica has begun: like [`Replica::append_replicated`] with
+    /// `deleted`, and like [`Sink::append`] without.
+    ///
+    /// A full log buffer does not refuse it, because the earlier pieces would fill the buffer again in every retry.
+    fn append_continued(
+        &self,
+        batch: &Arc<Batch>,
+        only: Option<&[u32]>,
+        deleted: Option<i64>,
+    ) -> Result<Appended, Error> {
+        match deleted {
+            Some(deleted) => self.append_replicated(batch, only, deleted),
+            None => self.append(batch, only),
+        }
+    }
+
     /// Returns the ledger in which work on this replica counts its memory.
     fn ledger(&self) -> Ledger {
         Ledger::unlimited()

@@ -56,6 +56,13 @@ pub(super) enum Origin {
     },
 }
 
+/// The position of a batch in its write. A full log buffer refuses only the first.
+#[derive(Clone, Copy)]
+pub(super) enum Piece {
+    First,
+    Later,
+}
+
 /// The results of an append, accumulated while the batch is processed.
 struct AppendResults {
     now: i64,
@@ -87,7 +94,7 @@ impl Sink for Engine {
     }
 
     fn append(&self, batch: &Arc<Batch>, only: Option<&[u32]>) -> Result<Appended, Error> {
-        self.append_from(Origin::Writer, batch, only)
+        self.append_from(Origin::Writer, Piece::First, batch, only)
     }
 
     fn describe(&self, metadata: &[Metadata]) -> Result<(), Error> {
@@ -108,13 +115,17 @@ impl Engine {
     pub(super) fn append_from(
         &self,
         origin: Origin,
+        piece: Piece,
         batch: &Arc<Batch>,
         only: Option<&[u32]>,
     ) -> Result<Appended, Error> {
         let _critical = Critical::begin("an append");
         // The wait for a deletion may be long, so the limits are checked after it.
         let deletion_state = self.deleted.read();
-        let log = self.wal.admit()?;
+        let log = match piece {
+            Piece::First => self.wal.admit()?,
+            Piece::Later => self.wal.writable()?,
+        };
         if self.lacks_room_for(batch) {
             return Err(Error::Busy(Busy::HeadFull));
         }

@@ -1,7 +1,7 @@
 //! The engine's implementation of [`Replica`], the interface used by the cluster.
 
 use super::Engine;
-use super::append::Origin;
+use super::append::{Origin, Piece};
 use super::read::Cursors;
 use crate::block;
 use model::{
@@ -24,11 +24,21 @@ impl Replica for Engine {
         only: Option<&[u32]>,
         deleted: i64,
     ) -> Result<Appended, Error> {
-        self.append_from(Origin::Replica { deleted, is_repair: false }, batch, only)
+        self.append_from(Origin::Replica { deleted, is_repair: false }, Piece::First, batch, only)
     }
 
     fn append_repaired(&self, batch: &Arc<Batch>, deleted: i64) -> Result<Appended, Error> {
-        self.append_from(Origin::Replica { deleted, is_repair: true }, batch, None)
+        self.append_from(Origin::Replica { deleted, is_repair: true }, Piece::First, batch, None)
+    }
+
+    fn append_continued(
+        &self,
+        batch: &Arc<Batch>,
+        only: Option<&[u32]>,
+        deleted: Option<i64>,
+    ) -> Result<Appended, Error> {
+        let origin = deleted.map_or(Origin::Writer, |deleted| Origin::Replica { deleted, is_repair: false });
+        self.append_from(origin, Piece::Later, batch, only)
     }
 
     fn ledger(&self) -> Ledger {

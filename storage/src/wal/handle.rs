@@ -68,10 +68,15 @@ impl Wal {
         self.interval_ms.store(interval_ms, Relaxed);
     }
 
+    /// Returns the log, or an error if the engine is read-only.
+    pub fn writable(&self) -> std::result::Result<Arc<Log>, Error> {
+        self.health.check_writable()?;
+        Ok(self.log())
+    }
+
     /// Returns the log, or an error if the engine is read-only or too many bytes are waiting for an fsync.
     pub fn admit(&self) -> std::result::Result<Arc<Log>, Error> {
-        self.health.check_writable()?;
-        let log = self.log();
+        let log = self.writable()?;
         if !log.has_room() {
             return Err(Error::Busy(model::Busy::LogBacklog));
         }

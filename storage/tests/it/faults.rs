@@ -157,6 +157,24 @@ fn write_that_overflows_the_log_buffer_is_durable_and_only_delays_the_next() {
 }
 
 #[test]
+fn full_log_buffer_takes_the_rest_of_a_write_that_has_begun() {
+    for deleted in [None, Some(0)] {
+        let (mut world, _) = faulty();
+        world.options.wal.pending_bytes_max = 1;
+        let engine = world.open();
+        let piece =
+            |i| std::sync::Arc::new(Rows::default().floats(&*engine, &labels("piece", i), &[(1, 1.0)]).0);
+        engine.append(&piece(0), None).unwrap();
+        model::Replica::append_continued(&*engine, &piece(1), None, deleted).unwrap();
+        assert!(matches!(engine.append(&piece(2), None), Err(Error::Busy(model::Busy::LogBacklog))));
+
+        engine.commit().unwrap();
+        drop(engine);
+        assert_eq!(read_all(&world.open()).len(), 2);
+    }
+}
+
+#[test]
 fn working_log_is_not_opened_again_while_the_flush_after_a_full_disk_fails() {
     let (world, vfs) = faulty();
     let engine = world.open();

@@ -318,6 +318,16 @@ impl Replica for Ghosted {
         self.watch(batch, only, &appended);
         Ok(appended)
     }
+    fn append_continued(
+        &self,
+        batch: &Arc<Batch>,
+        only: Option<&[u32]>,
+        deleted: Option<i64>,
+    ) -> Result<Appended, Error> {
+        let appended = self.engine.append_continued(batch, only, deleted)?;
+        self.watch(batch, only, &appended);
+        Ok(appended)
+    }
     fn append_repaired(&self, batch: &Arc<Batch>, deleted: i64) -> Result<Appended, Error> {
         let appended =
             self.engine.append_repaired(batch, deleted).inspect_err(|error| self.note_refusal(error))?;

@@ -105,4 +105,6 @@ pub const ALL: &[Regression] = &[
     ("the log counts although the engine cannot read a block at the start", 22_288_351_571),
     // The jitter of the other nodes rose above a quarter of its delay for a moment.
     ("a starved node stays named", 26_879_027_899),
+    // In every retry, the first piece filled the log's buffer, which then refused the next.
+    ("a split write that exceeds the log's buffer ends", 20_000_000_200),
 ];

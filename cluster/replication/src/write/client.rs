@@ -16,7 +16,7 @@ use super::request::{Conditions, Decision, PieceWrite};
 use super::{AppendSummary, AttemptId, Effect, Event, WriteOptions, pieces};
 use cluster_core::machine::{Machine, Now};
 use cluster_core::view::View;
-use model::{Appended, Batch, Busy, Error, Replica, SeriesId, combine_durable};
+use model::{Appended, Batch, Busy, Error, Replica, SeriesId, Written, combine_durable};
 use planted::plant;
 use std::sync::Arc;
 
@@ -34,6 +34,8 @@ pub struct ClientWrite {
     /// The worst result of any piece of the batch so far.
     outcome: Result<(), Error>,
     gate: Gate,
+    /// Whether the local replica has taken rows of this write.
+    has_begun: bool,
 }
 
 /// Whether frames may be sent.
@@ -125,15 +127,27 @@ impl ClientWrite {
                 .unzip(),
         };
         let (summary, gate) = (AppendSummary::default(), Gate::Appending);
-        ClientWrite { conditions, pieces, origins, summary, decided: 0, outcome: Ok(()), gate }
+        ClientWrite {
+            conditions,
+            pieces,
+            origins,
+            summary,
+            decided: 0,
+            outcome: Ok(()),
+            gate,
+            has_begun: false,
+        }
     }
 
     /// Appends an attempt's local rows to `replica`.
     ///
     /// # Errors
     /// Fails like [`model::Sink::append`].
-    pub fn append(&self, of: AttemptId, replica: &dyn Replica) -> Result<Appended, Error> {
-        self.pieces[of.piece].append(replica)
+    pub fn append(&mut self, of: AttemptId, replica: &dyn Replica) -> Result<Appended, Error> {
+        let continues = self.has_begun && self.gate == Gate::Appending;
+        let appended = self.pieces[of.piece].append(replica, continues)?;
+        self.has_begun |= appended.written != Written::default();
+        Ok(appended)
     }
 
     /// Records the local append of one piece of the batch, and starts replication once all pieces are appended.

@@ -123,8 +123,12 @@ impl PieceWrite {
         effects.push(Effect::Append(self.attempt));
     }
 
-    pub fn append(&self, replica: &dyn Replica) -> Result<Appended, Error> {
+    /// Appends the local rows. `continues` tells whether `replica` has just taken an earlier piece of the write.
+    pub fn append(&self, replica: &dyn Replica, continues: bool) -> Result<Appended, Error> {
         match &self.destination {
+            Destination::Local { .. } if continues => {
+                replica.append_continued(&self.batch, self.only.as_deref(), None)
+            }
             Destination::Local { .. } => replica.append(&self.batch, self.only.as_deref()),
             Destination::Replicas(coordinator) => match coordinator.local() {
                 (_, []) => Ok(Appended {
@@ -133,6 +137,9 @@ impl PieceWrite {
                     unknown: Vec::new(),
                     rejected: Vec::new(),
                 }),
+                (batch, series) if continues => {
+                    replica.append_continued(batch, Some(series), Some(coordinator.view().deleted))
+                }
                 (batch, series) => replica.append_replicated(batch, Some(series), coordinator.view().deleted),
             },
         }
