@@ -304,23 +304,25 @@ fn list(Target { namespace, remote }: &Target) -> anyhow::Result<()> {
         return print_json(&data);
     }
     let text = |value: &Value| value.as_str().unwrap_or("-").to_owned();
-    let (mut rows, mut errors) = (Vec::new(), Vec::new());
+    let duration = |seconds: &Value| print_duration_ms((seconds.as_f64().unwrap_or(0.0) * 1e3) as i64);
+    let mut rows = Vec::new();
+    let mut errors = Vec::new();
     for group in data["groups"].as_array().into_iter().flatten() {
-        for rule in group["rules"].as_array().into_iter().flatten() {
-            let took = print_duration_ms((rule["evaluationTime"].as_f64().unwrap_or(0.0) * 1e3) as i64);
+        let rules = group["rules"].as_array().map_or(&[][..], Vec::as_slice);
+        errors.extend(rules.iter().find(|rule| rule["lateSince"].is_string()).map(|rule| {
+            let [file, name, since] = [&group["file"], &group["name"], &rule["lateSince"]].map(text);
+            let cause = rule["lateCause"].as_str().unwrap_or("samples are late");
+            format!("{file}: {name}: postponed by up to `rule_wait_max` since {since}, because {cause}")
+        }));
+        for rule in rules {
             let state = rule.get("state").unwrap_or(&rule["type"]);
             let names = [&group["file"], &group["name"], &rule["name"], state, &rule["health"]].map(text);
             errors.extend(
                 rule["lastError"].as_str().map(|error| format!("{}: {error}", names[..3].join(": "))),
             );
-            errors.extend(rule["lateSince"].as_str().map(|since| {
-                format!(
-                    "{}: waiting since {since} for up to `rule_wait_max`, because {}",
-                    names[..3].join(": "),
-                    rule["lateCause"].as_str().unwrap_or("samples are late")
-                )
-            }));
-            rows.push([&names[..], &[rule["series"].to_string(), took, text(&group["node"])]].concat());
+            let took = duration(&rule["evaluationTime"]);
+            let rest = [rule["series"].to_string(), took, text(&group["node"]), duration(&group["delay"])];
+            rows.push([&names[..], &rest].concat());
         }
     }
     if rows.is_empty() {
@@ -340,7 +342,7 @@ fn list(Target { namespace, remote }: &Target) -> anyhow::Result<()> {
         }
         return Ok(());
     }
-    table::print(&["FILE", "GROUP", "RULE", "STATE", "HEALTH", "SERIES", "TIME", "NODE"], &rows)?;
+    table::print(&["FILE", "GROUP", "RULE", "STATE", "HEALTH", "SERIES", "TIME", "NODE", "DELAY"], &rows)?;
     errors.iter().for_each(|line| println!("{}", escaped(line)));
     Ok(())
 }

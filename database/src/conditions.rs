@@ -50,6 +50,8 @@ conditions! {
     BackupFailing = "backup_failing",
     /// Rules fail on any node, or another node cannot deliver its alerts.
     RulesFailing = "rules_failing",
+    /// The turns of a rule group are postponed on any node.
+    RulesPostponed = "rules_postponed",
     /// Raw samples stay, because their rollup fails.
     RollupsFailing = "rollups_failing",
     /// The limits of a namespace have recently refused requests to this node.

@@ -76,6 +76,7 @@ impl Database {
             env.supervised("pair detection", &writes.detector, PairDetector::run),
             env.supervised("series rate", &writes.series, SeriesLimiter::limit_creation),
             env.supervised("latency", writes, Pipeline::report_latency),
+            env.supervised("uptime", writes, Pipeline::follow_uptime),
             env.supervised("expiry", retention, Retention::remove_old_data),
             env.supervised("hidden samples", retention, Retention::count_hidden_samples),
             env.supervised("load", usage, Usage::follow_load),

@@ -105,7 +105,7 @@ pub fn is_canonical_and(bytes: &[u8], mut accepts: impl FnMut(&[u8], &[u8]) -> b
 
 /// Parses the first label into name, value and remaining bytes. Accepts only the canonical field order.
 #[inline(always)]
-pub(crate) fn take_pair(bytes: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
+pub fn take_pair(bytes: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
     let (&tag, rest) = bytes.split_first()?;
     let (len, rest) = varint::take(rest)?;
     let (pair, after) = rest.split_at_checked(usize::try_from(len).ok()?)?;

@@ -148,7 +148,6 @@ bugs! {
     SkipRenewal,
     SkipTakeover,
     ForgetOutages,
-    IgnoreSilence,
     IgnoreLatency,
     RecordTooMuch,
 }

@@ -34,8 +34,6 @@ pub struct Alert {
     pub sent_ms: Option<i64>,
     /// Whether its series were deleted after the last result. It is still sent, but no longer stored.
     pub is_deleted: bool,
-    /// Whether it must not begin to fire, because its rule waits for samples.
-    pub is_held: bool,
 }
 
 /// Alerts by their labels.
@@ -93,40 +91,35 @@ impl Alert {
 }
 
 impl Alerts {
-    /// Advances to the turn `turn_ms`, in which the rule returned `results`.
-    pub fn step(&mut self, rule: &Alerting, turn_ms: i64, results: Alerts) {
+    /// Advances to the turn `turn_ms`, in which the rule returned `results`. Alerts without a result keep firing for at
+    /// least `keep_ms`.
+    pub fn step(&mut self, rule: &Alerting, turn_ms: i64, results: Alerts, keep_ms: i64) {
+        let keep_ms = keep_ms.max(rule.keep_firing_ms);
         self.0.retain(|labels, alert| {
             if results.0.contains_key(labels) {
                 return alert.resolved_ms.is_none();
             }
-            if alert.is_firing() && turn_ms - *alert.absent_ms.get_or_insert(turn_ms) >= rule.keep_firing_ms {
+            if alert.is_firing() && turn_ms - *alert.absent_ms.get_or_insert(turn_ms) >= keep_ms {
                 (alert.resolved_ms, alert.absent_ms, alert.sent_ms) = (Some(turn_ms), None, None);
             }
             alert.fired_ms.is_some()
                 && alert.resolved_ms.is_none_or(|at| turn_ms - at <= RESOLVED_RETENTION_MS)
         });
-        for (labels, Alert { source, value, annotations, absent_ms, is_deleted, is_held, .. }) in results.0 {
+        for (labels, Alert { source, value, annotations, .. }) in results.0 {
             let alert =
                 self.0.entry(labels).or_insert_with(|| Alert { active_ms: turn_ms, ..Alert::default() });
-            (alert.source, alert.value, alert.annotations, alert.absent_ms) =
-                (source, value, annotations, absent_ms);
-            alert.is_deleted = is_deleted;
-            alert.is_held = is_held;
+            alert.source = source;
+            alert.value = value;
+            alert.annotations = annotations;
+            alert.absent_ms = None;
+            alert.is_deleted = false;
         }
         for alert in self.0.values_mut().filter(|alert| alert.resolved_ms.is_none()) {
             match turn_ms - alert.active_ms >= rule.hold_ms {
-                true if alert.is_held => {}
                 true => alert.fired_ms = alert.fired_ms.or(Some(turn_ms)),
                 // A firing alert gets here if `for` was lengthened.
                 false => (alert.fired_ms, alert.absent_ms, alert.sent_ms) = (None, None, None),
             }
-        }
-    }
-
-    /// Adds the active alerts that `results` lack to them, so that the next step leaves those as they are.
-    pub fn carry(&self, results: &mut Alerts) {
-        for (labels, alert) in self.active() {
-            results.0.entry(labels.clone()).or_insert_with(|| Alert { is_held: true, ..alert.clone() });
         }
     }
 

@@ -137,7 +137,7 @@ impl<H: Host> Run<'_, H> {
                     return Err(duplicate("alert"));
                 }
             }
-            self.alerts.step(alerting, turn_ms, found);
+            self.alerts.step(alerting, turn_ms, found, 0);
             self.group.check_limit(self.alerts.active().count(), "alerts")?;
             let BackfilledRule { firings, periods, .. } = &mut self.report;
             for (labels, alert) in &self.alerts.0 {

@@ -42,7 +42,7 @@ impl Ending {
         if let Some((group, turn_ms)) = self.closed
             && !host.groups().iter().any(|other| (&other.origin, &other.name) == (&group.origin, &group.name))
         {
-            host.write_state(&[Checkpoint { turn_ms, recorded_ms: turn_ms }.sample(&group)]).await?;
+            host.write_state(&[Checkpoint::closed(turn_ms).sample(&group)]).await?;
         }
         Ok(())
     }

@@ -51,8 +51,6 @@ pub struct Alerting {
     pub hold_ms: i64,
     pub keep_firing_ms: i64,
     pub annotations: BTreeMap<String, String>,
-    /// Whether a lack of samples can make it fire.
-    pub(crate) detects_absence: bool,
     /// Whether a label or an annotation calls `query`.
     has_query: bool,
 }
@@ -176,7 +174,7 @@ impl Group {
 
     /// Returns whether a rule may read the series that `other` records.
     pub(crate) fn reads(&self, other: &Group) -> bool {
-        self.rules.iter().any(|rule| rule.reads(&other.recorded).is_some())
+        !other.recorded.is_empty() && self.rules.iter().any(|rule| rule.reads(&other.recorded).is_some())
     }
 
     /// Fails if a rule has more than `limit` of `what`.
@@ -219,7 +217,6 @@ impl Rule {
                 hold_ms,
                 keep_firing_ms,
                 annotations: annotations.clone(),
-                detects_absence: crate::wait::detects_absence(&expr),
                 has_query: check("label", &labels)? | check("annotation", annotations)?,
             }),
             false if hold_ms > 0 || keep_firing_ms > 0 || !annotations.is_empty() => {

@@ -56,7 +56,7 @@ pub struct Options {
     pub query_offset_ms: i64,
     /// Maximum age of a missed turn that is still recorded.
     pub catch_up_ms: i64,
-    /// Maximum time for which one cause makes rules wait.
+    /// Maximum time by which a turn begins late.
     pub wait_ms: i64,
     /// Interval of groups that set none.
     pub interval_ms: i64,

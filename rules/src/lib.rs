@@ -12,7 +12,8 @@
 //! Invariants:
 //!
 //! * An alert resolves only after a complete answer to its query.
-//! * A rule sees stored samples and nothing else. It waits only for a known cause, and within a bound.
+//! * A rule sees stored samples and nothing else, and its result always counts.
+//! * Only the cluster's own record postpones a turn, and never beyond the turn's deadline.
 //! * A checkpoint is written after everything that it vouches for is durable.
 //! * Several nodes may evaluate one turn. Its time is the same on all of them, so their samples merge.
 
@@ -21,11 +22,13 @@ mod backfill;
 mod ending;
 mod group;
 mod host;
+mod inputs;
 mod notification;
 pub mod report;
 mod role;
 pub mod ruler;
 mod runner;
+mod schedule;
 pub mod spec;
 mod state;
 mod stored;
@@ -33,7 +36,6 @@ mod template;
 #[cfg(test)]
 mod tests;
 mod turn;
-mod wait;
 
 pub use backfill::backfill;
 pub use ending::Ending;

@@ -1,5 +1,6 @@
 //! The state of groups for users, as the messages in which nodes ask each other for it.
 
+use crate::schedule::Wait;
 use crate::turn::RuleState;
 use prost::Message;
 use std::collections::BTreeMap;
@@ -26,6 +27,9 @@ pub struct Response {
     pub failing: Vec<String>,
     #[prost(bool, tag = "4")]
     pub lacks_alertmanager: bool,
+    /// The namespaces with a group that the node has postponed for a while, if the request names none.
+    #[prost(string, repeated, tag = "5")]
+    pub postponed: Vec<String>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -48,6 +52,9 @@ pub struct GroupReport {
     /// The rules by [key](crate::Rule::key).
     #[prost(btree_map = "fixed64, message", tag = "7")]
     pub rules: BTreeMap<u64, RuleReport>,
+    /// The time by which turns begin late, because of the usual delay of samples.
+    #[prost(int64, tag = "8")]
+    pub delay_ms: i64,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -71,7 +78,7 @@ pub struct RuleReport {
     /// The pending and firing alerts. They may be left out to limit the size.
     #[prost(message, repeated, tag = "8")]
     pub alerts: Vec<AlertReport>,
-    /// While the rule waits: the number of its series or alerts that are held back, the start, and the cause.
+    /// While the group is postponed: the number of series or alerts of the rule, the start, and the cause.
     #[prost(uint64, tag = "9")]
     pub late_series: u64,
     #[prost(int64, optional, tag = "10")]
@@ -98,7 +105,7 @@ pub struct AlertReport {
 }
 
 impl RuleReport {
-    pub(crate) fn new(state: &RuleState) -> RuleReport {
+    pub(crate) fn new(state: &RuleState, wait: Option<Wait>) -> RuleReport {
         let alerts: Vec<_> = (state.alerts.active())
             .map(|(labels, alert)| AlertReport {
                 labels: labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
@@ -113,7 +120,7 @@ impl RuleReport {
             (state.last.clone().unwrap_or_default(), alerts.iter().filter(|one| one.is_firing).count());
         let held = match &state.written {
             Some(written) if alerts.is_empty() => written.series.len(),
-            _ => state.alerts.active().filter(|(_, alert)| alert.is_held).count(),
+            _ => alerts.len(),
         };
         RuleReport {
             turn_ms: state.last.as_ref().map(|last| last.turn_ms),
@@ -121,9 +128,9 @@ impl RuleReport {
             error: last.failure.map(|failure| failure.to_string()),
             samples_read: last.samples_read,
             series: last.series,
-            late_series: last.wait.map_or(0, |_| held as u64),
-            late_since_ms: last.wait.map(|wait| wait.since_ms),
-            late_cause: last.wait.map(|wait| wait.cause.text().to_owned()),
+            late_series: wait.map_or(0, |_| held as u64),
+            late_since_ms: wait.map(|wait| wait.since_ms),
+            late_cause: wait.map(|wait| wait.cause.text().to_owned()),
             pending: (alerts.len() - firing) as u64,
             firing: firing as u64,
             alerts,
@@ -151,6 +158,11 @@ impl GroupReport {
         });
         let (file, name, problem) = (self.file.clone(), self.name.clone(), self.problem.clone());
         GroupReport { file, name, problem, rules: rules.collect(), ..*self }
+    }
+
+    /// Returns the time since which the group's turns are postponed, if they are.
+    pub fn postponed_since_ms(&self) -> Option<i64> {
+        self.rules.values().next()?.late_since_ms
     }
 
     /// Returns a key by which the best of several nodes' reports on one group is the greatest.

@@ -1,28 +1,22 @@
 //! Decides when one node evaluates a group, which turns it evaluates, and when it notifies.
 
+use crate::inputs::Inputs;
 use crate::notification::{LIFETIME_MS, RESEND_MS};
 use crate::report::{GroupReport, RuleReport};
+use crate::schedule::{Cause, Decision, Schedule};
 use crate::state::{RETRY_MS, State};
-use crate::stored::{self, Checkpoint};
+use crate::stored::{self, CLOCK_SKEW_MS, Checkpoint};
 use crate::turn::{Kind, RuleState, Written};
-use crate::wait::{Cause, Causes, OUTAGE_MAX_MS, OUTAGE_MIN_MS, Wait, Waits};
 use crate::{Ending, Failure, Group, Host, Notification, Role, template};
-use database::Arrivals;
 use model::Labels;
 use planted::plant;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Time before the last turn within which a checkpoint is looked for.
-const SEARCH_MS: i64 = OUTAGE_MAX_MS;
-/// Allowance for the clock of the node that wrote a checkpoint.
-const CLOCK_SKEW_MS: i64 = 60_000;
+const SEARCH_MS: i64 = 86_400_000;
 /// Maximum interruption after which alerts are restored, as in Prometheus.
 const OUTAGE_TOLERANCE_MS: i64 = 3_600_000;
-/// Maximum delay of a turn for a wait that has just begun. Most waits are shorter, and then cost alerts no turn.
-const PATIENCE_MAX_MS: i64 = 15_000;
-/// Maximum age of the first turn of a new group. An older one would alert on conditions that are over.
-const FIRST_TURN_AGE_MAX_MS: i64 = 60_000;
 /// Duration of a run from which the checkpoint is read again before notifying.
 const FENCE_MS: i64 = 5_000;
 
@@ -32,7 +26,8 @@ pub struct Counts {
     /// Evaluations of single rules, and the failed ones among them.
     pub evaluations: u64,
     pub failures: u64,
-    /// Evaluations that had to wait for samples.
+    /// Turns that were evaluated after a postponement, and their evaluations.
+    pub turns_postponed: u64,
     pub incomplete: u64,
     /// Turns that were replaced by a later one before they began.
     pub turns_skipped: u64,
@@ -52,25 +47,16 @@ pub struct Runner {
     state: Option<State>,
     /// The time before which no run is due.
     paused_until_ms: i64,
-    /// The time by which turns begin late, so that their samples have arrived, and the time at which it was measured.
-    latency_ms: i64,
-    measured_ms: i64,
+    schedule: Schedule,
+    /// The time before which the next turn is postponed.
+    postponed_until_ms: i64,
+    /// Whether a restore postpones the turns.
+    pub(crate) awaits_restore: bool,
     /// The time of the last renewal.
     renewed_ms: i64,
     /// The reason why the last run could not evaluate or store its turn.
     problem: Option<String>,
     counts: Counts,
-}
-
-/// The knowledge of one run about the samples that are still to come.
-struct Input {
-    wait: Option<Wait>,
-    /// The metrics of other groups that lack a turn before the current one.
-    behind: BTreeSet<String>,
-    /// The time up to which those groups have recorded the input of the turns.
-    recorded_ms: i64,
-    /// Whether no group lacks a turn, even if the wait for it is over.
-    is_recorded: bool,
 }
 
 /// Returns the time after which an Alertmanager resolves an alert that is not sent again.
@@ -86,8 +72,9 @@ impl Runner {
             progress: None,
             state: None,
             paused_until_ms: 0,
-            latency_ms: 0,
-            measured_ms: now_ms,
+            schedule: Schedule::default(),
+            postponed_until_ms: 0,
+            awaits_restore: false,
             renewed_ms: 0,
             problem: None,
             counts: Counts::default(),
@@ -153,30 +140,34 @@ impl Runner {
 
     /// Returns the time from which [`Runner::run`] has work to do.
     pub fn due_ms(&self, role: Role) -> i64 {
-        let due_ms = match (role, &self.state, self.progress) {
-            (Role::Standby, ..) => self.takeover_ms(),
-            (Role::Owner, Some(state), Some(progress)) => {
-                let catch_up_ms = if state.missed.is_empty() {
+        let due_ms = match (role, &self.state) {
+            (Role::Standby, _) => self.takeover_ms(),
+            (Role::Owner, Some(state)) => {
+                let catch_up_ms = if state.missed.is_empty() || self.awaits_restore {
                     i64::MAX
                 } else {
                     state.catch_up_from_ms.max(state.retry_ms)
                 };
-                catch_up_ms.min(self.group.next_turn(progress.turn_ms) + self.latency_ms)
+                catch_up_ms.min(self.turn_due_ms())
             }
-            (Role::Owner, ..) => 0,
+            (Role::Owner, None) => 0,
         };
         due_ms.max(self.paused_until_ms)
     }
 
-    /// Returns the time from which the standby evaluates, unless the owner has made progress.
-    fn takeover_ms(&self) -> i64 {
-        let overdue_ms =
-            self.progress.map_or(self.created_ms, |progress| self.group.next_turn(progress.turn_ms));
-        plant!(SkipTakeover, return i64::MAX);
-        overdue_ms + self.latency_ms + self.group.interval_ms.clamp(15_000, 60_000)
+    /// Returns the time at which the owner decides about the next turn.
+    fn turn_due_ms(&self) -> i64 {
+        let next_ms = self.schedule.next_turn(&self.group, self.progress).unwrap_or(self.created_ms);
+        self.postponed_until_ms.max(next_ms + self.schedule.delay_ms())
     }
 
-    /// Evaluates the turns that are due, unless another node has done so.
+    /// Returns the time from which the standby evaluates, unless the owner has made progress.
+    fn takeover_ms(&self) -> i64 {
+        plant!(SkipTakeover, return i64::MAX);
+        self.turn_due_ms() + self.group.interval_ms.clamp(15_000, 60_000)
+    }
+
+    /// Evaluates the oldest turn that is due, unless it is postponed or another node has done so.
     pub async fn run(&mut self, host: &impl Host, role: Role) -> Counts {
         if let Err(failure) = self.advance(host, role).await {
             let now_ms = host.now_ms();
@@ -200,25 +191,42 @@ impl Runner {
         let began_ms = host.now_ms();
         self.synchronize(host, began_ms).await?;
         self.problem = None;
-        let arrivals = host.arrivals().await;
-        self.follow_latency(host, arrivals.latency_ms(), began_ms);
+        let cause = self.observe(host, began_ms).await;
         if role == Role::Standby && began_ms < self.takeover_ms() {
             return Ok(());
         }
+
+        let inputs = self.inputs(host, cause).await?;
+        let next_ms =
+            self.schedule.next_turn(&self.group, self.progress).expect("BUG: the group has not started");
+        let cause_of = |turn_ms| cause.or(inputs.are_behind(turn_ms).then_some(Cause::Input));
+        let decision = self.schedule.decide(&self.group, host.options(), next_ms, began_ms, cause_of);
+        let mut current_ms = None;
+        match decision {
+            Decision::Idle => {}
+            Decision::Postpone { until_ms } => self.postponed_until_ms = until_ms,
+            Decision::Evaluate { turn_ms, was_postponed } => {
+                current_ms = Some(turn_ms);
+                self.state.take_if(|state| state.is_provisional);
+                if was_postponed {
+                    self.counts.turns_postponed += 1;
+                    self.counts.incomplete += self.group.rules.len() as u64;
+                }
+            }
+        }
         if self.state.is_none() {
-            self.restore(host, &arrivals, began_ms).await?;
+            // The owner has postponed the turn too.
+            if role == Role::Standby && current_ms.is_none() {
+                return Ok(());
+            }
+            self.restore(host, began_ms, self.awaits_restore && current_ms.is_none()).await?;
         }
-        let current_ms = self.group.last_turn(began_ms - self.latency_ms);
-        let input = self.input(host, &arrivals, began_ms, current_ms).await?;
-        let patience_ms = (self.group.interval_ms / 2).min(PATIENCE_MAX_MS);
-        let since_ms = input.wait.map(|wait| wait.since_ms.min(current_ms + self.latency_ms));
-        if self.progress.is_some_and(|progress| progress.turn_ms < current_ms)
-            && since_ms.is_some_and(|since_ms| began_ms - since_ms < patience_ms)
-        {
-            self.paused_until_ms = began_ms + (patience_ms / 4).min(RETRY_MS / 2);
-            return Ok(());
+
+        // A new checkpoint would hide the one that a restore brings.
+        if current_ms.is_some() || !self.awaits_restore {
+            let recordable_ms = self.recordable_ms(host, cause, &inputs);
+            self.evaluate(host, next_ms, current_ms, recordable_ms).await;
         }
-        self.evaluate(host, began_ms, current_ms, input).await;
         let now_ms = host.now_ms();
         plant!(SkipFence, let began_ms = now_ms);
         if now_ms - began_ms >= FENCE_MS {
@@ -228,50 +236,51 @@ impl Runner {
         Ok(())
     }
 
-    /// Adopts the usual delay of the senders. It falls slowly, so that no turn is skipped.
-    fn follow_latency(&mut self, host: &impl Host, usual_ms: i64, now_ms: i64) {
-        plant!(IgnoreLatency, return);
-        let wanted_ms =
-            (usual_ms - self.group.query_offset_ms(host.options())).clamp(0, host.options().wait_ms);
-        self.latency_ms = wanted_ms.max(self.latency_ms - (now_ms - self.measured_ms).max(0) / 2);
-        self.measured_ms = now_ms;
+    /// Updates the schedule. Returns the cause that postpones all turns, if there is one.
+    async fn observe(&mut self, host: &impl Host, now_ms: i64) -> Option<Cause> {
+        let arrivals = host.arrivals().await;
+        self.schedule.set_delay(&self.group, host.options(), arrivals.latency_ms());
+        let progress = self.progress.filter(|progress| !progress.is_closed());
+        if progress.is_none() {
+            self.schedule.start(&self.group, now_ms);
+        }
+        if self.awaits_restore {
+            return Some(Cause::Restore);
+        }
+        self.schedule.cause(&self.group, host.options(), progress?, &arrivals, now_ms)
     }
 
-    /// Finds out whether the senders, or the groups whose series this one reads, still owe samples.
-    async fn input(
-        &mut self,
-        host: &impl Host,
-        arrivals: &Arrivals,
-        now_ms: i64,
-        current_ms: i64,
-    ) -> Result<Input, Failure> {
-        let group = &self.group;
-        let options = host.options();
+    /// Returns the progress of the rules that the group reads. It is not read if `cause` alone decides.
+    async fn inputs(&self, host: &impl Host, cause: Option<Cause>) -> Result<Inputs, Failure> {
+        let has_missed = self.state.as_ref().is_some_and(|state| !state.missed.is_empty());
+        if cause.is_some() && !has_missed {
+            return Ok(Inputs::new(host));
+        }
+        let mut inputs = Inputs::read(host, &self.group, self.created_ms).await?;
+        if let Some(turn_ms) = self.state.as_ref().and_then(|state| state.missed_input(&self.group)) {
+            inputs.expect(turn_ms);
+        }
+        Ok(inputs)
+    }
+
+    /// Returns the time up to which missed turns may be recorded.
+    ///
+    /// No alert is evaluated in them, and their samples cannot be corrected. So they wait first for the senders and
+    /// then for their inputs, each for at most `rule_wait_max`.
+    fn recordable_ms(&mut self, host: &impl Host, cause: Option<Cause>, inputs: &Inputs) -> i64 {
         let state = self.state.as_mut().expect("BUG: the state is not restored");
-        let wait = state.causes.wait(arrivals, now_ms, group.interval_ms, options.wait_ms);
-        let mut input = Input { wait, behind: BTreeSet::new(), recorded_ms: i64::MAX, is_recorded: true };
-        // Groups that read each other's series do not wait.
-        for other in host.groups().into_iter().filter(|other| group.reads(other) && !other.reads(group)) {
-            let lead_ms = (group.query_offset_ms(options) - other.query_offset_ms(options)).max(0);
-            let from_ms = other.last_turn(current_ms - lead_ms) - other.interval_ms - OUTAGE_MIN_MS;
-            let stored = Checkpoint::read(host, &other, from_ms, now_ms + CLOCK_SKEW_MS).await?;
-            let lacking_ms = stored.map_or(0, |stored| other.next_turn(stored.recorded_ms) + lead_ms);
-            if lacking_ms <= current_ms {
-                input.is_recorded = false;
-                input.behind.extend(other.recorded.iter().cloned());
-                input.recorded_ms = input.recorded_ms.min(lacking_ms - 1);
-            }
+        if state.missed.is_empty() || cause == Some(Cause::Restore) {
+            state.complete_ms = host.now_ms();
         }
-        // The other groups wait for the senders too, so the bound for them begins afterwards.
-        let is_behind = wait.is_none() && !(input.behind.is_empty() && state.missed.is_empty());
-        match state.causes.bound(Cause::Input, is_behind.then_some(now_ms), now_ms, options.wait_ms) {
-            Some(since_ms) if !input.behind.is_empty() => {
-                input.wait = Some(Wait { cause: Cause::Input, since_ms, is_blind: true })
-            }
-            None if is_behind => input = Input { behind: BTreeSet::new(), recorded_ms: i64::MAX, ..input },
-            _ => {}
+        let waited_ms = host.now_ms() - state.complete_ms;
+        let wait_ms = host.options().wait_ms;
+        if cause.is_some() && waited_ms < wait_ms {
+            i64::MIN
+        } else if waited_ms / 2 < wait_ms {
+            inputs.recorded_ms()
+        } else {
+            i64::MAX
         }
-        Ok(input)
     }
 
     /// Reads the checkpoint, and drops the state if another node has evaluated a later turn.
@@ -279,7 +288,7 @@ impl Runner {
         let oldest_ms = now_ms - self.group.interval_ms - SEARCH_MS;
         let from_ms = self.progress.map_or(oldest_ms, |progress| progress.turn_ms.max(oldest_ms));
         // A day has many checkpoints, so look at the last turns first.
-        let recent_ms = from_ms.max(now_ms - 2 * self.group.interval_ms - OUTAGE_MIN_MS);
+        let recent_ms = from_ms.max(now_ms - 2 * self.group.interval_ms - CLOCK_SKEW_MS);
         let mut stored = Checkpoint::read(host, &self.group, recent_ms, now_ms + CLOCK_SKEW_MS).await?;
         if stored.is_none() && from_ms < recent_ms {
             stored = Checkpoint::read(host, &self.group, from_ms, recent_ms).await?;
@@ -296,11 +305,11 @@ impl Runner {
         Ok(())
     }
 
-    async fn restore(&mut self, host: &impl Host, arrivals: &Arrivals, now_ms: i64) -> Result<(), Failure> {
+    async fn restore(&mut self, host: &impl Host, now_ms: i64, is_provisional: bool) -> Result<(), Failure> {
         let group = self.group.clone();
         let mut rules: Vec<RuleState> = group.rules.iter().map(|_| RuleState::default()).collect();
-        let is_recent =
-            |progress: &Checkpoint| now_ms - group.next_turn(progress.turn_ms) <= OUTAGE_TOLERANCE_MS;
+        let tolerance_ms = OUTAGE_TOLERANCE_MS.max(2 * host.options().wait_ms);
+        let is_recent = |progress: &Checkpoint| now_ms - group.next_turn(progress.turn_ms) <= tolerance_ms;
         if let Some(Checkpoint { turn_ms, .. }) = self.progress.filter(is_recent) {
             let all = match stored::read_alerts(host, &group, turn_ms).await {
                 // The state exceeds a limit. Starting afresh is better than never evaluating again.
@@ -318,19 +327,8 @@ impl Runner {
                 }
             }
         }
-        let mut causes = Causes::default();
-        if let Some(Checkpoint { turn_ms, .. }) = self.progress {
-            let from_ms = turn_ms - host.options().wait_ms.min(SEARCH_MS) - group.interval_ms;
-            let mut all = Checkpoint::read_all(host, &group, from_ms, turn_ms).await?;
-            if all.first().is_some_and(|first| first.turn_ms > from_ms + group.interval_ms) {
-                all.splice(..0, Checkpoint::read(host, &group, from_ms - SEARCH_MS, from_ms).await?);
-            }
-            for one in all {
-                causes.serve(one.turn_ms + self.latency_ms, group.interval_ms);
-            }
-            causes.resume(arrivals, now_ms);
-        }
-        self.state = Some(State { rules, causes, is_stored: true, ..State::default() });
+        self.state =
+            Some(State { rules, complete_ms: now_ms, is_provisional, is_stored: true, ..State::default() });
         if let Some(Checkpoint { turn_ms, recorded_ms }) = self.progress {
             self.miss(recorded_ms, turn_ms, now_ms - host.options().catch_up_ms);
         }
@@ -351,57 +349,43 @@ impl Runner {
         state.missed.extend((group.next_turn(given_up_ms)..=until_ms).step_by(group.interval_ms as usize));
     }
 
-    /// Records missed turns for a while, evaluates the current turn if it is new, and stores the progress.
-    async fn evaluate(&mut self, host: &impl Host, began_ms: i64, current_ms: i64, input: Input) {
+    /// Records missed turns for a while, evaluates the turn `current_ms` if there is one, and stores the progress.
+    async fn evaluate(
+        &mut self,
+        host: &impl Host,
+        next_ms: i64,
+        current_ms: Option<i64>,
+        recordable_ms: i64,
+    ) {
         let group = self.group.clone();
         let before = self.progress;
-        let is_recent = began_ms - self.latency_ms - current_ms <= FIRST_TURN_AGE_MAX_MS;
-        let last_ms = before.map_or(current_ms - 1, |progress| progress.turn_ms);
-        self.counts.turns_skipped +=
-            ((current_ms - group.next_turn(last_ms)) / group.interval_ms).max(0) as u64;
-        self.miss(last_ms, current_ms - 1, began_ms - host.options().catch_up_ms);
+        let last_ms = before.map_or(next_ms - group.interval_ms, |progress| progress.turn_ms);
+        let turn_ms = current_ms.unwrap_or(last_ms);
+        self.counts.turns_skipped += ((turn_ms - next_ms) / group.interval_ms).max(0) as u64;
+        self.miss(last_ms, turn_ms - 1, host.now_ms() - host.options().catch_up_ms);
         let Runner { state: Some(state), counts, .. } = self else { return };
 
-        let namespace = input.wait.filter(|wait| wait.cause != Cause::Input);
-        let complete_ms = if namespace.is_some() { i64::MIN } else { input.recorded_ms };
-        state.catch_up(host, &group, last_ms, complete_ms, counts).await;
-        if input.is_recorded && state.missed.is_empty() {
-            state.causes.end(Cause::Input);
-        }
+        state.catch_up(host, &group, last_ms, recordable_ms, counts).await;
         let mut stored = Ok(());
-        if current_ms > last_ms && (before.is_some() || is_recent) {
+        if current_ms.is_some() {
             state.adopt_alerts(host, &group, last_ms).await;
-            let mut waits = Waits { namespace, behind: input.behind };
-            if namespace.is_none()
-                && !state.missed.is_empty()
-                && state
-                    .causes
-                    .bound(Cause::Input, Some(began_ms), began_ms, host.options().wait_ms)
-                    .is_some()
-            {
-                waits.behind.extend(state.behind(&group));
-            }
             let kind = Kind::Current { gap_ms: state.missed.first().copied() };
-            state.turn(host, &group, current_ms, kind, waits, counts).await;
+            state.turn(host, &group, turn_ms, kind, counts).await;
             let rules = group.rules.iter().zip(&state.rules);
             let samples: Vec<_> = rules
-                .flat_map(|(rule, state)| stored::alert_samples(&group, rule, &state.alerts, current_ms))
+                .flat_map(|(rule, state)| stored::alert_samples(&group, rule, &state.alerts, turn_ms))
                 .collect();
             if !samples.is_empty() {
                 stored = host.write_state(&samples).await;
             }
             state.is_stored = !stored.as_ref().is_err_and(Failure::is_temporary);
         }
-        let turn_ms = current_ms.max(last_ms);
         let progress =
             Checkpoint { turn_ms, recorded_ms: state.missed.first().map_or(turn_ms, |first| first - 1) };
         assert!(progress.recorded_ms <= turn_ms, "BUG: a checkpoint vouches for a turn that has not run");
         plant!(CheckpointWithoutState, state.is_stored = true);
         if Some(progress) > before && state.is_stored {
             stored = stored.and(host.write_state(&[progress.sample(&group)]).await);
-            if !stored.as_ref().is_err_and(Failure::is_temporary) {
-                state.causes.serve(began_ms, group.interval_ms);
-            }
         }
         self.problem = stored.err().map(|failure| format!("the group's state cannot be stored: {failure}"));
         self.progress = Some(progress);
@@ -447,7 +431,9 @@ impl Runner {
         report.turn_ms = self.progress.map(|progress| progress.turn_ms);
         (report.took_ms, report.turns_missed) = (state.took_ms, state.missed.len() as u64);
         let rules = self.group.rules.iter().zip(&state.rules);
-        report.rules = rules.map(|(rule, state)| (rule.key, RuleReport::new(state))).collect();
+        report.rules =
+            rules.map(|(rule, state)| (rule.key, RuleReport::new(state, self.schedule.wait()))).collect();
+        report.delay_ms = self.schedule.delay_ms();
         Some(report)
     }
 

@@ -1,7 +1,6 @@
 //! The state of a group on the node that evaluates it, and the turns that advance it.
 
 use crate::turn::{self, Kind, Outcome, RuleState};
-use crate::wait::{Causes, Waits};
 use crate::{Counts, Failure, Group, Host, Rule, stored};
 use planted::plant;
 use std::collections::BTreeSet;
@@ -22,7 +21,10 @@ pub struct State {
     pub catch_up_from_ms: i64,
     /// The time at which turns that wait are retried, unless a new turn comes first.
     pub retry_ms: i64,
-    pub causes: Causes,
+    /// The last time at which no turn was missed, or the state was read.
+    pub complete_ms: i64,
+    /// Whether it was read during a restore, which may bring more of it, and no turn has been evaluated since.
+    pub is_provisional: bool,
     /// Whether the alerts of the last turn are stored, so that its checkpoint may be written.
     pub is_stored: bool,
     pub took_ms: i64,
@@ -42,21 +44,23 @@ impl State {
         }
     }
 
-    /// Returns the metrics of the rules that have not recorded all missed turns.
-    pub fn behind(&self, group: &Group) -> BTreeSet<String> {
+    /// Returns the oldest missed turn, if a rule of the group reads one that has not recorded all of them.
+    pub fn missed_input(&self, group: &Group) -> Option<i64> {
+        let first_ms = *self.missed.first()?;
         let rules = group.rules.iter().zip(&self.rules);
         let behind =
             rules.filter(|(rule, state)| rule.alerting.is_none() && !self.missed.is_subset(&state.done));
-        behind.map(|(rule, _)| rule.name.clone()).collect()
+        let names = behind.map(|(rule, _)| rule.name.clone()).collect();
+        group.rules.iter().any(|rule| rule.reads(&names).is_some()).then_some(first_ms)
     }
 
-    /// Records the missed turns up to `complete_ms` for a while, oldest first. `last_ms` is the last turn that was current.
+    /// Records the missed turns up to `until_ms` for a while, oldest first. `last_ms` is the last turn that was current.
     pub async fn catch_up(
         &mut self,
         host: &impl Host,
         group: &Group,
         last_ms: i64,
-        complete_ms: i64,
+        until_ms: i64,
         counts: &mut Counts,
     ) {
         let began_ms = host.now_ms();
@@ -64,11 +68,11 @@ impl State {
         let waited_ms = self.missed.first().map_or(0, |first| began_ms - first);
         self.retry_ms = began_ms + (waited_ms / 8).clamp(RETRY_MS, CATCH_UP_SLICE_MS);
         for turn_ms in self.missed.clone() {
-            if began_ms < self.catch_up_from_ms || turn_ms > complete_ms {
+            if began_ms < self.catch_up_from_ms || turn_ms > until_ms {
                 break;
             }
             let is_overtaken = turn_ms < last_ms && !self.missed.contains(&group.next_turn(turn_ms));
-            self.turn(host, group, turn_ms, Kind::Missed { is_overtaken }, Waits::default(), counts).await;
+            self.turn(host, group, turn_ms, Kind::Missed { is_overtaken }, counts).await;
             if host.now_ms() >= slice_end_ms {
                 self.retry_ms = 0;
                 break;
@@ -79,34 +83,30 @@ impl State {
         }
     }
 
-    /// Evaluates one turn. It counts as missed if a recording rule waits or fails temporarily.
+    /// Evaluates one turn. It counts as missed if a recording rule fails temporarily.
     pub async fn turn(
         &mut self,
         host: &impl Host,
         group: &Group,
         turn_ms: i64,
         kind: Kind,
-        waits: Waits,
         counts: &mut Counts,
     ) {
         let began_ms = host.now_ms();
-        let outcomes = turn::evaluate(host, group, &mut self.rules, turn_ms, kind, waits).await;
+        let outcomes = turn::evaluate(host, group, &mut self.rules, turn_ms, kind).await;
         let now_ms = host.now_ms();
         let mut is_missed = false;
         for ((rule, state), outcome) in group.rules.iter().zip(&mut self.rules).zip(&outcomes) {
-            let Some(Outcome { failure, wait, .. }) = outcome else { continue };
-            let is_postponed = rule.alerting.is_none() && wait.is_some();
-            counts.evaluations += u64::from(!is_postponed);
+            let Some(Outcome { failure, .. }) = outcome else { continue };
+            counts.evaluations += 1;
             counts.failures += u64::from(failure.is_some());
-            counts.incomplete += u64::from(wait.is_some());
             if rule.alerting.is_none() && failure.as_ref().is_some_and(Failure::is_temporary) {
                 // Retries of a rule that always times out take at most a fifth of the time.
                 self.catch_up_from_ms = now_ms + (4 * (now_ms - began_ms)).clamp(RETRY_MS, RETRY_MAX_MS);
-            } else if !is_postponed {
+                is_missed = true;
+            } else {
                 state.done.insert(turn_ms);
-                continue;
             }
-            is_missed = true;
         }
         plant!(SkipCatchUp, let is_missed = false);
         if is_missed {

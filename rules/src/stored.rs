@@ -13,6 +13,9 @@ use model::reserved::{RULE_FILE, RULE_GROUP, Reserved, SOURCE};
 use query::{Points, Value};
 use std::collections::BTreeMap;
 
+/// Allowance for the clock of the node that wrote a checkpoint.
+pub const CLOCK_SKEW_MS: i64 = 60_000;
+
 const FIELD: &str = "rule_field";
 
 /// The progress of a group.
@@ -53,6 +56,15 @@ fn millis(seconds: f64) -> i64 {
 }
 
 impl Checkpoint {
+    /// Returns the last checkpoint of a deleted group.
+    pub fn closed(turn_ms: i64) -> Checkpoint {
+        Checkpoint { turn_ms, recorded_ms: turn_ms + 1 }
+    }
+
+    pub fn is_closed(self) -> bool {
+        self.recorded_ms > self.turn_ms
+    }
+
     /// Returns the newest checkpoint of a turn in `from_ms..=until_ms`.
     pub async fn read(
         host: &impl Host,
@@ -60,25 +72,13 @@ impl Checkpoint {
         from_ms: i64,
         until_ms: i64,
     ) -> Result<Option<Checkpoint>, Failure> {
-        Ok(Checkpoint::read_all(host, group, from_ms, until_ms).await?.pop())
-    }
-
-    /// Returns the checkpoints of the turns in `from_ms..=until_ms`, oldest first.
-    pub async fn read_all(
-        host: &impl Host,
-        group: &Group,
-        from_ms: i64,
-        until_ms: i64,
-    ) -> Result<Vec<Checkpoint>, Failure> {
         let series = read(host, labels_of(Reserved::RuleCheckpoint, group), from_ms - 1, until_ms).await?;
         let own = series.iter().filter(|(labels, _)| Reserved::RuleCheckpoint.is_state(labels));
-        let samples = own.flat_map(|(_, points)| points.floats());
-        Ok(samples
-            .map(|(turn_ms, value)| Checkpoint {
-                turn_ms,
-                recorded_ms: millis(value).clamp(0, turn_ms.max(0)),
-            })
-            .collect())
+        let newest = own.flat_map(|(_, points)| points.floats()).last();
+        Ok(newest.map(|(turn_ms, value)| Checkpoint {
+            turn_ms,
+            recorded_ms: millis(value).clamp(0, turn_ms.max(0) + 1),
+        }))
     }
 
     pub fn sample(self, group: &Group) -> Sample {

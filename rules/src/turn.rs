@@ -6,14 +6,13 @@ use crate::alert::{Alert, Alerts};
 use crate::group::{Alerting, Group, Rule, duplicate};
 use crate::host::{float, vector};
 use crate::template::Expander;
-use crate::wait::{Cause, Wait, Waits};
 use crate::{Failure, Host, Read, Sample, stored};
 use model::labels::METRIC_NAME;
 use model::{Labels, Reservation, TimeRange};
 use planted::plant;
-use query::{Point, Points, Value};
+use query::{Point, Points};
 use resources::fair::Claim;
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashSet};
 use std::ops::Range;
 
 /// Number of collected samples from which they are flushed.
@@ -36,10 +35,6 @@ pub struct RuleState {
     pub written: Option<Written>,
     /// The last current turn that this node evaluated, if any.
     pub last: Option<Outcome>,
-    /// The turn since which this node has evaluated every turn on complete input.
-    complete_since_ms: i64,
-    /// The time since which the rule fails permanently.
-    failed_since_ms: Option<i64>,
     /// The missed turns of the group that this rule has recorded.
     pub done: BTreeSet<i64>,
     claim: Option<Claim>,
@@ -84,12 +79,11 @@ pub struct Outcome {
     pub took_ms: i64,
     pub samples_read: u64,
     pub series: u64,
-    pub wait: Option<Wait>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// The newest turn. All rules are evaluated.
+    /// A turn after all earlier ones. All rules are evaluated.
     Current {
         /// The oldest turn before it that is still missed, if any.
         gap_ms: Option<i64>,
@@ -110,14 +104,10 @@ struct Turn<'a, H> {
     /// The time of the queries and of their samples.
     at_ms: i64,
     kind: Kind,
-    /// The wait of every rule that reads samples.
-    wait: Option<Wait>,
     samples: Vec<Sample>,
     /// For each rule that has not been flushed: its index, its part of `samples`, and its series.
     collected: Vec<(usize, Range<usize>, HashSet<Labels>)>,
-    /// The metric names whose rules wait, or lack an earlier turn.
-    behind: BTreeSet<String>,
-    /// The metric names whose rules have recently begun to fail permanently. Only alerts wait for them.
+    /// The metric names whose rules have failed.
     failed: BTreeSet<String>,
     /// The metric names whose samples are missing because of a temporary failure.
     missing: BTreeSet<String>,
@@ -131,7 +121,6 @@ pub async fn evaluate(
     states: &mut [RuleState],
     turn_ms: i64,
     kind: Kind,
-    waits: Waits,
 ) -> Vec<Option<Outcome>> {
     let mut turn = Turn {
         host,
@@ -143,8 +132,6 @@ pub async fn evaluate(
         kind,
         samples: Vec::new(),
         collected: Vec::new(),
-        wait: waits.namespace,
-        behind: waits.behind,
         failed: BTreeSet::new(),
         missing: BTreeSet::new(),
         memory: host.account().charge(0),
@@ -155,11 +142,8 @@ pub async fn evaluate(
         turn.flush().await;
     }
     turn.flush().await;
-    for (state, outcome) in turn.states.iter_mut().zip(&turn.outcomes) {
+    for state in turn.states {
         state.settle(host);
-        if outcome.as_ref().is_some_and(|outcome| outcome.failure.is_none() && outcome.wait.is_none()) {
-            state.failed_since_ms = None;
-        }
     }
     turn.outcomes
 }
@@ -190,49 +174,25 @@ impl<H: Host> Turn<'_, H> {
         }
     }
 
-    /// Returns the reason why the input of a rule is incomplete, if there is one.
-    fn wait(&self, index: usize, rule: &Rule) -> Option<Wait> {
-        let wait = self.wait.filter(|_| !rule.selectors.is_empty());
-        if rule.reads(&self.behind).is_none()
-            && (rule.alerting.is_none() || rule.reads(&self.failed).is_none())
-        {
-            return wait;
-        }
-        let last = self.states[index].last.as_ref().and_then(|last| last.wait);
-        let since_ms = last.map_or(self.turn_ms, |last| last.since_ms);
-        Some(Wait {
-            is_blind: true,
-            ..wait.unwrap_or(Wait { cause: Cause::Input, since_ms, is_blind: true })
-        })
-    }
-
     fn fail(&mut self, index: usize, failure: Failure) {
         let names = self.group.rules[index].outputs().into_iter().map(str::to_owned);
-        let now_ms = self.host.now_ms();
         if failure.is_temporary() {
-            self.missing.extend(names);
-        } else if now_ms - *self.states[index].failed_since_ms.get_or_insert(now_ms)
-            < self.host.options().wait_ms
-        {
-            self.failed.extend(names);
+            self.missing.extend(names.clone());
         }
+        self.failed.extend(names);
         self.outcomes[index].get_or_insert_default().failure = Some(failure);
     }
 
     async fn rule(&mut self, index: usize, rule: &Rule, outcome: &mut Outcome) -> Result<(), Failure> {
-        let missing = rule.reads(&self.missing);
+        // A recording rule is retried with its input. An alerting rule is not, so it must be evaluated now.
+        let missing = rule.reads(&self.missing).filter(|_| rule.alerting.is_none());
         plant!(IgnoreFailedInput, let missing = None);
         if let Some(name) = missing {
             return Err(Failure::Temporary(format!("the rule reads `{name}`, which could not be recorded")));
         }
-        outcome.wait = self.wait(index, rule);
-        if outcome.wait.is_some() && rule.alerting.is_none() {
-            self.behind.insert(rule.name.clone());
-            return Ok(());
-        }
         let answer = self.host.query(&rule.expr, Read::Instant(self.at_ms)).await;
         plant!(FailureIsEmpty if answer.is_err(), if let Some(alerting) = &rule.alerting {
-            self.states[index].alerts.step(alerting, self.turn_ms, Alerts::default());
+            self.states[index].alerts.step(alerting, self.turn_ms, Alerts::default(), 0);
             return Ok(());
         });
         let answer = answer?;
@@ -240,7 +200,7 @@ impl<H: Host> Turn<'_, H> {
         outcome.samples_read = answer.samples_read;
         outcome.series = results.len() as u64;
         if let Some(alerting) = &rule.alerting {
-            let points = self.alert(index, rule, alerting, results, outcome.wait).await?;
+            let points = self.alert(index, rule, alerting, results).await?;
             return self.collect(index, rule, points).await;
         }
         self.group.check_limit(results.len(), "series")?;
@@ -290,16 +250,13 @@ impl<H: Host> Turn<'_, H> {
         rule: &Rule,
         alerting: &Alerting,
         results: Vec<(Labels, Point)>,
-        wait: Option<Wait>,
     ) -> Result<Vec<(Labels, Point)>, Failure> {
         let mut found = Alerts::default();
-        if !results.is_empty() && (wait.is_none() || !alerting.detects_absence) {
-            // Old samples do not show that a condition has lasted.
-            let is_held = alerting.hold_ms > 0 && wait.is_some_and(|wait| wait.is_blind);
-            let (mut expander, mut memory) =
-                (Expander::new(self.host, self.turn_ms), self.host.account().charge(0));
+        if !results.is_empty() {
+            let mut expander = Expander::new(self.host, self.turn_ms);
+            let mut memory = self.host.account().charge(0);
             for (source, point) in results {
-                let mut alert = Alert { source, value: float(&point), is_held, ..Alert::default() };
+                let mut alert = Alert { source, value: float(&point), ..Alert::default() };
                 let labels = alert.labels(rule, &mut expander).await?;
                 alert.annotate(rule, &mut expander).await;
                 memory.grow(alert.memory(&labels))?;
@@ -309,61 +266,12 @@ impl<H: Host> Turn<'_, H> {
                 }
             }
         }
-        self.review(index, rule, alerting, &found, wait).await;
+        // A failure must not resolve an alert at once.
+        let keep_ms = rule.reads(&self.failed).map_or(0, |_| self.host.options().wait_ms);
         let alerts = &mut self.states[index].alerts;
-        if wait.is_some() {
-            alerts.carry(&mut found);
-        }
-        alerts.step(alerting, self.turn_ms, found);
+        alerts.step(alerting, self.turn_ms, found, keep_ms);
         self.group.check_limit(alerts.active().count(), "alerts").inspect_err(|_| alerts.0.clear())?;
         Ok(alerts.series().map(|(labels, value)| (labels, Point::Float(value))).collect())
-    }
-
-    /// Evaluates the past turns of the alerts that are about to fire, if some of those turns were skipped or had
-    /// incomplete input. Their `for` begins again after the last turn without their result.
-    async fn review(
-        &mut self,
-        index: usize,
-        rule: &Rule,
-        alerting: &Alerting,
-        found: &Alerts,
-        wait: Option<Wait>,
-    ) {
-        let Turn { turn_ms, at_ms, .. } = *self;
-        let step_ms = self.group.interval_ms;
-        let RuleState { alerts, last, complete_since_ms, .. } = &mut self.states[index];
-        let is_complete =
-            |last: &Outcome| last.turn_ms + step_ms >= turn_ms && last.is_computed && last.wait.is_none();
-        if wait.is_some() || !last.as_ref().is_some_and(is_complete) {
-            *complete_since_ms = turn_ms;
-        }
-        let starting = Vec::from_iter(alerts.0.iter_mut().filter(|(labels, alert)| {
-            alert.fired_ms.is_none()
-                && alert.active_ms < *complete_since_ms
-                && turn_ms - alert.active_ms >= alerting.hold_ms
-                && found.0.get(*labels).is_some_and(|result| !result.is_held)
-        }));
-        let steps = alerting.hold_ms / step_ms;
-        let needs_missed_turns = matches!(self.kind, Kind::Current { gap_ms: Some(_) })
-            && rule.reads(&self.group.recorded).is_some();
-        if starting.is_empty() || steps == 0 || needs_missed_turns {
-            return;
-        }
-        let range = TimeRange::new(at_ms - steps * step_ms, at_ms - step_ms);
-        // If this fails, an early page is better than none.
-        let answer = self.host.query(&rule.expr, Read::Steps { range, step_ms }).await;
-        let Ok(Value::Matrix(series)) = answer.map(|answer| answer.value) else { return };
-        let series = BTreeMap::from_iter(series);
-        for (_, alert) in starting {
-            let points = series.get(&alert.source).map(Points::to_vec).unwrap_or_default();
-            let held = (1..)
-                .zip(points.iter().rev())
-                .take_while(|(back, (time_ms, _))| *time_ms == at_ms - back * step_ms)
-                .count() as i64;
-            if held < steps {
-                alert.active_ms = turn_ms - held * step_ms;
-            }
-        }
     }
 
     /// Looks up the series that a recording rule wrote since the last complete turn. The exact times tell them from

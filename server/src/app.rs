@@ -264,7 +264,8 @@ impl App {
             1..=5 => Some(format!("`{}`", names.join("`, `"))),
             count => Some(format!("{count} of the namespaces")),
         };
-        let Failures { namespaces, is_undelivered, lacks_alertmanager } = self.rule_failures.lock().clone();
+        let Failures { namespaces, postponed, is_undelivered, lacks_alertmanager } =
+            self.rule_failures.lock().clone();
         if lacks_alertmanager {
             all.insert(Condition::AlertsUndelivered, rules::ruler::status::NO_ALERTMANAGER.to_owned());
         }
@@ -276,6 +277,10 @@ impl App {
         all.extend(
             rules.map(|text| (Condition::RulesFailing, text + "; `sarsen rules list -n NAME` says more")),
         );
+        all.extend(named(Vec::from_iter(postponed)).map(|names| {
+            let text = format!("rules in {names} are postponed by up to `rule_wait_max`; `sarsen rules list -n NAME` says why");
+            (Condition::RulesPostponed, text)
+        }));
         let throttled = self.opened().and_then(|db| named(db.usage.throttled()));
         all.extend(throttled.map(|names| {
             (

@@ -1,6 +1,8 @@
 //! The record of a namespace's recent writes, from which rules learn whether samples are on their way. No I/O.
 
-use model::TimeRange;
+use ingest::pairs::range_of;
+use model::labels::{METRIC_NAME, take_pair};
+use model::{Batch, BatchSeries};
 use prost::Message;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -11,14 +13,18 @@ const WINDOW_S: i64 = 180;
 const DELAY_MAX_MS: i64 = 60_000;
 /// Length of the periods of which two must show a delay before it counts as usual.
 const PERIOD_S: i64 = 15;
-/// Maximum age of a backlog. Older samples are history.
-const BACKLOG_AGE_MAX_MS: i64 = 2 * 3_600_000;
-/// Time for which a backlog or a failover counts after its last sign.
+/// Maximum age of the newest sample of a write that is recorded. Older samples are history.
+const AGE_MAX_MS: i64 = 2 * 3_600_000;
+/// Time for which a failover counts after its last sign.
 const LINGER_MS: i64 = 5_000;
+/// Maximum time from the start of a refused write to its retry.
+const RETRY_MAX_MS: i64 = 90_000;
 /// Allowance for the jitter of requests, and for the clocks of other nodes.
 const SLACK_MS: i64 = 2_000;
-/// Minimum time between the first and the last write of a namespace whose silence counts.
-const SPAN_MIN_S: i64 = 10;
+/// Time after its last `up` for which a program counts as a scraper.
+const SCRAPER_MS: i64 = 600_000;
+/// Maximum number of programs that are remembered as scrapers.
+const SCRAPERS_MAX: usize = 64;
 
 /// The message in which nodes tell each other about their writes. Times are Unix times.
 #[derive(Clone, PartialEq, Message)]
@@ -32,59 +38,102 @@ pub struct Arrivals {
     /// The last time at which a pair was failing over.
     #[prost(int64, tag = "3")]
     pub failover_ms: i64,
+    /// The last outage of the cluster. Its start is 0 if all nodes have restarted since.
+    #[prost(int64, tag = "4")]
+    outage_start_ms: i64,
+    #[prost(int64, tag = "5")]
+    outage_end_ms: i64,
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]
 struct Second {
     #[prost(uint32, tag = "1")]
     unix_s: u32,
-    /// The greatest age of a sample, up to [`DELAY_MAX_MS`].
+    /// The greatest delay of a write, up to [`DELAY_MAX_MS`]. Tag 3 is reserved for version 0.3.0.
     #[prost(uint32, tag = "2")]
     delay_ms: u32,
-    /// The greatest age of the newest sample of a request.
-    #[prost(uint32, tag = "3")]
-    lag_ms: u32,
 }
 
 impl Second {
     fn start_s(&self) -> i64 {
         self.unix_s.into()
     }
+
+    fn end_ms(&self) -> i64 {
+        self.start_s() * 1000 + 999
+    }
 }
 
 /// The ages of the samples of one write.
 #[derive(Clone, Copy)]
-pub struct Arrival {
-    now_ms: i64,
-    delay_ms: i64,
-    lag_ms: i64,
+pub(crate) struct Ages {
+    newest_ms: i64,
+    /// The greatest age of the series `up`, which a scraper stamps with its own clock.
+    scrape_ms: Option<i64>,
 }
 
-impl Arrival {
-    /// Measures a write, given the times of each series.
-    pub fn new(now_ms: i64, series: impl IntoIterator<Item = TimeRange>) -> Arrival {
-        let mut delay_ms = 0;
-        let mut lag_ms = i64::MAX;
-        for times in series {
-            let ages = [times.min, times.max].map(|time| now_ms.saturating_sub(time.0).max(0));
-            delay_ms = delay_ms.max(ages.into_iter().find(|age_ms| *age_ms <= DELAY_MAX_MS).unwrap_or(0));
-            lag_ms = lag_ms.min(ages[1]);
+impl Ages {
+    /// Measures a write. Returns `None` if it is empty or history.
+    pub fn of(now_ms: i64, batch: &Batch) -> Option<Ages> {
+        let mut ages = Ages { newest_ms: i64::MAX, scrape_ms: None };
+        for series in &batch.series {
+            let times = range_of(batch, series);
+            let [oldest_ms, newest_ms] =
+                [times.min, times.max].map(|time| now_ms.saturating_sub(time.0).max(0));
+            ages.newest_ms = ages.newest_ms.min(newest_ms);
+            let age_ms = Some(if oldest_ms <= DELAY_MAX_MS { oldest_ms } else { newest_ms });
+            if age_ms > ages.scrape_ms && is_up(batch, series) {
+                ages.scrape_ms = age_ms;
+            }
         }
-        Arrival { now_ms, delay_ms, lag_ms }
+        (ages.newest_ms <= AGE_MAX_MS).then_some(ages)
+    }
+}
+
+/// Returns whether a series reports the outcome of scrapes. Its stale marker does not count, because that is backdated.
+fn is_up(batch: &Batch, series: &BatchSeries) -> bool {
+    let outcomes = [0f64, 1f64].map(f64::to_bits);
+    if !batch.values[series.floats()].first().is_some_and(|value| outcomes.contains(value)) {
+        return false;
+    }
+    let mut labels = batch.labels(series);
+    while let Some((name, value, rest)) = take_pair(labels) {
+        if name == METRIC_NAME.as_bytes() {
+            return value == b"up";
+        }
+        labels = rest;
+    }
+    false
+}
+
+/// The programs that have recently sent `up`, with the time at which they did.
+#[derive(Default)]
+pub(crate) struct Scrapers(BTreeMap<u64, i64>);
+
+impl Scrapers {
+    /// Returns the time that a write of `program` is known to have taken.
+    ///
+    /// An old sample proves no delay, because its exporter may have stamped it. So only `up` counts for a scraper, and
+    /// only the newest sample for other programs.
+    pub fn delay_ms(&mut self, now_ms: i64, program: u64, ages: Ages) -> i64 {
+        self.0.retain(|_, seen_ms| now_ms - *seen_ms < SCRAPER_MS);
+        let is_scraper = self.0.contains_key(&program);
+        if ages.scrape_ms.is_some() && (is_scraper || self.0.len() < SCRAPERS_MAX) {
+            self.0.insert(program, now_ms);
+        }
+        ages.scrape_ms.unwrap_or(if is_scraper { 0 } else { ages.newest_ms })
     }
 }
 
 impl Arrivals {
-    /// Records a write.
-    pub fn record(&mut self, Arrival { now_ms, delay_ms, lag_ms }: Arrival) {
-        if lag_ms <= BACKLOG_AGE_MAX_MS {
-            self.forget_after(now_ms);
-            let unix_s = (now_ms / 1000) as u32;
-            self.add(Second { unix_s, delay_ms: delay_ms as u32, lag_ms: lag_ms as u32 });
-        }
+    /// Records a write whose samples took `delay_ms` to arrive.
+    pub fn record(&mut self, now_ms: i64, delay_ms: i64) {
+        self.forget_after(now_ms);
+        let delay_ms = if delay_ms <= DELAY_MAX_MS { delay_ms as u32 } else { 0 };
+        self.add(Second { unix_s: (now_ms / 1000) as u32, delay_ms });
     }
 
-    /// Adds the record of another node.
+    /// Adds the record of another node, except for its outage.
     pub fn merge(&mut self, now_ms: i64, mut other: Arrivals) {
         other.seconds.sort_by_key(Second::start_s);
         other.forget_after(now_ms);
@@ -109,7 +158,6 @@ impl Arrivals {
             Ok(at) => {
                 let known = &mut self.seconds[at];
                 known.delay_ms = known.delay_ms.max(new.delay_ms);
-                known.lag_ms = known.lag_ms.max(new.lag_ms);
             }
             Err(at) => {
                 self.seconds.insert(at, new);
@@ -121,12 +169,27 @@ impl Arrivals {
 
     /// Returns the end of the last second with a write, or 0.
     pub fn last_ms(&self) -> i64 {
-        self.seconds.last().map_or(0, |second| second.start_s() * 1000 + 999)
+        self.seconds.last().map_or(0, Second::end_ms)
     }
 
-    /// Returns whether a write was stored within `times`.
-    pub fn has_any(&self, times: Range<i64>) -> bool {
-        self.seconds.iter().any(|second| times.contains(&(second.start_s() * 1000)))
+    /// Returns the last time in which no node could take writes.
+    pub fn outage(&self) -> Range<i64> {
+        self.outage_start_ms.max(0)..self.outage_end_ms.max(0)
+    }
+
+    pub fn with_outage(self, outage: Range<i64>) -> Arrivals {
+        Arrivals { outage_start_ms: outage.start, outage_end_ms: outage.end, ..self }
+    }
+
+    /// Returns the time from the last write before the last refusal, or from 0, to that refusal.
+    pub fn refusals(&self) -> Range<i64> {
+        let before = self.seconds.iter().rfind(|second| second.start_s() * 1000 <= self.refused_ms);
+        before.map_or(0, Second::end_ms)..self.refused_ms
+    }
+
+    /// Returns whether a write was refused recently, and none has been stored since.
+    pub fn awaits_retry(&self, now_ms: i64) -> bool {
+        self.refused_ms > self.last_ms().max(now_ms - RETRY_MAX_MS)
     }
 
     /// Returns the time that samples usually take to arrive, with a margin.
@@ -139,25 +202,8 @@ impl Arrivals {
         (second_greatest(by_period.into_values()).unwrap_or(0) * 5 / 4).min(DELAY_MAX_MS)
     }
 
-    /// Returns whether a sender has just delivered a request whose samples were all older than usual.
-    pub fn has_backlog(&self, now_ms: i64) -> bool {
-        let usual_ms = self.latency_ms() + SLACK_MS;
-        let mut recent =
-            self.seconds.iter().rev().take_while(|second| now_ms - second.start_s() * 1000 < LINGER_MS);
-        recent.any(|second| i64::from(second.lag_ms) > usual_ms)
-    }
-
     pub fn is_failing_over(&self, now_ms: i64) -> bool {
         self.failover_ms > now_ms - LINGER_MS
-    }
-
-    /// Returns the time by which the next write is due, if writes have been arriving for a while.
-    pub fn due_ms(&self) -> Option<i64> {
-        let first_s = self.seconds.first()?.start_s();
-        let last_s = self.seconds.last()?.start_s();
-        let pauses = self.seconds.array_windows().map(|[a, b]| b.start_s() - a.start_s());
-        let pause_s = second_greatest(pauses).unwrap_or(last_s - first_s);
-        (last_s - first_s >= SPAN_MIN_S).then_some((last_s + pause_s + 1) * 1000)
     }
 }
 
@@ -172,40 +218,61 @@ fn second_greatest(values: impl Iterator<Item = i64>) -> Option<i64> {
 mod tests {
     use super::*;
 
-    /// Returns the record of writes, each given by its second and the age of its sample in seconds.
+    /// Returns the record of writes, each given by its second and its delay in seconds.
     fn arrivals(writes: impl IntoIterator<Item = (i64, i64)>) -> Arrivals {
         let mut arrivals = Arrivals::default();
-        for (at_s, age_s) in writes {
-            let time_ms = (at_s - age_s) * 1000;
-            arrivals.record(Arrival::new(at_s * 1000, [TimeRange::new(time_ms, time_ms)]));
+        for (at_s, delay_s) in writes {
+            arrivals.record(at_s * 1000, delay_s * 1000);
         }
         arrivals
     }
 
-    #[test]
-    fn a_repeated_delay_is_the_latency_and_a_single_one_is_a_backlog() {
-        let steady = arrivals((0..10).map(|step| (1000 + 10 * step, 20)));
-        assert_eq!((steady.latency_ms(), steady.has_backlog(1_090_000)), (25_000, false));
-        let late = arrivals([(1000, 4), (1020, 4), (1040, 50)]);
-        assert_eq!(late.latency_ms(), 5_000);
-        assert_eq!([1_044_000, 1_045_000].map(|now_ms| late.has_backlog(now_ms)), [true, false]);
-    }
-
-    #[test]
-    fn history_is_neither_an_arrival_nor_a_delay() {
-        assert_eq!(arrivals([(100_000, 10_000)]), Arrivals::default());
-        let mut overlapping = Arrivals::default();
-        for now_ms in [1_000_000, 1_020_000] {
-            overlapping.record(Arrival::new(now_ms, [TimeRange::new(now_ms - 300_000, now_ms)]));
+    /// Returns the delay in seconds of a write whose samples have these names, ages in seconds, and values.
+    fn delay_s(scrapers: &mut Scrapers, program: u64, samples: &[(&str, i64, f64)]) -> Option<i64> {
+        let now_ms = 100_000_000;
+        let mut batch = Batch::default();
+        for (name, age_s, value) in samples {
+            let labels = model::Labels::from_pairs([("A", "up"), (METRIC_NAME, name)]).unwrap();
+            let key = model::SeriesKey::of_cluster(0);
+            let sample = model::Samples {
+                timestamps: vec![now_ms - age_s * 1000],
+                values: vec![*value],
+                ..Default::default()
+            };
+            batch.push(key.id(labels.as_bytes()), labels.as_bytes(), &sample);
         }
-        assert_eq!(overlapping.latency_ms(), 0);
+        Some(scrapers.delay_ms(now_ms, program, Ages::of(now_ms, &batch)?) / 1000)
     }
 
     #[test]
-    fn a_write_is_due_after_the_usual_pause_but_not_after_one_import() {
-        let due = |seconds: &[i64]| arrivals(seconds.iter().map(|at_s| (*at_s, 0))).due_ms();
-        assert_eq!([due(&[]), due(&[1000]), due(&[1000, 1001, 1002])], [None; 3]);
-        assert_eq!(due(&[1000, 1015, 1030, 1120, 1135]), Some(1_151_000));
+    fn only_a_repeated_delay_of_up_to_a_minute_is_usual() {
+        let steady = |delay_s| arrivals((0..10).map(|step| (1000 + 10 * step, delay_s))).latency_ms();
+        assert_eq!([steady(20), steady(300)], [25_000, 0]);
+        assert_eq!(arrivals([(1000, 4), (1020, 4), (1040, 50)]).latency_ms(), 5_000);
+    }
+
+    #[test]
+    fn timestamps_of_exporters_are_no_delay() {
+        let scrapers = &mut Scrapers::default();
+        assert_eq!(delay_s(scrapers, 1, &[("sensor", 50, 1.0), ("load", 2, 1.0)]), Some(2));
+        assert_eq!(delay_s(scrapers, 1, &[("sensor", 50, 1.0), ("up", 5, 0.0), ("up", 1, 1.0)]), Some(5));
+        assert_eq!(delay_s(scrapers, 1, &[("sensor", 50, 1.0), ("up", 20, model::value::stale())]), Some(0));
+        // Another program is slow.
+        assert_eq!(delay_s(scrapers, 2, &[("sensor", 50, 1.0)]), Some(50));
+    }
+
+    #[test]
+    fn history_is_no_arrival() {
+        assert_eq!(delay_s(&mut Scrapers::default(), 1, &[("up", 10_000, 1.0)]), None);
+    }
+
+    #[test]
+    fn a_refusal_awaits_its_retry_for_a_limited_time() {
+        let mut refused = Arrivals { refused_ms: 1_030_000, ..arrivals([(1000, 0)]) };
+        assert_eq!([1_060_000, 1_120_000].map(|now_ms| refused.awaits_retry(now_ms)), [true, false]);
+        refused.record(1_035_000, 0);
+        assert!(!refused.awaits_retry(1_036_000));
+        assert_eq!(refused.refusals(), 1_000_999..1_030_000);
     }
 
     #[test]

@@ -16,7 +16,8 @@ mod snapshot;
 mod tenant;
 pub(crate) mod tiers;
 
-pub use arrivals::{Arrival, Arrivals};
+pub use arrivals::Arrivals;
+pub(crate) use arrivals::{Ages, Scrapers};
 pub use catalog::{Catalog, Tenancy};
 pub(crate) use catalog::{TENANCY, check_single};
 pub(crate) use config::Config;

@@ -18,6 +18,7 @@ pub(crate) struct Tenant {
     /// The writes of this node, and those of the others as of the time in `arrivals_asked`.
     pub arrivals: Mutex<Arrivals>,
     pub arrivals_asked: tokio::sync::Mutex<Option<std::time::Duration>>,
+    pub scrapers: Mutex<super::Scrapers>,
     /// Whether the namespace has used up its share of this node's disk.
     pub fills_disk: AtomicBool,
     /// Number of the namespace's queries that run or wait on other nodes.

@@ -1,22 +1,56 @@
-//! Collects the [`Arrivals`] of a namespace from all nodes.
+//! Records the [`Arrivals`] of a namespace, and collects them from all nodes.
 
-use super::Pipeline;
-use crate::namespace::Arrivals;
+use super::{Origin, Pipeline, Rows};
+use crate::namespace::{Ages, Arrivals, Tenant};
+use cluster_core::quorum::is_available;
 use cluster_node::Subject;
 use futures_util::future::join_all;
 use prost::Message;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Time for which the answers of the other nodes are reused, which is also the timeout for them.
 const LIFETIME: Duration = Duration::from_millis(500);
+/// Interval at which the node checks whether the cluster can take writes.
+const UPTIME_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Pipeline {
+    /// Records that the rows of a sender were stored.
+    pub(super) fn record_arrival(&self, origin: Origin, tenant: &Tenant, rows: &Rows) {
+        let now_ms = self.env.clock().now().0;
+        let Some(ages) = Ages::of(now_ms, rows.batch) else { return };
+        let delay_ms = match origin {
+            // These rows are only the late part of their request.
+            Origin::Failover => 0,
+            _ => tenant.scrapers.lock().delay_ms(now_ms, rows.program, ages),
+        };
+        tenant.arrivals.lock().record(now_ms, delay_ms);
+    }
+
+    /// Returns the last time in which the cluster could not take writes.
+    fn outage(&self) -> Range<i64> {
+        let view = self.env.cluster.view();
+        let answers = |node| node == view.me || view.answers(node);
+        let has_majority = view.nodes.keys().copied().all(answers)
+            || view.placement.shards().iter().all(|replicas| is_available(replicas, answers));
+        self.uptime.lock().observe(self.env.clock().now().0, has_majority)
+    }
+
+    pub(crate) async fn follow_uptime(self: Arc<Self>) {
+        loop {
+            self.outage();
+            self.env.sleep(UPTIME_INTERVAL).await;
+        }
+    }
+
     pub(crate) fn answer_about_arrivals(self: &Arc<Self>) {
-        let catalog = Arc::downgrade(&self.catalog);
+        let pipeline = Arc::downgrade(self);
         self.env.cluster.answer_about(Subject::Arrivals, move |name| {
-            let namespace = catalog.upgrade()?.find(str::from_utf8(name).ok()?)?;
-            Some(namespace.tenant.arrivals.lock().encode_to_vec())
+            let pipeline = pipeline.upgrade()?;
+            let namespace = pipeline.catalog.find(str::from_utf8(name).ok()?)?;
+            let arrivals = namespace.tenant.arrivals.lock().clone();
+            Some(arrivals.with_outage(pipeline.outage()).encode_to_vec())
         });
     }
 
@@ -40,8 +74,9 @@ impl Pipeline {
         let now_ms = self.env.clock().now().0;
         arrivals.forget_after(now_ms);
         for other in answers.into_iter().filter_map(|answer| Arrivals::decode(answer?).ok()) {
+            self.uptime.lock().merge(other.outage());
             arrivals.merge(now_ms, other);
         }
-        arrivals.clone()
+        arrivals.clone().with_outage(self.outage())
     }
 }

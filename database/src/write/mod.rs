@@ -15,6 +15,7 @@ mod series_limit;
 mod stages;
 mod suggestion;
 mod ticket;
+mod uptime;
 
 pub use origin::Origin;
 pub(crate) use pairs::Pairs;

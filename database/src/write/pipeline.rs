@@ -6,6 +6,7 @@
 use super::latency::{LatencyTracker, WriteLatencies};
 use super::origin::{Admission, Stage};
 use super::stages::{Appended, Interruption};
+use super::uptime::Uptime;
 use super::{Origin, PairDetector, Pairs, SeriesLimiter, Ticket};
 use crate::Error;
 use crate::namespace::limits::RATE;
@@ -15,6 +16,7 @@ use crate::resources::{Environment, Scope, Settings, block_if, retry_delay};
 use ingest::store::Decoded;
 use ingest::{Counted, Limits, Refusal, Stored};
 use model::{Batch, Busy, SeriesKey, Sink, Timestamp};
+use parking_lot::Mutex;
 use planted::plant;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -35,12 +37,14 @@ pub struct Rows<'a> {
     pub assigned_time: Option<Timestamp>,
     /// Whether decoding may take long.
     pub is_large: bool,
+    /// A hash of the name of the sending program, or 0 if that is unknown.
+    pub program: u64,
 }
 
 impl<'a> Rows<'a> {
     /// Returns rows of any size that have their own timestamps.
     pub fn new(batch: &'a mut Arc<Batch>, fill: &'a mut Fill<'a>) -> Rows<'a> {
-        Rows { batch, fill, assigned_time: None, is_large: true }
+        Rows { batch, fill, assigned_time: None, is_large: true, program: 0 }
     }
 }
 
@@ -52,6 +56,7 @@ pub struct Pipeline {
     pub detector: Arc<PairDetector>,
     pub series: Arc<SeriesLimiter>,
     latencies: WriteLatencies,
+    pub(super) uptime: Mutex<Uptime>,
 }
 
 impl Pipeline {
@@ -61,6 +66,7 @@ impl Pipeline {
             detector: PairDetector::new(env.clone(), catalog.clone(), queries.clone()),
             series: Arc::new(SeriesLimiter { env: env.clone() }),
             latencies: WriteLatencies::default(),
+            uptime: Mutex::default(),
             env,
             catalog,
             queries,
@@ -248,9 +254,7 @@ impl Pipeline {
             Box::pin(self.confirm_horizons(ticket.origin, namespace.name(), known, rows.batch)).await?;
         }
         if ticket.origin.is_sender() {
-            let times = rows.batch.series.iter().map(|series| ingest::pairs::range_of(rows.batch, series));
-            let arrival = crate::namespace::Arrival::new(self.env.clock().now().0, times);
-            namespace.tenant.arrivals.lock().record(arrival);
+            self.record_arrival(ticket.origin, &namespace.tenant, rows);
         }
         if !matches!(ticket.origin, Origin::Own | Origin::Restore | Origin::Rollup) {
             self.env.resources.metrics.stored(&appended.stored);

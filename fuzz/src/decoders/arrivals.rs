@@ -1,7 +1,6 @@
 //! The record of recent writes that one node sends to another.
 
-use database::{Arrival, Arrivals};
-use model::TimeRange;
+use database::Arrivals;
 use prost::Message;
 
 const NOW_MS: i64 = 1_800_000_000_000;
@@ -12,7 +11,7 @@ pub fn check(bytes: &[u8]) -> bool {
     arrivals.merge(NOW_MS, other);
     assert!((0..=60_000).contains(&arrivals.latency_ms()));
     assert!(arrivals.last_ms().max(arrivals.refused_ms).max(arrivals.failover_ms) < NOW_MS + 5_000);
-    assert!(arrivals.due_ms().is_some_and(|due_ms| due_ms > arrivals.last_ms()));
+    assert!(arrivals.refusals().start < arrivals.refused_ms + 1_000);
     true
 }
 
@@ -23,7 +22,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
 fn own() -> Arrivals {
     let mut arrivals = Arrivals::default();
     for now_ms in [NOW_MS - 30_000, NOW_MS - 15_000, NOW_MS] {
-        arrivals.record(Arrival::new(now_ms, [TimeRange::new(now_ms - 5_000, now_ms - 1_000)]));
+        arrivals.record(now_ms, 5_000);
     }
     arrivals.refused_ms = NOW_MS;
     arrivals

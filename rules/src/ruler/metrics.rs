@@ -17,8 +17,10 @@ fn add(family: &ByAlertmanager, url: &str, count: u64) {
 #[derive(Clone, Default)]
 pub struct Metrics {
     pub(super) groups_owned: Gauge,
+    pub(super) groups_postponed: Gauge,
     evaluations: Counter,
     failures: Counter,
+    turns_postponed: Counter,
     turns_skipped: Counter,
     turns_recovered: Counter,
     turns_lost: Counter,
@@ -37,6 +39,11 @@ impl Metrics {
             "Rule groups that this node evaluates",
             self.groups_owned.clone(),
         );
+        registry.register(
+            "rule_groups_postponed",
+            "Rule groups whose turns this node is postponing",
+            self.groups_postponed.clone(),
+        );
         for (name, help, counter) in [
             ("rule_evaluations", "Evaluations of rules", &self.evaluations),
             ("rule_evaluation_failures", "Evaluations of rules that failed", &self.failures),
@@ -47,9 +54,10 @@ impl Metrics {
             ),
             (
                 "rule_turns_skipped",
-                "Turns of groups that did not begin before the next one was due",
+                "Turns of groups that were replaced by a later one before they began",
                 &self.turns_skipped,
             ),
+            ("rule_turns_postponed", "Turns of groups that had to wait for samples", &self.turns_postponed),
             ("rule_turns_recovered", "Missed turns that were recorded later", &self.turns_recovered),
             ("rule_turns_lost", "Missed turns that became too old to be recorded", &self.turns_lost),
             ("notifications_sent", "Alerts that an Alertmanager accepted", &self.notifications_sent),
@@ -78,6 +86,10 @@ impl Metrics {
         }
     }
 
+    pub fn turns_postponed(&self) -> u64 {
+        self.turns_postponed.get()
+    }
+
     pub(super) fn add_alertmanager(&self, url: &str) {
         [&self.sent, &self.dropped, &self.errors].into_iter().for_each(|family| add(family, url, 0));
     }
@@ -100,6 +112,7 @@ impl Metrics {
         self.evaluations.inc_by(counts.evaluations);
         self.failures.inc_by(counts.failures);
         self.incomplete.inc_by(counts.incomplete);
+        self.turns_postponed.inc_by(counts.turns_postponed);
         self.turns_skipped.inc_by(counts.turns_skipped);
         self.turns_recovered.inc_by(counts.turns_recovered);
         self.turns_lost.inc_by(counts.turns_lost);

@@ -14,6 +14,8 @@ use std::sync::Arc;
 const ASK_MS: u64 = 3_000;
 /// Maximum size of the alerts in one node's answer.
 const ALERTS_BYTES_MAX: usize = 8 << 20;
+/// Time for which a group must be postponed before the status shows it. A retried write takes less.
+const POSTPONED_MIN_MS: i64 = 10_000;
 
 /// The warning about alerting rules in a cluster without Alertmanagers.
 pub const NO_ALERTMANAGER: &str =
@@ -31,6 +33,8 @@ pub struct Status {
 pub struct Failures {
     /// The namespaces with a failing rule.
     pub namespaces: BTreeSet<String>,
+    /// The namespaces with a postponed group.
+    pub postponed: BTreeSet<String>,
     /// Whether another node has trouble with an Alertmanager.
     pub is_undelivered: bool,
     /// Whether there are alerting rules, and no node has an Alertmanager.
@@ -64,16 +68,22 @@ impl Ruler {
             Some(GroupReport { file: file.clone(), name: name.clone(), ..report })
         });
         let fails = |report: &GroupReport| report.rules.values().any(|rule| rule.error.is_some());
-        let failing = catalog.namespaces.iter().take_while(|_| request.namespace.is_empty()).filter(
-            |(_, namespace)| {
-                namespace.slots.values().any(|slot| slot.report.lock().as_ref().is_some_and(fails))
-            },
-        );
+        let latest_ms = self.env.clock().now().0 - POSTPONED_MIN_MS;
+        let is_postponed =
+            |report: &GroupReport| report.postponed_since_ms().is_some_and(|ms| ms <= latest_ms);
+        let namespaces_with = |is: &dyn Fn(&GroupReport) -> bool| {
+            let all = catalog.namespaces.iter().take_while(|_| request.namespace.is_empty());
+            let found = all.filter(|(_, one)| {
+                one.slots.values().any(|slot| slot.report.lock().as_ref().is_some_and(is))
+            });
+            found.map(|(name, _)| name.clone()).collect()
+        };
         Response {
             groups: reports.collect(),
             is_undelivered: self.delivery_problem().is_some(),
             lacks_alertmanager: self.parts.config.alertmanager_urls().is_empty(),
-            failing: failing.map(|(name, _)| name.clone()).collect(),
+            failing: namespaces_with(&fails),
+            postponed: namespaces_with(&is_postponed),
         }
     }
 
@@ -111,14 +121,13 @@ impl Ruler {
             && all_lack_alertmanager(&answers)
             && names.iter().any(|name| self.has_alerts(name));
         let peers = Vec::from_iter(answers.into_iter().filter_map(|(_, answer)| answer));
+        let own = self.own_reports(&Request::default());
+        let all = || peers.iter().chain([&own]);
         Failures {
             lacks_alertmanager,
             is_undelivered: peers.iter().any(|peer| peer.is_undelivered),
-            namespaces: peers
-                .into_iter()
-                .chain([self.own_reports(&Request::default())])
-                .flat_map(|one| one.failing)
-                .collect(),
+            namespaces: all().flat_map(|one| one.failing.clone()).collect(),
+            postponed: all().flat_map(|one| one.postponed.clone()).collect(),
         }
     }
 

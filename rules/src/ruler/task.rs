@@ -16,7 +16,6 @@ use tokio::sync::watch;
 const SLEEP_MAX_MS: i64 = 10_000;
 /// Delay before the next run while the clock is doubted, or after a panic.
 const RETRY: Duration = Duration::from_secs(5);
-const RESTORE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) struct Task {
     pub ruler: Arc<Ruler>,
@@ -24,6 +23,12 @@ pub(super) struct Task {
     pub assigned: watch::Receiver<(Arc<Group>, Option<Role>)>,
 
     pub report: Arc<Mutex<Option<GroupReport>>>,
+}
+
+impl Drop for Task {
+    fn drop(&mut self) {
+        self.set_report(None);
+    }
 }
 
 impl Task {
@@ -50,32 +55,26 @@ impl Task {
             }
             known = group.clone();
             let Some(role) = role else {
-                (runner, *self.report.lock()) = (None, None);
+                runner = None;
+                self.set_report(None);
                 memory.set(0);
                 // A ticket keeps later deletions in memory, so it is renewed regularly.
                 env.within(Duration::from_millis(SLEEP_MAX_MS as u64), assigned.changed()).await;
                 continue;
             };
-            // A group that already watches a live namespace goes on, or a restore of old samples would silence its alerts.
-            let waits =
-                |restore: &Restore| restore.replaces_settings || runner.is_none() && !restore.keeps_deleted;
-            if parts.cluster.view().restore_of(&self.namespace.name).is_some_and(waits) {
-                let problem = Some("the group waits for a restore; see `sarsen backup status`".to_owned());
-                *self.report.lock() = Some(GroupReport { problem, ..GroupReport::default() });
-                // The restore may bring the state of the group.
-                runner = None;
-                env.sleep(RESTORE_POLL_INTERVAL).await;
-                continue;
-            }
+            // A group that already watches a live namespace goes on, or a restore of old samples would delay its alerts.
+            let is_new = runner.as_ref().is_none_or(|runner| runner.awaits_restore);
+            let waits = |restore: &Restore| restore.replaces_settings || is_new && !restore.keeps_deleted;
             let now_ms = env.clock().now().0;
             let mut current = runner.take().unwrap_or_else(|| Runner::new(group.clone(), now_ms));
+            current.awaits_restore = parts.cluster.view().restore_of(&self.namespace.name).is_some_and(waits);
             let wait_ms = current.due_ms(role).saturating_sub(now_ms).min(SLEEP_MAX_MS);
             if wait_ms > 0 {
                 runner = Some(current);
                 env.within(Duration::from_millis(wait_ms as u64), assigned.changed()).await;
             } else if env.clock().doubt().is_some() {
                 let problem = Some("the node's clock is doubted; see `sarsen status`".to_owned());
-                *self.report.lock() = Some(GroupReport { problem, ..current.report().unwrap_or_default() });
+                self.set_report(Some(GroupReport { problem, ..current.report().unwrap_or_default() }));
                 runner = Some(current);
                 env.sleep(RETRY).await;
             } else {
@@ -91,7 +90,8 @@ impl Task {
                 };
                 parts.metrics.count(counts);
                 memory.set(bytes);
-                self.publish(&group, report);
+                self.log_errors(&group, &report);
+                self.set_report(report);
                 runner = Some(current);
             }
         }
@@ -100,12 +100,21 @@ impl Task {
         }
     }
 
-    /// Makes a report visible, and logs the errors that are new.
-    fn publish(&self, group: &Group, report: Option<GroupReport>) {
+    fn set_report(&self, report: Option<GroupReport>) {
+        let count = |report: &Option<GroupReport>| {
+            i64::from(report.as_ref().and_then(GroupReport::postponed_since_ms).is_some())
+        };
         let mut last = self.report.lock();
+        self.ruler.parts.metrics.groups_postponed.inc_by(count(&report) - count(&last));
+        *last = report;
+    }
+
+    /// Logs the errors that the last report did not have.
+    fn log_errors(&self, group: &Group, report: &Option<GroupReport>) {
+        let last = self.report.lock();
         let namespace = &*self.namespace.name;
         let problem = |report: &Option<GroupReport>| report.as_ref()?.problem.clone();
-        if let (None, Some(error)) = (problem(&last), problem(&report)) {
+        if let (None, Some(error)) = (problem(&last), problem(report)) {
             tracing::warn!(
                 namespace,
                 file = group.file,
@@ -116,7 +125,7 @@ impl Task {
         }
         for rule in &group.rules {
             let error = |report: &Option<GroupReport>| report.as_ref()?.rules.get(&rule.key)?.error.clone();
-            if let (None, Some(error)) = (error(&last), error(&report)) {
+            if let (None, Some(error)) = (error(&last), error(report)) {
                 tracing::warn!(
                     namespace,
                     file = group.file,
@@ -127,7 +136,6 @@ impl Task {
                 );
             }
         }
-        *last = report;
     }
 
     fn end(&self, ticket: &Ticket, group: &Arc<Group>, ending: Ending) {

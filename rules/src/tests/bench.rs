@@ -37,20 +37,25 @@ impl Bench {
         }
     }
 
+    /// Does all work that is due at the time of a turn.
     pub fn run(&mut self, turn: i64) -> Counts {
         self.host.now_ms.set(self.time(turn) + 5);
         if self.moves {
-            self.runner = Runner::new(self.group.clone(), 0);
+            self.runner = Runner::new(self.group.clone(), self.time(turn));
         }
-        let counts = ready(self.runner.run(&self.host, Role::Owner));
-        if self.runner.report().is_none_or(|report| report.turn_ms >= Some(self.time(turn)))
-            || counts != Counts::default()
-        {
-            return counts;
+        let mut total = Counts::default();
+        loop {
+            let counts = ready(self.runner.run(&self.host, Role::Owner));
+            total.evaluations += counts.evaluations;
+            total.failures += counts.failures;
+            total.turns_postponed += counts.turns_postponed;
+            total.turns_skipped += counts.turns_skipped;
+            total.turns_recovered += counts.turns_recovered;
+            total.turns_lost += counts.turns_lost;
+            if self.runner.due_ms(Role::Owner) > self.host.now_ms.get() {
+                return total;
+            }
         }
-        // The turn is delayed for a wait that has just begun.
-        self.host.now_ms.set(self.time(turn) + 15_000);
-        ready(self.runner.run(&self.host, Role::Owner))
     }
 
     pub fn run_all(&mut self, turns: std::ops::Range<i64>) {

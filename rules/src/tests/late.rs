@@ -2,8 +2,8 @@
 
 use super::bench::{Bench, check};
 use super::store::{labels, ready};
-use crate::wait::{Cause, detects_absence};
-use crate::{Failure, Read, Role, Runner};
+use crate::schedule::Cause;
+use crate::{Read, Role, Runner};
 use database::Arrivals;
 use std::ops::Range;
 
@@ -38,19 +38,14 @@ fn run(bench: &mut Bench, senders: &mut [Sender], seconds: Range<i64>) {
                 bench.host.put(sender.series, time(sender.next), (sender.value)(sender.next) as f64);
                 sender.next += SCRAPE_S;
             }
-            let times = (first < sender.next)
-                .then(|| model::TimeRange::new(time(first), time(sender.next - SCRAPE_S)));
-            bench
-                .host
-                .arrivals
-                .borrow_mut()
-                .get_or_insert_default()
-                .record(database::Arrival::new(now_ms, times));
+            if first < sender.next {
+                bench.host.arrivals.borrow_mut().record(now_ms, now_ms - time(sender.next - SCRAPE_S));
+            }
         }
         if bench.moves && second % 60 == 50 {
             bench.runner = Runner::new(bench.group.clone(), 0);
         }
-        if second >= 0 && bench.runner.due_ms(Role::Owner) <= now_ms {
+        while second >= 0 && bench.runner.due_ms(Role::Owner) <= now_ms {
             ready(bench.runner.run(&bench.host, Role::Owner));
         }
     }
@@ -83,7 +78,7 @@ fn assert_undisturbed(bench: &Bench, turns: usize) {
 }
 
 #[test]
-fn a_steady_delay_postpones_the_turns_and_changes_no_result() {
+fn a_steady_delay_shifts_the_turns_and_changes_no_result() {
     for delay in [4, 25, 45] {
         check(RULES, |bench| {
             let mut senders = pair();
@@ -96,20 +91,17 @@ fn a_steady_delay_postpones_the_turns_and_changes_no_result() {
 }
 
 #[test]
-fn silence_changes_no_alert_and_its_turns_are_recorded_later() {
-    check(RULES, |bench| {
-        let mut senders = pair().map(|sender| Sender { stall: 140..310, ..sender });
-        run(bench, &mut senders, -290..305);
-        assert_eq!((firing(bench), cause(bench).as_deref()), (STEADY.to_vec(), Some(Cause::Silence.text())));
-        run(bench, &mut senders, 305..400);
+fn a_query_offset_covers_senders_that_stall() {
+    check(&format!("query_offset: 3m\n{RULES}"), |bench| {
+        run(bench, &mut pair().map(|sender| Sender { stall: 140..310, ..sender }), -290..580);
         assert_undisturbed(bench, 7);
     });
 }
 
 #[test]
-fn silence_counts_after_the_bound() {
+fn silent_senders_postpone_no_turn() {
     check(RULES, |bench| {
-        run(bench, &mut pair().map(|sender| Sender { stall: 140..999, ..sender }), -290..440);
+        run(bench, &mut pair().map(|sender| Sender { stall: 140..999, ..sender }), -290..241);
         assert_eq!((firing(bench), cause(bench)), (vec![0, 0, 0, 0, 0, 1], None));
         assert_eq!(bench.seen("all", 5), "2 2 2 _ _");
     });
@@ -134,144 +126,160 @@ fn a_series_that_ends_without_a_marker_makes_nothing_wait() {
     });
 }
 
+/// Starts all nodes again at this second.
+fn restart(bench: &mut Bench, second: i64) {
+    let now_ms = bench.time(0) + second * 1000;
+    bench.host.arrivals.replace(Arrivals::default().with_outage(0..now_ms));
+    bench.runner = Runner::new(bench.group.clone(), now_ms);
+}
+
 #[test]
-fn an_outage_or_a_full_disk_does_not_use_up_the_wait() {
-    for is_down in [false, true] {
+fn an_outage_within_the_bound_changes_no_result() {
+    for (start, retry) in [(175, 200), (290, 340)] {
         check(RULES, |bench| {
-            let mut senders = pair().map(|sender| Sender { stall: 140..1960, ..sender });
-            run(bench, &mut senders, -290..140);
-            let moves = std::mem::take(&mut bench.moves);
-            if is_down {
-                bench.host.arrivals.replace(Some(Arrivals::default()));
-            } else {
-                bench
-                    .host
-                    .broken
-                    .replace(Some(("sarsen_rule_alert_state", Failure::Temporary("disk full".into()))));
-                run(bench, &mut senders, 140..1800);
-                bench.host.broken.take();
-            }
-            run(bench, &mut senders, 1800..1810);
-            bench.moves = moves;
-            run(bench, &mut senders, 1810..2080);
-            assert_undisturbed(bench, 35);
+            let mut senders = pair().map(|sender| Sender { stall: 125..retry, ..sender });
+            run(bench, &mut senders, -290..125);
+            restart(bench, start);
+            run(bench, &mut senders, start..retry);
+            assert_eq!(cause(bench).as_deref(), Some(Cause::Outage.text()));
+            run(bench, &mut senders, retry..520);
+            assert_undisturbed(bench, 9);
         });
     }
 }
 
 #[test]
-fn a_restart_between_two_turns_waits_for_the_senders() {
+fn after_a_long_outage_one_turn_is_evaluated_at_once_and_missed_turns_wait_for_the_senders() {
     check(RULES, |bench| {
-        let mut senders = pair().map(|sender| Sender { stall: 125..200, ..sender });
-        run(bench, &mut senders, -290..125);
-        bench.host.arrivals.replace(Some(Arrivals::default()));
-        bench.runner = Runner::new(bench.group.clone(), 0);
-        run(bench, &mut senders, 175..340);
-        assert_undisturbed(bench, 6);
+        let mut senders = pair().map(|sender| Sender { stall: 140..1850, ..sender });
+        run(bench, &mut senders, -290..140);
+        restart(bench, 1800);
+        run(bench, &mut senders, 1800..1801);
+        assert_eq!(firing(bench), [0, 0, 0, 0, 0, 1]);
+        run(bench, &mut senders, 1801..2080);
+        assert_eq!(firing(bench), STEADY);
+        // A new owner records all turns after the oldest missed one.
+        let overdue = if bench.moves { "2" } else { "_" };
+        assert_eq!(bench.seen("all", 35), format!("{}{overdue}{}", "2 ".repeat(27), " 2".repeat(7)));
     });
 }
 
 #[test]
-fn refusals_and_failovers_make_rules_wait() {
+fn the_first_start_is_no_outage_for_a_new_group() {
+    check(RULES, |bench| {
+        bench.moves = false;
+        restart(bench, 55);
+        run(bench, &mut [], 55..61);
+        assert_eq!(bench.runner.report().unwrap().turn_ms, Some(bench.time(1)));
+    });
+}
+
+/// Runs the group without senders, while `cause` is recorded every second.
+fn disturb(bench: &mut Bench, cause: Cause, seconds: Range<i64>) {
+    for second in seconds {
+        let now_ms = bench.time(0) + second * 1000;
+        match cause {
+            Cause::Refusal => bench.host.arrivals.borrow_mut().refused_ms = now_ms,
+            _ => bench.host.arrivals.borrow_mut().failover_ms = now_ms,
+        }
+        run(bench, &mut [], second..second + 1);
+    }
+}
+
+#[test]
+fn refusals_and_failovers_within_the_bound_change_no_result() {
     for expected in [Cause::Refusal, Cause::Failover] {
         check(RULES, |bench| {
             let mut senders = pair();
-            run(bench, &mut senders, -290..170);
-            for second in 170..200 {
-                let mut arrivals = bench.host.arrivals.take().unwrap();
-                let now_ms = bench.time(0) + second * 1000;
-                *(if expected == Cause::Refusal {
-                    &mut arrivals.refused_ms
-                } else {
-                    &mut arrivals.failover_ms
-                }) = now_ms;
-                bench.host.arrivals.replace(Some(arrivals));
-                run(bench, &mut [], second..second + 1);
-            }
+            run(bench, &mut senders, -290..140);
+            disturb(bench, expected, 140..300);
             assert_eq!(cause(bench).as_deref(), Some(expected.text()));
+            run(bench, &mut senders, 300..520);
+            assert_undisturbed(bench, 9);
         });
     }
 }
 
 #[test]
-fn a_wait_does_not_restart_keep_firing_for() {
-    check("rules: [{alert: High, expr: m > 0, keep_firing_for: 5m}]", |bench| {
-        bench.load("m", "1 0 0 0");
-        bench.run_all(0..2);
-        let mut arrivals = database::Arrivals::default();
-        arrivals.refused_ms = bench.time(1);
-        bench.host.arrivals.replace(Some(arrivals));
-        bench.run(2);
-        assert!(bench.report(0).late_cause.is_some());
-        assert_eq!(bench.report(0).alerts[0].absent_ms, Some(bench.time(1)));
+fn a_condition_that_ends_during_a_wait_still_pages() {
+    check("rules: [{alert: Low, expr: min(free) < 10}]", |bench| {
+        bench.load("free", "80 1 80 80");
+        bench.run(0);
+        disturb(bench, Cause::Failover, 1..200);
+        assert_eq!(bench.sent(), []);
+        run(bench, &mut [], 200..215);
+        let sent = bench.sent();
+        assert_eq!((sent[0].starts_ms, sent[1].ends_ms), (bench.time(1), bench.time(2)));
     });
 }
 
 #[test]
-fn a_backlog_postpones_no_page_for_present_data_and_gives_one_wait() {
+fn a_wait_does_not_restart_keep_firing_for_and_alerts_are_still_sent() {
+    check("rules: [{alert: High, expr: m > 0, keep_firing_for: 5m}]", |bench| {
+        bench.load("m", "1 0 0 0");
+        bench.run_all(0..2);
+        disturb(bench, Cause::Refusal, 61..200);
+        bench.sent();
+        disturb(bench, Cause::Refusal, 200..260);
+        assert!(bench.report(0).late_cause.is_some());
+        assert_eq!(bench.report(0).alerts[0].absent_ms, Some(bench.time(1)));
+        assert_ne!(bench.sent(), []);
+    });
+}
+
+#[test]
+fn a_sender_with_a_backlog_postpones_no_turn() {
     let rules = "interval: 10s\nrules: [{alert: High, expr: load > 0, for: 20s}, {alert: Gone, expr: absent(other)}, {alert: Old, expr: load < 1}]";
     check(rules, |bench| {
-        bench.moves = false;
         let load = Sender { value: |second| i64::from(second >= 100), ..counter("load") };
         let mut senders =
             Vec::from_iter((0..15).map(|phase| Sender { delay: 120, next: -60 + phase, ..counter("m") }));
         senders.push(load);
         run(bench, &mut senders, -290..50);
         assert_eq!(firing(bench), [0, 1, 1]);
-        run(bench, &mut senders, 50..130);
-        assert_eq!((firing(bench), cause(bench).as_deref()), (vec![1, 1, 1], Some(Cause::Backlog.text())));
-        run(bench, &mut senders, 130..260);
+        run(bench, &mut senders, 50..121);
         assert_eq!((firing(bench), cause(bench)), (vec![1, 1, 0], None));
     });
 }
 
 #[test]
-fn a_condition_must_last_in_the_samples_that_finally_arrive() {
+fn a_condition_must_last_in_the_samples_that_arrive_after_an_outage() {
     let dip: fn(i64) -> i64 = |second| i64::from(second > -30 && !(160..190).contains(&second));
     for (value, fires) in [(dip, 0), (|second| i64::from(second > -30), 1)] {
         check("rules: [{alert: High, expr: load == 1, for: 3m}]", |bench| {
             let mut senders = [Sender { value, stall: 105..270, ..counter("load") }];
-            run(bench, &mut senders, -290..265);
-            assert_eq!(firing(bench), [0]);
-            run(bench, &mut senders, 265..345);
-            assert_eq!(firing(bench), [fires]);
+            run(bench, &mut senders, -290..105);
+            restart(bench, 250);
+            run(bench, &mut senders, 250..400);
+            assert_eq!((firing(bench), bench.sent().is_empty()), (vec![fires], fires == 0));
         });
     }
 }
 
 #[test]
-fn a_rule_waits_within_the_bound_for_an_input_that_fails() {
-    check("limit: 1\nrules: [{record: r, expr: m}, {alert: High, expr: 'max_over_time(r[1m])'}]", |bench| {
+fn a_failing_input_delays_resolutions_within_the_bound_but_no_page() {
+    let rules = "limit: 1\nrules: [{record: r, expr: m}, {alert: High, expr: 'max_over_time(r[1m])'}, {alert: Gone, expr: 'absent_over_time(r[1m])'}]";
+    check(rules, |bench| {
         bench.load("m{i='a'}", "1 1 1 1 1");
         bench.load("m{i='b'}", "_ 1 1 1 1");
-        bench.run_all(0..2);
-        bench.moves = false;
-        bench.run_all(2..4);
-        assert_eq!(firing(bench), [0, 1]);
+        bench.run(0);
+        for turn in 1..4 {
+            bench.run(turn);
+            assert_eq!(firing(bench), [0, 1, 1]);
+        }
         bench.run(4);
-        assert_eq!(firing(bench), [0, 0]);
+        assert_eq!(firing(bench), [0, 0, 1]);
     });
 }
 
 #[test]
-fn expressions_that_a_lack_of_samples_can_satisfy_are_recognized() {
-    let detects = |text: &str| detects_absence(&query::parser::parse(text).unwrap());
-    for text in [
-        "absent(up)",
-        "time() - last > 90",
-        "sum(rate(x[1m])) < 1",
-        "1 - avg(up) > 0",
-        "a unless b",
-        "count(up) != 3",
-    ] {
-        assert!(detects(text), "{text}");
-    }
-    for text in [
-        "up == 0",
-        "free / size < 0.1",
-        "sum(rate(errors[1m])) / sum(rate(all[1m])) > 0.05",
-        "1 < count(up == 0)",
-    ] {
-        assert!(!detects(text), "{text}");
-    }
+fn a_group_that_takes_longer_than_its_interval_skips_turns() {
+    check("interval: 10s\nrules: [{alert: High, expr: 1}]", |bench| {
+        for run in 0..20 {
+            let now_ms = bench.time(0) + run * 25_000;
+            bench.host.now_ms.set(now_ms);
+            ready(bench.runner.run(&bench.host, Role::Owner));
+            assert!(now_ms - bench.runner.report().unwrap().turn_ms.unwrap() < 20_000);
+        }
+    });
 }

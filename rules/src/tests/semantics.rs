@@ -163,12 +163,14 @@ fn missed_turns_are_recorded_at_their_own_time_within_the_bound() {
         bench.run(0);
         bench.host.broken.replace(Some(("measured", Failure::Temporary("no majority".into()))));
         bench.run_all(1..4);
-        assert_eq!(bench.runner.report().unwrap().turns_missed, 3);
+        assert_eq!(bench.seen("y", 4), "18 18 18 18");
+        let turns_missed = bench.runner.report().unwrap().turns_missed;
+        assert_ne!(turns_missed, 0);
         bench.host.broken.take();
-        assert_eq!(bench.run(5).turns_recovered, 4);
+        assert_eq!(bench.run(5).turns_recovered, turns_missed);
         assert_eq!(bench.seen("y", 6), "18 16 _ 12 _ 8");
         let Counts { turns_skipped, turns_recovered, turns_lost, .. } = bench.run(17);
-        assert_eq!((turns_skipped, turns_recovered, turns_lost), (11, 4, 7));
+        assert_eq!((turns_skipped, turns_recovered, turns_lost), (8, 1, 7));
         assert!(bench.seen("x", 18).ends_with("4 4 7 6 5 4 3"));
     });
 }
@@ -180,20 +182,28 @@ fn a_group_waits_within_the_bound_for_the_groups_whose_series_it_reads() {
         bench.host.groups = vec![bench.group.clone(), input.clone()];
         let record = |bench: &Bench, turn| {
             bench.host.now_ms.set(bench.time(turn));
-            ready(Runner::new(input.clone(), 0).run(&bench.host, Role::Owner));
+            let mut runner = Runner::new(input.clone(), 0);
+            while runner.due_ms(Role::Owner) <= bench.time(turn) {
+                ready(runner.run(&bench.host, Role::Owner));
+            }
         };
+        let last_turn = |bench: &Bench| bench.runner.report().unwrap().turn_ms.unwrap();
         record(bench, 0);
         bench.run(0);
-        assert_eq!(bench.run(9).turns_recovered, 0);
-        assert_eq!(bench.report(1).late_series, 1);
-        record(bench, 10);
-        bench.run(10);
-        assert_eq!(bench.seen("y", 11), "1 1 1 1 1 1 1 1 1 1 1");
+        bench.run(3);
+        assert_eq!((last_turn(bench), bench.report(1).late_series), (bench.time(0), 1));
+        record(bench, 4);
+        bench.run(4);
+        assert_eq!((last_turn(bench), bench.report(1).late_cause), (bench.time(4), None));
+        assert_eq!(bench.seen("y", 5), "1 1 1 1 1");
         assert_eq!(bench.report(1).alerts[0].active_ms, bench.time(0));
+
         bench.moves = false;
-        assert_eq!((11..14).map(|turn| bench.run(turn).turns_recovered).sum::<u64>(), 0);
-        bench.run_all(14..16);
-        assert_eq!(bench.runner.report().unwrap().turns_missed, 0);
+        bench.run_all(5..9);
+        assert_eq!(last_turn(bench), bench.time(5));
+        // The input is no longer expected.
+        bench.run_all(9..11);
+        assert_eq!(last_turn(bench), bench.time(10));
     });
 }
 

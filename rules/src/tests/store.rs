@@ -134,8 +134,7 @@ pub struct Memory {
     pub store: RefCell<Store>,
     pub sent: RefCell<Vec<Notification>>,
     pub writes: Cell<usize>,
-    /// The writes of the senders. With `None`, they write on time all the time.
-    pub arrivals: RefCell<Option<Arrivals>>,
+    pub arrivals: RefCell<Arrivals>,
     /// Queries that contain this text, and writes of this metric, fail.
     pub broken: RefCell<Option<(&'static str, Failure)>>,
 }
@@ -190,13 +189,7 @@ impl Host for Memory {
     }
 
     async fn arrivals(&self) -> Arrivals {
-        self.arrivals.borrow().clone().unwrap_or_else(|| {
-            let mut arrivals = Arrivals::default();
-            for time_ms in (0..=36).rev().map(|back| self.now_ms() - 5_000 * back) {
-                arrivals.record(database::Arrival::new(time_ms, [model::TimeRange::new(time_ms, time_ms)]));
-            }
-            arrivals
-        })
+        self.arrivals.borrow().clone()
     }
 
     fn renew(&self, _: Vec<String>, _: i64) {}

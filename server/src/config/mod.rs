@@ -232,7 +232,7 @@ settings! {
         rule_query_offset: Duration = "0s",
         /// Maximum age of a missed turn of recording rules that is still evaluated.
         rule_catch_up_max: Duration = "1h",
-        /// Maximum time for which one cause makes rules wait for [late samples](../use/rules.md#late-samples). `0`: they do not wait.
+        /// Maximum time for which an evaluation of rules waits for [late samples](../use/rules.md#late-samples). `0`: it does not wait.
         rule_wait_max: Duration = "3m",
         /// Interval of the rule groups that set none, like Prometheus's `evaluation_interval`. Give all nodes the same.
         rule_evaluation_interval: Duration = "1m",

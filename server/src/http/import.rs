@@ -228,7 +228,7 @@ impl<'a> Upload<'a> {
             let assigned_time = self.assigned_time;
             let outcome = db
                 .writes
-                .write(ticket, Rows { batch: &mut Arc::default(), fill, assigned_time, is_large })
+                .write(ticket, Rows { batch: &mut Arc::default(), fill, assigned_time, is_large, program: 0 })
                 .await;
             let delay_s = match &outcome {
                 Err(Error::Data(model::Error::Busy(cause))) => Some(cause.retry_after_s()),

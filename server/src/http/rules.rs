@@ -119,7 +119,7 @@ pub fn rules(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError> {
             json.raw(if count > 0 { "," } else { "" }).value(&json!({
                 "name": group.name, "file": group.file, "rules": rules, "interval": seconds(group.interval_ms),
                 "limit": group.limit, "evaluationTime": seconds(report.took_ms), "lastEvaluation": time(report.turn_ms),
-                "namespace": namespace, "node": node, "turnsMissed": report.turns_missed,
+                "namespace": namespace, "node": node, "turnsMissed": report.turns_missed, "delay": seconds(report.delay_ms),
             }));
             context.check_answer(json.0.len())?;
             count += 1;

@@ -253,7 +253,15 @@ impl RequestWriter<'_> {
         let memory = body::receive(headers, body, &mut buffers.body, bounds).await?;
         let fill =
             &mut |rows: &mut Batch, key, limits: &ingest::Limits| decode(&buffers.body, rows, key, limits);
-        let rows = Rows { batch: &mut buffers.batch, fill, assigned_time, is_large: is_large(&buffers.body) };
+        let agent = text(headers, header::USER_AGENT).unwrap_or_default();
+        let program = SeriesKey::of_cluster(0).hash(agent.as_bytes()).0 as u64;
+        let rows = Rows {
+            batch: &mut buffers.batch,
+            fill,
+            assigned_time,
+            is_large: is_large(&buffers.body),
+            program,
+        };
         let stored = db.writes.write(ticket, rows).await;
         app.buffers.give(buffers);
         drop(memory);

@@ -201,7 +201,7 @@ async fn attempt(app: &App, caller: &Caller, lines: &[u8], now: Timestamp) -> Re
     };
     let mut buffers = app.buffers.take();
     let is_large = write::may_expand(lines);
-    let rows = Rows { batch: &mut buffers.batch, fill, assigned_time: Some(now), is_large };
+    let rows = Rows { batch: &mut buffers.batch, fill, assigned_time: Some(now), is_large, program: 0 };
     let stored = db.writes.write(&db.writes.ticket(Origin::Client, scope), rows).await;
     app.buffers.give(buffers);
     Ok(stored?)

@@ -41,7 +41,7 @@ async fn store(db: &Database, text: &str, extra_labels: Vec<(String, String)>) -
     let fill = &mut |batch: &mut Batch, key, limits: &ingest::Limits| {
         exposition::parse(text.as_bytes(), Format::OpenMetrics, &options, batch, key, limits)
     };
-    let rows = Rows { batch: &mut Arc::default(), fill, assigned_time: None, is_large: false };
+    let rows = Rows { batch: &mut Arc::default(), fill, assigned_time: None, is_large: false, program: 0 };
     let stored = db.writes.write(&db.writes.ticket(Origin::Own, Scope::default()), rows).await?;
     stored.problems.messages().first().map_or(Ok(()), |problem| Err(Error::Invalid(problem.message.clone())))
 }

@@ -202,6 +202,29 @@ fn rules_do_not_wait_for_a_throttled_sender() {
 }
 
 #[test]
+fn a_postponed_group_is_shown_and_pages_at_the_bound() {
+    let node = Node::with(&[("SARSEN_LIMITS_DISK_FREE_MIN", "8000000TiB"), ("SARSEN_RULE_WAIT_MAX", "5s")]);
+    until("writes are refused", || {
+        (node.post("/api/v1/import/prometheus", &[], b"m 1").status == 503).then_some(())
+    });
+    let group = "name: g\ninterval: 1s\nrules: [{alert: Gone, expr: absent(other), for: 2s}]";
+    assert_eq!(send(&node, "POST", "/config/v1/rules/f", group).status, 202);
+    let shows = |words: &[&str], part: &str| {
+        until(part, || stdout(&[words, &["--url", &node.url]].concat()).contains(part).then_some(()));
+    };
+    let counts = |count: u32| {
+        let line = format!("sarsen_rule_groups_postponed {count}\n");
+        until(&line, || node.get("/metrics").text().contains(&line).then_some(()));
+    };
+    shows(&["rules", "list"], "firing");
+    shows(&["rules", "list"], "because writes were refused");
+    shows(&["status"], "rules in `default` are postponed");
+    counts(1);
+    assert_eq!(send(&node, "DELETE", "/config/v1/rules/f", "").status, 202);
+    counts(0);
+}
+
+#[test]
 fn rules_that_would_fill_the_memory_are_refused() {
     let node = Node::with(&[("SARSEN_LIMITS_MEMORY_BYTES_MAX", "256MiB")]);
     // Each rule has a copy of the label, so the group is small when stored and takes 30 MB when compiled.

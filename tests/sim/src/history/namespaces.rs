@@ -25,8 +25,6 @@ pub(super) struct Tenant {
     pub created_at: i64,
     /// The last time at which the namespace or samples of it were being deleted.
     pub deleted_at: i64,
-    /// The times at which writes were acknowledged.
-    pub written_at: Vec<i64>,
     /// All samples of `up` that were ever sent.
     pub scrapes: BTreeSet<Key>,
     /// The recorded samples that reads have found, and those of them that were deleted since, each with the time.

@@ -28,29 +28,18 @@ const RULE_RECOVERY: i64 = 3 * MINUTE;
 const WARM_UP: i64 = 40 * SECOND;
 /// Maximum age of the newest turn on an ordinary day.
 const TURN_AGE_MAX: i64 = MINUTE + 2 * RULE_INTERVAL;
-/// Maximum time for which rules wait for the only sender of a namespace.
-const STALL_MAX: i64 = 160 * SECOND;
 
 impl Driver {
     /// Returns whether the rules must not notice a step.
-    pub fn is_ordinary(&mut self, step: &Step) -> bool {
-        let now = self.now();
-        match step {
+    pub fn is_ordinary(&self, step: &Step) -> bool {
+        matches!(
+            step,
             Step::Use { .. }
-            | Step::Wait { .. }
-            | Step::Read { .. }
-            | Step::Query { .. }
-            | Step::Flush { .. } => true,
-            // A namespace that has received samples regularly now receives nothing at all.
-            Step::Stall { ns, replica: None, time } if time.0 <= STALL_MAX => {
-                let is_alone = self.senders.iter().filter(|sender| sender.writes_to(ns)).count() == 1
-                    && self.sender(ns, None).is_some_and(|sender| sender.is_plain(now));
-                let writes = self.tenant(ns).written_at.array_windows();
-                let pauses = writes.filter(|[a, b]| b - a > SCRAPE + SECOND && now - b < 4 * MINUTE).count();
-                is_alone && pauses <= 1 && now - self.ordinary_since > WARM_UP
-            }
-            _ => false,
-        }
+                | Step::Wait { .. }
+                | Step::Read { .. }
+                | Step::Query { .. }
+                | Step::Flush { .. }
+        )
     }
 
     /// Checks that each turn since the last change equals the plain evaluation of its rule over the samples `found`.

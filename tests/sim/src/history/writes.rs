@@ -170,7 +170,6 @@ impl Driver {
         self.count_if(excuse == Some(Excuse::Throttling), Effect::Throttling);
         let Ok(rejected) = *outcome else { return self.count_if(true, Effect::FailedWrite) };
 
-        self.tenant(ns).written_at.push(now);
         let horizon = self.tenant(ns).horizon_max;
         let is_old = |key: Key| key.1 <= horizon || all.iter().any(|one| one.may_be_too_old(key, now));
         let old = rows.iter().filter(|(key, _)| is_old(*key)).count();

@@ -22,7 +22,7 @@ impl Configuration for Connection {
         rules::Options {
             query_offset_ms: 0,
             catch_up_ms: CATCH_UP_MS,
-            wait_ms: 180_000,
+            wait_ms: self.outside.rule_wait_ms.unwrap_or(180_000),
             interval_ms: 60_000,
             external_url: String::new(),
             external_labels: Labels::default(),

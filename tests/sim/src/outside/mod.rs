@@ -17,6 +17,8 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 pub struct Outside {
     pub bucket: Bucket,
     pub alerts: Mutex<Alerts>,
+    /// Overrides the default of `rule_wait_max`.
+    pub rule_wait_ms: Option<i64>,
     /// The time that the run has [skipped](crate::world::World::skip).
     pub skipped_ms: AtomicU64,
     /// Number of fragments that nodes have evaluated for their peers.

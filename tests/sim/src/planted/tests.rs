@@ -169,7 +169,6 @@ planted! {
     a_node_without_a_majority_renews_its_alerts: SkipRenewal;
     the_standby_takes_over: SkipTakeover;
     rules_wait_for_the_senders_after_an_outage: ForgetOutages;
-    scripted_rules_wait_while_nothing_arrives: IgnoreSilence;
     scripted_turns_follow_the_delay_of_the_senders: IgnoreLatency;
     scripted_a_rule_records_the_result_of_its_query: RecordTooMuch;
 }

@@ -116,11 +116,13 @@ pub fn act(world: &mut World) {
     let seed = world.env.swarm.seed;
     let mut rng = Random::new(mix(seed ^ mix(45)));
     let scene = Scene::new(seed, Random::new(rng.number()));
-    let outside = world.env.outside.insert(Arc::default()).clone();
     let (fault, least_s, most_s) = FAULTS[seed as usize % FAULTS.len()];
     let is_odd_round = seed as usize / FAULTS.len() % 2 == 1;
     let fault = if fault == Fault::Mute && is_odd_round { Fault::Stuck } else { fault };
     let lasts_ms = rng.between(least_s * 1_000, most_s * 1_000);
+    // Results are exact only if the senders are back within the bound.
+    let rule_wait_ms = (fault == Fault::LoseMajority).then_some(lasts_ms as i64 * 3 / 2);
+    let outside = world.env.outside.insert(Arc::new(Outside { rule_wait_ms, ..Outside::default() })).clone();
     let mut run = Run { world, outside, scene, writes: Vec::new(), rng };
     run.world.run_for(START_MS);
     run.load_rules();
@@ -300,7 +302,9 @@ impl Run<'_> {
         self.act(all.map(Action::Start));
         self.pass(20_000);
         self.pass_until(RECOVERY_MS_MAX, owner, |all| {
-            all.iter().all(|one| one.problem.is_none() && one.turns_missed == 0)
+            all.iter().all(|one| {
+                one.problem.is_none() && one.turns_missed == 0 && one.postponed_since_ms().is_none()
+            })
         });
         // Pending alerts fire meanwhile.
         self.pass(60_000);
