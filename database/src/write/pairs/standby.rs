@@ -179,14 +179,11 @@ impl<T> Standby<T> {
         self.held.values().all(Vec::is_empty)
     }
 
-    /// Returns the groups in which a standby is far ahead, or the samples of a new replica are still held.
+    /// Returns the groups in which an election has replaced the replica, and samples of the new one are still held.
     pub fn failing_over<'a>(&'a self, elections: &'a Elections) -> impl Iterator<Item = &'a String> {
         self.held.iter().filter_map(|(group, pieces)| {
             let election = elections.get(group)?;
-            let far_ms = self.progress.of(election).saturating_add_unsigned(FAILOVER_MS);
-            let is_due =
-                |held: &Held<T>| held.piece.replica == election.replica || held.piece.range.max.0 > far_ms;
-            pieces.iter().any(is_due).then_some(group)
+            pieces.iter().any(|held| held.piece.replica == election.replica).then_some(group)
         })
     }
 
