@@ -239,10 +239,14 @@ impl Runner {
     /// Updates the schedule. Returns the cause that postpones all turns, if there is one.
     async fn observe(&mut self, host: &impl Host, now_ms: i64) -> Option<Cause> {
         let arrivals = host.arrivals().await;
-        self.schedule.set_delay(&self.group, host.options(), arrivals.latency_ms());
         let progress = self.progress.filter(|progress| !progress.is_closed());
+        // A restart of all nodes forgets the usual delay, so a group from before it relies on the first writes.
+        let is_resumed = progress.is_some() && !self.schedule.has_started();
+        let usual_ms =
+            arrivals.usual_delay_ms(now_ms).or(is_resumed.then(|| arrivals.recent_delay_ms(now_ms)));
+        self.schedule.set_delay(&self.group, host.options(), usual_ms.unwrap_or(0));
         if progress.is_none() {
-            self.schedule.start(&self.group, now_ms);
+            self.schedule.start(now_ms);
         }
         if self.awaits_restore {
             return Some(Cause::Restore);

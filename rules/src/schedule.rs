@@ -66,7 +66,15 @@ pub enum Decision {
 #[derive(Clone, Copy)]
 struct Start {
     loaded_ms: i64,
-    turn_ms: i64,
+    /// The time up to which turns were due then.
+    due_ms: i64,
+}
+
+impl Start {
+    fn first_turn(self, group: &Group) -> i64 {
+        let newest_ms = group.last_turn(self.due_ms);
+        if self.due_ms - newest_ms <= FIRST_TURN_AGE_MAX_MS { newest_ms } else { group.next_turn(newest_ms) }
+    }
 }
 
 #[derive(Default)]
@@ -98,17 +106,19 @@ impl Schedule {
         self.delay_ms = (usual_ms - group.query_offset_ms(options)).clamp(0, options.wait_ms);
     }
 
-    /// Chooses the first turn of a new group, unless it is already chosen.
-    pub fn start(&mut self, group: &Group, now_ms: i64) {
-        let newest_ms = group.last_turn(now_ms - self.delay_ms);
-        let is_recent = now_ms - self.delay_ms - newest_ms <= FIRST_TURN_AGE_MAX_MS;
-        let turn_ms = if is_recent { newest_ms } else { group.next_turn(newest_ms) };
-        self.start.get_or_insert(Start { loaded_ms: now_ms, turn_ms });
+    /// Returns whether the group has started on this node, as opposed to being taken over.
+    pub fn has_started(&self) -> bool {
+        self.start.is_some()
+    }
+
+    /// Starts a new group, unless it has already started.
+    pub fn start(&mut self, now_ms: i64) {
+        self.start.get_or_insert(Start { loaded_ms: now_ms, due_ms: now_ms - self.delay_ms });
     }
 
     /// Returns the oldest turn that has not been evaluated, or `None` before the start.
     pub fn next_turn(&self, group: &Group, progress: Option<Checkpoint>) -> Option<i64> {
-        let first_ms = self.start.map(|start| group.last_turn(start.turn_ms));
+        let first_ms = self.start.map(|start| start.first_turn(group));
         progress.map(|progress| group.next_turn(progress.turn_ms)).max(first_ms)
     }
 

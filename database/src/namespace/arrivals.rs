@@ -13,6 +13,8 @@ const WINDOW_S: i64 = 180;
 const DELAY_MAX_MS: i64 = 60_000;
 /// Length of the periods of which two must show a delay before it counts as usual.
 const PERIOD_S: i64 = 15;
+/// Time after which a delay that has not recurred, such as that of a backlog, no longer counts.
+const RECENT_MS: i64 = 70_000;
 /// Maximum age of the newest sample of a write that is recorded. Older samples are history.
 const AGE_MAX_MS: i64 = 2 * 3_600_000;
 /// Time for which a failover counts after its last sign.
@@ -192,19 +194,29 @@ impl Arrivals {
         self.refused_ms > self.last_ms().max(now_ms - RETRY_MAX_MS)
     }
 
-    /// Returns the time that samples usually take to arrive, with a margin.
-    pub fn latency_ms(&self) -> i64 {
+    /// Returns the longest time that samples have recently taken to arrive, with a margin.
+    pub fn recent_delay_ms(&self, now_ms: i64) -> i64 {
+        let recent = self.seconds.iter().rev().take_while(|second| now_ms - second.end_ms() < RECENT_MS);
+        with_margin(recent.map(|second| second.delay_ms.into()).max().unwrap_or(0))
+    }
+
+    /// Like [`Arrivals::recent_delay_ms`], without a single outlier. Returns `None` if there are too few writes.
+    pub fn usual_delay_ms(&self, now_ms: i64) -> Option<i64> {
         let mut by_period = BTreeMap::<i64, i64>::new();
         for second in &self.seconds {
             let delay_ms = by_period.entry(second.start_s() / PERIOD_S).or_default();
             *delay_ms = i64::from(second.delay_ms).max(*delay_ms);
         }
-        (second_greatest(by_period.into_values()).unwrap_or(0) * 5 / 4).min(DELAY_MAX_MS)
+        Some(with_margin(second_greatest(by_period.into_values())?).min(self.recent_delay_ms(now_ms)))
     }
 
     pub fn is_failing_over(&self, now_ms: i64) -> bool {
         self.failover_ms > now_ms - LINGER_MS
     }
+}
+
+fn with_margin(delay_ms: i64) -> i64 {
+    (delay_ms * 5 / 4).min(DELAY_MAX_MS)
 }
 
 /// Returns the greatest value that is not a single outlier.
@@ -246,9 +258,16 @@ mod tests {
 
     #[test]
     fn only_a_repeated_delay_of_up_to_a_minute_is_usual() {
-        let steady = |delay_s| arrivals((0..10).map(|step| (1000 + 10 * step, delay_s))).latency_ms();
-        assert_eq!([steady(20), steady(300)], [25_000, 0]);
-        assert_eq!(arrivals([(1000, 4), (1020, 4), (1040, 50)]).latency_ms(), 5_000);
+        let steady =
+            |delay_s| arrivals((0..10).map(|step| (1000 + 10 * step, delay_s))).usual_delay_ms(1_090_000);
+        assert_eq!([steady(20), steady(300)], [Some(25_000), Some(0)]);
+        assert_eq!(arrivals([(1000, 4), (1020, 4), (1040, 50)]).usual_delay_ms(1_040_000), Some(5_000));
+    }
+
+    #[test]
+    fn the_delay_of_a_backlog_ends_soon_after_it() {
+        let writes = arrivals([(1000, 50), (1020, 40), (1040, 4), (1090, 4)]);
+        assert_eq!(writes.usual_delay_ms(1_091_000), Some(5_000));
     }
 
     #[test]

@@ -9,7 +9,7 @@ pub fn check(bytes: &[u8]) -> bool {
     let Ok(other) = Arrivals::decode(bytes) else { return false };
     let mut arrivals = own();
     arrivals.merge(NOW_MS, other);
-    assert!((0..=60_000).contains(&arrivals.latency_ms()));
+    assert!(arrivals.usual_delay_ms(NOW_MS).is_some_and(|ms| (0..=60_000).contains(&ms)));
     assert!(arrivals.last_ms().max(arrivals.refused_ms).max(arrivals.failover_ms) < NOW_MS + 5_000);
     assert!(arrivals.refusals().start < arrivals.refused_ms + 1_000);
     true

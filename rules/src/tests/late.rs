@@ -165,6 +165,28 @@ fn after_a_long_outage_one_turn_is_evaluated_at_once_and_missed_turns_wait_for_t
 }
 
 #[test]
+fn a_group_waits_for_slow_senders_right_after_a_restart() {
+    check("interval: 5s\nrules: [{alert: Gone, expr: 'absent_over_time(m[16s])'}]", |bench| {
+        bench.moves = false;
+        let mut senders = [Sender { delay: 14, ..counter("m") }];
+        run(bench, &mut senders, -290..100);
+        restart(bench, 101);
+        run(bench, &mut senders, 101..200);
+        assert_eq!(bench.sent(), []);
+    });
+}
+
+#[test]
+fn a_new_group_follows_a_change_of_its_interval() {
+    check("interval: 1h\nrules: [{alert: Always, expr: 1}]", |bench| {
+        bench.run(10);
+        assert_eq!(bench.update("interval: 10s\nrules: [{alert: Always, expr: 1}]").delay_ms(), None);
+        bench.run(11);
+        assert_eq!(firing(bench), [1]);
+    });
+}
+
+#[test]
 fn the_first_start_is_no_outage_for_a_new_group() {
     check(RULES, |bench| {
         bench.moves = false;
