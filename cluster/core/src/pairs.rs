@@ -13,9 +13,14 @@ use crate::layout;
 use crate::wire::Plain;
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 /// Maximum number of groups per namespace.
 pub const GROUPS_MAX: usize = 10_000;
+/// Maximum number of targets for which a [`Fill`] is kept.
+const FILLS_MAX: usize = 5_000;
+/// Sample time for which a [`Fill`] is kept. It exceeds the time for which a node holds a sample.
+const FILL_KEEP_MS: i64 = 900_000;
 
 /// The replica of a group whose samples are stored. Times are sample times.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -43,6 +48,18 @@ impl Election {
     }
 }
 
+/// The sample times between which a standby has filled in scrapes of a target.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+struct Fill {
+    #[prost(sint64, tag = "1")]
+    from_ms: i64,
+    #[prost(sint64, tag = "2")]
+    until_ms: i64,
+    /// The newest progress of any group when it was last extended.
+    #[prost(sint64, tag = "3")]
+    recorded_ms: i64,
+}
+
 /// The newest sample time that the elected replica has stored, by term. The nodes merge theirs at the leader, outside
 /// the Raft log.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -52,6 +69,9 @@ pub struct Progress {
     /// Whether another replica has sent samples, by term.
     #[prost(btree_map = "uint64, bool", tag = "2")]
     pub has_standby: BTreeMap<u64, bool>,
+    /// Recent fills, by a hash of the target.
+    #[prost(btree_map = "fixed64, message", tag = "3")]
+    fills: BTreeMap<u64, Fill>,
 }
 
 impl Progress {
@@ -63,11 +83,39 @@ impl Progress {
     pub fn merge(&mut self, other: &Progress) {
         other.newest_ms.iter().for_each(|(term, newest_ms)| self.advance(*term, *newest_ms));
         self.has_standby.extend(&other.has_standby);
+        for (target, fill) in &other.fills {
+            self.merge_fill(*target, *fill);
+        }
     }
 
-    /// Forgets all terms except those of `elections`.
+    /// Records that a standby's scrapes of `target` are stored.
+    pub fn record_fill(&mut self, target: u64, from_ms: i64, until_ms: i64) {
+        self.merge_fill(target, Fill { from_ms, until_ms, recorded_ms: self.latest_ms().max(until_ms) });
+    }
+
+    /// Returns the time in which the stored scrapes of `target` may be a standby's.
+    pub fn filled(&self, target: u64) -> Option<RangeInclusive<i64>> {
+        self.fills.get(&target).map(|fill| fill.from_ms..=fill.until_ms)
+    }
+
+    fn merge_fill(&mut self, target: u64, fill: Fill) {
+        if self.fills.len() < FILLS_MAX || self.fills.contains_key(&target) {
+            let known = self.fills.entry(target).or_insert(fill);
+            known.from_ms = known.from_ms.min(fill.from_ms);
+            known.until_ms = known.until_ms.max(fill.until_ms);
+            known.recorded_ms = known.recorded_ms.max(fill.recorded_ms);
+        }
+    }
+
+    fn latest_ms(&self) -> i64 {
+        self.newest_ms.values().copied().max().unwrap_or(i64::MIN)
+    }
+
+    /// Forgets old fills, and all terms except those of `elections`.
     pub fn retain<'a>(&mut self, elections: impl Iterator<Item = &'a Election>) {
         let terms: BTreeSet<u64> = elections.map(|election| election.term).collect();
+        let oldest_ms = self.latest_ms().saturating_sub(FILL_KEEP_MS);
+        self.fills.retain(|_, fill| fill.recorded_ms >= oldest_ms);
         self.newest_ms.retain(|term, _| terms.contains(term));
         self.has_standby.retain(|term, _| terms.contains(term));
     }

@@ -47,11 +47,12 @@ async fn failover_does_not_store_held_samples_of_deleted_series_or_namespaces() 
         send(held, "b", 2).await;
     }
     send("kept", "b", 3).await;
+    send("kept", "b", 4).await;
     node.delete("team", "deleted", TimeRange::ALL).await;
     let _loops = node.db.start_loops();
     // Held samples are stored in the order of their arrival.
-    until("the failover", async || node.stored().await.contains(&"kept [3]".to_owned())).await;
-    assert_eq!(node.stored().await, ["elected [1]", "kept [3]"]);
+    until("the failover", async || node.stored().await.contains(&"kept [3, 4]".to_owned())).await;
+    assert_eq!(node.stored().await, ["elected [1]", "kept [3, 4]"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

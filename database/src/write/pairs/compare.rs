@@ -4,6 +4,8 @@
 //! of the cluster.
 
 use super::gaps::{Check, Gaps, Verdict};
+use super::scrapes::{Scraped, Scrapes};
+use super::targets::{TARGET_LABELS, Targets, UP};
 use ingest::pairs::{copy_series, labels_of, range_of};
 use model::dedup::level;
 use model::labels::METRIC_NAME;
@@ -13,6 +15,7 @@ use model::{
     ShardSet, Source, TimeRange, namespace,
 };
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ops::RangeInclusive;
 
 /// Time before and after the samples in which stored samples are read.
 const WINDOW_MS: i64 = 630_000;
@@ -26,6 +29,9 @@ type Sent<'a> = (&'a BatchSeries, Option<Labels>);
 
 /// Callback for [`Cadences::observe`].
 type Bound<'a> = dyn Fn(SeriesId, i64) -> Option<i64> + 'a;
+
+/// Callback that returns the time in which a standby has filled in a series `up`.
+type Filled<'a> = dyn Fn(&Labels) -> Option<RangeInclusive<i64>> + 'a;
 
 /// For series that have too few stored samples: the time of one that a replica has sent, and its distance to the nearest.
 #[derive(Default)]
@@ -52,6 +58,8 @@ pub(super) struct Sorted {
     pub undecided: Batch,
     /// Number of series of which the elected replica seems to send nothing.
     pub unmatched: usize,
+    /// The series `up` in `missing`, each with the range of its samples.
+    pub missing_scrapes: Vec<(Labels, TimeRange)>,
 }
 
 pub(super) struct Comparison<'a> {
@@ -64,9 +72,18 @@ pub(super) struct Comparison<'a> {
 }
 
 fn points(all: impl Iterator<Item = (i64, f64)>) -> Vec<(i64, f64)> {
-    let mut points = Vec::from_iter(all.filter(|(_, value)| !is_stale(*value)));
+    let mut points = Vec::from_iter(all);
     points.sort_by_key(|(time, _)| *time);
     points
+}
+
+fn without_markers(all: impl Iterator<Item = (i64, f64)>) -> Vec<(i64, f64)> {
+    points(all.filter(|(_, value)| !is_stale(*value)))
+}
+
+fn points_of(samples: &Samples) -> Vec<(i64, f64)> {
+    let floats = samples.timestamps.iter().copied().zip(samples.values.iter().copied());
+    points(floats.chain(samples.histograms.iter().map(|(time, _, histogram)| (*time, level(histogram)))))
 }
 
 fn rows_of(batch: &Batch, series: &BatchSeries) -> impl Iterator<Item = (i64, f64)> {
@@ -76,7 +93,7 @@ fn rows_of(batch: &Batch, series: &BatchSeries) -> impl Iterator<Item = (i64, f6
 }
 
 fn target(labels: &Option<Labels>) -> [Option<&str>; 2] {
-    ["job", "instance"].map(|name| labels.as_ref()?.get(name))
+    TARGET_LABELS.map(|name| labels.as_ref()?.get(name))
 }
 
 impl<'a> Comparison<'a> {
@@ -95,24 +112,43 @@ impl<'a> Comparison<'a> {
     }
 
     /// Returns the highest verdict on the samples of a series, and sorts them unless that exceeds `most`.
-    fn sort(&mut self, (one, labels): &Sent, stored: &[(i64, f64)], most: Verdict) -> Verdict {
+    fn sort(
+        &mut self,
+        (one, labels): &Sent,
+        stored: &[(i64, f64)],
+        scrapes: Option<&Scrapes>,
+        most: Verdict,
+    ) -> Verdict {
         let name = labels.as_ref().and_then(Labels::metric_name).unwrap_or_default();
         let is_counter = one.histograms_len > 0 || COUNTER_SUFFIXES.iter().any(|end| name.ends_with(end));
-        let gaps = Gaps::new(stored, &points(rows_of(self.rows, one)), is_counter, self.check)
+        let live = without_markers(stored.iter().copied());
+        let gaps = Gaps::new(&live, &without_markers(rows_of(self.rows, one)), is_counter, self.check)
             .within(|| (self.bound)(one.id, range_of(self.rows, one).max.0));
+        let scraped = scrapes
+            .zip(self.check.wait)
+            .map(|(scrapes, wait)| Scraped::new(scrapes, stored, gaps.estimate_ms(), wait));
+        let judge = |time, value| match (gaps.judge(time, value), &scraped) {
+            (Verdict::Missing, Some(scraped)) => scraped.judge(time, value),
+            (verdict, _) => verdict,
+        };
+
         let highest = rows_of(self.rows, one)
-            .map(|(time, value)| gaps.judge(time, value))
+            .map(|(time, value)| judge(time, value))
             .fold(Verdict::Covered, Verdict::max);
         if highest > Verdict::Covered && highest <= most {
-            let Sorted { missing, undecided, unmatched } = &mut self.sorted;
-            for (verdict, into) in [(Verdict::Missing, missing), (Verdict::Undecided, undecided)] {
+            let Sorted { missing, undecided, unmatched, missing_scrapes } = &mut self.sorted;
+            for (verdict, into) in [(Verdict::Missing, &mut *missing), (Verdict::Undecided, undecided)] {
                 copy_series(self.rows, one, self.rows.labels(one), into, |time, value| {
-                    gaps.judge(time, value) == verdict
+                    judge(time, value) == verdict
                 });
+            }
+            if highest == Verdict::Missing && name == UP {
+                missing_scrapes
+                    .extend(labels.clone().zip(missing.series.last().map(|up| range_of(missing, up))));
             }
             let is_behind =
                 |last: &(i64, f64)| highest == Verdict::Missing && last.0 < range_of(self.rows, one).min.0;
-            *unmatched += usize::from(stored.last().is_none_or(is_behind));
+            *unmatched += usize::from(live.last().is_none_or(is_behind));
         }
         highest
     }
@@ -142,7 +178,7 @@ impl<'a> Comparison<'a> {
             for (id, sent) in series {
                 let place = stored.series.binary_search_by_key(&id, |series| series.id);
                 let found = place.map(|at| points(rows_of(&stored, &stored.series[at])));
-                let verdict = self.sort(sent, &found.unwrap_or_default(), Verdict::Undecided);
+                let verdict = self.sort(sent, &found.unwrap_or_default(), None, Verdict::Undecided);
                 let highest = by_target.entry(target(&sent.1)).or_insert(verdict);
                 *highest = verdict.max(*highest);
                 self.open.extend((verdict == Verdict::Missing).then(|| sent.clone()));
@@ -161,19 +197,54 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    /// Sorts all other series. The labels `names` narrow the read to about those.
+    /// Reads the scrapes of the targets that `selection` matches.
+    fn read_targets(
+        &self,
+        source: &dyn Source,
+        mut selection: Selection,
+        group_labels: &[String],
+        filled: &Filled,
+    ) -> Result<Option<Targets>, Error> {
+        let Some(wait) = self.check.wait else { return Ok(None) };
+        selection.matchers.push(Matcher::new(METRIC_NAME, MatchOp::Equal, UP).expect("BUG: not a regex"));
+        let set = source.select(&selection)?;
+
+        let mut targets = Targets::default();
+        let mut samples = Samples::default();
+        for index in 0..set.len() {
+            samples.clear();
+            set.read(index, selection.range, &mut samples)?;
+            let up = set.labels(index);
+            let scrapes = Scrapes::new(points_of(&samples), filled(&up), wait);
+            targets.insert(up, scrapes, group_labels);
+        }
+        Ok(Some(targets))
+    }
+
+    /// Sorts all other series.
     pub fn with_cluster(
         mut self,
         source: &dyn Source,
-        names: &[String],
+        group_labels: &[String],
+        filled: &Filled,
         account: &Account,
     ) -> Result<Sorted, Error> {
         let Some(range) = self.range() else { return Ok(self.sorted) };
         let all = std::mem::take(&mut self.open);
-        let matchers = matchers(&all, names, account)?;
-        let selection =
-            Selection { matchers, range, series_max: usize::MAX, shards: None, account: account.clone() };
-        let set = source.select(&selection)?;
+        let selection = |matchers| Selection {
+            matchers,
+            range,
+            series_max: usize::MAX,
+            shards: None,
+            account: account.clone(),
+        };
+        let names = Vec::from_iter(group_labels.iter().cloned().chain(TARGET_LABELS.map(str::to_owned)));
+        let mut wanted = matchers(&all, &names, account)?;
+        let targets = self.read_targets(source, selection(wanted.clone()), group_labels, filled)?;
+
+        wanted.push(Matcher::new(METRIC_NAME, MatchOp::NotEqual, "").expect("BUG: not a regex"));
+        wanted.extend(matchers(&all, &[METRIC_NAME.to_owned()], account)?);
+        let set = source.select(&selection(wanted))?;
         let mut places: HashMap<Labels, Option<usize>> =
             all.iter().filter_map(|(_, labels)| Some((labels.clone()?, None))).collect();
         let _memory = account.reserve(48 * places.len() as u64)?;
@@ -186,9 +257,8 @@ impl<'a> Comparison<'a> {
             if let Some(index) = labels.as_ref().and_then(|labels| places.get(labels)?.as_ref()) {
                 set.read(*index, widen(range_of(self.rows, one)), &mut samples)?;
             }
-            let floats = samples.timestamps.iter().copied().zip(samples.values.iter().copied());
-            let histograms = samples.histograms.iter().map(|(time, _, histogram)| (*time, level(histogram)));
-            self.sort(sent, &points(floats.chain(histograms)), Verdict::Missing);
+            let scrapes = targets.as_ref().and_then(|targets| targets.of(labels.as_ref()?));
+            self.sort(sent, &points_of(&samples), scrapes, Verdict::Missing);
         }
         Ok(self.sorted)
     }
@@ -196,7 +266,7 @@ impl<'a> Comparison<'a> {
 
 /// Returns matchers for a superset of `series`.
 fn matchers(series: &[Sent], names: &[String], account: &Account) -> Result<Vec<Matcher>, Error> {
-    let mut matchers = vec![Matcher::new(METRIC_NAME, MatchOp::NotEqual, "").expect("BUG: not a regex")];
+    let mut matchers = Vec::new();
     for name in names {
         let valid = series.iter().filter_map(|(_, labels)| labels.as_ref());
         let values = BTreeSet::from_iter(valid.map(|labels| labels.get(name).unwrap_or("")));

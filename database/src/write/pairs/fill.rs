@@ -2,16 +2,16 @@
 
 use super::compare::{Comparison, Sorted};
 use super::gaps::Check;
+use super::scrapes::Wait;
 use super::standby::Piece;
 use super::{Held, INTERVAL, Senders, group_key, split_key};
 use crate::Error;
 use crate::namespace::Namespace;
 use crate::resources::Scope;
 use crate::write::{Origin, Pipeline, Ticket};
-use ingest::pairs::{Packed, Part};
+use ingest::pairs::{Packed, Part, range_of};
 use ingest::{Counted, Stored};
-use model::labels::METRIC_NAME;
-use model::{Batch, SeriesId, Share, Sink, TimeRange};
+use model::{Batch, Labels, SeriesId, Share, Sink, TimeRange};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -44,11 +44,19 @@ impl Pipeline {
             let is_history =
                 ticket.origin == Origin::Import && range.max.0 < self.env.clock().now().0 - HISTORY_MS;
             let is_elected = replica == election.replica;
-            let piece = Piece { group: group_key(&namespace.id, &group), replica, range, bytes: 0, rows: () };
+            let piece = Piece {
+                group: group_key(&namespace.id, &group),
+                replica,
+                range,
+                probe: None,
+                bytes: 0,
+                rows: (),
+            };
             let now_ms = pairs.running_ms();
             let mut check = Check { is_repeated: true, ..pairs.held.lock().check(now_ms, &piece, &election) };
             if !is_elected {
                 check.is_final = is_future || is_history;
+                check.wait = check.wait.filter(|_| !check.is_final);
             }
             let Piece { group, replica, .. } = piece;
             let series = moved.series.len();
@@ -69,9 +77,11 @@ impl Pipeline {
             } else if !moved.series.is_empty() {
                 // A standby whose clock is ahead must not seem to have overtaken the elected replica.
                 let range = TimeRange::new(range.min.0.min(latest_ms(0)), range.max.0.min(latest_ms(0)));
+                let probe =
+                    moved.series.iter().min_by_key(|one| one.id).map(|one| (one.id, range_of(&moved, one)));
                 let rows = self.pack(moved, ticket.derive(Origin::Standby, Scope::default()), series);
                 let bytes = rows.memory.bytes();
-                outcome = outcome.and(pairs.hold(Piece { group, replica, range, bytes, rows }));
+                outcome = outcome.and(pairs.hold(Piece { group, replica, range, probe, bytes, rows }));
             }
         }
         outcome.map(|()| skipped)
@@ -118,7 +128,7 @@ impl Pipeline {
         let _storing = pairs.storing.lock().await;
         let elections = pairs.elections();
         let (mut held, check) = pairs.held.lock().take_due(pairs.running_ms(), &elections)?;
-        let Piece { group, replica, range, bytes, rows } = &mut held.piece;
+        let Piece { group, replica, range, bytes, rows, .. } = &mut held.piece;
         let election = elections.get(group).filter(|election| election.replica == *replica);
         let (namespace, name) = split_key(group);
         if self.catalog.find(namespace).is_none_or(|found| group_key(&found.id, name) != *group) {
@@ -166,8 +176,6 @@ impl Pipeline {
         self.env.cluster.before_read(settings.write_timeout).await?;
         let source =
             self.queries.plan_stored(&namespace).open_cluster(&self.env.cluster, settings.write_timeout);
-        let mut names = namespace.config.ha_group_labels.clone();
-        names.extend([METRIC_NAME, "job", "instance"].map(str::to_owned));
         let account = self.env.resources.ledger.account(Share::Queries);
         let env = self.env.clone();
         let pairs = self.pairs.clone();
@@ -180,11 +188,25 @@ impl Pipeline {
                 let view = env.cluster.view();
                 comparison.with_replica(&*env.engine, &view.held_by(view.me), namespace.name());
             }
-            match comparison.with_cluster(&source, &names, &account) {
+            let prefix = model::namespace::prefix(namespace.name());
+            let target = |up: &Labels| env.engine.key().hash(&[&prefix, up.as_bytes()].concat()).0 as u64;
+            let filled = |up: &Labels| pairs.held.lock().progress().filled(target(up));
+            let sorted = match comparison.with_cluster(
+                &source,
+                &namespace.config.ha_group_labels,
+                &filled,
+                &account,
+            ) {
                 // A retry would fail again, and samples that overlap are better than none.
-                Err(model::Error::Limit { .. }) => Ok(Sorted { missing: rows, ..Sorted::default() }),
-                sorted => sorted,
+                Err(model::Error::Limit { .. }) => Sorted { missing: rows, ..Sorted::default() },
+                sorted => sorted?,
+            };
+            if matches!(check.wait, Some(Wait::Running { .. } | Wait::Stopping { .. })) {
+                for (up, range) in &sorted.missing_scrapes {
+                    pairs.held.lock().record_fill(target(up), *range);
+                }
             }
+            Ok::<_, model::Error>(sorted)
         };
         let sorted = self.env.blocking("held samples", compare).await??;
         match sorted.missing.series.is_empty() {

@@ -1,11 +1,12 @@
 //! Decides whether a series already has a sample for the scrape of another replica's sample.
 
+use super::scrapes::Wait;
 use model::value::is_stale;
 
 /// Maximum difference between the replicas' clocks that causes no false counter reset.
 const SKEW_MS: i64 = 10_000;
 /// The longest scrape interval that is recognized.
-const INTERVAL_MAX_MS: i64 = 300_000;
+pub const INTERVAL_MAX_MS: i64 = 300_000;
 /// The longest hole that nodes leave while they fill a series in no order.
 const HOLE_MAX_MS: i64 = 100_000;
 
@@ -31,6 +32,8 @@ pub struct Check {
     pub is_final: bool,
     /// Whether an earlier attempt may have made the samples visible, but not durable.
     pub is_repeated: bool,
+    /// The wait for the other replica's scrapes, or `None` if the samples are compared with their series alone.
+    pub wait: Option<Wait>,
 }
 
 impl Check {
@@ -41,6 +44,7 @@ impl Check {
         own_after_ms: i64::MAX,
         is_final: true,
         is_repeated: false,
+        wait: None,
     };
 }
 
@@ -54,11 +58,22 @@ pub struct Gaps<'a> {
     check: &'a Check,
 }
 
-/// Returns the median gap between samples, if `alike_min` gaps are about that long, or if it is long.
-fn interval(samples: &[(i64, f64)], alike_min: usize) -> Option<i64> {
+/// Returns the median gap between samples, if `alike_min` gaps are about that long, or if it is long. A frequent
+/// gap of which the median is a multiple takes precedence.
+pub fn interval(samples: &[(i64, f64)], alike_min: usize) -> Option<i64> {
     let mut gaps: Vec<i64> = samples.array_windows().map(|[a, b]| b.0.saturating_sub(a.0)).collect();
     gaps.sort_unstable();
     let median = *gaps.get(gaps.len() / 2)?;
+
+    // If most gaps are holes, taking their length for the interval would leave further holes.
+    let short = gaps[gaps.len() / 4];
+    let is_multiple =
+        |gap: i64, times: i64| gap.abs_diff(short.saturating_mul(times)) <= short.unsigned_abs() / 100;
+    let recurs = gaps.iter().filter(|gap| is_multiple(**gap, 1)).count() > 2;
+    if recurs && (2..=4).any(|times| is_multiple(median, times)) {
+        return Some(short.min(INTERVAL_MAX_MS));
+    }
+
     let alike = gaps.iter().filter(|gap| gap.abs_diff(median) <= median.unsigned_abs() / 4).count();
     (alike >= alike_min || median >= HOLE_MAX_MS).then_some(median.min(INTERVAL_MAX_MS))
 }
@@ -82,6 +97,11 @@ impl<'a> Gaps<'a> {
     pub fn within(self, bound: impl FnOnce() -> Option<i64>) -> Gaps<'a> {
         let bound_ms = self.interval_ms.is_none().then(bound).flatten();
         Gaps { wait_ms: bound_ms.map_or(self.wait_ms, |ms| ms.saturating_mul(2).min(self.wait_ms)), ..self }
+    }
+
+    /// Returns the interval of the series, or else the time within which further samples are expected.
+    pub fn estimate_ms(&self) -> i64 {
+        self.interval_ms.unwrap_or(self.wait_ms)
     }
 
     pub fn judge(&self, time: i64, value: f64) -> Verdict {

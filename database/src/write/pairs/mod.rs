@@ -1,7 +1,8 @@
 //! Stores one replica of each group of senders. [`cluster_core::pairs`] has the elections.
 //!
-//! Each node holds the other replicas' samples in its [`Standby`], until [`gaps::Gaps`] has found each of them covered or
-//! missing. If the elected replica makes no progress, the node proposes a failover. Those two decide without I/O.
+//! Each node holds the other replicas' samples in its [`Standby`], until each is found covered or missing. A sample is
+//! missing if its series has a [gap](gaps) there, and the elected replica lacks that [scrape](scrapes). If the elected
+//! replica makes no progress, the node proposes a failover. All three decide without I/O.
 //!
 //! ```text
 //! request ─► split ─┬─ elected replica ────────────────────────────────────► sink
@@ -12,7 +13,9 @@
 mod compare;
 mod fill;
 mod gaps;
+mod scrapes;
 mod standby;
+mod targets;
 #[cfg(test)]
 mod tests;
 

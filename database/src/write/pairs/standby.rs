@@ -2,17 +2,22 @@
 //!
 //! `now_ms` is monotonic time. A piece leaves only to be compared.
 
-use super::gaps::Check;
+use super::gaps::{Check, INTERVAL_MAX_MS};
+use super::scrapes::Wait;
 use cluster_core::pairs::{Election, Elections, Progress};
 use cluster_core::placement::NodeId;
-use model::TimeRange;
+use model::{SeriesId, TimeRange};
 use resources::fair;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Lag of the elected replica that causes a failover, both in sample time and in running time.
 const FAILOVER_MS: u64 = 10_000;
-/// Lag in running time that causes a failover even if the standby has sent nothing more.
+/// Lag in running time after which an overdue replica is replaced even if the standby has sent nothing more.
 const FAILOVER_MAX_MS: u64 = 60_000;
+/// The longest time for which a healthy replica sends nothing.
+const PAUSE_MAX_MS: u64 = INTERVAL_MAX_MS as u64 + 2 * FAILOVER_MS;
+/// Lag in sample time from which a stopping node counts a scrape as missed. Prometheus sends a batch within 5 s.
+const DELIVERY_MS: i64 = 6_000;
 /// Sample time by which the elected replica must have passed a sample before that counts as missing. Its queues advance unevenly.
 const KEEP_MS: i64 = 30_000;
 /// Sample time after a failover's proposal in which the former replica may still be stored.
@@ -38,6 +43,8 @@ pub struct Piece<T> {
     pub replica: String,
     /// The oldest and newest sample time.
     pub range: TimeRange,
+    /// The series with the lowest id, and the range of its samples. It recurs when the replica repeats a scrape.
+    pub probe: Option<(SeriesId, TimeRange)>,
     /// Memory in bytes.
     pub bytes: u64,
     pub rows: T,
@@ -57,6 +64,28 @@ struct Term {
     seen_ms: u64,
     progress_ms: i64,
     advanced_ms: u64,
+    /// The longest time between two advances, in the previous and the current period of [`PAUSE_MAX_MS`].
+    pauses_ms: [u64; 2],
+}
+
+impl Term {
+    fn advance(&mut self, now_ms: u64, progress_ms: i64) {
+        let period = |time_ms: u64| time_ms.saturating_sub(self.seen_ms) / PAUSE_MAX_MS;
+        self.pauses_ms[1] = self.pauses_ms[1].max(now_ms.saturating_sub(self.advanced_ms));
+        if period(now_ms) > period(self.advanced_ms) {
+            self.pauses_ms = [self.pauses_ms[1], 0];
+        }
+        self.progress_ms = progress_ms;
+        self.advanced_ms = now_ms;
+    }
+
+    /// Returns whether the elected replica has been silent for longer than between any of its scrapes.
+    fn is_overdue(&self, now_ms: u64) -> bool {
+        let pause_ms = self.pauses_ms[0].max(self.pauses_ms[1]);
+        // Long pauses show few targets, and then the removal of one can lengthen them to a whole interval.
+        let limit_ms = if pause_ms < FAILOVER_MS { FAILOVER_MS.max(3 * pause_ms) } else { PAUSE_MAX_MS };
+        now_ms >= self.advanced_ms + limit_ms
+    }
 }
 
 pub struct Standby<T> {
@@ -72,6 +101,8 @@ pub struct Standby<T> {
     /// Failed exchanges since the lease was renewed.
     failures: u32,
     is_stopping: bool,
+    /// The newest held sample time of each group when the node began to stop.
+    stopped_at_ms: BTreeMap<String, i64>,
 }
 
 impl<T> Standby<T> {
@@ -87,6 +118,7 @@ impl<T> Standby<T> {
             exchanges: None,
             failures: 0,
             is_stopping: false,
+            stopped_at_ms: BTreeMap::new(),
         }
     }
 
@@ -125,6 +157,11 @@ impl<T> Standby<T> {
     /// Records that samples of the elected replica up to `newest_ms` are stored.
     pub fn advance(&mut self, election: &Election, newest_ms: i64) {
         self.progress.advance(election.term, newest_ms);
+    }
+
+    /// Records that a standby's scrapes of `target` are stored.
+    pub fn record_fill(&mut self, target: u64, range: TimeRange) {
+        self.progress.record_fill(target, range.min.0, range.max.0);
     }
 
     /// Records that the node's elections include everything that was committed before `asked_ms`.
@@ -172,6 +209,10 @@ impl<T> Standby<T> {
     /// Makes all pieces due, because the node stops.
     pub fn stop(&mut self) {
         self.is_stopping = true;
+        for (group, pieces) in &self.held {
+            let newest_ms = pieces.iter().map(|held| held.piece.range.max.0).max();
+            self.stopped_at_ms.entry(group.clone()).or_insert(newest_ms.unwrap_or(i64::MIN));
+        }
         self.held.values_mut().flatten().for_each(|held| held.rests_until_ms = 0);
     }
 
@@ -211,11 +252,18 @@ impl<T> Standby<T> {
             BTreeSet::from_iter(replicas.filter(|other| *other < replica && **other != election.replica));
         let complete_ms =
             self.progress.of(election).saturating_sub(KEEP_MS + PRECEDENCE_MS * preceding.len() as i64);
-        Check {
-            complete_ms: if is_settled { complete_ms } else { i64::MIN },
-            is_final: self.is_stopping || self.is_silent(now_ms, election),
-            ..Check::FINAL
-        }
+        let complete_ms = if is_settled { complete_ms } else { i64::MIN };
+
+        let is_silent = self.is_silent(now_ms, election);
+        let wait = if self.is_stopping {
+            let newest_ms = self.stopped_at_ms.get(group).map_or(range.max.0, |ms| range.max.0.max(*ms));
+            Wait::Stopping { complete_ms: newest_ms.saturating_sub(DELIVERY_MS) }
+        } else {
+            let term = self.terms.get(&election.term).filter(|_| is_silent);
+            let silence_ms = term.map_or(0, |term| now_ms - term.advanced_ms);
+            Wait::Running { complete_ms: complete_ms.saturating_add_unsigned(silence_ms) }
+        };
+        Check { complete_ms, is_final: self.is_stopping || is_silent, wait: Some(wait), ..Check::FINAL }
     }
 
     /// Returns whether the elected replica has stopped, although the nodes exchange their progress.
@@ -239,10 +287,11 @@ impl<T> Standby<T> {
             let progress_ms = self.progress.of(election);
             let term = term(&mut self.terms, now_ms, election);
             if progress_ms > term.progress_ms {
-                (term.progress_ms, term.advanced_ms) = (progress_ms, now_ms);
+                term.advance(now_ms, progress_ms);
             }
             let pieces = self.held.get(group).map_or(&[][..], Vec::as_slice);
-            if is_informed && let Some(candidate) = successor(now_ms, election, term, pieces) {
+            if is_informed && let Some(candidate) = successor(now_ms, election, term, pieces, self.bytes_max)
+            {
                 candidates.insert(group.clone(), candidate);
             }
             terms.extend(self.terms.remove_entry(&election.term));
@@ -283,17 +332,41 @@ impl<T> Standby<T> {
         let election = elections.get(&held.piece.group);
         let check = election.map_or(Check::FINAL, |election| self.check(now_ms, &held.piece, election));
         let is_repeated = held.has_failed || !is_standby;
-        Some((held, Check { is_repeated, ..check }))
+        let wait =
+            check.wait.or(election.map(|election| Wait::Replaced { handover_ms: election.handover_ms }));
+        Some((held, Check { is_repeated, wait, ..check }))
     }
 }
 
 fn term<'a>(terms: &'a mut BTreeMap<u64, Term>, now_ms: u64, election: &Election) -> &'a mut Term {
-    let new = Term { seen_ms: now_ms, progress_ms: i64::MIN, advanced_ms: now_ms };
+    let new =
+        Term { seen_ms: now_ms, progress_ms: i64::MIN, advanced_ms: now_ms, pauses_ms: [PAUSE_MAX_MS, 0] };
     terms.entry(election.term).or_insert(new)
 }
 
+/// Returns the arrival time of the first piece that shows a second scrape of a series after `progress_ms`. A healthy
+/// replica makes a scrape between the two, whatever its phase and interval are.
+fn second_scrape_ms<T>(pieces: &[&Held<T>], progress_ms: i64) -> Option<u64> {
+    let mut first_ms = BTreeMap::new();
+    for held in pieces {
+        let Some((series, range)) = held.piece.probe else { continue };
+        for time in [range.min.0, range.max.0] {
+            if time > progress_ms && *first_ms.entry(series).or_insert(time) != time {
+                return Some(held.arrived_ms);
+            }
+        }
+    }
+    None
+}
+
 /// Returns the standby that should replace the elected replica, if there is one.
-fn successor<T>(now_ms: u64, election: &Election, term: &Term, pieces: &[Held<T>]) -> Option<Election> {
+fn successor<T>(
+    now_ms: u64,
+    election: &Election,
+    term: &Term,
+    pieces: &[Held<T>],
+    bytes_max: u64,
+) -> Option<Election> {
     let is_waiting =
         |held: &&Held<T>| held.piece.replica != election.replica && held.piece.range.max.0 > term.progress_ms;
     let waiting = || pieces.iter().filter(is_waiting);
@@ -306,10 +379,22 @@ fn successor<T>(now_ms: u64, election: &Election, term: &Term, pieces: &[Held<T>
     // With few targets, a healthy replica is silent for as long as the standby is.
     let pause_ms = own.array_windows().map(|[a, b]| b.arrived_ms.saturating_sub(a.arrived_ms)).max();
     let is_ahead = waited_ms.min(lead_ms) >= FAILOVER_MS && waited_ms >= 2 * pause_ms.unwrap_or(0);
-    (is_ahead || waited_ms >= FAILOVER_MAX_MS).then(|| Election {
+    if !is_ahead && waited_ms < FAILOVER_MAX_MS {
+        return None;
+    }
+
+    // The standby of a healthy pair is ahead too, until the elected replica's next scrape.
+    let has_missed_scrape = term.is_overdue(now_ms)
+        || waited_ms >= PAUSE_MAX_MS
+        || second_scrape_ms(&own, term.progress_ms)
+            .is_some_and(|arrived_ms| now_ms >= arrived_ms + FAILOVER_MS);
+    let lacks_room = own.iter().map(|held| held.piece.bytes).sum::<u64>() > bytes_max / 4;
+    // The former replica may still deliver the scrapes that it has made since the standby's last request.
+    let idle_ms = now_ms.saturating_sub(own.last()?.arrived_ms);
+    (has_missed_scrape || lacks_room).then(|| Election {
         replica: newest.replica.clone(),
         term: election.term,
         handover_ms: term.progress_ms.max(first.piece.range.min.0),
-        settled_ms: newest.range.max.0.saturating_add(SETTLE_MS),
+        settled_ms: newest.range.max.0.saturating_add(SETTLE_MS).saturating_add_unsigned(idle_ms),
     })
 }

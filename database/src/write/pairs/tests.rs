@@ -1,14 +1,16 @@
 //! Seeded random histories of two senders and three nodes, and the cases that they do not reach.
 
 use super::gaps::{Check, Gaps, Verdict};
+use super::scrapes::{Scraped, Scrapes, Wait};
 use super::standby::{Piece, Standby};
+use super::targets::Targets;
 use cluster_core::Feature;
 use cluster_core::details::DetailsPatch;
 use cluster_core::pairs::{Election, Elections, GROUPS_MAX, Progress};
 use cluster_core::placement::NodeId;
 use cluster_core::state::{Cluster, Command, CommandRequest, Profile, State};
 use disk::Rng;
-use model::TimeRange;
+use model::{SeriesId, TimeRange};
 use std::collections::BTreeMap;
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -49,7 +51,8 @@ fn only(election: Election) -> Elections {
 
 fn piece(replica: &str, rows: Rows) -> Piece<Rows> {
     let range = TimeRange::new(rows.1[0].0, rows.1[rows.1.len() - 1].0);
-    Piece { group: GROUP.to_owned(), replica: replica.to_owned(), range, bytes: 1, rows }
+    let probe = Some((SeriesId(rows.0 as u128), range));
+    Piece { group: GROUP.to_owned(), replica: replica.to_owned(), range, probe, bytes: 1, rows }
 }
 
 /// Returns the check for a request of the elected replica at a node with a lease.
@@ -274,10 +277,10 @@ fn a_full_buffer_refuses_samples_and_checks_its_pieces_early() {
 }
 
 #[test]
-fn one_waiting_piece_causes_a_failover_after_a_minute_and_only_with_a_leader() {
+fn one_piece_with_two_scrapes_causes_a_failover_after_a_minute_and_only_with_a_leader() {
     let elections = only(Election { term: 1, ..Election::first("a") });
     let mut standby = Standby::new(10);
-    assert!(standby.hold(0, piece("b", (0, vec![(5, 0.0)])), |_| false));
+    assert!(standby.hold(0, piece("b", (0, vec![(5, 0.0), (1_005, 0.0)])), |_| false));
     standby.step(0, &elections);
     assert!(standby.step(60_000, &elections).is_empty());
     (0..3).for_each(|_| standby.exchanged(Some((NodeId(1), Progress::default()))));
@@ -357,6 +360,7 @@ fn one_namespace_leaves_room_for_the_standby_of_another() {
             group: group.into(),
             replica: "b".into(),
             range: TimeRange::new(0, 0),
+            probe: None,
             bytes: 10,
             rows: (),
         };
@@ -364,4 +368,170 @@ fn one_namespace_leaves_room_for_the_standby_of_another() {
     };
     assert_eq!((0..200).filter(|_| hold("noisy")).count(), 95);
     assert!(hold("quiet"));
+}
+
+/// Runs a pair with random phases, whose elected replica stops at `stop_ms`. Returns the time of the first failover.
+fn first_failover_ms(
+    rng: &mut Rng,
+    targets: usize,
+    interval_ms: u64,
+    batch_ms: u64,
+    stop_ms: u64,
+) -> Option<u64> {
+    let mut requests = BTreeMap::<u64, Vec<Piece<Rows>>>::new();
+    for (replica, end_ms) in [("a", stop_ms), ("b", 1_500_000)] {
+        let batch_phase_ms = rng.below(batch_ms);
+        for target in 0..targets {
+            for time in (rng.below(interval_ms)..end_ms).step_by(interval_ms as usize) {
+                let arrival_ms = (time + batch_phase_ms).next_multiple_of(batch_ms) - batch_phase_ms;
+                let rows = (target, vec![(time as i64, 1.0)]);
+                requests.entry(arrival_ms.next_multiple_of(1_000)).or_default().push(piece(replica, rows));
+            }
+        }
+    }
+
+    let elections = only(Election { term: 1, ..Election::first("a") });
+    let mut standby = Standby::new(1 << 30);
+    for now_ms in (0..1_500_000).step_by(1_000) {
+        for piece in requests.remove(&now_ms).unwrap_or_default() {
+            if piece.replica == "a" {
+                standby.advance(&elections[GROUP], piece.range.max.0);
+            } else {
+                assert!(standby.hold(now_ms, piece, |_| false));
+            }
+        }
+        standby.exchanged(Some((NodeId(1), Progress::default())));
+        assert_eq!(standby.failing_over(&elections).count(), 0);
+        if !standby.step(now_ms, &elections).is_empty() {
+            return Some(now_ms);
+        }
+        while standby.take_due(now_ms, &elections).is_some() {}
+    }
+    None
+}
+
+#[test]
+fn healthy_pair_never_fails_over() {
+    for seed in 0..400 {
+        let rng = &mut Rng(seed);
+        let targets = [1, 1, 2, 3, 5, 10, 30][rng.below(7) as usize];
+        let interval_ms = 1_000 * [5, 15, 30, 60, 60, 120, 300][rng.below(7) as usize];
+        let batch_ms = 1 + rng.below(9_000);
+        let failover = first_failover_ms(rng, targets, interval_ms, batch_ms, 1_500_000);
+        assert_eq!(
+            failover, None,
+            "seed {seed}: {targets} targets every {interval_ms} ms, batches of {batch_ms} ms"
+        );
+    }
+}
+
+#[test]
+fn stopped_replica_is_replaced_in_time() {
+    for (targets, interval_ms, stop_ms, delay_max_ms) in [
+        (300, 60_000, 400_000, 14_000),
+        (100, 15_000, 60_000, 28_000),
+        (1, 15_000, 400_000, 46_000),
+        (1, 300_000, 900_000, 362_000),
+    ] {
+        let failover_ms = first_failover_ms(&mut Rng(1), targets, interval_ms, 1_000, stop_ms).unwrap();
+        assert!(
+            (stop_ms..=stop_ms + delay_max_ms).contains(&failover_ms),
+            "{targets} targets: {failover_ms}"
+        );
+    }
+}
+
+/// Parses samples that are 5 s apart: a digit is a value, and `x` is a stale marker.
+fn timeline(text: &str) -> Vec<(i64, f64)> {
+    let symbols = (0..).step_by(5_000).zip(text.chars()).filter(|(_, symbol)| *symbol != ' ');
+    symbols
+        .map(|(time, symbol)| (time, symbol.to_digit(10).map_or(model::value::stale(), f64::from)))
+        .collect()
+}
+
+/// Checks the verdicts on the samples `sent`. `expected` has their initials.
+#[track_caller]
+fn check_scrapes(wait: Wait, up: &str, stored: &str, sent: &str, expected: &str) {
+    let scrapes = Scrapes::new(timeline(up), None, wait);
+    let stored = timeline(stored);
+    let scraped = Scraped::new(&scrapes, &stored, 15_000, wait);
+    let initial = |(time, value)| format!("{:?}", scraped.judge(time, value)).remove(0);
+    assert_eq!(String::from_iter(timeline(sent).into_iter().map(initial)), expected);
+}
+
+const COMPLETE: Wait = Wait::Running { complete_ms: i64::MAX };
+
+#[test]
+fn standby_adds_nothing_to_the_scrapes_of_the_elected_replica() {
+    // A series begins and ends, lives for one scrape, or has its own timestamps.
+    check_scrapes(COMPLETE, "1  1  1  1  1", "   1  1  x", " 1  1  1  x", "CCCC");
+    check_scrapes(COMPLETE, "1  1  1  1  1", "   1  1  x", " 1  1  x", "CCC");
+    check_scrapes(COMPLETE, "1  1  1  1  1", "", "    1  x", "CC");
+    check_scrapes(COMPLETE, "1  1  1  1  1", " 11       1", "    1 1    1", "CCC");
+    // A target begins and ends, or is down for both replicas.
+    check_scrapes(COMPLETE, "  1  x", "  1  x", "1  1  x", "CCC");
+    check_scrapes(COMPLETE, "1  0  0  0  1", "1  x        1", " 1  x     1", "CCC");
+}
+
+#[test]
+fn standby_fills_in_for_scrapes_that_the_elected_replica_lacks() {
+    // The elected replica restarts, drops a batch, cannot reach the target, or does not have it.
+    check_scrapes(COMPLETE, "1  1  1     1", "1  1  1     1", "    1  1  1", "CMM");
+    check_scrapes(COMPLETE, "1  1  1  1  1", "1  1        1", " 1  1  1  1", "CMMM");
+    check_scrapes(COMPLETE, "1  1  0  0  0", "1  1  x", "    1  1  1", "CMM");
+    check_scrapes(COMPLETE, "1  1  0  1  1", "1  1  x  1  1", "    1  1  1", "CMC");
+    check_scrapes(COMPLETE, "", "", " 1  1  x", "MMM");
+    check_scrapes(Wait::Running { complete_ms: 50_000 }, "1  1  1", "1  1  1", "       1", "U");
+    check_scrapes(Wait::Replaced { handover_ms: 30_000 }, "1  1  1", "11", "    1  1", "MM");
+}
+
+#[test]
+fn filled_scrapes_do_not_count_as_the_elected_replicas() {
+    check_scrapes(COMPLETE, "1  1  1  1", "", "1  1  x", "MMM");
+
+    let mut at_peer = Progress::default();
+    at_peer.record_fill(7, 0, 45_000);
+    let mut progress = Progress::default();
+    progress.merge(&at_peer);
+    let scrapes = Scrapes::new(timeline("1  1  1  1"), progress.filled(7), COMPLETE);
+    assert_eq!(Scraped::new(&scrapes, &[], 15_000, COMPLETE).judge(20_000, 1.0), Verdict::Missing);
+
+    progress.advance(1, 1_000_000);
+    progress.retain([].into_iter());
+    assert_eq!(progress.filled(7), None);
+}
+
+#[test]
+fn stopping_node_stores_held_samples_only_after_a_missed_scrape() {
+    let stop = |complete_ms| Wait::Stopping { complete_ms };
+    check_scrapes(stop(44_000), "1  1  1", "", "    1  1  1", "CCC");
+    check_scrapes(stop(4_000), "", "", "  1", "C");
+    check_scrapes(stop(59_000), "1  1  1", "1  1  1", "       1  1  1", "CMM");
+}
+
+#[test]
+fn series_belongs_to_the_target_with_the_most_equal_labels() {
+    let labels = |name, path, namespace| {
+        let pairs = [("__name__", name), ("instance", "node"), ("namespace", namespace), ("path", path)];
+        model::Labels::from_pairs(pairs).unwrap()
+    };
+    let mut targets = Targets::default();
+    for (path, up) in [("reached", "1  1  1"), ("failed", "0  0  0")] {
+        targets.insert(labels("up", path, "system"), Scrapes::new(timeline(up), None, COMPLETE), &[]);
+    }
+    let judge = |name, path| {
+        let scrapes = targets.of(&labels(name, path, "shop"))?;
+        Some(Scraped::new(scrapes, &[], 15_000, COMPLETE).judge(5_000, 1.0))
+    };
+    assert_eq!(judge("m", "reached"), Some(Verdict::Covered));
+    assert_eq!(judge("m", "failed"), Some(Verdict::Missing));
+    assert_eq!(judge("m", "other"), None);
+    assert_eq!(judge("up", "reached"), Some(Verdict::Missing));
+}
+
+#[test]
+fn frequent_holes_are_not_taken_for_the_interval() {
+    let stored = timeline("1 11 1 11 11 1");
+    let check = Check { complete_ms: i64::MAX, ..Check::FINAL };
+    assert_eq!(Gaps::new(&stored, &[], false, &check).judge(60_000, 1.0), Verdict::Missing);
 }
