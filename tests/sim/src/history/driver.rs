@@ -256,6 +256,7 @@ impl Driver {
             ),
             Step::Purge { ns } => self.purge(&ns),
             Step::Twin { variant } => self.compare_twins(variant),
+            Step::Calm { variant, restarts } => self.run_calm_day(variant, restarts),
             Step::Rules { ns } => self.toggle_rules(ns),
             Step::Read { ns } => drop(self.read(&ns)),
             Step::Query { ns, range } => drop(self.query(&ns, range.0)),

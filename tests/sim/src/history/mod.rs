@@ -9,6 +9,7 @@
 //! The driver takes one step at a time. Senders, faults, shard moves and backups continue beside the later steps.
 
 mod backups;
+mod calm;
 mod driver;
 mod excuse;
 mod faults;

@@ -30,6 +30,9 @@ problems! {
         PairDropsBacklog,
         /// Both replicas' samples of several scrapes are stored.
         PairStoresTwice,
+        /// A standby's sample is stored, although the elected replica has made every scrape.
+        PairStoresStandby,
+        HealthyPairFailsOver,
     }
     Answers {
         /// An answer lacks an acknowledged sample that is stored.
@@ -104,6 +107,8 @@ problems! {
         /// of the final data gives.
         RuleDiffersFromQuery,
         PageMissing,
+        /// A turn of a rule has waited on a day without faults.
+        TurnPostponed,
     }
     Ownership {
         PruneRemovesForeignBackup,

@@ -114,6 +114,13 @@ pub enum Step {
     Twin {
         variant: u64,
     },
+    /// Gives a new namespace a rule, a healthy pair, a sender of old samples, and jobs that push once. `variant` determines
+    /// their intervals, phases and batch delays. With `restarts`, each node restarts once.
+    Calm {
+        variant: u64,
+        #[serde(default)]
+        restarts: bool,
+    },
     /// Loads the rules, or deletes them if they are loaded.
     Rules {
         ns: String,

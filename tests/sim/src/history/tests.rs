@@ -10,6 +10,8 @@ use std::path::{Path, PathBuf};
 const HISTORIES: u64 = 100;
 /// Default number of comparisons with a twin.
 const TWINS: u64 = 8;
+/// Default number of calm histories.
+const CALM_DAYS: u64 = 20;
 /// Maximum number of further histories that run until the rare operations have taken effect too.
 const EXTRA_HISTORIES_MAX: u64 = 500;
 /// Number of seeds with which a script may try to show its failure. Any change of timing can shift a race.
@@ -83,6 +85,20 @@ fn panels_of_rollups_and_summaries_agree_with_a_twin() {
             _ => format!("Cluster nodes=1 seed={seed}"),
         };
         let script: Script = format!("{cluster}\nTwin variant={seed}").parse().unwrap();
+        failures.extend(run(&script, false).violation.map(|violation| format!("# {violation}\n{script}")));
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+#[test]
+fn calm_histories_store_the_elected_replica_and_postpone_no_turn() {
+    let first = setting("SIM_FIRST", 0);
+    let mut failures = Vec::new();
+    for seed in first..first + setting("SIM_CALM_DAYS", CALM_DAYS) {
+        let nodes = [1, 3, 1, 5, 1][seed as usize % 5];
+        let text =
+            format!("Cluster nodes={nodes} seed={seed}\nCalm variant={seed} restarts={}", seed % 2 == 1);
+        let script: Script = text.parse().unwrap();
         failures.extend(run(&script, false).violation.map(|violation| format!("# {violation}\n{script}")));
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));

@@ -12,7 +12,7 @@ use model::{Labels, TimeRange};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// The start of the names of both namespaces. The reference model ignores them.
+/// The start of the names of namespaces that have their own oracle. The model of the other steps ignores them.
 pub const PREFIX: &str = "twin-";
 /// The length of the history before and after the last horizon.
 const BEFORE: i64 = 36 * HOUR;
@@ -145,14 +145,14 @@ impl Driver {
         self.compare_panels([&ours, &twin], &fleet, grain_ms, &format!("after {rule}"));
     }
 
-    fn write_to_twin(&mut self, ns: &str, samples: Vec<(Labels, i64, f64)>) {
+    pub fn write_to_twin(&mut self, ns: &str, samples: Vec<(Labels, i64, f64)>) {
         let ns = ns.to_owned();
         let stored = self.insist(async move |server, _| server.write(&ns, Origin::Import, &samples).await);
         self.expect(stored.is_ok(), Problem::ValidSampleRejected, || format!("{:?}", stored.err()));
     }
 
     /// Changes settings, and removes all data that they allow to.
-    fn apply_to_twin(&mut self, ns: &str, settings: &[(&str, &str)]) {
+    pub fn apply_to_twin(&mut self, ns: &str, settings: &[(&str, &str)]) {
         let settings = settings.iter().map(|(name, text)| (name.to_string(), text.to_string())).collect();
         let wanted = database::Wanted::from([(ns.to_owned(), settings)]);
         let applied =

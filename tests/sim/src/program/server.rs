@@ -29,6 +29,7 @@ pub struct Server {
     pub node: Arc<Node>,
     pub db: Arc<Database>,
     pub ruler: Arc<Ruler>,
+    pub rule_metrics: rules::ruler::Metrics,
     pub backups: Arc<backup::Service>,
     seen: remote_write::Seen,
     stop: watch::Sender<bool>,
@@ -90,11 +91,12 @@ impl Process {
         let stop_loops = Mutex::new(Some(Box::pin(db.start_loops()) as _));
         let (stop, stopped) = watch::channel(false);
         let connection = Arc::new(connection);
+        let rule_metrics = rules::ruler::Metrics::default();
         let ruler = Ruler::new(rules::ruler::Parts {
             database: db.clone(),
             cluster: node.clone(),
             config: connection.clone(),
-            metrics: Default::default(),
+            metrics: rule_metrics.clone(),
             turns_max: 4,
             stopped: stopped.clone(),
         });
@@ -109,7 +111,8 @@ impl Process {
         self.spawn(ruler.clone().run());
         self.spawn(backups.clone().run());
         let seen = Default::default();
-        self.program.server = Some(Rc::new(Server { node, db, ruler, backups, seen, stop, stop_loops }));
+        self.program.server =
+            Some(Rc::new(Server { node, db, ruler, rule_metrics, backups, seen, stop, stop_loops }));
     }
 }
 

@@ -6,6 +6,7 @@
 //! again after it was hidden for the grace period, purged, or lost with a majority. It is *gone* once it is deleted.
 
 mod answers;
+pub mod calm;
 mod namespace;
 pub mod rollup;
 mod settings;
