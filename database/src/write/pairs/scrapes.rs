@@ -118,6 +118,9 @@ impl<'a> Scraped<'a> {
 
         let is_stopping = matches!(self.wait, Wait::Stopping { .. });
         match (previous.filter(is_live), next) {
+            (Some(last), None) if is_stopping && !self.has_succeeded(last) && self.continues(time) => {
+                Verdict::Missing
+            }
             // The stale markers of a removed target arrive more than an interval late.
             (Some(last), None) if is_stopping && time - last.0 < self.interval_ms() => Verdict::Covered,
             (Some(last), None) => self.await_scrape_after(last.0),
@@ -146,14 +149,13 @@ impl<'a> Scraped<'a> {
         }
         if !self.has_succeeded(previous) {
             // If the target was down for both replicas, the standby has only seen its return first.
-            let recent = time.saturating_sub(2 * self.interval_ms())..time;
-            let continues = self.stored.iter().any(|sample| recent.contains(&sample.0) && is_live(sample));
-            return if self.has_succeeded(next) && !continues { Verdict::Covered } else { Verdict::Missing };
+            let has_returned = self.has_succeeded(next) && !self.continues(time);
+            return if has_returned { Verdict::Covered } else { Verdict::Missing };
         }
 
         // Each scrape continues a live series or marks it stale, so the sender has dropped a batch if neither is stored.
-        if let [Some(last), _] = around(&self.aligned, time)
-            && is_live(&last)
+        if let Some(last) = self.aligned.iter().rfind(|own| own.0 <= time && !self.scrapes.is_filled(own.0))
+            && is_live(last)
             && (last.0 < previous.0 || value_at(self.stored, next.0).is_none())
         {
             return self.await_scrape_after(last.0);
@@ -167,7 +169,7 @@ impl<'a> Scraped<'a> {
             {
                 Verdict::Undecided
             }
-            Wait::Replaced { .. } if may_be_later => Verdict::Missing,
+            Wait::Replaced { .. } if self.has_own_timestamps() => Verdict::Missing,
             _ => Verdict::Covered,
         }
     }
@@ -188,6 +190,12 @@ impl<'a> Scraped<'a> {
     /// Series such as `up` and `scrape_duration_seconds` also get a sample from a failed scrape.
     fn has_succeeded(&self, (time, up): (i64, f64)) -> bool {
         up > 0.0 || value_at(self.stored, time).is_some_and(|value| !is_stale(value))
+    }
+
+    /// Returns whether the series has a live sample shortly before `time`.
+    fn continues(&self, time: i64) -> bool {
+        let recent = time.saturating_sub(2 * self.interval_ms())..time;
+        self.stored.iter().any(|sample| recent.contains(&sample.0) && is_live(sample))
     }
 
     fn has_own_timestamps(&self) -> bool {

@@ -502,6 +502,26 @@ fn filled_scrapes_do_not_count_as_the_elected_replicas() {
 }
 
 #[test]
+fn series_of_the_standby_alone_ends_with_the_filled_scrapes() {
+    let scrapes = Scrapes::new(timeline("1  1   1 1  1  1"), Some(35_000..=35_000), COMPLETE);
+    let judge = |stored| Scraped::new(&scrapes, &timeline(stored), 15_000, COMPLETE).judge(65_000, 1.0);
+    assert_eq!(judge("       1"), Verdict::Covered);
+    assert_eq!(judge("1  1   1"), Verdict::Missing);
+}
+
+#[test]
+fn failover_fills_a_gap_between_old_timestamps() {
+    check_scrapes(Wait::Replaced { handover_ms: 60_000 }, "1  1  1  1  1", " 1         1", "     1  1", "MM");
+}
+
+#[test]
+fn stopping_node_keeps_filling_in_for_failed_scrapes() {
+    let stop = Wait::Stopping { complete_ms: 29_000 };
+    check_scrapes(stop, "0  0  0", " 1  1", "       1", "M");
+    check_scrapes(stop, "0  0  0", "", "       1", "C");
+}
+
+#[test]
 fn stopping_node_stores_held_samples_only_after_a_missed_scrape() {
     let stop = |complete_ms| Wait::Stopping { complete_ms };
     check_scrapes(stop(44_000), "1  1  1", "", "    1  1  1", "CCC");
