@@ -209,7 +209,7 @@ impl Saver<'_> {
             }
         });
         self.totals.transferred_bytes +=
-            repository.store.put(&name.block(self.shard.0.into(), &object), chunks)?;
+            repository.store.put(&name.block(self.shard.0.into(), &object), ends[0], chunks)?;
         self.stored.insert(object.digest(), object);
         Ok(object)
     }

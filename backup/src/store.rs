@@ -17,9 +17,11 @@ use tokio::io::AsyncWriteExt;
 
 /// Size of the pieces in which objects are read and written.
 pub(crate) const CHUNK_BYTES: usize = 1 << 20;
-/// Size of the parts of an upload. S3 takes 10,000 parts, and a block has at most 32 GiB.
+/// Minimum size of the parts of an upload.
 const PART_BYTES: usize = 5 << 20;
-/// Maximum memory of a transfer.
+/// Maximum number of parts. S3 takes 10,000, and encryption adds some bytes.
+const PARTS_MAX: u64 = 9_000;
+/// Maximum memory of a transfer with parts of the minimum size.
 pub(crate) const TRANSFER_BYTES: u64 = (2 * PART_BYTES + 3 * CHUNK_BYTES) as u64;
 /// Maximum size of an object that is not a block.
 const MESSAGE_BYTES_MAX: usize = 256 << 20;
@@ -114,10 +116,11 @@ impl Store {
         self.secret.as_deref().map(|secret| Cipher::new(secret, name))
     }
 
-    /// Writes an object atomically and durably. Returns its size.
-    pub fn put(&self, name: &str, chunks: impl Iterator<Item = Result<Vec<u8>>>) -> Result<u64> {
+    /// Writes an object of about `bytes` atomically and durably. Returns its size.
+    pub fn put(&self, name: &str, bytes: u64, chunks: impl Iterator<Item = Result<Vec<u8>>>) -> Result<u64> {
+        let part_bytes = PART_BYTES.max(bytes.div_ceil(PARTS_MAX) as usize);
         let mut writer =
-            BufWriter::with_capacity(self.objects(), name.into(), PART_BYTES).with_max_concurrency(1);
+            BufWriter::with_capacity(self.objects(), name.into(), part_bytes).with_max_concurrency(1);
         let (mut cipher, mut size) = (self.cipher(name), 0);
         let written = chunks.map(|chunk| chunk.map(Some)).chain([Ok(None)]).try_for_each(|chunk| {
             let bytes = match &mut cipher {
@@ -169,7 +172,8 @@ impl Store {
 
     /// Writes a message, followed by its checksum.
     pub fn put_message(&self, name: &str, message: &impl Message) -> Result<u64> {
-        self.put(name, [Ok(encode(name, message))].into_iter())
+        let bytes = encode(name, message);
+        self.put(name, bytes.len() as u64, [Ok(bytes)].into_iter())
     }
 
     pub fn get_message<T: Message + Default>(&self, name: &str) -> Result<Option<T>> {

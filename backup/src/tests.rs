@@ -67,6 +67,10 @@ fn write(engine: &Engine, filter: &Filter, fill: impl FnOnce(&mut Writer) -> Res
 
 /// Writes a sample of each of ten series at the `times`. Half of the series have start timestamps and a namespace.
 fn fill(engine: &Engine, times: impl Iterator<Item = i64> + Clone) {
+    fill_series(engine, 10, times);
+}
+
+fn fill_series(engine: &Engine, count: i64, times: impl Iterator<Item = i64> + Clone) {
     let series = |writer: &mut Writer, number: i64| {
         let timestamps: Vec<i64> = times.clone().collect();
         let values = timestamps
@@ -82,7 +86,7 @@ fn fill(engine: &Engine, times: impl Iterator<Item = i64> + Clone) {
         )
     };
     write(engine, &Filter::new(everything(), []), |writer| {
-        (0..10).try_for_each(|number| series(writer, number))
+        (0..count).try_for_each(|number| series(writer, number))
     })
     .unwrap();
 }
@@ -133,13 +137,17 @@ impl World {
     }
 
     fn engine(&self, shards: u32) -> Arc<Engine> {
+        self.engine_on(Arc::new(disk::RealVfs), shards)
+    }
+
+    fn engine_on(&self, vfs: Arc<dyn disk::Vfs>, shards: u32) -> Arc<Engine> {
         let dir = self.dir.path().join(database::random().to_string());
         let options = storage::Options {
             shards,
             compaction_quiet_ms: 0,
             ..storage::Options::new(dir, database::random)
         };
-        Engine::open(Arc::new(disk::RealVfs), options, Arc::new(|| Timestamp(NOW)), &|_| ()).unwrap()
+        Engine::open(vfs, options, Arc::new(|| Timestamp(NOW)), &|_| ()).unwrap()
     }
 
     fn open_at(&self, dir: &Path, secret: Option<&str>, to_write: bool) -> Result<Repository> {
@@ -430,7 +438,7 @@ fn an_unreadable_later_backup_of_a_copy_ends_the_lineage() {
     let manifest = Manifest { cluster: format!("{:032x}", view.cluster), ..Manifest::default() };
     repository.store.put_message(&own.file("manifest"), &manifest).unwrap();
     let parent_after_damage = |name: &Name| {
-        repository.store.put(&name.file("manifest"), [Ok(b"?".to_vec())].into_iter()).unwrap();
+        repository.store.put(&name.file("manifest"), 1, [Ok(b"?".to_vec())].into_iter()).unwrap();
         crate::lineage::parent(&repository, &view).unwrap().map(|(name, _)| name)
     };
     assert_eq!(parent_after_damage(&Name::new(NOW as u64 + 1, SeriesKey([7; 4]))), Some(own));
@@ -509,4 +517,22 @@ fn backups_of_format_1_stay_readable() {
         let restored = world.restored(&repository, &repository.names().unwrap()[0]).unwrap();
         assert_eq!(restored, digest(&sample(&world, 1)));
     }
+}
+
+#[test]
+fn bytes_of_a_backup_grow_linearly_with_the_series() {
+    let [small, large] = [2_000, 20_000].map(|series| {
+        let world = World::new();
+        let disk = disk::FaultVfs::new(disk::RealVfs);
+        let engine = world.engine_on(Arc::new(disk.clone()), 1);
+        // A single block, and two that overlap.
+        for (hour, step) in [(0, 3), (2, 4), (2, 5)] {
+            fill_series(&engine, series, minutes(hour..hour + 1).step_by(step));
+            engine.flush_all().unwrap();
+        }
+        let before = disk.bytes_read();
+        let (_, totals) = world.save(&world.open(None).unwrap(), &engine);
+        [disk.bytes_read() - before, totals.transferred_bytes, totals.samples]
+    });
+    assert!((0..3).all(|at| (1..=12 * small[at]).contains(&large[at])), "{small:?} and {large:?}");
 }

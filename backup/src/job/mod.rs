@@ -24,8 +24,6 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Number of shards that a node processes at once, so that one is read while another waits for the store.
-const THREADS: usize = 2;
 /// Interval at which an idle node checks whether work has fallen to it.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -225,7 +223,7 @@ impl Worker {
             let opened = opened.clone();
             performer.run(Thread::Any, move || worker.or_fail(|| worker.process_shards(&opened)))
         };
-        performer.block_on(join_all((0..THREADS).map(start)));
+        performer.block_on(join_all((0..self.service.parts.threads).map(start)));
     }
 
     fn process_shards(&self, opened: &Opened) -> Result<()> {

@@ -36,6 +36,8 @@ pub struct Parts {
     pub cluster: Arc<Node>,
     pub clock: Clock,
     pub access: Access,
+    /// Number of shards that the node processes at once. With two, one is read while the other waits for the store.
+    pub threads: usize,
     /// A folder for temporary files, directly in the data directory.
     pub scratch: PathBuf,
     /// Becomes true when the node stops.

@@ -104,6 +104,7 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
             connect: Arc::new(move |bucket| buckets::connect(&environment, bucket)),
             key_file: app.config.backup_key_file.0.clone(),
         },
+        threads: (crate::process::cpus() as usize / 2).max(2),
         scratch: app.config.data_dir.join("backup.tmp"),
         stopped: stopped.clone(),
     });

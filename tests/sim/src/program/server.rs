@@ -105,6 +105,7 @@ impl Process {
             cluster: node.clone(),
             clock: self.clock().clone(),
             access: backup::Access { connect: Arc::new(move |_| Ok(connection.clone())), key_file: None },
+            threads: 2,
             scratch: Path::new(DATA).join("backup.tmp"),
             stopped,
         });
