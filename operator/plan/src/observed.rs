@@ -501,6 +501,8 @@ pub struct Node {
     pub impairment: Impairment,
     /// The database's explanation, if it finds the node sick.
     pub sickness: Option<String>,
+    /// Whether the node is still receiving samples that it missed.
+    pub is_catching_up: bool,
     /// Used space in the volume's file system, or 0 if unknown.
     pub bytes_used: u64,
     /// Size of that file system, or 0 if unknown.

@@ -8,7 +8,7 @@ use super::action::{Deletion, Note, Reason};
 use super::draft::Draft;
 use super::evidence::{Kind, trouble};
 use super::instances::{Instance, Role};
-use super::observed::{Observed, TroubleKind};
+use super::observed::{Impairment, Node, Observed, TroubleKind};
 use super::template::{is_on_trial, working};
 use super::{check, gates, removal, restart, restore};
 use operator_resources::Span;
@@ -207,6 +207,14 @@ fn waits(draft: &mut Draft, next: &Instance) -> Option<(Reason, String)> {
         if let Some(stuck) = stuck(draft, instance) {
             return Some((Reason::RolloutStuck, stopped(&stuck)));
         }
+    }
+    // An impaired node may never catch up, and the change may be its cure.
+    let is_catching_up =
+        |node: &Node| node.is_catching_up && node.impairment == Impairment::None && node.sickness.is_none();
+    if let Some(behind) =
+        well.iter().find(|instance| instance.node.is_some_and(|(_, node)| is_catching_up(node)))
+    {
+        return Some((Reason::Busy, format!("{} is catching up on samples that it missed", behind.name)));
     }
     // The canary goes alone.
     let max = if well.iter().any(|instance| !is_outdated(draft.observed, instance)) { max } else { 1 };

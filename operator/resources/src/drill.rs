@@ -81,9 +81,9 @@ pub struct DrillSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub duration: Option<Span>,
 
-    /// Time allowed to restore all copies, counted from the loss of a node or the return of a zone.
-    #[serde(default = "default_deadline")]
-    pub deadline: Span,
+    /// Time allowed to restore all copies, counted from the loss of a node or the return of a zone. The default is 2 hours, and 4 more for each TB on the fullest node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deadline: Option<Span>,
 
     /// The time range whose samples are compared before and after a run.
     #[serde(default)]
@@ -195,8 +195,4 @@ pub struct DataCheck {
     /// Digest after recovery.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub after: String,
-}
-
-fn default_deadline() -> Span {
-    Span::hours(2)
 }

@@ -34,6 +34,8 @@ pub struct HealthSummary {
     pub factor: usize,
     /// Number of shards.
     pub shards: usize,
+    /// Used space on the fullest node.
+    pub node_bytes_max: u64,
     /// Lowest number of live replicas of any shard.
     pub copies_min: usize,
     /// Whether every shard has all its replicas on nodes that are up.
@@ -99,6 +101,7 @@ pub fn health(draft: &Draft, status: &ClusterStatus) -> Option<HealthSummary> {
         groups: spec.groups.iter().filter_map(|group| place(draft, database, &group.name)).collect(),
         factor: database.factor,
         shards: database.shards.len(),
+        node_bytes_max: database.nodes.values().map(|node| node.bytes_used).max().unwrap_or(0),
         copies_min: database
             .shards
             .iter()

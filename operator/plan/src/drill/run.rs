@@ -343,7 +343,7 @@ fn advance(input: &Input, run: &mut DrillRun) -> Step {
         return Step::Verify;
     }
     if input.now > deadline(input, run) {
-        let message = format!("shards still lack copies after {}", input.drill.spec.deadline);
+        let message = format!("shards still lack copies after {}", time_allowed(input));
         return end(run, input.now, DrillResult::Failed, "TooSlow", message);
     }
     let left: Vec<String> =
@@ -373,10 +373,16 @@ fn insert(status: &mut DrillStatus, run: DrillRun) {
     status.runs.truncate(RUNS_MAX);
 }
 
+/// Returns the time for restoring all copies. The default assumes a quarter of the lowest default rate of copying.
+fn time_allowed(input: &Input) -> Span {
+    let bytes = input.health.map_or(0, |health| health.node_bytes_max);
+    input.drill.spec.deadline.unwrap_or(Span::minutes(120 + bytes / (1_000_000_000_000 / 240)))
+}
+
 /// Returns the time by which every shard must be fully replicated again.
 fn deadline(input: &Input, run: &DrillRun) -> Ms {
     let from = instant(&run.back).or(instant(&run.began)).unwrap_or(0);
-    from.saturating_add(ms(input.drill.spec.deadline))
+    from.saturating_add(ms(time_allowed(input)))
 }
 
 fn factor(input: &Input) -> Option<u32> {

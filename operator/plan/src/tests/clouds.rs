@@ -152,6 +152,16 @@ fn node_that_refuses_writes_stops_the_rollout() {
 }
 
 #[test]
+fn rollout_waits_for_a_node_that_is_catching_up() {
+    let mut story = Story::settled(spec(1), 1);
+    story.world.objects.catching_up.insert("db-a-1".into());
+    story.world.version += 1;
+    assert_eq!(deleted_pods(&story.steps(60)), ["db-a-1"].into());
+    story.world.objects.catching_up.clear();
+    assert_eq!(deleted_pods(&story.steps(100)), ["db-b-1", "db-c-1"].into());
+}
+
+#[test]
 fn volumes_of_a_group_grow_up_to_the_maximum() {
     for expands in [true, false] {
         let mut story = Story::settled(spec(2), 7);

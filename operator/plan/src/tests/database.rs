@@ -82,6 +82,7 @@ impl World {
                     .contains(&member.instance)
                     .then(|| "is slow".into())
                     .filter(|_| heard),
+                is_catching_up: self.objects.catching_up.contains(&member.instance),
                 bytes_used: self.objects.bytes_used.get(&member.instance).copied().unwrap_or(0),
                 ..Node::default()
             };

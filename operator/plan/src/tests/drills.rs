@@ -358,6 +358,16 @@ fn each_run_takes_the_next_group_and_a_zone_is_away_for_less_than_its_grace() {
 }
 
 #[test]
+fn default_deadline_grows_with_the_data() {
+    let mut story = Story::settled(spec(1), 1);
+    story.world.objects.bytes_used.insert("db-b-1".into(), 50_000_000_000);
+    story.world.drill = Some(object(json!({ "lose": Lose::Node })));
+    // There is no spare machine for a replacement.
+    story.until_drilled();
+    assert_eq!(story.world.drill_run().unwrap().message, "shards still lack copies after 2h12m");
+}
+
+#[test]
 fn a_run_fails_when_it_takes_too_long_and_when_samples_are_missing() {
     let mut story = Story::settled(spec(1), 1);
     story.world.begin_drill(Lose::Node);

@@ -19,6 +19,8 @@ pub struct Objects {
     pub bytes_used: BTreeMap<String, u64>,
     /// Instances that the database finds sick while they run.
     pub sick: BTreeSet<String>,
+    /// Instances that are still receiving samples that they missed.
+    pub catching_up: BTreeSet<String>,
     pub unpullable: BTreeSet<String>,
     /// Check pods by instance.
     pub checks: BTreeMap<String, Pod>,

@@ -82,10 +82,9 @@ spec:
                 - message: "cluster cannot be changed: create another SarsenDrill"
                   rule: self == oldSelf
               deadline:
-                default: 2h
                 description: >-
                   Time allowed to restore all copies, counted from the loss of a node or the
-                  return of a zone.
+                  return of a zone. The default is 2 hours, and 4 more for each TB on the fullest node.
                 maxLength: 32
                 pattern: ^(0|([0-9]{1,9}(ms|s|m|h|d))+)$
                 type: string
