@@ -1,4 +1,5 @@
-//! The hint store with arbitrary records. It must return exactly the valid, unexpired hints, in order.
+//! The hint store with arbitrary records. It must return the unexpired hints without numbers in order, and may skip
+//! only those with numbers.
 
 use cluster_core::placement::NodeId;
 use cluster_replication::hints::{Options, Store};
@@ -10,6 +11,7 @@ use std::sync::Arc;
 
 const DIR: &str = "/hints";
 const NODE: NodeId = NodeId(0x2a);
+const NUMBERED: [u8; 2] = [0xff; 2];
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
 
 pub fn check(bytes: &[u8]) -> bool {
@@ -38,7 +40,11 @@ pub fn check(bytes: &[u8]) -> bool {
         found.extend(chunk.hints.into_iter().map(|hint| hint.sections));
         store.remove(NODE, chunk.segment).expect("a simulated disk");
     }
-    assert_eq!(found, expected);
+    let mut rest = found.iter();
+    for plain in expected.iter().filter(|stored| !stored.starts_with(&NUMBERED)) {
+        assert!(rest.any(|sections| sections == plain));
+    }
+    assert!(found.len() <= expected.len());
     assert_eq!(store.nodes(), []);
     !found.is_empty()
 }
@@ -49,5 +55,6 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let mut hints: Vec<Vec<u8>> = sections.iter().map(|sections| hint(1_000, sections)).collect();
     let one = super::join([&hints[0]]);
     hints.push(hint(24 * 3_600_000, &sections[0]));
+    hints.extend(sections.iter().map(|sections| hint(1_000, &[&NUMBERED[..], &[0; 8], sections].concat())));
     vec![one, super::join(hints)]
 }

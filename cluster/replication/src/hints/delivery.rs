@@ -19,8 +19,8 @@ const COMMIT_MS: u64 = 1_000;
 const EXPIRE_MS: u64 = 60_000;
 /// Timeout for a node's reply to a hint.
 const REPLY_MS: u32 = 10_000;
-/// Maximum delivery rate per node.
-const BYTES_PER_SECOND: u64 = 8 << 20;
+/// Maximum delivery rate per node. Only one frame is in flight, so a slower node sets the pace itself.
+const BYTES_PER_SECOND: u64 = 128 << 20;
 
 type Event = machine::Event<Done, Infallible>;
 type Effect = machine::Effect<HintWork, Infallible>;

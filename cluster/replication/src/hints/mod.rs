@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! <data>/cluster/hints/<node>/     one segment log per target node
-//! record := at:i64  sections       time of the missed write in ms; existing series by id, new series by labels
+//! record := at:i64  sections       time of the missed write in ms; existing series by number, new series by labels
 //! ```
 //!
 //! Hints only speed up convergence; repair guarantees it. Hints are therefore limited in size and age, are dropped
@@ -11,6 +11,7 @@
 //! `docs/format/hints.md` describes the bytes.
 
 pub mod delivery;
+mod numbers;
 mod replay;
 mod store;
 #[cfg(test)]

@@ -7,6 +7,7 @@
 //!   └──── Remove, all sent ──────┘  └───────────┴────────────────────┘
 //! ```
 //!
+//! Consecutive hints are joined, so that they share an fsync at the node, and are then treated as one.
 //! A hint is sent in one part, or in several if it exceeds the frame size, possibly after adding labels that the node
 //! asked for. After a temporary refusal, a part is retried with exponential backoff until the hint expires. A part is
 //! dropped only if it can never be delivered.
@@ -27,6 +28,9 @@ const PAUSE_MS: u64 = 1000;
 
 /// Maximum number of times that consecutive refusals double the retry delay.
 const DOUBLINGS_MAX: u32 = 5;
+
+/// Maximum size of joined hints.
+const JOINED_BYTES_MAX: usize = 1 << 20;
 
 /// The context for one step of a [`Replay`].
 pub struct Situation<'a> {
@@ -74,7 +78,7 @@ pub enum Effect {
 pub struct Replayed {
     /// Number of hints that the node has acknowledged.
     pub delivered: u64,
-    /// Number of hints dropped in whole or in part because they can never be delivered.
+    /// Number of hints dropped in whole or in part because they can never be delivered. Of joined hints, one counts.
     pub dropped: u64,
     /// Bytes of hints that expired before the node accepted them.
     pub expired_bytes: u64,
@@ -99,6 +103,8 @@ struct SectionGroup {
 /// The hint being delivered.
 #[derive(Debug, Default)]
 struct Current {
+    /// Number of hints that were joined.
+    count: usize,
     missed_at: Option<Timestamp>,
     /// The remaining parts, in sending order.
     parts: VecDeque<SectionGroup>,
@@ -117,6 +123,8 @@ pub struct Replay {
     chunk: Option<Chunk>,
     /// Number of hints in `chunk` that are finished or in progress.
     begun: usize,
+    /// Number of hints in `chunk` that are not joined, because the node has rejected one of them.
+    single: usize,
     current: Current,
     /// The number of the latest deletion at the time the hints were loaded.
     deleted: i64,
@@ -138,6 +146,7 @@ impl Replay {
             state: State::Idle,
             chunk: None,
             begun: 0,
+            single: 0,
             current: Current::default(),
             deleted: 0,
             is_outdated: false,
@@ -183,7 +192,10 @@ impl Replay {
                 self.state = State::Idle;
             }
             (State::Loading, Event::Loaded(Some(chunk))) => {
-                (self.state, self.chunk, self.begun) = (State::Ready, Some(chunk), 0);
+                self.state = State::Ready;
+                self.chunk = Some(chunk);
+                self.begun = 0;
+                self.single = 0;
             }
             (State::Loading, Event::Loaded(None) | Event::Failed) => {
                 self.state = State::Idle;
@@ -220,6 +232,10 @@ impl Replay {
                 self.refused(situation, &format!("it has no replica of shard {}", shard.0));
             }
             Reply::Failed { why } => self.refused(situation, &why),
+            Reply::Never { .. } if self.current.count > 1 => {
+                self.single = self.begun;
+                self.begun -= std::mem::take(&mut self.current).count;
+            }
             Reply::Never { why } => {
                 self.current.parts.pop_front();
                 self.give_up(&why);
@@ -246,10 +262,10 @@ impl Replay {
 
     /// Finishes the current hint and updates the statistics.
     fn end(&mut self) {
-        let Current { taken, given_up, .. } = std::mem::take(&mut self.current);
+        let Current { count, taken, given_up, .. } = std::mem::take(&mut self.current);
         self.refusals = 0;
         self.replayed.dropped += u64::from(given_up);
-        self.replayed.delivered += u64::from(taken && !given_up);
+        self.replayed.delivered += if taken { count.saturating_sub(given_up.into()) as u64 } else { 0 };
     }
 
     fn next(&mut self, situation: &Situation<'_>) -> Option<Effect> {
@@ -283,10 +299,16 @@ impl Replay {
             }
             self.end();
             let Some(chunk) = &self.chunk else { break };
-            let Some(Hint { missed_at, sections }) = chunk.hints.get(self.begun) else { break };
-            self.begun += 1;
-            self.current.missed_at = Some(*missed_at);
-            match parts(situation, sections) {
+            let bytes_max =
+                if self.begun < self.single { 0 } else { JOINED_BYTES_MAX.min(situation.frame_limits.bytes) };
+            let Some((count, Hint { missed_at, sections })) = join(&chunk.hints[self.begun..], bytes_max)
+            else {
+                break;
+            };
+            self.begun += count;
+            self.current.count = count;
+            self.current.missed_at = Some(missed_at);
+            match parts(situation, &sections) {
                 Ok(parts) => self.current.parts = parts,
                 Err(error) => self.give_up(&error.to_string()),
             }
@@ -340,6 +362,20 @@ impl Replay {
             self.current.parts.push_front(SectionGroup { sections, round: 2 });
         }
     }
+}
+
+/// Joins the first of `hints` with as many further ones as fit into `bytes_max`. Also returns their number.
+fn join(hints: &[Hint], bytes_max: usize) -> Option<(usize, Hint)> {
+    let mut joined = hints.first()?.clone();
+    let mut count = 1;
+    while let Some(next) =
+        hints.get(count).filter(|next| joined.sections.len() + next.sections.len() <= bytes_max)
+    {
+        joined.sections.extend_from_slice(&next.sections);
+        joined.missed_at = joined.missed_at.max(next.missed_at);
+        count += 1;
+    }
+    Some((count, joined))
 }
 
 /// Encodes the series in `only` as groups of sections that each fit into a frame.

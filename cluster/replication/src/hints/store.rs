@@ -3,11 +3,12 @@
 //! Lock order: `queues`, then the internal locks of the logs. The periodic commit runs outside `queues`. Disk I/O
 //! happens under it when hints are evicted, when too many bytes are pending, and when a segment is rotated or removed.
 
+use super::numbers::Numbers;
 use crate::write::Missed;
 use cluster_core::placement::NodeId;
 use disk::log::{Log, Options as LogOptions, SegmentNumber};
 use disk::{Error, Vfs};
-use model::Timestamp;
+use model::{Ledger, Share, Timestamp};
 use parking_lot::Mutex;
 use planted::plant;
 use std::collections::BTreeMap;
@@ -28,6 +29,8 @@ pub struct Options {
     pub age_max_ms: u64,
     /// Size of a log segment. Hints are loaded and removed one segment at a time.
     pub segment_bytes: u64,
+    /// Counts the series numbers, which take up to a quarter of the caches' share.
+    pub ledger: Ledger,
 }
 
 impl Options {
@@ -39,6 +42,7 @@ impl Options {
             node_bytes_max: 1 << 29,
             age_max_ms: 3 * 3600 * 1000,
             segment_bytes: 4 << 20,
+            ledger: Ledger::unlimited(),
         }
     }
 }
@@ -50,7 +54,7 @@ pub struct Counts {
     pub bytes: u64,
     /// Number of hints added since the process started.
     pub added: u64,
-    /// Bytes evicted for newer hints, lost to a disk error, or rejected as too large or older than a deletion.
+    /// Bytes evicted for newer hints, lost to a disk error or with their series numbers, or rejected as too large or older than a deletion.
     pub dropped_bytes: u64,
     /// Bytes discarded for exceeding the maximum age.
     pub expired_bytes: u64,
@@ -95,6 +99,7 @@ struct Queue {
     log: Arc<Log>,
     /// Per segment, an upper bound on the time of its newest hint.
     newest: BTreeMap<SegmentNumber, i64>,
+    numbers: Numbers,
 }
 
 /// Size of the timestamp at the start of a record.
@@ -136,13 +141,15 @@ impl Store {
             pending_bytes_max: self.options.segment_bytes as usize,
         };
         let mut newest = BTreeMap::new();
+        let mut numbers = Numbers::new(&self.options.ledger);
         let dir = folder(&self.options.dir, node);
         let (log, _) = Log::recover(self.vfs.clone(), &dir, options, &mut |record| {
             let at = missed_at(record.payload).unwrap_or(i64::MIN);
             let known = newest.entry(record.segment).or_insert(at);
             *known = at.max(*known);
+            numbers.recover(record.payload.get(AT_BYTES..).unwrap_or_default());
         })?;
-        Ok(Queue { log: Arc::new(log), newest })
+        Ok(Queue { log: Arc::new(log), newest, numbers })
     }
 
     /// Applies the deletion with number `deleted` by dropping all hints, since they may contain deleted samples. Repair
@@ -172,18 +179,22 @@ impl Store {
     pub fn add(&self, now: Timestamp, missed: &Missed) -> Result<(), Error> {
         let Missed { node, sections, deleted } = missed;
         let node = *node;
-        let mut record = Vec::with_capacity(AT_BYTES + sections.len());
-        record.extend_from_slice(&now.0.to_le_bytes());
-        record.extend_from_slice(sections);
-        let bytes = record.len() as u64 + FRAME_BYTES;
         let mut queues = self.queues.lock();
         if *deleted < queues.deleted {
-            queues.counts.dropped_bytes += bytes;
+            queues.counts.dropped_bytes += (AT_BYTES + sections.len()) as u64 + FRAME_BYTES;
             return Ok(());
         }
-        if let Entry::Vacant(vacant) = queues.by_node.entry(node) {
-            vacant.insert(self.queue(node)?);
-        }
+
+        let memory: u64 = queues.by_node.values().map(|queue| queue.numbers.memory()).sum();
+        let queue = match queues.by_node.entry(node) {
+            Entry::Vacant(vacant) => vacant.insert(self.queue(node)?),
+            Entry::Occupied(occupied) => occupied.into_mut(),
+        };
+        let compressed =
+            queue.numbers.compress(sections, memory < self.options.ledger.limit(Share::Caches) / 4);
+        let record = [&now.0.to_le_bytes(), compressed.as_deref().unwrap_or(sections)].concat();
+        let bytes = record.len() as u64 + FRAME_BYTES;
+
         let room = self.options.node_bytes_max.min(self.options.bytes_max);
         if bytes > room {
             queues.counts.dropped_bytes += bytes;
@@ -246,6 +257,7 @@ impl Store {
                 queue.remove(segment)?;
                 counts.expired_bytes += bytes;
             }
+            queue.release_numbers(&self.options.ledger);
         }
         Ok(())
     }
@@ -262,26 +274,32 @@ impl Store {
         }
         let log = queue.log.clone();
         drop(queues);
-        let (mut hints, mut expired_bytes) = (Vec::new(), 0);
-        log.read_segment(segment, &mut |record| {
-            let Some((at, sections)) = record.payload.split_first_chunk() else { return };
-            match i64::from_le_bytes(*at) {
-                at if at >= oldest => {
-                    hints.push(Hint { missed_at: Timestamp(at), sections: sections.to_vec() });
-                }
-                _ => expired_bytes += sections.len() as u64,
+        let mut records = Vec::new();
+        log.read_segment(segment, &mut |record| records.push(record.payload.to_vec()))?;
+
+        let mut hints = Vec::new();
+        let mut queues = self.queues.lock();
+        for (at, stored) in records.iter().filter_map(|record| record.split_first_chunk()) {
+            let missed_at = Timestamp(i64::from_le_bytes(*at));
+            if missed_at.0 < oldest {
+                queues.counts.expired_bytes += stored.len() as u64;
+                continue;
             }
-        })?;
-        self.queues.lock().counts.expired_bytes += expired_bytes;
+            match queues.by_node.get(&node).and_then(|queue| queue.numbers.expand(stored)) {
+                Some(sections) => hints.push(Hint { missed_at, sections }),
+                None => queues.counts.dropped_bytes += stored.len() as u64,
+            }
+        }
         Ok(Some(Chunk { segment, hints }))
     }
 
     /// Removes a delivered segment and all earlier ones.
     pub fn remove(&self, node: NodeId, segment: SegmentNumber) -> Result<(), Error> {
-        match self.queues.lock().by_node.get_mut(&node) {
-            Some(queue) => queue.remove(segment),
-            None => Ok(()),
+        if let Some(queue) = self.queues.lock().by_node.get_mut(&node) {
+            queue.remove(segment)?;
+            queue.release_numbers(&self.options.ledger);
         }
+        Ok(())
     }
 
     /// Removes all hints for a node.
@@ -346,6 +364,13 @@ impl Queue {
     fn bytes(&self) -> u64 {
         let on_disk = self.log.segments().into_iter().map(|info| info.bytes.saturating_sub(EMPTY_BYTES));
         on_disk.sum::<u64>() + self.log.pending_bytes() as u64
+    }
+
+    /// Forgets the series numbers if no hint is left.
+    fn release_numbers(&mut self, ledger: &Ledger) {
+        if self.bytes() == 0 {
+            self.numbers = Numbers::new(ledger);
+        }
     }
 
     /// Commits pending hints, then returns the oldest non-empty segment and the size of its hints.

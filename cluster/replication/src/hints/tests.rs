@@ -348,11 +348,18 @@ fn a_refusal_that_passes_drops_nothing_and_is_asked_about_less_and_less_often() 
 }
 
 #[test]
+fn consecutive_hints_share_a_frame() {
+    let mut replay = Replay::new(NODE, 1 << 20);
+    let accepted = Reply::Appended { missing: vec![], unknown: vec![], refused: vec![] };
+    assert_eq!((refuse(&mut replay, &accepted, 60_000).0, replay.replayed().delivered), (1, 2));
+}
+
+#[test]
 fn what_a_node_will_never_take_is_dropped_counted_and_said() {
     let mut replay = Replay::new(NODE, 1 << 20);
     let (refusals, left) = refuse(&mut replay, &Reply::Never { why: "no rows".into() }, 60_000);
     assert!(matches!(left, Some(Effect::Remove(_))), "{left:?}");
-    assert_eq!((refusals, replay.why_dropped()), (2, "no rows"));
+    assert_eq!((refusals, replay.why_dropped()), (3, "no rows"), "together, and then each");
     assert_eq!(replay.replayed(), Replayed { delivered: 0, dropped: 2, expired_bytes: 0 });
 }
 
@@ -405,4 +412,76 @@ fn a_deletion_that_failed_removes_the_hints_when_it_is_repeated() {
     assert!(store.delete(1).is_err());
     store.delete(1).expect("the disk works again");
     assert_eq!(open(&disk).nodes(), []);
+}
+
+/// Encodes a hint with one row for each of 100 series, whose ids begin at `first`.
+fn scrape(first: u128) -> Vec<u8> {
+    use crate::rows::{Encoder, Name, Rows, Values};
+    let mut encoder = Encoder::default();
+    for id in first..first + 100 {
+        let rows = Rows { timestamps: &[1], values: Values::Floats(&[5.0]), starts: &[] };
+        encoder.push(Name::Id(model::SeriesId(id)), rows);
+    }
+    let mut sections = missed(&["new"], true);
+    encoder.finish(model::Shard(0), 0, &mut sections);
+    sections
+}
+
+#[test]
+fn series_id_is_stored_once_in_each_process() {
+    let vfs = CrashVfs::new();
+    let mut added = Vec::new();
+    for first in [1, 50] {
+        let store = open(&vfs);
+        for _ in 0..20 {
+            add(&store, NODE, Timestamp(5), &scrape(first));
+            added.push(scrape(first));
+        }
+        store.commit().unwrap();
+    }
+    let store = open(&vfs);
+    assert!(store.counts().bytes < 5 * 100 * 40, "{:?}", store.counts());
+    assert_eq!(drain(&store, NODE, Timestamp(5)), added);
+}
+
+#[test]
+fn hint_with_lost_definitions_is_not_delivered_to_other_series() {
+    let vfs = CrashVfs::new();
+    let store = open(&vfs);
+    add(&store, NODE, Timestamp(5), &scrape(1));
+    let first = store.load(NODE, Timestamp(5)).unwrap().unwrap();
+    add(&store, NODE, Timestamp(5), &scrape(1));
+    store.remove(NODE, first.segment).unwrap();
+    assert_eq!(store.load(NODE, Timestamp(5)).unwrap().unwrap().hints, first.hints);
+    drop(store);
+
+    let store = open(&vfs);
+    add(&store, NODE, Timestamp(5), &scrape(200));
+    assert_eq!(drain(&store, NODE, Timestamp(5)), [scrape(200)]);
+    assert!(store.counts().dropped_bytes > 0);
+}
+
+#[test]
+fn series_numbers_are_bounded_and_released() {
+    let ledger = model::Ledger::new(1 << 20);
+    let store =
+        Store::open(Arc::new(CrashVfs::new()), Options { ledger: ledger.clone(), ..options() }).unwrap();
+    let hints = Vec::from_iter((1..100).map(|number| scrape(100 * number)));
+    hints.iter().for_each(|hint| add(&store, NODE, Timestamp(5), hint));
+    assert!((1..ledger.limit(model::Share::Caches) / 3).contains(&ledger.total()));
+    assert_eq!(drain(&store, NODE, Timestamp(5)), hints);
+    assert_eq!(ledger.total(), 0);
+}
+
+#[test]
+fn both_versions_of_a_record_are_read() {
+    let plain = [&[1, 0, 26, 0, 0, 0, 0, 1, 0, 9, 9][..], &[0; 14], &[0x40, 1, 1, 0xd0, 15, 1, 4]].concat();
+    let head = [0xff, 0xff, 9, 0, 0, 0, 0, 0, 0, 0, 1, 0];
+    let defining = [&head[..], &[27, 0, 0, 0, 0, 1, 0, 10, 0], &plain[10..]].concat();
+    let referring = [&head[..], &[11, 0, 0, 0, 0, 1, 0, 8, 0], &plain[26..]].concat();
+    let mut numbers = numbers::Numbers::new(&model::Ledger::unlimited());
+    numbers.recover(&defining);
+    for stored in [&plain, &defining, &referring] {
+        assert_eq!(numbers.expand(stored).as_ref(), Some(&plain));
+    }
 }

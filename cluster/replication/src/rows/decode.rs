@@ -50,7 +50,7 @@ pub struct Section<'a> {
     pub shard: Shard,
     /// The generation of the section's series numbers.
     pub generation: u32,
-    rest: &'a [u8],
+    pub(super) rest: &'a [u8],
     /// The whole encoded section, including its header.
     pub bytes: &'a [u8],
 }
@@ -399,18 +399,18 @@ fn histograms(first: usize, input: &mut Input<'_>, into: &mut Batch) -> Option<(
 }
 
 #[inline]
-fn read_id(input: &mut Input<'_>) -> Option<SeriesId> {
+pub(super) fn read_id(input: &mut Input<'_>) -> Option<SeriesId> {
     input.array().map(|id| SeriesId(u128::from_le_bytes(id)))
 }
 
 /// Reads a series number, encoded as a delta from `before`.
 #[inline]
-fn read_number(input: &mut Input<'_>, before: u32) -> Option<u32> {
+pub(super) fn read_number(input: &mut Input<'_>, before: u32) -> Option<u32> {
     i64::from(before).checked_add(input.signed()?)?.try_into().ok()
 }
 
 /// Reads a count of items that take at least one byte each, so it cannot exceed the remaining input.
-fn read_count(input: &mut Input<'_>) -> Option<usize> {
+pub(super) fn read_count(input: &mut Input<'_>) -> Option<usize> {
     input.count(usize::MAX).filter(|count| *count <= input.0.len())
 }
 

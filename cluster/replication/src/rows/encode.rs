@@ -139,7 +139,7 @@ impl Encoder {
     }
 
     #[inline]
-    fn name(&mut self, name: Name<'_>) {
+    pub(super) fn name(&mut self, name: Name<'_>) {
         let kind = match name {
             Name::Ref(_) => kind::REF,
             Name::Id(_) => kind::ID,
@@ -303,6 +303,13 @@ impl Encoder {
             let length = u32::try_from(out.len() - length_at - 4).expect("BUG: a section of 4 GiB");
             out[length_at..length_at + 4].copy_from_slice(&length.to_le_bytes());
         }
+        self.clear();
+    }
+
+    /// Like [`Encoder::finish`], but writes only the names.
+    pub(super) fn finish_names(&mut self, out: &mut Vec<u8>) {
+        self.end_names();
+        out.extend_from_slice(&self.names);
         self.clear();
     }
 

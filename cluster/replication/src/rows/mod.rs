@@ -21,11 +21,13 @@
 
 mod decode;
 mod encode;
+mod rename;
 #[cfg(test)]
 mod tests;
 
 pub use decode::{Decoder, Dictionary, Limits, NoNumbers, Section, sections};
 pub use encode::{Encoder, Name, Rows, Values};
+pub(crate) use rename::rename;
 
 use cluster_core::wire::Malformed;
 
