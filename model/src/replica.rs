@@ -129,13 +129,18 @@ pub trait Replica: Sink + Source {
         Ok(Recovery::Lacks(Vec::new()))
     }
 
+    /// Returns the bad pages of the large blocks that are still in use, because restoring those saves their salvage.
+    fn bad_pages(&self) -> Vec<BlockPage> {
+        Vec::new()
+    }
+
     /// Returns this page of each local file that may be a copy of its block, even a damaged one, without verification.
     fn read_page(&self, _page: &BlockPage) -> Vec<Vec<u8>> {
         Vec::new()
     }
 
     /// Writes `bytes` into the quarantined file of the damage record `number`, if they have the checksum of `page`.
-    /// Returns whether they do.
+    /// Returns whether they do. With [`Damage::PENDING`], it is a page from [`Replica::bad_pages`].
     fn restore_page(&self, _number: u64, _page: &BlockPage, _bytes: &[u8]) -> Result<bool, Error> {
         Ok(false)
     }

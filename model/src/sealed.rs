@@ -33,6 +33,9 @@ pub struct SealedBlock {
 }
 
 impl SealedBlock {
+    /// Maximum length of a tail that is copied. It has the checksums of a block of 1 TiB.
+    pub const TAIL_BYTES_MAX: u64 = 160 << 20;
+
     /// Returns the byte offset of the tail.
     pub fn tail_at(&self) -> u64 {
         self.bytes.saturating_sub(self.tail_bytes)

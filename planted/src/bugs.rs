@@ -47,6 +47,7 @@ bugs! {
     AcceptAfterLeaving,
     ReadBeforeCutOver,
     PassOne,
+    RestartScan,
     DropUnpassed,
     RemoveAnyway,
     StayAfterRemoval,

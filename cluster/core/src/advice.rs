@@ -7,15 +7,20 @@ use std::collections::BTreeMap;
 
 /// Number of replicas per node below which rounding makes the nodes' loads differ noticeably.
 const COPIES_PER_NODE_MIN: usize = 8;
+/// Number of active series above which a shard is slow to flush, merge and repair, each of which uses one thread.
+const SHARD_SERIES_MAX: u64 = 100_000;
+/// Maximum value of `--shards`.
+const SHARDS_MAX: u64 = 1024;
 
-/// Returns a sentence for each weakness, with the way out.
-pub fn advice(view: &View) -> Vec<String> {
+/// Returns a sentence for each weakness, with the way out. `shard_series` is the number of active series in a shard.
+pub fn advice(view: &View, shard_series: u64) -> Vec<String> {
     let holders: BTreeMap<NodeId, &Peer> =
         view.nodes.iter().filter(|(_, peer)| peer.state.has_share()).map(|(id, peer)| (*id, peer)).collect();
     let zones = zones(&holders);
     let found = [
         essential_zone(view, &zones).or_else(|| unequal_zones(view, &zones)),
         few_shards(view, holders.len()),
+        large_shards(view, shard_series),
     ];
     found.into_iter().flatten().collect()
 }
@@ -82,6 +87,14 @@ fn few_shards(view: &View, nodes: usize) -> Option<String> {
     })
 }
 
+fn large_shards(view: &View, series: u64) -> Option<String> {
+    let shards = u64::from(view.shards());
+    let wanted = series.saturating_mul(shards).div_ceil(SHARD_SERIES_MAX).min(SHARDS_MAX).next_power_of_two();
+    (wanted > shards).then(|| {
+        format!("a shard has more than {SHARD_SERIES_MAX} series, so flushes and repairs take long; give the next cluster of this size `--shards {wanted}`")
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -100,7 +113,7 @@ mod tests {
         let empty = Placement::empty(shards).unwrap();
         let policy = Policy { replication_factor: NonZeroU8::new(3).unwrap(), shards };
         let placement = empty.adopt(&compute(&empty, &nodes, &policy).unwrap());
-        advice(&View::at_rest(1, NodeId(1), &nodes, 3, placement)).join("\n")
+        advice(&View::at_rest(1, NodeId(1), &nodes, 3, placement), SHARD_SERIES_MAX).join("\n")
     }
 
     #[test]
@@ -110,6 +123,13 @@ mod tests {
         {
             assert_eq!(of(zones, 64), "", "{zones}");
         }
+    }
+
+    #[test]
+    fn shards_are_chosen_by_series() {
+        let view = |shards| View::at_rest(1, NodeId(1), &[], 3, Placement::empty(shards).unwrap());
+        assert!(large_shards(&view(64), 470_000).unwrap().ends_with("`--shards 512`"));
+        assert_eq!(large_shards(&view(1024), 470_000), None);
     }
 
     #[test]

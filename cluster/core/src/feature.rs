@@ -20,11 +20,13 @@ pub enum Feature {
     /// Imports of rollups that do not restart a backup.
     ImportsDuringBackups,
     Gaps,
+    /// Requests of repair that have an id, or ask for sums.
+    RepairSums,
 }
 
 impl Feature {
     /// Highest feature version that this binary supports.
-    pub const VERSION_MAX: u32 = 7;
+    pub const VERSION_MAX: u32 = 8;
 
     pub fn version(self) -> u32 {
         match self {
@@ -38,6 +40,7 @@ impl Feature {
             Feature::Rollups => 6,
             // Released in 0.3.0.
             Feature::ImportsDuringBackups | Feature::Gaps => 7,
+            Feature::RepairSums => 8,
         }
     }
 }

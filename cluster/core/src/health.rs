@@ -132,6 +132,10 @@ pub struct Verdict {
     pub unreachable_from: Vec<NodeId>,
     /// Whether the node is still receiving samples that it missed. That is no problem, since a majority has them.
     pub is_catching_up: bool,
+    /// Whether another node has hints for it.
+    pub has_hints: bool,
+    /// See [`Report::copy_failure`].
+    pub copy_failure: Option<String>,
 }
 
 /// Judges all nodes.
@@ -174,9 +178,10 @@ pub fn verdicts(me: NodeId, all: &BTreeMap<NodeId, Observation<'_>>) -> BTreeMap
         problems.extend(found.into_iter().filter_map(|(applies, problem)| applies.then_some(problem)));
         plant!(CountUnreachable, problems.retain(|one| matches!(one, Problem::ReadOnly | Problem::Damaged)));
         plant!(CountSuspect, problems.retain(|one| matches!(one, Problem::ReadOnly | Problem::Damaged)));
-        let is_catching_up = seen.report().is_some_and(|report| report.is_repairing)
-            || measured().any(|one| one.hinted.contains(&node));
-        (node, Verdict { problems, unreachable_from, is_catching_up })
+        let has_hints = measured().any(|one| one.hinted.contains(&node));
+        let is_catching_up = has_hints || seen.report().is_some_and(|report| report.is_repairing);
+        let copy_failure = seen.report().and_then(|report| report.copy_failure.clone());
+        (node, Verdict { problems, unreachable_from, is_catching_up, has_hints, copy_failure })
     };
     all.iter().map(verdict).collect()
 }

@@ -35,6 +35,8 @@ pub struct Report {
     pub is_open: bool,
     /// Whether repair is fetching samples that the node lacks.
     pub is_repairing: bool,
+    /// The reason why a copy to the node fails repeatedly, if one does.
+    pub copy_failure: Option<String>,
     /// Whether the node's tasks wait behind its own work.
     pub is_overloaded: bool,
     /// The peers that the node's own writes do not reach.
@@ -112,7 +114,9 @@ impl Reply {
         report.unreachable.iter().for_each(|node| out.u128(node.0));
         let Some(measurements) = &report.measurements else { return out.0 };
         out.put(measurements);
-        self.samples_per_s.into_iter().for_each(|rate| out.varint(rate));
+        let Some(rate) = self.samples_per_s else { return out.0 };
+        out.varint(rate);
+        out.bytes(report.copy_failure.as_deref().unwrap_or_default().as_bytes());
         out.0
     }
 
@@ -120,13 +124,13 @@ impl Reply {
     pub fn decode(bytes: &[u8]) -> Reply {
         let mut reader = Reader::new(bytes, "reply to a probe");
         let (Ok(time), Ok(confirmed)) = (reader.u64(), reader.u8()) else { return Reply::default() };
-        let report = take_report(&mut reader);
-        let has_measurements = report.as_ref().is_some_and(|(_, report)| report.measurements.is_some());
-        Reply {
-            clock: Some((Timestamp(time.cast_signed()), confirmed == 1)),
-            report,
-            samples_per_s: reader.varint().ok().filter(|_| has_measurements),
+        let mut report = take_report(&mut reader);
+        let mut samples_per_s = None;
+        if let Some((_, report)) = report.as_mut().filter(|(_, report)| report.measurements.is_some()) {
+            samples_per_s = reader.varint().ok();
+            report.copy_failure = samples_per_s.and(reader.string().ok()).filter(|why| !why.is_empty());
         }
+        Reply { clock: Some((Timestamp(time.cast_signed()), confirmed == 1)), report, samples_per_s }
     }
 }
 
@@ -139,6 +143,7 @@ fn take_report(reader: &mut Reader<'_>) -> Option<(u64, Report)> {
         problems: problems.map(|(problem, _)| problem).collect(),
         is_open: flags & OPEN != 0,
         is_repairing: flags & REPAIRING != 0,
+        copy_failure: None,
         is_overloaded: flags & OVERLOADED != 0,
         unreachable: unreachable.into_iter().collect(),
         measurements: reader.get().ok(),
@@ -165,6 +170,7 @@ mod tests {
                 problems: [problem, Problem::Damaged].into(),
                 is_open: true,
                 is_repairing: true,
+                copy_failure: Some("timed out".to_owned()),
                 is_overloaded: true,
                 unreachable: [NodeId(7), NodeId(u128::MAX)].into(),
                 measurements: measurements.clone(),

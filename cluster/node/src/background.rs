@@ -30,6 +30,9 @@ pub(super) trait Background:
     /// Forwards a report to the rest of the node. The machine is paused meanwhile, so reports stay in order.
     fn report(shared: &Arc<Shared>, data: &Data, report: Self::Report) -> impl Future<Output = ()> + Send;
 
+    /// Tells the machine the facts that are not part of the view.
+    fn observe(&mut self, _: &Shared) {}
+
     /// Stores the machine's progress in `data`, where the node's status reads it.
     fn publish(&self, now: Now, data: &Data);
 
@@ -58,6 +61,7 @@ pub(super) async fn run<M: Background>(
             Some(notice) = notices.recv() => Event::Notice(notice),
         };
         let (now, is_tick) = (shared.now(), matches!(event, Event::Tick));
+        machine.observe(&shared);
         machine.step(now, event, &mut effects);
         machine.publish(now, data);
         for effect in effects.drain(..) {

@@ -47,6 +47,9 @@ impl Background for Bootstrap {
                 // The send fails only if the node is stopping.
                 let _ = data.repair.send(repair::Notice::Filled { shard, since }).await;
             }
+            Report::Fetched { token, samples } => {
+                let _ = data.repair.send(repair::Notice::Fetched { token, samples }).await;
+            }
             Report::Forget(shards) => {
                 let node = shared.clone();
                 let forget = move || shards.into_iter().for_each(|(shard, since)| node.forget(shard, since));

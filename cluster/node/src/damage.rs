@@ -1,6 +1,6 @@
 //! Retries this node's quarantined files, and keeps its [gaps](cluster_core::gaps) in step with its damage.
 //!
-//! For each damage record, in this order:
+//! The bad pages of a large block are requested while it is still in use. For each damage record, in this order:
 //!
 //! 1. The file is read again, at intervals, for as long as it has a record. Meanwhile repair pulls rows from the peers.
 //! 2. Once the peers are exhausted, the file's bad pages are requested from their files, damaged or not.
@@ -54,9 +54,15 @@ pub(super) async fn follow(shared: Arc<Shared>) {
         .insert(Subject::Pages as u8, Arc::new(move |question| pages::answer(&*replica, question)));
     let mut attempts = BTreeMap::<u64, Attempts>::new();
     let mut last_error = None;
+    let mut heal_at_ms = 0;
     loop {
         shared.performer.pause(INTERVAL_MS).await;
         let mut records = data.replica.damage();
+        let began_ms = shared.performer.now_ms();
+        if heal_at_ms <= began_ms && records.iter().any(Damage::is_pending) {
+            shared.heal_pages().await;
+            heal_at_ms = began_ms + RETRY_MS.max((shared.performer.now_ms() - began_ms) * IDLE_FACTOR);
+        }
         records.retain(|damage| !damage.is_pending());
         let known = std::mem::take(&mut attempts);
         for damage in &records {
@@ -90,6 +96,21 @@ impl Shared {
         let replica = self.open_data().replica.clone();
         let outcome = self.performer.run(Thread::Any, move || work(&*replica)).await;
         outcome.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+    }
+
+    /// Restores the bad pages of the blocks that are still in use.
+    async fn heal_pages(&self) {
+        let pages = self.on_replica(|replica| Ok(replica.bad_pages())).await.unwrap_or_default();
+        for page in pages.into_iter().take(PAGES_MAX) {
+            if self.fetch_page(Damage::PENDING, page).await {
+                self.open_data().recovered.fetch_add(1, Ordering::Relaxed);
+                tracing::warn!(
+                    shard = page.shard.0,
+                    offset = page.at,
+                    "restored a damaged page of a block from another copy"
+                );
+            }
+        }
     }
 
     /// Makes one attempt to recover the samples of a damage record.

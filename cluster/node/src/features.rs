@@ -9,6 +9,7 @@ use cluster_core::peer::Kind;
 use cluster_core::placement::NodeId;
 use cluster_core::state::{Command, Fault, Refusal};
 use cluster_core::view::View;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Timeout for asking a peer for its feature version.
@@ -49,6 +50,16 @@ impl Shared {
     fn known_features(&self, view: &View, node: NodeId) -> Option<u32> {
         let (starts, version) = *self.peer_features.lock().get(&node)?;
         (starts == view.nodes[&node].starts).then_some(version)
+    }
+
+    /// Returns the peers that have reported their support since their last start.
+    pub fn peers_with(&self, feature: Feature) -> BTreeSet<NodeId> {
+        let view = self.known_view();
+        view.nodes
+            .keys()
+            .copied()
+            .filter(|node| self.known_features(&view, *node) >= Some(feature.version()))
+            .collect()
     }
 
     /// Returns whether all reachable peers have reported their support since their last start.

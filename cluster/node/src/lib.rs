@@ -297,7 +297,11 @@ impl Node {
     /// rises.
     pub async fn tell_latency(&self, latency: Duration, usual: Duration) {
         let us = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
-        let _ = self.data().bootstrap.send(Notice { latency_us: us(latency), usual_us: us(usual) }).await;
+        let _ = self
+            .data()
+            .bootstrap
+            .send(Notice::Latency { latency_us: us(latency), usual_us: us(usual) })
+            .await;
     }
 
     /// Deletes the local data of a shard that this node gave up at epoch `since`, if the current view confirms that.

@@ -82,6 +82,7 @@ pub(super) fn report(shared: &Shared) -> Report {
         problems: problems.into_iter().filter_map(|(applies, problem)| applies.then_some(problem)).collect(),
         is_open,
         is_repairing,
+        copy_failure: data.and_then(|data| data.copy_failure.lock().clone()),
         is_overloaded: shared.performer.is_overloaded(),
         unreachable: findings.unreachable.clone(),
         measurements: Some(Measurements {

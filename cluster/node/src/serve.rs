@@ -11,7 +11,7 @@ use cluster_core::stop::{Reason, Stop};
 use cluster_core::view::View;
 use cluster_replication::read::{Asker, ClusterSource, FailureReason, FragmentRequest};
 use cluster_replication::write::{self, DescribeMessage, Received};
-use cluster_replication::{bootstrap, read, repair};
+use cluster_replication::{bootstrap, read};
 use model::Account;
 use planted::plant;
 use std::sync::{Arc, Weak};
@@ -224,8 +224,10 @@ impl Serving {
                 );
             }
             Kind::Repair => {
-                let served = repair::serve(view, replica, from, body, &mut |chunk| emit(chunk).unwrap_or(()));
-                if let Some(suspect) = served.map_err(|malformed| refused(&malformed))? {
+                let served = data.repair_server.serve(performer.now_ms(), view, replica, from, body);
+                let (reply, suspect) = served.map_err(|malformed| refused(&malformed))?;
+                let _ = emit(reply);
+                if let Some(suspect) = suspect {
                     self.shared.offer_repair(suspect);
                 }
             }

@@ -92,7 +92,10 @@ pub(super) struct Data {
     pub reading: Arc<read::Shared>,
     pub hints: Arc<Hints>,
     pub repair: mpsc::Sender<repair::Notice>,
+    pub repair_server: repair::Server,
     pub repaired: Mutex<repair::Progress>,
+    /// See [`repair::Repair::copy_failure`].
+    pub copy_failure: Mutex<Option<String>>,
     pub compared: Mutex<Vec<cluster_core::loss::Compared>>,
     /// The numbers of the damage records that the other replicas cannot repair.
     pub exhausted: Mutex<BTreeSet<u64>>,

@@ -260,7 +260,9 @@ impl Boot {
     pub async fn serve(self, replica: Arc<dyn Replica>) -> Result<Arc<Node>, Error> {
         let Boot { shared, mut running, directory } = self;
         let Shared { options, performer, .. } = &*shared;
-        let (vfs, settings) = (shared.vfs.clone(), options.hints.clone());
+        let vfs = shared.vfs.clone();
+        let mut settings = options.hints.clone();
+        settings.ledger = replica.ledger().clone();
         let store = performer
             .run(Thread::Any, move || cluster_replication::hints::Store::open(vfs, settings))
             .await?;
@@ -276,7 +278,9 @@ impl Boot {
             reading: Arc::default(),
             hints: Arc::new(Hints::new(store.map_err(Stop::from)?)),
             repair,
+            repair_server: Default::default(),
             repaired: Mutex::default(),
+            copy_failure: Mutex::default(),
             compared: Mutex::default(),
             exhausted: Mutex::default(),
             recovered: Default::default(),

@@ -93,6 +93,17 @@ impl Memory {
         }
     }
 
+    /// Adds `padding` bytes to the tail of each file, which gives it the tail of a far larger one.
+    pub fn pad_tails(&self, padding: usize) {
+        for (block, bytes) in self.state.lock().files.whole.values_mut() {
+            let shard_at = bytes.len() - size_of::<Shard>();
+            Arc::make_mut(bytes).splice(shard_at..shard_at, vec![0; padding]);
+            block.bytes += padding as u64;
+            block.tail_bytes += padding as u64;
+            block.seal = crc32fast::hash(&bytes[block.tail_at() as usize..]).into();
+        }
+    }
+
     /// Replaces this replica's files with those of `other`.
     pub fn copy_files(&self, other: &Memory) {
         let whole = other.state.lock().files.whole.clone();
@@ -155,7 +166,9 @@ impl SealedBlocks for Memory {
     fn import(&self, shard: Shard, id: u128, at: u64, piece: &[u8]) -> Result<(), Error> {
         let mut state = self.check()?;
         let files = &mut state.files;
-        let Some((block, bytes)) = files.parts.get_mut(&(shard, id)) else { return Err(Error::Canceled) };
+        let Some((block, bytes)) = files.parts.get_mut(&(shard, id)) else {
+            return Err(Error::Busy(model::Busy::ImportNotStarted));
+        };
         let (body, tail) = bytes.split_at_mut(block.tail_at() as usize);
         let sums = &tail[(at / BLOCK_PAGE * 4) as usize..];
         if !at.is_multiple_of(BLOCK_PAGE) || !missing(piece, sums).is_empty() {
@@ -169,7 +182,9 @@ impl SealedBlocks for Memory {
     fn finish_import(&self, shard: Shard, id: u128) -> Result<(), Error> {
         let mut state = self.check()?;
         let State { live, durable, files, .. } = &mut *state;
-        let Some((block, bytes)) = files.parts.remove(&(shard, id)) else { return Err(Error::Canceled) };
+        let Some((block, bytes)) = files.parts.remove(&(shard, id)) else {
+            return Err(Error::Busy(model::Busy::ImportNotStarted));
+        };
         let (mut rest, tail) = bytes.split_at(block.tail_at() as usize);
         if !missing(rest, tail).is_empty() {
             return Err(corrupt("a page is missing"));

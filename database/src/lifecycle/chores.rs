@@ -9,6 +9,8 @@ use storage::{Compacted, Engine, Maintained, Result};
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(5);
 /// Interval between checks for a shortage of memory.
 const RELIEF_INTERVAL: Duration = Duration::from_millis(100);
+/// Number of bytes that are scrubbed between checks for the end of the node.
+const SCRUB_BYTES: u64 = 64 << 20;
 
 /// Callback that returns false once long work should stop.
 type Continues<'a> = &'a mut dyn FnMut() -> bool;
@@ -43,7 +45,7 @@ impl Chore {
                 ..chore("relieve", Box::new(move |engine, _| relieve(engine, &queries)))
             },
             Chore { is_low_priority: true, ..chore("compact", Box::new(compact)) },
-            chore("scrub", Box::new(move |engine, _| scrub(engine, period_ms))),
+            chore("scrub", Box::new(move |engine, continues| scrub(engine, period_ms, continues))),
         ]
     }
 }
@@ -77,10 +79,15 @@ fn compact(engine: &Engine, continues: Continues) -> Result<()> {
     Ok(())
 }
 
-fn scrub(engine: &Engine, period_ms: i64) -> Result<()> {
+fn scrub(engine: &Engine, period_ms: i64, continues: Continues) -> Result<()> {
     let before = engine.scrub_progress();
-    let budget = storage::pace(engine.clock().now(), period_ms, &before);
-    if budget > 0 && engine.scrub_step(budget)?.damaged > before.damaged {
+    let mut budget = storage::pace(engine.clock().now(), period_ms, &before);
+    let mut after = before;
+    while budget > 0 && after.rounds == before.rounds && continues() {
+        after = engine.scrub_step(budget.min(SCRUB_BYTES))?;
+        budget = budget.saturating_sub(SCRUB_BYTES);
+    }
+    if after.damaged > before.damaged {
         tracing::error!(
             "damaged blocks were found on the disk; `sarsen status` lists them, and repair fetches the data from other replicas"
         );

@@ -295,7 +295,7 @@ settings! {
         /// status says so.
         replication_factor: NonZeroU8 = "3",
         /// Number of shards of a new cluster, a power of two up to 1024. It cannot be changed later. `auto` is 64, which suits up to
-        /// 24 nodes.
+        /// 24 nodes and 6 million series.
         shards: Auto<ShardCount> = "auto",
         /// Interval between comparisons of a shard's copies. Data older than two days is compared once a day.
         repair_interval: Duration = "10m",

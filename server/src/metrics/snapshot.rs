@@ -394,7 +394,7 @@ impl Snapshot {
             Counter sarsen_cluster_repair_rows_fetched = repair.rows;
             /// Bytes fetched by repair
             Counter sarsen_cluster_repair_bytes_fetched = repair.bytes;
-            /// Fetched samples that were missing on this node and were stored
+            /// Fetched samples that were missing on this node and were stored, and all samples of fetched files
             Counter sarsen_cluster_repair_rows_appended = repair.appended;
             /// Comparisons that could not be finished
             Counter sarsen_cluster_repair_failures = repair.failed;

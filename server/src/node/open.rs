@@ -240,6 +240,11 @@ fn cluster_options(
     options.fetch_bytes_max = config.limits.query_fetch_bytes_max.0;
     options.bounds.queue_bytes_max = memory::queue_bytes_max(&app.resources.ledger);
     options.repair.recent_interval_ms = config.repair_interval.as_millis() as u64;
+    // The defaults are for a machine with up to eight cores.
+    let size = crate::process::cpus().div_ceil(8);
+    options.repair.pulls_max *= size as usize;
+    options.repair.bytes_per_s *= size;
+    options.bootstrap.bytes_per_s *= size;
     options.future_max = config.limits.future_max;
     options.clock = app.clock.clone();
     options.rejoin = config.rejoin;

@@ -149,6 +149,23 @@ impl<'a> Builder<'a> {
         self.samples == 0
     }
 
+    /// Returns the number of series before the current one.
+    pub fn series_count(&self) -> usize {
+        self.series.len()
+    }
+
+    /// Returns the size of the samples of the series before the current one.
+    pub fn bytes(&self) -> u64 {
+        self.output.len() + (self.times.len() + self.extras.len()) as u64
+    }
+
+    /// Like [`Builder::stage`], for a block of the level [`Header::FULL`].
+    pub fn stage_full(mut self) -> Result<Staged<'a>> {
+        self.header.level = Header::FULL;
+        self.path.set_file_name(self.header.file_name());
+        self.stage()
+    }
+
     /// Estimates the peak memory needed to finish the block now, apart from a few MiB of buffers.
     pub fn memory(&self) -> usize {
         self.index_bytes + self.pending.as_ref().map_or(0, Pending::memory)

@@ -70,6 +70,18 @@ impl Reader {
         }
     }
 
+    /// Returns whether the block is corrupt, and only in pages that [`Reader::restore_page`] can replace.
+    pub fn has_only_bad_pages(&self) -> bool {
+        let failures = self.failures.lock();
+        let is_bad_page = |one: &Failure| matches!(one.problem, Problem::Corrupt(_)) && !one.pages.is_empty();
+        !failures.is_empty() && failures.iter().all(is_bad_page)
+    }
+
+    /// Forgets the failures of the reads that included the page at offset `at`.
+    pub(super) fn forget_failures(&self, at: usize) {
+        self.failures.lock().retain(|failure| !failure.pages.contains(&at));
+    }
+
     /// Runs a read of `pages`, and records its failure.
     pub(super) fn attempt<T>(&self, pages: Range<usize>, read: impl FnMut() -> Result<T>) -> Result<T> {
         confirm(read).map_err(|error| self.record(pages, error))

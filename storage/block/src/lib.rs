@@ -30,6 +30,7 @@ mod extras;
 mod failures;
 mod files;
 mod format;
+mod ids;
 mod index;
 mod lists;
 mod output;
@@ -55,6 +56,7 @@ pub use error::{Error, Result};
 pub use failures::{Problem, failed_reads};
 pub use files::Files;
 pub use format::{FORMAT_VERSION, Section, later_version};
+pub use ids::fingerprint;
 pub use part::Part;
 pub use reader::{Reader, Stats};
 pub use samples::SampleCursor;
@@ -80,6 +82,9 @@ pub struct Header {
 }
 
 impl Header {
+    /// The level of a block that has reached a limit. Merging it would only produce it again.
+    pub const FULL: u8 = u8::MAX;
+
     pub fn file_name(&self) -> String {
         format!("{}-{}-{}-{:032x}.block", self.range.min, self.range.max, self.level, self.id)
     }

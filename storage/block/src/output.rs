@@ -175,7 +175,7 @@ impl<'a> DeferredSection<'a> {
         Ok(from..self.len())
     }
 
-    fn len(&self) -> usize {
+    pub fn len(&self) -> usize {
         self.file.len as usize + self.memory.len()
     }
 

@@ -79,17 +79,23 @@ impl Reader {
         Ok(true)
     }
 
-    /// Returns the offsets of the pages that cannot be read or fail their checksums.
+    /// Returns the offsets of the pages that cannot be read or fail their checksums, and records their failures.
     pub fn bad_pages(&self) -> Result<Vec<u64>> {
         let file = self.reopen_file()?;
         let body = self.footer().body_len();
         let mut buffer = vec![0; PAGE.min(body)];
-        let is_bad = |at: &usize| self.read_pages(&*file, *at, &mut buffer[..PAGE.min(body - at)]).is_err();
-        Ok((0..body).step_by(PAGE).filter(is_bad).map(|at| at as u64).collect())
+        let mut bad = Vec::new();
+        for at in (0..body).step_by(PAGE) {
+            let page = &mut buffer[..PAGE.min(body - at)];
+            if self.attempt(at..at + page.len(), || self.read_pages(&*file, at, page)).is_err() {
+                bad.push(at as u64);
+            }
+        }
+        Ok(bad)
     }
 
     /// Durably overwrites the page at offset `at` with the start of `bytes`, if that has the page's checksum. Returns
-    /// whether it does. Only for files that are out of use.
+    /// whether it does.
     pub fn restore_page(&self, at: u64, bytes: &[u8]) -> Result<bool> {
         let start = at as usize;
         let len = self.footer().body_len().saturating_sub(start).min(PAGE);
@@ -99,6 +105,7 @@ impl Reader {
         let file = self.files.vfs().open(&self.meta().path, OpenMode::Write)?;
         file.write_all_at(page, at)?;
         file.sync_data()?;
+        self.forget_failures(start);
         Ok(true)
     }
 

@@ -67,8 +67,10 @@ pub(super) struct BlockStore {
     pub ledger: Ledger,
     /// Memory of a builder at which its block is completed.
     pub builder_bytes_max: usize,
-    /// Ids of the blocks that reached that size. Merging them would only produce them again.
-    pub full: Mutex<BTreeSet<u128>>,
+    pub bytes_max: u64,
+    pub series_max: usize,
+    /// The large damaged blocks that wait for compaction, each with its problem.
+    pub to_salvage: Mutex<Vec<(Arc<block::Reader>, String)>>,
     pub dir: Directory,
     clock: Clock,
     pub window_ms: i64,
@@ -91,7 +93,9 @@ impl BlockStore {
             imports: Imports::default(),
             ledger: budget.ledger.clone(),
             builder_bytes_max: budget.work_bytes_max(),
-            full: Mutex::default(),
+            bytes_max: options.block_bytes_max,
+            series_max: options.block_series_max,
+            to_salvage: Mutex::default(),
             dir: dir.clone(),
             clock: clock.clone(),
             window_ms: options.block_window_ms,

@@ -105,6 +105,7 @@ impl Engine {
         // A failure to summarize must not stop the merges, which may free the space that it needs.
         let (mut done, mut outcome) = (Compacted::default(), Ok(()));
         for shard in &self.shards {
+            outcome = outcome.and(self.salvage_large_blocks(go_on));
             // Expired samples stay until they are summarized, so do not wait for longer than their grace period.
             let quiet_ms = self.options.compaction_quiet_ms.min(self.options.retention_grace_ms);
             if self.is_quiet_for(&shard.state.lock(), quiet_ms) {
@@ -164,9 +165,7 @@ impl Engine {
             let state = shard.state.lock();
             self.is_quiet(&state).then(|| (state.blocks.to_vec(), state.head.spans().clone()))?
         };
-        let full = self.blocks.full.lock();
-        blocks.retain(|block| block.problem().is_none() && !full.contains(&block.meta().id));
-        drop(full);
+        blocks.retain(|block| block.problem().is_none() && block.meta().level != block::Header::FULL);
         let candidate = |block: &Arc<block::Reader>| {
             let meta = block.meta();
             Candidate { range: meta.range, bytes: meta.bytes }
@@ -181,7 +180,7 @@ impl Engine {
         let mut chosen = blocks.chunk_by(|a, b| resolution(a) == resolution(b)).find_map(|blocks| {
             let candidates: Vec<Candidate> = blocks.iter().map(candidate).collect();
             let chosen = match resolution(&blocks[0]) {
-                None => levels::choose(&candidates, &cells, waits),
+                None => levels::choose(&candidates, &cells, self.options.block_bytes_max, waits),
                 Some(resolution) => {
                     let cells = resolution.cells(self.summaries.retention_ms(resolution).unwrap_or(0));
                     // The days of one group interleave, and are merged at once. Several groups wait for their last day.
@@ -189,7 +188,9 @@ impl Engine {
                         resolution.rows(TimeRange::new(now.saturating_sub(model::downsample::DAY_MS), now));
                     let is_open =
                         |cell: TimeRange| cell.max.0 - cell.min.0 >= cells[0] && cell.overlaps(&open);
-                    levels::choose(&candidates, &cells, |cell| waits(cell) || is_open(cell))
+                    levels::choose(&candidates, &cells, self.options.block_bytes_max, |cell| {
+                        waits(cell) || is_open(cell)
+                    })
                 }
             }?;
             Some(chosen.into_iter().map(|number| blocks[number].clone()).collect::<Vec<_>>())

@@ -12,12 +12,12 @@
 //! ranges that are well within the retention.
 //!
 //! Samples with the same timestamp are merged before hashing, so digests can be added only for sources that do not
-//! overlap in time. A flush does not change visible data and keeps its cached digests. An append invalidates the
+//! overlap in time. Where long blocks overlap, only the series that they share are read. A flush does not change visible data and keeps its cached digests. An append invalidates the
 //! windows that it touches.
 
 use super::Engine;
-use super::read::Cursors;
-use crate::block::Reader;
+use super::read::{Cursors, Selected};
+use crate::block::{Reader, fingerprint};
 use crate::head::MINUTE_MS;
 use crate::shard::{self, State};
 use model::{Digest, Error, Lane, Matcher, Samples, SeriesId, TimeRange, Timestamp};
@@ -41,7 +41,7 @@ pub(crate) struct Digests {
 }
 
 struct Window {
-    /// Id of the only scan that may store its result here.
+    /// Id of the scans that may store their result here.
     ticket: u64,
     /// Value of the request counter at the last access.
     used: u64,
@@ -108,10 +108,12 @@ impl Digests {
             self.update_bounds();
         }
         self.gap = self.gap.filter(|gap| !gap.overlaps(&window));
-        self.windows.insert(key, Window { ticket: asked, used: asked, digest: None });
+        // A retry must not invalidate the scan that is still running.
+        let ticket =
+            self.windows.entry(key).or_insert(Window { ticket: asked, used: asked, digest: None }).ticket;
         self.newest = self.newest.max(window.max);
         self.longest = self.longest.max(window.max.0.abs_diff(window.min.0));
-        asked
+        ticket
     }
 
     /// Caches the result of a scan, unless the window was written to since the scan started.
@@ -344,6 +346,20 @@ fn join(cells: Vec<TimeRange>, pieces: &mut Vec<TimeRange>) {
     pieces[first..].reverse();
 }
 
+/// Reads the samples of `all` in the disjoint `ranges`, and returns their digest.
+fn read_digest(mut all: Vec<Selected>, ranges: &[TimeRange]) -> crate::Result<Digest> {
+    let mut places = Cursors::default();
+    let mut samples = Samples::default();
+    let mut digest = Digest::default();
+    all.sort_by_cached_key(Selected::place);
+    for series in &all {
+        for range in ranges {
+            digest += series.digest(*range, &mut places, &mut samples)?.unwrap_or_default();
+        }
+    }
+    Ok(digest)
+}
+
 impl Engine {
     /// See [`model::Replica::summary`].
     pub(super) fn summary_of(&self, shard: &shard::ShardStore, range: TimeRange) -> Vec<(TimeRange, Digest)> {
@@ -391,21 +407,53 @@ impl Engine {
 
     /// See [`model::Replica::digest`].
     pub(super) fn digest_of(&self, shard: &shard::ShardStore, range: TimeRange) -> Result<Digest, Error> {
+        let window_ms = self.options.block_window_ms;
+        let TimeRange { min: Timestamp(min), max: Timestamp(max) } = range;
+        let first = ceil(min.saturating_sub(1), window_ms).saturating_add(1);
+        let last = floor(max.saturating_add(1), window_ms).saturating_sub(1);
+        if first >= last {
+            return self.scan(shard, range);
+        }
+        // A block has no digest for a part of a window, which must not cause a scan of its other windows.
+        let parts =
+            [(min, first - 1), (first, last), (last + 1, max)].into_iter().filter(|(min, max)| min <= max);
+        parts.map(|(min, max)| self.scan(shard, TimeRange::new(min, max))).sum()
+    }
+
+    /// Returns the digest of `range`, and reads only the samples that no known digest covers.
+    fn scan(&self, shard: &shard::ShardStore, range: TimeRange) -> Result<Digest, Error> {
+        let mut state = shard.state.lock();
+        let known = state.digests.get(range);
+        if let Some(known) = known
+            .or_else(|| KnownDigests::new(&mut state, self.options.block_window_ms, range.max).digest(range))
+        {
+            return Ok(known);
+        }
+        let ticket = state.digests.begin(range);
+        drop(state);
+
+        let digest = self.digest_with(shard, range, |_| ())?;
+        shard.state.lock().digests.finish(range, ticket, digest);
+        Ok(digest)
+    }
+
+    /// Returns the digest that `range` would have after a `change` to the shard's blocks.
+    pub(super) fn digest_with(
+        &self,
+        shard: &shard::ShardStore,
+        range: TimeRange,
+        change: impl FnOnce(&mut Vec<Arc<Reader>>),
+    ) -> crate::Result<Digest> {
+        let window_ms = self.options.block_window_ms;
         let mut series = Vec::new();
         let mut collector = self.collector(range, false, &mut series);
-        let window_ms = self.options.block_window_ms;
-        let (ticket, blocks) = {
+        let mut blocks = {
             let mut state = shard.state.lock();
-            let cached = state.digests.get(range);
-            if let Some(known) =
-                cached.or_else(|| KnownDigests::new(&mut state, window_ms, range.max).digest(range))
-            {
-                return Ok(known);
-            }
-            let ticket = state.digests.begin(range);
             collector.head_yielding(&mut state, |head| Ok(head.slots().collect()))?;
-            (ticket, state.blocks.to_vec())
+            state.blocks.to_vec()
         };
+        change(&mut blocks);
+
         let in_head = collector.head_windows(window_ms);
         let span = in_head.first().zip(in_head.last()).map(|(first, last)| {
             let (first, last) = (first.saturating_mul(window_ms), last.saturating_mul(window_ms));
@@ -413,37 +461,50 @@ impl Engine {
         });
         let touches = |window: TimeRange| in_head.contains(&window.min.0.div_euclid(window_ms));
         let (mut digest, rest) = sum_stored(&blocks, range, window_ms, (span, &touches));
+        let mut summed = Vec::new();
         for block in blocks.iter().filter(|block| rest.iter().any(|part| part.overlaps(&block.meta().span))) {
-            collector.block(block, |_| true)?;
-        }
-        let (mut places, mut samples) = (Cursors::default(), Samples::default());
-        for series in &series {
-            for part in &rest {
-                digest += series.digest(*part, &mut places, &mut samples)?.unwrap_or_default();
+            // Short blocks that overlap share most of their series.
+            let is_long =
+                block.meta().span.max.0.abs_diff(block.meta().span.min.0) >= window_ms.unsigned_abs();
+            match rest.iter().map(|part| block.digest(*part)).sum::<Option<Digest>>().filter(|_| is_long) {
+                Some(stored) => {
+                    digest += stored;
+                    summed.push(block);
+                }
+                None => collector.block(block, |_| true)?,
             }
         }
-        shard.state.lock().digests.finish(range, ticket, digest);
-        Ok(digest)
+
+        // Replace the parts of each shared series by their merge.
+        let shared = self.shared_series(&summed, collector.ids())?;
+        for block in summed {
+            let numbers = block.find(self.key, &shared)?;
+            let mut parts = Vec::new();
+            self.collector(range, false, &mut parts).block_series(block, numbers.clone(), |_| true)?;
+            digest = Digest(digest.0.wrapping_sub(read_digest(parts, &rest)?.0));
+            collector.block_series(block, numbers, |_| true)?;
+        }
+        Ok(digest + read_digest(series, &rest)?)
     }
 
-    /// Returns the digest that `range` would have if the shard's blocks were `blocks`.
-    pub(super) fn digest_with(
+    /// Returns the fingerprints of `others`, and of the series that are in two of `blocks` that overlap in time.
+    fn shared_series(
         &self,
-        shard: &shard::ShardStore,
-        blocks: &[Arc<Reader>],
-        range: TimeRange,
-    ) -> crate::Result<Digest> {
-        let mut all = Vec::new();
-        let mut collector = self.collector(range, false, &mut all);
-        collector.head_yielding(&mut shard.state.lock(), |head| Ok(head.slots().collect()))?;
-        for block in blocks.iter().filter(|block| block.meta().span.overlaps(&range)) {
-            collector.block(block, |_| true)?;
+        blocks: &[&Arc<Reader>],
+        others: impl Iterator<Item = SeriesId>,
+    ) -> crate::Result<Vec<u32>> {
+        let mut shared = Vec::from_iter(others.map(fingerprint));
+        for (at, block) in blocks.iter().enumerate() {
+            let own = block.fingerprints(self.key)?;
+            for other in blocks[..at].iter().filter(|other| other.meta().span.overlaps(&block.meta().span)) {
+                shared.extend(
+                    other.fingerprints(self.key)?.into_iter().filter(|one| own.binary_search(one).is_ok()),
+                );
+                shared.sort();
+                shared.dedup();
+            }
         }
-        let mut places = Cursors::default();
-        let mut samples = Samples::default();
-        all.iter()
-            .map(|series| Ok(series.digest(range, &mut places, &mut samples)?.unwrap_or_default()))
-            .sum()
+        Ok(shared)
     }
 
     /// See [`model::Replica::series_digests`].
@@ -458,6 +519,7 @@ impl Engine {
         let ((), blocks) = self.view_shard(shard, range, |_| ());
         blocks.iter().try_for_each(|block| collector.block(block, |_| true))?;
         let (mut places, mut samples) = (Cursors::default(), Samples::default());
+        all.sort_by_cached_key(Selected::place);
         for series in all {
             digests
                 .extend(series.digest(range, &mut places, &mut samples)?.map(|digest| (series.id, digest)));
@@ -498,12 +560,12 @@ mod tests {
     }
 
     #[test]
-    fn a_scan_that_something_overtook_is_worth_nothing() {
+    fn a_write_invalidates_a_scan_and_a_retry_does_not() {
         let mut digests = Digests::default();
         let window = TimeRange::new(0, 9);
         let (first, second) = (digests.begin(window), digests.begin(window));
         digests.finish(window, first, Digest(1));
-        assert_eq!(digests.get(window), None, "somebody has begun after it");
+        assert_eq!(digests.get(window), Some(Digest(1)));
         digests.changed(TimeRange::new(9, 20));
         digests.finish(window, second, Digest(2));
         assert_eq!(digests.get(window), None);

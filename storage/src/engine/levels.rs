@@ -12,6 +12,8 @@
 //! sample is then written four times. Late data stays in separate blocks until there is enough of it to justify
 //! rewriting the merged block.
 //!
+//! A cell whose merge would exceed the size limit of a block is halved until its parts fit.
+//!
 //! A sender whose clock stands still keeps its cell waiting for ever, and adds a block to it with every flush. Blocks
 //! with the same time range are therefore merged without waiting when there are many.
 
@@ -55,32 +57,49 @@ pub(super) fn cells(window_ms: i64, retention_ms: i64) -> Vec<i64> {
 pub(super) fn choose(
     blocks: &[Candidate],
     cells: &[i64],
+    bytes_max: u64,
     waits: impl Fn(TimeRange) -> bool,
 ) -> Option<Vec<usize>> {
-    let of_cell = |&length: &i64| {
-        let cell = |range: TimeRange| {
-            let min = range.min.0.checked_sub(range.min.0.rem_euclid(length))?;
-            let cell = TimeRange::new(min, min.checked_add(length - 1)?);
-            (range.max <= cell.max && !waits(cell)).then_some(cell)
-        };
-        choose_group(blocks, cell, 2)
-    };
-    cells.iter().find_map(of_cell).or_else(|| choose_group(blocks, Some, SAME_RANGE_MAX))
+    let mut shorter = cells.first()? - 1;
+    for &length in cells {
+        let mut part = length;
+        while part > shorter {
+            let group = |range| cell(range, length).filter(|cell| !waits(*cell)).and(cell(range, part));
+            if let Some(chosen) = choose_group(blocks, group, 2, bytes_max) {
+                return Some(chosen);
+            }
+            part /= 2;
+        }
+        shorter = length;
+    }
+    choose_group(blocks, Some, SAME_RANGE_MAX, bytes_max)
+}
+
+/// Returns the cell of this length that contains `range`, if there is one.
+fn cell(range: TimeRange, length: i64) -> Option<TimeRange> {
+    let min = range.min.0.checked_sub(range.min.0.rem_euclid(length))?;
+    let cell = TimeRange::new(min, min.checked_add(length - 1)?);
+    (range.max <= cell.max).then_some(cell)
 }
 
 /// Groups the blocks by the result of `group` for their time range. Returns the blocks to merge from one group that has
-/// at least `count_min` blocks.
+/// at least `count_min` blocks, if they have at most `bytes_max` in total.
 fn choose_group(
     blocks: &[Candidate],
     group: impl Fn(TimeRange) -> Option<TimeRange>,
     count_min: usize,
+    bytes_max: u64,
 ) -> Option<Vec<usize>> {
     let mut inside: Vec<(TimeRange, usize)> =
         blocks.iter().enumerate().filter_map(|(number, block)| Some((group(block.range)?, number))).collect();
     // Newest group first, because it is read most.
     inside.sort_unstable_by_key(|&(range, number)| (Reverse((range.min, range.max)), number));
     let groups = inside.chunk_by(|a, b| a.0 == b.0);
-    groups.filter(|group| group.len() >= count_min).find_map(|group| choose_by_size(blocks, group))
+    let fits =
+        |chosen: &Vec<usize>| chosen.iter().map(|&number| blocks[number].bytes).sum::<u64>() <= bytes_max;
+    groups
+        .filter(|group| group.len() >= count_min)
+        .find_map(|group| choose_by_size(blocks, group).filter(fits))
 }
 
 /// Returns the largest block of a group that is worth rewriting, together with all smaller blocks of the group.
@@ -110,8 +129,12 @@ mod tests {
 
     /// Merges until no merge is due, and returns the number of bytes written.
     fn sum_stored(blocks: &mut Vec<Candidate>, cells: &[i64], until: i64) -> u64 {
+        merge_within(blocks, cells, until, u64::MAX)
+    }
+
+    fn merge_within(blocks: &mut Vec<Candidate>, cells: &[i64], until: i64, bytes_max: u64) -> u64 {
         let mut written = 0;
-        while let Some(chosen) = choose(blocks, cells, |cell| cell.max.0 >= until) {
+        while let Some(chosen) = choose(blocks, cells, bytes_max, |cell| cell.max.0 >= until) {
             assert!(chosen.len() > 1);
             let merged = chosen
                 .iter()
@@ -141,6 +164,21 @@ mod tests {
         }
         assert!(most <= 93, "{most} blocks of one shard");
         assert!(written <= 4 * windows as u64 * 1_000_000);
+    }
+
+    #[test]
+    fn a_cell_above_the_limit_is_merged_in_parts_that_fit() {
+        let cells = cells(WINDOW, i64::MAX);
+        for (window_mib, count) in [(4, 1), (20, 4), (185, 32), (600, 128), (5_000, 512)] {
+            let mut blocks = Vec::new();
+            let mut written = 0;
+            for number in 0..512 {
+                blocks.push(window(number, window_mib << 20));
+                written += merge_within(&mut blocks, &cells, (number + 1) * WINDOW, 4 << 30);
+            }
+            assert_eq!(blocks.len(), count, "{window_mib} MiB");
+            assert!(written <= 2 * 512 * (window_mib << 20));
+        }
     }
 
     #[test]

@@ -32,6 +32,12 @@ pub struct Options {
     pub block_window_ms: i64,
     /// Number of flushes in a block window, which it must divide. Their blocks are merged when the window has ended.
     pub flushes_per_window: i64,
+    /// Maximum size of the inputs of a merge, and the size at which a block is completed.
+    pub block_bytes_max: u64,
+    /// Number of series at which a block is completed.
+    pub block_series_max: usize,
+    /// Size from which a damaged block waits for its pages from a peer, and is salvaged by compaction.
+    pub large_block_bytes: u64,
     /// Uptime without a new block before a shard is compacted. Backfills write to the same windows repeatedly.
     pub compaction_quiet_ms: u64,
     /// Uptime for which a block must stay unreadable before it is quarantined, so that repair replaces it.
@@ -101,6 +107,9 @@ impl Options {
             future_max_ms: 10 * 60_000,
             block_window_ms: 2 * 3_600_000,
             flushes_per_window: 4,
+            block_bytes_max: 4 << 30,
+            block_series_max: 4 << 20,
+            large_block_bytes: 2 << 20,
             compaction_quiet_ms: 10 * 60_000,
             unreadable_grace_ms: 5 * 60_000,
             ledger: Ledger::unlimited(),

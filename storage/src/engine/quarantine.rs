@@ -1,12 +1,17 @@
 //! Takes blocks that are corrupt, or stay unreadable, out of use. Their files are kept in `quarantine/` until their
 //! samples are verified to be back.
 //!
+//! Salvaging a large block takes minutes. It therefore first waits for its bad pages from a peer, and is then left to
+//! compaction, so that flushes and retention continue.
+//!
 //! See [`super::damage`] for the order of the steps.
 
 use super::Engine;
 use super::blocks::Disposal;
 use super::damage::{self, Finding};
 use super::flush::Maintenance;
+use super::salvage::Salvaged;
+use super::writer::BlockWriter;
 use crate::block::{self, Problem};
 use crate::directory::Directory;
 use crate::shard::{Change, ShardStore};
@@ -16,10 +21,13 @@ use model::{BLOCK_PAGE, BlockPage, Digest, Recovery, Replica, Shard, TimeRange};
 use planted::plant;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 pub(super) const FOLDER: &str = "quarantine";
 /// Maximum number of files from which a peer gets the same page.
 const COPIES_MAX: usize = 8;
+/// Time for which a large block waits for its pages.
+const PAGES_WAIT_MS: u64 = 30_000;
 
 /// A block file that belongs in quarantine.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -78,6 +86,15 @@ pub(super) fn remove(dir: &Directory, path: &Path) -> Result<()> {
     Ok(())
 }
 
+fn page_of(block: &block::Reader, at: u64) -> BlockPage {
+    let meta = block.meta();
+    BlockPage { shard: meta.shard, range: meta.range, file_bytes: meta.bytes, at }
+}
+
+fn bad_pages(block: &block::Reader) -> Result<Vec<BlockPage>> {
+    Ok(block.bad_pages()?.into_iter().map(|at| page_of(block, at)).collect())
+}
+
 impl Engine {
     /// Retries the unreadable blocks, and quarantines those that are corrupt or have been unreadable for too long. Also
     /// drops the records of damage to data that has expired.
@@ -85,32 +102,90 @@ impl Engine {
         let mut outcome = self.damage.expire(self.retention.removable());
         let now_ms = self.clock.running_ms();
         let before = std::mem::take(&mut maintenance.unreadable_since_ms);
+        let mut large = Vec::new();
         for (shard, block, _) in damage::failing_blocks(&self.shards) {
             block.retry();
             let Some(problem) = block.problem() else { continue };
             let since_ms = before.get(&block.meta().id).copied().unwrap_or(now_ms);
             maintenance.unreadable_since_ms.insert(block.meta().id, since_ms);
-            match problem {
-                Problem::Unreadable(_) if now_ms - since_ms < self.options.unreadable_grace_ms => {}
-                Problem::Unreadable(what) | Problem::Corrupt(what) => {
-                    outcome = outcome.and(self.replace_damaged(shard, block, &what));
-                }
+            let (grace_ms, what) = match problem {
+                Problem::Unreadable(what) => (self.options.unreadable_grace_ms, what),
+                Problem::Corrupt(what) => (if self.awaits_pages(&block) { PAGES_WAIT_MS } else { 0 }, what),
+            };
+            if now_ms - since_ms < grace_ms {
+                continue;
             }
+            if block.meta().bytes >= self.options.large_block_bytes {
+                large.push((block, what));
+                continue;
+            }
+            let salvage = self.salvage(&block, block.deletions(), &mut || true);
+            outcome =
+                outcome.and(salvage.and_then(|salvage| self.replace_damaged(shard, &block, &what, salvage)));
         }
+        *self.blocks.to_salvage.lock() = large;
         outcome.and(self.sweep(maintenance))
     }
 
+    fn awaits_pages(&self, block: &block::Reader) -> bool {
+        block.meta().bytes >= self.options.large_block_bytes
+            && block.has_only_bad_pages()
+            && self.retention.is_replicated.load(Relaxed)
+    }
+
+    /// See [`Replica::bad_pages`].
+    pub(super) fn bad_pages_in_use(&self) -> Vec<BlockPage> {
+        let blocks =
+            damage::failing_blocks(&self.shards).into_iter().filter(|(_, block, _)| self.awaits_pages(block));
+        blocks.flat_map(|(_, block, _)| bad_pages(&block).unwrap_or_default()).collect()
+    }
+
+    /// See [`Replica::restore_page`].
+    pub(super) fn restore_page_in_use(&self, page: &BlockPage, bytes: &[u8]) -> Result<bool> {
+        let mut is_restored = false;
+        for (_, block, _) in damage::failing_blocks(&self.shards) {
+            is_restored |= page_of(&block, page.at) == *page && block.restore_page(page.at, bytes)?;
+        }
+        Ok(is_restored)
+    }
+
+    /// Salvages the blocks that [`Engine::quarantine`] has left to compaction.
+    pub(super) fn salvage_large_blocks(&self, go_on: &mut dyn FnMut() -> bool) -> Result<()> {
+        let blocks = std::mem::take(&mut *self.blocks.to_salvage.lock());
+        for (block, what) in blocks {
+            let shard = &self.shards[usize::from(block.meta().shard.0)];
+            let is_due =
+                || block.problem().is_some() && shard.state.lock().has_blocks(std::slice::from_ref(&block));
+            if !is_due() {
+                continue;
+            }
+            let salvage = self.salvage(&block, block.deletions(), go_on)?;
+            let maintenance = self.tasks.maintenance.lock();
+            if go_on() && is_due() {
+                self.replace_damaged(shard, &block, &what, salvage)?;
+                self.sweep(&maintenance)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Replaces a block with a copy of its readable series, and records the damage.
-    fn replace_damaged(&self, shard: &ShardStore, block: Arc<block::Reader>, what: &str) -> Result<()> {
+    fn replace_damaged(
+        &self,
+        shard: &ShardStore,
+        block: &Arc<block::Reader>,
+        what: &str,
+        (salvaged, writer): (Salvaged, BlockWriter<'_>),
+    ) -> Result<()> {
         let meta = block.meta();
-        let (salvaged, writer) = self.salvage(&block, block.deletions())?;
         // Hold off series deletions, so that each finds either the damaged block or its replacement.
         let _deleted = self.deleted.read();
         let add = writer.finish()?;
-        let mut after = shard.blocks();
-        after.retain(|other| !Arc::ptr_eq(other, &block));
-        after.extend_from_slice(&add);
-        let whole = meta.digest.map(|file| match self.digest_with(shard, &after, meta.span) {
+        let replace = |blocks: &mut Vec<_>| {
+            blocks.retain(|other| !Arc::ptr_eq(other, block));
+            blocks.extend_from_slice(&add);
+        };
+        let whole = meta.digest.map(|file| match self.digest_with(shard, meta.span, replace) {
             Ok(rest) => rest + Digest(file.0.wrapping_sub(salvaged.digest.0)),
             // Another block of that time is damaged too. The file's own digest is only harder to match.
             Err(_) => file,
@@ -171,10 +246,10 @@ impl Engine {
             // The file was overwritten with another block, so it says nothing about the lost one.
             return Ok(Recovery::Lacks(Vec::new()));
         }
-        let mut found = self.read_intact(&block, &deletions, |_, _, _| Ok(()))?;
+        let mut found = self.read_intact(&block, &deletions, &mut || true, |_, _, _| Ok(()))?;
         if found.digest != stored && found.digest != Digest::default() {
             let writer;
-            (found, writer) = self.salvage(&block, &deletions)?;
+            (found, writer) = self.salvage(&block, &deletions, &mut || true)?;
             let deleted = self.deleted.read();
             deleted.admit(applied)?;
             let change = Change { add: writer.finish()?, differs: Some(meta.span), ..Change::default() };
@@ -184,8 +259,7 @@ impl Engine {
         if found.is_whole {
             return Ok(Recovery::Complete);
         }
-        let page = |at| BlockPage { shard: file.shard, range: meta.range, file_bytes: meta.bytes, at };
-        Ok(Recovery::Lacks(block.bad_pages()?.into_iter().map(page).collect()))
+        Ok(Recovery::Lacks(bad_pages(&block)?))
     }
 
     /// See [`Replica::read_page`].

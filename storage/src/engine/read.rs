@@ -32,6 +32,11 @@ impl Selected {
         combine(range, self.head.as_ref(), &self.blocks, places, into)
     }
 
+    /// Returns a key by which series are read in the order of their files.
+    pub fn place(&self) -> Option<(u64, u32)> {
+        self.blocks.first().map(|(block, number)| (block.number(), *number))
+    }
+
     /// Returns the memory in bytes, apart from the chunks that are shared with the head.
     pub fn memory(&self) -> usize {
         let blocks = self.blocks.capacity() * size_of::<(Arc<block::Reader>, u32)>();
@@ -284,6 +289,10 @@ impl Collector<'_> {
             self.head(&state.head, group.iter().copied())?;
         }
         Ok(())
+    }
+
+    pub fn ids(&self) -> impl Iterator<Item = SeriesId> {
+        self.series.iter().map(|series| series.id)
     }
 
     /// Returns the numbers of the windows in which the collected series have head samples.

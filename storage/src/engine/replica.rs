@@ -2,7 +2,7 @@
 
 use super::Engine;
 use super::append::{Origin, Piece};
-use super::read::Cursors;
+use super::read::{Cursors, Selected};
 use crate::block;
 use model::{
     Appended, Arrival, Batch, BatchSeries, BlockPage, Damage, Deletion, Digest, Error, Forgotten,
@@ -12,6 +12,8 @@ use std::sync::Arc;
 
 /// Maximum size of one export in bytes, because batch offsets are 32 bits.
 const EXPORT_BYTES_MAX: usize = 1 << 30;
+/// Number of series that an export looks up at once. It may be full long before its last series.
+const EXPORT_STEP: usize = 256;
 
 impl Replica for Engine {
     fn shards(&self) -> u32 {
@@ -109,33 +111,28 @@ impl Replica for Engine {
     ) -> Result<Option<SeriesId>, Error> {
         debug_assert!(series.is_sorted(), "BUG: series must be sorted by id");
         let bytes_max = bytes_max.min(EXPORT_BYTES_MAX);
-        let mut found = Vec::new();
-        let mut collector = self.collector(range, true, &mut found);
-        let (head, blocks) = self.view_shard(self.shard(shard)?, range, |head| {
-            collector.head(head, series.iter().filter_map(|&id| head.find(id)))
-        });
-        head?;
-        for block in blocks.iter() {
-            collector.block(block, |id| series.binary_search(&id).is_ok())?;
-        }
-        found.sort_unstable_by_key(|series| series.id);
-        let (mut places, mut samples) = (Cursors::default(), Samples::default());
-        let (mut bytes, mut exported) = (bytes_of(into), false);
+        let shard = self.shard(shard)?;
+        let mut places = Cursors::default();
+        let mut samples = Samples::default();
+        let mut bytes = bytes_of(into);
+        let mut exported = false;
         let mut reservation = self.budget.ledger.charge(Share::Maintenance, 0);
-        for series in &found {
-            // Always export at least one series, to guarantee progress.
-            if bytes >= bytes_max && exported {
-                return Ok(Some(series.id));
-            }
-            // A series is never split. It is held as parts, merged, in the batch and encoded.
-            let needed = 4 * series.measure(range, &mut places)?.bytes() as u64;
-            if needed > reservation.bytes() {
-                reservation.resize(needed)?;
-            }
-            series.read(range, &mut places, &mut samples)?;
-            if !samples.is_empty() {
-                bytes += push(into, series.id, &series.labels, &samples);
-                exported = true;
+        for ids in series.chunks(EXPORT_STEP) {
+            for series in self.find_series(shard, range, ids)? {
+                // Always export at least one series, to guarantee progress.
+                if bytes >= bytes_max && exported {
+                    return Ok(Some(series.id));
+                }
+                // A series is never split. It is held as parts, merged, in the batch and encoded.
+                let needed = 4 * series.measure(range, &mut places)?.bytes() as u64;
+                if needed > reservation.bytes() {
+                    reservation.resize(needed)?;
+                }
+                series.read(range, &mut places, &mut samples)?;
+                if !samples.is_empty() {
+                    bytes += push(into, series.id, &series.labels, &samples);
+                    exported = true;
+                }
             }
         }
         Ok(None)
@@ -155,11 +152,18 @@ impl Replica for Engine {
         self.recover_damage(number)
     }
 
+    fn bad_pages(&self) -> Vec<BlockPage> {
+        self.bad_pages_in_use()
+    }
+
     fn read_page(&self, page: &BlockPage) -> Vec<Vec<u8>> {
         self.read_page_of_copies(page)
     }
 
     fn restore_page(&self, number: u64, page: &BlockPage, bytes: &[u8]) -> Result<bool, Error> {
+        if number == Damage::PENDING {
+            return Ok(self.restore_page_in_use(page, bytes)?);
+        }
         let Some(file) = self.damage.get(number).and_then(|(_, file)| file) else { return Ok(false) };
         Ok(block::Reader::open_as(&self.blocks.files, &file.path(&self.dir))?.restore_page(page.at, bytes)?)
     }
@@ -193,6 +197,29 @@ impl Replica for Engine {
 }
 
 impl Engine {
+    /// Returns those of the sorted `ids` that may have samples in `range`, in the same order.
+    fn find_series(
+        &self,
+        shard: &crate::shard::ShardStore,
+        range: TimeRange,
+        ids: &[SeriesId],
+    ) -> crate::Result<Vec<Selected>> {
+        let mut found = Vec::new();
+        let mut collector = self.collector(range, true, &mut found);
+        let (head, blocks) = self.view_shard(shard, range, |head| {
+            collector.head(head, ids.iter().filter_map(|&id| head.find(id)))
+        });
+        head?;
+        let fingerprints = Vec::from_iter(ids.iter().copied().map(block::fingerprint));
+        for block in blocks.iter() {
+            collector.block_series(block, block.find(self.key, &fingerprints)?, |id| {
+                ids.binary_search(&id).is_ok()
+            })?;
+        }
+        found.sort_unstable_by_key(|series| series.id);
+        Ok(found)
+    }
+
     pub(super) fn shard(&self, shard: Shard) -> Result<&crate::shard::ShardStore, Error> {
         let found = self.shards.get(usize::from(shard.0));
         found.ok_or_else(|| Error::Unavailable {

@@ -17,16 +17,18 @@ pub(super) struct Salvaged {
 }
 
 impl Engine {
-    /// Passes the readable samples of `block` to a new writer, except those that `deletions` remove.
+    /// Passes the readable samples of `block` to a new writer, except those that `deletions` remove. Ends early
+    /// once `go_on` returns `false`.
     pub(super) fn salvage(
         &self,
         block: &block::Reader,
         deletions: &[Arc<Deletion>],
+        go_on: &mut dyn FnMut() -> bool,
     ) -> Result<(Salvaged, BlockWriter<'_>)> {
         let meta = block.meta();
         let mut writer = BlockWriter::new(&self.blocks, meta.shard, meta.range, meta.level);
         let salvaged =
-            self.read_intact(block, deletions, |id, labels, samples| writer.add(id, labels, samples))?;
+            self.read_intact(block, deletions, go_on, |id, labels, samples| writer.add(id, labels, samples))?;
         Ok((salvaged, writer))
     }
 
@@ -36,6 +38,7 @@ impl Engine {
         &self,
         block: &block::Reader,
         deletions: &[Arc<Deletion>],
+        go_on: &mut dyn FnMut() -> bool,
         mut visit: impl FnMut(SeriesId, &Labels, &Samples) -> Result<()>,
     ) -> Result<Salvaged> {
         plant!(SkipSalvage, return Ok(Salvaged::default()));
@@ -49,7 +52,7 @@ impl Engine {
         let mut last = None::<Labels>;
         let mut digest = Digest::default();
         let mut count = 0;
-        for series in 0..block.series_count() {
+        for series in (0..block.series_count()).take_while(|_| go_on()) {
             let Ok(labels) = cursor.labels(series) else { continue };
             let Ok(slices) = reading.slices(block, series) else { continue };
             let id = self.key.id(labels.as_bytes());

@@ -13,8 +13,10 @@ use std::sync::Arc;
 const FILE: &str = "scrub";
 /// Number of bytes scrubbed between saves of the progress.
 const SAVE_BYTES: u64 = 1 << 30;
-/// Maximum number of bytes that [`pace`] returns, however far behind the scrub is.
-const STEP_MAX: u64 = 64 << 20;
+/// Time whose share of a round [`pace`] returns at most, however far behind the scrub is. It is twice that between calls.
+const STEP_MS: u64 = 10_000;
+/// Number of bytes that [`pace`] may return in any case.
+const STEP_BYTES: u64 = 64 << 20;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ScrubProgress {
@@ -36,14 +38,16 @@ pub struct ScrubProgress {
 /// the period is over.
 pub fn pace(now: Timestamp, period_ms: i64, progress: &ScrubProgress) -> u64 {
     let elapsed = now.0.saturating_sub(progress.started.0);
+    let step_max =
+        (progress.total_bytes / period_ms.max(1).unsigned_abs()).saturating_mul(STEP_MS).max(STEP_BYTES);
     if progress.complete {
-        return if elapsed >= period_ms { STEP_MAX } else { 0 };
+        return if elapsed >= period_ms { step_max } else { 0 };
     }
     // If the clock was set back, treat the whole round as due instead of stalling it.
     let elapsed = if elapsed < 0 { period_ms } else { elapsed.min(period_ms) };
     let due = u128::from(progress.total_bytes) * elapsed.unsigned_abs() as u128
         / period_ms.max(1).unsigned_abs() as u128;
-    (due as u64).saturating_sub(progress.done_bytes).min(STEP_MAX)
+    (due as u64).saturating_sub(progress.done_bytes).min(step_max)
 }
 
 /// The scrub position and progress.
@@ -185,7 +189,9 @@ mod tests {
         let first = ScrubProgress { started: Timestamp::MIN, complete: true, ..Default::default() };
         assert!(pace(Timestamp(0), 100, &first) > 0);
         let large = ScrubProgress { total_bytes: u64::MAX, ..Default::default() };
-        assert_eq!(pace(Timestamp(i64::MAX), i64::MAX, &large), STEP_MAX);
+        assert_eq!(pace(Timestamp(i64::MAX), i64::MAX, &large), STEP_BYTES);
+        let disk = ScrubProgress { total_bytes: 20_000_000_000_000, ..Default::default() };
+        assert!(pace(Timestamp(i64::MAX), 7 * 86_400_000, &disk) / 5 > disk.total_bytes / (7 * 86_400));
     }
 
     #[test]

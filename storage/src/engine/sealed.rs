@@ -18,8 +18,6 @@ use std::sync::Arc;
 
 /// Maximum number of concurrent imports. Each holds an open file and 5 bytes per page.
 const IMPORTS_MAX: usize = 256;
-/// Maximum size in bytes of a block's checksums and footer, enough for a 32 GiB block.
-const TAIL_MAX: usize = 4 << 20;
 
 /// One block being copied from a peer, or `None` if the copy is not running. Writing pages takes the read lock;
 /// starting and finishing take the write lock.
@@ -142,11 +140,11 @@ impl SealedBlocks for Engine {
         if self.find_block(shard, block.id)?.is_some() {
             return Ok(Import::Here);
         }
-        if tail.len() > TAIL_MAX {
+        if tail.len() as u64 > SealedBlock::TAIL_BYTES_MAX {
             return Err(Error::Limit {
                 what: "size of a block's checksums in bytes",
                 key: model::error::FIXED,
-                max: TAIL_MAX as u64,
+                max: SealedBlock::TAIL_BYTES_MAX,
                 got: tail.len() as u64,
             });
         }

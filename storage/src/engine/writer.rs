@@ -1,6 +1,6 @@
 //! Writes the blocks of a flush or a merge in bounded memory.
 //!
-//! A builder keeps its index in memory. When that reaches the limit, the block is completed and another one with the
+//! A builder keeps its index in memory. When that, its size or its series reach their limit, the block is completed and another one with the
 //! same time range continues, if necessary in the middle of a series. No block gets its name before all are complete.
 
 use super::blocks::BlockStore;
@@ -20,7 +20,7 @@ pub(super) struct BlockWriter<'a> {
     /// See [`block::Builder::keep_free`].
     pub free_min: u64,
     builder: Option<block::Builder<'a>>,
-    /// The blocks that reached the memory limit.
+    /// The blocks that reached a limit.
     full: Vec<block::Staged<'a>>,
     reservation: Reservation,
 }
@@ -28,6 +28,7 @@ pub(super) struct BlockWriter<'a> {
 impl<'a> BlockWriter<'a> {
     pub fn new(store: &'a BlockStore, shard: Shard, range: TimeRange, level: u8) -> BlockWriter<'a> {
         let reservation = store.ledger.charge(Share::Maintenance, Slices::WORKING_BYTES as u64);
+        let level = level.min(block::Header::FULL - 1);
         BlockWriter { store, shard, range, level, free_min: 0, builder: None, full: Vec::new(), reservation }
     }
 
@@ -44,8 +45,11 @@ impl<'a> BlockWriter<'a> {
         builder.add(id, labels, samples)?;
         let bytes = builder.memory();
         self.reservation.set((Slices::WORKING_BYTES + bytes.next_multiple_of(STEP_BYTES)) as u64);
-        if let Some(builder) = self.builder.take_if(|_| bytes >= self.store.builder_bytes_max) {
-            self.full.push(builder.stage()?);
+        let is_full = bytes >= self.store.builder_bytes_max
+            || builder.bytes() >= self.store.bytes_max
+            || builder.series_count() + 1 >= self.store.series_max;
+        if let Some(builder) = self.builder.take_if(|_| is_full) {
+            self.full.push(builder.stage_full()?);
         }
         Ok(())
     }
@@ -53,15 +57,11 @@ impl<'a> BlockWriter<'a> {
     /// Makes the blocks durable and opens them. After an error, none of them remains.
     pub fn finish(self) -> Result<Vec<Arc<block::Reader>>> {
         let last = self.builder.map(block::Builder::stage).transpose()?;
-        let full = self.full.into_iter().map(|block| (block, true));
         let mut blocks = Vec::new();
-        for (staged, is_full) in full.chain(last.map(|block| (block, false))) {
+        for staged in self.full.into_iter().chain(last) {
             let path = staged.path().to_owned();
             let opened = self.store.adopt(&path, || staged.publish());
             let block = opened.inspect_err(|_| self.store.discard(&blocks))?;
-            if is_full {
-                self.store.full.lock().insert(block.meta().id);
-            }
             blocks.push(block);
         }
         Ok(blocks)

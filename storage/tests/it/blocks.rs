@@ -385,3 +385,82 @@ fn a_query_goes_on_when_its_blocks_are_removed_or_set_aside() {
         engine.maintain().unwrap();
     });
 }
+
+/// Returns an engine whose blocks count as large, and the first of which has two bad pages, of which it has found one.
+fn with_bad_pages(is_replicated: bool) -> (World, Arc<Engine>) {
+    let mut world = World::on(Arc::new(CrashVfs::new()));
+    world.options.large_block_bytes = 0;
+    let (world, engine) = filled(world);
+    engine.set_replicated(is_replicated);
+    let file = world.vfs.open(&first(&engine).path, OpenMode::Write).unwrap();
+    for page in [0, 1] {
+        file.write_all_at(b"rotten", page * model::BLOCK_PAGE + 100).unwrap();
+    }
+    engine.scrub_step(u64::MAX).unwrap();
+    engine.maintain().unwrap();
+    assert!(engine.damage()[0].is_pending());
+    (world, engine)
+}
+
+#[test]
+fn bad_pages_of_a_large_block_are_restored_in_place() {
+    let (_world, peer) = filled(World::on(Arc::new(CrashVfs::new())));
+    let (world, engine) = with_bad_pages(true);
+    let blocks = engine.blocks();
+    for page in engine.bad_pages() {
+        engine.compact(&mut || true).unwrap();
+        let restore = |bytes: &[u8]| engine.restore_page(model::Damage::PENDING, &page, bytes).unwrap();
+        assert!(!restore(&[0; model::BLOCK_PAGE as usize]));
+        assert!(restore(&peer.read_page(&page)[0]));
+    }
+    engine.maintain().unwrap();
+    assert_eq!((engine.damage(), engine.blocks(), quarantined(&world)), (vec![], blocks, 0));
+    assert_eq!(read_all(&engine), read_all(&peer));
+}
+
+#[test]
+fn a_large_block_is_salvaged_by_compaction() {
+    let (world, engine) = with_bad_pages(false);
+    engine.compact(&mut || false).unwrap();
+    assert_eq!(quarantined(&world), 0, "a cancelled salvage changes nothing");
+    engine.maintain().unwrap();
+    engine.compact(&mut || true).unwrap();
+    assert_eq!((engine.damage()[0].is_pending(), quarantined(&world)), (false, 1));
+    assert_eq!(read_all(&engine).len(), SERIES as usize);
+}
+
+#[test]
+fn digest_of_a_merge_in_several_files_reads_only_their_shared_series() {
+    let vfs = FaultVfs::new(CrashVfs::new());
+    let mut world = World::on(Arc::new(vfs.clone()));
+    world.options.shards = 1;
+    world.options.compaction_quiet_ms = 0;
+    world.options.block_series_max = 40;
+    world.options.block_cache_bytes = 1 << 20;
+    world.set_now(20 * WINDOW);
+    let engine = world.open();
+    let mut rng = disk::Rng(1);
+    for series in 0..90 {
+        // Each window has fewer series than the limit.
+        let times = (0..4 * WINDOW).map(|t| t + i64::from(series % 3) * 4 * WINDOW);
+        write(
+            &engine,
+            &labels("m", series),
+            &Vec::from_iter(times.map(|t| (t, f64::from_bits(rng.next_u64() >> 2)))),
+        );
+    }
+    engine.flush_all().unwrap();
+    engine.compact(&mut || true).unwrap();
+    write(&engine, &labels("m", 51), &[(5, f64::MAX)]);
+
+    let before = vfs.bytes_read();
+    let digest = engine.digest(Shard(0), TimeRange::ALL).unwrap();
+    let read = vfs.bytes_read() - before;
+    let by_series = engine.series_digests(Shard(0), TimeRange::ALL).unwrap();
+    assert_eq!(digest, by_series.into_iter().map(|(_, digest)| digest).sum());
+    assert_eq!(
+        Vec::from_iter(engine.blocks().iter().map(|block| block.series).filter(|count| *count >= 40)),
+        [40, 40]
+    );
+    assert!(read < engine.stats().block_bytes / 4, "{read} of {} bytes", engine.stats().block_bytes);
+}

@@ -215,6 +215,9 @@ fn a_merge_whose_index_is_too_large_writes_several_blocks_once() {
     assert!((2..12).contains(&engine.stats().blocks), "{} blocks", engine.stats().blocks);
     assert_eq!((digest(&engine), engine.compact(&mut || true).unwrap().merged), (before, 0));
     assert!(engine.verify().is_empty());
+    engine.maintain().unwrap();
+    drop(engine);
+    assert_eq!(world.open().compact(&mut || true).unwrap().merged, 0, "after a restart");
 }
 
 /// Writes `count` incompressible samples to `kept` and `gone`, deletes `gone`, and writes it again.

@@ -94,6 +94,7 @@ pub struct Ghosted {
     /// Whether the recovered rows could not be read at the start. The engine may then acknowledge any row at once, so
     /// each append is committed at once.
     has_unknown_rows: AtomicBool,
+    is_next_scan_slow: AtomicBool,
 }
 
 impl Ghosted {
@@ -106,6 +107,7 @@ impl Ghosted {
             ghost,
             host,
             pending: Mutex::default(),
+            is_next_scan_slow: AtomicBool::new(false),
             series,
             has_unknown_rows: AtomicBool::new(false),
         }
@@ -261,6 +263,21 @@ impl Ghosted {
         }
         Ok(Some(there))
     }
+
+    /// Runs `work`, whose first scan blocks for [`crate::large::SCAN_MS`].
+    pub fn with_slow_scan<T>(&self, work: impl FnOnce() -> T) -> T {
+        self.is_next_scan_slow.store(true, Relaxed);
+        let result = work();
+        self.is_next_scan_slow.store(false, Relaxed);
+        result
+    }
+
+    fn await_scan(&self) {
+        if self.is_next_scan_slow.swap(false, Relaxed) {
+            let performer = self.host.performer();
+            performer.block_on(performer.wake_at(performer.now_ms() + crate::large::SCAN_MS));
+        }
+    }
 }
 
 impl Sink for Ghosted {
@@ -361,7 +378,12 @@ impl Replica for Ghosted {
         Ok(())
     }
     fn digest(&self, shard: Shard, range: TimeRange) -> Result<Digest, Error> {
-        self.engine.digest(shard, range)
+        let is_scan = self.is_next_scan_slow.load(Relaxed) && self.known_digests(shard, &[range]) == [None];
+        let digest = self.engine.digest(shard, range);
+        if is_scan {
+            self.await_scan();
+        }
+        digest
     }
     fn summary(&self, shard: Shard, range: TimeRange) -> Vec<(TimeRange, Digest)> {
         self.engine.summary(shard, range)
@@ -389,7 +411,9 @@ impl Replica for Ghosted {
         Replica::visible(&*self.engine, range)
     }
     fn series_digests(&self, shard: Shard, range: TimeRange) -> Result<Vec<(SeriesId, Digest)>, Error> {
-        self.engine.series_digests(shard, range)
+        let digests = self.engine.series_digests(shard, range);
+        self.await_scan();
+        digests
     }
     fn export(
         &self,
@@ -412,6 +436,9 @@ impl Replica for Ghosted {
         // A recovery may make earlier appends durable.
         let _ = self.commit();
         recovery
+    }
+    fn bad_pages(&self) -> Vec<model::BlockPage> {
+        self.engine.bad_pages()
     }
     fn read_page(&self, page: &model::BlockPage) -> Vec<Vec<u8>> {
         self.engine.read_page(page)

@@ -30,6 +30,7 @@ pub mod errand;
 pub mod faults;
 pub mod ghost;
 pub mod history;
+pub mod large;
 pub mod ledger;
 pub mod loss;
 pub mod machine;
@@ -120,6 +121,7 @@ pub struct Report {
 pub fn run(seed: u64, with_text: bool) -> Report {
     let (swarm, scenario): (Swarm, fn(&mut World)) = match seed {
         history::FIRST_SEED.. => return history::run(&history::generate(seed), with_text),
+        large::FIRST_SEED.. => (large::swarm(Swarm::of(seed)), act),
         sick::FIRST_SEED.. => (sick::swarm(seed), sick::act),
         rot::FIRST_SEED.. => (rot::swarm(Swarm::of(seed)), rot::act),
         outage::FIRST_SEED.. => (outage::swarm(Swarm::of(seed)), act),
@@ -211,5 +213,6 @@ fn act(world: &mut World) {
 /// Runs until the replicas are equal, for at most [`REPAIR_MS`].
 fn await_repair(world: &mut World) {
     let now = world.env().schedule.now_ms();
-    world.run_until_it(now + REPAIR_MS, |world| checks::unequal(world).is_none());
+    let timeout_ms = if world.env.swarm.has_large_shards { large::REPAIR_MS } else { REPAIR_MS };
+    world.run_until_it(now + timeout_ms, |world| checks::unequal(world).is_none());
 }

@@ -46,6 +46,8 @@ pub struct Swarm {
     pub drill: Option<Drill>,
     /// Whether the faults hit more copies than the cluster tolerates, so that it may record gaps.
     pub exceeds_tolerance: bool,
+    /// See [`crate::large`].
+    pub has_large_shards: bool,
 }
 
 /// Baseline behaviour of the network, apart from injected faults.
@@ -372,6 +374,7 @@ impl Swarm {
             retention_ms,
             drill,
             exceeds_tolerance: false,
+            has_large_shards: false,
             work: Work {
                 series: rng.between(8, 40) as u16,
                 writers: rng.between(1, 3) as usize,

@@ -3,7 +3,7 @@
 use crate::capacity::Buffer;
 use crate::operator::Operated;
 use crate::suite::{Tally, describe, guarded, run_more};
-use crate::{loss, outage, regressions, rot, rules, run, sick};
+use crate::{large, loss, outage, regressions, rot, rules, run, sick};
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
@@ -76,6 +76,11 @@ fn a_sick_node_is_avoided_named_and_emptied() {
 }
 
 #[test]
+fn large_shards_heal_although_scans_outlast_all_timeouts() {
+    run_scenario(large::FIRST_SEED, |tally| tally.removed > 0 && tally.imported.0 > 0);
+}
+
+#[test]
 fn no_fault_resolves_an_alert_restarts_its_for_or_leaves_a_hole() {
     run_batches(rules::FIRST_SEED, setting("SIM_RULES_SEEDS", 12), |tally| {
         tally.notifications > 10 * tally.seeds && tally.takeovers > tally.seeds / 4
@@ -97,6 +102,7 @@ fn the_same_seed_is_the_same_run() {
         outage::FIRST_SEED,
         rot::FIRST_SEED,
         sick::FIRST_SEED,
+        large::FIRST_SEED,
     ]);
 }
 

@@ -47,7 +47,7 @@ fn fill(
                     events.push_back(Event::Done { token, done: perform(to, local) });
                 }
                 Effect::Report(Report::Filled(one)) => filled.push(one),
-                Effect::Report(Report::Forget(shards)) => panic!("{shards:?} are not given up"),
+                Effect::Report(report) => panic!("{report:?}"),
                 Effect::Log { text, .. } => panic!("{text}"),
             }
         }
@@ -127,4 +127,20 @@ fn a_copy_that_loses_power_again_and_again_is_filled_all_the_same() {
         last = open(Arc::new(vfs.clone()), "/data".as_ref(), ME).blocks().len();
     }
     assert!(rounds > 3, "{rounds} rounds");
+}
+
+#[test]
+fn bytes_of_a_copy_grow_linearly_with_the_series() {
+    let [small, large] = [2_000, 20_000].map(|series| {
+        let disks = [(); 3].map(|()| disk::FaultVfs::new(CrashVfs::new()));
+        let engines = [0, 1, 2].map(|at| open(Arc::new(disks[at].clone()), "/data".as_ref(), at as u128 + 1));
+        for source in &engines[..2] {
+            crate::engines::write_series(source, series, 0..1, 120_000);
+        }
+        let (filled, progress) = fill(&engines[2], &engines[..2], 100_000);
+        assert!(is_whole(&filled), "{filled:?}");
+        assert_eq!(digests(&engines[2]), digests(&engines[0]));
+        [disks.iter().map(|disk| disk.bytes_read()).sum(), progress.bytes_done]
+    });
+    assert!(large[0] <= 12 * small[0] && large[1] <= 12 * small[1], "{small:?} and {large:?}");
 }

@@ -36,8 +36,13 @@ fn noise(series: u64, t: i64) -> u64 {
 
 /// Writes one sample every `step` milliseconds across `windows` to each of 40 series.
 pub fn write(engine: &Engine, windows: std::ops::Range<i64>, step: i64) {
+    write_series(engine, 40, windows, step);
+}
+
+/// Like [`write`], for `count` series.
+pub fn write_series(engine: &Engine, count: u64, windows: std::ops::Range<i64>, step: i64) {
     let mut batch = Batch::default();
-    for series in 0..40u64 {
+    for series in 0..count {
         let labels = Labels::from_pairs([("__name__", "m"), ("i", &series.to_string())]).unwrap();
         let (labels_at, floats_at) = (batch.bytes.len() as u32, batch.timestamps.len() as u32);
         batch.bytes.extend_from_slice(labels.as_bytes());

@@ -2,12 +2,12 @@
 
 use super::work::{BootstrapWork, Done};
 use cluster_core::machine;
-use model::Shard;
+use model::{Shard, TimeRange};
 
 /// Limits and timeouts of bootstrap.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// This node's rate limit; 0 means no limit. [`cluster_core::view::View::move_bytes_per_second`] applies in addition.
+    /// This node's rate limit; 0 means no limit. [`cluster_core::view::View::move_bytes_per_second`] replaces it.
     pub bytes_per_s: u64,
     /// Size of each requested piece of a block. Rounded to whole pages, and at most [`super::PIECE_BYTES_MAX`].
     pub piece_bytes: u64,
@@ -43,13 +43,26 @@ pub type Event = machine::Event<Done, Notice>;
 /// An output of bootstrap. Peers handle its requests with [`super::serve`]; [`super::perform`] runs its storage work.
 pub type Effect = machine::Effect<BootstrapWork, Report>;
 
-/// Reports client latency, to which the rate adapts. At most one report per second takes effect.
+/// A notification from another component.
 #[derive(Clone, Debug)]
-pub struct Notice {
-    /// Recent client latency.
-    pub latency_us: u64,
-    /// Baseline client latency, without block transfers.
-    pub usual_us: u64,
+pub enum Notice {
+    /// Reports client latency, to which the rate adapts. At most one report per second takes effect.
+    Latency {
+        latency_us: u64,
+        /// Baseline client latency, without block transfers.
+        usual_us: u64,
+    },
+    /// Asks for the blocks that a complete replica mostly lacks. It is always answered with [`Report::Fetched`].
+    Fetch(Period),
+}
+
+/// A time range in which this node's replica has no samples for a while, unlike a peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Period {
+    pub shard: Shard,
+    pub range: TimeRange,
+    /// Identifies the answer.
+    pub token: u64,
 }
 
 /// A message from bootstrap to the node.
@@ -57,6 +70,8 @@ pub struct Notice {
 pub enum Report {
     /// The block transfer for a shard has ended, so its repair passes may start ([`crate::repair::Notice::Filled`]).
     Filled(Filled),
+    /// The block transfer for a [`Period`] has ended, and has brought this many samples.
+    Fetched { token: u64, samples: u64 },
     /// Asks the node to call [`model::Replica::forget`] on each shard for which [`super::is_given_up`] still holds. The
     /// node must not accept a view between that check and the call, and does not report the result. Each shard is
     /// paired with its [`cluster_core::placement::Placement::changed`] epoch.

@@ -1,8 +1,10 @@
 //! The block transfer for one shard (a *fill*): the blocks that peers offer, the chosen blocks, and their progress.
 
+use super::event::Period;
 use super::window::{self, Window};
+use super::work::BootstrapWork;
 use cluster_core::placement::NodeId;
-use model::{Digest, SealedBlock, Shard, TimeRange};
+use model::{Digest, SealedBlock, Shard};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
@@ -35,7 +37,7 @@ pub(super) struct List {
 /// The stage of a block transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// The block's tail has not been requested yet.
+    /// The next piece of the block's tail has not been requested yet.
     Tail,
     TailAsked,
     Beginning,
@@ -50,11 +52,20 @@ pub(super) struct Copy {
     /// Peers that have an identical file.
     pub sources: Vec<NodeId>,
     pub stage: Stage,
+    /// The part of the tail that has arrived.
+    pub tail: Vec<u8>,
     /// Byte ranges still to be requested.
     pub todo: VecDeque<Range<u64>>,
     /// Number of the block's byte ranges that are being fetched or written.
     pub under_way: usize,
     pub bytes: u64,
+}
+
+impl Copy {
+    /// Returns the length of the next piece of the tail.
+    pub fn tail_piece_bytes(&self) -> u64 {
+        (self.block.tail_bytes - self.tail.len() as u64).min(super::PIECE_BYTES_MAX)
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -67,7 +78,9 @@ pub(super) struct Tally {
 /// The block transfer for one shard.
 pub(super) struct Fill {
     pub shard: Shard,
-    /// Epoch at which the shard's move began.
+    /// The missing period, unless the transfer is for a move.
+    pub period: Option<Period>,
+    /// Epoch of the last change to the shard's replicas, such as the start of its move.
     pub since: u64,
     /// Unique id of this transfer, so that late results from an earlier transfer of the shard are ignored.
     pub number: u64,
@@ -76,6 +89,10 @@ pub(super) struct Fill {
     pub phase: Phase,
     /// Number of times that listing has been restarted.
     pub round: u32,
+    /// The last round in which a block was imported.
+    pub fruitful_round: u32,
+    /// Number of samples in the imported blocks.
+    pub samples: u64,
     pub lists: BTreeMap<NodeId, List>,
     /// The peers in use as sources.
     pub peers: BTreeSet<NodeId>,
@@ -106,7 +123,10 @@ impl Fill {
             number,
             live: peers.len(),
             phase: Phase::Listing { not_before_ms: 0 },
+            period: None,
             round: 0,
+            fruitful_round: 0,
+            samples: 0,
             lists: BTreeMap::new(),
             peers: BTreeSet::new(),
             windows: Vec::new(),
@@ -144,12 +164,24 @@ impl Fill {
         self.lists.values().all(|list| list.is_complete)
     }
 
-    /// Groups the offered blocks into windows, and returns the time ranges whose local digests are needed.
-    pub fn divide(&mut self) -> Vec<TimeRange> {
-        let lists = std::mem::take(&mut self.lists);
-        self.windows = window::divide(lists.into_iter().map(|(peer, list)| (peer, list.blocks)).collect());
+    /// Groups the offered blocks into windows, and returns the operation that compares them with the local data.
+    pub fn divide(&mut self) -> BootstrapWork {
+        let mut offers = BTreeMap::new();
+        for (peer, List { mut blocks, .. }) in std::mem::take(&mut self.lists) {
+            blocks.retain(|block| self.period.is_none_or(|period| period.range.overlaps(&block.span)));
+            offers.insert(peer, blocks);
+        }
+        let offered = self.period.map(|_| offers.values().flatten().copied().collect());
+        self.windows = window::divide(offers);
         self.phase = Phase::Surveying;
-        self.windows.iter().map(|window| window.range).collect()
+
+        let shard = self.shard;
+        match offered {
+            Some(offered) => BootstrapWork::Compare { shard, offered },
+            None => {
+                BootstrapWork::Survey { shard, windows: self.windows.iter().map(|one| one.range).collect() }
+            }
+        }
     }
 
     /// Records the local block ids and window digests, and chooses the blocks to fetch for each window.
@@ -176,7 +208,8 @@ impl Fill {
             let (stage, todo) = (Stage::Tail, VecDeque::new());
             self.next += 1;
             let key = (at, self.next);
-            self.copies.insert(key, Copy { block, sources, stage, todo, under_way: 0, bytes: 0 });
+            self.copies
+                .insert(key, Copy { block, sources, stage, tail: Vec::new(), todo, under_way: 0, bytes: 0 });
             self.waiting.insert(key);
             self.tally.bytes_total += block.bytes;
         }
@@ -195,6 +228,8 @@ impl Fill {
         let Some(copy) = self.forget(key) else { return };
         self.tally.bytes_done += copy.block.bytes - copy.bytes;
         self.tally.blocks += 1;
+        self.samples += copy.block.samples;
+        self.fruitful_round = self.round;
         self.here.insert(copy.block.id);
         if self.copies.range((key.0, 0)..(key.0 + 1, 0)).next().is_none() {
             self.windows[key.0].is_filled = true;
@@ -223,6 +258,15 @@ impl Fill {
         }
         if !lost.is_empty() {
             self.choose(at);
+        }
+    }
+
+    /// Leaves the window of a block to the next round.
+    pub fn postpone(&mut self, key: Key) {
+        if self.copies.contains_key(&key) {
+            for peer in std::mem::take(&mut self.windows[key.0].offers).into_keys() {
+                self.drop_peer(key.0, peer);
+            }
         }
     }
 

@@ -1,7 +1,7 @@
 //! The bootstrap state machine, which decides which bytes to request, from which peer, and when.
 
 use super::budget::Budget;
-use super::event::{Effect, Event, Filled, Notice, Options, Progress, Report};
+use super::event::{Effect, Event, Filled, Notice, Options, Period, Progress, Report};
 use super::fill::{Fill, Key, Phase, Stage, Tally};
 use super::given_up::GivenUp;
 use super::message::{BlockQuery, BlockRequest, PIECE_BYTES_MAX, Reply};
@@ -31,7 +31,7 @@ const BACK_OFF_MS: (u64, u64) = (250, 8_000);
 const MISFIT_MS: u64 = 200;
 /// Additional time after a request's timeout before the machine itself treats the request as failed.
 const GRACE_MS: u64 = 2_000;
-/// Maximum number of times that a shard transfer lists the peers' blocks again because some could not be fetched.
+/// Maximum number of times that a shard transfer lists the peers' blocks again without having imported one.
 const ROUNDS_MAX: u32 = 3;
 /// Delay before a shard transfer lists the peers' blocks again.
 const ROUND_MS: u64 = 3_000;
@@ -124,7 +124,8 @@ impl Machine for Bootstrap {
         match event {
             Event::Tick => self.tick(now_ms, effects),
             Event::View(view) => self.see(now_ms, view, effects),
-            Event::Notice(Notice { latency_us, usual_us }) => {
+            Event::Notice(Notice::Fetch(period)) => self.fetch(period, effects),
+            Event::Notice(Notice::Latency { latency_us, usual_us }) => {
                 self.budget.foreground(now_ms, latency_us, usual_us)
             }
             Event::Answer { token, reply } => self.answered(now_ms, token, reply, effects),
@@ -279,7 +280,11 @@ impl Bootstrap {
         let mine = placement.moving().filter(|shard| placement.phase(*shard) == MovePhase::Copying(view.me));
         let moves: BTreeMap<Shard, u64> = mine.map(|shard| (shard, placement.changed(shard))).collect();
         self.coming.retain(|shard, coming| moves.get(shard) == Some(&coming.since));
-        for fill in self.fills.values_mut().filter(|fill| moves.get(&fill.shard) != Some(&fill.since)) {
+        let is_needed = |fill: &Fill| match fill.period {
+            Some(_) => placement.changed(fill.shard) == fill.since,
+            None => moves.get(&fill.shard) == Some(&fill.since),
+        };
+        for fill in self.fills.values_mut().filter(|fill| !is_needed(fill)) {
             fill.is_stopped = true;
             fill.failure.get_or_insert_with(|| "the copy is no longer needed".to_owned());
         }
@@ -290,6 +295,21 @@ impl Bootstrap {
         for (shard, since) in moves {
             self.coming.entry(shard).or_insert(Coming { since, ended: None });
         }
+    }
+
+    /// Starts the transfer for a missing period, unless the shard has another transfer or is not here.
+    fn fetch(&mut self, period: Period, effects: &mut Vec<Effect>) {
+        let Period { shard, token, .. } = period;
+        let number = self.token();
+        let is_free = self.is_swept && !self.fills.contains_key(&shard);
+        let Some(view) =
+            self.view.as_ref().filter(|view| is_free && view.readable_at(view.me).contains(shard))
+        else {
+            return effects.push(Effect::Report(Report::Fetched { token, samples: 0 }));
+        };
+        let mut fill = Fill::new(shard, view.placement.changed(shard), number, &sources(view, shard));
+        fill.period = Some(period);
+        self.fills.insert(shard, fill);
     }
 
     fn token(&mut self) -> u64 {
@@ -392,11 +412,17 @@ impl Bootstrap {
                 fill.drop_peer(key.0, peer);
                 self.failed += 1;
             }
-            (RequestKind::Tail(key), Reply::Piece(tail)) => {
+            (RequestKind::Tail(key), Reply::Piece(piece)) => {
                 let Some(copy) = fill.copies.get_mut(&key) else { return };
-                if tail.len() as u64 != copy.block.tail_bytes {
+                if piece.len() as u64 != copy.tail_piece_bytes() {
                     return self.on_invalid_data(question, "a block tail has an unexpected length", effects);
                 }
+                copy.tail.extend_from_slice(&piece);
+                if copy.tail_piece_bytes() > 0 {
+                    copy.stage = Stage::Tail;
+                    return;
+                }
+                let tail = std::mem::take(&mut copy.tail).into();
                 copy.stage = Stage::Beginning;
                 let (block, deleted) = (copy.block, self.view.as_ref().map_or(0, |view| view.deleted));
                 let local = BootstrapWork::Begin { shard, block, tail, deleted };
@@ -522,6 +548,9 @@ impl Bootstrap {
                     );
                 }
             }
+            (Task::Begin(key, _) | Task::Write(key, ..) | Task::Finish(key), Done::Interrupted) => {
+                fill.postpone(key);
+            }
             (_, Done::Failed(why)) => fill.failure = Some(why),
             (_, done) => fill.failure = Some(format!("BUG: {done:?} does not match the pending operation")),
         }
@@ -541,6 +570,9 @@ impl Bootstrap {
         }
         let Some(fill) = self.fills.remove(&shard) else { return };
         self.end(&fill);
+        if let Some(Period { token, .. }) = fill.period {
+            return effects.push(Effect::Report(Report::Fetched { token, samples: fill.samples }));
+        }
         self.filled += u64::from(!fill.is_stopped);
         let Tally { blocks, bytes_done: bytes, .. } = fill.tally;
         if fill.is_stopped {
@@ -563,8 +595,7 @@ impl Bootstrap {
     /// Starts and advances shard transfers, beginning with the shards that have the fewest live replicas.
     fn go(&mut self, now_ms: u64, effects: &mut Vec<Effect>) {
         let Some(view) = self.view.clone() else { return };
-        self.budget
-            .set(bounded(self.options.bytes_per_s).min(bounded(view.move_bytes_per_second.unwrap_or(0))));
+        self.budget.set(bounded(view.move_bytes_per_second.unwrap_or(self.options.bytes_per_s)));
         self.budget.fill(now_ms);
         if self.is_swept && self.fills.len() < FILLS_MAX {
             let mut waiting: Vec<(usize, Shard)> =
@@ -600,7 +631,7 @@ impl Bootstrap {
                     return;
                 }
                 if fill.lists.is_empty() {
-                    if fill.round < ROUNDS_MAX {
+                    if fill.round < fill.fruitful_round + ROUNDS_MAX {
                         fill.round += 1;
                         fill.list_again(&sources(view, shard), now_ms + ROUND_MS);
                     } else {
@@ -608,13 +639,7 @@ impl Bootstrap {
                     }
                     return;
                 }
-                let windows = fill.divide();
-                self.work(
-                    Some((shard, fill.number)),
-                    Task::Survey,
-                    BootstrapWork::Survey { shard, windows },
-                    effects,
-                );
+                self.work(Some((shard, fill.number)), Task::Survey, fill.divide(), effects);
             }
             Phase::Surveying | Phase::Ending => {}
             Phase::Copying => {
@@ -626,7 +651,7 @@ impl Bootstrap {
                 if !fill.copies.is_empty() || self.is_busy(fill) {
                     return;
                 }
-                if fill.missed() > 0 && fill.round < ROUNDS_MAX {
+                if fill.missed() > 0 && fill.round < fill.fruitful_round + ROUNDS_MAX {
                     fill.round += 1;
                     fill.list_again(&sources(view, shard), now_ms + ROUND_MS);
                     return;
@@ -657,7 +682,9 @@ impl Bootstrap {
         for (peer, list) in &mut fill.lists {
             let may = !list.is_complete && !list.is_asked && self.has_room();
             if may && self.free(now_ms, &[*peer]).is_some() {
-                let ask = BlockQuery::Blocks { after: list.blocks.last().map(|block| block.id) };
+                // A list from the very start makes the peer flush, which only pays for a whole shard.
+                let after = list.blocks.last().map(|block| block.id).or(fill.period.map(|_| 0));
+                let ask = BlockQuery::Blocks { after };
                 list.is_asked = self.ask(now_ms, (of, *peer), RequestKind::List(round), ask, effects);
             }
         }
@@ -690,7 +717,11 @@ impl Bootstrap {
             Stage::Tail => {
                 let source = self.has_room().then(|| self.free(now_ms, &copy.sources)).flatten();
                 let Some(peer) = source else { return };
-                let ask = BlockQuery::Piece { id, at: copy.block.tail_at(), len: copy.block.tail_bytes };
+                let ask = BlockQuery::Piece {
+                    id,
+                    at: copy.block.tail_at() + copy.tail.len() as u64,
+                    len: copy.tail_piece_bytes(),
+                };
                 if self.ask(now_ms, (of, peer), RequestKind::Tail(key), ask, effects) {
                     copy.stage = Stage::TailAsked;
                 }

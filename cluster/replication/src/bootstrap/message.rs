@@ -83,8 +83,10 @@ fn block(input: &mut Reader<'_>) -> Result<SealedBlock, Malformed> {
     let (samples, bytes, tail_bytes, seal) =
         (input.varint()?, input.varint()?, input.varint()?, input.u64()?);
     let digest = if input.bool()? { Some(Digest(input.u128()?)) } else { None };
-    let fits =
-        tail_bytes > 0 && tail_bytes < bytes && bytes <= BLOCK_BYTES_MAX && tail_bytes <= PIECE_BYTES_MAX;
+    let fits = tail_bytes > 0
+        && tail_bytes < bytes
+        && bytes <= BLOCK_BYTES_MAX
+        && tail_bytes <= SealedBlock::TAIL_BYTES_MAX;
     if !fits || span.min < window.min || span.max > window.max {
         return Err(input.malformed());
     }

@@ -15,6 +15,7 @@
 //! The view determines the shards: those in [`cluster_core::placement::Phase::Copying`] to this node. The transfer for one
 //! shard is called a *fill*. When a fill ends, successfully or not, [`crate::repair`] makes passes that compare and
 //! pull rows. Only those passes prove that the replica is complete; bootstrap merely leaves them little to pull.
+//! Repair also starts a fill for a [`Period`] that a complete replica has missed.
 //!
 //! [`Bootstrap`] does no I/O. It takes time, views, responses and the results of [`perform`], and returns [`Effect`]s.
 //! `docs/format/bootstrap.md` describes the messages.
@@ -32,7 +33,7 @@
 //!   ([`model::SealedBlocks`]).
 //! * If a peer fails, loses a block or sends wrong bytes, another peer is used. This costs time, never data.
 //! * Shards with the fewest live replicas are filled first.
-//! * Every fill terminates unless bootstrap is paused, because retries and listing rounds are bounded.
+//! * Every fill terminates unless bootstrap is paused, because retries and listing rounds without progress are bounded.
 //! * At most [`Options::under_way_max`] pieces are in flight or being written. Concurrent imports and block lists are
 //!   also bounded.
 
@@ -47,7 +48,7 @@ mod tests;
 mod window;
 mod work;
 
-pub use event::{Effect, Event, Filled, Notice, Options, Progress, Report};
+pub use event::{Effect, Event, Filled, Notice, Options, Period, Progress, Report};
 pub use given_up::is_given_up;
 pub use machine::Bootstrap;
 pub use message::{BlockQuery, BlockRequest, PIECE_BYTES_MAX, Reply};

@@ -9,13 +9,18 @@ use cluster_core::health::Problem;
 use cluster_core::placement::{NodeId, ReplicaState};
 use cluster_core::view::{Peer, View};
 use cluster_core::wire::Malformed;
-use model::{Digest, Error, Import, Replica, SealedBlock, SealedBlocks, Shard, TimeRange};
+use model::{Busy, Digest, Error, Import, Replica, SealedBlock, SealedBlocks, Shard, TimeRange};
+
+/// Number of parts of a block's time span that are checked for local samples.
+const PARTS: i128 = 16;
 
 /// A storage operation on the local replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BootstrapWork {
     /// Reads the ids of the local blocks and the digests of `windows`.
     Survey { shard: Shard, windows: Vec<TimeRange> },
+    /// Like `Survey` without windows, but also lists those of `offered` that are cheaper to repair by rows.
+    Compare { shard: Shard, offered: Vec<SealedBlock> },
     /// Begins or resumes the import of a block.
     Begin {
         shard: Shard,
@@ -60,6 +65,8 @@ pub enum Done {
     Finished,
     /// The data from the peer failed verification. Nothing was changed.
     Refused(String),
+    /// The import must begin again, for example after a deletion.
+    Interrupted,
     /// The operation failed locally.
     Failed(String),
 }
@@ -69,6 +76,7 @@ pub fn perform(replica: &dyn Replica, local: BootstrapWork) -> Done {
     match try_perform(replica, local) {
         Ok(done) => done,
         Err(error @ Error::Corrupt { .. }) => Done::Refused(error.to_string()),
+        Err(Error::Busy(Busy::ConcurrentDeletion | Busy::ImportNotStarted)) => Done::Interrupted,
         Err(error) => Done::Failed(error.to_string()),
     }
 }
@@ -82,6 +90,12 @@ fn try_perform(replica: &dyn Replica, local: BootstrapWork) -> Result<Done, Erro
             let digests = windows.into_iter().map(|window| replica.digest(shard, window));
             return Ok(Done::Surveyed { ids, digests: digests.collect::<Result<_, _>>()? });
         }
+        BootstrapWork::Compare { shard, offered } => {
+            let present = offered.into_iter().filter(|block| !is_mostly_missing(replica, shard, block));
+            let mut ids = Vec::from_iter(present.chain(sealed.list(shard)?).map(|block| block.id));
+            ids.sort_unstable();
+            return Ok(Done::Surveyed { ids, digests: Vec::new() });
+        }
         BootstrapWork::Begin { shard, block, tail, deleted } => {
             return Ok(Done::Begun(sealed.begin_import(shard, &block, &tail, deleted)?));
         }
@@ -94,12 +108,27 @@ fn try_perform(replica: &dyn Replica, local: BootstrapWork) -> Result<Done, Erro
     Ok(Done::Finished)
 }
 
+/// Returns whether `replica` is known to have no samples in at least half of the time of `block`.
+fn is_mostly_missing(replica: &dyn Replica, shard: Shard, block: &SealedBlock) -> bool {
+    let first = i128::from(block.span.min.0);
+    let start = |part| (first + (i128::from(block.span.max.0) - first) * part / PARTS) as i64;
+    let parts = Vec::from_iter((0..PARTS).map(|part| TimeRange::new(start(part), start(part + 1))));
+    let empty =
+        replica.known_digests(shard, &parts).into_iter().filter(|one| *one == Some(Digest::default()));
+    2 * empty.count() >= parts.len()
+}
+
 fn files(replica: &dyn Replica) -> Result<&dyn SealedBlocks, Error> {
     replica.sealed().ok_or_else(|| Error::ReadOnly { reason: "this replica has no files".to_owned() })
 }
 
-/// Returns the live nodes that hold a readable replica of `shard`. Slow nodes are left out if there are others.
+/// Returns the [`holders`] other than this node.
 pub(super) fn sources(view: &View, shard: Shard) -> Vec<NodeId> {
+    holders(view, shard).into_iter().filter(|node| *node != view.me).collect()
+}
+
+/// Returns the live nodes that hold a readable replica of `shard`. Slow nodes are left out if there are others.
+fn holders(view: &View, shard: Shard) -> Vec<NodeId> {
     let replicas = view.placement.replicas(shard).iter();
     let holders = replicas.filter(|r| !matches!(r.state, ReplicaState::Initializing { .. })).map(|r| r.node);
     let is_slow = |node: &NodeId| view.nodes.get(node).and_then(Peer::sickness).is_some_and(Problem::delays);
@@ -109,7 +138,7 @@ pub(super) fn sources(view: &View, shard: Shard) -> Vec<NodeId> {
 
 /// Returns whether this node is the one source of `shard` that offers its recent samples as blocks.
 fn is_flushing_source(view: &View, shard: Shard) -> bool {
-    let mut sources = sources(view, shard);
+    let mut sources = holders(view, shard);
     sources.sort_unstable();
     usize::from(shard.0).checked_rem(sources.len()).and_then(|at| sources.get(at)) == Some(&view.me)
 }

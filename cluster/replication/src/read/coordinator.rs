@@ -55,6 +55,8 @@ impl Plan {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Fitness {
     Healthy,
+    /// The node lacks samples, so comparing with it is expensive.
+    CatchingUp,
     /// The node answers, but late, or without the latest samples.
     Sick,
     Unresponsive(Health),
@@ -69,6 +71,7 @@ impl Fitness {
         match peer.problem() {
             Some(problem) if problem.blocks_reads() => Fitness::Unresponsive(peer.health),
             _ if peer.health != Health::Up || peer.problems().any(Problem::is_sickness) => Fitness::Sick,
+            _ if peer.verdict.is_catching_up => Fitness::CatchingUp,
             _ => Fitness::Healthy,
         }
     }

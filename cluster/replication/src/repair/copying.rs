@@ -35,6 +35,8 @@ pub(super) struct Copying {
     pub syncing: BTreeMap<NodeId, u64>,
     /// Old replicas whose repair pass failed, with the number of consecutive failures and the time of the next attempt.
     pub failed: BTreeMap<NodeId, (u32, u64)>,
+    /// The reason why passes fail repeatedly, if they do.
+    pub failure: Option<String>,
 }
 
 /// Initial and maximum delay before retrying a failed repair pass over an old replica.
@@ -90,6 +92,7 @@ impl Copying {
         self.passed.clear();
         self.syncing.clear();
         self.failed.clear();
+        self.failure = None;
     }
 
     /// Returns whether enough old replicas have been fully compared, and every healthy one has been tried.

@@ -1,6 +1,7 @@
 //! The repair scheduler: decides which ranges to pull from which peer, and when.
 
 use super::copying::Copying;
+use super::event::{Effect, Event, Notice, Options, Progress, Report};
 use super::message::{RepairQuery, RepairRequest, Reply};
 use super::pair::{Pair, back_off};
 use super::pull::{Cause, Fault, Next, Pull, Pulled, Rank, Tally};
@@ -8,8 +9,9 @@ use super::windows;
 use super::work::{Done, RepairWork};
 use super::wound::Wound;
 use crate::Refusal;
+use crate::bootstrap::Period;
 use cluster_core::loss::Compared;
-use cluster_core::machine::{self, Level, Machine, Now};
+use cluster_core::machine::{Level, Machine, Now};
 use cluster_core::placement::{NodeId, Phase};
 use cluster_core::quorum::{Consistency, readers};
 use cluster_core::view::{Health, View};
@@ -26,9 +28,16 @@ const SUSPECT_TRIES: u32 = 4;
 const RETRY_MS: u64 = 5_000;
 /// Delay before retrying a pull that was rejected because the placements differ.
 const PLACEMENT_MS: u64 = 1_000;
-/// Retry delay and maximum number of retries when a peer with another epoch rejects a request for a moving shard.
+/// Delay before a request is repeated.
 const AGAIN_MS: u64 = 100;
+/// Maximum number of repetitions of a request that a peer with another epoch rejects.
 const AGAIN_MAX: u32 = 50;
+/// Maximum number of repetitions of a request that a responsive peer does not answer. All its threads may be scanning.
+const TIMEOUTS_MAX: u32 = 4;
+/// Consecutive failures at a peer before a warning is logged. Its restart explains a few.
+const FAILURES_BEFORE_WARNING: u32 = 3;
+/// Maximum number of intervals by which a round waits for a peer that is catching up.
+const CATCH_UP_INTERVALS_MAX: u64 = 6;
 /// Interval between checks for local damage.
 const DAMAGE_MS: u64 = 5_000;
 /// Time to keep waiting for a response after its timeout.
@@ -36,127 +45,27 @@ const GRACE_MS: u64 = 2_000;
 /// Consecutive pulls with digest mismatches before a warning is logged. Concurrent writes explain a single one.
 const MISMATCHES_BEFORE_WARNING: u32 = 3;
 
-/// Scheduling and rate limits for repair.
-#[derive(Clone, Copy, Debug)]
-pub struct Options {
-    /// Interval between comparisons of a shard's recent windows with each peer.
-    pub recent_interval_ms: u64,
-    /// Maximum age of a window that counts as recent.
-    pub recent_ms: i64,
-    /// Interval between comparisons of the older windows.
-    pub old_interval_ms: u64,
-    /// Minimum age of the rows to compare. Younger rows may still be in flight to the replicas. Ranges end at
-    /// multiples of it.
-    pub settle_ms: i64,
-    /// Timeout for a peer's response.
-    pub timeout_ms: u32,
-    /// Maximum number of concurrent pulls. Each has one request in flight.
-    pub pulls_max: usize,
-    /// Maximum number of queued reports of differences.
-    pub suspects_max: usize,
-    /// Rate limit for fetching, in bytes per second.
-    pub bytes_per_s: u64,
-    /// Retention if the namespace sets none; 0 means forever. Data that is about to expire is not compared.
-    pub retention_ms: u64,
-}
-
-impl Default for Options {
-    fn default() -> Options {
-        Options {
-            recent_interval_ms: 600_000,
-            recent_ms: 48 * 3_600_000,
-            old_interval_ms: 24 * 3_600_000,
-            settle_ms: 60_000,
-            timeout_ms: 30_000,
-            pulls_max: 4,
-            suspects_max: 1024,
-            bytes_per_s: 16 << 20,
-            retention_ms: 0,
-        }
-    }
-}
-
-/// An input to [`Repair`], which needs several ticks per second.
-pub type Event = machine::Event<Done, Notice>;
-
-/// An action for the caller. Peers handle requests with [`super::serve`]; local work is done by [`super::perform`].
-pub type Effect = machine::Effect<RepairWork, Copied>;
-
-/// The moving shards whose local copy is complete, each with its move's epoch
-/// ([`cluster_core::placement::Placement::changed`]).
-pub type Copied = Vec<(Shard, u64)>;
-
-/// A notification from another component.
-#[derive(Clone, Debug)]
-pub enum Notice {
-    /// Bootstrap has finished copying a shard's files ([`crate::bootstrap::Report::Filled`]), so repair may start to
-    /// fetch the rest. This may arrive before or after the view that contains the move.
-    Filled {
-        shard: Shard,
-        /// The epoch at which the move began.
-        since: u64,
-    },
-    /// Replicas were observed to differ.
-    Suspect {
-        shard: Shard,
-        range: TimeRange,
-        /// The peer whose copy differs, if known.
-        peer: Option<NodeId>,
-    },
-}
-
-/// Repair status, and counters since the process started.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Progress {
-    /// Number of time ranges whose digests were compared.
-    pub compared: u64,
-    /// Number of windows found to differ.
-    pub divergent: u64,
-    /// Number of recent windows that differed in their last comparison, over all shards and peers.
-    pub divergent_now: u64,
-    /// Number of rows fetched. All of a series' rows in a window are fetched if any of them differ.
-    pub rows: u64,
-    /// Size of the fetched rows in bytes.
-    pub bytes: u64,
-    /// Number of fetched rows that were missing locally and were appended.
-    pub appended: u64,
-    /// Number of failed pulls, excluding those rejected because the placements differed.
-    pub failed: u64,
-    /// Number of responses rejected as malformed or not matching the request.
-    pub refused: u64,
-    /// Number of pulls in which a peer's rows did not match its digests.
-    pub unlike: u64,
-    /// Number of damaged ranges not yet repaired.
-    pub damages: u64,
-    /// Number of damaged ranges repaired.
-    pub mended: u64,
-    /// Number of moving shards that this node is copying.
-    pub copying: u64,
-    /// Number of those copies that are complete.
-    pub copied: u64,
-    /// Whether the pulls have appended rows since repair last had nothing to do.
-    pub is_catching_up: bool,
-    /// Number of pulls in progress.
-    pub running: u64,
-    /// Number of (shard, peer) pairs whose scheduled comparison is due.
-    pub waiting: u64,
-    /// Estimated time to finish the due comparisons, based on the average duration of a pull.
-    pub eta_ms: u64,
+/// A request to a peer, across its repetitions.
+struct Request {
+    ask: RepairQuery,
+    id: u64,
+    /// Number of repetitions since the peer last showed that it works on the request.
+    again: u32,
 }
 
 /// The event that a running pull is waiting for.
 enum Waiting {
     Peer {
         token: u64,
-        until_ms: u64,
-        /// The request, kept if it may be retried under another epoch.
-        ask: Option<RepairQuery>,
+        sent_ms: u64,
+        request: Request,
     },
-    /// The peer has a different placement. The request is retried at `at_ms`.
-    Placement {
-        ask: RepairQuery,
+    /// The request is repeated at `at_ms`.
+    Retry {
+        request: Request,
         at_ms: u64,
     },
+    /// A local operation, or bootstrap.
     Here {
         token: u64,
     },
@@ -167,8 +76,6 @@ enum Waiting {
 struct Running {
     pull: Pull,
     waiting: Waiting,
-    /// Number of times that the current request was rejected for a different epoch.
-    again: u32,
 }
 
 /// A pull suspended in favor of more urgent work, with the request to send when it resumes.
@@ -229,8 +136,8 @@ pub struct Repair {
     token: u64,
     finished: u64,
     finished_ms: u64,
-    /// The value of [`Progress::appended`] when repair last had nothing to do.
-    appended_when_idle: u64,
+    /// The peers that support [`cluster_core::Feature::RepairSums`].
+    upgraded: BTreeSet<NodeId>,
     progress: Progress,
 }
 
@@ -242,28 +149,13 @@ impl Machine for Repair {
         match event {
             Event::Tick => self.tick(now, effects),
             Event::View(view) => self.see(now, view),
-            Event::Answer { token, reply } => {
-                let waits =
-                    |waiting: &Waiting| matches!(waiting, Waiting::Peer { token: t, .. } if *t == token);
-                if let Some(mut running) = self.take(waits) {
-                    self.allowance -= i64::try_from(reply.len()).unwrap_or(i64::MAX);
-                    let reply = Reply::decode(&reply);
-                    let Some(reply) = self.postpone(now, &mut running, reply) else {
-                        self.running.insert(running.pull.shard, running);
-                        return self.end(now, effects);
-                    };
-                    let next = match reply {
-                        Ok(reply) => running.pull.answered(reply),
-                        Err(e) => Next::Failed(Fault::Lie(e.to_string())),
-                    };
-                    self.proceed(now, running.pull, next, effects);
-                }
-            }
-            Event::Failed { token, why } => {
-                let waits =
-                    |waiting: &Waiting| matches!(waiting, Waiting::Peer { token: t, .. } if *t == token);
-                if let Some(running) = self.take(waits) {
-                    self.proceed(now, running.pull, Next::Failed(Fault::Away(why)), effects);
+            Event::Answer { token, reply } => self.answered(now, token, Ok(&reply), effects),
+            Event::Failed { token, why } => self.answered(now, token, Err(why), effects),
+            Event::Notice(Notice::Fetched { token, samples }) => {
+                self.progress.appended += samples;
+                if let Some(mut pull) = self.take_local(token) {
+                    let next = pull.onward();
+                    self.proceed(now, pull, next, effects);
                 }
             }
             Event::Done { token, done } => self.done(now, token, done, effects),
@@ -300,9 +192,14 @@ impl Repair {
             token: tokens_from,
             finished: 0,
             finished_ms: 0,
-            appended_when_idle: 0,
+            upgraded: BTreeSet::new(),
             progress: Progress::default(),
         }
+    }
+
+    /// Sets the peers that support [`cluster_core::Feature::RepairSums`].
+    pub fn set_upgraded(&mut self, peers: BTreeSet<NodeId>) {
+        self.upgraded = peers;
     }
 
     /// Returns the current status, including the counters of unfinished pulls.
@@ -316,13 +213,12 @@ impl Repair {
             .map(|pull| pull.tally)
             .collect();
         let all = |before: u64, of: fn(&Tally) -> u64| before + begun.iter().map(of).sum::<u64>();
-        let appended = all(self.progress.appended, |tally| tally.appended);
         Progress {
-            is_catching_up: appended > self.appended_when_idle && self.copying.is_empty(),
+            is_catching_up: self.progress.is_catching_up && self.copying.is_empty(),
             compared: all(self.progress.compared, |tally| tally.compared),
             divergent: all(self.progress.divergent, |tally| tally.divergent),
             rows: all(self.progress.rows, |tally| tally.rows),
-            appended,
+            appended: all(self.progress.appended, |tally| tally.appended),
             bytes: all(self.progress.bytes, |tally| tally.bytes),
             divergent_now: self.pairs.values().map(|pair| pair.divergent).sum(),
             damages: self.wounds.len() as u64,
@@ -333,6 +229,14 @@ impl Repair {
             eta_ms: waiting * each_ms / self.options.pulls_max.max(1) as u64,
             ..self.progress
         }
+    }
+
+    /// Returns the reason why an incomplete copy fails repeatedly, if one does.
+    pub fn copy_failure(&self) -> Option<&str> {
+        let view = self.view.as_deref()?;
+        self.copying.iter().find_map(|(shard, copying)| {
+            copying.failure.as_deref().filter(|_| !copying.is_complete(view, *shard))
+        })
     }
 
     /// Returns how far the comparisons with each peer have come since the process started.
@@ -357,10 +261,7 @@ impl Repair {
     /// Runs after every event: starts new pulls, and reports changes to the set of complete copies.
     fn end(&mut self, now: Now, effects: &mut Vec<Effect>) {
         self.begin(now, effects);
-        if self.running.is_empty() {
-            self.appended_when_idle = self.progress.appended
-                + self.resting.values().map(|one| one.pull.tally.appended).sum::<u64>();
-        }
+        self.progress.is_catching_up &= !self.running.is_empty();
         let Some(view) = &self.view else { return };
         let is_complete = |shard: Shard, copying: &Copying| {
             plant!(TrustFiles if self.is_filled(shard, copying), return true);
@@ -373,29 +274,66 @@ impl Repair {
             .collect();
         if self.copied != copied {
             self.copied.clone_from(&copied);
-            effects.push(Effect::Report(copied));
+            effects.push(Effect::Report(Report::Copied(copied)));
         }
     }
 
-    /// Schedules a retry and returns `None` if a request for a moving shard was rejected for a different epoch, up to
-    /// [`AGAIN_MAX`] times. Otherwise returns the reply.
-    fn postpone<E>(
-        &self,
-        now: Now,
-        running: &mut Running,
-        reply: Result<Reply, E>,
-    ) -> Option<Result<Reply, E>> {
-        let meets = matches!(reply, Ok(Reply::Refused(Refusal::Stale { .. } | Refusal::Behind { .. })))
-            && running.again < AGAIN_MAX;
-        match &mut running.waiting {
-            Waiting::Peer { ask, .. } if meets && ask.is_some() => {
-                let ask = ask.take()?;
-                running.again += 1;
-                running.waiting = Waiting::Placement { ask, at_ms: now.ms + AGAIN_MS };
-                None
+    /// Handles the reply to a request, or its failure.
+    fn answered(&mut self, now: Now, token: u64, reply: Result<&[u8], String>, effects: &mut Vec<Effect>) {
+        let found = self.take(|waiting| matches!(waiting, Waiting::Peer { token: own, .. } if *own == token));
+        let Some(Running { mut pull, waiting: Waiting::Peer { sent_ms, request, .. } }) = found else {
+            return;
+        };
+        self.allowance -= reply.as_ref().map_or(0, |bytes| bytes.len() as i64);
+        let is_prompt = self.view.as_ref().is_some_and(|view| view.is_prompt(pull.peer));
+        let has_timed_out = now.ms + AGAIN_MS >= sent_ms + u64::from(self.options.timeout_ms);
+        let again = request.again + 1;
+        let next = match reply.map(Reply::decode) {
+            Ok(Ok(Reply::Working)) if is_prompt => {
+                return self.repeat(now, pull, Request { again: 0, ..request });
             }
-            _ => Some(reply),
-        }
+            Ok(Ok(Reply::Working)) => {
+                Next::Failed(Fault::Away("it is sick, and its scan does not end".to_owned()))
+            }
+            Ok(Ok(Reply::Refused(Refusal::Stale { .. } | Refusal::Behind { .. }))) if again <= AGAIN_MAX => {
+                return self.repeat(now, pull, Request { again, ..request });
+            }
+            Err(_) if has_timed_out && is_prompt && pull.has_sums && again <= TIMEOUTS_MAX => {
+                return self.repeat(now, pull, Request { again, ..request });
+            }
+            Ok(Ok(reply)) => pull.answered(reply),
+            Ok(Err(malformed)) => Next::Failed(Fault::Lie(malformed.to_string())),
+            Err(why) => Next::Failed(Fault::Away(why)),
+        };
+        self.proceed(now, pull, next, effects);
+    }
+
+    fn repeat(&mut self, now: Now, pull: Pull, request: Request) {
+        let waiting = Waiting::Retry { request, at_ms: now.ms + AGAIN_MS };
+        self.running.insert(pull.shard, Running { pull, waiting });
+    }
+
+    fn send(&mut self, now: Now, mut pull: Pull, request: Request, effects: &mut Vec<Effect>) {
+        let token = self.next_token();
+        let Some(view) = &self.view else { return };
+        let timeout_ms = self.options.timeout_ms;
+        let id = pull.has_sums.then_some(request.id);
+        let message = RepairRequest {
+            epoch: view.epoch(),
+            timeout_ms,
+            shard: pull.shard,
+            ask: request.ask.clone(),
+            id,
+        };
+        pull.deleted = view.deleted;
+        effects.push(Effect::Ask { token, peer: pull.peer, request: message.encode(), timeout_ms });
+        self.running
+            .insert(pull.shard, Running { pull, waiting: Waiting::Peer { token, sent_ms: now.ms, request } });
+    }
+
+    /// Takes the pull that waits for a local operation.
+    fn take_local(&mut self, token: u64) -> Option<Pull> {
+        Some(self.take(|waiting| matches!(waiting, Waiting::Here { token: own } if *own == token))?.pull)
     }
 
     fn take(&mut self, waits: impl Fn(&Waiting) -> bool) -> Option<Running> {
@@ -469,11 +407,13 @@ impl Repair {
 
     fn tick(&mut self, now: Now, effects: &mut Vec<Effect>) {
         // Refill the token bucket, which holds at most one second's worth of bytes.
-        let limit = i64::try_from(self.options.bytes_per_s).unwrap_or(i64::MAX);
+        let throttle = self.view.as_ref().and_then(|view| view.move_bytes_per_second);
+        let bytes_per_s = self.options.bytes_per_s.max(throttle.unwrap_or(0));
+        let limit = i64::try_from(bytes_per_s).unwrap_or(i64::MAX);
         let passed = now.ms.saturating_sub(self.allowed_ms).min(1_000);
-        let earned = u128::from(self.options.bytes_per_s) * u128::from(passed) / 1_000;
+        let earned = i128::from(limit) * i128::from(passed) / 1_000;
         // Keep the old refill time until at least one byte has accrued, so that rounding loses nothing.
-        if earned > 0 || self.options.bytes_per_s == 0 {
+        if earned > 0 || limit == 0 {
             self.allowed_ms = now.ms;
             self.allowance = self.allowance.saturating_add(earned as i64).min(limit);
         }
@@ -482,15 +422,17 @@ impl Repair {
             self.pulled_since_ms = now.ms;
             self.pulled.clear();
         }
-        let late =
-            |waiting: &Waiting| matches!(waiting, Waiting::Peer { until_ms, .. } if *until_ms < now.ms);
-        while let Some(running) = self.take(late) {
-            let fault = Fault::Away("no answer in time".to_owned());
-            self.proceed(now, running.pull, Next::Failed(fault), effects);
+        let patience_ms = u64::from(self.options.timeout_ms) + GRACE_MS;
+        let late = self.running.values().filter_map(|running| match running.waiting {
+            Waiting::Peer { token, sent_ms, .. } if sent_ms + patience_ms < now.ms => Some(token),
+            _ => None,
+        });
+        for token in Vec::from_iter(late) {
+            self.answered(now, token, Err("no answer in time".to_owned()), effects);
         }
-        let due = |waiting: &Waiting| matches!(waiting, Waiting::Placement { at_ms, .. } if *at_ms <= now.ms);
-        while let Some(Running { pull, waiting: Waiting::Placement { ask, .. }, again }) = self.take(due) {
-            self.resume_pull(now, pull, Next::Ask(ask), again, effects);
+        let due = |waiting: &Waiting| matches!(waiting, Waiting::Retry { at_ms, .. } if *at_ms <= now.ms);
+        while let Some(Running { pull, waiting: Waiting::Retry { request, .. } }) = self.take(due) {
+            self.send(now, pull, request, effects);
         }
         while self.allowance > 0 {
             let Some(Running { pull, waiting: Waiting::Budget(ask), .. }) =
@@ -510,14 +452,16 @@ impl Repair {
     }
 
     /// Performs a pull's next action.
-    fn proceed(&mut self, now: Now, pull: Pull, next: Next, effects: &mut Vec<Effect>) {
-        self.resume_pull(now, pull, next, 0, effects);
-    }
-
-    fn resume_pull(&mut self, now: Now, mut pull: Pull, next: Next, again: u32, effects: &mut Vec<Effect>) {
-        let Some(view) = &self.view else { return };
+    fn proceed(&mut self, now: Now, mut pull: Pull, next: Next, effects: &mut Vec<Effect>) {
         let shard = pull.shard;
         let waiting = match next {
+            Next::Ask(_) if self.is_outdated(now, &pull) => {
+                // A round or a copy is still due, and begins again.
+                if let Cause::Suspect(range, _) = pull.cause {
+                    self.suspect(shard, range, Some(pull.peer));
+                }
+                return self.count(now, &pull);
+            }
             Next::Ask(ask) if Pull::may_rest(&ask) && self.is_outranked(now, &pull) => {
                 let key = (shard, pull.peer, pull.cause.rank());
                 self.resting.insert(key, PausedPull { pull, ask, since_ms: now.ms });
@@ -525,13 +469,19 @@ impl Repair {
             }
             Next::Ask(ask @ RepairQuery::Export { .. }) if self.allowance <= 0 => Waiting::Budget(ask),
             Next::Ask(ask) => {
-                let timeout_ms = self.options.timeout_ms;
-                pull.deleted = view.deleted;
-                let kept = matches!(pull.cause, Cause::Copy(_)).then(|| ask.clone());
-                let request = RepairRequest { epoch: view.epoch(), timeout_ms, shard, ask }.encode();
+                let id = self.next_token();
+                return self.send(now, pull, Request { ask, id, again: 0 }, effects);
+            }
+            // A move has already copied its files.
+            Next::Fetch(_) if self.copying.contains_key(&shard) => {
+                let next = pull.onward();
+                return self.proceed(now, pull, next, effects);
+            }
+            Next::Fetch(range) => {
                 let token = self.next_token();
-                effects.push(Effect::Ask { token, peer: pull.peer, request, timeout_ms });
-                Waiting::Peer { token, until_ms: now.ms + u64::from(timeout_ms) + GRACE_MS, ask: kept }
+                self.progress.is_catching_up = true;
+                effects.push(Effect::Report(Report::Fetch(Period { shard, range, token })));
+                Waiting::Here { token }
             }
             Next::Work(local) => {
                 let token = self.next_token();
@@ -541,7 +491,28 @@ impl Repair {
             Next::Finished => return self.finish(now, pull, effects),
             Next::Failed(fault) => return self.give_up(now, pull, fault, effects),
         };
-        self.running.insert(shard, Running { pull, waiting, again });
+        self.running.insert(shard, Running { pull, waiting });
+    }
+
+    /// Returns whether a pull has become more expensive than a new one at the right time.
+    fn is_outdated(&self, now: Now, pull: &Pull) -> bool {
+        !pull.has_sums && self.upgraded.contains(&pull.peer)
+            || pull.cause.rank() >= Rank::Suspect && self.is_premature(now, pull.shard, pull.peer)
+    }
+
+    /// Returns whether the differences from a peer are about to go away: hints are on their way to this node, or only
+    /// the peer is catching up. An overdue round does not wait for that.
+    fn is_premature(&self, now: Now, shard: Shard, peer: NodeId) -> bool {
+        let (Some(view), Some(pair)) = (&self.view, self.pairs.get(&(shard, peer))) else { return false };
+        let verdict = |node| view.nodes.get(&node).map(|node| &node.verdict);
+        let has_hints = verdict(view.me).is_some_and(|verdict| verdict.has_hints);
+        let is_behind = verdict(peer).is_some_and(|verdict| verdict.is_catching_up);
+        let overdue_ms = now.ms.saturating_sub(pair.recent_due_ms);
+        let interval_ms = self.options.recent_interval_ms;
+        // A node that is already fetching would lose its progress.
+        !self.progress.is_catching_up
+            && (has_hints && overdue_ms < interval_ms
+                || is_behind && overdue_ms / CATCH_UP_INTERVALS_MAX < interval_ms)
     }
 
     fn done(&mut self, now: Now, token: u64, done: Done, effects: &mut Vec<Effect>) {
@@ -577,9 +548,10 @@ impl Repair {
             }
             return;
         }
-        if let Some(mut running) = self.take(|w| matches!(w, Waiting::Here { token: t } if *t == token)) {
-            let next = running.pull.done(done, &mut self.pulled);
-            self.proceed(now, running.pull, next, effects);
+        if let Some(mut pull) = self.take_local(token) {
+            self.progress.is_catching_up |= matches!(done, Done::Applied { appended: 1.., .. });
+            let next = pull.done(done, &mut self.pulled);
+            self.proceed(now, pull, next, effects);
         }
     }
 
@@ -692,9 +664,16 @@ impl Repair {
     fn give_up(&mut self, now: Now, pull: Pull, fault: Fault, effects: &mut Vec<Effect>) {
         self.count(now, &pull);
         let name = self.name(pull.peer);
+        // The failure of a whole node is reported once, and not for each of its shards.
+        let is_prompt = self.view.as_ref().is_some_and(|view| view.is_prompt(pull.peer));
         let longest = self.options.recent_interval_ms;
         if let (Cause::Copy(_), Some(copying)) = (&pull.cause, self.copying.get_mut(&pull.shard)) {
             copying.ended(now.ms, pull.peer, false);
+            if let Fault::Away(why) | Fault::Lie(why) | Fault::Own(why) = &fault
+                && copying.failed[&pull.peer].0 >= FAILURES_BEFORE_WARNING
+            {
+                copying.failure = Some(format!("cannot copy shard {} from {name}: {why}", pull.shard.0));
+            }
         }
         let Some(pair) = self.pairs.get_mut(&(pull.shard, pull.peer)) else {
             return self.note_pulled(&pull, false);
@@ -716,6 +695,9 @@ impl Repair {
             // Log only the first of consecutive failures.
             Fault::Own(why) if pair.failures == 1 => {
                 Some(format!("repair of shard {shard} is postponed: {why}"))
+            }
+            Fault::Away(why) if pair.failures == FAILURES_BEFORE_WARNING && is_prompt => {
+                Some(format!("cannot compare shard {shard} with {name}: {why}; retrying"))
             }
             _ => None,
         };
@@ -798,9 +780,10 @@ impl Repair {
                 return Some(PullCandidate::Copy(*shard, peer, copying.since));
             }
         }
+        let is_ready = |shard, peer| self.is_ready(now, shard, peer) && !self.is_premature(now, shard, peer);
         let due_by = |ms: u64, of: fn(&Pair) -> u64| {
             let due = self.pairs.iter().filter(|(_, pair)| of(pair) <= ms);
-            due.filter(|((shard, peer), _)| self.is_ready(now, *shard, *peer))
+            due.filter(|((shard, peer), _)| is_ready(*shard, *peer))
                 .min_by_key(|(_, pair)| of(pair))
                 .map(|(key, _)| *key)
         };
@@ -817,7 +800,7 @@ impl Repair {
         {
             return Some(overdue);
         }
-        let ready = self.suspects.iter().enumerate().filter(|(_, s)| self.is_ready(now, s.0, s.1));
+        let ready = self.suspects.iter().enumerate().filter(|(_, s)| is_ready(s.0, s.1));
         // Reports with fewer failed attempts come first.
         if let Some((at, _)) = ready.min_by_key(|(_, (_, _, range, tries))| (*tries, Reverse(range.max))) {
             // Under constant writes, reads keep reporting differences, but only in the ranges that they read. Do not
@@ -872,10 +855,7 @@ impl Repair {
             PullCandidate::Copy(shard, peer, since) => {
                 // The old replicas delete the shard afterwards, so compare all time regardless of the local clock and
                 // retention. Writes keep arriving, so digest mismatches are not held against the peer.
-                let all = windows::all_time(settled);
-                let mut pull = Pull::new(shard, peer, Cause::Copy(since), all, i64::MIN, now.ms);
-                let next = pull.onward();
-                return Some((pull, next));
+                (shard, peer, Cause::Copy(since), windows::all_time(settled))
             }
             PullCandidate::Suspect(at) => {
                 let (shard, peer, range, tries) = self.suspects.remove(at)?;
@@ -895,7 +875,9 @@ impl Repair {
                 (shard, peer, Cause::Old, old.flat_map(windows::split).collect())
             }
         };
+        let settled = if cause.rank() == Rank::Copy { i64::MIN } else { settled };
         let mut pull = Pull::new(shard, peer, cause, ranges, settled, now.ms);
+        pull.has_sums = self.upgraded.contains(&peer);
         let next = pull.onward();
         Some((pull, next))
     }

@@ -24,6 +24,8 @@ pub struct RepairRequest {
     pub timeout_ms: u32,
     pub shard: Shard,
     pub ask: RepairQuery,
+    /// Identifies the request across its retries. Needs [`cluster_core::Feature::RepairSums`].
+    pub id: Option<u64>,
 }
 
 /// The operation that a request asks for.
@@ -31,6 +33,8 @@ pub struct RepairRequest {
 pub enum RepairQuery {
     /// Get the digest of each range.
     Digests(Vec<TimeRange>),
+    /// Get those [sums](super::work::sums) that need no scan. Needs [`cluster_core::Feature::RepairSums`].
+    Sums(Vec<TimeRange>),
     /// Get one page of digests of the series that have samples in `range`.
     Series {
         range: TimeRange,
@@ -47,8 +51,8 @@ pub enum RepairQuery {
 
 /// A replica's digest of one range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Seen {
-    pub digest: Digest,
+pub struct Seen<D = Digest> {
+    pub digest: D,
     /// Whether the range may lack samples because of damage.
     pub damaged: bool,
 }
@@ -58,6 +62,10 @@ pub struct Seen {
 pub enum Reply {
     /// For [`RepairQuery::Digests`]: one entry per range, in the same order.
     Digests(Vec<Seen>),
+    /// For [`RepairQuery::Sums`]: one entry per range, in the same order.
+    Sums(Vec<Seen<Option<Digest>>>),
+    /// An earlier request with the same id is still running.
+    Working,
     /// For [`RepairQuery::Series`].
     Series {
         /// The series and their digests, sorted by id.
@@ -100,8 +108,8 @@ impl RepairRequest {
         out.varint(u64::from(self.timeout_ms));
         out.varint(u64::from(self.shard.0));
         match &self.ask {
-            RepairQuery::Digests(ranges) => {
-                out.u8(1);
+            RepairQuery::Digests(ranges) | RepairQuery::Sums(ranges) => {
+                out.u8(if matches!(self.ask, RepairQuery::Sums(_)) { 4 } else { 1 });
                 out.count(ranges.len());
                 ranges.iter().for_each(|range| put_range(&mut out, *range));
             }
@@ -116,6 +124,9 @@ impl RepairRequest {
                 out.count(series.len());
                 series.iter().for_each(|id| out.u128(id.0));
             }
+        }
+        if let Some(id) = self.id {
+            out.u64(id);
         }
         out.0
     }
@@ -137,10 +148,12 @@ impl RepairRequest {
                 }
                 RepairQuery::Export { range, series }
             }
+            4 => RepairQuery::Sums(list(&mut input, RANGES_MAX, range)?),
             _ => return Err(input.malformed()),
         };
+        let id = input.end().is_err().then(|| input.u64()).transpose()?;
         input.end()?;
-        Ok(RepairRequest { epoch, timeout_ms, shard, ask })
+        Ok(RepairRequest { epoch, timeout_ms, shard, ask, id })
     }
 }
 
@@ -170,6 +183,15 @@ impl Reply {
                 put_next(&mut out, *next);
                 out.0.extend_from_slice(rows);
             }
+            Reply::Sums(seen) => {
+                out.u8(4);
+                out.count(seen.len());
+                for seen in seen {
+                    out.put(&seen.digest.map(|digest| digest.0));
+                    out.u8(u8::from(seen.damaged));
+                }
+            }
+            Reply::Working => out.u8(5),
             Reply::Refused(refusal) => refusal.encode(&mut out),
         }
         out.0
@@ -200,6 +222,10 @@ impl Reply {
                 Reply::Series { series, next }
             }
             3 => Reply::Rows { next: next(&mut input)?, rows: input.rest().to_vec() },
+            4 => Reply::Sums(list(&mut input, RANGES_MAX, |input| {
+                Ok(Seen { digest: input.get::<Option<u128>>()?.map(Digest), damaged: input.bool()? })
+            })?),
+            5 => Reply::Working,
             code => Reply::Refused(Refusal::decode(code, &mut input)?),
         };
         input.end()?;

@@ -1,9 +1,10 @@
 //! Anti-entropy repair: replicas compare their data and fetch the differences.
 //!
 //! ```text
-//!              this node pulls                                          a peer responds (`serve`)
+//!              this node pulls                                          a peer responds (`Server`)
 //!  request digests of a few time ranges of a shard ─────────────────────► range digests
-//!     equal: done    different: split the range, down to 2 h windows
+//!     equal: done    different: split the range, down to 2 h windows, and to their minutes
+//!     nothing here: copy the files of that period
 //!  request the window's per-series digests ─────────────────────────────► series digests, in pages
 //!     find the series that differ locally
 //!  request their rows, with labels ─────────────────────────────────────► rows, in chunks
@@ -23,6 +24,7 @@
 //!
 //! * Rows are accepted only if they were requested, only under an id that this node computed from their labels, and
 //!   only through [`model::Replica::append_repaired`]. Repairing twice, late or from a stale peer is harmless.
+//! * The samples of a window are scanned a fixed number of times, however many pages its series fill.
 //! * Rows that already exist locally are not written again, either to the log or to the head.
 //! * A window is not pulled from the same peer again while the peer's digest is unchanged. A peer that lacks local rows
 //!   therefore costs one comparison per round until it has pulled them.
@@ -35,17 +37,22 @@
 //!   to about [`EXPORT_BYTES_MAX`].
 
 mod copying;
+mod event;
 mod machine;
 mod message;
+mod outline;
 pub mod pages;
 mod pair;
 mod pull;
+mod server;
 #[cfg(test)]
 mod tests;
 mod windows;
 mod work;
 mod wound;
 
-pub use machine::{Copied, Effect, Event, Notice, Options, Progress, Repair};
+pub use event::{Effect, Event, Notice, Options, Progress, Report};
+pub use machine::Repair;
 pub use message::{EXPORT_BYTES_MAX, RepairRequest, Reply};
-pub use work::{Done, RepairWork, perform, serve};
+pub use server::Server;
+pub use work::{Done, RepairWork, perform};

@@ -1,5 +1,5 @@
 //! A pull: compares time ranges of one shard with one peer and fetches the differences. It sends one request at a time,
-//! newest range first.
+//! newest range first. The ranges pass an [`Outline`] first, unless the peer is of version 0.3.0.
 //!
 //! ```text
 //!  ranges ─► Theirs ─► Ours ─┬─ equal, or already pulled: skip
@@ -10,16 +10,14 @@
 //! ```
 
 use super::message::{EXPORT_SERIES_MAX, RepairQuery, Reply, Seen};
+use super::outline::{Finding, Outline, Question};
 use super::windows::{is_leaf, split};
-use super::work::{Done, RepairWork};
+use super::work::{Done, Listing, RepairWork};
 use crate::Refusal;
 use cluster_core::placement::NodeId;
 use model::{Damage, Digest, SeriesId, Shard, TimeRange};
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 
-/// Maximum number of ranges per digest request. The peer may have to compute each digest while the request waits.
-const COMPARE_MAX: usize = 64;
 /// Maximum number of pages of series per window. No real shard has that many series.
 const PAGES_MAX: u32 = 1 << 10;
 /// Maximum number of consecutive differing ranges before one leads to a window whose rows match the peer's digest. This
@@ -60,6 +58,8 @@ pub(super) enum Rank {
 pub(super) enum Next {
     Ask(RepairQuery),
     Work(RepairWork),
+    /// Copy the files of a period, and call [`Pull::onward`].
+    Fetch(TimeRange),
     Finished,
     Failed(Fault),
 }
@@ -122,11 +122,14 @@ struct Leaf {
     pages: u32,
     sum: Digest,
     unlike: bool,
+    ours: Option<Listing>,
 }
 
 #[derive(Debug)]
 enum State {
     Idle,
+    TheirSums(Question),
+    OurSums(Question, Vec<Option<Digest>>),
     Theirs(Vec<TimeRange>),
     Ours(Vec<TimeRange>, Vec<Seen>),
     /// Asks whether a window has changed during its pull because the peer has found damage in it.
@@ -166,7 +169,9 @@ pub(super) struct Pull {
     barren: u32,
     /// Rows after this timestamp may still be in flight to a replica, so a digest mismatch there is expected.
     pub settled: i64,
-    ranges: VecDeque<TimeRange>,
+    /// Whether the peer supports [`cluster_core::Feature::RepairSums`].
+    pub has_sums: bool,
+    outline: Outline,
     leaves: VecDeque<Leaf>,
     state: State,
 }
@@ -199,7 +204,9 @@ impl Pull {
         settled: i64,
         now_ms: u64,
     ) -> Pull {
-        ranges.sort_unstable_by_key(|range| Reverse((range.max, range.min)));
+        ranges.sort_unstable_by_key(|range| (range.max, range.min));
+        let mut outline = Outline::default();
+        outline.add(ranges);
         Pull {
             shard,
             peer,
@@ -212,7 +219,8 @@ impl Pull {
             deleted: 0,
             barren: 0,
             settled,
-            ranges: ranges.into(),
+            has_sums: false,
+            outline,
             leaves: VecDeque::new(),
             state: State::Idle,
         }
@@ -220,7 +228,10 @@ impl Pull {
 
     /// Returns whether `ask` starts a new range or window, so that the pull can be suspended indefinitely before it.
     pub fn may_rest(ask: &RepairQuery) -> bool {
-        matches!(ask, RepairQuery::Digests(_) | RepairQuery::Series { from: SeriesId(0), .. })
+        matches!(
+            ask,
+            RepairQuery::Sums(_) | RepairQuery::Digests(_) | RepairQuery::Series { from: SeriesId(0), .. }
+        )
     }
 
     /// Starts on the next differing window or the next batch of ranges, or finishes the pull.
@@ -232,12 +243,23 @@ impl Pull {
         if let Some(leaf) = self.leaves.pop_front() {
             return self.page(leaf, SeriesId(0));
         }
-        let batch: Vec<TimeRange> = self.ranges.drain(..self.ranges.len().min(COMPARE_MAX)).collect();
-        if batch.is_empty() {
-            return Next::Finished;
+        let Some(question) = self.outline.question() else { return Next::Finished };
+        if !self.has_sums {
+            return self.digests(question.ranges);
         }
-        self.state = State::Theirs(batch.clone());
-        Next::Ask(RepairQuery::Digests(batch))
+        let ask = RepairQuery::Sums(question.ranges.clone());
+        self.state = State::TheirSums(question);
+        Next::Ask(ask)
+    }
+
+    fn digests(&mut self, ranges: Vec<TimeRange>) -> Next {
+        self.state = State::Theirs(ranges.clone());
+        Next::Ask(RepairQuery::Digests(ranges))
+    }
+
+    fn note_damage<D>(&mut self, ranges: &[TimeRange], seen: &[Seen<D>]) {
+        self.damaged
+            .extend(ranges.iter().zip(seen).filter(|(_, seen)| seen.damaged).map(|(range, _)| *range));
     }
 
     fn page(&mut self, mut leaf: Leaf, from: SeriesId) -> Next {
@@ -259,19 +281,29 @@ impl Pull {
         }
         match (std::mem::replace(&mut self.state, State::Idle), reply) {
             (State::Theirs(ranges), Reply::Digests(seen)) if ranges.len() == seen.len() => {
-                let damaged = ranges.iter().zip(&seen).filter(|(_, seen)| seen.damaged);
-                self.damaged.extend(damaged.map(|(range, _)| *range));
+                self.note_damage(&ranges, &seen);
                 let local = RepairWork::Digests { shard: self.shard, ranges: ranges.clone() };
                 self.state = State::Ours(ranges, seen);
                 Next::Work(local)
             }
+            (State::TheirSums(question), Reply::Sums(seen)) if question.ranges.len() == seen.len() => {
+                self.note_damage(&question.ranges, &seen);
+                let local = RepairWork::Sums { shard: self.shard, ranges: question.ranges.clone() };
+                self.state = State::OurSums(question, seen.into_iter().map(|seen| seen.digest).collect());
+                Next::Work(local)
+            }
             (State::Recheck(range), Reply::Digests(seen)) if seen.len() == 1 => {
-                self.damaged.extend(seen[0].damaged.then_some(range));
+                self.note_damage(&[range], &seen);
                 self.onward()
             }
             (State::Page(mut leaf), Reply::Series { series, next }) => {
                 leaf.sum += series.iter().map(|series| series.1).sum();
-                let local = RepairWork::Differ { shard: self.shard, range: leaf.range, theirs: series };
+                let local = RepairWork::Differ {
+                    shard: self.shard,
+                    range: leaf.range,
+                    theirs: series,
+                    ours: leaf.ours.take(),
+                };
                 self.state = State::Differ(leaf, next);
                 Next::Work(local)
             }
@@ -309,10 +341,24 @@ impl Pull {
                 }
                 self.onward()
             }
-            (State::Differ(leaf, page), Done::Differ(wanted)) if wanted.is_empty() => {
-                self.next_page(leaf, page, pulled)
+            (State::OurSums(question, theirs), Done::Sums(ours)) => {
+                self.tally.compared += question.ranges.len() as u64;
+                let (finding, splits) = self.outline.compare(question, &theirs, &ours);
+                self.barren += splits;
+                match finding {
+                    Finding::Missing(period) => Next::Fetch(period),
+                    Finding::Open(ranges) if ranges.is_empty() => self.onward(),
+                    Finding::Open(ranges) => self.digests(ranges),
+                }
             }
-            (State::Differ(leaf, page), Done::Differ(wanted)) => self.rows(leaf, wanted, page),
+            (State::Differ(mut leaf, page), Done::Differ(wanted, ours)) => {
+                leaf.ours = Some(ours);
+                if wanted.is_empty() {
+                    self.next_page(leaf, page, pulled)
+                } else {
+                    self.rows(leaf, wanted, page)
+                }
+            }
             (
                 State::Apply { mut leaf, mut wanted, done, page },
                 Done::Applied { fetched, appended, unlike, missing },
@@ -342,8 +388,7 @@ impl Pull {
         }
         self.barren += 1;
         if !is_leaf(range) {
-            // Pushing to the front puts the newest part first.
-            split(range).into_iter().for_each(|part| self.ranges.push_front(part));
+            self.outline.add(split(range));
             return;
         }
         self.tally.divergent += 1;
@@ -355,7 +400,14 @@ impl Pull {
                 return;
             }
         }
-        self.leaves.push_front(Leaf { range, theirs, pages: 0, sum: Digest::default(), unlike: false });
+        self.leaves.push_front(Leaf {
+            range,
+            theirs,
+            pages: 0,
+            sum: Digest::default(),
+            unlike: false,
+            ours: None,
+        });
     }
 
     fn rows(&mut self, leaf: Leaf, wanted: Vec<(SeriesId, Digest)>, page: Option<SeriesId>) -> Next {

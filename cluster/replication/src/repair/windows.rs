@@ -5,6 +5,10 @@ use model::TimeRange;
 
 /// Width of the smallest cell, a *window*: 2 h, aligned to the Unix epoch like the blocks flushed from the head.
 pub(super) const WINDOW_MS: i64 = 2 * 3_600_000;
+/// Width of the parts of a window for which replicas may know a sum.
+const MINUTE_MS: i128 = 60_000;
+/// Minimum time without a difference that is worth another pass over the series of a window.
+const GAP_MIN_MS: i64 = 30 * 60_000;
 /// Ratio between the cell widths of adjacent grid levels.
 const FANOUT: i128 = 16;
 /// Maximum number of parts that a range is split into.
@@ -27,6 +31,20 @@ pub(super) fn split(range: TimeRange) -> Vec<TimeRange> {
     while cells(range, width) > PARTS_MAX {
         width *= FANOUT;
     }
+    split_by(range, width)
+}
+
+/// Splits a leaf into minutes.
+pub(super) fn minutes(leaf: TimeRange) -> Vec<TimeRange> {
+    split_by(leaf, MINUTE_MS)
+}
+
+/// Returns a few ranges that cover the ascending `minutes` of a window.
+pub(super) fn cover(minutes: &[TimeRange]) -> impl DoubleEndedIterator<Item = TimeRange> {
+    minutes.chunk_by(|a, b| b.min.0 - a.max.0 <= GAP_MIN_MS).map(|run| run[0].hull(run[run.len() - 1]))
+}
+
+fn split_by(range: TimeRange, width: i128) -> Vec<TimeRange> {
     let (min, max) = (i128::from(range.min.0), i128::from(range.max.0));
     let first = min.div_euclid(width);
     (first..first + cells(range, width))

@@ -1,15 +1,9 @@
-//! Blocking operations on the local replica, for this node's pulls and for requests from peers.
+//! Blocking operations on the local replica for this node's pulls.
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
-use super::machine::{Notice, holds};
-use super::message::{
-    EXPORT_BYTES_MAX, EXPORT_SERIES_MAX, PAGE_SERIES, RepairQuery, RepairRequest, Reply, Seen,
-};
-use crate::Refusal;
-use crate::rows::{self, Decoder, Encoder, Limits, Name, NoNumbers};
-use cluster_core::placement::NodeId;
-use cluster_core::view::View;
+use super::message::{EXPORT_BYTES_MAX, EXPORT_SERIES_MAX};
+use crate::rows::{self, Decoder, Limits, NoNumbers};
 use cluster_core::wire::Malformed;
 use model::{
     Batch, BatchSeries, Busy, Damage, Digest, Error, HistogramRow, Replica, Samples, SeriesId, Shard, Share,
@@ -19,17 +13,24 @@ use planted::plant;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
+/// The digests of all series in a range, sorted by id. Computing them reads all samples, so they serve all pages.
+pub type Listing = Arc<Vec<(SeriesId, Digest)>>;
+
 /// An operation on the local replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RepairWork {
     /// Compute the digest of each range.
     Digests { shard: Shard, ranges: Vec<TimeRange> },
+    /// Look up the [`sums`] of the ranges.
+    Sums { shard: Shard, ranges: Vec<TimeRange> },
     /// Find the series in a page of the peer's digests that differ from the local data.
     Differ {
         shard: Shard,
         range: TimeRange,
         /// The peer's digests, sorted by series id.
         theirs: Vec<(SeriesId, Digest)>,
+        /// The local digests, if an earlier page has computed them.
+        ours: Option<Listing>,
     },
     /// Append the fetched rows that are missing locally, and make all fetched rows durable.
     Apply {
@@ -58,8 +59,10 @@ pub enum RepairWork {
 pub enum Done {
     /// For [`RepairWork::Digests`]: one digest per range, in the same order.
     Digests(Vec<Digest>),
-    /// For [`RepairWork::Differ`]: the differing series with the peer's digests, sorted by id.
-    Differ(Vec<(SeriesId, Digest)>),
+    /// For [`RepairWork::Differ`]: the differing series with the peer's digests, sorted by id, and the local digests.
+    Differ(Vec<(SeriesId, Digest)>, Listing),
+    /// For [`RepairWork::Sums`].
+    Sums(Vec<Option<Digest>>),
     /// For [`RepairWork::Apply`].
     Applied {
         /// Number of rows received.
@@ -97,14 +100,15 @@ fn try_perform(replica: &dyn Replica, local: RepairWork) -> Result<Done, Error> 
             let digests = ranges.into_iter().map(|range| replica.digest(shard, range));
             Done::Digests(digests.collect::<Result<_, _>>()?)
         }
-        RepairWork::Differ { shard, range, theirs } => {
-            let ours = replica.series_digests(shard, range)?;
+        RepairWork::Sums { shard, ranges } => Done::Sums(sums(replica, shard, &ranges)),
+        RepairWork::Differ { shard, range, theirs, ours } => {
+            let ours = ours.map_or_else(|| replica.series_digests(shard, range).map(Arc::new), Ok)?;
             let same = |(id, digest): &(SeriesId, Digest)| {
                 let at = ours.binary_search_by_key(id, |own| own.0).ok();
                 plant!(CompareSeriesOnly, return at.is_some());
                 at.and_then(|at| ours.get(at)).is_some_and(|own| own.1 == *digest)
             };
-            Done::Differ(theirs.into_iter().filter(|series| !same(series)).collect())
+            Done::Differ(theirs.into_iter().filter(|series| !same(series)).collect(), ours)
         }
         RepairWork::Apply { shard, range, wanted, rows, deleted } => {
             apply(replica, (shard, range), &wanted, &rows, deleted)?
@@ -122,6 +126,19 @@ fn try_perform(replica: &dyn Replica, local: RepairWork) -> Result<Done, Error> 
             Done::Mended { was_open }
         }
     })
+}
+
+/// Returns the *sum* of each range that has one without a scan: its digest, which may include rows that repeated a
+/// timestamp. Equal sums prove equal samples, but not the reverse.
+pub(super) fn sums(replica: &dyn Replica, shard: Shard, ranges: &[TimeRange]) -> Vec<Option<Digest>> {
+    let of_pieces = |range: TimeRange| {
+        let pieces = replica.summary(shard, range);
+        let is_tiled = pieces.first()?.0.hull(pieces.last()?.0) == range
+            && pieces.array_windows().all(|[a, b]| a.0.max.0 + 1 == b.0.min.0);
+        is_tiled.then(|| pieces.into_iter().map(|(_, digest)| digest).sum())
+    };
+    let known = replica.known_digests(shard, ranges).into_iter().zip(ranges);
+    known.map(|(known, range)| known.or_else(|| of_pieces(*range))).collect()
 }
 
 fn apply(
@@ -246,15 +263,6 @@ fn decode(replica: &dyn Replica, shard: Shard, rows: &[u8]) -> Result<Batch, row
     Ok(batch)
 }
 
-fn encode(shard: Shard, batch: &Batch) -> Vec<u8> {
-    let (mut encoder, mut out) = (Encoder::default(), Vec::new());
-    for series in &batch.series {
-        encoder.push_batch(Name::Labels(batch.labels(series)), batch, series);
-    }
-    encoder.finish(shard, 0, &mut out);
-    out
-}
-
 /// Copies the rows of one series out of a batch.
 fn samples(batch: &Batch, series: &BatchSeries) -> Option<Samples> {
     let bits = batch.values.get(series.floats())?;
@@ -287,74 +295,4 @@ fn append(replica: &dyn Replica, batch: Batch, deleted: i64) -> Result<(), Error
         Poll::Ready(outcome) => outcome,
         Poll::Pending => Err(Error::Busy(Busy::RepairCommitPending)),
     }
-}
-
-/// Serves a request from an authenticated peer, after checking its epoch. A copy that has moved away counts as
-/// damaged. Calls `emit` once with the reply. A malformed request returns an error, and the caller should close the
-/// connection.
-///
-/// A peer that asks for a window's series has found that the two copies differ there. The peer may be the one with more
-/// rows, so this returns [`Notice::Suspect`] to make this node pull too. Both copies then converge in a single round.
-pub fn serve(
-    view: &View,
-    replica: &dyn Replica,
-    from: NodeId,
-    request: &[u8],
-    emit: &mut dyn FnMut(Vec<u8>),
-) -> Result<Option<Notice>, Malformed> {
-    let request = RepairRequest::decode(request)?;
-    let shard = request.shard;
-    let differs = match &request.ask {
-        RepairQuery::Series { range, from: SeriesId(0) } => Some(*range),
-        _ => None,
-    };
-    let reply = answer(view, replica, request);
-    let suspect = differs.filter(|_| matches!(reply, Reply::Series { .. }));
-    emit(reply.encode());
-    Ok(suspect.map(|range| Notice::Suspect { shard, range, peer: Some(from) }))
-}
-
-fn answer(view: &View, replica: &dyn Replica, request: RepairRequest) -> Reply {
-    let (epoch, shard) = (view.epoch(), request.shard);
-    if request.epoch < epoch {
-        return Reply::Refused(Refusal::Stale { epoch });
-    }
-    plant!(PassBeforeAccepted, let epoch = request.epoch);
-    if request.epoch > epoch {
-        return Reply::Refused(Refusal::Behind { epoch });
-    }
-    if u32::from(shard.0) >= view.shards() {
-        return Reply::Refused(Refusal::NotHeld { shard });
-    }
-    look(replica, shard, holds(view, shard), request.ask)
-        .unwrap_or_else(|e| Reply::Refused(Refusal::Failed { why: e.to_string() }))
-}
-
-fn look(replica: &dyn Replica, shard: Shard, is_held: bool, ask: RepairQuery) -> Result<Reply, Error> {
-    Ok(match ask {
-        RepairQuery::Digests(ranges) => {
-            let digests =
-                ranges.iter().map(|range| replica.digest(shard, *range)).collect::<Result<Vec<_>, _>>()?;
-            // List the damage after computing the digests, to include any that has changed them. Pending damage has not.
-            let mut damage = replica.damage();
-            damage.retain(|damage| !damage.is_pending());
-            let damaged = |range: &TimeRange| {
-                !is_held || damage.iter().any(|d| d.shard == shard && d.range.overlaps(range))
-            };
-            let seen =
-                ranges.iter().zip(digests).map(|(range, digest)| Seen { digest, damaged: damaged(range) });
-            Reply::Digests(seen.collect())
-        }
-        RepairQuery::Series { range, from } => {
-            let all = replica.series_digests(shard, range)?;
-            let rest = all.get(all.partition_point(|series| series.0 < from)..).unwrap_or(&[]);
-            let (page, behind) = rest.split_at_checked(PAGE_SERIES).unwrap_or((rest, &[]));
-            Reply::Series { series: page.to_vec(), next: behind.first().map(|series| series.0) }
-        }
-        RepairQuery::Export { range, series } => {
-            let mut batch = Batch::default();
-            let next = replica.export(shard, range, &series, EXPORT_BYTES_MAX, &mut batch)?;
-            Reply::Rows { rows: encode(shard, &batch), next }
-        }
-    })
 }

@@ -10,7 +10,7 @@ use cluster_core::health::Problem;
 use cluster_core::jobs::{Job, Kind as Operation, Outlook, Preview, Stage, Step};
 use cluster_core::placement::NodeId;
 use cluster_core::state::{Command, Outcome};
-use cluster_core::view::{Health, View};
+use cluster_core::view::{Health, Peer, View};
 use cluster_node::Status;
 
 /// Maximum number of finished jobs in the cluster status.
@@ -86,13 +86,18 @@ impl Cluster {
 
     pub async fn jobs(&self) -> Vec<api::Job> {
         let status = self.newest_status().await;
-        status.view.jobs.iter().map(|(id, job)| describe_job(*id, job, &status.outlook)).collect()
+        status
+            .view
+            .jobs
+            .iter()
+            .map(|(id, job)| describe_job(*id, job, &status.view, &status.outlook))
+            .collect()
     }
 
     pub async fn job(&self, id: &str) -> Result<api::Job, Error> {
         let status = self.newest_status().await;
         let (id, job) = find_job(&status.view, id)?;
-        Ok(describe_job(id, job, &status.outlook))
+        Ok(describe_job(id, job, &status.view, &status.outlook))
     }
 
     /// Applies the step `pause`, `resume` or `cancel` to a job.
@@ -128,7 +133,7 @@ impl Cluster {
         };
         let status = self.env.cluster.status();
         // If many jobs have finished, this job may already have been pruned.
-        let job = status.view.jobs.get(&id).map(|job| describe_job(id, job, &status.outlook));
+        let job = status.view.jobs.get(&id).map(|job| describe_job(id, job, &status.view, &status.outlook));
         Ok(api::JobAnswer { job: Some(job.unwrap_or(api::Job { id, ..api::Job::default() })) })
     }
 
@@ -277,7 +282,7 @@ pub fn recent(status: &Status) -> Vec<api::Job> {
         skip -= usize::from(hidden);
         !hidden
     });
-    shown.map(|(id, job)| describe_job(*id, job, &status.outlook)).collect()
+    shown.map(|(id, job)| describe_job(*id, job, &status.view, &status.outlook)).collect()
 }
 
 /// Returns the total amount of copying that remains, for the cluster status.
@@ -294,7 +299,14 @@ fn known(number: u64) -> Option<u64> {
     (number > 0).then_some(number)
 }
 
-fn describe_job(id: u64, job: &Job, outlook: &Outlook) -> api::Job {
+/// Returns the reasons why copies fail repeatedly.
+pub(super) fn copy_failures(view: &View) -> impl Iterator<Item = String> {
+    let failure =
+        |peer: &Peer| Some(format!("{} {}; retrying", peer.address, peer.verdict.copy_failure.as_ref()?));
+    view.nodes.values().filter_map(failure).take(Outlook::WAITS_MAX)
+}
+
+fn describe_job(id: u64, job: &Job, view: &View, outlook: &Outlook) -> api::Job {
     let active = job.is_active();
     let progress = outlook.of(id).filter(|_| active);
     let waits = progress.map_or("", |progress| progress.waits.as_str());
@@ -329,7 +341,9 @@ fn describe_job(id: u64, job: &Job, outlook: &Outlook) -> api::Job {
         bytes_left,
         bytes_per_second: progress.and_then(|progress| known(progress.bytes_per_s)),
         eta_s: progress.filter(|_| job.stage == Stage::Running).and_then(|progress| progress.eta_s),
-        waits_for: Some(waits.to_owned()).filter(|waits| !waits.is_empty()),
+        waits_for: Some(waits.to_owned())
+            .filter(|waits| !waits.is_empty())
+            .or_else(|| progress.and(copy_failures(view).next())),
         error: failed,
         by: job.by.clone(),
         created_ms: job.created_ms,
@@ -392,7 +406,14 @@ mod tests {
     }
 
     fn job_json(id: u64, job: &Job, outlook: &Outlook) -> Value {
-        json!(describe_job(id, job, outlook))
+        json!(describe_job(id, job, &view([1, 2, 3]), outlook))
+    }
+
+    #[test]
+    fn failing_copy_is_reported_with_its_node() {
+        let mut view = view([1, 2, 3]);
+        view.nodes.get_mut(&NodeId(2)).unwrap().verdict.copy_failure = Some("cannot copy".to_owned());
+        assert_eq!(Vec::from_iter(copy_failures(&view)), ["node-2:7421 cannot copy; retrying"]);
     }
 
     #[test]

@@ -48,6 +48,9 @@ fn cluster(
         let down_since_ms = (peer.health != Health::Up).then(|| down_since_ms(*id, member.seen_ms_ago));
         api::Member { down_since_ms, ..member }
     });
+    let nodes = Vec::from_iter(nodes);
+    // A node keeps the series of a shard that has moved away for a while, so the lowest ratio counts.
+    let shard_series = nodes.iter().filter_map(|node| node.series?.checked_div(node.shards as u64)).min();
     let gone = view.gone.iter().map(|(id, gone)| api::FormerMember {
         id: id.to_string(),
         address: gone.address.clone(),
@@ -64,7 +67,7 @@ fn cluster(
         safety: api::Safety::from_word(safety.word()),
         title: safety.title().to_owned(),
         summary,
-        advice: advice(view),
+        advice: advice(view, shard_series.unwrap_or(0)),
         cluster: format!("{:032x}", view.cluster),
         me: view.me.to_string(),
         leader: view.leader.map(|leader| leader.to_string()),
@@ -72,11 +75,11 @@ fn cluster(
         has_data: Some(view.has_data),
         replication_factor: view.replication_factor,
         shards: api::ShardCounts { total, under_replicated, unavailable, min_copies, moving },
-        nodes: nodes.collect(),
+        nodes,
         gone: gone.collect(),
         jobs: jobs::recent(status),
         moves: jobs::remaining(status),
-        waits_for: status.outlook.waits.clone(),
+        waits_for: status.outlook.waits.iter().cloned().chain(jobs::copy_failures(view)).collect(),
         autopilot: autopilot::describe(status),
         repair: repair(status),
         hints: hints(status),

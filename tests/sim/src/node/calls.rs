@@ -206,12 +206,21 @@ impl Process {
             }));
         }
         if let (Some(from), true) = (from, kind.is_streamed()) {
-            let mut chunks = Vec::new();
-            let ended = serving.stream(from, kind, &body, &mut |chunk| {
-                chunks.push(chunk.into());
-                Ok(())
-            });
-            return reply(self, out, ended.map(|()| chunks));
+            let answer = move || {
+                let mut chunks = Vec::new();
+                let ended = serving.stream(from, kind, &body, &mut |chunk| {
+                    chunks.push(chunk.into());
+                    Ok(())
+                });
+                ended.map(|()| chunks)
+            };
+            let is_slow = kind == Kind::Repair && out.env.swarm.has_large_shards;
+            let Some(replica) = self.ghosted().filter(|_| is_slow) else { return reply(self, out, answer()) };
+            let host = self.host.clone();
+            return self.spawn(blocking(move || {
+                let answer = replica.with_slow_scan(answer);
+                host.later(move |process, out| reply(process, out, answer));
+            }));
         }
         let host = self.host.clone();
         let respond: Respond = Box::new(move |answer| {

@@ -74,6 +74,7 @@ planted! {
     who_gave_a_shard_up_takes_no_rows_of_it: AcceptAfterLeaving;
     a_copy_is_read_from_only_after_its_cut_over: ReadBeforeCutOver;
     one_pass_is_not_enough: PassOne;
+    a_retry_joins_the_running_scan: RestartScan;
     a_copy_goes_only_when_the_others_have_everything: DropUnpassed;
     the_last_copy_is_not_removed: RemoveAnyway;
     who_was_removed_stops: StayAfterRemoval;

@@ -107,6 +107,10 @@ impl Process {
         self.program.engine.as_ref().map(|engine| &engine.replica)
     }
 
+    pub fn ghosted(&self) -> Option<Arc<Ghosted>> {
+        self.program.engine.as_ref().map(|engine| engine.ghosted.clone())
+    }
+
     pub fn is_read_only(&self) -> bool {
         self.replica().is_some_and(|engine| engine.stats().read_only.is_some())
     }
@@ -130,10 +134,19 @@ impl Process {
             None if small => 2 << 10,
             None => 8 << 10,
         };
-        if mix(out.env.swarm.seed ^ mix(9)).is_multiple_of(4) || out.env.swarm.drill == Some(Drill::OldClock)
+        let is_large = out.env.swarm.has_large_shards;
+        if is_large
+            || mix(out.env.swarm.seed ^ mix(9)).is_multiple_of(4)
+            || out.env.swarm.drill == Some(Drill::OldClock)
         {
             options.block_window_ms = SHORT_WINDOW_MS;
             options.compaction_quiet_ms = 3_000;
+        }
+        // Blocks reach their limits, so that flushes and merges end in several files.
+        match mix(out.env.swarm.seed ^ mix(61)) % if is_large { 2 } else { 16 } {
+            0 => options.block_series_max = 6,
+            1 => options.block_bytes_max = 16 << 10,
+            _ => {}
         }
         options.retention_ms = out.env.swarm.retention_ms;
         if out.env.outside.is_some() {

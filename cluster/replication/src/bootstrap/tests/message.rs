@@ -101,7 +101,7 @@ fn a_block_that_is_longer_than_any_or_all_tail_is_refused() {
         SealedBlock { bytes: (1 << 40) + 1, ..block },
         SealedBlock { tail_bytes: 100, ..block },
         SealedBlock { tail_bytes: 0, ..block },
-        SealedBlock { bytes: 1 << 30, tail_bytes: PIECE_BYTES_MAX + 1, ..block },
+        SealedBlock { bytes: 1 << 30, tail_bytes: SealedBlock::TAIL_BYTES_MAX + 1, ..block },
         SealedBlock { span: TimeRange::new(0, 10), ..block },
         SealedBlock { range: TimeRange::new(9, 0), ..block },
     ] {

@@ -270,23 +270,25 @@ fn the_budget_holds_and_can_be_changed() {
     assert!(progress.eta_ms.unwrap().abs_diff(left * 1000 / rate) < left * 500 / rate, "{progress:?}");
     // Client latency rises, so the rate drops.
     for _ in 0..6 {
-        net.step(Event::Notice(Notice { latency_us: 9_000, usual_us: 1_000 }));
+        net.step(Event::Notice(Notice::Latency { latency_us: 9_000, usual_us: 1_000 }));
         net.run(1_000);
     }
     let before = asked(&net);
     net.run(4_000);
     assert!(asked(&net) - before < rate, "{} bytes in 4 s", asked(&net) - before);
-    // Client latency recovers. The lower of the node's and the cluster's rate limits applies.
+    // Client latency recovers. The cluster's rate limit replaces the node's.
     for _ in 0..16 {
-        net.step(Event::Notice(Notice { latency_us: 1_000, usual_us: 1_000 }));
+        net.step(Event::Notice(Notice::Latency { latency_us: 1_000, usual_us: 1_000 }));
         net.run(1_000);
     }
-    net.show(cluster_core::view::View { move_bytes_per_second: Some(rate / 2), ..(*net.view).clone() });
-    net.run(1_000);
-    let before = asked(&net);
-    net.run(2_000);
-    let got = asked(&net) - before;
-    assert!((rate * 3 / 4..rate * 5 / 4).contains(&got), "{got} bytes in 2 s");
+    for rate in [rate / 2, 2 * rate] {
+        net.show(cluster_core::view::View { move_bytes_per_second: Some(rate), ..(*net.view).clone() });
+        net.run(1_000);
+        let before = asked(&net);
+        net.run(2_000);
+        let got = asked(&net) - before;
+        assert!((rate * 3 / 2..rate * 5 / 2).contains(&got), "{got} bytes in 2 s");
+    }
     net.show(cluster_core::view::View { move_bytes_per_second: Some(0), ..(*net.view).clone() });
     net.run_until_filled(ALL.len());
     assert!(is_whole(&net.filled));
@@ -465,4 +467,26 @@ fn only_copies_that_answer_reads_are_given_away() {
     assert_eq!(ask(&theirs, epoch - 1, coming[0]), Reply::Refused(Refusal::Stale { epoch }));
     assert_eq!(ask(&theirs, epoch + 1, coming[0]), Reply::Refused(Refusal::Behind { epoch }));
     assert!(serve(&theirs, &net.me, b"\x01nonsense").is_err());
+}
+
+#[test]
+fn deletion_during_a_transfer_restarts_only_the_open_imports() {
+    let mut net = Net::new(21);
+    net.populate(3, 1 << 20);
+    net.fill_all();
+    net.run(100);
+    assert!(net.me.imports().0 > 0);
+    ALL.into_iter().for_each(|shard| net.me.abandon_imports(shard, None).unwrap());
+    net.run_until_filled(ALL.len());
+    assert!(is_whole(&net.filled) && net.is_equal_to(1), "{:?}", net.filled);
+}
+
+#[test]
+fn tail_that_exceeds_a_message_is_fetched_in_pieces() {
+    let mut net = Net::new(22);
+    net.populate(1, 100 << 10);
+    net.peers.values().for_each(|(memory, _)| memory.pad_tails(2 * PIECE_BYTES_MAX as usize));
+    net.bring(&[Shard(0)]);
+    net.run_until_filled(1);
+    assert_eq!((net.filled[0].blocks, net.filled[0].missed), (1, 0));
 }

@@ -225,6 +225,7 @@ impl Net {
                 }
                 Effect::Work { token, local } => self.send(Message::Work { life: self.life, token, local }),
                 Effect::Report(Report::Filled(filled)) => self.filled.push(filled),
+                Effect::Report(Report::Fetched { .. }) => panic!("no period is missing"),
                 Effect::Report(Report::Forget(shards)) => {
                     for (shard, since) in shards {
                         if is_given_up(&self.view, shard, since) {

@@ -1,4 +1,5 @@
 mod damage;
+mod scale;
 
 use super::message::{RepairQuery, Seen};
 use super::windows::WINDOW_MS;
@@ -29,6 +30,7 @@ enum Message {
     Question { from: usize, to: usize, token: u64, request: Vec<u8> },
     Answer { to: usize, token: u64, reply: Vec<u8> },
     Fails { to: usize, token: u64 },
+    NoFiles { to: usize, token: u64 },
     Work { node: usize, life: u32, token: u64, local: RepairWork },
 }
 
@@ -36,10 +38,19 @@ struct Node {
     view: Arc<View>,
     replica: Memory,
     repair: Repair,
+    server: Server,
     up: bool,
     life: u32,
     /// The complete copies that the node last reported.
     copied: Vec<(Shard, u64)>,
+}
+
+impl Node {
+    fn ask(&self, epoch: u64, shard: Shard, ask: RepairQuery) -> Reply {
+        let request = RepairRequest { epoch, timeout_ms: 1, shard, ask, id: None }.encode();
+        Reply::decode(&self.server.serve(0, &self.view, &self.replica, NodeId(9), &request).unwrap().0)
+            .unwrap()
+    }
 }
 
 /// Simulated nodes and an unreliable network.
@@ -55,16 +66,27 @@ struct Net {
     delay_ms: u64,
     /// The node whose replies are falsified, and how.
     lie: Option<(usize, Lie)>,
+    /// The nodes that are not of version 0.3.0.
+    upgraded: BTreeSet<NodeId>,
     logs: Vec<(usize, Level, String)>,
     questions: BTreeMap<(usize, usize), u64>,
 }
 
 impl Net {
     fn new(nodes: u128, replication_factor: u8, seed: u64) -> Net {
+        let upgraded = (1..=nodes).map(NodeId).collect();
         let nodes = (1..=nodes).map(|me| {
             let view = Arc::new(testing::view(me, nodes, replication_factor, SHARDS));
             let repair = Repair::new(options(), 0);
-            Node { view, replica: Memory::new(SHARDS), repair, up: true, life: 0, copied: Vec::new() }
+            Node {
+                view,
+                replica: Memory::new(SHARDS),
+                repair,
+                server: Server::default(),
+                up: true,
+                life: 0,
+                copied: Vec::new(),
+            }
         });
         let mut net = Net {
             nodes: nodes.collect(),
@@ -76,6 +98,7 @@ impl Net {
             twice: 0,
             delay_ms: 20,
             lie: None,
+            upgraded,
             logs: Vec::new(),
             questions: BTreeMap::new(),
         };
@@ -113,10 +136,14 @@ impl Net {
 
     fn step(&mut self, node: usize, event: Event) {
         let (now, mut effects) = (self.now(), Vec::new());
+        self.nodes[node].repair.set_upgraded(self.upgraded.clone());
         self.nodes[node].repair.step(now, event, &mut effects);
         for effect in effects {
             match effect {
-                Effect::Report(copied) => self.nodes[node].copied = copied,
+                Effect::Report(Report::Fetch(period)) => {
+                    self.send(Message::NoFiles { to: node, token: period.token })
+                }
+                Effect::Report(Report::Copied(copied)) => self.nodes[node].copied = copied,
                 Effect::Ask { token, peer, request, timeout_ms } => {
                     assert_eq!(timeout_ms, options().timeout_ms);
                     let to = (peer.0 - 1) as usize;
@@ -149,16 +176,12 @@ impl Net {
                     return;
                 }
                 let node = &self.nodes[to];
-                let mut replies = Vec::new();
                 let who = NodeId(from as u128 + 1);
-                let suspect =
-                    serve(&node.view, &node.replica, who, &request, &mut |reply| replies.push(reply))
-                        .unwrap();
+                let (mut reply, suspect) =
+                    node.server.serve(self.ms, &node.view, &node.replica, who, &request).unwrap();
                 if let Some(suspect) = suspect {
                     self.step(to, Event::Notice(suspect));
                 }
-                let mut reply = replies.pop().unwrap();
-                assert!(replies.is_empty());
                 if let Some((_, lie)) = self.lie.filter(|(liar, _)| *liar == to) {
                     let honest = Reply::decode(&reply).unwrap();
                     reply = lie(&mut self.rng, RepairRequest::decode(&request).unwrap(), honest).encode();
@@ -178,6 +201,11 @@ impl Net {
             Message::Fails { to, token } => {
                 if self.nodes[to].up {
                     self.step(to, Event::Failed { token, why: "lost".to_owned() });
+                }
+            }
+            Message::NoFiles { to, token } => {
+                if self.nodes[to].up {
+                    self.step(to, Event::Notice(Notice::Fetched { token, samples: 0 }));
                 }
             }
             Message::Work { node, life, token, local } => {
@@ -277,11 +305,12 @@ proptest! {
 
     #[test]
     fn replicas_converge_to_the_union_after_any_faults(
-        seed in any::<u64>(), nodes in 2u128..6,
+        seed in any::<u64>(), nodes in 2u128..6, upgraded in any::<u8>(),
         rows in prop::collection::vec((0u32..24, moments(), 0u8..3, any::<u8>()), 1..120),
         deaths in prop::collection::vec((0usize..6, 1u64..90, 1u64..60), 0..5)
     ) {
         let mut net = Net::new(nodes, 3, seed);
+        net.upgraded.retain(|node| upgraded >> node.0 & 1 == 1);
         let all = Memory::new(SHARDS);
         for &(i, t, v, on) in &rows {
             put(&net, &all, i, t, f64::from(v), on);
@@ -317,7 +346,7 @@ proptest! {
 
     #[test]
     fn messages_round_trip_and_any_bytes_are_taken_or_refused(
-        epoch in any::<u64>(), timeout_ms in any::<u32>(), shard in any::<u16>(), which in 0..3,
+        epoch in any::<u64>(), timeout_ms in any::<u32>(), shard in any::<u16>(), which in 0..4,
         times in prop::collection::vec((any::<i64>(), any::<i64>()), 1..9), ids in prop::collection::btree_set(any::<u128>(), 0..20),
         junk in prop::collection::vec(any::<u8>(), 0..80), at in any::<prop::sample::Index>(), damaged in any::<bool>()
     ) {
@@ -326,16 +355,20 @@ proptest! {
         let ask = match which {
             0 => RepairQuery::Digests(times.iter().map(range).collect()),
             1 => RepairQuery::Series { range: range(&times[0]), from: SeriesId(7) },
+            2 => RepairQuery::Sums(times.iter().map(range).collect()),
             _ => RepairQuery::Export { range: range(&times[0]), series: series.clone() },
         };
-        let request = RepairRequest { epoch, timeout_ms, shard: Shard(shard), ask };
+        let request = RepairRequest { epoch, timeout_ms, shard: Shard(shard), ask, id: None };
         let bytes = request.encode();
+        let with_id = RepairRequest { id: Some(epoch), ..request.clone() };
+        prop_assert_eq!(RepairRequest::decode(&with_id.encode()), Ok(with_id));
         prop_assert_eq!(RepairRequest::decode(&bytes), Ok(request));
         prop_assert!(RepairRequest::decode(&bytes[..at.index(bytes.len())]).is_err());
         let digests: Vec<(SeriesId, Digest)> = series.iter().map(|id| (*id, Digest(id.0 >> 3))).collect();
         let reply = match which {
             0 => Reply::Digests(digests.iter().map(|d| Seen { digest: d.1, damaged }).collect()),
             1 => Reply::Series { series: digests, next: None },
+            2 => Reply::Sums(digests.iter().map(|d| Seen { digest: Some(d.1).filter(|d| d.0 % 2 == 0), damaged }).collect()),
             _ => Reply::Rows { rows: junk.clone(), next: series.first().copied() },
         };
         prop_assert_eq!(Reply::decode(&reply.encode()), Ok(reply));
@@ -398,7 +431,11 @@ fn lied_to(lie: Lie) -> (Net, Memory) {
         put(&net, &all, i, WALL - 200_000, f64::from(i), 0b111 & !(1 << (i % 3)));
     }
     net.lie = Some((1, lie));
-    net.run(3_600_000);
+    // Otherwise the honest node may deliver everything before the liar is asked.
+    net.kill(2);
+    net.run(60_000);
+    net.start(2);
+    net.run(3_540_000);
     (net, all)
 }
 
@@ -434,6 +471,9 @@ fn a_peer_whose_digests_are_invented_is_asked_less_and_less_often_and_reported()
     let (net, all) = lied_to(|rng, _, reply| match reply {
         Reply::Digests(seen) => Reply::Digests(
             seen.into_iter().map(|s| Seen { digest: Digest(rng.next_u64().into()), ..s }).collect(),
+        ),
+        Reply::Sums(seen) => Reply::Sums(
+            seen.into_iter().map(|s| Seen { digest: Some(Digest(rng.next_u64().into())), ..s }).collect(),
         ),
         Reply::Series { series, next } => Reply::Series {
             series: series.into_iter().map(|(id, _)| (id, Digest(rng.next_u64().into()))).collect(),
@@ -492,13 +532,7 @@ fn answers_that_make_no_sense_change_nothing_and_do_not_loop() {
 fn another_placement_is_answered_so_and_nothing_is_done() {
     let net = Net::new(4, 3, 8);
     let node = &net.nodes[0];
-    let ask = |epoch, shard| {
-        let ask = RepairQuery::Digests(vec![TimeRange::ALL]);
-        let request = RepairRequest { epoch, timeout_ms: 1, shard: Shard(shard), ask }.encode();
-        let mut replies = Vec::new();
-        serve(&node.view, &node.replica, NodeId(2), &request, &mut |reply| replies.push(reply)).unwrap();
-        Reply::decode(&replies[0]).unwrap()
-    };
+    let ask = |epoch, shard| node.ask(epoch, Shard(shard), RepairQuery::Digests(vec![TimeRange::ALL]));
     let epoch = node.view.epoch();
     let held = (0..SHARDS as u16).find(|s| net.holders(Shard(*s)).contains(&0)).unwrap();
     let strange = (0..SHARDS as u16).find(|s| !net.holders(Shard(*s)).contains(&0)).unwrap();
@@ -507,7 +541,7 @@ fn another_placement_is_answered_so_and_nothing_is_done() {
     assert_eq!(ask(epoch + 1, held), Reply::Refused(Refusal::Behind { epoch }));
     assert!(matches!(ask(epoch, strange), Reply::Digests(seen) if seen[0].damaged));
     assert_eq!(ask(epoch, 999), Reply::Refused(Refusal::NotHeld { shard: Shard(999) }));
-    assert!(serve(&node.view, &node.replica, NodeId(2), b"junk", &mut |_| panic!("no answer")).is_err());
+    assert!(node.server.serve(0, &node.view, &node.replica, NodeId(2), b"junk").is_err());
 }
 
 #[test]
@@ -556,11 +590,10 @@ fn rows_that_are_here_and_not_yet_durable_are_waited_for() {
     let (shard, range) = (id(1).shard(SHARDS), TimeRange::ALL);
     let theirs = &net.nodes[1].replica;
     theirs.put(&series(1), &[(5, 1.0)]);
-    let mut replies = Vec::new();
     let ask = RepairQuery::Export { range, series: vec![id(1)] };
-    let request = RepairRequest { epoch: net.nodes[1].view.epoch(), timeout_ms: 1, shard, ask }.encode();
-    serve(&net.nodes[1].view, theirs, NodeId(1), &request, &mut |reply| replies.push(reply)).unwrap();
-    let Ok(Reply::Rows { rows, .. }) = Reply::decode(&replies[0]) else { panic!("no rows") };
+    let Reply::Rows { rows, .. } = net.nodes[1].ask(net.nodes[1].view.epoch(), shard, ask) else {
+        panic!("no rows")
+    };
     let wanted = theirs.series_digests(shard, range).unwrap();
     let apply = || RepairWork::Apply { shard, range, wanted: wanted.clone(), rows: rows.clone(), deleted: 0 };
     let own = &net.nodes[0].replica;
@@ -623,7 +656,7 @@ impl Alone {
                     self.step(Event::Done { token, done });
                 }
                 Effect::Work { token, local: RepairWork::Differ { .. } } => {
-                    self.step(Event::Done { token, done: Done::Differ(Vec::new()) });
+                    self.step(Event::Done { token, done: Done::Differ(Vec::new(), Arc::default()) });
                 }
                 other => panic!("{other:?}"),
             }
@@ -640,7 +673,7 @@ impl Alone {
                 // One series, which the local side then reports as equal.
                 Reply::Series { series: vec![(SeriesId(1), (self.digest)(*range))], next: None }
             }
-            RepairQuery::Export { .. } => panic!("everything is here"),
+            other => panic!("{other:?}"),
         };
         self.step(Event::Answer { token, reply: reply.encode().into() });
     }
@@ -806,11 +839,22 @@ fn the_format_page_shows_the_bytes_that_are_sent() {
     let page = include_str!("../../../../../docs/format/repair.md");
     let hex = |bytes: Vec<u8>| bytes.iter().map(|b| format!("{b:02x}")).collect::<String>();
     let range = TimeRange::new(-1, 7_199_999);
-    let request = |ask| hex(RepairRequest { epoch: 3, timeout_ms: 30_000, shard: Shard(5), ask }.encode());
+    let request =
+        |ask| hex(RepairRequest { epoch: 3, timeout_ms: 30_000, shard: Shard(5), ask, id: None }.encode());
     let shown = [
         request(RepairQuery::Digests(vec![range])),
         request(RepairQuery::Series { range, from: SeriesId(9) }),
         request(RepairQuery::Export { range, series: vec![SeriesId(9)] }),
+        hex(RepairRequest {
+            epoch: 3,
+            timeout_ms: 30_000,
+            shard: Shard(5),
+            ask: RepairQuery::Sums(vec![range]),
+            id: Some(7),
+        }
+        .encode()),
+        hex(Reply::Sums([Some(Digest(1)), None].map(|digest| Seen { digest, damaged: false }).into())
+            .encode()),
         hex(Reply::Digests(vec![Seen { digest: Digest(1), damaged: true }]).encode()),
         hex(Reply::Series { series: vec![(SeriesId(9), Digest(1))], next: None }.encode()),
         hex(Reply::Rows { rows: vec![0xaa], next: Some(SeriesId(9)) }.encode()),
