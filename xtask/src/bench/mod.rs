@@ -16,6 +16,7 @@ mod rebuild;
 mod restart;
 mod rollups;
 mod server;
+mod shard;
 mod table;
 
 use crate::process::must;
@@ -73,6 +74,8 @@ enum Part {
     Head,
     /// CPU time to replace one of three nodes, with twenty minutes of samples
     Rebuild,
+    /// CPU time to catch up, replace a node and heal a page, with one shard of 470,000 series
+    Shard,
     /// Lookups and long queries over two weeks of short-lived pods; Sarsen merges them after ten minutes
     Churned,
     /// Size and queries of six hours on disk; Sarsen merges them after ten minutes
@@ -184,6 +187,9 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     }
     if wants(Part::Rebuild) {
         rebuild::measure(&bench, &mut table)?;
+    }
+    if wants(Part::Shard) {
+        shard::measure(&bench, &mut table)?;
     }
     if wants(Part::Cluster) {
         cluster::measure(&bench, &mut table)?;

@@ -20,17 +20,7 @@ pub fn measure(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
         let ingest_s = cpu_s(&nodes)?;
         add("ingest on three nodes, CPU-s", ingest_s);
 
-        let lost = nodes.remove(2).cluster_port;
-        let spare = bench.join("spare", system, 2, nodes.first(), &["--standby"])?;
-        let address = |port: u16| format!("127.0.0.1:{port}");
-        let body =
-            json!({ "old": address(lost), "new": address(spare.cluster_port), "lost": true }).to_string();
-        let replace =
-            |node: &Server| node.request("POST", "/api/v1/admin/cluster/replace", "", body.as_bytes());
-        nodes.push(spare);
-        let before_s = cpu_s(&nodes)?;
-        // The request is refused until the old node counts as down.
-        nodes[0].wait_until("replace", WAIT_MAX, PAUSE, |node| Ok(replace(node).is_ok()))?;
+        let before_s = replace_last(bench, &mut nodes)?;
         let began = Instant::now();
         nodes[0].wait_until("become safe", WAIT_MAX, PAUSE, Server::is_safe)?;
         let rebuild_s = cpu_s(&nodes)? - before_s;
@@ -39,4 +29,18 @@ pub fn measure(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
         add("percent of the ingest", 100.0 * rebuild_s / ingest_s);
     }
     Ok(())
+}
+
+/// Kills the last of three nodes, and starts its replacement. Returns the CPU time of the new set of nodes until then.
+pub fn replace_last(bench: &Bench<'_>, nodes: &mut Vec<Server>) -> Result<f64> {
+    let lost = nodes.remove(2).cluster_port;
+    let spare = bench.join("spare", nodes[0].system, 2, nodes.first(), &["--standby"])?;
+    let address = |port: u16| format!("127.0.0.1:{port}");
+    let body = json!({ "old": address(lost), "new": address(spare.cluster_port), "lost": true }).to_string();
+    let replace = |node: &Server| node.request("POST", "/api/v1/admin/cluster/replace", "", body.as_bytes());
+    nodes.push(spare);
+    let before_s = cpu_s(nodes)?;
+    // The request is refused until the old node counts as down.
+    nodes[0].wait_until("replace", WAIT_MAX, PAUSE, |node| Ok(replace(node).is_ok()))?;
+    Ok(before_s)
 }

@@ -73,6 +73,12 @@ impl Server {
         self.wait_until_ready()
     }
 
+    /// Like [`Server::restart`], with a further flag.
+    pub fn restart_with(&mut self, flag: &str) -> Result<()> {
+        self.command.arg(flag);
+        self.restart()
+    }
+
     pub fn kill(&mut self) {
         // Fails only if the process has already exited.
         let _ = self.child.kill();
