@@ -4,7 +4,7 @@
 //! of the cluster.
 
 use super::gaps::{Check, Gaps, Verdict};
-use super::scrapes::{Scraped, Scrapes};
+use super::scrapes::{Scraped, Scrapes, Wait};
 use super::targets::{TARGET_LABELS, Targets, UP};
 use ingest::pairs::{copy_series, labels_of, range_of};
 use model::dedup::level;
@@ -127,8 +127,15 @@ impl<'a> Comparison<'a> {
         let scraped = scrapes
             .zip(self.check.wait)
             .map(|(scrapes, wait)| Scraped::new(scrapes, stored, gaps.estimate_ms(), wait));
+        // A standby's own samples cover none of its scrapes. A lookup in the local copy leaves that to the cluster's read.
+        let follows_own = |time| {
+            matches!(self.check.wait, Some(Wait::Running { .. }))
+                && gaps.is_on_grid(time)
+                && scrapes.map_or(most < Verdict::Missing, |scrapes| scrapes.is_between_fills(time))
+        };
         let judge = |time, value| match (gaps.judge(time, value), &scraped) {
             (Verdict::Missing, Some(scraped)) => scraped.judge(time, value),
+            (Verdict::Covered, _) if !is_stale(value) && follows_own(time) => Verdict::Missing,
             (verdict, _) => verdict,
         };
 

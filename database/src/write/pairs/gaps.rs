@@ -9,6 +9,8 @@ const SKEW_MS: i64 = 10_000;
 pub const INTERVAL_MAX_MS: i64 = 300_000;
 /// The longest hole that nodes leave while they fill a series in no order.
 const HOLE_MAX_MS: i64 = 100_000;
+/// Maximum number of scrapes in a hole that is recognized although it passes for the interval.
+const HOLE_SCRAPES_MAX: i64 = 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verdict {
@@ -139,6 +141,17 @@ impl<'a> Gaps<'a> {
             false if is_stale(value) || follows_closely() => Verdict::Covered,
             false => Verdict::Missing,
         }
+    }
+
+    /// Returns whether `time` would be a further scrape of the stored samples' sender, if their interval were a hole.
+    pub fn is_on_grid(&self, time: i64) -> bool {
+        let Err(index) = self.stored.binary_search_by_key(&time, |sample| sample.0) else { return false };
+        let Some(((previous_ms, _), interval_ms)) = self.stored[..index].last().zip(self.interval_ms) else {
+            return false;
+        };
+        let distance_ms = time.saturating_sub(*previous_ms);
+        (2..=HOLE_SCRAPES_MAX)
+            .any(|count| distance_ms.saturating_mul(count).checked_rem(interval_ms) == Some(0))
     }
 
     /// A sample halfway to the next scrape counts as that one, because a longer gap would lower a rate.

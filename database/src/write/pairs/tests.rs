@@ -555,3 +555,11 @@ fn frequent_holes_are_not_taken_for_the_interval() {
     let check = Check { complete_ms: i64::MAX, ..Check::FINAL };
     assert_eq!(Gaps::new(&stored, &[], false, &check).judge(60_000, 1.0), Verdict::Missing);
 }
+
+#[test]
+fn only_exact_fractions_of_the_interval_are_on_its_grid() {
+    let stored = [0, 45_000, 90_000].map(|time| (time, 1.0));
+    let gaps = Gaps::new(&stored, &[], false, &Check::FINAL);
+    assert!([15_000, 75_000, 105_000].into_iter().all(|time| gaps.is_on_grid(time)));
+    assert!(![-15_000, 15_001, 45_000].into_iter().any(|time| gaps.is_on_grid(time)));
+}

@@ -33,7 +33,7 @@ excuses! {
     Age: "use/sending.md" "Sarsen accepts samples in any order and of any age within the retention.",
     SeriesLimit: "use/namespaces.md" "get 400, and the rest of the request is stored",
     OwnSeries: "use/rules.md" "Each namespace has its own rules, which read and write only its series, under its limits.",
-    StandbyInMemory: "use/pairs.md" "a standby's samples wait for their comparison in memory",
+    StandbyInMemory: "use/pairs.md" "Those samples wait for their comparison in memory",
     UnlabeledSender: "use/pairs.md" "A series without the replica label, or with none of the group labels, is stored unchanged.",
     DoubtedClock: "operate/clocks.md" "No sample is refused, hidden or removed because of its age.",
     WrongClock: "operate/retention.md" "brings them back",
