@@ -232,7 +232,9 @@ impl Serving {
                 }
             }
             Kind::Bootstrap => {
-                let _ = emit(bootstrap::serve(view, replica, body).map_err(|malformed| refused(&malformed))?);
+                let _ = emit(
+                    bootstrap::serve(view, replica, from, body).map_err(|malformed| refused(&malformed))?,
+                );
             }
             _ => return Err(wrong_call_type()),
         }

@@ -40,7 +40,7 @@ fn fill(
             match effect {
                 Effect::Ask { token, peer, request, .. } => {
                     let engine = &from[peer.0 as usize - 1];
-                    let reply = serve(&view(peer.0), &**engine, &request).unwrap().into();
+                    let reply = serve(&view(peer.0), &**engine, NodeId(ME), &request).unwrap().into();
                     events.push_back(Event::Answer { token, reply });
                 }
                 Effect::Work { token, local } => {

@@ -69,7 +69,9 @@ impl Copy {
                 events.push_back(match effect {
                     Effect::Ask { token, request, .. } => Event::Answer {
                         token,
-                        reply: bootstrap::serve(&peer.view, &*peer.engine, &request).unwrap().into(),
+                        reply: bootstrap::serve(&peer.view, &*peer.engine, self.view.me, &request)
+                            .unwrap()
+                            .into(),
                     },
                     Effect::Work { token, local } => {
                         Event::Done { token, done: bootstrap::perform(&*self.engine, local) }
@@ -84,6 +86,10 @@ impl Copy {
 
     /// Runs repair against `peer` for enough simulated time to complete the rounds for both recent and old windows.
     fn pull_from(&self, peer: &Copy) -> Progress {
+        self.pull_at(NOW + 3_600_000, peer)
+    }
+
+    fn pull_at(&self, now: i64, peer: &Copy) -> Progress {
         let options = Options::default();
         let mut repair = Repair::new(options, 0);
         repair.set_upgraded([peer.view.me].into());
@@ -93,7 +99,7 @@ impl Copy {
         for ms in (0..=2 * options.old_interval_ms).step_by(options.recent_interval_ms as usize) {
             events.push_back(Event::Tick);
             while let Some(event) = events.pop_front() {
-                repair.step(Now { ms, wall: Timestamp(NOW + 3_600_000) }, event, &mut effects);
+                repair.step(Now { ms, wall: Timestamp(now) }, event, &mut effects);
                 for effect in effects.drain(..) {
                     match effect {
                         Effect::Ask { token, request, .. } => {
@@ -174,4 +180,12 @@ fn a_missing_period_is_copied_as_files_at_a_linear_cost() {
     let [small, large] = [2_000, 20_000].map(|series| cost(series, None));
     assert_eq!([small[1], large[1]], [0, 0]);
     assert!(large[0] <= 12 * small[0], "{small:?} and {large:?}");
+}
+
+#[test]
+fn a_missing_period_in_the_memory_of_the_peer_is_copied_as_files() {
+    let [whole, behind] = [1, 2].map(|node| Copy::with(node, |_| ()));
+    write(&whole.engine, WINDOWS - 1..WINDOWS, 15_000);
+    assert_eq!(behind.pull_at(NOW + 600_000, &whole).rows, 0);
+    assert_eq!(digests(&behind.engine), digests(&whole.engine));
 }

@@ -61,6 +61,8 @@ pub enum Notice {
 pub struct Period {
     pub shard: Shard,
     pub range: TimeRange,
+    /// Whether a peer should first write the samples in its memory to files.
+    pub needs_flush: bool,
     /// Identifies the answer.
     pub token: u64,
 }

@@ -682,8 +682,9 @@ impl Bootstrap {
         for (peer, list) in &mut fill.lists {
             let may = !list.is_complete && !list.is_asked && self.has_room();
             if may && self.free(now_ms, &[*peer]).is_some() {
-                // A list from the very start makes the peer flush, which only pays for a whole shard.
-                let after = list.blocks.last().map(|block| block.id).or(fill.period.map(|_| 0));
+                // A list from the very start makes one of the peers flush.
+                let start = fill.period.filter(|period| !period.needs_flush).map(|_| 0);
+                let after = list.blocks.last().map(|block| block.id).or(start);
                 let ask = BlockQuery::Blocks { after };
                 list.is_asked = self.ask(now_ms, (of, *peer), RequestKind::List(round), ask, effects);
             }

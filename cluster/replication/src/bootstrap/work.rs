@@ -91,7 +91,7 @@ fn try_perform(replica: &dyn Replica, local: BootstrapWork) -> Result<Done, Erro
             return Ok(Done::Surveyed { ids, digests: digests.collect::<Result<_, _>>()? });
         }
         BootstrapWork::Compare { shard, offered } => {
-            let present = offered.into_iter().filter(|block| !is_mostly_missing(replica, shard, block));
+            let present = offered.into_iter().filter(|block| !is_worth_copying(replica, shard, block));
             let mut ids = Vec::from_iter(present.chain(sealed.list(shard)?).map(|block| block.id));
             ids.sort_unstable();
             return Ok(Done::Surveyed { ids, digests: Vec::new() });
@@ -108,28 +108,29 @@ fn try_perform(replica: &dyn Replica, local: BootstrapWork) -> Result<Done, Erro
     Ok(Done::Finished)
 }
 
-/// Returns whether `replica` is known to have no samples in at least half of the time of `block`.
-fn is_mostly_missing(replica: &dyn Replica, shard: Shard, block: &SealedBlock) -> bool {
+/// Returns whether `replica` is known to have no samples in at least a quarter of the time of `block`. A row costs
+/// several times as much as a sample in a file.
+fn is_worth_copying(replica: &dyn Replica, shard: Shard, block: &SealedBlock) -> bool {
     let first = i128::from(block.span.min.0);
     let start = |part| (first + (i128::from(block.span.max.0) - first) * part / PARTS) as i64;
     let parts = Vec::from_iter((0..PARTS).map(|part| TimeRange::new(start(part), start(part + 1))));
     let empty =
         replica.known_digests(shard, &parts).into_iter().filter(|one| *one == Some(Digest::default()));
-    2 * empty.count() >= parts.len()
+    4 * empty.count() >= parts.len()
 }
 
 fn files(replica: &dyn Replica) -> Result<&dyn SealedBlocks, Error> {
     replica.sealed().ok_or_else(|| Error::ReadOnly { reason: "this replica has no files".to_owned() })
 }
 
-/// Returns the [`holders`] other than this node.
+/// Returns the nodes from which this node can copy `shard`.
 pub(super) fn sources(view: &View, shard: Shard) -> Vec<NodeId> {
-    holders(view, shard).into_iter().filter(|node| *node != view.me).collect()
+    sources_for(view, shard, view.me)
 }
 
-/// Returns the live nodes that hold a readable replica of `shard`. Slow nodes are left out if there are others.
-fn holders(view: &View, shard: Shard) -> Vec<NodeId> {
-    let replicas = view.placement.replicas(shard).iter();
+/// Returns the live nodes besides `to` that hold a readable replica of `shard`. Slow nodes are left out if there are others.
+fn sources_for(view: &View, shard: Shard, to: NodeId) -> Vec<NodeId> {
+    let replicas = view.placement.replicas(shard).iter().filter(|replica| replica.node != to);
     let holders = replicas.filter(|r| !matches!(r.state, ReplicaState::Initializing { .. })).map(|r| r.node);
     let is_slow = |node: &NodeId| view.nodes.get(node).and_then(Peer::sickness).is_some_and(Problem::delays);
     let (slow, others): (Vec<_>, Vec<_>) = holders.filter(|node| view.is_live(*node)).partition(is_slow);
@@ -137,15 +138,15 @@ fn holders(view: &View, shard: Shard) -> Vec<NodeId> {
 }
 
 /// Returns whether this node is the one source of `shard` that offers its recent samples as blocks.
-fn is_flushing_source(view: &View, shard: Shard) -> bool {
-    let mut sources = holders(view, shard);
+fn is_flushing_source(view: &View, shard: Shard, to: NodeId) -> bool {
+    let mut sources = sources_for(view, shard, to);
     sources.sort_unstable();
     usize::from(shard.0).checked_rem(sources.len()).and_then(|at| sources.get(at)) == Some(&view.me)
 }
 
 /// Handles a bootstrap request from a peer that the transport has authenticated. Checks the epoch and that this node
 /// holds a readable replica of the shard. Returns an error only if the request is malformed.
-pub fn serve(view: &View, replica: &dyn Replica, request: &[u8]) -> Result<Vec<u8>, Malformed> {
+pub fn serve(view: &View, replica: &dyn Replica, from: NodeId, request: &[u8]) -> Result<Vec<u8>, Malformed> {
     let BlockRequest { epoch, shard, ask } = BlockRequest::decode(request)?;
     let known = view.epoch();
     let refusal = if epoch < known {
@@ -155,7 +156,7 @@ pub fn serve(view: &View, replica: &dyn Replica, request: &[u8]) -> Result<Vec<u
     } else if !view.readable_at(view.me).contains(shard) {
         Refusal::NotHeld { shard }
     } else {
-        return Ok(match look(view, replica, shard, ask) {
+        return Ok(match look(view, replica, from, shard, ask) {
             Ok(reply) => reply,
             Err(Error::Corrupt { .. }) => Reply::Damaged.encode(),
             Err(error) => Reply::Refused(Refusal::Failed { why: error.to_string() }).encode(),
@@ -164,11 +165,17 @@ pub fn serve(view: &View, replica: &dyn Replica, request: &[u8]) -> Result<Vec<u
     Ok(Reply::Refused(refusal).encode())
 }
 
-fn look(view: &View, replica: &dyn Replica, shard: Shard, ask: BlockQuery) -> Result<Vec<u8>, Error> {
+fn look(
+    view: &View,
+    replica: &dyn Replica,
+    from: NodeId,
+    shard: Shard,
+    ask: BlockQuery,
+) -> Result<Vec<u8>, Error> {
     let sealed = files(replica)?;
     match ask {
         BlockQuery::Blocks { after } => {
-            if after.is_none() && is_flushing_source(view, shard) {
+            if after.is_none() && is_flushing_source(view, shard, from) {
                 // After a failure the new replica fetches these samples as rows. Maintenance reports the disk's errors.
                 let _ = sealed.flush(shard);
             }

@@ -112,7 +112,7 @@ pub struct Progress {
     pub copying: u64,
     /// Number of those copies that are complete.
     pub copied: u64,
-    /// Whether the pulls have appended rows or found a missing period since repair last had nothing to do.
+    /// Whether repair is fetching a missing period, or rows that this node has missed in an absence or lost to damage.
     pub is_catching_up: bool,
     /// Number of pulls in progress.
     pub running: u64,

@@ -38,6 +38,8 @@ const TIMEOUTS_MAX: u32 = 4;
 const FAILURES_BEFORE_WARNING: u32 = 3;
 /// Maximum number of intervals by which a round waits for a peer that is catching up.
 const CATCH_UP_INTERVALS_MAX: u64 = 6;
+/// Age up to which samples are usually in memory. A peer flushes them for a node that lacks a quarter.
+const UNFLUSHED_MS: i64 = 40 * 60_000;
 /// Interval between checks for local damage.
 const DAMAGE_MS: u64 = 5_000;
 /// Time to keep waiting for a response after its timeout.
@@ -261,7 +263,7 @@ impl Repair {
     /// Runs after every event: starts new pulls, and reports changes to the set of complete copies.
     fn end(&mut self, now: Now, effects: &mut Vec<Effect>) {
         self.begin(now, effects);
-        self.progress.is_catching_up &= !self.running.is_empty();
+        self.progress.is_catching_up &= self.running.values().any(|running| running.pull.is_catch_up);
         let Some(view) = &self.view else { return };
         let is_complete = |shard: Shard, copying: &Copying| {
             plant!(TrustFiles if self.is_filled(shard, copying), return true);
@@ -368,7 +370,10 @@ impl Repair {
                     ..Pair::default()
                 });
                 if came_back(peer) {
-                    (pair.recent_due_ms, pair.not_before_ms, pair.failures) = (now.ms, now.ms, 0);
+                    pair.recent_due_ms = now.ms;
+                    pair.not_before_ms = now.ms;
+                    pair.failures = 0;
+                    pair.is_caught_up = false;
                 }
                 pairs.insert((shard, peer), pair);
             }
@@ -479,8 +484,12 @@ impl Repair {
             }
             Next::Fetch(range) => {
                 let token = self.next_token();
+                pull.is_catch_up = true;
                 self.progress.is_catching_up = true;
-                effects.push(Effect::Report(Report::Fetch(Period { shard, range, token })));
+                let unflushed =
+                    range.intersection(TimeRange::new(now.wall.0.saturating_sub(UNFLUSHED_MS), now.wall.0));
+                let needs_flush = unflushed.max.0.saturating_sub(unflushed.min.0) >= UNFLUSHED_MS / 4;
+                effects.push(Effect::Report(Report::Fetch(Period { shard, range, needs_flush, token })));
                 Waiting::Here { token }
             }
             Next::Work(local) => {
@@ -549,7 +558,8 @@ impl Repair {
             return;
         }
         if let Some(mut pull) = self.take_local(token) {
-            self.progress.is_catching_up |= matches!(done, Done::Applied { appended: 1.., .. });
+            self.progress.is_catching_up |=
+                pull.is_catch_up && matches!(done, Done::Applied { appended: 1.., .. });
             let next = pull.done(done, &mut self.pulled);
             self.proceed(now, pull, next, effects);
         }
@@ -632,6 +642,7 @@ impl Repair {
             Cause::Recent => {
                 pair.recent_due_ms = now.ms + options.recent_interval_ms;
                 pair.divergent = pull.tally.divergent;
+                pair.is_caught_up = true;
             }
             Cause::Old => pair.old_due_ms = now.ms + options.old_interval_ms,
             Cause::Damage(_) if pull.unlike == 0 => self.note_pulled(&pull, true),
@@ -878,6 +889,8 @@ impl Repair {
         let settled = if cause.rank() == Rank::Copy { i64::MIN } else { settled };
         let mut pull = Pull::new(shard, peer, cause, ranges, settled, now.ms);
         pull.has_sums = self.upgraded.contains(&peer);
+        pull.is_catch_up = pull.cause.rank() == Rank::Damage
+            || self.pairs.get(&(shard, peer)).is_some_and(|pair| !pair.is_caught_up);
         let next = pull.onward();
         Some((pull, next))
     }

@@ -15,6 +15,8 @@ pub(super) struct Pair {
     pub unlike: u32,
     /// Number of windows that differed in the last comparison of the recent windows.
     pub divergent: u64,
+    /// Whether the recent windows were compared since this process started and since the peer came back.
+    pub is_caught_up: bool,
     /// Timestamp up to which complete comparisons have fetched all of the peer's rows.
     pub compared_until: Option<i64>,
     /// The range of the last complete comparison of the recent windows.

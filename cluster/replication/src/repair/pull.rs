@@ -171,6 +171,8 @@ pub(super) struct Pull {
     pub settled: i64,
     /// Whether the peer supports [`cluster_core::Feature::RepairSums`].
     pub has_sums: bool,
+    /// Whether the pull makes up for an absence or for damage. Others also find the rows of a backfill that are in flight.
+    pub is_catch_up: bool,
     outline: Outline,
     leaves: VecDeque<Leaf>,
     state: State,
@@ -220,6 +222,7 @@ impl Pull {
             barren: 0,
             settled,
             has_sums: false,
+            is_catch_up: false,
             outline,
             leaves: VecDeque::new(),
             state: State::Idle,

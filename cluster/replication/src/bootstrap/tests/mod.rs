@@ -456,7 +456,7 @@ fn only_copies_that_answer_reads_are_given_away() {
     let ask = |view: &cluster_core::view::View, epoch: u64, shard: Shard| {
         let request = BlockRequest { epoch, shard, ask: BlockQuery::Blocks { after: None } };
         let memory = &net.peers[&NodeId(1)].0;
-        Reply::decode(serve(view, memory, &request.encode()).unwrap().into()).unwrap()
+        Reply::decode(serve(view, memory, NodeId(network::ME), &request.encode()).unwrap().into()).unwrap()
     };
     let epoch = view.epoch();
     assert_eq!(ask(&view, epoch, coming[0]), Reply::Refused(Refusal::NotHeld { shard: coming[0] }));
@@ -466,7 +466,7 @@ fn only_copies_that_answer_reads_are_given_away() {
     );
     assert_eq!(ask(&theirs, epoch - 1, coming[0]), Reply::Refused(Refusal::Stale { epoch }));
     assert_eq!(ask(&theirs, epoch + 1, coming[0]), Reply::Refused(Refusal::Behind { epoch }));
-    assert!(serve(&theirs, &net.me, b"\x01nonsense").is_err());
+    assert!(serve(&theirs, &net.me, NodeId(network::ME), b"\x01nonsense").is_err());
 }
 
 #[test]

@@ -255,7 +255,7 @@ impl Net {
         match message {
             Message::Question { peer, token, request } => {
                 let (memory, view) = &self.peers[&peer];
-                let mut reply = serve(view, memory, &request).unwrap();
+                let mut reply = serve(view, memory, self.view.me, &request).unwrap();
                 if let Some((_, lie)) = self.lie.filter(|(liar, _)| *liar == peer) {
                     reply = lie(&mut self.rng, reply);
                 }

@@ -133,3 +133,27 @@ fn copy_that_fails_repeatedly_says_why() {
     assert_eq!(repair.copy_failure(), Some("cannot copy shard 0 from node 1 at node-1:7421: reset"));
     assert_eq!(warnings, ["cannot compare shard 0 with node 1 at node-1:7421: reset; retrying"]);
 }
+
+#[test]
+fn repaired_rows_count_as_catching_up_only_after_an_absence() {
+    let rows = |offset: i64| [0, 1, 2].map(|window| (WALL - 200_000 - window * WINDOW_MS + offset, 1.0));
+    for has_restarted in [false, true] {
+        let mut net = Net::new(2, 2, 3);
+        net.nodes.iter().for_each(|node| node.replica.put(&series(1), &rows(0)));
+        net.run(10_000);
+        net.delay_ms = 1_000;
+        net.nodes[1].replica.put(&series(1), &rows(1));
+        if has_restarted {
+            net.start(0);
+        }
+
+        let mut states = Vec::new();
+        for _ in 0..150 {
+            net.run(TICK_MS);
+            states.push(net.nodes[0].repair.progress(net.now()).is_catching_up);
+        }
+        assert!(rows_fetched(&net, 0) > 0);
+        assert_eq!(states.contains(&true), has_restarted);
+        assert_eq!(states.last(), Some(&false));
+    }
+}
