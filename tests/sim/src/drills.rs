@@ -130,7 +130,9 @@ impl World {
             let mut blocks = engine
                 .blocks()
                 .into_iter()
-                .filter(|block| (first..first + cell_ms).contains(&block.range.min.0));
+                .filter(|block| (first..first + cell_ms).contains(&block.range.min.0))
+                // A merge may end in several files, of which all but the last are full.
+                .filter(|block| block.level != storage::block::Header::FULL);
             if let Some(block) = blocks.find(|block| !shards.insert(block.shard)) {
                 return Err(format!(
                     "{machine} does not merge {} beside a sender with an old clock",

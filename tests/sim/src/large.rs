@@ -16,3 +16,9 @@ pub fn swarm(swarm: Swarm) -> Swarm {
     // The deadlines of the drills are for small shards.
     Swarm { has_large_shards: true, drill: None, ..swarm }
 }
+
+/// Returns whether clients may have to wait for scans: with two copies, a lost one takes the majority until it is rebuilt.
+pub fn delays_clients(swarm: &Swarm) -> bool {
+    let mut factors = swarm.replication.iter().map(|(_, factor)| *factor).chain([swarm.replication_factor]);
+    swarm.has_large_shards && factors.any(|factor| factor == 2)
+}

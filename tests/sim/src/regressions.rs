@@ -107,4 +107,8 @@ pub const ALL: &[Regression] = &[
     ("a starved node stays named", 26_879_027_899),
     // In every retry, the first piece filled the log's buffer, which then refused the next.
     ("a split write that exceeds the log's buffer ends", 20_000_000_200),
+    // The simulator expected a single file, although blocks had reached their limit.
+    ("a merge may end in several files", 269),
+    // The simulator expected answers before the only other copy could be rebuilt.
+    ("clients of a large shard with two copies wait for its rebuild", 28_000_000_103),
 ];

@@ -35,7 +35,8 @@ fn schema_defaults_match_the_rust_defaults() {
     let full = admit(&drill(), None).unwrap();
     let spec: DrillSpec = serde_json::from_value(full["spec"].clone()).unwrap();
     assert_eq!(spec, serde_json::from_value(drill()["spec"].clone()).unwrap());
-    assert_eq!((&full["spec"]["deadline"], &full["spec"]["check"]["age"]), (&json!("2h"), &json!("3h")));
+    assert_eq!(full["spec"]["deadline"], json!(null), "the default follows the size of the data");
+    assert_eq!(full["spec"]["check"]["age"], "3h");
 }
 
 #[test]
