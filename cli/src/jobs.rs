@@ -132,9 +132,13 @@ pub fn watch(id: u64, remote: &Remote) -> anyhow::Result<()> {
     let terminal = std::io::stdout().is_terminal() && remote.output == Output::Table;
     let mut last = String::new();
     loop {
-        let data = http::get(&remote.url, &format!("{PATH}/{id}"), &[]).with_context(|| {
-            format!("job {id} continues in the background; watch it with {}", watch_command(id, remote))
-        })?;
+        let data = match http::get(&remote.url, &format!("{PATH}/{id}"), &[]) {
+            // Until the first answer, the job is not known to exist.
+            answer if last.is_empty() => answer?,
+            answer => answer.with_context(|| {
+                format!("job {id} continues in the background; watch it with {}", watch_command(id, remote))
+            })?,
+        };
         let job: Job = read(&data)?;
         let line = match remote.output {
             Output::Json => escaped(&data.to_string()).into_owned(),

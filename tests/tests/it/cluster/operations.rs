@@ -120,7 +120,8 @@ fn nodes_are_drained_filled_removed_and_replaced_and_every_sample_is_there() {
     );
     assert!(job["bytes"].is_u64() && job["eta_s"].is_null(), "{job}");
     assert!(refused(first, &["jobs", "cancel", "1"]).contains("is done already"));
-    assert!(refused(first, &["jobs", "watch", "99"]).contains("there are 1"));
+    let unknown = refused(first, &["jobs", "watch", "99"]);
+    assert!(unknown.contains("there are 1") && !unknown.contains("continues"), "{unknown}");
     assert!(refused(first, &["cluster", "drain", "nobody"]).contains(&fourth));
 
     says(first, &["cluster", "add", &fourth]);
