@@ -134,6 +134,8 @@ bugs! {
     ForgetUnflushedRows,
     MinutesIgnoreHead,
     TruncateLogForOneShard,
+    RoundLoggedValues,
+    ReuseLoggedLabels,
 
     // Rules
     SkipRestore,

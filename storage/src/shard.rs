@@ -5,13 +5,22 @@
 //! a shard lock.
 
 use crate::block;
+use crate::engine::additions::Additions;
 use crate::engine::{Counted, Digests, Summarized};
 use crate::head::Head;
 use disk::log::{Log, Position};
 use model::{Lane, TimeRange};
-use parking_lot::Mutex;
-use std::ops::Deref;
+use parking_lot::{Mutex, MutexGuard};
+use std::ops::{Deref, Range};
 use std::sync::Arc;
+
+/// Number of series that background work handles before it lets writes have the shard's lock.
+const SLOTS_PER_LOCK: u32 = 256;
+
+/// Splits `slots` into ranges of at most `len`.
+pub(crate) fn steps(slots: Range<u32>, len: u32) -> impl Iterator<Item = Range<u32>> {
+    slots.clone().step_by(len as usize).map(move |first| first..slots.end.min(first.saturating_add(len)))
+}
 
 /// The head and the blocks of one shard.
 pub(crate) struct ShardStore {
@@ -23,6 +32,21 @@ impl ShardStore {
     /// Returns a copy of the current block list.
     pub fn blocks(&self) -> Vec<Arc<block::Reader>> {
         self.state.lock().blocks.to_vec()
+    }
+
+    /// Calls `step` for consecutive ranges of the head's slots, and lets other threads have the lock in between. Later
+    /// series are left out. Returns the lock, or `None` if the slots have changed their meaning.
+    pub fn in_steps(&self, mut step: impl FnMut(&mut Head, Range<u32>)) -> Option<MutexGuard<'_, State>> {
+        let mut state = self.state.lock();
+        let layout = state.head.layout.clone();
+        for slots in steps(state.head.slots(), SLOTS_PER_LOCK) {
+            step(&mut state.head, slots);
+            MutexGuard::bump(&mut state);
+            if !Arc::ptr_eq(&layout, &state.head.layout) {
+                return None;
+            }
+        }
+        Some(state)
     }
 }
 
@@ -40,15 +64,14 @@ pub(crate) struct State {
     /// End position of this shard's last WAL record.
     pub logged: Option<Position>,
     pub blocks: Blocks,
-    /// Uptime at which a block was last added, not counting compaction.
-    pub blocks_since_ms: u64,
+    pub additions: Additions,
     /// Digest cache. Appends invalidate the entries that they affect.
     pub digests: Digests,
     pub summarized: Summarized,
 }
 
-/// The sealed blocks of a shard. Only [`State::change_blocks`] replaces the list, under the same lock that removes
-/// flushed samples from the head, so a reader never misses a sample.
+/// The sealed blocks of a shard. Only [`State::change_blocks`] replaces the list. Flushed samples leave the head
+/// after their blocks are listed, so a reader that takes the list after the head never misses a sample.
 pub(crate) struct Blocks(Arc<[Arc<block::Reader>]>);
 
 impl Blocks {

@@ -9,8 +9,8 @@ use super::SegmentNumber;
 
 /// First bytes of every segment.
 pub(super) const MAGIC: [u8; 8] = *b"SarsnLog";
-/// The format version that this program reads and writes.
-pub(super) const VERSION: u32 = 1;
+/// The format version that this program writes. It also reads version 1, which differs only in its records.
+pub(super) const VERSION: u32 = 2;
 /// Length of the segment header, which is also the offset of the first frame.
 pub(super) const HEADER_BYTES: u64 = 40;
 /// Length of a frame without its payload.

@@ -126,6 +126,8 @@ pub struct Recovered {
     pub torn: Option<Torn>,
     /// Whether the last segment is incomplete, and no end marker tells whether a crash or damage is the cause.
     pub is_end_unknown: bool,
+    /// Whether the last segment has an earlier version. Until the next rotation, older programs still open the log.
+    pub is_outdated: bool,
     /// Damaged ranges that were once durable, so acknowledged records may be lost. Recovery does not repair them.
     pub corrupt: Vec<CorruptRange>,
     /// The first and last number of each run of missing segments. They are also reported in `corrupt`.
@@ -749,7 +751,7 @@ pub struct Decoded {
 /// Decodes untrusted bytes as the last segment of a log. Returns `None` unless they start with an intact header of a
 /// supported version.
 pub fn decode_segment(mut bytes: &[u8], visit: &mut dyn FnMut(Record<'_>)) -> Option<Decoded> {
-    let header = Header::decode(bytes).filter(|header| header.version == frame::VERSION)?;
+    let header = Header::decode(bytes).filter(|header| (1..=frame::VERSION).contains(&header.version))?;
     // Reading from memory cannot fail.
     let walked = scan::walk(&mut bytes, header.place, scan::Durable::UpTo(HEADER_BYTES), visit).ok()?;
     Some(Decoded {

@@ -65,6 +65,8 @@ pub(super) fn recover(
             _ => end,
         };
         let Some(next) = files.next().transpose()? else {
+            recovered.is_outdated =
+                matches!(found.header, HeaderState::Good(header) if header.version < VERSION);
             last = Some((found, base));
             break;
         };
@@ -212,7 +214,7 @@ fn find(home: &LogDir, place: SegmentId) -> Result<SegmentFile, Error> {
         bytes.at(0, HEADER_BYTES as usize).map(Header::decode)
     };
     let header = match read_header()?.map_or_else(read_header, |header| Ok(Some(header)))? {
-        Some(header) if header.version != VERSION => {
+        Some(header) if !(1..=VERSION).contains(&header.version) => {
             return Err(Error::Version { path, found: header.version, known: VERSION });
         }
         Some(header) if header.place == place => HeaderState::Good(header),

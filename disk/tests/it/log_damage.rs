@@ -377,12 +377,12 @@ fn files_of_another_log_are_named_and_left_alone() {
 fn a_later_format_is_refused_by_its_version() {
     let written = ten_commits();
     let mut header = written.bytes(SegmentNumber(5))[..HEADER as usize].to_vec();
-    header[8] = 2;
+    header[8] = 3;
     let checksum = crc32fast::hash(&header[..36]);
     header[36..].copy_from_slice(&checksum.to_le_bytes());
     written.overwrite(SegmentNumber(5), 0, &header);
     let refused = open(&written.vfs, &written.options).err().unwrap();
-    assert!(matches!(refused, Error::Version { found: 2, known: 1, .. }), "{refused}");
+    assert!(matches!(refused, Error::Version { found: 3, known: 2, .. }), "{refused}");
     assert_eq!(decode_segment(&written.bytes(SegmentNumber(5)), &mut |_| ()), None);
 }
 
@@ -443,4 +443,27 @@ fn end_marker_reveals_any_damage_to_the_last_segment_of_a_killed_log() {
         assert_eq!(again.corrupt, recovered.corrupt, "{damage} at {at}");
         assert_eq!(records.pop().unwrap().payload, b"more", "{damage} at {at}");
     }
+}
+
+#[test]
+fn version_1_is_read_and_is_outdated_until_a_rotation() {
+    let written = ten_commits();
+    let recover = || {
+        Log::recover(Arc::new(written.vfs.clone()), DIR.as_ref(), written.options.clone(), &mut |_| ())
+            .unwrap()
+    };
+    let (log, before) = recover();
+    let last = log.segments().last().unwrap().segment;
+    drop(log);
+    let mut header = written.bytes(last)[..HEADER as usize].to_vec();
+    header[8] = 1;
+    let checksum = crc32fast::hash(&header[..36]);
+    header[36..].copy_from_slice(&checksum.to_le_bytes());
+    written.overwrite(last, 0, &header);
+
+    let (log, after) = recover();
+    assert_eq!((after.records, after.is_outdated), (before.records, true));
+    log.rotate().unwrap();
+    drop(log);
+    assert!(!recover().1.is_outdated);
 }

@@ -373,8 +373,9 @@ settings! {
         series_created_rate_max: u64 = "50000",
         /// Maximum burst of new series beyond `limits.series_created_rate_max`.
         series_created_burst_max: u64 = "2000000",
-        /// Size of the write-ahead log at which samples are flushed from memory to blocks. A restart replays the whole log.
-        wal_bytes_max: Bytes = "4GiB",
+        /// Size of the samples in the write-ahead log at which they are flushed to blocks early. A restart replays the whole log.
+        /// `auto`: three quarters of the memory, at most a tenth of the disk, at least 4 GiB.
+        wal_bytes_max: Auto<Bytes> = "auto",
         /// Cache for data read from blocks; a quarter of it holds results of lookups and selectors. `auto`: a thirty-second of the
         /// memory.
         block_cache_bytes_max: Auto<Bytes> = "auto",

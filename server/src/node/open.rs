@@ -319,7 +319,9 @@ pub fn storage_options(
     options.head_bytes_max = ledger.budget() / 3;
     // The log has two buffers: one is being written while the other fills.
     options.wal.pending_bytes_max = memory::queue_bytes_max(&ledger) / 2;
-    options.wal_bytes_max = limits.wal_bytes_max.0;
+    options.wal_bytes_max = limits.wal_bytes_max.or(|| Bytes(ledger.budget().min(total / 10).max(4 << 30))).0;
+    // The threads share the memory for blocks, and with too little of it they would write several for each shard.
+    options.block_threads = (crate::process::cpus() / 4).min(ledger.budget() / (8 << 30)).max(1) as usize;
     options.block_cache_bytes = limits.block_cache_bytes_max.or(|| Bytes(ledger.limit(Share::Caches) / 3)).0;
     let floor = || Bytes((total / 50).clamp(2 << 30, 20 << 30));
     options.disk_reserve_bytes = limits.disk_free_min.or(floor).0;

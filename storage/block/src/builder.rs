@@ -20,6 +20,23 @@ const LABEL_BYTES: usize = 256;
 /// Number of copies of a label's text while the index is encoded, including the spare capacity of their buffers.
 const TEXT_COPIES: usize = 6;
 
+/// The labels of a series that is added to a block.
+#[derive(Clone, Copy)]
+pub enum SeriesLabels<'a> {
+    Canonical(&'a Labels),
+    /// Positions in a table of names and values. All series of the block must use the same table.
+    Numbered {
+        table: &'a [(&'a str, &'a str)],
+        numbers: &'a [u32],
+    },
+}
+
+impl<'a> From<&'a Labels> for SeriesLabels<'a> {
+    fn from(labels: &'a Labels) -> SeriesLabels<'a> {
+        SeriesLabels::Canonical(labels)
+    }
+}
+
 /// Streams series into a block file. Sample data is written after each series; labels and offsets stay in memory.
 pub struct Builder<'a> {
     header: Header,
@@ -35,8 +52,12 @@ pub struct Builder<'a> {
     series: Vec<(Vec<Pair>, Offsets)>,
     /// Memory that encoding the index will take.
     index_bytes: usize,
+    /// The symbols of each position in the table of [`SeriesLabels::Numbered`].
+    numbered: Vec<Option<Pair>>,
+    /// The previous series, in the form in which it was added.
     last: Option<Labels>,
-    /// The samples of the series `last`, if it has any.
+    last_id: Option<SeriesId>,
+    /// The samples of the previous series, if it has any.
     pending: Option<Pending>,
     span: TimeRange,
     samples: u64,
@@ -89,7 +110,9 @@ impl<'a> Builder<'a> {
             symbols: HashMap::new(),
             series: Vec::new(),
             index_bytes: 0,
+            numbered: Vec::new(),
             last: None,
+            last_id: None,
             pending: None,
             span: TimeRange::new(i64::MAX, i64::MIN),
             samples: 0,
@@ -109,15 +132,15 @@ impl<'a> Builder<'a> {
 
     /// Adds samples of the next series in [`order`], or later samples of the previous series. `id` is the hash of the
     /// labels. Timestamps must be strictly ascending and within the header's range. A series without samples is skipped.
-    pub fn add(&mut self, id: SeriesId, labels: &Labels, samples: &Samples) -> Result<()> {
-        if self.last.as_ref() != Some(labels) {
-            assert!(
-                self.last.as_ref().is_none_or(|last| order(last, labels).is_lt()),
-                "BUG: {labels} was added to a block after {:?}",
-                self.last
-            );
+    pub fn add<'l>(
+        &mut self,
+        id: SeriesId,
+        labels: impl Into<SeriesLabels<'l>>,
+        samples: &Samples,
+    ) -> Result<()> {
+        let labels = labels.into();
+        if self.advance(id, labels) {
             self.end_series()?;
-            self.last = Some(labels.clone());
         }
         let Samples { timestamps, histograms, .. } = samples;
         let first = timestamps.first().into_iter().chain(histograms.first().map(|h| &h.0)).min();
@@ -128,8 +151,8 @@ impl<'a> Builder<'a> {
             None => self.begin_series(labels)?,
         };
         let is_sorted = timestamps.is_sorted_by(|a, b| a < b) && pending.last.replace(last) < Some(first);
-        assert!(is_sorted, "BUG: {labels} has unsorted samples");
-        assert!(histograms.is_sorted_by(|a, b| a.0 < b.0), "BUG: {labels} has unsorted histograms");
+        assert!(is_sorted, "BUG: {id:?} has unsorted samples");
+        assert!(histograms.is_sorted_by(|a, b| a.0 < b.0), "BUG: {id:?} has unsorted histograms");
         assert_eq!(timestamps.len(), samples.values.len(), "BUG: columns of different length");
         let range = self.header.range;
         assert!(
@@ -171,14 +194,43 @@ impl<'a> Builder<'a> {
         self.index_bytes + self.pending.as_ref().map_or(0, Pending::memory)
     }
 
-    fn begin_series(&mut self, labels: &Labels) -> Result<Pending> {
+    /// Makes a series the previous one. Returns whether it is another one.
+    fn advance(&mut self, id: SeriesId, labels: SeriesLabels<'_>) -> bool {
+        match labels {
+            SeriesLabels::Numbered { .. } => self.last_id.replace(id) != Some(id),
+            SeriesLabels::Canonical(labels) if self.last.as_ref() == Some(labels) => false,
+            SeriesLabels::Canonical(labels) => {
+                if let Some(last) = self.last.replace(labels.clone()) {
+                    assert!(order(&last, labels).is_lt(), "BUG: {labels} was added to a block after {last}");
+                }
+                true
+            }
+        }
+    }
+
+    fn intern_label(&mut self, (name, value): (&str, &str)) -> Result<Pair> {
+        let number = self.intern(name, None)?;
+        Ok((number, self.intern(value, Some((number, name.len())))?))
+    }
+
+    fn begin_series(&mut self, labels: SeriesLabels<'_>) -> Result<Pending> {
         if self.series.len() >= u32::MAX as usize {
             return Err(too_large("series of one block", self.series.len() as u64));
         }
         let mut pending = Pending::default();
-        for (name, value) in labels.iter() {
-            let number = self.intern(name, None)?;
-            pending.labels.push((number, self.intern(value, Some((number, name.len())))?));
+        match labels {
+            SeriesLabels::Canonical(labels) => {
+                pending.labels =
+                    labels.iter().map(|label| self.intern_label(label)).collect::<Result<_>>()?;
+            }
+            SeriesLabels::Numbered { table, numbers } => {
+                self.numbered.resize(table.len(), None);
+                pending.labels.reserve_exact(numbers.len());
+                for at in numbers.iter().map(|&number| number as usize) {
+                    let pair = self.numbered[at].map_or_else(|| self.intern_label(table[at]), Ok)?;
+                    pending.labels.push(*self.numbered[at].insert(pair));
+                }
+            }
         }
         self.index_bytes += SERIES_BYTES + PAIR_BYTES * pending.labels.len();
         Ok(pending)

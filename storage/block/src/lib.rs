@@ -50,7 +50,7 @@ mod tombstones;
 mod verify;
 mod windows;
 
-pub use builder::{Builder, Staged};
+pub use builder::{Builder, SeriesLabels, Staged};
 pub use cursor::LabelCursor;
 pub use error::{Error, Result};
 pub use failures::{Problem, failed_reads};

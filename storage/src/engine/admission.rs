@@ -15,7 +15,8 @@
 use super::budget::{Budget, Counted, Level};
 use super::namespaces::{NamespaceRefusal, Namespaces, is_helper};
 use super::{Engine, Options};
-use crate::head::{self, Tick};
+use crate::head::{self, Rebuild, Tick};
+use crate::shard::ShardStore;
 use foldhash::quality::FixedState;
 use model::labels::{METRIC_NAME, Pairs};
 use model::{Busy, Clock, Shard, Share, namespace};
@@ -27,6 +28,8 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 /// Number of ticks for which a series stays active. With 2-hour windows a tick is a minute.
 const ACTIVE_TICKS: Tick = 15;
 const TICKS_PER_WINDOW: Tick = 120;
+/// Part of the series' memory from which unused series are worth a rebuild of their head.
+pub(super) const UNUSED_SHARE_MAX: f64 = 0.125;
 /// Part of the limit that is kept for metrics that grow slowly.
 const RESERVE: f64 = 0.1;
 /// Part of the limit after whose admission all growth is halved.
@@ -268,13 +271,29 @@ impl Engine {
             self.admission.growth.lock().halve(refused.map(|metric| hash(metric.as_bytes())));
         }
         for shard in self.shards.iter().filter(|_| now != before) {
-            let mut state = shard.state.lock();
-            if state.head.lapse(now) {
-                let dropped = state.head.shrink();
-                self.count_head(&mut state, dropped);
+            let mut has_lapsed = false;
+            drop(shard.in_steps(|head, slots| has_lapsed |= head.lapse(slots, now)));
+            if has_lapsed {
+                self.drop_unused(shard, UNUSED_SHARE_MAX);
             }
         }
         self.recount_namespaces();
+    }
+
+    /// Rebuilds a head if its unused series take at least `share` of the series' memory, and updates the totals.
+    pub(super) fn drop_unused(&self, shard: &ShardStore, share: f64) {
+        let mut unused = 0.0;
+        drop(shard.in_steps(|head, slots| unused += head.unused_share(slots)));
+        let mut rebuild = Rebuild::default();
+        if unused >= share
+            && let Some(mut state) = shard.in_steps(|head, slots| rebuild.step(head, slots))
+        {
+            let (dropped, _old) = rebuild.finish(&mut state.head);
+            self.count_head(&mut state, dropped);
+            drop(state);
+        } else {
+            self.count_head(&mut shard.state.lock(), 0);
+        }
     }
 }
 

@@ -4,7 +4,7 @@ use super::admission::Verdict;
 use super::budget::Level;
 use super::{Durability, Engine, flush};
 use crate::critical::Critical;
-use crate::head::{Outcome, Series, Tick};
+use crate::head::{Outcome, Tick};
 use crate::shard::State;
 use crate::wal::RowsWriter;
 use disk::log::Position;
@@ -244,6 +244,9 @@ impl Engine {
         record: &mut Vec<u8>,
     ) -> crate::Result<()> {
         if !writer.is_empty() {
+            if let bytes @ 1.. = writer.definitions.len() {
+                self.counters.logged_label_bytes.fetch_add(bytes as u64, Relaxed);
+            }
             writer.finish(shard, state.generation, record);
             state.logged = Some(self.wal.append_without_wake(&state.log, record)?);
         }
@@ -296,17 +299,14 @@ impl Engine {
                 }
                 slot
             }
-            _ => match self.admit(state, batch, index, found, writer, outcomes) {
+            _ => match self.admit(state, batch, index, found, outcomes) {
                 Some(slot) => slot,
                 None => return,
             },
         };
-        let State { head, generation, next_number, digests, .. } = state;
-        if head.series[slot as usize].generation != *generation {
-            define(head, slot, *generation, next_number, writer);
-        }
+        let number = define(state, slot, writer);
+        let State { head, digests, .. } = state;
         let (mut first, mut last) = (i64::MAX, i64::MIN);
-        let number = head.series[slot as usize].number;
         for row in series.floats() {
             let (t, v, start) = (batch.timestamps[row], f64::from_bits(batch.values[row]), batch.start(row));
             if refused > 0 && !outcomes.accept.contains(&t) {
@@ -351,11 +351,10 @@ impl Engine {
         batch: &Batch,
         index: u32,
         found: Option<u32>,
-        writer: &mut RowsWriter,
         outcomes: &mut AppendResults,
     ) -> Option<u32> {
-        let (series, State { head, counted, generation, next_number, .. }) =
-            (&batch.series[index as usize], state);
+        let series = &batch.series[index as usize];
+        let State { head, counted, .. } = state;
         let is_current = outcomes.is_current(batch, series);
         let shard = series.id.shard(self.options.shards);
         let verdict = match found {
@@ -375,15 +374,7 @@ impl Engine {
         let slot = found.unwrap_or_else(|| {
             outcomes.created += 1;
             self.counters.series.fetch_add(1, Relaxed);
-            let slot = head.create(series.id, batch.labels(series));
-            define_as(
-                &mut head.series[slot as usize],
-                batch.labels(series),
-                *generation,
-                next_number,
-                writer,
-            );
-            slot
+            head.create(series.id, batch.labels(series))
         });
         if is_current {
             head.set_active(slot, outcomes.active_until);
@@ -431,31 +422,19 @@ fn load_labels<'a>(batch: &Batch, series: impl Iterator<Item = &'a BatchSeries>)
     std::hint::black_box(lines.fold(0, |sum, line| sum ^ line[0]));
 }
 
-/// Writes the labels of a series to the WAL, and assigns the number by which later records refer to it. The number is
-/// valid until the next WAL `generation` starts.
-pub(super) fn define(
-    head: &mut crate::head::Head,
-    slot: u32,
-    generation: u32,
-    next_number: &mut u32,
-    writer: &mut RowsWriter,
-) {
-    let mut labels = Vec::with_capacity(256);
-    head.labels_bytes(slot, &mut labels);
-    define_as(&mut head.series[slot as usize], &labels, generation, next_number, writer);
-}
-
-/// Like [`define`], for a series whose label bytes are already available.
-fn define_as(
-    series: &mut Series,
-    labels: &[u8],
-    generation: u32,
-    next_number: &mut u32,
-    writer: &mut RowsWriter,
-) {
-    writer.define(*next_number, labels);
-    (series.generation, series.number) = (generation, *next_number);
-    *next_number += 1;
+/// Returns the number by which the records of the current WAL generation refer to a series. The first call in a generation
+/// adds its labels to `writer`.
+#[inline]
+pub(super) fn define(state: &mut State, slot: u32, writer: &mut RowsWriter) -> u32 {
+    let series = &mut state.head.series[slot as usize];
+    if series.generation != state.generation {
+        series.generation = state.generation;
+        series.number = state.next_number;
+        state.next_number += 1;
+        let index = &state.head.index;
+        writer.definitions.push(series.number, index.labels_in(slot), |label| index.label(label));
+    }
+    series.number
 }
 
 /// Counting-sorts the selected series by shard. Afterwards, `starts[s]` is the end of shard `s` in `order`.

@@ -165,8 +165,8 @@ impl BlockStore {
         let mut obsolete = self.obsolete.lock();
         let done = {
             let mut state = shard.state.lock();
-            if is_new {
-                state.blocks_since_ms = self.clock.running_ms();
+            for block in change.add.iter().filter(|_| is_new) {
+                state.additions.add(block.meta().range, self.clock.running_ms());
             }
             if is_new || matches!(disposal, Disposal::Quarantine(_)) {
                 change

@@ -35,6 +35,7 @@ pub(super) enum Level {
 /// The totals of all heads.
 pub(super) struct Budget {
     pub ledger: Ledger,
+    block_threads: usize,
     pub active_series: AtomicU64,
     active_bytes: AtomicU64,
     head_bytes: AtomicU64,
@@ -50,8 +51,14 @@ pub(crate) struct Counted {
 }
 
 impl Budget {
-    pub fn new(ledger: Ledger) -> Budget {
-        Budget { ledger, active_series: 0.into(), active_bytes: 0.into(), head_bytes: 0.into() }
+    pub fn new(ledger: Ledger, block_threads: usize) -> Budget {
+        Budget {
+            ledger,
+            block_threads,
+            active_series: 0.into(),
+            active_bytes: 0.into(),
+            head_bytes: 0.into(),
+        }
     }
 
     /// Starts counting a head.
@@ -118,7 +125,7 @@ impl Budget {
 
     /// Returns the maximum memory of one block builder, and of the inputs of one merge.
     pub fn work_bytes_max(&self) -> usize {
-        (self.ledger.limit(Share::Maintenance) / 4) as usize
+        (self.ledger.limit(Share::Maintenance) / 4) as usize / self.block_threads
     }
 }
 

@@ -17,14 +17,14 @@ use super::blocks::Disposal;
 use super::clean::Effort;
 use super::levels::{self, Candidate};
 use super::writer::BlockWriter;
-use super::{Engine, Result};
+use super::{Engine, Result, parallel};
 use crate::shard::{Change, ShardStore, State};
 use crate::{Error, block, merge};
 use model::downsample::Resolution;
 use model::{Labels, Pressure, Samples, Share, TimeRange};
 use planted::plant;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 /// Number of blocks above which a shard is compacted without waiting for the quiet period.
 const BLOCKS_MAX: usize = 512;
@@ -103,33 +103,37 @@ impl Engine {
     pub fn compact(&self, go_on: &mut dyn FnMut() -> bool) -> Result<Compacted> {
         let _one_at_a_time = self.tasks.compaction.lock();
         // A failure to summarize must not stop the merges, which may free the space that it needs.
-        let (mut done, mut outcome) = (Compacted::default(), Ok(()));
+        let mut outcome = Ok(());
+        let mut done = Compacted::default();
         for shard in &self.shards {
             outcome = outcome.and(self.salvage_large_blocks(go_on));
             // Expired samples stay until they are summarized, so do not wait for longer than their grace period.
             let quiet_ms = self.options.compaction_quiet_ms.min(self.options.retention_grace_ms);
             if self.is_quiet_for(&shard.state.lock(), quiet_ms) {
                 match self.summarize_shard(shard, go_on, &mut done) {
-                    Ok(Merge::Cancelled) => break,
+                    Ok(Merge::Cancelled) => return outcome.and(self.save_summarized()).map(|()| done),
                     summarized => outcome = outcome.and(summarized.map(drop)),
                 }
             }
-            while let Some(blocks) = self.due(shard) {
-                let bytes = blocks.iter().map(|block| block.meta().bytes).sum();
-                if self.wal.health.check_writable().is_err()
-                    || self.budget.ledger.pressure() >= Pressure::Head
-                    || !self.dir.has_room(bytes, self.options.disk_reserve_bytes)?
-                {
-                    break;
-                }
-                match self.merge(shard, &blocks, go_on, &mut done) {
-                    Ok(Merge::Finished) => {}
-                    Ok(Merge::Cancelled) => return Ok(done),
-                    // Skip the damaged block. The next maintenance run recovers its readable series.
-                    Err(Error::Corrupt { .. }) => break,
-                    Err(e) => return Err(e),
-                }
+        }
+
+        let due = Vec::from_iter(self.shards.iter().filter(|shard| self.due(shard).is_some()));
+        let is_cancelled = AtomicBool::new(false);
+        let merged = parallel::map(self.options.block_threads, &due, go_on, |shard, go_on| {
+            let mut done = Compacted::default();
+            if !is_cancelled.load(Relaxed) && self.merge_shard(shard, go_on, &mut done)? == Merge::Cancelled {
+                is_cancelled.store(true, Relaxed);
             }
+            Ok((done, self.salvage_large_blocks(go_on)))
+        });
+        for (more, salvaged) in merged? {
+            done.merged += more.merged;
+            done.written += more.written;
+            done.bytes += more.bytes;
+            outcome = outcome.and(salvaged);
+        }
+
+        for shard in self.shards.iter().filter(|_| !is_cancelled.load(Relaxed)) {
             let may_clean = self.failed().is_none() && self.is_quiet(&shard.state.lock());
             if may_clean && self.clean_shard(shard, Effort::Background, go_on, &mut done)? == Merge::Cancelled
             {
@@ -137,6 +141,33 @@ impl Engine {
             }
         }
         outcome.and(self.save_summarized()).map(|()| done)
+    }
+
+    /// Merges blocks of a shard until no merge is due or possible.
+    fn merge_shard(
+        &self,
+        shard: &ShardStore,
+        go_on: &mut dyn FnMut() -> bool,
+        done: &mut Compacted,
+    ) -> Result<Merge> {
+        while let Some(blocks) = self.due(shard) {
+            let bytes: u64 = blocks.iter().map(|block| block.meta().bytes).sum();
+            // The other threads merge shards of about the same size.
+            let bytes = bytes * self.options.block_threads as u64;
+            if self.wal.health.check_writable().is_err()
+                || self.budget.ledger.pressure() >= Pressure::Head
+                || !self.dir.has_room(bytes, self.options.disk_reserve_bytes)?
+            {
+                break;
+            }
+            match self.merge(shard, &blocks, go_on, done) {
+                Ok(Merge::Finished) => {}
+                // Skip the damaged block. The next maintenance run recovers its readable series.
+                Err(Error::Corrupt { .. }) => break,
+                other => return other,
+            }
+        }
+        Ok(Merge::Finished)
     }
 
     /// Writes the summaries that are due, without waiting until the shards are quiet. Blocks.
@@ -148,23 +179,34 @@ impl Engine {
         self.save_summarized()
     }
 
-    /// Returns whether the shard may be compacted: it has received no new block recently, or it has too many blocks.
+    /// Returns whether the shard may be summarized or cleaned: it has recently received no block before the current
+    /// window, or it has too many blocks.
     fn is_quiet(&self, state: &State) -> bool {
         self.is_quiet_for(state, self.options.compaction_quiet_ms)
     }
 
     fn is_quiet_for(&self, state: &State, ms: u64) -> bool {
-        self.clock.running_ms().saturating_sub(state.blocks_since_ms) >= ms || state.blocks.len() > BLOCKS_MAX
+        let current = self.clock.now().0.saturating_sub(self.options.block_window_ms);
+        self.changing(state, ms).iter().all(|range| range.min.0 > current)
+    }
+
+    /// Returns the ranges that have received blocks in the last `ms`, unless the shard has too many blocks to wait.
+    fn changing(&self, state: &State, ms: u64) -> Vec<TimeRange> {
+        let may_wait = state.blocks.len() <= BLOCKS_MAX;
+        state.additions.within(ms, self.clock.running_ms()).filter(|_| may_wait).collect()
     }
 
     /// Returns the next blocks of a shard to merge.
     fn due(&self, shard: &ShardStore) -> Option<Vec<Arc<block::Reader>>> {
         let (cells, now) =
             (levels::cells(self.options.block_window_ms, self.effective_retention_ms()), self.clock.now().0);
-        let (mut blocks, in_head) = {
-            let state = shard.state.lock();
-            self.is_quiet(&state).then(|| (state.blocks.to_vec(), state.head.spans().clone()))?
-        };
+        let mut state = shard.state.lock();
+        state.additions.retain(self.options.compaction_quiet_ms, self.clock.running_ms());
+        let changing = self.changing(&state, self.options.compaction_quiet_ms);
+        let mut blocks = state.blocks.to_vec();
+        let in_head = state.head.spans().clone();
+        drop(state);
+
         blocks.retain(|block| block.problem().is_none() && block.meta().level != block::Header::FULL);
         let candidate = |block: &Arc<block::Reader>| {
             let meta = block.meta();
@@ -172,7 +214,7 @@ impl Engine {
         };
         let waits = |cell: TimeRange| {
             plant!(WaitForOldestRow, return cell.max.0 >= in_head.first().unwrap_or(now));
-            cell.contains(now) || in_head.overlaps(cell)
+            cell.contains(now) || in_head.overlaps(cell) || changing.iter().any(|range| range.overlaps(&cell))
         };
         // Samples and each resolution of summaries have their own retention, and so their own cells.
         let resolution = |block: &Arc<block::Reader>| Resolution::of_row(block.meta().range.min.0);

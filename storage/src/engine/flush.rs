@@ -10,22 +10,24 @@
 //!
 //! After a crash at any point, replay restores the same data: samples in both a block and the WAL are deduplicated.
 //!
-//! Everything is flushed when the heads use too much memory, the WAL is too large or more than two intervals old, or a
+//! Everything is flushed when the heads use too much memory, the WAL's samples are too large, it is more than two intervals old, or a
 //! backfill has sent as many rows as an interval would have. Then `T` is `i64::MAX` and nothing is carried over.
 
+use super::admission::UNUSED_SHARE_MAX;
 use super::blocks::{BlockStore, Disposal};
 use super::writer::BlockWriter;
-use super::{Engine, append};
+use super::{Engine, append, parallel};
 use crate::critical::Critical;
-use crate::head::{Flushing, Garbage, Snapshot};
-use crate::shard::{Change, State};
+use crate::head::{Flushing, Forgetting, FrozenSeries, Sorted};
+use crate::shard::{Change, ShardStore, State, steps};
 use crate::wal::{self, RowsWriter};
 use crate::{Result, block};
 use disk::log::SegmentNumber;
-use model::{Labels, Lane, Samples, SeriesId, Shard, Share, TimeRange, Timestamp};
+use model::{Lane, Samples, Shard, Share, TimeRange, Timestamp};
 use parking_lot::MutexGuard;
 use planted::plant;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -34,8 +36,9 @@ use std::time::Duration;
 const BLOCKS_MAX: usize = 16;
 /// Unsynced WAL bytes that trigger a commit while in-memory samples are rewritten to a new WAL segment.
 const CARRY_BYTES: usize = 8 << 20;
-/// Number of series that a flush freezes before it lets writes have the shard's lock.
-const FROZEN_AT_ONCE: u32 = 64;
+/// Number of series that are carried over in one record, and under one lock.
+const CARRIED_AT_ONCE: u32 = 4096;
+const STABLE_SLOTS: &str = "BUG: a head was rebuilt during its flush";
 /// Maximum time for which a flush for a new replica waits for other maintenance. Its request must not time out.
 const COPY_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Number of late rows per series from which they pay for the index of their blocks.
@@ -54,6 +57,8 @@ struct Cut {
     generation: u32,
     /// Wall-clock time at which the WAL was rotated for this flush.
     at: Timestamp,
+    /// Size of the series definitions that were logged before `segment`.
+    label_bytes: u64,
 }
 
 /// State kept between maintenance runs.
@@ -66,6 +71,8 @@ pub(super) struct Maintenance {
     /// Wall-clock time of the WAL rotation for the last completed flush, or of startup. Used to estimate the age of the
     /// WAL.
     log_since: Timestamp,
+    /// [`Cut::label_bytes`] of the last completed flush.
+    removed_label_bytes: u64,
     /// By id, the uptime since which each unreadable block has failed every retry.
     pub unreadable_since_ms: BTreeMap<u128, u64>,
 }
@@ -77,6 +84,7 @@ impl Maintenance {
             pending: None,
             flushed: i64::MIN,
             log_since: now,
+            removed_label_bytes: 0,
             unreadable_since_ms: BTreeMap::new(),
         }
     }
@@ -109,6 +117,7 @@ struct View {
     head: Option<(i64, i64)>,
     /// See [`is_full`].
     is_full: bool,
+    /// Size of the WAL without the labels that this process has logged. A flush would only log them again.
     wal_bytes: u64,
     wal_bytes_max: u64,
     series: u64,
@@ -263,12 +272,14 @@ impl Engine {
                 head = Some(head.map_or((a, b), |(c, d)| (a.min(c), b.max(d))));
             }
         }
+        let wal_bytes: u64 = self.wal.log().segments().iter().map(|segment| segment.bytes).sum();
+        let label_bytes = self.counters.logged_label_bytes.load(Relaxed) - maintenance.removed_label_bytes;
         View {
             now: self.clock.now().0,
             interval: self.options.flush_interval_ms(),
             head,
             is_full: self.is_head_full(),
-            wal_bytes: self.wal.log().segments().iter().map(|segment| segment.bytes).sum(),
+            wal_bytes: wal_bytes.saturating_sub(head.map_or(0, |_| label_bytes)),
             wal_bytes_max: self.options.wal_bytes_max,
             series: self.series_count(),
             late_rows: self.counters.late_rows.load(Relaxed),
@@ -286,43 +297,35 @@ impl Engine {
         let _deleted = self.deleted.read();
         let log = self.wal.log();
         let segment = self.wal.rotate(&log)?;
+        let label_bytes = self.counters.logged_label_bytes.load(Relaxed);
         let generation = maintenance.next_generation();
         self.counters.late_rows.store(0, Relaxed);
-        let (mut writer, mut record) = (RowsWriter::default(), Vec::new());
         for shard in &self.shards {
-            {
-                let mut state = shard.state.lock();
-                state.generation = generation;
-                state.next_number = 0;
-                if before < i64::MAX {
-                    let range = TimeRange { min: Timestamp(before), max: Timestamp::MAX };
-                    self.carry_over(shard.number, &mut state, range, &mut writer, &mut record)?;
-                }
-            }
-            if log.pending_bytes() > CARRY_BYTES || !log.has_room() {
-                self.commit()?;
+            let mut state = shard.state.lock();
+            state.generation = generation;
+            state.next_number = 0;
+            let all = if before < i64::MAX { state.head.slots() } else { 0..0 };
+            for slots in steps(all, CARRIED_AT_ONCE) {
+                self.carry_over(shard.number, &mut state, slots, TimeRange::new(before, i64::MAX))?;
+                let is_full = log.pending_bytes() > CARRY_BYTES || !log.has_room();
+                MutexGuard::unlocked_fair(&mut state, || if is_full { self.commit() } else { Ok(()) })?;
             }
             log.wake_committer();
         }
         self.metadata.log_all(|record| self.wal.append(&log, record))?;
-        Ok(Cut { before, segment, generation, at: self.clock.now() })
+        Ok(Cut { before, segment, generation, at: self.clock.now(), label_bytes })
     }
 
-    /// Logs the shard's head samples in `range` again.
-    fn carry_over(
-        &self,
-        shard: Shard,
-        state: &mut State,
-        range: TimeRange,
-        writer: &mut RowsWriter,
-        record: &mut Vec<u8>,
-    ) -> Result<()> {
-        for slot in 0..state.head.series.len() as u32 {
+    /// Logs the samples of `slots` in `range` again.
+    fn carry_over(&self, shard: Shard, state: &mut State, slots: Range<u32>, range: TimeRange) -> Result<()> {
+        let writer = &mut RowsWriter::default();
+        let record = &mut Vec::new();
+        let mut straight = Samples::default();
+        for slot in slots {
             let Some(snapshot) = state.head.series[slot as usize].snapshot(range) else { continue };
-            let State { head, generation, next_number, .. } = state;
-            append::define(head, slot, *generation, next_number, writer);
-            let number = head.series[slot as usize].number;
-            let (mut straight, mut side) = (Samples::default(), Vec::new());
+            let number = append::define(state, slot, writer);
+            let mut side = Vec::new();
+            straight.clear();
             snapshot.runs(range, &mut straight, &mut side);
             for (&t, &v) in straight.timestamps.iter().zip(&straight.values) {
                 writer.float(number, t, v);
@@ -348,9 +351,10 @@ impl Engine {
     /// Second step of a flush, after the WAL rotation: writes the blocks and truncates the WAL.
     fn flush(&self, maintenance: &mut Maintenance, done: &mut Maintained) -> Result<()> {
         let Some(cut) = maintenance.pending else { return Ok(()) };
-        for shard in &self.shards {
-            done.flushed += self.flush_shard(shard, cut.before)?;
-        }
+        let written = parallel::map(self.options.block_threads, &self.shards, &mut || true, |shard, _| {
+            self.flush_shard(shard, cut.before)
+        });
+        done.flushed += written?.iter().sum::<u64>();
         self.list_contents(Some(cut.segment))?;
         let log = self.wal.log();
         let mut record = Vec::new();
@@ -364,6 +368,7 @@ impl Engine {
         done.segments_removed += (before - log.segments().len()) as u64;
         maintenance.pending = None;
         maintenance.log_since = cut.at;
+        maintenance.removed_label_bytes = cut.label_bytes;
         if cut.before < i64::MAX {
             maintenance.flushed = maintenance.flushed.max(cut.before);
         }
@@ -372,28 +377,24 @@ impl Engine {
     }
 
     /// Flushes one shard, so that a new replica can copy its samples as files. They stay in the WAL until the next flush.
-    pub(super) fn flush_for_copy(&self, shard: &crate::shard::ShardStore) -> Result<()> {
+    pub(super) fn flush_for_copy(&self, shard: &ShardStore) -> Result<()> {
         let Some(_maintenance) = self.tasks.maintenance.try_lock_for(COPY_WAIT_MAX) else { return Ok(()) };
         let bytes = shard.state.lock().head.bytes() as u64;
         if self.read_only().is_some() || !self.dir.has_room(bytes, self.options.disk_reserve_bytes)? {
             return Ok(());
         }
-        let _critical = Critical::begin("a flush");
         plant!(TruncateLogForOneShard, self.wal.log().remove_before(self.wal.rotate(&self.wal.log())?)?);
         self.flush_shard(shard, i64::MAX).map(drop)
     }
 
-    /// Writes a shard's samples before `before` to blocks, and atomically replaces them in the head with those blocks.
-    fn flush_shard(&self, shard: &crate::shard::ShardStore, before: i64) -> Result<u64> {
+    /// Writes a shard's samples before `before` to blocks, and then removes them from the head.
+    fn flush_shard(&self, shard: &ShardStore, before: i64) -> Result<u64> {
         // Hold off series deletions, which cannot remove samples that are being flushed.
         let _deleted = self.deleted.read();
-        let mut flushing = Flushing::default();
-        let slots = shard.state.lock().head.slots();
-        for first in slots.clone().step_by(FROZEN_AT_ONCE as usize) {
-            let mut state = shard.state.lock();
-            state.head.freeze(first..slots.end.min(first + FROZEN_AT_ONCE), before, &mut flushing);
-            MutexGuard::unlock_fair(state);
-        }
+        let _critical = Critical::begin("a flush");
+        let mut flushing = Flushing::with_capacity(shard.state.lock().head.series.len());
+        drop(shard.in_steps(|head, slots| head.freeze(slots, before, &mut flushing)).expect(STABLE_SLOTS));
+
         let removable = self.retention.removable();
         let kept = TimeRange::new(removable, before.saturating_sub(1));
         let blocks = self.blocks.write(shard.number, flushing.series, kept)?;
@@ -403,15 +404,21 @@ impl Engine {
         // Expired samples were dropped, so cached digests must no longer include them.
         let differs = Some(TimeRange::new(i64::MIN, removable.saturating_sub(1)));
         let change = Change { add: blocks, differs, ..Change::default() };
-        let changed = self.blocks.change(shard, change, Disposal::Delete, |state| {
-            let garbage = state.head.forget(&flushing.frozen);
-            let dropped = if before == i64::MAX { state.head.drop_idle() } else { state.head.shrink() };
-            self.count_head(state, dropped);
-            garbage
-        });
-        let _garbage: Garbage = changed.expect("BUG: a change that only adds blocks cannot fail");
+        let changed = self.blocks.change(shard, change, Disposal::Delete, |_| ());
+        changed.expect("BUG: a change that only adds blocks cannot fail");
+
+        forget(shard, flushing.forgetting);
+        self.drop_unused(shard, if before == i64::MAX { f64::MIN_POSITIVE } else { UNUSED_SHARE_MAX });
         Ok(written)
     }
+}
+
+/// Removes the samples that are now in blocks from a shard's head.
+fn forget(shard: &ShardStore, mut progress: Forgetting) {
+    let mut state = shard.in_steps(|head, slots| head.forget(slots, &mut progress)).expect(STABLE_SLOTS);
+    let State { head, blocks, .. } = &mut *state;
+    head.finish_forgetting(&progress);
+    head.restore_minutes(blocks);
 }
 
 impl BlockStore {
@@ -420,15 +427,14 @@ impl BlockStore {
     pub fn write(
         &self,
         shard: Shard,
-        mut series: Vec<(SeriesId, Labels, Snapshot)>,
+        series: FrozenSeries,
         kept: TimeRange,
     ) -> Result<Vec<Arc<block::Reader>>> {
         let mut blocks = Vec::new();
-        if !series.is_empty() {
-            let labels: usize = series.iter().map(|(_, labels, _)| labels.as_bytes().len()).sum();
-            let _copies = self.ledger.charge(Share::Maintenance, (size_of_val(&series[..]) + labels) as u64);
-            series.sort_unstable_by(|a, b| block::order(&a.1, &b.1));
-            self.write_windows(shard, &series, kept, &mut blocks).inspect_err(|_| self.discard(&blocks))?;
+        if !series.snapshots.is_empty() {
+            let _copies = self.ledger.charge(Share::Maintenance, series.memory() as u64);
+            self.write_windows(shard, &series.sorted(), kept, &mut blocks)
+                .inspect_err(|_| self.discard(&blocks))?;
         }
         Ok(blocks)
     }
@@ -436,7 +442,7 @@ impl BlockStore {
     fn write_windows(
         &self,
         shard: Shard,
-        series: &[(SeriesId, Labels, Snapshot)],
+        series: &Sorted<'_>,
         kept: TimeRange,
         blocks: &mut Vec<Arc<block::Reader>>,
     ) -> Result<()> {
@@ -462,12 +468,12 @@ impl BlockStore {
                 continue;
             }
             let mut writer = BlockWriter::new(self, shard, TimeRange::new(first, last), 0);
-            for (id, labels, snapshot) in series {
+            for (id, labels, snapshot) in series.iter() {
                 let mut slices = block::Slices::default();
                 snapshot.measure(range, &mut slices);
                 for slice in slices.split(range) {
                     super::read::combine(slice, Some(snapshot), &[], &mut Default::default(), &mut samples)?;
-                    writer.add(*id, labels, &samples)?;
+                    writer.add(id, labels, &samples)?;
                 }
             }
             blocks.extend(writer.finish()?);

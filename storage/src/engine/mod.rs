@@ -18,6 +18,7 @@
 //! * A series' definition precedes its use in the WAL, because records are appended under the shard's lock.
 //! * Replay is idempotent, because the conflict rule resolves duplicates.
 
+pub(crate) mod additions;
 mod admission;
 mod append;
 mod blocks;
@@ -40,6 +41,7 @@ mod lru;
 mod metadata;
 mod namespaces;
 mod options;
+mod parallel;
 mod quarantine;
 mod read;
 mod recovery;
@@ -140,6 +142,8 @@ struct Counters {
     out_of_order: AtomicU64,
     /// Number of rows since the last cut that arrived later than [`flush::delay_ms`].
     late_rows: AtomicU64,
+    /// Size of the series definitions that were written to the WAL.
+    logged_label_bytes: AtomicU64,
     flushes: AtomicU64,
     flushed_bytes: AtomicU64,
     blocks_expired: AtomicU64,

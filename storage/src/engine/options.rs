@@ -38,7 +38,7 @@ pub struct Options {
     pub block_series_max: usize,
     /// Size from which a damaged block waits for its pages from a peer, and is salvaged by compaction.
     pub large_block_bytes: u64,
-    /// Uptime without a new block before a shard is compacted. Backfills write to the same windows repeatedly.
+    /// Uptime without a new block before a time range is compacted. Backfills write to the same windows repeatedly.
     pub compaction_quiet_ms: u64,
     /// Uptime for which a block must stay unreadable before it is quarantined, so that repair replaces it.
     pub unreadable_grace_ms: u64,
@@ -55,6 +55,8 @@ pub struct Options {
     pub wal_bytes_max: u64,
     /// Number of WAL replay threads; `None` means one per CPU.
     pub replay_threads: Option<usize>,
+    /// Number of shards that are flushed at once, and of those that are merged at once. At least 1.
+    pub block_threads: usize,
     /// Maximum number of metric families with stored metadata.
     pub metadata_max: usize,
     /// Maximum number of exemplars. One series may use at most 1% of them.
@@ -118,6 +120,7 @@ impl Options {
             block_cache_bytes: 256 << 20,
             wal_bytes_max: 4 << 30,
             replay_threads: None,
+            block_threads: 1,
             metadata_max: 100_000,
             exemplars_max: 100_000,
             disk_reserve_bytes: 64 << 20,

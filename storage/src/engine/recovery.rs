@@ -6,6 +6,7 @@ mod active;
 mod replay;
 mod spill;
 
+use super::additions::Additions;
 use super::admission::Admission;
 use super::blocks::{BlockStore, Disposal};
 use super::budget::{Budget, Level};
@@ -148,7 +149,7 @@ impl Engine {
         let mut blocks = Vec::new();
         // The label cache and the selector cache get an eighth each, and the page cache gets the rest.
         let eighth = options.block_cache_bytes / 8;
-        let budget = Budget::new(options.ledger.clone());
+        let budget = Budget::new(options.ledger.clone(), options.block_threads);
         let page_bytes = options.block_cache_bytes - 2 * eighth;
         let files = block::Files::with_ledger(vfs.clone(), page_bytes, options.ledger.clone());
         for shard in 0..options.shards {
@@ -300,7 +301,7 @@ impl Engine {
                     next_number: 0,
                     logged: None,
                     blocks: Blocks::opened(blocks),
-                    blocks_since_ms: clock.running_ms(),
+                    additions: Additions::since(clock.running_ms()),
                     digests: Digests::default(),
                     summarized: Default::default(),
                 };
@@ -373,6 +374,9 @@ impl Engine {
         engine.restore_summarized()?;
         if !is_read_only {
             engine.restore_active(last_use);
+            if recovered.is_outdated && engine.wal.health.check_writable().is_ok() {
+                if_room(engine.wal.leave_outdated_segment())?;
+            }
             engine.prepare_for_writes(replayed.is_listed)?;
         }
         if replayed.is_too_large {

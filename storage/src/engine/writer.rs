@@ -6,7 +6,7 @@
 use super::blocks::BlockStore;
 use crate::Result;
 use crate::block::{self, Slices};
-use model::{Labels, Reservation, Samples, SeriesId, Shard, Share, TimeRange};
+use model::{Reservation, Samples, SeriesId, Shard, Share, TimeRange};
 use std::sync::Arc;
 
 /// Granularity of the reservation.
@@ -33,7 +33,12 @@ impl<'a> BlockWriter<'a> {
     }
 
     /// See [`block::Builder::add`].
-    pub fn add(&mut self, id: SeriesId, labels: &Labels, samples: &Samples) -> Result<()> {
+    pub fn add<'l>(
+        &mut self,
+        id: SeriesId,
+        labels: impl Into<block::SeriesLabels<'l>>,
+        samples: &Samples,
+    ) -> Result<()> {
         if samples.is_empty() {
             return Ok(());
         }

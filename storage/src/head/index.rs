@@ -86,6 +86,20 @@ pub struct Index {
     number: Number,
 }
 
+/// Maps the label numbers of one table to those of another.
+#[derive(Default)]
+pub struct Translation(Vec<Option<u32>>);
+
+impl Translation {
+    #[inline]
+    pub fn get(&mut self, number: usize, assign: impl FnOnce() -> u32) -> u32 {
+        if number >= self.0.len() {
+            self.0.resize(number + 1, None);
+        }
+        *self.0[number].get_or_insert_with(assign)
+    }
+}
+
 /// A nonzero index id that is unique within the process.
 struct Number(u64);
 
@@ -114,7 +128,6 @@ const NEAR: usize = 4;
 impl Index {
     /// Adds a series and returns its slot.
     pub fn insert(&mut self, canonical: &[u8]) -> u32 {
-        let slot = self.series.len();
         let (mut numbers, mut others) = (PerLabel::new(), PerLabel::new());
         self.compare_with_last(canonical, &mut numbers, &mut others);
         // Prefetch: these loads are independent, so their cache misses overlap.
@@ -123,6 +136,23 @@ impl Index {
         for &(place, hash, label) in &others {
             numbers[place] = self.intern(hash, label);
         }
+        self.insert_numbers(numbers)
+    }
+
+    /// Like [`Index::insert`], for labels that are numbered elsewhere. Each one is looked up once per `translation`.
+    pub fn insert_translated<'a>(
+        &mut self,
+        translation: &mut Translation,
+        labels: impl Iterator<Item = (usize, &'a [u8])>,
+    ) -> u32 {
+        let translate =
+            |(number, label)| translation.get(number, || self.intern(self.hasher.hash_one(label), label));
+        let numbers = labels.map(translate).collect();
+        self.insert_numbers(numbers)
+    }
+
+    fn insert_numbers(&mut self, numbers: PerLabel<u32>) -> u32 {
+        let slot = self.series.len();
         for &number in &numbers {
             let list = &mut self.slots[number as usize];
             if list.len() == list.capacity() {

@@ -11,16 +11,18 @@
 //!
 //! The head does no I/O and no locking. Its shard's lock protects it.
 //!
-//! Invariants: slots are allocated in ascending order and are stable until [`Head::drop_idle`] rebuilds the head. The
+//! Invariants: slots are allocated in ascending order and are stable until a [`Rebuild`] replaces the head. The
 //! sealed chunks of a series are sorted and disjoint. Frozen samples are a prefix of its in-order rows and of its runs.
 
 mod activity;
 mod arrivals;
 mod chunk;
+mod flushing;
 mod index;
 mod list;
 mod minutes;
 mod open;
+mod rebuild;
 mod run;
 mod series;
 mod side;
@@ -29,11 +31,13 @@ mod spans;
 use activity::Activity;
 pub use activity::{Tick, weight};
 use arrivals::Arrivals;
-use index::Index;
+pub use flushing::{Flushing, Forgetting, FrozenSeries, Sorted};
+pub use index::{Index, Translation};
 use list::SeriesList;
 pub use minutes::{MINUTE_MS, Minutes, RING_MS};
 use planted::plant;
-pub use series::{Frozen, Garbage, Outcome, Scratch, Series, Snapshot};
+pub use rebuild::Rebuild;
+pub use series::{Outcome, Scratch, Series, Snapshot};
 use spans::Spans;
 
 use crate::{Result, block, postings};
@@ -41,17 +45,9 @@ use model::{Deletion, Digest, DigestKey, Histogram, Labels, Lane, SeriesId, Tabl
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Maximum factor by which sharing labels reduces the memory counted for series. A flush, the WAL and queries copy the
+/// Maximum factor by which sharing labels reduces the memory counted for series. Queries and repair copy the
 /// labels of each series.
 const SHARING_MAX: usize = 8;
-
-/// The samples that a flush takes from a head.
-#[derive(Default)]
-pub struct Flushing {
-    /// The argument of [`Head::forget`].
-    pub frozen: Vec<(u32, Frozen)>,
-    pub series: Vec<(SeriesId, Labels, Snapshot)>,
-}
 
 /// The recently written series of one shard.
 #[derive(Default)]
@@ -70,6 +66,8 @@ pub struct Head {
     pub newest: Option<i64>,
     /// Time ranges that cover all samples in the head.
     spans: Spans,
+    /// The successor of `spans` while a flush removes its samples.
+    next_spans: Option<Spans>,
     /// Per-minute digests of recent data, including data already flushed to blocks.
     pub minutes: Minutes,
     /// The latest appends. They are recorded once a read has compared this replica with another.
@@ -132,9 +130,26 @@ impl Head {
     /// Adds an idle series, which must not exist yet, and returns its slot.
     pub fn create(&mut self, id: SeriesId, canonical: &[u8]) -> u32 {
         let slot = self.index.insert(canonical);
+        self.add_series(id, slot, canonical.len())
+    }
+
+    /// Like [`Head::create`]. See [`Index::insert_translated`].
+    pub fn create_translated<'a>(
+        &mut self,
+        id: SeriesId,
+        translation: &mut Translation,
+        labels: impl Iterator<Item = (usize, &'a [u8])>,
+    ) -> u32 {
+        let mut label_bytes = 0;
+        let slot =
+            self.index.insert_translated(translation, labels.inspect(|label| label_bytes += label.1.len()));
+        self.add_series(id, slot, label_bytes)
+    }
+
+    fn add_series(&mut self, id: SeriesId, slot: u32, label_bytes: usize) -> u32 {
         self.series.push(Series::new(id));
         self.table.insert(id, slot, |slot| self.series[slot].id);
-        self.activity.push(weight(canonical.len()));
+        self.activity.push(weight(label_bytes));
         slot
     }
 
@@ -154,9 +169,9 @@ impl Head {
     }
 
     /// Makes the series idle that are not active beyond `now`, and returns whether there were any.
-    pub fn lapse(&mut self, now: Tick) -> bool {
+    pub fn lapse(&mut self, slots: Range<u32>, now: Tick) -> bool {
         let before = self.active_count();
-        for slot in self.slots() {
+        for slot in slots {
             if self.activity.until(slot) <= now {
                 self.set_active(slot, 0);
             }
@@ -261,16 +276,8 @@ impl Head {
     pub fn record_range(&mut self, range: TimeRange) {
         self.newest = self.newest.max(Some(range.max.0));
         self.spans.add(range);
-    }
-
-    /// Sets aside the samples earlier than `before` in some series, so that a flush can write them while appends
-    /// continue.
-    pub fn freeze(&mut self, slots: Range<u32>, before: i64, into: &mut Flushing) {
-        for slot in slots {
-            if let Some((frozen, snapshot)) = self.series[slot as usize].freeze(before) {
-                into.frozen.push((slot, frozen));
-                into.series.push((self.series[slot as usize].id, self.labels(slot), snapshot));
-            }
+        if let Some(spans) = &mut self.next_spans {
+            spans.add(range);
         }
     }
 
@@ -307,52 +314,6 @@ impl Head {
         for (first, last) in self.series.iter().filter_map(Series::bounds) {
             self.spans.add(TimeRange::new(first, last));
         }
-    }
-
-    /// Removes the samples that a flush has written. Returns them so that the caller can free them after releasing the
-    /// lock.
-    pub fn forget(&mut self, frozen: &[(u32, Frozen)]) -> Garbage {
-        let mut garbage = Garbage::default();
-        for &(slot, frozen) in frozen {
-            self.series[slot as usize].forget(frozen, &mut self.scratch, &mut garbage);
-        }
-        self.recount();
-        garbage
-    }
-
-    /// Calls [`Head::drop_idle`] if that frees at least an eighth of the series' memory.
-    pub fn shrink(&mut self) -> usize {
-        let unused = self.slots().filter(|&slot| self.is_unused(slot));
-        let unused: usize = unused.map(|slot| weight(self.index.label_bytes(slot))).sum();
-        if unused * 8 < self.activity.total_weight { 0 } else { self.drop_idle() }
-    }
-
-    fn is_unused(&self, slot: u32) -> bool {
-        !self.is_active(slot) && self.series[slot as usize].is_empty()
-    }
-
-    /// Rebuilds the head without the idle series that have no samples, and returns their number.
-    pub fn drop_idle(&mut self) -> usize {
-        let unused = self.slots().filter(|&slot| self.is_unused(slot)).count();
-        if unused == 0 {
-            return 0;
-        }
-        let (minutes, spans) = (std::mem::take(&mut self.minutes), std::mem::take(&mut self.spans));
-        let mut kept = Head { newest: self.newest, spans, minutes, ..Head::default() };
-        let mut bytes = Vec::new();
-        for slot in self.slots() {
-            if self.is_unused(slot) {
-                continue;
-            }
-            bytes.clear();
-            self.labels_bytes(slot, &mut bytes);
-            let new = kept.create(self.series[slot as usize].id, &bytes);
-            kept.set_active(new, self.activity.until(slot));
-            std::mem::swap(&mut kept.series[new as usize], &mut self.series[slot as usize]);
-        }
-        kept.sample_bytes = self.sample_bytes;
-        *self = kept;
-        unused
     }
 
     /// Returns the approximate bytes used by samples, counting the inline rows of each series as one row.
@@ -425,7 +386,7 @@ mod tests {
                 prop_assert_eq!(&slots, &expected);
             }
             // All series are empty, so all are removed.
-            prop_assert_eq!(head.shrink(), created as usize);
+            prop_assert_eq!(head.drop_idle(), created as usize);
             head.locate((0..created).map(id), &mut slots);
             prop_assert!(slots.iter().all(Option::is_none));
         }
@@ -445,7 +406,7 @@ mod tests {
             first.iter().for_each(|&t| append(&mut head, t));
             let mut flushing = Flushing::default();
             head.freeze(head.slots(), cut, &mut flushing);
-            let mut taken = content(flushing.series.pop().map(|(_, _, snapshot)| snapshot));
+            let mut taken = content(flushing.series.snapshots.pop());
             taken.retain(|t, _| *t < cut);
             let expected = |ts: &mut dyn Iterator<Item = i64>| ts.map(|t| (t, (t as f64).to_bits())).collect::<BTreeMap<_, _>>();
             prop_assert_eq!(taken, expected(&mut first.iter().copied().filter(|&t| t < cut)));
@@ -454,7 +415,8 @@ mod tests {
             meanwhile.iter().for_each(|&t| append(&mut head, t));
             let all = || first.iter().chain(&meanwhile).copied();
             prop_assert_eq!(content(head.series[slot as usize].snapshot(TimeRange::ALL)), expected(&mut all()));
-            head.forget(&flushing.frozen);
+            head.forget(head.slots(), &mut flushing.forgetting);
+            head.finish_forgetting(&flushing.forgetting);
             let left = content(head.series[slot as usize].snapshot(TimeRange::ALL));
             let must = expected(&mut first.iter().copied().filter(|&t| t >= cut));
             prop_assert!(must.iter().all(|(t, v)| left.get(t) == Some(v)), "lost of {:?}", must);

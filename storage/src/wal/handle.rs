@@ -99,6 +99,16 @@ impl Wal {
         self.health.observe(log.rotate())
     }
 
+    /// Starts a segment of the current version. An older program refuses that, but would skip the new records as damaged.
+    pub fn leave_outdated_segment(&self) -> Result<()> {
+        // An empty segment is not rotated.
+        let mut record = Vec::new();
+        super::encode_metadata(std::iter::empty(), &mut record);
+        let log = self.log();
+        self.append(&log, &record)?;
+        self.rotate(&log).map(drop)
+    }
+
     pub fn commit(&self, log: &Log) -> Result<()> {
         let _critical = Critical::begin("a commit");
         self.health.observe(log.commit(log.appended()))?;

@@ -2,13 +2,17 @@
 
 #![deny(clippy::unwrap_used, clippy::indexing_slicing)]
 
+use super::definitions::{self, Definitions};
+use super::floats::{self, Float};
 use model::{Deletion, Histogram, Input, Metadata, MetricType, Shard, varint};
 use std::collections::BTreeSet;
 
-const ROWS: u8 = 1;
+/// Rows as versions up to 0.3.0 wrote them.
+const ROWS_V1: u8 = 1;
 const METADATA: u8 = 2;
 const CHECKPOINT: u8 = 3;
 const DELETION: u8 = 4;
+const ROWS: u8 = 5;
 
 /// Special value for the generation field of a checkpoint record. It means that the data directory's file manifest
 /// reflects the previous checkpoint. Real generations start at 1.
@@ -28,42 +32,32 @@ pub struct Malformed;
 /// Builds a rows record for one shard. Reuse it to avoid allocations.
 #[derive(Default)]
 pub struct RowsWriter {
-    definitions: Vec<u8>,
-    definitions_count: u64,
-    first: u32,
-    numbers: Vec<u8>,
-    timestamps: Vec<u8>,
-    values: Vec<u8>,
-    base: i64,
-    previous_timestamp: i64,
-    previous_number: i64,
+    pub definitions: definitions::Encoder,
+    floats: floats::Encoder,
     others: Vec<u8>,
     others_count: u64,
 }
 
 impl RowsWriter {
-    /// Adds the labels of a series under a number that later rows refer to. Numbers must be consecutive within a
-    /// record.
+    /// Defines a series whose labels are in no head.
+    #[cfg(test)]
     pub fn define(&mut self, number: u32, labels: &[u8]) {
-        if self.definitions_count == 0 {
-            self.first = number;
-        }
-        debug_assert_eq!(u64::from(self.first) + self.definitions_count, u64::from(number));
-        self.definitions_count += 1;
-        varint::put(&mut self.definitions, labels.len() as u64);
-        self.definitions.extend_from_slice(labels);
+        let mut index = crate::head::Index::default();
+        let slot = index.insert(labels);
+        let keyed = Vec::from_iter(
+            index
+                .labels_in(slot)
+                .map(|label| index.label(label))
+                .map(|bytes| (crc32fast::hash(bytes), bytes)),
+        );
+        let bytes = std::collections::BTreeMap::from_iter(keyed.iter().copied());
+        self.definitions
+            .push(number, keyed.iter().map(|label| label.0), |key| bytes.get(&key).expect("a key"));
     }
 
     #[inline]
     pub fn float(&mut self, number: u32, t: i64, v: f64) {
-        if self.values.is_empty() {
-            (self.base, self.previous_timestamp, self.previous_number) = (t, t, 0);
-        }
-        let number = i64::from(number);
-        varint::put(&mut self.numbers, varint::zigzag(number - self.previous_number));
-        varint::put(&mut self.timestamps, varint::zigzag(t.wrapping_sub(self.previous_timestamp)));
-        self.values.extend_from_slice(&v.to_bits().to_le_bytes());
-        (self.previous_number, self.previous_timestamp) = (number, t);
+        self.floats.push(number, t, v);
     }
 
     fn other(&mut self, number: u32, t: i64, start: i64, flags: u8) {
@@ -88,11 +82,7 @@ impl RowsWriter {
 
     /// Returns the approximate size of the record in bytes.
     pub fn len(&self) -> usize {
-        self.definitions.len()
-            + self.numbers.len()
-            + self.timestamps.len()
-            + self.values.len()
-            + self.others.len()
+        self.definitions.len() + self.floats.len() + self.others.len()
     }
 
     pub fn is_empty(&self) -> bool {
@@ -105,26 +95,10 @@ impl RowsWriter {
         into.push(ROWS);
         varint::put(into, u64::from(shard.0));
         varint::put(into, u64::from(generation));
-        varint::put(into, self.definitions_count);
-        if self.definitions_count > 0 {
-            varint::put(into, u64::from(self.first));
-            into.extend_from_slice(&self.definitions);
-        }
-        varint::put(into, (self.values.len() / 8) as u64);
-        if !self.values.is_empty() {
-            varint::put(into, varint::zigzag(self.base));
-            into.extend_from_slice(&self.numbers);
-            into.extend_from_slice(&self.timestamps);
-            into.extend_from_slice(&self.values);
-        }
-        varint::put(into, self.others_count);
-        into.extend_from_slice(&self.others);
-        self.definitions.clear();
-        self.numbers.clear();
-        self.timestamps.clear();
-        self.values.clear();
-        self.others.clear();
-        (self.definitions_count, self.others_count) = (0, 0);
+        self.definitions.finish(into);
+        self.floats.finish(into);
+        varint::put(into, std::mem::take(&mut self.others_count));
+        into.append(&mut self.others);
     }
 }
 
@@ -187,7 +161,8 @@ pub enum Record<'a> {
 
 /// Returns the shard of a rows record without decoding the rest, or `None` for other record types.
 pub fn shard_of(record: &[u8]) -> Option<Shard> {
-    let (shard, _) = varint::take(record.strip_prefix(&[ROWS])?)?;
+    let [ROWS | ROWS_V1, rest @ ..] = record else { return None };
+    let (shard, _) = varint::take(rest)?;
     u16::try_from(shard).ok().map(Shard)
 }
 
@@ -196,13 +171,8 @@ pub struct Rows<'a> {
     pub shard: Shard,
     /// The WAL generation of this record. Series numbers are valid only within one generation.
     pub generation: u32,
-    /// Number of the first series whose labels this record contains.
-    pub first: u32,
-    definitions: &'a [u8],
-    base: i64,
-    numbers: &'a [u8],
-    timestamps: &'a [u8],
-    values: &'a [u8],
+    pub definitions: Definitions<'a>,
+    pub floats: Vec<Float>,
     others: &'a [u8],
     others_count: u64,
 }
@@ -212,15 +182,6 @@ pub enum Other {
     /// A float with a start timestamp.
     Float(f64),
     Histogram(Histogram),
-}
-
-/// Consumes `count` varints and returns their bytes.
-fn take_varints<'a>(input: &mut Input<'a>, count: usize) -> Option<&'a [u8]> {
-    let all = input.0;
-    for _ in 0..count {
-        input.varint()?;
-    }
-    all.get(..all.len() - input.0.len())
 }
 
 fn decode_other(input: &mut Input<'_>) -> Option<(u32, i64, i64, Other)> {
@@ -241,7 +202,7 @@ impl<'a> Record<'a> {
     pub fn decode(bytes: &'a [u8]) -> Result<Record<'a>, Malformed> {
         let mut input = Input(bytes);
         let record = match input.byte() {
-            Some(ROWS) => Rows::decode(&mut input).map(Record::Rows),
+            Some(kind @ (ROWS | ROWS_V1)) => Rows::decode(kind, &mut input).map(Record::Rows),
             Some(METADATA) => decode_metadata(&mut input),
             Some(CHECKPOINT) => input.number().map(Record::Checkpoint),
             Some(DELETION) => input.signed().and_then(|number| {
@@ -271,60 +232,19 @@ fn decode_metadata<'a>(input: &mut Input<'_>) -> Option<Record<'a>> {
 }
 
 impl<'a> Rows<'a> {
-    fn decode(input: &mut Input<'a>) -> Option<Rows<'a>> {
+    fn decode(kind: u8, input: &mut Input<'a>) -> Option<Rows<'a>> {
         let shard = Shard(u16::try_from(input.varint()?).ok()?);
         let generation = input.number()?;
-        let count = input.varint()?;
-        let first = if count > 0 { input.number()? } else { 0 };
-        u64::from(first).checked_add(count).filter(|&end| end <= u64::from(u32::MAX))?;
-        let all = input.0;
-        for _ in 0..count {
-            model::labels::is_canonical(input.bytes()?).then_some(())?;
-        }
-        let definitions = all.get(..all.len() - input.0.len())?;
-        let floats = input.count(usize::MAX)?;
-        let (base, numbers, timestamps, values) = if floats > 0 {
-            let base = input.signed()?;
-            let numbers = take_varints(input, floats)?;
-            (base, numbers, take_varints(input, floats)?, input.take(floats.checked_mul(8)?)?)
-        } else {
-            (0, &[][..], &[][..], &[][..])
+        let (definitions, floats) = match kind {
+            ROWS_V1 => (Definitions::decode_v1(input)?, floats::decode_v1(input)?),
+            _ => (Definitions::decode(input)?, floats::decode(input)?),
         };
         let others_count = input.varint()?;
         let others = input.0;
         for _ in 0..others_count {
             decode_other(input)?;
         }
-        Some(Rows {
-            shard,
-            generation,
-            first,
-            definitions,
-            base,
-            numbers,
-            timestamps,
-            values,
-            others,
-            others_count,
-        })
-    }
-
-    /// Returns the labels of the series defined in this record, in number order.
-    pub fn definitions(&self) -> impl Iterator<Item = &'a [u8]> {
-        let mut input = Input(self.definitions);
-        std::iter::from_fn(move || input.bytes())
-    }
-
-    /// Returns the series number, timestamp and value of each float. A number outside `u32` becomes `u32::MAX`.
-    pub fn floats(&self) -> impl Iterator<Item = (u32, i64, f64)> {
-        let (mut numbers, mut timestamps, mut values) =
-            (Input(self.numbers), Input(self.timestamps), Input(self.values));
-        let (mut number, mut t) = (0i64, self.base);
-        std::iter::from_fn(move || {
-            number = number.wrapping_add(numbers.signed()?);
-            t = t.wrapping_add(timestamps.signed()?);
-            Some((u32::try_from(number).unwrap_or(u32::MAX), t, values.float()?))
-        })
+        Some(Rows { shard, generation, definitions, floats, others, others_count })
     }
 
     /// Returns the series number, timestamp, start timestamp and value of each row that is not a plain float.
@@ -354,6 +274,14 @@ mod tests {
         prop_oneof![
             any::<u8>().prop_map(Row::Define),
             (any::<u32>(), any::<i64>(), any::<u64>()).prop_map(|(n, t, v)| Row::Float(n, t, v)),
+            (any::<i64>(), 0u32..64, 0i32..8).prop_map(|(digits, shift, places)| {
+                Row::Float(0, 0, ((digits >> shift) as f64 / 10f64.powi(places)).to_bits())
+            }),
+            prop::sample::select(&[-0.0, f64::INFINITY, f64::MIN, f64::NAN][..]).prop_map(|v| Row::Float(
+                1,
+                0,
+                v.to_bits()
+            )),
             (0u32..9, 0i64..99, any::<u64>()).prop_map(|(n, t, v)| Row::Float(n, t, v)),
             (any::<u32>(), any::<i64>(), start(), any::<u64>())
                 .prop_map(|(n, t, s, v)| Row::WithStart(n, t, s, v)),
@@ -379,13 +307,45 @@ mod tests {
         }
     }
 
+    fn defined(rows: &Rows<'_>) -> Vec<(u32, Labels)> {
+        let labels = |positions: &[usize]| {
+            Labels::from_canonical(
+                &Vec::from_iter(positions.iter().map(|at| rows.definitions.labels[*at])).concat(),
+            )
+        };
+        rows.definitions.iter().map(|(number, positions)| (number, labels(positions))).collect()
+    }
+
+    /// Returns the bytes of the format page's example with this number.
+    fn example(number: usize) -> Vec<u8> {
+        let page = include_str!("../../../docs/format/wal.md");
+        let block = page.split("```example").nth(number).and_then(|rest| rest.split("```").next()).unwrap();
+        let pairs = |line: &'static str| line.split('|').nth(1).unwrap_or_default().split_whitespace();
+        block.lines().flat_map(pairs).map(|pair| u8::from_str_radix(pair, 16).unwrap()).collect()
+    }
+
+    #[test]
+    fn both_versions_of_rows_are_read() {
+        for bytes in [example(1), example(2)] {
+            let Ok(Record::Rows(rows)) = Record::decode(&bytes) else { panic!("not rows") };
+            assert_eq!(shard_of(&bytes), Some(Shard(3)));
+            assert_eq!(defined(&rows), [(0, Labels::from_pairs([("a", "b")]).unwrap())]);
+            assert_eq!(rows.floats, [(0, 1000, 1.5), (0, 1015, 2.5)]);
+        }
+    }
+
+    #[test]
+    fn series_with_a_repeated_or_unknown_label_is_malformed() {
+        for position in [1, 2] {
+            let mut bytes = example(1);
+            bytes.insert(0x0f, position);
+            assert!(Record::decode(&bytes).is_err());
+        }
+    }
+
     #[test]
     fn the_format_page_shows_the_bytes_that_are_written() {
-        let page = include_str!("../../../docs/format/wal.md");
-        let block = page.split("```example").nth(1).and_then(|rest| rest.split("```").next()).unwrap();
-        let pairs = |line: &'static str| line.split('|').nth(1).unwrap_or_default().split_whitespace();
-        let shown: Vec<u8> =
-            block.lines().flat_map(pairs).map(|pair| u8::from_str_radix(pair, 16).unwrap()).collect();
+        let shown = example(1);
         let mut writer = RowsWriter::default();
         writer.define(0, Labels::from_pairs([("a", "b")]).unwrap().as_bytes());
         writer.float(0, 1000, 1.5);
@@ -432,13 +392,12 @@ mod tests {
             prop_assert_eq!(shard_of(&bytes), Some(Shard(shard)));
             let definitions: Vec<_> =
                 rows.iter().filter_map(|r| if let Row::Define(i) = r { Some(labels(*i)) } else { None }).collect();
-            prop_assert_eq!(back.definitions().collect::<Vec<_>>(), definitions.iter().map(|l| l.as_bytes()).collect::<Vec<_>>());
-            prop_assert!(definitions.is_empty() || back.first == 7);
+            prop_assert_eq!(defined(&back), Vec::from_iter((7..).zip(definitions)));
             let floats: Vec<_> = rows
                 .iter()
                 .filter_map(|r| if let Row::Float(n, t, v) = r { Some((*n, *t, *v)) } else { None })
                 .collect();
-            prop_assert_eq!(back.floats().map(|(n, t, v)| (n, t, v.to_bits())).collect::<Vec<_>>(), floats);
+            prop_assert_eq!(back.floats.iter().map(|&(n, t, v)| (n, t, v.to_bits())).collect::<Vec<_>>(), floats);
             let mut others = back.others();
             for row in &rows {
                 match row {
@@ -461,11 +420,10 @@ mod tests {
         }
 
         #[test]
-        fn random_bytes_never_panic(kind in 0u8..5, bytes in prop::collection::vec(any::<u8>(), 0..300)) {
+        fn random_bytes_never_panic(kind in 0u8..6, bytes in prop::collection::vec(any::<u8>(), 0..300)) {
             let bytes = [&[kind][..], &bytes].concat();
             if let Ok(Record::Rows(rows)) = Record::decode(&bytes) {
-                rows.definitions().for_each(drop);
-                rows.floats().for_each(drop);
+                defined(&rows);
                 rows.others().for_each(drop);
             }
         }

@@ -289,3 +289,29 @@ fn merged_blocks_are_not_missing_after_a_restart_on_a_full_disk() {
     assert_eq!(engine.damage(), []);
     assert_eq!(read_all(&engine), before);
 }
+
+#[test]
+fn frequent_flushes_do_not_postpone_the_merges_of_other_times() {
+    let mut world = world(Arc::new(CrashVfs::new()), 1);
+    world.options.compaction_quiet_ms = 3 * WINDOW as u64;
+    let engine = world.open();
+    fill(&world, &engine, 0..CELL + 2);
+    assert_eq!(compact(&engine).merged, 0);
+    fill(&world, &engine, CELL + 2..CELL + 4);
+    assert_eq!(compact(&engine).merged, CELL as u64);
+}
+
+#[test]
+fn several_threads_flush_and_merge_as_one_does() {
+    let [one, several] = [1, 3].map(|threads| {
+        let mut world = world(Arc::new(CrashVfs::new()), 4);
+        world.options.block_threads = threads;
+        let engine = world.open();
+        fill(&world, &engine, 0..CELL + 1);
+        assert!(compact(&engine).written > 1 && engine.verify().is_empty());
+        assert_eq!(compact(&engine), Compacted::default());
+        drop(engine);
+        read_all(&world.open())
+    });
+    assert!(one == several);
+}

@@ -33,7 +33,7 @@ fn fill(engine: &Engine, world: &World, window: i64) {
 
 fn filled() -> Filled {
     let mut world = World::real();
-    world.options.wal.segment_bytes = 8 << 10;
+    world.options.wal.segment_bytes = 2 << 10;
     let engine = world.open();
     fill(&engine, &world, 0);
     engine.flush_all().unwrap();

@@ -79,3 +79,49 @@ fn a_backfill_is_flushed_without_waiting_for_the_clock() {
     }
     assert_eq!(engine.stats().flushes, 3);
 }
+
+#[test]
+fn labels_alone_cause_no_flush() {
+    let mut world = World::on(Arc::new(disk::CrashVfs::new()));
+    world.options.wal_bytes_max = 16 << 10;
+    let engine = world.open();
+    for number in 0..100 {
+        write(&engine, &labels(&"m".repeat(1_000), number), &[(0, 1.0)]);
+    }
+    assert!(engine.stats().wal_bytes > 5 * world.options.wal_bytes_max);
+    assert_eq!(engine.maintain().unwrap().flushed, 0);
+}
+
+#[test]
+fn writes_between_the_steps_of_flushes_are_read_and_replayed() {
+    const SERIES: u32 = 10_000;
+    let mut world = World::real();
+    world.options.shards = 1;
+    world.options.wal.pending_bytes_max = 64 << 20;
+    world.options.future_max_ms = i64::MAX / 4;
+    let engine = world.open();
+    let times = Vec::from_iter((0..24).map(|step| step * WINDOW / 6));
+    let check = |engine: &storage::Engine, count: usize| {
+        let all = read_all(engine);
+        assert_eq!(all.len(), SERIES as usize);
+        assert!(all.values().all(|series| series.floats.iter().map(|row| &row.0).eq(&times[..count])));
+    };
+    std::thread::scope(|scope| {
+        let writer = scope.spawn(|| {
+            for (step, &t) in times.iter().enumerate() {
+                world.set_now(t);
+                for number in (0..SERIES).rev() {
+                    drop(Rows::default().floats(&*engine, &labels("m", number), &[(t, 1.0)]).append(&engine));
+                }
+                check(&engine, step + 1);
+            }
+        });
+        while !writer.is_finished() {
+            engine.maintain().unwrap();
+        }
+    });
+    engine.commit().unwrap();
+    assert!(engine.stats().flushes > 0);
+    drop(engine);
+    check(&world.open(), times.len());
+}

@@ -24,6 +24,7 @@
 //! `format-4-single` is `553c19ac-single` after an atomic change of namespaces, which is still in the Raft log.
 //! `format-6-single` has a rollup whose raw samples are gone, and later raw samples.
 //! `format-7-single` has an accepted gap, and an open one whose block has a flipped bit in byte 20.
+//! `log-2-single` has only a log of version 2, with values of every scale, histograms, late samples and two generations.
 //!
 //! `5c43fb3-snapshots` has `snapshot<number>/data` of four nodes that scraped themselves. At [`SNAPSHOTS_MS`], the 1,000
 //! series of `m` had the value 1000, which was flushed and deleted, and then the value 7.
@@ -509,6 +510,21 @@ fn a_node_of_format_7_keeps_its_gap_until_its_file_is_repaired() {
     fs::write(file, bytes).unwrap();
     node.client.await_condition("gap", false);
     assert_eq!(released.ask(&node.client, "count_over_time(temperature[1d])", 420.0)[0]["value"][1], "240");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_log_of_version_2_is_replayed() {
+    if !inside() {
+        return;
+    }
+    run("ip link set lo up");
+    let dir = tempfile::tempdir().unwrap();
+    let released = start(dir.path(), "log-2-single", &Settings::default());
+    assert_eq!(released.responses.len(), 3);
+    for (path, wanted) in &released.responses {
+        assert_eq!(compare(&released.cluster.nodes[0].client, path, wanted), Ok(()));
+    }
 }
 
 #[test]

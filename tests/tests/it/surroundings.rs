@@ -93,10 +93,12 @@ fn idle_clients_leave_files_for_the_data() {
             .map(|e| e.unwrap().file_name());
         names.filter(|name| name.to_string_lossy().ends_with(".log")).count()
     };
-    let (before, long) = (files(), "x".repeat(4_000));
+    let before = files();
     for batch in 0..20 {
         let many = |k: i64| {
             let number = (batch * 300 + k).to_string();
+            // A record stores equal labels once.
+            let long = format!("{number:x<4000}");
             Series::new(&[("__name__", "many"), ("a", &long), ("b", &long), ("c", &long), ("k", &number)])
                 .sample(now_ms(), 1.0)
         };

@@ -9,6 +9,7 @@ mod cluster;
 mod endurance;
 mod head;
 mod ingest;
+mod instance;
 mod load;
 mod protocols;
 mod queries;
@@ -76,6 +77,8 @@ enum Part {
     Rebuild,
     /// CPU time to catch up, replace a node and heal a page, with one shard of 470,000 series
     Shard,
+    /// Nine million series on one node for 45 minutes, across a flush and a `kill -9`
+    Instance,
     /// Lookups and long queries over two weeks of short-lived pods; Sarsen merges them after ten minutes
     Churned,
     /// Size and queries of six hours on disk; Sarsen merges them after ten minutes
@@ -190,6 +193,9 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     }
     if wants(Part::Shard) {
         shard::measure(&bench, &mut table)?;
+    }
+    if wants(Part::Instance) {
+        instance::measure(&bench, &mut table)?;
     }
     if wants(Part::Cluster) {
         cluster::measure(&bench, &mut table)?;

@@ -158,7 +158,15 @@ impl Server {
 
     /// Returns the resident memory of the process.
     pub fn memory_mib(&self) -> Result<f64> {
-        Ok(number_after(&fs::read_to_string(format!("/proc/{}/status", self.pid()))?, "VmRSS:")? / 1024.0)
+        self.status_mib("VmRSS:")
+    }
+
+    pub fn peak_memory_mib(&self) -> Result<f64> {
+        self.status_mib("VmHWM:")
+    }
+
+    fn status_mib(&self, field: &str) -> Result<f64> {
+        Ok(number_after(&fs::read_to_string(format!("/proc/{}/status", self.pid()))?, field)? / 1024.0)
     }
 
     /// Returns the number of bytes that the process has written to disk.

@@ -18,8 +18,8 @@
 //! Invariant: the resulting data does not depend on the number of threads or on their scheduling.
 
 use crate::engine::deletion::UNLOGGED;
-use crate::head::{self, Head};
-use crate::wal::{self, Other, Record, Rows};
+use crate::head::{self, Head, Translation};
+use crate::wal::{self, Definitions, Other, Record, Rows};
 use disk::log::SegmentNumber;
 use model::{Deletion, Ledger, Metadata, Reservation, SeriesKey, Share, TimeRange};
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
@@ -283,6 +283,24 @@ struct ReplayShard {
     weight: usize,
 }
 
+impl ReplayShard {
+    /// Creates the series that the head lacks, unless the heads are too large, and records their numbers.
+    fn define(&mut self, key: SeriesKey, definitions: &Definitions<'_>, is_too_large: bool) {
+        let mut translation = Translation::default();
+        let mut canonical = Vec::new();
+        for (number, positions) in definitions.iter() {
+            let labels = positions.iter().map(|&position| (position, definitions.labels[position]));
+            canonical.clear();
+            labels.clone().for_each(|(_, label)| canonical.extend_from_slice(label));
+            self.weight += head::weight(canonical.len());
+            let id = key.id(&canonical);
+            let known = if is_too_large { Some(0) } else { self.head.find(id) };
+            let slot = known.unwrap_or_else(|| self.head.create_translated(id, &mut translation, labels));
+            self.slots.define(number, slot);
+        }
+    }
+}
+
 /// Maps a shard's WAL series numbers to head slots. Numbers are normally consecutive, but lost or corrupt records can
 /// produce any number, so memory is proportional to the number of definitions and not to the largest number.
 #[derive(Default)]
@@ -417,14 +435,8 @@ impl ShardGroup {
             shard.generation = rows.generation;
             shard.slots.clear();
         }
+        shard.define(*key, &rows.definitions, *is_too_large);
         let head = &mut shard.head;
-        for (number, labels) in (rows.first..).zip(rows.definitions()) {
-            shard.weight += head::weight(labels.len());
-            let id = key.id(labels);
-            let slot =
-                if *is_too_large { 0 } else { head.find(id).unwrap_or_else(|| head.create(id, labels)) };
-            shard.slots.define(number, slot);
-        }
         let slots = &shard.slots;
         let mut lost = 0;
         let mut slot = |number: u32| {
@@ -432,7 +444,7 @@ impl ShardGroup {
             lost += u64::from(slot.is_none());
             slot.filter(|_| !*is_too_large)
         };
-        for (number, t, v) in rows.floats() {
+        for &(number, t, v) in &rows.floats {
             let Some(slot) = slot(number) else { continue };
             head.append_float(*now, slot, t, 0, v);
             head.record_range(TimeRange::new(t, t));

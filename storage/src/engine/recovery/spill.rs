@@ -94,7 +94,8 @@ impl Spill<'_> {
             head.freeze(head.slots(), i64::MAX, &mut flushing);
             let add = self.store.write(shard.number, flushing.series, TimeRange::ALL)?;
             self.store.change(shard, Change { add, ..Change::default() }, Disposal::Delete, |_| ());
-            head.forget(&flushing.frozen);
+            head.forget(head.slots(), &mut flushing.forgetting);
+            head.finish_forgetting(&flushing.forgetting);
         }
         Ok(())
     }

@@ -157,6 +157,8 @@ planted! {
     a_flush_keeps_the_rows_after_its_boundary: ForgetUnflushedRows;
     the_digest_of_a_minute_includes_the_head: MinutesIgnoreHead;
     a_flush_of_one_shard_keeps_the_log: TruncateLogForOneShard;
+    logged_values_are_exact: RoundLoggedValues;
+    each_record_has_its_labels: ReuseLoggedLabels;
     a_new_owner_restores_the_alerts: SkipRestore;
     a_former_owner_drops_its_alerts: KeepOldState;
     a_failed_query_resolves_no_alert: FailureIsEmpty;

@@ -19,7 +19,8 @@ const BURST_SERIES: usize = 500;
 fn burst(client: &Client, request: usize) {
     let series = |number: usize| {
         let id = format!("{request}-{number}");
-        let padding = "x".repeat(1_000);
+        // A record stores equal labels once.
+        let padding = format!("{id:x<1000}");
         Series::new(&[("__name__", "burst"), ("a", &padding), ("b", &padding), ("id", &id)])
             .sample(now_ms(), 1.0)
     };

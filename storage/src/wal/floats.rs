@@ -1,0 +1,137 @@
+//! The plain floats of a rows record.
+//!
+//! No row depends on another record, so a damaged record costs only its own samples.
+
+#![deny(clippy::unwrap_used, clippy::indexing_slicing)]
+
+use model::{Input, varint};
+use planted::plant;
+
+/// The number of a series, a timestamp and a value.
+pub type Float = (u32, i64, f64);
+
+/// Bits of a row's control byte.
+const LENGTH: u8 = 0x0f;
+const SCALE_SHIFT: u8 = 4;
+const HAS_NUMBER: u8 = 0x40;
+const HAS_TIME: u8 = 0x80;
+
+/// The length of a value that is stored as its bits.
+const RAW: usize = 8;
+/// The divisors of decimal values.
+const SCALES: [f64; 4] = [1.0, 1e2, 1e3, 1e6];
+/// Magnitude from which an integer is no shorter than a float.
+const INTEGER_MAX: u64 = 1 << 55;
+
+/// Returns the index of a scale and the integer that give exactly `value`.
+#[inline]
+fn decimal(value: f64) -> Option<(u8, i64)> {
+    (0..).zip(SCALES).find_map(|(index, scale)| {
+        let integer = (value * scale + 0.5f64.copysign(value)) as i64;
+        let is_exact = (integer as f64 / scale).to_bits() == value.to_bits();
+        plant!(RoundLoggedValues, let is_exact = true);
+        (is_exact && integer.unsigned_abs() < INTEGER_MAX).then_some((index, integer))
+    })
+}
+
+#[derive(Default)]
+pub struct Encoder {
+    bytes: Vec<u8>,
+    count: u64,
+    /// The series number and timestamp that the next row need not state.
+    number: u32,
+    time: i64,
+}
+
+impl Encoder {
+    #[inline]
+    pub fn push(&mut self, number: u32, time: i64, value: f64) {
+        let (scale, word, len) = decimal(value).map_or((0, value.to_bits(), RAW), |(scale, integer)| {
+            let word = varint::zigzag(integer);
+            (scale, word, RAW - word.leading_zeros() as usize / 8)
+        });
+        let number_step = i64::from(number.wrapping_sub(self.number).cast_signed());
+        let time_step = time.wrapping_sub(self.time);
+        let flag = |step, flag| if step == 0 { 0 } else { flag };
+        self.bytes.push(
+            flag(time_step, HAS_TIME) | flag(number_step, HAS_NUMBER) | scale << SCALE_SHIFT | len as u8,
+        );
+        for step in [number_step, time_step] {
+            if step != 0 {
+                varint::put(&mut self.bytes, varint::zigzag(step));
+            }
+        }
+        // A copy of a fixed size needs no call.
+        self.bytes.extend_from_slice(&word.to_le_bytes());
+        self.bytes.truncate(self.bytes.len() - RAW + len);
+
+        self.count += 1;
+        self.number = number.wrapping_add(1);
+        self.time = time;
+    }
+
+    pub fn len(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// Appends the rows to `into`, and resets the encoder.
+    pub fn finish(&mut self, into: &mut Vec<u8>) {
+        varint::put(into, self.count);
+        into.append(&mut self.bytes);
+        *self = Encoder { bytes: std::mem::take(&mut self.bytes), ..Encoder::default() };
+    }
+}
+
+pub fn decode(input: &mut Input<'_>) -> Option<Vec<Float>> {
+    let count = input.count(input.0.len())?;
+    let mut rows = Vec::with_capacity(count);
+    let mut number = 0u32;
+    let mut time = 0i64;
+    for _ in 0..count {
+        let control = input.byte()?;
+        if control & HAS_NUMBER != 0 {
+            number = number.wrapping_add_signed(input.signed()?.try_into().ok()?);
+        }
+        if control & HAS_TIME != 0 {
+            time = time.wrapping_add(input.signed()?);
+        }
+        let value = match usize::from(control & LENGTH) {
+            RAW => input.float()?,
+            len @ ..RAW => {
+                let scale = SCALES.get(usize::from(control >> SCALE_SHIFT) % SCALES.len())?;
+                varint::unzigzag(take_word(input, len)?) as f64 / scale
+            }
+            _ => return None,
+        };
+        rows.push((number, time, value));
+        number = number.wrapping_add(1);
+    }
+    Some(rows)
+}
+
+/// Reads a little-endian number of fewer than eight bytes.
+#[inline]
+fn take_word(input: &mut Input<'_>, len: usize) -> Option<u64> {
+    let whole = input.0.first_chunk().map(|word| u64::from_le_bytes(*word) & !(u64::MAX << (8 * len)));
+    let bytes = input.take(len)?;
+    Some(whole.unwrap_or_else(|| bytes.iter().rfold(0, |word, byte| word << 8 | u64::from(*byte))))
+}
+
+/// Decodes the three columns of version 1. A series number outside `u32` becomes `u32::MAX`.
+pub fn decode_v1(input: &mut Input<'_>) -> Option<Vec<Float>> {
+    let mut rows = vec![Float::default(); input.count(input.0.len())?];
+    let mut time = if rows.is_empty() { 0 } else { input.signed()? };
+    let mut number = 0i64;
+    for row in &mut rows {
+        number = number.wrapping_add(input.signed()?);
+        row.0 = u32::try_from(number).unwrap_or(u32::MAX);
+    }
+    for row in &mut rows {
+        time = time.wrapping_add(input.signed()?);
+        row.1 = time;
+    }
+    for row in &mut rows {
+        row.2 = input.float()?;
+    }
+    Some(rows)
+}
