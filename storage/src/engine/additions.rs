@@ -1,4 +1,4 @@
-//! When a shard has last received blocks, by their time range. Compaction leaves a range alone while more may come.
+//! The arrival times of a shard's new blocks, by their time range. Compaction leaves a range alone while more may come.
 
 use model::TimeRange;
 
