@@ -36,6 +36,8 @@ pub struct Latency {
     pub sync: Duration,
     pub read: Duration,
     pub is_stalled: bool,
+    /// Number of reads that have been pending for [`STALL`].
+    pub hung_reads: usize,
 }
 
 /// An operation whose only purpose is to be timed.
@@ -71,9 +73,8 @@ impl Test {
 /// The durations of one kind of operation.
 #[derive(Default)]
 struct Durations {
-    pending: u32,
-    /// Sum of the start times of the pending operations.
-    pending_since: Duration,
+    /// The start times of the pending operations.
+    pending: Vec<Duration>,
     /// Number and total duration of the operations that have ended since the last sample.
     ended: (u32, Duration),
     /// Time at which the last operation ended, or at which the oldest pending one began if that is later.
@@ -84,14 +85,19 @@ struct Durations {
 
 impl Durations {
     fn is_stalled(&self, now: Duration) -> bool {
-        self.pending > 0 && now.saturating_sub(self.progress) >= STALL
+        !self.pending.is_empty() && now.saturating_sub(self.progress) >= STALL
+    }
+
+    /// Returns the age of each pending operation.
+    fn ages(&self, now: Duration) -> impl Iterator<Item = Duration> {
+        self.pending.iter().map(move |since| now.saturating_sub(*since))
     }
 
     /// Takes a sample, and returns the latency.
     fn sample(&mut self, now: Duration) -> Duration {
         let (ended, total) = std::mem::take(&mut self.ended);
-        let waited = (now * self.pending).saturating_sub(self.pending_since);
-        match (total + waited).checked_div(ended + self.pending) {
+        let waited: Duration = self.ages(now).sum();
+        match (total + waited).checked_div(ended + self.pending.len() as u32) {
             Some(mean) => {
                 self.samples.rotate_right(1);
                 self.samples[0] = mean;
@@ -131,11 +137,10 @@ impl Timings {
     pub fn begin(&self, access: Access) -> Begun {
         let now = (self.now)();
         let mut durations = self.of(access).lock();
-        if durations.pending == 0 {
+        if durations.pending.is_empty() {
             durations.progress = now;
         }
-        durations.pending += 1;
-        durations.pending_since += now;
+        durations.pending.push(now);
         Begun(access, now)
     }
 
@@ -144,8 +149,8 @@ impl Timings {
         let now = (self.now)();
         let duration = now.saturating_sub(since);
         let mut durations = self.of(access).lock();
-        durations.pending -= 1;
-        durations.pending_since -= since;
+        let at = durations.pending.iter().position(|other| *other == since);
+        durations.pending.swap_remove(at.expect("BUG: the operation has not begun"));
         if access != Access::Write {
             durations.ended = (durations.ended.0.saturating_add(1), durations.ended.1 + duration);
             durations.progress = now;
@@ -171,8 +176,12 @@ impl Timings {
         let now = (self.now)();
         let mut syncs = self.syncs.lock();
         let mut reads = self.reads.lock();
-        let latency =
-            Latency { sync: syncs.sample(now), read: reads.sample(now), is_stalled: syncs.is_stalled(now) };
+        let latency = Latency {
+            sync: syncs.sample(now),
+            read: reads.sample(now),
+            is_stalled: syncs.is_stalled(now),
+            hung_reads: reads.ages(now).filter(|age| *age >= STALL).count(),
+        };
         let idle_samples_max =
             if syncs.samples[0].max(latency.sync) >= NOTICEABLE { 1 } else { IDLE_SAMPLES_MAX };
         let sync = (syncs.idle_samples >= idle_samples_max).then_some(Test::Sync);
@@ -340,6 +349,20 @@ mod tests {
             timings.end(begun);
             assert!(!timings.sample().0.is_stalled);
         }
+    }
+
+    #[test]
+    fn read_counts_as_hung_while_other_reads_complete() {
+        let (timings, step_ms) = timings();
+        step_ms.store(1_000, Relaxed);
+        let begun = timings.begin(Access::Read);
+        let hung = [(); 2].map(|()| {
+            timings.time(Access::Read, || ());
+            timings.sample().0.hung_reads
+        });
+        assert_eq!(hung, [0, 1]);
+        timings.end(begun);
+        assert_eq!(timings.sample().0.hung_reads, 0);
     }
 
     #[test]

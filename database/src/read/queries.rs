@@ -130,6 +130,7 @@ impl Queries {
     /// Enters the query gate. A read of several namespaces counts for the one with the lowest limit.
     async fn enter(&self, namespaces: &[Arc<Namespace>], purpose: Purpose) -> Result<Permit, Error> {
         let gate = &self.env.resources.queries;
+        gate.set_hung(self.env.cluster.disk_latency().hung_reads);
         let sleep = |timeout| self.env.sleep(timeout);
         let Some((max, namespace)) =
             lowest(namespaces, |config| config.query_concurrency_max).filter(|_| purpose != Purpose::State)

@@ -290,16 +290,19 @@ impl Reader {
     }
 }
 
-/// Runs `attempt`, and again with the error whenever it fails to read a further file. The failure marks that part of
-/// the local copy as damaged, so the next attempt reads it from other replicas.
+/// Runs `attempt`, and again with the error whenever it fails to read a file, at most twice for each file.
+///
+/// A failure marks that part of the local copy as damaged, so the next attempt reads it from other replicas. The mark
+/// of an intermittent error may be gone by then, but after a second error the source avoids the local copy.
 pub(crate) fn retry_after_damage<T>(
     mut attempt: impl FnMut(Option<Error>) -> Result<T, Error>,
 ) -> Result<T, Error> {
-    let mut failed = std::collections::BTreeSet::new();
+    let mut failed = Vec::new();
     let mut result = attempt(None);
     while let Err(Error::Data(model::Error::Corrupt { path, .. } | model::Error::Io { path, .. })) = &result
-        && failed.insert(path.clone())
+        && failed.iter().filter(|other| *other == path).count() < 2
     {
+        failed.push(path.clone());
         result = attempt(result.err());
     }
     result

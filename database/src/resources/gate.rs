@@ -21,6 +21,9 @@ pub(crate) const RETRY_AFTER_S: u32 = 5;
 /// Maximum number of paused requests, each of which keeps its threads.
 const PAUSED_MAX: usize = 128;
 
+/// Maximum number of hung requests that do not count towards the limits. Each keeps its threads.
+const HUNG_MAX: usize = 128;
+
 /// CPU time after which a query is long.
 const SHORT: Duration = Duration::from_millis(100);
 
@@ -39,6 +42,8 @@ pub struct Gate {
 struct State {
     size: u64,
     taken: u64,
+    /// Number of taken places that count as free, because their requests hang.
+    hung: u64,
     refused: u64,
     last_ticket: u64,
     /// The namespaces that have running or waiting requests.
@@ -120,8 +125,9 @@ impl State {
 
     fn has_room_for(&self, lane: &Lane) -> bool {
         let is_below_share = lane.running < (self.size / self.lanes.len() as u64).max(1);
-        lane.running < lane.running_max
-            && (self.taken < self.size || is_below_share && self.taken / 2 < self.size)
+        let taken = self.taken.saturating_sub(self.hung);
+        lane.running.saturating_sub(self.hung) < lane.running_max
+            && (taken < self.size || is_below_share && taken / 2 < self.size)
     }
 
     /// Admits waiting requests while there is room.
@@ -238,6 +244,13 @@ impl Gate {
     /// Makes queries take turns of `slice`, in real time.
     pub fn with_slice(self, slice: Duration) -> Gate {
         Gate { slice: Some(slice), ..self }
+    }
+
+    /// Sets the number of running requests that hang. They use no CPU, so others may run in their places.
+    pub(crate) fn set_hung(&self, count: usize) {
+        let mut state = self.state.lock();
+        state.hung = count.min(HUNG_MAX) as u64;
+        state.admit();
     }
 
     /// Takes a place for a request to `namespace`. `sleep` provides the timeout.
@@ -370,6 +383,15 @@ mod tests {
         let waits = tokio::time::timeout(Duration::from_millis(1), gate.enter("a", sleep)).await;
         assert!(waits.is_err());
         assert_eq!(gate.waiting(), 0);
+    }
+
+    #[test]
+    fn hung_requests_leave_their_places_to_others() {
+        let gate = Gate::new(2, Duration::from_secs(60), "x", "limits.x");
+        let _requests = [(); 5].map(|()| gate.join("a", Purpose::Query, 2));
+        assert_eq!((gate.taken(), gate.waiting()), (2, 3));
+        gate.set_hung(2);
+        assert_eq!((gate.taken(), gate.waiting()), (4, 1));
     }
 
     #[test]
