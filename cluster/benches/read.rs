@@ -252,6 +252,7 @@ fn majority(
         partial: false,
         digests: true,
         arrivals: true,
+        avoids_own: false,
         hedge_after_ms: 1000,
         deadline_ms: 60_000,
         load: BTreeMap::new(),

@@ -241,12 +241,13 @@ mod tests {
         assert_eq!(scanned(&["abCd", "dcba"], |_| ()), "abdc");
         assert_eq!(scanned(&["dCba", "dabc"], |scan| scan.is_sorted = true), "abcd");
         assert_eq!(scanned(&["aBc", "abC", "cab"], |_| ()), "abc");
+        assert_eq!(scanned(&["aBc", "aBc", "abc"], |_| ()), "abc");
     }
 
     #[test]
     fn damage_that_no_replica_makes_up_for_is_an_error() {
-        assert_eq!(scanned(&["aBc", "aBc"], |_| ()), "a!");
-        assert_eq!(scanned(&["aBc", "ac?"], |_| ()), "a!");
+        assert_eq!(scanned(&["aBc", "aBc", "aBc"], |_| ()), "a!");
+        assert_eq!(scanned(&["aBc", "ac?", "ac?"], |_| ()), "a!");
         assert_eq!(scanned(&["aBc", "ac?"], |scan| scan.accepts_loss = true), "ac");
     }
 }

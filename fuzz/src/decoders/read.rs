@@ -39,6 +39,7 @@ fn plan() -> Plan {
         partial: true,
         digests: true,
         arrivals: true,
+        avoids_own: false,
         hedge_after_ms: 10,
         deadline_ms: 1000,
         load: BTreeMap::new(),

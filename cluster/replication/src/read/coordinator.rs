@@ -38,6 +38,8 @@ pub struct Plan {
     pub digests: bool,
     /// Whether summaries list the latest appends.
     pub arrivals: bool,
+    /// Whether the local replica is read only if the others do not suffice.
+    pub avoids_own: bool,
     /// Maximum silence of a replica that is not in `load`, after which another replica is also asked.
     pub hedge_after_ms: u64,
     /// Time on the caller's clock at which pending requests count as failed.
@@ -63,10 +65,10 @@ enum Fitness {
 }
 
 impl Fitness {
-    fn of(view: &View, node: NodeId, peer: &Peer) -> Fitness {
+    fn of(view: &View, plan: &Plan, node: NodeId, peer: &Peer) -> Fitness {
         // The local replica needs no network, and fetching all rows from peers is expensive.
         if node == view.me {
-            return if view.is_own_disk_slow() { Fitness::Sick } else { Fitness::Healthy };
+            return if plan.avoids_own || view.is_own_disk_slow() { Fitness::Sick } else { Fitness::Healthy };
         }
         match peer.problem() {
             Some(problem) if problem.blocks_reads() => Fitness::Unresponsive(peer.health),
@@ -220,7 +222,7 @@ pub struct Coordinator {
     names: BTreeMap<NodeId, String>,
     /// Nodes that answer without delay.
     well: BTreeSet<NodeId>,
-    /// This node, if its disk is slow. It is no hedge, because a query that has begun to read it cannot turn back.
+    /// This node, if its disk is slow or failing. It is no hedge, because a query that has begun to read it cannot turn back.
     last_resort: Option<NodeId>,
     shards: BTreeMap<Shard, Reading>,
     asks: Vec<Pending>,
@@ -233,7 +235,7 @@ impl Coordinator {
         let zone = view.nodes.get(&view.me).map(|peer| &peer.zone);
         let (overlap, first) = (overlap(view, shards), shards.iter().next().unwrap_or(Shard(0)));
         let fitness: BTreeMap<NodeId, Fitness> =
-            view.nodes.iter().map(|(node, peer)| (*node, Fitness::of(view, *node, peer))).collect();
+            view.nodes.iter().map(|(node, peer)| (*node, Fitness::of(view, &plan, *node, peer))).collect();
         let fitness =
             |node: &NodeId| fitness.get(node).copied().unwrap_or(Fitness::Unresponsive(Health::Down));
         let reading = |shard: Shard| {
@@ -261,7 +263,7 @@ impl Coordinator {
         let well = view.nodes.keys().copied().filter(|node| view.is_prompt(*node)).collect();
         let shards = shards.iter().filter(|shard| u32::from(shard.0) < view.shards());
         let shards = shards.map(|shard| (shard, reading(shard))).collect();
-        let last_resort = view.has(view.me, Problem::SlowDisk).then_some(view.me);
+        let last_resort = (plan.avoids_own || view.has(view.me, Problem::SlowDisk)).then_some(view.me);
         Coordinator { me: view.me, plan, names, well, last_resort, shards, asks: Vec::new() }
     }
 

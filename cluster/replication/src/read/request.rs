@@ -286,6 +286,7 @@ impl<R: Reader> ClientRead<R> {
             partial: self.options.partial,
             digests: true,
             arrivals: self.arrivals,
+            avoids_own: false,
             hedge_after_ms: latencies.hedge_after_ms(),
             deadline_ms: self.attempts.deadline_ms(),
             load: latencies.loads(now_ms),

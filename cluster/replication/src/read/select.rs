@@ -299,6 +299,7 @@ impl Select {
             differing: union.differing,
             differing_range: union.differing_range,
             account: self.selection.account,
+            own_failures: Default::default(),
             _memory: self.memory,
         })
     }

@@ -7,9 +7,11 @@ use model::downsample::{Resolution, Summary};
 use model::{
     Account, Error, Labels, Reservation, Samples, SeriesId, SeriesKey, SeriesSet, ShardSet, TimeRange, merge,
 };
+use parking_lot::Mutex;
 use planted::plant;
 use std::cell::RefCell;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 /// The union of the replicas' data for one selection.
 ///
@@ -31,6 +33,8 @@ pub struct Set {
     pub(super) differing: ShardSet,
     pub(super) differing_range: Option<TimeRange>,
     pub(super) account: Account,
+    /// The counter to increment at the first I/O error of the local replica.
+    pub(super) own_failures: Mutex<Option<Arc<AtomicU32>>>,
     pub(super) _memory: Reservation,
 }
 
@@ -75,6 +79,14 @@ impl Set {
         None
     }
 
+    fn count_own_failure(&self, error: &Error) {
+        if let Error::Io { .. } = error
+            && let Some(failures) = self.own_failures.lock().take()
+        {
+            failures.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
     fn unpack(&self, part: FetchedRows, range: TimeRange, into: &mut Samples) {
         let bytes = &self.chunks[part.chunk as usize][part.at as usize..][..part.len as usize];
         let section = rows::sections(bytes).next().and_then(Result::ok);
@@ -112,7 +124,9 @@ impl SeriesSet for Set {
         let parts = &self.parts[from..];
         let parts = &parts[..parts.partition_point(|part| part.series == series)];
         match (own, parts) {
-            (Some((own, index)), []) => own.read(index, range, into),
+            (Some((own, index)), []) => {
+                own.read(index, range, into).inspect_err(|error| self.count_own_failure(error))
+            }
             (None, [part]) => {
                 self.unpack(*part, range, into);
                 Ok(())
@@ -128,7 +142,8 @@ impl SeriesSet for Set {
                     self.unpack(*part, range, samples);
                 }
                 if let Some((own, index)) = own {
-                    own.read(index, range, &mut all[parts.len()])?;
+                    own.read(index, range, &mut all[parts.len()])
+                        .inspect_err(|error| self.count_own_failure(error))?;
                 }
                 plant!(
                     MergeByArrival,
@@ -163,7 +178,9 @@ impl SeriesSet for Set {
         let differs = self.parts.binary_search_by_key(&(index as u32), |part| part.series).is_ok();
         plant!(TrustOwnSummaries, let differs = false);
         match self.own(index).filter(|_| !differs) {
-            Some((own, index)) => own.read_summaries(index, resolution, range, into),
+            Some((own, index)) => own
+                .read_summaries(index, resolution, range, into)
+                .inspect_err(|error| self.count_own_failure(error)),
             None => Ok(()),
         }
     }

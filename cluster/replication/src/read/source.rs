@@ -3,7 +3,7 @@
 //! Calls block, as in every `Source`. The requests for all selectors of a query are sent first. The local replica is
 //! then read on a separate thread, while the calling thread processes responses as they arrive.
 
-use super::coordinator::FailureReason;
+use super::coordinator::{FailureReason, Plan};
 use super::executor::{Blocking, Executor, Inbox, Mailbox, Post};
 use super::fragment::{self, Delegation};
 use super::lookup::Lookup;
@@ -25,8 +25,8 @@ use model::{
 use parking_lot::Mutex;
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
-
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 /// Sends requests to other nodes.
 pub trait Asker: Send + Sync + 'static {
@@ -57,7 +57,13 @@ pub struct ClusterSource<A> {
     asker: Arc<A>,
     shared: Arc<Shared>,
     options: Options,
+    /// Number of selects in which a read of the local replica has failed with an I/O error.
+    own_failures: Arc<AtomicU32>,
 }
+
+/// Number of such failures after which the local replica is avoided. One failure is answered by the damage that it
+/// records, so that peers send only that shard. A second one points to the whole disk.
+const OWN_FAILURES_MAX: u32 = 2;
 
 /// Timeout for metadata and exemplar requests, which are broadcast to all other nodes.
 const OTHERS_WAIT_MS: u64 = 2000;
@@ -74,7 +80,7 @@ impl<A: Asker> ClusterSource<A> {
         shared: Arc<Shared>,
         options: Options,
     ) -> ClusterSource<A> {
-        ClusterSource { view, replica, asker, shared, options }
+        ClusterSource { view, replica, asker, shared, options, own_failures: Arc::default() }
     }
 
     /// Reads the series of each selection, and reports differing replicas to repair.
@@ -87,14 +93,17 @@ impl<A: Asker> ClusterSource<A> {
             Selection { range, shards, ..selection.clone() }
         };
         let clipped: Vec<Selection> = selections.iter().map(clip).collect();
+        let avoids_own = self.own_failures.load(Ordering::Relaxed) >= OWN_FAILURES_MAX;
         let begin: Begin<Select> = Box::new(move |view, plan, bounds| {
+            let plan = Plan { avoids_own, ..plan.clone() };
             let select =
                 |one: &Selection| Select::new(view.clone(), one.clone(), plan.clone(), bounds.clone());
             clipped.iter().map(select).collect()
         });
         let readers = self.run(begin);
-        let sets: Vec<Set> = readers.into_iter().map(Select::finish).collect::<Result<_, _>>()?;
-        for set in &sets {
+        let mut sets: Vec<Set> = readers.into_iter().map(Select::finish).collect::<Result<_, _>>()?;
+        for set in &mut sets {
+            *set.own_failures.get_mut() = Some(self.own_failures.clone());
             if let Some(range) = set.differing_range {
                 self.asker.differed(set.differing(), range);
             }

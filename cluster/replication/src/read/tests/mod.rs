@@ -105,6 +105,7 @@ impl World {
             partial: false,
             digests: true,
             arrivals: true,
+            avoids_own: false,
             hedge_after_ms: 50,
             deadline_ms: 1000,
             load: BTreeMap::new(),
