@@ -153,7 +153,7 @@ impl Controller {
         })
     }
 
-    /// Recomputes the progress estimates. Called once per heartbeat interval, so that rates are sampled evenly.
+    /// Recomputes the progress estimates. The leader calls this at every heartbeat, and each node when a state of a node changes.
     pub(super) fn update_outlook(&mut self) {
         let Some(ahead) = self.ahead() else { return };
         let Some(state) = &self.state else { return };

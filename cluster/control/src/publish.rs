@@ -30,6 +30,10 @@ impl Publisher {
     }
 }
 
+fn states(view: &View) -> impl Iterator<Item = (NodeId, NodeState)> {
+    view.nodes.iter().map(|(id, peer)| (*id, peer.state))
+}
+
 impl Controller {
     /// Returns the view of the last [`Effect::View`].
     pub fn view(&self) -> Option<&Arc<View>> {
@@ -104,7 +108,12 @@ impl Controller {
                 self.out.push(Effect::Remember(self.file));
             }
             let view = Arc::new(view);
-            self.publisher.view = Some(view.clone());
+            let before = self.publisher.view.replace(view.clone());
+            // The leader's next estimate is a heartbeat away. Until then the status would show that no move is due.
+            if before.is_some_and(|before| !states(&before).eq(states(&view))) {
+                self.update_outlook();
+                self.out.push(Effect::Outlook(self.tracker.outlook.clone()));
+            }
             self.out.push(Effect::View(view));
         }
     }

@@ -4,6 +4,7 @@ use super::*;
 use cluster_core::jobs::{Job, Kind, Stage, Step};
 use cluster_core::placement::NodeId;
 use cluster_core::view::View;
+use std::sync::Arc;
 
 fn start(network: &mut Network, n: u16, kind: Kind) {
     network.propose(
@@ -41,6 +42,17 @@ fn four(seed: u64) -> (Network, NodeId) {
         held(network, 1, fourth) == 6 && network.view(1).unwrap().placement.moving().next().is_none()
     });
     (network, fourth)
+}
+
+#[test]
+fn moves_are_due_as_soon_as_a_node_sees_a_join() {
+    let mut network = three(37);
+    network.propose(1, Command::NoteData);
+    network.add(4, &[1]);
+    let fourth = network.at(4).me();
+    let is_up = |view: Arc<View>| view.nodes.get(&fourth).is_some_and(|peer| peer.state == NodeState::Up);
+    network.until("the fourth is up", |network| network.view(2).is_some_and(is_up));
+    assert_eq!(network.at(2).tracker.outlook.copies, 6);
 }
 
 #[test]
