@@ -51,6 +51,9 @@ struct Peer {
     at: PeerAddress,
     /// The address that the peer advertised in its handshake, if different from that in the replicated state.
     heard: Option<String>,
+    /// The source IP of the peer's last connection with its advertised port, if it advertises a host name. DNS may
+    /// keep answering with the address of a former pod.
+    source: Option<SocketAddr>,
     /// The boot id of another process that claims to be this peer, and the time of its first claim.
     claim: Option<(u128, Instant)>,
     links: [Arc<Link>; Lane::ALL.len()],
@@ -91,24 +94,34 @@ impl Table {
     }
 
     /// Returns the candidate addresses of a peer, most likely first: the address from its handshake, the address in the
-    /// replicated state and, while too few voters are connected, the `join` addresses.
+    /// replicated state, the address that it has called from and, while too few voters are connected, the `join` addresses.
     pub fn addresses(&self, node: NodeId, join: &[String]) -> Vec<String> {
         let table = self.peers.lock();
         let Some(peer) = table.peers.get(&node) else { return Vec::new() };
         let mut all: Vec<String> = peer.heard.iter().chain([&peer.at.address]).cloned().collect();
+        all.extend(peer.source.map(|source| source.to_string()));
         if !table.reach_voters() {
             all.extend(join.iter().filter(|address| **address != peer.at.address).cloned());
         }
         all
     }
 
-    /// Records that a peer has connected and advertised `address`, and wakes the links that wait to reconnect to it.
-    pub fn called(&self, node: NodeId, address: Option<&str>) {
+    /// Records that a peer has connected from `from` and advertised `address`, and wakes the links that wait to
+    /// reconnect to it.
+    pub fn called(&self, node: NodeId, from: IpAddr, address: Option<&str>) {
         if let Some(peer) = self.peers.lock().peers.get_mut(&node) {
             peer.heard = address.filter(|address| **address != peer.at.address).map(str::to_owned);
+            let port = port_of_name(address.unwrap_or(&peer.at.address));
+            peer.source = port.map(|port| SocketAddr::new(from.to_canonical(), port));
             peer.links.iter().for_each(|link| link.called());
         }
     }
+}
+
+/// Returns the port of `address`, unless its host is an IP address.
+fn port_of_name(address: &str) -> Option<u16> {
+    let (_, port) = address.rsplit_once(':').filter(|_| address.parse::<SocketAddr>().is_err())?;
+    port.parse().ok()
 }
 
 impl Known for Table {
@@ -249,7 +262,7 @@ impl Transport {
             tokio::spawn(link.clone().keep(way))
         };
         let tasks = links.iter().map(keep).collect();
-        Peer { at: at.clone(), heard: None, claim: None, links, tasks }
+        Peer { at: at.clone(), heard: None, source: None, claim: None, links, tasks }
     }
 
     fn link(&self, node: NodeId, kind: Kind) -> Result<Arc<Link>, Error> {

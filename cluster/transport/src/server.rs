@@ -252,7 +252,7 @@ impl Server {
         };
         let _in_clear = token.and(identity.tls.as_ref()).map(|tls| tls.note_clear(node));
         if path == FRAMES {
-            self.0.table.called(node, handshake::address(&metadata));
+            self.0.table.called(node, from, handshake::address(&metadata));
         }
         let caller = Caller { server: self, from, node, _in_clear };
         let mut grpc = tonic::server::Grpc::new(Codec::<ResponseFrame, RequestFrame>::new())

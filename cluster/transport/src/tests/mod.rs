@@ -290,6 +290,18 @@ async fn a_peer_that_calls_is_called_back_at_once() {
 }
 
 #[tokio::test]
+async fn peer_with_an_outdated_name_is_reached_at_the_address_that_it_calls_from() {
+    let peer = Peer::new(Manner::Echo);
+    let mut one = start(identity(1), quick(), &peer).await;
+    let two = start(identity(2), quick(), &peer).await;
+    // The resolver rejects this name without asking a server, because it has an empty label.
+    connect(&one.0, 2, format!("former..pod:{}", two.0.address().port()));
+    wait_for(&mut one.1, Event::Lost(TWO)).await;
+    connect(&two.0, 1, one.0.address());
+    wait_for(&mut one.1, Event::Seen(TWO)).await;
+}
+
+#[tokio::test]
 async fn a_full_queue_says_so_at_once() {
     let bounds = Bounds { queue_frames_max: 10, ..quick() };
     let ((one, _e1), _two, _peer) = pair(Manner::Hold, bounds).await;
