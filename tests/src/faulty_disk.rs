@@ -6,9 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, UNIX_EPOCH};
 
-/// A preloaded library. It fails `pread64` for files that were last modified before the marker `failing`, delays it while
-/// the marker `slow` exists, and holds syncs while the marker `hung` exists. The marker `stalled` holds only those of
-/// the write-ahead log.
+/// A preloaded library. It fails `pread64` for files that were last modified before the marker `failing`, and injects
+/// each other fault while its marker exists.
 const LIBRARY: &str = r#"
 #define _GNU_SOURCE
 #include <errno.h>
@@ -26,6 +25,11 @@ ssize_t pread64(int fd, void *buffer, size_t count, off64_t offset) {
         return -1;
     }
     if (!access(getenv("SLOW_READS"), F_OK)) usleep(200000);
+    while (!access(getenv("HUNG_READS"), F_OK)) usleep(50000);
+    if (!access(getenv("FLAKY_READS"), F_OK) && random() % 10 == 0) {
+        errno = EIO;
+        return -1;
+    }
     return syscall(SYS_pread64, fd, buffer, count, offset);
 }
 
@@ -46,9 +50,11 @@ int fdatasync(int fd) { return hold(SYS_fdatasync, fd); }
 "#;
 
 /// The markers, each with the variable that names it.
-const MARKERS: [(&str, &str); 4] = [
+const MARKERS: [(&str, &str); 6] = [
     ("failing", "FAILING_READS"),
     ("slow", "SLOW_READS"),
+    ("stuck", "HUNG_READS"),
+    ("flaky", "FLAKY_READS"),
     ("hung", "HUNG_SYNCS"),
     ("stalled", "STALLED_LOG"),
 ];
@@ -94,6 +100,15 @@ impl FaultyDisk {
     /// Makes every read take 200 ms.
     pub fn slow_reads(&self) {
         self.mark("slow");
+    }
+
+    pub fn hang_reads(&self) {
+        self.mark("stuck");
+    }
+
+    /// Makes one read in ten fail.
+    pub fn fail_some_reads(&self) {
+        self.mark("flaky");
     }
 
     pub fn hang_syncs(&self) {

@@ -115,7 +115,7 @@ impl Rejected {
             Busy(model::Busy::SeriesRate) => Some(Rejected("limits.series_created_rate_max")),
             Busy { .. } => Some(Rejected("busy")),
             ReadOnly { .. } => Some(Rejected("read_only")),
-            Unavailable { .. } => Some(Rejected("unavailable")),
+            Unavailable { .. } => Some(Rejected::UNAVAILABLE),
             SeriesRejected(_) | Corrupt { .. } | Io { .. } | Canceled => None,
         }
     }

@@ -29,8 +29,10 @@ use hyper_util::service::TowerToHyperService;
 use ingest::Refusal;
 use ingest::compression::Compression;
 use ingest::otlp::Format;
+use std::convert::Infallible;
 use std::sync::Arc;
 use tokio::net::TcpListener;
+use tokio::sync::Notify;
 use tokio::time::timeout;
 use tonic::Status;
 
@@ -57,19 +59,30 @@ pub async fn serve(
                 opened = timeout(options.header_timeout, opening) => opened??,
                 () = &mut leave => return Ok(()),
             };
+            // HTTP/2 has no `Connection: close`, so that header ends the connection from here.
+            let closing = Arc::new(Notify::new());
+            let close = closing.clone();
             let service = service_fn(move |mut request: Request<Incoming>| {
                 request.extensions_mut().insert(caller.clone());
-                router.call(request)
+                let answering = router.call(request);
+                let close = close.clone();
+                async move {
+                    let mut response = answering.await?;
+                    if response.headers_mut().remove(header::CONNECTION).is_some() {
+                        close.notify_one();
+                    }
+                    Ok::<_, Infallible>(response)
+                }
             });
             let mut connection = std::pin::pin!(builder.serve_connection(TokioIo::new(socket), service));
             tokio::select! {
-                ended = &mut connection => Ok(ended?),
-                () = &mut leave => {
-                    connection.as_mut().graceful_shutdown();
-                    // A graceful end of HTTP/2 needs the client's answer.
-                    Ok(timeout(options.shutdown_timeout, connection).await??)
-                }
+                ended = &mut connection => return Ok(ended?),
+                () = &mut leave => {}
+                () = closing.notified() => {}
             }
+            connection.as_mut().graceful_shutdown();
+            // A graceful end of HTTP/2 needs the client's answer.
+            Ok(timeout(options.shutdown_timeout, connection).await??)
         }
     };
     serve::accept(listener, &options, stop, connection).await

@@ -277,12 +277,19 @@ pub fn router(app: Arc<App>) -> Router {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rejected(pub &'static str);
 
+impl Rejected {
+    /// Too few replicas have answered. The node cannot know whether the fault is its own.
+    const UNAVAILABLE: Rejected = Rejected("unavailable");
+}
+
 /// Awaits `answer` and records the request's metrics under its route.
 async fn count(app: &App, path: &'static str, answer: impl Future<Output = Response>) -> Response {
     let started = Instant::now();
     let mut response = answer.await;
     // A load balancer decides only for new connections, and senders keep theirs for days.
-    if app.node().and_then(|node| node.view()).is_some_and(|view| view.is_sick(view.me) && !view.is_alone()) {
+    let lacks_replicas = response.extensions().get() == Some(&Rejected::UNAVAILABLE);
+    let view = app.node().and_then(|node| node.view());
+    if view.is_some_and(|view| (lacks_replicas || view.is_sick(view.me)) && !view.is_alone()) {
         response
             .headers_mut()
             .insert(axum::http::header::CONNECTION, axum::http::HeaderValue::from_static("close"));

@@ -69,22 +69,64 @@ fn a_hung_disk_is_named_emptied_and_not_ready_until_it_recovers() {
     loads[0].check(&hung.client).unwrap();
 }
 
+/// Starts three nodes without a block cache. The last one has a faulty disk, and on it a block with a sample of `m` at
+/// `time`.
+fn with_block_on_faulty_disk(dir: &TempDir, time: i64) -> (Cluster, FaultyDisk) {
+    let environment =
+        [("SARSEN_LIMITS_BLOCK_CACHE_BYTES_MAX", "1KiB"), ("SARSEN_LIMITS_QUERY_CONCURRENCY_MAX", "4")];
+    let (cluster, disk) = with_faulty_disk(dir, &["a", "b", "c"], &environment);
+    let node = &cluster.nodes[2];
+    import(node, &format!("m 7 {time}\n"));
+    // The import may be acknowledged before this node has it, and a snapshot flushes it.
+    until("a block", BOUND, || {
+        node.client.form("/api/v1/admin/tsdb/snapshot", &[])?;
+        let is_empty = node.client.get("/metrics")?.body.contains("\nsarsen_storage_blocks 0");
+        if is_empty { Err("none".to_owned()) } else { Ok(()) }
+    });
+    (cluster, disk)
+}
+
+fn query_at(node: &Member, time: i64) -> Result<Value, String> {
+    node.client.data("/api/v1/query", &[("query", "m"), ("time", &(time / 1_000).to_string())])
+}
+
+#[test]
+fn hung_reads_do_not_use_up_the_places_for_queries() {
+    let dir = folder();
+    let time = yesterday();
+    let (cluster, disk) = with_block_on_faulty_disk(&dir, time);
+    let [healthy, _, hung] = &cluster.nodes[..] else { unreachable!() };
+    disk.hang_reads();
+    thread::scope(|scope| {
+        for _ in 0..4 {
+            scope.spawn(|| query_at(hung, time));
+        }
+        await_member(healthy, hung, "a slow disk", |member| has(member, "slow_disk"));
+        hung.client.await_condition("sick", true);
+        let answer = until("an answer", BOUND, || query_at(hung, time));
+        disk.end();
+        assert_eq!(answer["result"][0]["value"][1], "7");
+    });
+}
+
+#[test]
+fn intermittent_read_errors_fail_no_query() {
+    let dir = folder();
+    let time = yesterday();
+    let (cluster, disk) = with_block_on_faulty_disk(&dir, time);
+    disk.fail_some_reads();
+    for _ in 0..200 {
+        assert_eq!(query_at(&cluster.nodes[2], time).unwrap()["result"][0]["value"][1], "7");
+    }
+}
+
 #[test]
 fn a_node_whose_reads_are_slow_answers_from_its_peers_until_they_are_fast_again() {
     let dir = folder();
-    let no_cache = [("SARSEN_LIMITS_BLOCK_CACHE_BYTES_MAX", "1KiB")];
-    let (cluster, disk) = with_faulty_disk(&dir, &["a", "b", "c"], &no_cache);
     let time = yesterday();
-    import(&cluster.nodes[2], &format!("m 7 {time}\n"));
+    let (cluster, disk) = with_block_on_faulty_disk(&dir, time);
     let [healthy, _, slow] = &cluster.nodes[..] else { unreachable!() };
-    // The import may be acknowledged before this node has it, and a snapshot flushes it.
-    until("a block", BOUND, || {
-        slow.client.form("/api/v1/admin/tsdb/snapshot", &[])?;
-        let is_empty = slow.client.get("/metrics")?.body.contains("\nsarsen_storage_blocks 0");
-        if is_empty { Err("none".to_owned()) } else { Ok(()) }
-    });
-    let query =
-        || slow.client.data("/api/v1/query", &[("query", "m"), ("time", &(time / 1_000).to_string())]);
+    let query = || query_at(slow, time);
     disk.slow_reads();
     await_member(healthy, slow, "a slow disk", |member| query().is_ok() && has(member, "slow_disk"));
     slow.client.await_condition("sick", true);
@@ -147,6 +189,7 @@ fn the_last_node_stays_ready_and_says_that_requests_fail() {
     assert!(ready.status == 200 && ready.body.contains("64 of 64 shards lack a majority"), "{ready:?}");
     let write = last.client.send("POST", "/api/v1/import/prometheus", &[], b"m 2\n").unwrap();
     assert!(write.body.contains("1 of the 2 replicas"), "{write:?}");
+    assert_eq!(write.header("connection"), Some("close"), "the sender must be free to choose another node");
     // The first node is also the --join address, at which the last one looks for any peer.
     let mentions = [0, 2].map(|dead| write.body.matches(&cluster.nodes[dead].address).count());
     assert_eq!(mentions[0], mentions[1], "{write:?}");
