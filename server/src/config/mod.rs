@@ -374,13 +374,13 @@ settings! {
         /// Maximum burst of new series beyond `limits.series_created_rate_max`.
         series_created_burst_max: u64 = "2000000",
         /// Size of the samples in the write-ahead log at which they are flushed to blocks early. A restart replays the whole log.
-        /// `auto`: three quarters of the memory, at most a tenth of the disk, at least 4 GiB.
+        /// `auto`: three quarters of the memory, at most a tenth of the disk, at least 4 GiB or a quarter of a smaller disk.
         wal_bytes_max: Auto<Bytes> = "auto",
         /// Cache for data read from blocks; a quarter of it holds results of lookups and selectors. `auto`: a thirty-second of the
         /// memory.
         block_cache_bytes_max: Auto<Bytes> = "auto",
-        /// Free disk space below which the node rejects writes. `auto`: 2 % of the disk, at least 2 GiB,
-        /// at most 20 GiB.
+        /// Free disk space below which the node rejects writes. `auto`: 2 % of the disk, at least 2 GiB or a quarter of a
+        /// smaller disk, at most 20 GiB.
         disk_free_min: Auto<Bytes> = "auto",
         /// Disk space for writes that other nodes missed. Above it, the oldest are dropped and left to repair.
         hint_bytes_max: Bytes = "1GiB",

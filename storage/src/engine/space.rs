@@ -33,10 +33,17 @@ impl Engine {
 
     /// Returns the message for rejected writes if free space is below the reserve.
     fn shortage(&self) -> Result<Option<String>> {
-        let (free, reserve) = (self.dir.free_bytes()?, self.options.disk_reserve_bytes);
+        let disk::Space { free, total } = self.dir.vfs.space(&self.dir.path)?;
+        let reserve = self.options.disk_reserve_bytes;
+        let remedy = match reserve < total {
+            true => {
+                "free some space, or shorten the retention and run `sarsen ns purge`; writes then resume automatically"
+            }
+            false => "that is more than the whole disk, so lower the setting and restart the node",
+        };
         Ok((free < reserve).then(|| {
             format!(
-                "the disk of {} has {free} bytes free, less than the reserve of {reserve} (`limits.disk_free_min`); free some space, or shorten the retention and run `sarsen ns purge`; writes then resume automatically",
+                "the disk of {} has {free} bytes free, less than the reserve of {reserve} (`limits.disk_free_min`); {remedy}",
                 self.dir.path.display()
             )
         }))
