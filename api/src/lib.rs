@@ -46,3 +46,6 @@ pub use user::*;
 
 /// The header that marks a remote write as a copy of another database, which may include that database's state.
 pub const IMPORT_HEADER: &str = "x-sarsen-import";
+
+/// The code in the last error of a node that could not join at a member's address, if its disk is mounted and has no data.
+pub const EMPTY_DISK: &str = "[empty-disk]";

@@ -8,6 +8,7 @@
 //! The process's group and each ancestor up to the mount point may set a limit, and the smallest applies. The same
 //! holds for CPU limits, which `std::thread::available_parallelism` handles.
 
+use crate::mount::Mount;
 use std::path::{Path, PathBuf};
 
 /// Returns the smallest memory limit, if any. `root` is `/` except in tests.
@@ -15,11 +16,11 @@ pub fn memory_bytes(root: &Path) -> Option<u64> {
     let read = |path: &str| std::fs::read_to_string(root.join(path)).ok();
     let (groups, mounts) = (read("proc/self/cgroup")?, read("proc/self/mountinfo")?);
     let limits = groups.lines().filter_map(Membership::parse).filter_map(|group| {
-        let mount = mounts.lines().filter_map(Mount::parse).find(|mount| mount.has(&group))?;
+        let mount = mounts.lines().filter_map(Mount::parse).find(|mount| group.is_limited_in(mount))?;
         let top = root.join(mount.at.trim_start_matches('/'));
         // Make the path relative to the mounted subtree. Some containers see their own group outside that subtree; use
         // the mount point then.
-        let below = Path::new(group.path).strip_prefix(mount.shown).unwrap_or(Path::new(""));
+        let below = Path::new(group.path).strip_prefix(mount.root).unwrap_or(Path::new(""));
         let own: PathBuf = top.join(below);
         let files =
             if group.is_unified() { &["memory.max", "memory.high"][..] } else { &["memory.limit_in_bytes"] };
@@ -48,35 +49,14 @@ impl<'a> Membership<'a> {
     fn is_unified(&self) -> bool {
         self.controllers.is_empty()
     }
-}
 
-/// A line of `/proc/self/mountinfo`.
-struct Mount<'a> {
-    /// Root of the mounted subtree within the cgroup hierarchy.
-    shown: &'a str,
-    at: &'a str,
-    kind: &'a str,
-    /// Mount options. In v1 they name the controllers.
-    options: &'a str,
-}
-
-impl<'a> Mount<'a> {
-    fn parse(line: &'a str) -> Option<Mount<'a>> {
-        let (place, kind) = line.split_once(" - ")?;
-        let mut place = place.split(' ').skip(3);
-        let mut kind = kind.split(' ');
-        Some(Mount { shown: place.next()?, at: place.next()?, kind: kind.next()?, options: kind.nth(1)? })
-    }
-
-    /// Returns whether this mount holds the memory limits of `group`.
-    fn has(&self, group: &Membership<'_>) -> bool {
-        match group.is_unified() {
-            true => self.kind == "cgroup2",
-            false => {
-                let memory = |list: &str| list.split(',').any(|one| one == "memory");
-                self.kind == "cgroup" && memory(self.options) && memory(group.controllers)
-            }
+    /// Returns whether `mount` holds the memory limits of this group.
+    fn is_limited_in(&self, mount: &Mount<'_>) -> bool {
+        if self.is_unified() {
+            return mount.kind == "cgroup2";
         }
+        let memory = |list: &str| list.split(',').any(|one| one == "memory");
+        mount.kind == "cgroup" && memory(mount.options) && memory(self.controllers)
     }
 }
 

@@ -14,6 +14,7 @@ pub mod http;
 pub mod log;
 mod memory;
 pub mod metrics;
+mod mount;
 pub mod node;
 pub mod pool;
 pub mod process;

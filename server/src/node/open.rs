@@ -9,9 +9,10 @@
 use super::token::{self, Token};
 use crate::app::App;
 use crate::config::{Auto, Bytes, Config, Listen, Secret};
-use crate::{VERSION, memory, process, time};
+use crate::{VERSION, memory, mount, process, time};
 use anyhow::{Context, bail};
 use cluster_control::NodeReport;
+use cluster_core::stop::Reason;
 use cluster_core::view::{Namespace, View};
 use database::{namespace, random};
 use disk::timed::Timings;
@@ -83,7 +84,13 @@ pub async fn open(app: &Arc<App>, address: SocketAddr) -> anyhow::Result<Open> {
         cluster::runtime::start(options, tls, vfs.clone(), existing).await.map_err(add_listen_advice)?;
     let handle = starting.handle();
     app.identified(handle.clone());
-    let boot = starting.joined().await.map_err(add_listen_advice)?;
+    let boot = match starting.joined().await {
+        Err(error) if error.reason() == Reason::Wiped && is_empty_disk(&*vfs, dir) => {
+            let fact = format!("{} {} is a mounted disk without data", api::EMPTY_DISK, dir.display());
+            return Err(anyhow::Error::new(error).context(fact));
+        }
+        joined => joined.map_err(add_listen_advice)?,
+    };
     if is_new {
         save_token(dir, token.secret(), &handle, existing.is_some() && boot.view().nodes.len() > 1)?;
     }
@@ -123,6 +130,13 @@ pub async fn open(app: &Arc<App>, address: SocketAddr) -> anyhow::Result<Open> {
     let cluster = boot.serve(engine.clone()).await.map_err(add_listen_advice)?;
     await_shards(app, &cluster).await;
     Ok(Open { cluster, engine, disk_timings: timings, token, http_address })
+}
+
+/// Returns whether `dir` is a file system of its own, with no more than a failed join leaves behind.
+fn is_empty_disk(vfs: &dyn Vfs, dir: &Path) -> bool {
+    let is_leftover = |name: &str| ["cluster", "lost+found", "yaml-as-written"].contains(&name);
+    mount::is_file_system(dir)
+        && vfs.list(dir).is_ok_and(|entries| entries.iter().all(|entry| is_leftover(&entry.name)))
 }
 
 /// Saves a new token in the data directory. A node that has just created or joined a cluster has the right token and
@@ -319,14 +333,21 @@ pub fn storage_options(
     options.head_bytes_max = ledger.budget() / 3;
     // The log has two buffers: one is being written while the other fills.
     options.wal.pending_bytes_max = memory::queue_bytes_max(&ledger) / 2;
-    options.wal_bytes_max = limits.wal_bytes_max.or(|| Bytes(ledger.budget().min(total / 10).max(4 << 30))).0;
+    options.wal_bytes_max = limits.wal_bytes_max.or(|| default_wal_bytes(ledger.budget(), total)).0;
     // The threads share the memory for blocks, and with too little of it they would write several for each shard.
     options.block_threads = (crate::process::cpus() / 4).min(ledger.budget() / (8 << 30)).max(1) as usize;
     options.block_cache_bytes = limits.block_cache_bytes_max.or(|| Bytes(ledger.limit(Share::Caches) / 3)).0;
-    let floor = || Bytes((total / 50).clamp(2 << 30, 20 << 30));
-    options.disk_reserve_bytes = limits.disk_free_min.or(floor).0;
+    options.disk_reserve_bytes = limits.disk_free_min.or(|| default_reserve(total)).0;
     (options.retention_ms, options.durability) = namespace::storage_settings(namespace);
     Ok(options)
+}
+
+fn default_wal_bytes(memory: u64, disk: u64) -> Bytes {
+    Bytes(memory.min(disk / 10).max((disk / 4).min(4 << 30)))
+}
+
+fn default_reserve(disk: u64) -> Bytes {
+    Bytes((disk / 50).clamp(2 << 30, 20 << 30).min(disk / 4))
 }
 
 /// Returns the address that other nodes should use to reach this node.
@@ -357,6 +378,15 @@ mod tests {
         let options = storage_options(&config, &month, &RealVfs).unwrap();
         assert_eq!(options.retention_ms, Some(30 * 86_400_000));
         assert_ne!(options.durability, storage::Durability::Fsync);
+    }
+
+    #[test]
+    fn log_and_reserve_leave_half_of_a_small_disk() {
+        let gib = |disk: u64| {
+            [default_wal_bytes(12 << 30, disk << 30), default_reserve(disk << 30)]
+                .map(|it| it.0 as f64 / f64::from(1 << 30))
+        };
+        assert_eq!([gib(2), gib(20), gib(2_000)], [[0.5, 0.5], [4.0, 2.0], [12.0, 20.0]]);
     }
 
     #[test]
