@@ -44,6 +44,12 @@ pub fn quorum(database: &Database, without: &BTreeSet<&str>) -> Gate {
     ))
 }
 
+/// Like [`quorum`] for a change to `next` that can wait. No majority is lost, because `next` keeps running meanwhile.
+pub fn quorum_for_change(database: &Database, without: &BTreeSet<&str>, next: &Instance) -> Gate {
+    let message = || format!("{} is needed for a majority until the other copies are back", next.name);
+    quorum(database, without).map_err(|_| (Reason::Busy, message()))
+}
+
 /// Like [`quorum`] for a restart of `next`, but nodes that are more impaired than it do not count either.
 pub fn unimpaired_quorum(database: &Database, without: &BTreeSet<&str>, next: &Instance) -> Gate {
     let counts = |copy: &&Copy| {

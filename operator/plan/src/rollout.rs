@@ -172,7 +172,7 @@ fn update_serving(draft: &mut Draft, outdated: &[Instance]) {
     let gate = gates::database(draft.observed).and_then(|database| {
         gates::settled(database, id)?;
         let without = disturbed(draft, next).chain([id]).collect();
-        gates::quorum(database, &without)?;
+        gates::quorum_for_change(database, &without, next)?;
         gates::unimpaired_quorum(database, &without, next)
     });
     let check = || (Reason::Busy, format!("checking the new template for {}", next.name));

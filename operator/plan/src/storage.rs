@@ -120,8 +120,9 @@ fn replace(draft: &mut Draft, old: &Instance) {
         return;
     }
     let Some((id, _)) = old.node else { return };
-    let gate = gates::database(draft.observed)
-        .and_then(|database| gates::settled(database, id).and(gates::quorum(database, &[id].into())));
+    let gate = gates::database(draft.observed).and_then(|database| {
+        gates::settled(database, id).and(gates::quorum_for_change(database, &[id].into(), old))
+    });
     if draft.may(old.name, [gate]) {
         super::replace::make(draft, old, GROWTH);
     }

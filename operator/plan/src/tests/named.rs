@@ -79,14 +79,14 @@ fn a_rollout_waits_until_shards_are_not_on_the_move_and_keep_a_majority() {
     let alone: Input = |observed| {
         observed.database.as_mut().unwrap().shards.iter_mut().for_each(|copies| copies.truncate(2));
     };
-    for (seen, reason) in [(moves, Reason::Busy), (alone, Reason::QuorumLost)] {
+    for (seen, case) in [(moves, "moves"), (alone, "alone")] {
         let mut story = Story::settled(spec(1), 2);
         story.seen = seen;
         story.world.version += 1;
         let done = story.steps(20);
-        assert_eq!(changed(&done), [""; 0], "{reason:?}");
+        assert_eq!(changed(&done), [""; 0], "{case}");
         let plan = story.step();
-        assert!(defers(&plan, "", reason), "{reason:?}: {:?}", plan.deferrals);
+        assert!(defers(&plan, "", Reason::Busy), "{case}: {:?}", plan.deferrals);
     }
 }
 
