@@ -29,6 +29,10 @@ use std::fmt::Debug;
 /// Timeout for a request that makes the database open an object store.
 const BACKUPS_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
 
+/// The reasons for which a pod's readiness gate is closed.
+pub const GATE_CLOSED: &str =
+    "it does not have all its copies yet, is sick, or cannot be reached by the other nodes";
+
 /// The reason that an action failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -424,15 +428,20 @@ impl Executor<'_> {
     async fn set_gate(&self, instance: &str, uid: &str, open: bool) -> Result<(), Error> {
         let (status, reason, message) = match open {
             true => ("True", "CopiesThere", "the instance has all its shard copies"),
-            false => {
-                ("False", "CopiesMissing", "the instance is still receiving shard copies, or has none yet")
-            }
+            false => ("False", "CopiesMissing", GATE_CLOSED),
         };
-        let condition = json!({
-            "type": names::GATE, "status": status, "reason": reason, "message": message, "lastTransitionTime": now(),
-        });
+        let condition = |kind: &str| {
+            json!({
+                "type": kind, "status": status, "reason": reason, "message": message, "lastTransitionTime": now(),
+            })
+        };
+        let mut conditions = vec![condition(names::GATE)];
+        // The kubelet derives `Ready` from the gate, but not if its machine is dead.
+        if !open && self.observed.pods.get(instance).is_some_and(|pod| pod.ready.is_some()) {
+            conditions.push(condition("Ready"));
+        }
         // A strategic merge patch merges conditions by type, which preserves the kubelet's conditions.
-        let patch = json!({ "metadata": { "uid": uid }, "status": { "conditions": [condition] } });
+        let patch = json!({ "metadata": { "uid": uid }, "status": { "conditions": conditions } });
         self.api::<Pod>().patch_status(instance, &PatchParams::default(), &Patch::Strategic(patch)).await?;
         Ok(())
     }
@@ -579,7 +588,10 @@ fn annotations(cluster: &SarsenCluster, uid: &str, note: &Note) -> Annotations {
             vec![(names::TEMPLATE, Some(json!(recorded).to_string())), (names::UPDATING, None)]
         }
         Note::Revert => vec![(names::UPDATING, None)],
-        Note::Vacate => vec![(names::VACATED, Some("true".into()))],
+        Note::Vacate => vec![(names::VACATED, Some(now()))],
+        Note::Refill(node) => vec![(names::REFILLS, Some(node.clone())), (names::REFILLS_SINCE, Some(now()))],
+        Note::EndRefill => vec![(names::REFILLS, None), (names::REFILLS_SINCE, None)],
+        Note::DropRefillRequest => vec![(names::REFILL, None)],
         Note::Release(is_released) => vec![(names::RELEASED, is_released.then(|| "true".into()))],
         Note::Origin(namespace) => vec![(names::HOME, Some(namespace.clone()))],
         Note::Found => vec![(names::FOUNDS, cluster.namespace())],

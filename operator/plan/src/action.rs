@@ -91,8 +91,14 @@ pub enum Note {
     Template(Box<Template>),
     /// Ends an update that has failed, so that the pod returns to the recorded template.
     Revert,
-    /// Keeps the pod deleted while the instance is being replaced.
+    /// Keeps the pod deleted for a while, so that the instance's replacement can use the machine.
     Vacate,
+    /// Begins to refill the volume, whose data belonged to the node with this ID.
+    Refill(String),
+    /// Ends the refill.
+    EndRefill,
+    /// Removes the user's request for a refill.
+    DropRefillRequest,
     /// Lets autoscalers remove the volume's machine, or with `false` protects it again.
     Release(bool),
     /// Records the namespace that a restored volume came from.
@@ -163,7 +169,8 @@ impl Action {
     /// Besides destructive actions, this covers decisions that must not be made twice: the name of a new instance, the
     /// creator or founder of a database, and the join token.
     pub fn needs_fresh_read(&self) -> bool {
-        let decides = |note: &Note| matches!(note, Note::Create | Note::Found | Note::Leave(_));
+        let decides =
+            |note: &Note| matches!(note, Note::Create | Note::Found | Note::Leave(_) | Note::EndRefill);
         match self {
             Action::CreateClaim { .. } | Action::CreateToken | Action::Admin(_) => true,
             Action::Note { note, .. } => decides(note),

@@ -138,7 +138,7 @@ fn discard(draft: &mut Draft, instance: &Instance, why: &str) {
 pub fn may_be_deleted(draft: &Draft, instance: &Instance) -> bool {
     let has_nothing = instance.claim.is_some_and(|claim| claim.contents == Contents::Nothing);
     match &draft.observed.database {
-        Some(database) => has_nothing || database.gone.contains(instance.name),
+        Some(database) => has_nothing || (instance.node.is_none() && database.gone.contains(instance.name)),
         // The node may have received replicas before its PVC was annotated.
         None => has_nothing && draft.is_discardable,
     }

@@ -6,10 +6,14 @@
 
 use super::instances::{Instance, Instances, Role};
 use super::observed::{
-    Claim, ClaimPhase, Contents, Health, Host, Machine, Membership, Node, Observed, Pod, TroubleKind, Volume,
+    Claim, ClaimPhase, Contents, Host, Machine, Membership, Ms, Observed, Pod, TroubleKind, Volume,
 };
-use super::{problems, removal, restore};
+use super::{problems, refill, removal, restore};
 use operator_resources::{FailurePolicy, Span, names};
+
+/// Time after the start of a container in which its node is not suspected for a sickness. Its peers may still get its
+/// former address from DNS.
+const WARM_UP: Ms = 90_000;
 
 /// Evidence that an instance is lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,6 +28,8 @@ pub struct Evidence {
 pub enum Remedy {
     /// Replace the instance, because its data was lost with the machine or the volume.
     Replace,
+    /// Copy the data to the same volume again, because that is empty.
+    Refill,
     /// Force-delete the pod, so that it restarts on another machine. Only the machine is lost, not the volume.
     Free,
 }
@@ -79,6 +85,8 @@ impl Kind {
 /// Returns the strongest evidence that the instance is lost, if any.
 pub fn evidence(observed: &Observed, instances: &Instances, instance: &Instance) -> Option<Evidence> {
     let sickness = || {
+        let pod = instance.pod.filter(|pod| !pod.deleting)?;
+        pod.started.filter(|started| observed.now - started >= WARM_UP)?;
         let message = format!("its node {}", instance.sickness()?);
         Some(Evidence { kind: Kind::Sick, message, remedy: Remedy::Replace })
     };
@@ -98,7 +106,16 @@ fn of_platform(observed: &Observed, instances: &Instances, instance: &Instance) 
         return None;
     }
     if is_vacated(instances, instance) {
-        return found(Kind::VolumeLost, "its volume is lost, and its pod has left the machine".into());
+        let advice = refill::advice(observed, instance.name);
+        return found(
+            Kind::VolumeLost,
+            format!("its volume is lost, and its pod has left the machine; {advice}"),
+        );
+    }
+    if objects_lost(observed, instance).is_none()
+        && let Some(evidence) = refill::evidence(observed, instances, instance)
+    {
+        return Some(evidence);
     }
     if pinned(observed, instance) == Some(false) {
         // A network volume can follow the pod to another machine, so losing the machine loses only the pod.
@@ -170,8 +187,10 @@ pub fn is_unanswered(observed: &Observed, instances: &Instances, instance: &Inst
 /// A node that reports errors or unexpected files on its volume is replaced, but the volume may still hold its samples.
 pub fn is_gone_for_good(claim: &Claim, pod: Option<&Pod>) -> bool {
     let trouble = pod.and_then(|pod| pod.trouble.as_ref()).map(|trouble| trouble.kind);
-    let is_mounted =
-        matches!(trouble, Some(TroubleKind::Wiped | TroubleKind::Foreign | TroubleKind::DiskFailed));
+    let is_mounted = matches!(
+        trouble,
+        Some(TroubleKind::Wiped | TroubleKind::EmptyDisk | TroubleKind::Foreign | TroubleKind::DiskFailed)
+    );
     let kinds = [Kind::OutOfService, Kind::VolumeLost, Kind::MachineGone, Kind::VolumeUnreachable];
     let is_lost =
         claim.suspect.as_ref().is_some_and(|suspect| kinds.map(Kind::word).contains(&&*suspect.why));
@@ -180,7 +199,8 @@ pub fn is_gone_for_good(claim: &Claim, pod: Option<&Pod>) -> bool {
 
 /// Returns whether the pod that showed the loss of the volume was deleted for the instance's replacement.
 fn is_vacated(instances: &Instances, instance: &Instance) -> bool {
-    let recorded = instance.claim.filter(|claim| claim.vacated).and_then(|claim| claim.suspect.as_ref());
+    let recorded =
+        instance.claim.filter(|claim| claim.vacated.is_some()).and_then(|claim| claim.suspect.as_ref());
     recorded.is_some_and(|suspect| suspect.why == Kind::VolumeLost.word())
         && instances.successor(instance.name).is_some()
         && instance.pod.is_none_or(|pod| pod.deleting || pod.machine.is_none())
@@ -219,8 +239,7 @@ fn pod_lost(observed: &Observed, instances: &Instances, instance: &Instance) -> 
 
 /// Returns whether the machine is not ready and the other database nodes cannot reach the instance.
 fn is_silent(machine: &Machine, instance: &Instance) -> bool {
-    let unheard = |node: &Node| node.health == Health::Down && others_agree(node.seen_by);
-    !machine.ready && instance.node.is_some_and(|(_, node)| unheard(node))
+    !machine.ready && instance.is_unheard()
 }
 
 fn silent(machine: &str) -> String {
@@ -316,6 +335,11 @@ pub fn volume<'a>(observed: &'a Observed, instance: &Instance) -> Option<&'a Vol
 }
 
 fn volume_lost(observed: &Observed, instance: &Instance) -> Option<String> {
+    objects_lost(observed, instance).or_else(|| contents_lost(observed, instance))
+}
+
+/// Returns a message if the instance's PVC or PersistentVolume is gone, or about to go.
+fn objects_lost(observed: &Observed, instance: &Instance) -> Option<String> {
     let Some(claim) = instance.claim else {
         return Some("its claim is gone".into());
     };
@@ -335,15 +359,24 @@ fn volume_lost(observed: &Observed, instance: &Instance) -> Option<String> {
             Some(_) => {}
         }
     }
+    None
+}
+
+/// Returns a message if the instance's pod does not find its data on the volume.
+fn contents_lost(observed: &Observed, instance: &Instance) -> Option<String> {
     let pod = instance.pod?;
-    if claim.node_id.is_some() && pod.answer == Some(Membership::Waiting) {
+    if instance.claim?.node_id.is_some() && pod.answer == Some(Membership::Waiting) {
         return Some(
             "its volume is empty: the node was a member, but is now waiting to join a cluster".into(),
         );
     }
     let trouble = pod.trouble.as_ref()?;
     let is_lost = match trouble.kind {
-        TroubleKind::Wiped | TroubleKind::Foreign | TroubleKind::DiskFailed => true,
+        // The node's message has advice for other platforms.
+        kind @ TroubleKind::Wiped if instance.role == Role::Member => {
+            return Some(format!("{}: {}", kind.words(), refill::advice(observed, instance.name)));
+        }
+        TroubleKind::Wiped | TroubleKind::EmptyDisk | TroubleKind::Foreign | TroubleKind::DiskFailed => true,
         // A network volume may only be temporarily unreachable.
         TroubleKind::VolumeMissing => pinned(observed, instance) != Some(false),
         TroubleKind::Mount
@@ -384,9 +417,4 @@ fn taken(observed: &Observed, instances: &Instances, instance: &Instance) -> Opt
         && instances.successor(occupant.name).is_none()
         && evidence(observed, instances, occupant).is_none();
     stays.then(|| format!("its volume is on machine {machine}, where {} runs", occupant.name))
-}
-
-/// Returns whether more than half of the other live nodes cannot reach the node. Returns false if that is unknown.
-fn others_agree(seen_by: Option<(u32, u32)>) -> bool {
-    seen_by.is_some_and(|(hear, of)| of > 0 && 2 * hear < of)
 }

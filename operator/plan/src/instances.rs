@@ -3,7 +3,7 @@
 use super::evidence::holders;
 use super::observed::{
     Claim, Copy, CopyState, Database, Health, Impairment, Leaving, Machine, Node, NodeState, Observed, Pod,
-    Replaces,
+    Replaces, TroubleKind,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -51,8 +51,10 @@ impl<'a> Instances<'a> {
         let is_gone =
             |name: &str| observed.database.as_ref().is_some_and(|database| database.gone.contains(name));
         let retired = |name: &str| {
-            let noted = observed.claims.get(name).is_some_and(|claim| claim.retired.is_some());
-            !members.contains_key(name) && (noted || is_gone(name))
+            let claim = observed.claims.get(name);
+            let is_noted = claim.is_some_and(|claim| claim.retired.is_some());
+            let is_removed = is_gone(name) && !claim.is_some_and(Claim::awaits_node);
+            !members.contains_key(name) && (is_noted || is_removed)
         };
         let names: BTreeSet<&str> = observed
             .claims
@@ -169,6 +171,18 @@ impl<'a> Instance<'a> {
     /// would be as full.
     pub fn sickness(&self) -> Option<&'a str> {
         self.node?.1.sickness.as_deref().filter(|_| self.impairment() != Impairment::ReadOnly)
+    }
+
+    /// Returns whether the node is down, and more than half of the other live nodes cannot reach it.
+    pub fn is_unheard(&self) -> bool {
+        let others_agree = |(hear, of): (u32, u32)| 2 * hear < of;
+        self.node
+            .is_some_and(|(_, node)| node.health == Health::Down && node.seen_by.is_some_and(others_agree))
+    }
+
+    /// Returns the kind of trouble that the pod reports.
+    pub fn trouble_kind(&self) -> Option<TroubleKind> {
+        Some(self.pod?.trouble.as_ref()?.kind)
     }
 
     /// Returns whether the node responds, but rejects writes.

@@ -1,7 +1,7 @@
 //! The planner: a pure function from the observed state to actions. It makes all decisions about a cluster.
 //!
 //! ```text
-//! Observed ─► instances ─► evidence ─► create, replace, free, collect, scale, roll out ─► actions, status, deferrals
+//! Observed ─► instances ─► evidence ─► create, replace, refill, free, collect, scale, roll out ─► actions, status, deferrals
 //! ```
 //!
 //! The planner is stateless. Decisions are persisted in PVC annotations or in the database's placement before they are
@@ -19,6 +19,7 @@
 //! * A plan has at most one destructive action, except when it heals a whole zone or deletes the cluster.
 //! * A PVC is deleted only if a fresh read shows that the database has permanently removed its instance, or if it never
 //!   held client data. A machine failure never causes the deletion of a PVC whose volume can move to another machine.
+//! * A volume is refilled only if its disk is known to be mounted and empty, or if the user says so.
 //! * A machine stays protected from autoscalers until its local volume's data is elsewhere.
 //! * No group is disrupted while an instance in another group is not ready.
 //! * A working pod is deleted only if it can start again. Only a rollout gives a pod a template that has not worked yet.
@@ -46,6 +47,7 @@ mod machines;
 mod observed;
 mod problems;
 mod quantity;
+mod refill;
 mod removal;
 mod replace;
 mod restart;
@@ -70,7 +72,7 @@ pub use observed::*;
 pub use quantity::{bytes, format_bytes, thousandths};
 pub use removal::protected_pods;
 pub use restore::fork_hash;
-pub use status::condition_of;
+pub use status::{condition_of, describe_replacement};
 pub use storage::volume_size;
 
 use draft::Draft;
@@ -165,6 +167,7 @@ fn advance(draft: &mut Draft) {
     machines::give_back(draft);
     creation::advance(draft);
     replace::advance(draft);
+    refill::advance(draft);
     removal::advance(draft);
     free::advance(draft);
     collect::advance(draft);

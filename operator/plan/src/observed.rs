@@ -150,6 +150,9 @@ pub struct Claim {
     pub creates: bool,
     /// Whether the user has requested a replacement.
     pub replace: bool,
+    /// Whether the user has requested a refill of the empty volume.
+    pub requests_refill: bool,
+    pub refill: Option<Refill>,
     pub drill: Option<DrillMark>,
     /// The machine that last ran the pod.
     pub host: Option<Host>,
@@ -157,8 +160,8 @@ pub struct Claim {
     pub template: Option<Template>,
     /// The spec hash for which a rollout deleted the pod, until the updated pod has worked.
     pub updating: Option<String>,
-    /// Whether the pod stays deleted, so that the instance's replacement can use the machine.
-    pub vacated: bool,
+    /// Time at which the pod was last deleted, so that the instance's replacement can use the machine.
+    pub vacated: Option<Ms>,
     /// Whether autoscalers may remove the volume's machine.
     pub released: bool,
     /// Namespace of the database that the volume belongs to.
@@ -171,6 +174,11 @@ impl Claim {
     /// Returns whether the instance is neither leaving nor retired.
     pub fn stays(&self) -> bool {
         self.leaving.is_none() && self.retired.is_none()
+    }
+
+    /// Returns whether the volume is being refilled, and no new node is recorded for it yet.
+    pub fn awaits_node(&self) -> bool {
+        self.refill.as_ref().is_some_and(|refill| self.node_id.as_ref().is_none_or(|id| *id == refill.node))
     }
 
     /// Returns whether the volume may hold client data or the identity of a node.
@@ -217,6 +225,15 @@ pub struct Replaces {
     pub old: String,
     pub why: String,
     /// Start time of the replacement.
+    pub since: Ms,
+}
+
+/// The annotations on the PVC of an instance whose emptied volume is filled again.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Refill {
+    /// ID of the node whose data is lost.
+    pub node: String,
+    /// Start time of the refill.
     pub since: Ms,
 }
 
@@ -270,6 +287,8 @@ pub struct Pod {
     /// The scheduler's message, if the pod is unschedulable.
     pub unschedulable: Option<String>,
     pub ip: Option<String>,
+    /// Start time of the database's container. `None` if it is not running.
+    pub started: Option<Ms>,
     pub containers_ready: bool,
     /// Time at which the pod became ready. `None` if it is not ready.
     pub ready: Option<Ms>,
@@ -302,8 +321,10 @@ pub struct Trouble {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TroubleKind {
-    /// The volume is empty, although the cluster knows this node.
+    /// The volume is empty, although the cluster knows this node. Its disk may only be unmounted.
     Wiped,
+    /// Like [`TroubleKind::Wiped`], but the volume is a whole file system, so its disk is mounted.
+    EmptyDisk,
     /// The volume holds data of another cluster or node, or an outdated copy of this node's data.
     Foreign,
     DiskFailed,
@@ -328,6 +349,7 @@ impl TroubleKind {
     pub fn words(self) -> &'static str {
         match self {
             TroubleKind::Wiped => "its volume is empty",
+            TroubleKind::EmptyDisk => "its disk is mounted and empty",
             TroubleKind::Foreign => "its volume holds another node's data",
             TroubleKind::DiskFailed => "its disk has failed",
             TroubleKind::Removed => "it was permanently removed from the database",

@@ -16,7 +16,13 @@ use super::gates;
 use super::instances::{Instance, Role};
 use super::observed::{Health, Leaving, NodeState, TroubleKind};
 use super::{machines, removal, storage};
+use operator_resources::Span;
 use std::collections::BTreeSet;
+
+/// Time for which a lost instance's pod stays deleted while its replacement has no machine.
+const VACANCY: Span = Span::minutes(1);
+/// Interval at which that pod is deleted again. In between it looks for its disk, which may have come back.
+const VACANCY_INTERVAL: Span = Span::minutes(5);
 
 /// Records new evidence of loss on PVCs, which starts the grace period, and clears evidence that no longer applies.
 pub fn suspect(draft: &mut Draft) {
@@ -27,6 +33,7 @@ pub fn suspect(draft: &mut Draft) {
                 let grace = found.kind.grace(&draft.spec.failure_policy);
                 let what = match found.remedy {
                     Remedy::Replace => "it will be replaced",
+                    Remedy::Refill => "its volume will be refilled",
                     Remedy::Free => "its pod will be force-deleted",
                 };
                 let message =
@@ -78,7 +85,9 @@ pub fn due(draft: &mut Draft, instance: &Instance, remedy: Remedy) -> Option<Kin
         return Some(kind);
     }
     let message = match remedy {
-        Remedy::Replace => format!("{} counts as lost only after a grace period of {grace}", instance.name),
+        Remedy::Replace | Remedy::Refill => {
+            format!("{} counts as lost only after a grace period of {grace}", instance.name)
+        }
         Remedy::Free => format!("pod {} is force-deleted after a grace period of {grace}", instance.name),
     };
     draft.defer(instance.name, Reason::Grace, message);
@@ -104,12 +113,16 @@ pub fn advance(draft: &mut Draft) {
 /// Deletes the pod of an instance whose data is no longer on its machine, if that machine holds the volume of another
 /// instance. The database may need the other instance before it can replace this one.
 fn make_way(draft: &mut Draft, old: &Instance) {
-    let Some(pod) = old.pod.filter(|pod| !pod.deleting) else { return };
-    let has = |kind| pod.trouble.as_ref().is_some_and(|trouble| trouble.kind == kind);
+    if old.pod.is_none_or(|pod| pod.deleting) {
+        return;
+    }
+    let has = |kind| old.trouble_kind() == Some(kind);
     let lacks_volume = draft.evidence[old.name].kind == Kind::MachineGone || has(TroubleKind::VolumeMissing);
     // A PVC that is being deleted would disappear with the pod, and a mounted volume may still hold samples.
     let is_kept = old.claim.is_some_and(|claim| !claim.deleting);
-    let lacks_data = lacks_volume || (is_kept && (has(TroubleKind::Wiped) || has(TroubleKind::Foreign)));
+    let lacks_data = lacks_volume
+        || (is_kept
+            && [TroubleKind::Wiped, TroubleKind::EmptyDisk, TroubleKind::Foreign].into_iter().any(has));
     let is_dead = lacks_data && old.is_down() && !draft.instances.machine_is_away(old);
     let displaced = draft.instances.displaced_by(old).filter(|it| !draft.evidence.contains_key(it.name));
     if let Some(other) = displaced.filter(|_| is_dead && !draft.is_disruptive()) {
@@ -135,7 +148,7 @@ fn begin(draft: &mut Draft, old: &Instance) {
 
 /// Checks the preconditions for replacing an instance. `mode` is the result of the `failurePolicy.mode` check, which is
 /// reported first. `requested` is true if the user asked for the replacement.
-fn may_replace(draft: &mut Draft, old: &Instance, mode: gates::Gate, requested: bool) -> bool {
+pub fn may_replace(draft: &mut Draft, old: &Instance, mode: gates::Gate, requested: bool) -> bool {
     let (observed, spec) = (draft.observed, draft.spec);
     let advice = "or annotate the claims of the lost instances with sarsen.dev/replace=true";
     let infrastructure = match draft.evidence.get(old.name).map(|evidence| evidence.kind) {
@@ -202,12 +215,23 @@ fn before_commit(draft: &mut Draft, new: &Instance, old: &Instance) {
         || removal::is_marked(draft.observed, &draft.instances, old);
     let evidence = draft.evidence.get(old.name).cloned();
     let is_committed = new.is_placed();
+    // The old node is gone, but its pod has found an empty volume and joined as a new one.
+    if is_committed && old.node.is_some_and(|(_, node)| node.state == NodeState::Standby) {
+        if old.role == Role::Member {
+            draft.note(old, Note::Leave(Leaving::ScaleIn));
+        }
+        return;
+    }
     if new.node.is_some_and(|(_, node)| node.state == NodeState::Draining) {
         abandon(draft, new, "the replacement job was cancelled");
         return;
     }
     if lost(draft, new).is_some() {
         abandon(draft, new, "it was lost before the replacement was committed");
+        return;
+    }
+    if evidence.as_ref().is_some_and(|evidence| evidence.remedy == Remedy::Refill) {
+        abandon(draft, new, &format!("{} is refilled where it is", old.name));
         return;
     }
     // Scaling in waits for replacements, and this one may never get a machine.
@@ -295,21 +319,29 @@ fn vacate(draft: &mut Draft, old: &Instance) {
     if lost(draft, old).is_none() || draft.is_disruptive() {
         return;
     }
-    if old.claim.is_some_and(|claim| !claim.vacated) {
+    let last = old.claim.and_then(|claim| claim.vacated);
+    if last.is_none_or(|since| draft.has_elapsed(since, VACANCY_INTERVAL)) {
         draft.note(old, Note::Vacate);
-    } else if draft.delete_pod(old, Deletion::Graceful, "its replacement needs the machine") {
+    } else if stays_vacated(draft, old)
+        && draft.delete_pod(old, Deletion::Graceful, "its replacement needs the machine")
+    {
         let message =
             format!("deleting the pod of lost instance {}: its replacement needs the machine", old.name);
         draft.event_on_success(old.name, false, "MachineVacated", message);
     }
 }
 
-/// Returns whether the instance's pod stays deleted. It is recreated if the database may need it after all.
-pub fn stays_vacated(draft: &Draft, old: &Instance) -> bool {
-    old.claim.is_some_and(|claim| claim.vacated)
-        && draft.evidence.contains_key(old.name)
-        && draft.instances.successor(old.name).is_some()
+/// Returns whether the instance's pod stays deleted. It is recreated if the database may need it after all, or if its
+/// replacement has not taken the machine in time.
+pub fn stays_vacated(draft: &mut Draft, old: &Instance) -> bool {
+    let claim = old.claim.filter(|claim| !claim.requests_refill);
+    let Some(since) = claim.and_then(|claim| claim.vacated) else { return false };
+    let Some(new) = draft.instances.successor(old.name) else { return false };
+    let is_taken = new.pod.is_some_and(|pod| pod.machine.is_some())
+        && draft.instances.machine(new) == draft.instances.machine(old);
+    draft.evidence.contains_key(old.name)
         && is_dispensable(draft, old)
+        && (is_taken || !draft.has_elapsed(since, VACANCY))
 }
 
 /// Returns whether the instance is down, and the database works without it.

@@ -145,11 +145,13 @@ pub fn add(draft: &mut Draft) {
             continue;
         }
         let job = database.jobs.iter().find(|job| job.leaving.as_deref() == Some(id));
-        let stays = draft.instances.successor(instance.name).is_none();
+        let successor = draft.instances.successor(instance.name);
+        let stays = successor.is_none();
+        let is_replaced = successor.is_some_and(Instance::is_placed);
         let request = match (node.state, job) {
             (NodeState::Draining, Some(job)) if stays => Request::Cancel { job: job.id },
             (NodeState::Draining, None) if stays => Request::Add { node: id.into() },
-            (NodeState::Standby, _) => Request::Add { node: id.into() },
+            (NodeState::Standby, _) if !is_replaced => Request::Add { node: id.into() },
             _ => continue,
         };
         draft.act(Action::Admin(request));
@@ -157,14 +159,17 @@ pub fn add(draft: &mut Draft) {
 }
 
 /// Sets each pod's readiness gate to whether the instance has its replicas. A member that is already serving stays
-/// ready while it receives replicas from another node. A sick one gets no requests while others can take them.
+/// ready while it receives replicas from another node. One that is sick or that the others cannot reach
+/// gets no requests while others can take them.
 pub fn gates(draft: &mut Draft) {
     let Some(database) = &draft.observed.database else { return };
     let is_noted =
         |instance: &Instance| instance.claim.is_some_and(|claim| matches!(claim.contents, Contents::Of(_)));
     let complete = creation::has_all_groups(draft) && !super::backup::awaits_restore(draft);
-    let avoids_sick = gates::few_are_sick(draft.spec, &draft.instances).is_ok()
-        && draft.all().iter().any(|other| other.is_healthy() && other.sickness().is_none());
+    let has_fit_pod = draft.all().iter().any(|other| other.is_healthy() && other.sickness().is_none());
+    let avoids_sick = has_fit_pod && gates::few_are_sick(draft.spec, &draft.instances).is_ok();
+    // A node without a leader may be the one that is cut off.
+    let avoids_unheard = has_fit_pod && database.has_leader;
     for instance in draft.all() {
         let Some(pod) = instance.pod.filter(|pod| !pod.deleting) else { continue };
         let holds = instance.node.is_some_and(|(id, node)| {
@@ -173,10 +178,10 @@ pub fn gates(draft: &mut Draft) {
                 && !database.is_being_filled(id)
                 && (serves || database.initializing(id) == 0)
         });
-        // A true readiness gate stays true while the node is briefly unreachable, because the pod is unready then
-        // anyway.
         let open = match pod.gate {
             _ if avoids_sick && instance.sickness().is_some() => false,
+            // Neither a pod that is cut off from its peers nor one on a dead machine becomes unready by itself.
+            _ if avoids_unheard && instance.is_unheard() => false,
             Some(true) => holds,
             // The PVC must record the cluster ID before clients can write.
             _ => holds && complete && is_noted(&instance) && instance.is_up(),

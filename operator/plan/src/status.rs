@@ -4,12 +4,12 @@ use super::Plan;
 use super::action::{Action, Deferral, Reason};
 use super::draft::Draft;
 use super::drill;
-use super::evidence::{Remedy, is_gone_for_good, trouble};
+use super::evidence::{Kind, Remedy, is_gone_for_good, trouble};
 use super::instances::{Instance, Role, group_of};
 use super::machines::{self, Protection};
 use super::observed::{Database, NodeState, Observed, Restore, Verdict};
 use super::quantity::format_bytes;
-use super::{backup, factor, restart, rollout, storage};
+use super::{backup, factor, refill, restart, rollout, storage};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use operator_resources::names::serial_of;
@@ -23,7 +23,7 @@ const UNPROTECTED_MESSAGE: &str = "has a local volume, and an autoscaler may rem
 
 const TOLERATED_MESSAGE: &str = "would be deleted before its data is copied, because Karpenter does not wait for a pod that tolerates karpenter.sh/disrupted; give each of podTemplate.tolerations a key";
 
-const SPARE_MESSAGE: &str = "no machine is free for a replacement, and the Cluster Autoscaler adds none for this storage class; add a spare with room for a volume, and annotate it with cluster-autoscaler.kubernetes.io/scale-down-disabled=true";
+const SPARE_MESSAGE: &str = "no machine is free to replace a lost one, and the Cluster Autoscaler adds none for this storage class; add a spare with room for a volume, and annotate it with cluster-autoscaler.kubernetes.io/scale-down-disabled=true";
 
 const SKIPPED_MESSAGE: &str = "spec.restoreFrom was skipped, because the database already has data: add the backup with `sarsen backup restore`, or remove the field";
 
@@ -41,8 +41,17 @@ pub fn unreadable(observed: &Observed) -> ClusterStatus {
 
 /// Status message of a ready cluster.
 const READY_MESSAGE: &str = "every instance is ready, and every shard has its copies";
-/// The reasons of conditions that also give a warning Event when they appear.
-const WARNINGS: [&str; 5] = ["ReadOnly", "RestoreSkipped", "BackupFailed", "ToleratesRemoval", "NoSpare"];
+/// The reasons of conditions that also give an Event when they appear, each with whether that is a warning.
+const ANNOUNCED: [(&str, bool); 5] = [
+    ("ReadOnly", true),
+    ("RestoreSkipped", true),
+    ("BackupFailed", true),
+    ("ToleratesRemoval", true),
+    ("NoSpare", false),
+];
+const CREATING: &str = "the database is being created";
+/// The step of a replacement whose pod has no machine yet.
+const PLACING: &str = "Placing";
 const UNREACHABLE: &str = "no database node is reachable";
 
 /// Computes the status and turns the draft into a plan.
@@ -61,10 +70,10 @@ pub fn finish(mut draft: Draft) -> Plan {
     if is_ready(&status) && !is_ready(last) {
         draft.event("", false, "Ready", READY_MESSAGE.into());
     }
-    for reason in WARNINGS.into_iter().filter(|reason| last.conditions.iter().all(|it| it.reason != *reason))
-    {
-        if let Some(condition) = status.conditions.iter().find(|it| it.reason == reason) {
-            draft.event("", true, reason, condition.message.clone());
+    for (reason, is_warning) in ANNOUNCED {
+        let is_new = last.conditions.iter().all(|it| it.reason != reason);
+        if let Some(condition) = status.conditions.iter().find(|it| is_new && it.reason == reason) {
+            draft.event("", is_warning, reason, condition.message.clone());
         }
     }
     let health = drill::health(&draft, &status);
@@ -199,18 +208,32 @@ fn goes(instance: &Instance) -> bool {
     matches!(instance.role, Role::Leaving(_)) && (instance.pod.is_some() || instance.node.is_some())
 }
 
+/// Returns the number of bytes that an instance has received, and the total that it has to receive.
+fn copied(observed: &Observed, instance: &Instance) -> (u64, u64) {
+    let Some((id, node)) = instance.node else { return (0, 0) };
+    let mut jobs = observed.database.iter().flat_map(|database| &database.jobs);
+    let planned = jobs.find(|job| job.coming.as_deref() == Some(id)).map_or(0, |job| job.bytes);
+    let total = planned.max(node.bytes_left);
+    (total - node.bytes_left, total)
+}
+
+/// Describes a replacement or a refill.
+pub fn describe_replacement(one: &ReplacementStatus) -> String {
+    match one.old == one.new {
+        true => format!("{} is being refilled", one.old),
+        false => format!("{} is replacing {}", one.new, one.old),
+    }
+}
+
 fn replacements(draft: &Draft) -> Vec<ReplacementStatus> {
     let observed = draft.observed;
     let mut list = Vec::new();
     for (new, old) in draft.instances.replacements() {
         let Some(replaces) = new.replaces() else { continue };
         let node = observed.database.as_ref().zip(new.node_id());
-        let job = node
-            .and_then(|(database, id)| database.jobs.iter().find(|job| job.coming.as_deref() == Some(id)));
-        let left = new.node.map_or(0, |(_, node)| node.bytes_left);
-        let total = job.map_or(left, |job| job.bytes.max(left));
+        let (bytes_done, bytes_total) = copied(observed, new);
         let step = match (new.role, new.node) {
-            (Role::Replacement, None) if new.pod.is_none_or(|pod| pod.machine.is_none()) => "Placing",
+            (Role::Replacement, None) if new.pod.is_none_or(|pod| pod.machine.is_none()) => PLACING,
             (Role::Replacement, None) => "Starting",
             (Role::Replacement, Some((_, node))) if node.state == NodeState::Standby => "Committing",
             _ if node.is_some_and(|(database, id)| database.initializing(id) > 0) => "Bootstrapping",
@@ -223,15 +246,30 @@ fn replacements(draft: &Draft) -> Vec<ReplacementStatus> {
             reason: replaces.why.clone(),
             step: step.into(),
             started_at: rfc3339(replaces.since),
-            bytes_done: total.saturating_sub(left),
-            bytes_total: total,
+            bytes_done,
+            bytes_total,
             eta_seconds: new.node.and_then(|(_, node)| node.eta_s),
+            message: why.map(|why| why.message.clone()).unwrap_or_default(),
+        });
+    }
+    for (instance, refill) in refill::in_progress(&draft.instances) {
+        let (bytes_done, bytes_total) = copied(observed, instance);
+        let why = draft.plan.deferrals.iter().find(|it| it.instance == instance.name);
+        list.push(ReplacementStatus {
+            old: instance.name.into(),
+            new: instance.name.into(),
+            reason: Kind::VolumeLost.word().into(),
+            step: "Refilling".into(),
+            started_at: rfc3339(refill.since),
+            bytes_done,
+            bytes_total,
+            eta_seconds: instance.node.and_then(|(_, node)| node.eta_s),
             message: why.map(|why| why.message.clone()).unwrap_or_default(),
         });
     }
     // Also list suspect instances, so that an upcoming replacement does not surprise the user.
     for (name, found) in &draft.evidence {
-        if found.remedy == Remedy::Free || draft.instances.successor(name).is_some() {
+        if found.remedy == Remedy::Free || list.iter().any(|listed| listed.old == *name) {
             continue;
         }
         let suspect = draft.instances.get(name).and_then(|instance| instance.claim?.suspect.as_ref());
@@ -264,6 +302,16 @@ impl StatusBuilder<'_, '_> {
         self.draft.plan.deferrals.iter().find(|deferral| deferral.reason == reason)
     }
 
+    /// Returns the first replacement or refill that has begun.
+    fn replacement(&self) -> Option<&ReplacementStatus> {
+        self.status.replacements.iter().find(|one| !one.new.is_empty())
+    }
+
+    /// Returns the shard counts if some shards have lost their majority. Those of a new database never had one.
+    fn outage(&self) -> Option<&Shards> {
+        self.counts.filter(|counts| self.draft.is_founded && counts.readable < counts.total)
+    }
+
     /// Returns a deferral that blocks a replacement, ignoring normal waits such as the grace period.
     fn blocked(&self) -> Option<&Deferral> {
         let quiet = [Reason::Grace, Reason::Starting, Reason::Paused, Reason::RolloutStuck];
@@ -283,7 +331,7 @@ impl StatusBuilder<'_, '_> {
             // A request to replace an instance does not explain why its pod fails.
             let evidence = draft.evidence.get(instance.name);
             matches!(instance.role, Role::Member | Role::Replacement)
-                && evidence.is_none_or(|found| found.kind == super::evidence::Kind::Requested)
+                && evidence.is_none_or(|found| found.kind == Kind::Requested)
         });
         let cause = deferral.map(|deferral| deferral.message.clone());
         match cause.or_else(|| needed.find_map(|instance| trouble(draft.observed, instance))) {
@@ -318,6 +366,7 @@ impl StatusBuilder<'_, '_> {
                 Some(Verdict::Unavailable(summary)) => no("Available", "Impaired", summary),
                 _ => yes("Available", "Majority", "every shard has a majority of its copies"),
             },
+            Some(_) if !self.draft.is_founded => no("Available", "Creating", CREATING),
             Some(counts) => {
                 let message = format!(
                     "{}: bring back one of the unavailable nodes, or see `kubectl sarsen accept-loss`",
@@ -326,15 +375,17 @@ impl StatusBuilder<'_, '_> {
                 no("Available", "QuorumLost", &message)
             }
         });
-        let unavailable = self.counts.is_some_and(|counts| counts.readable < counts.total);
         list.push(match self.deferred(Reason::QuorumLost) {
             Some(deferral) => yes("QuorumLost", "QuorumLost", &deferral.message),
-            None if unavailable => yes("QuorumLost", "QuorumLost", "shards lack a majority of their copies"),
+            None if self.outage().is_some() => {
+                yes("QuorumLost", "QuorumLost", "shards lack a majority of their copies")
+            }
             None => no("QuorumLost", "Majority", "no work is blocked by a missing majority"),
         });
         list.push(match (evidence.values().next(), self.counts.map(|counts| counts.total - counts.whole)) {
             (Some(found), _) => yes("Degraded", found.kind.word(), &found.message),
             (None, None) => unknown("Degraded", "DatabaseSilent"),
+            (None, Some(_)) if !self.draft.is_founded => no("Degraded", "Creating", CREATING),
             (None, Some(0)) => match self.verdict() {
                 Some(Verdict::Degraded(summary) | Verdict::Unavailable(summary)) => {
                     yes("Degraded", "Impaired", summary)
@@ -457,8 +508,8 @@ impl StatusBuilder<'_, '_> {
         if let Some(deferral) = self.deferred(Reason::Restoring) {
             return Some(("Restoring", self.with_cause(deferral.message.clone())));
         }
-        if let Some((new, old)) = draft.instances.replacements().next() {
-            return Some(("Replacing", format!("{} is replacing {old}", new.name)));
+        if let Some(one) = self.replacement() {
+            return Some(("Replacing", describe_replacement(one)));
         }
         if let Some(leaving) =
             draft.instances.all.values().find(|i| matches!(i.role, Role::Leaving(_)) && i.node.is_some())
@@ -479,6 +530,7 @@ impl StatusBuilder<'_, '_> {
             let is_complete = self.status.groups.iter().all(|group| group.instances == group.desired);
             let reason = match &draft.observed.database {
                 None => "Creating",
+                Some(_) if !draft.is_founded => "Creating",
                 // The instance count is correct, but some instances are not ready.
                 Some(_) if is_complete => "Recovering",
                 Some(_) => "Scaling",
@@ -506,13 +558,13 @@ impl StatusBuilder<'_, '_> {
         if let Some((word @ "Restoring", message)) = self.progress().filter(|_| is_unavailable) {
             return say(word, message);
         }
-        if let Some(counts) = self.counts.filter(|counts| counts.readable < counts.total) {
+        if let Some(counts) = self.outage() {
             return say("Unavailable", self.with_cause(counts.unavailable()));
         }
         if let Some(Verdict::Unavailable(summary)) = self.verdict().filter(|_| draft.is_founded) {
             return say("Unavailable", self.with_cause(summary.clone()));
         }
-        if observed.database.is_none() && !observed.status.cluster_id.is_empty() {
+        if observed.database.is_none() && draft.is_founded && !observed.status.cluster_id.is_empty() {
             let mut used =
                 observed.claims.iter().filter(|(_, claim)| claim.is_used() && claim.stays()).peekable();
             if used.peek().is_some()
@@ -527,16 +579,16 @@ impl StatusBuilder<'_, '_> {
         if let Some(problem) = draft.problems.first() {
             return say("Invalid", self.with_cause(problem.clone()));
         }
-        if draft.instances.replacements().next().is_some() {
-            let step = self.status.replacements.iter().find(|step| !step.new.is_empty());
-            let message = step.map(|step| match step.bytes_total {
-                0 => format!("{} is replacing {}: {}", step.new, step.old, step.step),
-                total => format!(
-                    "{} is replacing {}: {}, {} of {total} bytes",
-                    step.new, step.old, step.step, step.bytes_done
-                ),
-            });
-            return say("Replacing", self.with_cause(message.unwrap_or_default()));
+        if let Some(one) = self.replacement() {
+            let mut message = format!("{}: {}", describe_replacement(one), one.step);
+            if one.bytes_total > 0 {
+                message += &format!(", {} of {} bytes", one.bytes_done, one.bytes_total);
+            }
+            // While a replacement has no room, the old instance may be the faster way.
+            if let Some(found) = draft.evidence.get(one.old.as_str()).filter(|_| one.step == PLACING) {
+                message += &format!("; {}: {}", one.old, found.message);
+            }
+            return say("Replacing", self.with_cause(message));
         }
         if let Some(deferral) =
             self.blocked().or(self.deferred(Reason::Refused)).or(self.deferred(Reason::RestartBlocked))
@@ -561,7 +613,7 @@ impl StatusBuilder<'_, '_> {
                 _ => say("Ready", READY_MESSAGE.into()),
             },
             Some(n) => say("Degraded", format!("{n} shards are under-replicated")),
-            None => say("Creating", "the database is being created".into()),
+            None => say("Creating", CREATING.into()),
         }
     }
 }

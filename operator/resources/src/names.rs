@@ -51,8 +51,12 @@ pub const HOST_CLAIM: &str = "sarsen.dev/host-claim-uid";
 pub const TEMPLATE: &str = "sarsen.dev/template";
 /// PVC annotation: the spec hash for which a rollout deleted the pod. Removed when the updated pod has worked.
 pub const UPDATING: &str = "sarsen.dev/updating-to";
-/// PVC annotation that keeps a lost instance's pod deleted, so that its replacement can use the machine.
+/// PVC annotation: the time at which a lost instance's pod was last deleted, so that its replacement can use the machine.
 pub const VACATED: &str = "sarsen.dev/vacated";
+/// PVC annotation: the ID of the node whose data is being copied to the instance's emptied volume again.
+pub const REFILLS: &str = "sarsen.dev/refills-node";
+/// PVC annotation: the start time of the refill.
+pub const REFILLS_SINCE: &str = "sarsen.dev/refills-since";
 /// PVC annotation that lets autoscalers remove the machine of a local volume.
 pub const RELEASED: &str = "sarsen.dev/releases-machine";
 /// PVC annotation: the namespace of the database. In any other namespace, the PVC is a copy.
@@ -67,6 +71,8 @@ pub const DRILL_LOSES: &str = "sarsen.dev/drill-loses";
 
 /// PVC annotation, set by users, that requests the immediate replacement of the instance.
 pub const REPLACE: &str = "sarsen.dev/replace";
+/// PVC annotation, set by users: an empty volume has lost its data for good, and is to be filled again.
+pub const REFILL: &str = "sarsen.dev/refill";
 /// `SarsenCluster` annotation, set by users, that pauses reconciliation.
 pub const PAUSE: &str = "sarsen.dev/pause";
 /// `SarsenCluster` annotation, set by the plugin, with a request to preview or accept a loss.

@@ -92,7 +92,7 @@ pub struct ReplacementStatus {
     pub new: String,
     /// Machine-readable reason for the replacement.
     pub reason: String,
-    /// Current step: Suspect, Placing, Starting, Committing, Bootstrapping or Verifying.
+    /// Current step: Suspect, Placing, Starting, Committing, Bootstrapping, Verifying or Refilling.
     pub step: String,
     /// Start time (RFC 3339).
     pub started_at: String,

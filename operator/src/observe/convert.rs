@@ -2,8 +2,8 @@
 
 use crate::api::{Lose, SarsenCluster, Template, names};
 use crate::plan::{
-    Claim, ClaimPhase, Contents, DrillMark, Host, Leaving, Machine, Ms, Pod, Replaces, Suspect, Trouble,
-    TroubleKind, bytes, instant,
+    Claim, ClaimPhase, Contents, DrillMark, Host, Leaving, Machine, Ms, Pod, Refill, Replaces, Suspect,
+    Trouble, TroubleKind, bytes, instant,
 };
 use crate::render::{HELD, variants};
 use k8s_openapi::api::core::v1 as core;
@@ -74,6 +74,11 @@ pub fn claim(object: &core::PersistentVolumeClaim) -> Option<(String, Claim)> {
         },
         creates: note(names::CREATES).is_some(),
         replace: note(names::REPLACE).is_some_and(|text| text != "false"),
+        requests_refill: note(names::REFILL).is_some_and(|text| text == "true"),
+        refill: note(names::REFILLS).map(|node| Refill {
+            node,
+            since: note(names::REFILLS_SINCE).and_then(|text| instant(&text)).unwrap_or(0),
+        }),
         drill: note(names::DRILL).map(|by| DrillMark {
             by,
             // An unknown value must not cause the volume to be treated as lost.
@@ -86,7 +91,8 @@ pub fn claim(object: &core::PersistentVolumeClaim) -> Option<(String, Claim)> {
         }),
         template: None,
         updating: note(names::UPDATING),
-        vacated: note(names::VACATED).is_some(),
+        // Earlier releases wrote `true`.
+        vacated: note(names::VACATED).map(|text| instant(&text).unwrap_or(0)),
         released: note(names::RELEASED).is_some(),
         home: note(names::HOME),
         founds: note(names::FOUNDS),
@@ -120,6 +126,7 @@ pub fn pod(object: &core::Pod) -> Option<(String, Pod)> {
         unschedulable: unschedulable.map(|condition| condition.message.clone().unwrap_or_default()),
         // The IP address of a terminated pod may have been reassigned.
         ip: status.and_then(|status| status.pod_ip.clone()).filter(|ip| !ip.is_empty() && !is_over),
+        started: status.filter(|_| !is_over).and_then(container).and_then(started),
         containers_ready: is("ContainersReady") && !is_over,
         ready: ready.map(|condition| {
             condition.last_transition_time.as_ref().map_or(0, |time| time.0.as_millisecond())
@@ -161,6 +168,11 @@ pub fn container(status: &core::PodStatus) -> Option<&core::ContainerStatus> {
     status.container_statuses.as_ref()?.iter().find(|status| status.name == "sarsen")
 }
 
+fn started(container: &core::ContainerStatus) -> Option<Ms> {
+    let running = container.state.as_ref()?.running.as_ref()?;
+    Some(running.started_at.as_ref().map_or(0, |time| time.0.as_millisecond()))
+}
+
 /// Returns the reason that a pod is in a terminal phase, such as eviction, machine shutdown or kubelet rejection.
 fn ended(status: &core::PodStatus) -> Option<String> {
     let phase = status.phase.as_deref().filter(|phase| matches!(*phase, "Failed" | "Succeeded"))?;
@@ -185,22 +197,25 @@ fn trouble(container: &core::ContainerStatus, has_recovered: bool) -> Option<Tro
     }
     let last = last.and_then(|last| last.terminated.as_ref()).filter(|_| !has_recovered);
     let ended = ended.or(last)?;
-    let kind = match ended.exit_code {
-        0 => return None,
-        // The container runtime reports this for the containers that were running when their machine rebooted.
-        255 if ended.reason.as_deref() == Some("Unknown") => return None,
-        code => exit(code),
+    let error = match (ended.exit_code, ended.reason.as_deref()) {
+        // The container runtime reports the latter for the containers that were running when their machine rebooted.
+        (0, _) | (255, Some("Unknown")) => return None,
+        (_, Some("OOMKilled")) => {
+            "OOMKilled: it has exceeded its memory limit, so raise resources.limits.memory"
+        }
+        // The last line holds the error.
+        _ => ended.message.as_deref().unwrap_or_default().trim().lines().last().unwrap_or_default(),
     };
-    let said = ended.message.as_deref().unwrap_or_default().trim();
-    // The last line holds the error.
-    let message = said.lines().last().unwrap_or_default();
-    let message = format!("exit code {}: {message}", ended.exit_code);
-    Some(Trouble { kind, message })
+    Some(Trouble {
+        kind: exit(ended.exit_code, error),
+        message: format!("exit code {}: {error}", ended.exit_code),
+    })
 }
 
-/// Classifies an exit code of `sarsen server` (see docs/reference/errors.md).
-fn exit(code: i32) -> TroubleKind {
+/// Classifies an exit code of `sarsen server` and its last error (see docs/reference/errors.md).
+fn exit(code: i32, error: &str) -> TroubleKind {
     match code {
+        10 if error.contains(api::EMPTY_DISK) => TroubleKind::EmptyDisk,
         10 => TroubleKind::Wiped,
         // The volume holds another node's data, or an outdated copy of this node's data.
         11 | 12 => TroubleKind::Foreign,
@@ -298,6 +313,9 @@ mod tests {
                     "sarsen.dev/host-claim-uid": "claim-1",
                     "sarsen.dev/updating-to": "0123456789ab",
                     "sarsen.dev/vacated": "true",
+                    "sarsen.dev/refill": "true",
+                    "sarsen.dev/refills-node": "ab11",
+                    "sarsen.dev/refills-since": "2026-01-01T00:00:04Z",
                     "sarsen.dev/namespace": "production",
                     "sarsen.dev/founds-fork": "db",
                 },
@@ -334,7 +352,9 @@ mod tests {
             host: Some(Host { name: "machine-1".into(), uid: "machine-uid".into(), machine: "0f0f".into() }),
             template: None,
             updating: Some("0123456789ab".into()),
-            vacated: true,
+            vacated: Some(0),
+            requests_refill: true,
+            refill: Some(Refill { node: "ab11".into(), since: at("2026-01-01T00:00:04Z") }),
             released: false,
             home: Some("production".into()),
             founds: Some("db".into()),
@@ -377,7 +397,7 @@ mod tests {
                 "conditions": [is("PodScheduled"), is("ContainersReady"), is("sarsen.dev/shards-available"), is("Ready")],
                 "containerStatuses": [
                     { "name": "proxy", "ready": false, "image": "", "imageID": "", "restartCount": 9, "state": { "terminated": { "exitCode": 10 } } },
-                    { "name": "sarsen", "ready": true, "image": "sarsen:1", "imageID": "", "restartCount": 0, "state": { "running": {} } },
+                    { "name": "sarsen", "ready": true, "image": "sarsen:1", "imageID": "", "restartCount": 0, "state": { "running": { "startedAt": "2026-01-01T00:00:30Z" } } },
                 ],
             },
         })
@@ -395,6 +415,7 @@ mod tests {
             machine: Some("machine-1".into()),
             unschedulable: None,
             ip: Some("10.0.0.1".into()),
+            started: Some(at("2026-01-01T00:00:30Z")),
             containers_ready: true,
             ready: Some(at("2026-01-01T00:01:00Z")),
             gate: Some(true),
@@ -469,6 +490,15 @@ mod tests {
             assert_eq!(troubled(ended(code), json!({})), Some(Trouble { kind, message }));
         }
         assert_eq!(troubled(ended(0), json!({})), None);
+    }
+
+    #[test]
+    fn empty_disk_and_memory_limit_are_named() {
+        let exit = |state: Value| troubled(json!({ "terminated": state }), json!({})).unwrap();
+        let message = format!("starting\nerror: {} /data is a mounted disk without data\n", api::EMPTY_DISK);
+        assert_eq!(exit(json!({ "exitCode": 10, "message": message })).kind, TroubleKind::EmptyDisk);
+        let killed = exit(json!({ "exitCode": 137, "reason": "OOMKilled", "message": "ready" }));
+        assert!(killed.message.contains("raise resources.limits.memory"), "{killed:?}");
     }
 
     #[test]

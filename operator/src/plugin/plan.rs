@@ -65,7 +65,7 @@ pub fn plan(known: &Snapshot) -> Plan {
 }
 
 fn replacement(one: &ReplacementStatus) -> String {
-    let mut text = format!("{} is replacing {} ({}): {}", one.new, one.old, one.reason, one.step);
+    let mut text = format!("{} ({}): {}", crate::plan::describe_replacement(one), one.reason, one.step);
     if one.bytes_total > 0 {
         text += &format!(", {} of {}", bytes(one.bytes_done), bytes(one.bytes_total));
     }

@@ -1,5 +1,6 @@
 //! A snapshot of one cluster's Kubernetes objects, from which the plugin builds its reports.
 
+use crate::act::GATE_CLOSED;
 use crate::api::SarsenCluster;
 use crate::observe::convert;
 use crate::plan::{Instance, Instances, Leaving, Ms, Observed, Role};
@@ -177,7 +178,7 @@ fn trouble(instance: &Instance) -> Option<String> {
     match (pod.deleting, pod.ready, pod.containers_ready) {
         (true, ..) => Some("its pod is being deleted".into()),
         (_, Some(_), _) => None,
-        (_, None, true) if pod.gate != Some(true) => Some("it does not have all its copies yet".into()),
+        (_, None, true) if pod.gate != Some(true) => Some(GATE_CLOSED.into()),
         (_, None, true) => Some("its machine is unreachable".into()),
         (_, None, false) => Some("its container is not ready".into()),
     }

@@ -126,8 +126,7 @@ impl World {
             let names: Vec<String> = self.pods.keys().cloned().collect();
             for name in names {
                 let fresh = self.disk_of(&name).is_some_and(|disk| disk.data.is_none());
-                let known = self.db.nodes.values().any(|member| member.instance == name)
-                    || self.db.gone.contains(&name);
+                let known = self.db.nodes.values().any(|member| member.instance == name);
                 let reached =
                     self.box_of(&name).is_some_and(|on| on.network) && !self.objects.is_stale("Service");
                 if fresh && !known && reached && self.runs(&name) {

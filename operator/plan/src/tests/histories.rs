@@ -350,6 +350,7 @@ fn history(seed: u64) {
             ["a", "b", "c"].into_iter().filter(|_| !dice.one_in(3)).map(str::to_owned).collect::<Vec<_>>();
         world.networks = groups.into_iter().map(|group| (group, !dice.one_in(4))).collect();
     }
+    world.is_static = seed.is_multiple_of(5);
     let quiet = dice.below(30);
     let rate = 1 + dice.below(6);
     let mut old = world.observe();
@@ -447,6 +448,11 @@ fn settle(world: &mut World, dice: &mut Dice, old: &Observed) {
 #[test]
 fn creation_waits_for_an_unreachable_member_after_the_claim_of_the_creator_is_gone() {
     history(189_472_269_520_128);
+}
+
+#[test]
+fn replaced_pod_that_joins_again_with_an_empty_volume_is_removed() {
+    history(170_546_450_462_448);
 }
 
 #[test]

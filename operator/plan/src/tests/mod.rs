@@ -1,5 +1,6 @@
 //! Tests the planner against a simulated cluster, with random fault histories and with named scenarios.
 
+mod alarms;
 mod backups;
 mod clouds;
 mod creation;
@@ -14,6 +15,7 @@ mod mistakes;
 mod named;
 mod networks;
 mod objects;
+mod refills;
 mod restores;
 mod story;
 mod world;

@@ -86,6 +86,8 @@ pub struct World {
     pub disturbed: BTreeMap<String, String>,
     pub may_look: bool,
     pub expands: bool,
+    /// Whether each machine has one static volume, which is a whole disk.
+    pub is_static: bool,
     /// The drill, if any. It uses the health summary from the last reconcile.
     pub drill: Option<SarsenDrill>,
     pub health: Option<drill::HealthSummary>,
@@ -122,6 +124,7 @@ impl World {
             disturbed: BTreeMap::new(),
             may_look: true,
             expands: false,
+            is_static: false,
             drill: None,
             health: None,
             is_told: std::env::var_os("SEED").is_some(),
@@ -321,8 +324,11 @@ impl World {
             machines: self.may_look.then(|| Arc::new(machines.collect())),
             volumes: self.may_look.then(|| volumes.collect()),
             classes: Some(Arc::new(
-                [("local".to_owned(), Class { expands: self.expands, is_default: true, is_static: false })]
-                    .into(),
+                [(
+                    "local".to_owned(),
+                    Class { expands: self.expands, is_default: true, is_static: self.is_static },
+                )]
+                .into(),
             )),
             has_token: self.token,
             database: answers.then(|| self.seen_database()),
@@ -459,12 +465,10 @@ impl World {
                 None => None,
             },
             None => self.boxes.iter().find(|(machine, on)| {
-                // A machine has room for one volume. Rebuilding the machine or removing the folder frees it.
+                // A machine has room for one volume. Rebuilding the machine or removing the folder frees a dynamic one.
                 let is_here = |disk: &Disk| {
-                    disk.network.is_none()
-                        && disk.machine == **machine
-                        && !disk.missing
-                        && disk.machine_id == on.machine
+                    let is_freed = disk.missing || disk.machine_id != on.machine;
+                    disk.network.is_none() && disk.machine == **machine && (self.is_static || !is_freed)
                 };
                 let used = self.disks.values().any(is_here);
                 fits(machine, on) && !used && claim.requested <= DISK_BYTES_MAX
@@ -496,7 +500,8 @@ impl World {
         let member =
             self.db.nodes.iter().find(|(_, member)| member.instance == *name).map(|(id, _)| id.clone());
         let now = self.now;
-        let gone = self.db.gone.contains(name);
+        let is_removed =
+            |data: &Option<String>| data.is_some() && member.is_none() && self.db.gone.contains(name);
         // A wiped disk is detected only if a leader can tell that the instance had a node before.
         let is_decided_in = self.responds() && self.has_leader();
         let Some(disk) = self.disks.get_mut(&volume) else { return };
@@ -512,24 +517,29 @@ impl World {
         }
         let data = disk.data.clone();
         let missing = disk.missing;
+        let gone = is_removed(&data);
         let pod = self.pods.get_mut(name).unwrap();
         if pod.ended.is_some() {
             return;
         }
         let trouble = match (&data, &member) {
+            // The mount point of a static volume exists without its disk.
+            _ if missing && self.is_static => Some(TroubleKind::Wiped),
             _ if missing => Some(TroubleKind::VolumeMissing),
             _ if obstacle.is_some() => obstacle,
             _ if gone => Some(TroubleKind::Removed),
+            (None, Some(_)) if is_decided_in && self.is_static => Some(TroubleKind::EmptyDisk),
             (None, Some(_)) if is_decided_in => Some(TroubleKind::Wiped),
             (Some(data), Some(id)) if data != id => Some(TroubleKind::Foreign),
             _ => None,
         };
         if let Some(kind) = trouble {
             pod.trouble = Some(Trouble { kind, message: "it says so".into() });
-            (pod.containers_ready, pod.ready) = (false, None);
+            (pod.containers_ready, pod.ready, pod.started) = (false, None, None);
             return;
         }
         pod.trouble = None;
+        pod.started.get_or_insert(now);
         if !pod.containers_ready {
             pod.containers_ready = !dice.one_in(3);
         }
@@ -583,12 +593,20 @@ impl World {
                 };
                 match note {
                     Note::Suspect(why) => claim.suspect = Some(Suspect { since: now, why: why.clone() }),
-                    Note::Clear => (claim.suspect, claim.vacated) = (None, false),
+                    Note::Clear => (claim.suspect, claim.vacated) = (None, None),
                     Note::Template(template) => {
                         (claim.template, claim.updating) = (Some((**template).clone()), None)
                     }
                     Note::Revert => claim.updating = None,
-                    Note::Vacate => claim.vacated = true,
+                    Note::Vacate => claim.vacated = Some(now),
+                    Note::Refill(node) => {
+                        let disk = claim.volume.as_ref().and_then(|volume| self.disks.get(volume));
+                        let is_empty = disk.is_some_and(|disk| disk.data.as_ref() != Some(node));
+                        assert!(is_empty || claim.requests_refill, "the disk of {instance} is given up");
+                        claim.refill = Some(Refill { node: node.clone(), since: now });
+                    }
+                    Note::EndRefill => claim.refill = None,
+                    Note::DropRefillRequest => claim.requests_refill = false,
                     Note::Release(is_released) => {
                         let is_member = self.db.nodes.values().any(|member| member.instance == *instance);
                         let is_wanted = !is_member || !self.spec.disruption_budget.enabled;
@@ -630,7 +648,7 @@ impl World {
             Action::DeleteClaim { instance, uid, .. } => {
                 let Some(claim) = self.claims.get(instance).filter(|claim| claim.uid == *uid) else { return };
                 let is_member = self.db.nodes.values().any(|member| member.instance == *instance);
-                let gone = self.db.gone.contains(instance);
+                let gone = self.db.gone.contains(instance) && !is_member;
                 let never = claim.contents == Contents::Nothing && (!is_member || !self.let_in);
                 assert!(gone || never, "the claim of {instance} is deleted, but its node is not removed");
                 if claim.leaving == Some(Leaving::ScaleIn) {
@@ -754,6 +772,7 @@ impl World {
                 }
                 let claim = &self.claims[name];
                 if claim.replaces.is_some()
+                    || claim.refill.is_some()
                     || claim.suspect.is_some()
                     || claim.capacity < bytes_of(&self.spec, &group.name)
                 {

@@ -935,7 +935,7 @@ spec:
                       type: string
                     step:
                       default: ""
-                      description: "Current step: Suspect, Placing, Starting, Committing, Bootstrapping or Verifying."
+                      description: "Current step: Suspect, Placing, Starting, Committing, Bootstrapping, Verifying or Refilling."
                       type: string
                   type: object
                 type: array
