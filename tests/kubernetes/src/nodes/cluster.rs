@@ -30,6 +30,8 @@ use tokio::sync::oneshot;
 pub const CLASS_LOCAL: &str = "local";
 /// Storage class of host-local directories that are retained when their claims are deleted.
 pub const CLASS_LOCAL_RETAIN: &str = "local-retain";
+/// Storage class without a provisioner. See [`Kubernetes::static_volume`].
+pub const CLASS_STATIC: &str = "static";
 /// Storage class of expandable volumes that any host can attach.
 pub const CLASS_NETWORK: &str = "network";
 
@@ -229,6 +231,7 @@ async fn prepare(client: &kube::Client) -> Result<()> {
     for class in [
         class(CLASS_LOCAL, LOCAL, "Delete", json!({})),
         class(CLASS_LOCAL_RETAIN, LOCAL, "Retain", json!({})),
+        class(CLASS_STATIC, "kubernetes.io/no-provisioner", "Retain", json!({})),
         class(CLASS_NETWORK, NETWORK, "Delete", json!({"allowVolumeExpansion": true})),
     ] {
         classes.create(&PostParams::default(), &serde_json::from_value(class)?).await?;

@@ -198,8 +198,10 @@ impl Controller {
     pub async fn names(self) {
         let mut news = self.shared.world.news();
         let mut written = None;
+        let mut cache = dns::Cache::default();
         loop {
-            let text = dns::hosts(&self.shared.world.snapshot());
+            let current = dns::hosts(&self.shared.world.snapshot());
+            let text = cache.answer(std::time::Instant::now(), self.shared.parameters.dns_ttl, current);
             if written.as_ref() != Some(&text) {
                 match dns::write(&self.shared.hosts_file(), &text) {
                     Ok(()) => written = Some(text),

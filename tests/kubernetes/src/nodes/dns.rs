@@ -5,9 +5,31 @@ use super::world::{Snapshot, is_condition_true, is_over};
 use k8s_openapi::api::core::v1::{Pod, Service};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use kube::ResourceExt;
+use std::collections::VecDeque;
 use std::fmt::Write as _;
 use std::io::{self, Seek, SeekFrom, Write};
 use std::path::Path;
+use std::time::{Duration, Instant};
+
+/// The worst case of a caching resolver: every change shows only after the time to live.
+#[derive(Default)]
+pub struct Cache {
+    /// The versions of the hosts file with the times at which they appeared, beginning with the one that is served.
+    versions: VecDeque<(Instant, String)>,
+}
+
+impl Cache {
+    /// Records the current hosts file, and returns the one to serve.
+    pub fn answer(&mut self, now: Instant, ttl: Duration, current: String) -> String {
+        if self.versions.back().is_none_or(|(_, last)| *last != current) {
+            self.versions.push_back((now, current));
+        }
+        while self.versions.get(1).is_some_and(|(since, _)| now - *since >= ttl) {
+            self.versions.pop_front();
+        }
+        self.versions[0].1.clone()
+    }
+}
 
 /// Returns the contents of the hosts file for a snapshot of the cluster.
 pub fn hosts(world: &Snapshot) -> String {
@@ -69,6 +91,16 @@ mod tests {
         json!({"metadata": {"name": name, "namespace": "db", "labels": {"app": "db"}},
             "spec": {"containers": [], "hostname": name, "subdomain": "all"},
             "status": {"podIP": ip, "conditions": [{"type": "Ready", "status": ready}]}})
+    }
+
+    #[test]
+    fn change_shows_after_the_time_to_live() {
+        let start = Instant::now();
+        let mut cache = Cache::default();
+        let answers = [(0, "old"), (1, "new"), (30, "new"), (31, "new")].map(|(seconds, text)| {
+            cache.answer(start + Duration::from_secs(seconds), Duration::from_secs(30), text.into())
+        });
+        assert_eq!(answers, ["old", "old", "old", "new"]);
     }
 
     #[test]

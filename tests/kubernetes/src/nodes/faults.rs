@@ -120,6 +120,16 @@ impl Kubernetes {
         self.host(host, |host, _| plug(host, false));
     }
 
+    /// Cuts a pod off from other pods, or connects it again. It stays reachable for its kubelet and for clients.
+    pub fn cut_off(&self, namespace: &str, pod: &str, others: &[&str], is_cut: bool) {
+        let own = self.sandbox(namespace, pod).expect("the pod has a network").namespace;
+        let verb = if is_cut { "add" } else { "del" };
+        for other in others {
+            let ip = self.address(namespace, other).expect("the pod has an address");
+            run(&format!("ip -n {own} route {verb} blackhole {ip}"));
+        }
+    }
+
     /// Powers all machines of a zone on or off. Their disks are kept.
     pub fn power(&self, zone: &str, is_on: bool) {
         let names: Vec<String> = {

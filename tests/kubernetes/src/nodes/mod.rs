@@ -42,7 +42,7 @@ pub mod termination;
 pub mod volumes;
 pub mod world;
 
-pub use cluster::{CLASS_LOCAL, CLASS_LOCAL_RETAIN, CLASS_NETWORK, Kubernetes};
+pub use cluster::{CLASS_LOCAL, CLASS_LOCAL_RETAIN, CLASS_NETWORK, CLASS_STATIC, Kubernetes};
 pub use faults::Disk;
 pub use network::{Families, GATEWAY, authority};
 pub use parameters::Parameters;

@@ -41,6 +41,8 @@ pub struct Parameters {
     pub pressure: Duration,
     /// Maximum grace period of pods during a node shutdown (30 s, as cloud providers configure it).
     pub shutdown_grace: Duration,
+    /// Time for which DNS keeps giving a cached answer, or a cached miss (30 s).
+    pub dns_ttl: Duration,
     /// Delay before a container's second restart, doubled for each further restart (10 s).
     pub backoff: Duration,
     /// Maximum delay before a container restart (5 min).
@@ -67,6 +69,7 @@ impl Default for Parameters {
             bind_timeout: Duration::from_secs(10),
             pressure: Duration::from_secs(3),
             shutdown_grace: Duration::from_secs(30),
+            dns_ttl: Duration::ZERO,
             backoff: Duration::from_millis(500),
             backoff_max: Duration::from_secs(5),
             backoff_reset: Duration::from_secs(60),

@@ -303,6 +303,10 @@ fn rollout_continues_after_a_lost_instance_is_replaced() {
         case.change(json!({"image": "sarsen:2"}));
         case.await_status("the first pod to be changed", |status| status["groups"][0]["updated"] == 1);
         case.destroy("db-c-1");
+        // The cluster is ready only after the whole rollout, which can outlast one timeout.
+        for group in 0..3_usize {
+            case.await_status("a group to be updated", |status| status["groups"][group]["updated"] == 2);
+        }
         case.await_replaced("db-c-1");
         case.await_ready();
         case.report("rolling change with a loss in it", began.elapsed());

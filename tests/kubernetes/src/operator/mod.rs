@@ -27,6 +27,7 @@ mod scale;
 mod security;
 mod sick;
 mod specs;
+mod static_volumes;
 mod templates;
 mod tenants;
 mod watching;
