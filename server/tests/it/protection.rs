@@ -24,7 +24,9 @@ fn assert_plain(text: &str) {
 
 #[test]
 fn stored_text_is_printed_as_text_whatever_its_length() {
-    let node = Node::with(&[("SARSEN_LIMITS_LABEL_VALUE_BYTES_MAX", "1MiB")]);
+    // The node's own metrics would be newer, and `tsdb analyze` would then leave out these series.
+    let node =
+        Node::with(&[("SARSEN_LIMITS_LABEL_VALUE_BYTES_MAX", "1MiB"), ("SARSEN_SELF_SCRAPE_INTERVAL", "0")]);
     let long = format!("{}{HOSTILE}", "x".repeat(70_000));
     let series =
         [HOSTILE, &long].map(|value| Series::new(&[("__name__", "m"), (HOSTILE, value)], &[(T, 1.0)]));

@@ -151,6 +151,7 @@ const FULL_ONLY: &[&str] = &[
     "kubernetes::operator::autoscalers::",
     "kubernetes::operator::factor::",
     "kubernetes::operator::provisioners::",
+    "kubernetes::operator::static_volumes::",
     "tests::cluster::fragments::the_shards_of_an_older_node",
     "tests::cluster::ordinary::",
     "tests::cluster::power::",
