@@ -34,6 +34,19 @@ impl ShardStore {
         self.state.lock().blocks.to_vec()
     }
 
+    /// Counts the samples in the head. The count starts again if the head is rebuilt meanwhile.
+    pub fn head_samples(&self) -> u64 {
+        loop {
+            let mut samples = 0;
+            let finished = self.in_steps(|head, slots| {
+                samples += slots.map(|slot| head.series[slot as usize].samples() as u64).sum::<u64>();
+            });
+            if finished.is_some() {
+                return samples;
+            }
+        }
+    }
+
     /// Calls `step` for consecutive ranges of the head's slots, and lets other threads have the lock in between. Later
     /// series are left out. Returns the lock, or `None` if the slots have changed their meaning.
     pub fn in_steps(&self, mut step: impl FnMut(&mut Head, Range<u32>)) -> Option<MutexGuard<'_, State>> {
@@ -53,6 +66,8 @@ impl ShardStore {
 /// The state protected by a shard's lock.
 pub(crate) struct State {
     pub head: Head,
+    /// Whether a deletion has left series without samples in `head`.
+    pub has_deleted_series: bool,
     /// The part of the node's totals that `head` accounts for.
     pub counted: Counted,
     /// The WAL that this shard's records are appended to.

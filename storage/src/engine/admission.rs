@@ -280,6 +280,15 @@ impl Engine {
         self.recount_namespaces();
     }
 
+    /// Frees the series that deletions have emptied.
+    pub(super) fn release_deleted(&self, _only_maintenance: &super::flush::Maintenance) {
+        for shard in &self.shards {
+            if std::mem::take(&mut shard.state.lock().has_deleted_series) {
+                self.drop_unused(shard, f64::MIN_POSITIVE);
+            }
+        }
+    }
+
     /// Rebuilds a head if its unused series take at least `share` of the series' memory, and updates the totals.
     pub(super) fn drop_unused(&self, shard: &ShardStore, share: f64) {
         let mut unused = 0.0;

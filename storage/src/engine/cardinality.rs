@@ -48,8 +48,8 @@ impl Engine {
         for shard in &self.shards {
             let state = shard.state.lock();
             let index = &state.head.index;
-            let is_own: Vec<bool> =
-                state.head.slots().map(|slot| index.namespace(slot) == namespace).collect();
+            let counts = |slot| index.namespace(slot) == namespace && !state.head.is_unused(slot);
+            let is_own: Vec<bool> = state.head.slots().map(counts).collect();
             series += is_own.iter().filter(|is_own| **is_own).count() as u64;
             for (name, values) in index.names().filter(|(name, _)| *name != namespace::LABEL) {
                 for (value, slots) in values {

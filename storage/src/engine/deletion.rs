@@ -27,6 +27,9 @@ use model::{Deletion, Lane, TimeRange};
 use planted::plant;
 use std::sync::Arc;
 
+/// Maximum number of series of a head that is rebuilt while appends are blocked. Maintenance rebuilds a larger one in steps.
+const REBUILT_AT_ONCE: usize = 4096;
+
 impl Engine {
     /// See [`model::Replica::delete`].
     pub(super) fn apply_deletions(&self, upto: i64, deletions: &[Arc<Deletion>]) -> Result<()> {
@@ -114,7 +117,9 @@ impl Engine {
         for times in outdated {
             state.summarized.changed(*times);
         }
-        let dropped = if has_empty { state.head.drop_idle() } else { 0 };
+        let is_small = state.head.series.len() <= REBUILT_AT_ONCE;
+        state.has_deleted_series |= has_empty && !is_small;
+        let dropped = if has_empty && is_small { state.head.drop_idle() } else { 0 };
         self.count_head(&mut state, dropped);
         plant!(DeleteHeadOnly, return Ok(()));
         let concerns =

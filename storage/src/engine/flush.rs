@@ -199,6 +199,7 @@ impl Engine {
         let mut maintenance = self.tasks.maintenance.lock();
         let mut done = Maintained::default();
         let read = self.retention.observe();
+        self.release_deleted(&maintenance);
         self.release_idle(&maintenance);
         // Expire first to free space. A failed step does not stop the others.
         let expired = self.expire(&maintenance, &mut done).map(drop);

@@ -241,11 +241,8 @@ impl Engine {
             ..self.wal.stats()
         };
         for shard in &self.shards {
-            let state = shard.in_steps(|head, slots| {
-                stats.head_samples +=
-                    slots.map(|slot| head.series[slot as usize].samples() as u64).sum::<u64>();
-            });
-            let state = state.unwrap_or_else(|| shard.state.lock());
+            stats.head_samples += shard.head_samples();
+            let state = shard.state.lock();
             stats.head_bytes += state.head.bytes() as u64;
             if let (Some(a), Some(b)) = (state.head.oldest(), state.head.newest) {
                 stats.head_range = Some(stats.head_range.map_or((a, b), |(c, d)| (a.min(c), b.max(d))));

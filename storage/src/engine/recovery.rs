@@ -296,6 +296,7 @@ impl Engine {
                 let state = State {
                     counted: budget.add(&head),
                     head,
+                    has_deleted_series: false,
                     log: log.clone(),
                     generation,
                     next_number: 0,

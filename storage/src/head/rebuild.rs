@@ -54,7 +54,7 @@ impl Rebuild {
 }
 
 impl Head {
-    fn is_unused(&self, slot: u32) -> bool {
+    pub fn is_unused(&self, slot: u32) -> bool {
         !self.is_active(slot) && self.series[slot as usize].is_empty()
     }
 

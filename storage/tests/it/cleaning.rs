@@ -313,3 +313,21 @@ fn a_restored_snapshot_does_not_repeat_a_deletion() {
     write(&world.open(), &leaked("m"), &[(7, 2.0)]);
     assert_eq!(floats(&world.open(), &leaked("m")), [(7, 2.0)]);
 }
+
+#[test]
+fn deleted_series_of_a_large_head_are_hidden_at_once_and_freed_by_maintenance() {
+    let world = world(&CrashVfs::new());
+    let engine = world.open();
+    let sample = [(3 * WINDOW, 1.0)];
+    let rows = (0..5_000).fold(Rows::default(), |rows, i| rows.floats(&engine, &labels("m", i), &sample));
+    rows.floats(&engine, &leaked("m"), &sample).append(&engine);
+
+    delete(&engine);
+    let statistics = engine.cardinality(10_000);
+    assert!(statistics.series == 5_000 && !format!("{statistics:?}").contains("password"));
+    assert_eq!(read_all(&engine).len(), 5_000);
+    assert_eq!(engine.series_count(), 5_001, "appends must not wait for a rebuild of the head");
+
+    engine.maintain().unwrap();
+    assert_eq!(engine.series_count(), 5_000);
+}
