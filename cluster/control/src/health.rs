@@ -91,6 +91,8 @@ pub(super) struct FailureDetector {
 /// Liveness information about one node.
 #[derive(Default)]
 struct Liveness {
+    /// Time at which this node first saw the node among the members.
+    member_since_ms: Option<u64>,
     /// Arrival time and content of the last heartbeat that this node received as leader.
     beat: Option<(u64, Heartbeat)>,
     /// The part of the last heartbeat that only the leader receives.
@@ -115,6 +117,7 @@ struct Liveness {
 
 /// The default for a node with no information.
 static NO_SIGNS: Liveness = Liveness {
+    member_since_ms: None,
     beat: None,
     details: HeartbeatDetails {
         copies: Copies { complete: Vec::new(), progress: Vec::new() },
@@ -144,6 +147,13 @@ impl FailureDetector {
         self.since_ms = now_ms;
         for signs in self.nodes.values_mut() {
             (signs.beat, signs.details, signs.heard) = Default::default();
+        }
+    }
+
+    /// Records the current members, so that a new one gets the full timeout for its first heartbeat.
+    pub fn expect(&mut self, now_ms: u64, members: impl Iterator<Item = NodeId>) {
+        for node in members {
+            self.of_mut(node).member_since_ms.get_or_insert(now_ms);
         }
     }
 
@@ -299,9 +309,10 @@ impl FailureDetector {
         }
     }
 
-    /// Returns the age of a node's last heartbeat, or of this node's leadership if none has arrived since.
+    /// Returns the age of a node's last heartbeat, or the time for which this leader has awaited its first.
     fn age_ms(&self, now_ms: u64, signs: &Liveness) -> u64 {
-        now_ms.saturating_sub(signs.beat.map_or(0, |(at, _)| at).max(self.since_ms))
+        let last_ms = signs.beat.map(|(at, _)| at).or(signs.member_since_ms);
+        now_ms.saturating_sub(last_ms.unwrap_or(0).max(self.since_ms))
     }
 
     /// Returns a node's health based only on its heartbeats.
@@ -425,5 +436,17 @@ mod tests {
         let heard = |node| (detector.heard_of(node).by, detector.heard_of(node).of);
         assert_eq!([one, two, three, four].map(heard), [(2, 2), (2, 2), (2, 2), (1, 3)]);
         assert_eq!(detector.sighting(20_000, four).heard, Heard { by: 1, of: 3 });
+    }
+
+    #[test]
+    fn new_member_is_down_only_after_the_full_timeout() {
+        let mut detector = FailureDetector::default();
+        detector.lead(0);
+        let mut health_at = |now_ms| {
+            detector.expect(now_ms, [NodeId(2)].into_iter());
+            detector.sighting(now_ms, NodeId(2)).health
+        };
+        assert_eq!(health_at(5 * DOWN_MS), Health::Up);
+        assert_eq!(health_at(6 * DOWN_MS), Health::Down);
     }
 }

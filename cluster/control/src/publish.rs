@@ -66,6 +66,7 @@ impl Controller {
         }
         if !self.publisher.is_current {
             self.detector.drop_outdated(|node| Some(state.nodes().get(&node)?.profile.starts));
+            self.detector.expect(self.now_ms, state.members().map(|(id, _)| id));
         }
         let is_same = |(id, peer): (&NodeId, &Peer)| {
             peer.health == self.shown(*id)
@@ -164,6 +165,7 @@ impl Controller {
                 zone,
                 capacity,
                 state: node.state,
+                is_standby: node.profile.standby,
                 health: self.shown(id),
                 verdict,
                 is_open: self.probed(id).map(|report| report.is_open),

@@ -59,9 +59,7 @@ problems! {
         "cannot be reached at its address (check `--cluster-advertise` and firewalls)",
         "cannot be reached at their addresses (check `--cluster-advertise` and firewalls)";
     /// This node's last probe has failed, or its first one is pending.
-    NotConnected = "not_connected",
-        "cannot be reached from this node (check `--cluster-advertise` and firewalls)",
-        "cannot be reached from this node (check `--cluster-advertise` and firewalls)";
+    NotConnected = "not_connected", "is not connected to this node", "are not connected to this node";
     Starting = "starting", "is starting", "are starting";
     Behind = "behind", "has not accepted the current placement", "have not accepted the current placement";
     Stalled = "stalled", "has a disk that completes no writes", "have disks that complete no writes";
@@ -130,6 +128,8 @@ pub struct Verdict {
     pub problems: BTreeSet<Problem>,
     /// The other nodes that report that their writes do not reach the node.
     pub unreachable_from: Vec<NodeId>,
+    /// Whether this node's last probe of it has failed.
+    pub has_failed: bool,
     /// Whether the node is still receiving samples that it missed. That is no problem, since a majority has them.
     pub is_catching_up: bool,
     /// Whether another node has hints for it.
@@ -181,7 +181,7 @@ pub fn verdicts(me: NodeId, all: &BTreeMap<NodeId, Observation<'_>>) -> BTreeMap
         let has_hints = measured().any(|one| one.hinted.contains(&node));
         let is_catching_up = has_hints || seen.report().is_some_and(|report| report.is_repairing);
         let copy_failure = seen.report().and_then(|report| report.copy_failure.clone());
-        (node, Verdict { problems, unreachable_from, is_catching_up, has_hints, copy_failure })
+        (node, Verdict { problems, unreachable_from, has_failed, is_catching_up, has_hints, copy_failure })
     };
     all.iter().map(verdict).collect()
 }

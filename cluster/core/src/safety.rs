@@ -101,6 +101,13 @@ pub fn explain(view: &View, id: NodeId) -> Option<String> {
         (_, Some(Problem::Down)) => format!(
             "is down; when it is back, it gets what it missed. If its disk is lost, run `sarsen cluster remove {id} --lost`"
         ),
+        (_, Some(Problem::NotConnected)) if peer.verdict.has_failed => {
+            "cannot be reached from this node (check `--cluster-advertise` and firewalls)".to_owned()
+        }
+        (NodeState::Joining, None) if peer.is_standby => {
+            format!("has joined and stands by without copies; `sarsen cluster add {id}` gives it its share")
+        }
+        (NodeState::Joining, None | Some(Problem::Silent | Problem::NotConnected)) => "is joining".to_owned(),
         (_, Some(Problem::Silent)) => {
             "does not answer, or is about to stop: it counts as away until it answers again".to_owned()
         }
@@ -108,9 +115,6 @@ pub fn explain(view: &View, id: NodeId) -> Option<String> {
             let senders: Vec<String> =
                 peer.verdict.unreachable_from.iter().map(|node| view.address_of(*node)).collect();
             format!("cannot be reached from {}; check the network between them", senders.join(", "))
-        }
-        (NodeState::Joining, None) => {
-            format!("has joined and stands by without copies; `sarsen cluster add {id}` gives it its share")
         }
         (_, Some(problem @ (Problem::ReadOnly | Problem::SlowDisk))) => {
             format!("{}; `sarsen status --url http://{}` says why", predicate(problem), peer.http_address)
@@ -460,6 +464,7 @@ mod tests {
             zone: Domain::default(),
             capacity: 1,
             state: NodeState::Up,
+            is_standby: false,
             health: if down.contains(&id) { Health::Down } else { Health::Up },
             verdict: Default::default(),
             is_open: None,

@@ -67,6 +67,8 @@ pub struct Peer {
     pub capacity: u32,
     /// The state committed through Raft.
     pub state: NodeState,
+    /// Whether the node gets its first replicas only on request.
+    pub is_standby: bool,
     /// This node's estimate of the peer's liveness, used to choose replicas and to show the status to users.
     pub health: Health,
     pub verdict: Verdict,
@@ -205,6 +207,7 @@ impl View {
             zone: node.domain.clone(),
             capacity: node.capacity.get(),
             state: node.state,
+            is_standby: false,
             health: Health::Up,
             verdict: Verdict::default(),
             is_open: None,

@@ -47,6 +47,7 @@ mod status;
 mod tasks;
 mod write;
 
+pub use cluster_replication::read::OWN_FAILURES_MAX;
 pub use fence::{DeletionCursor, Fence};
 pub use hints::HintStatus;
 pub use horizon::HorizonMove;

@@ -300,7 +300,7 @@ pub(crate) fn retry_after_damage<T>(
     let mut failed = Vec::new();
     let mut result = attempt(None);
     while let Err(Error::Data(model::Error::Corrupt { path, .. } | model::Error::Io { path, .. })) = &result
-        && failed.iter().filter(|other| *other == path).count() < 2
+        && failed.iter().filter(|other| *other == path).count() < cluster_node::OWN_FAILURES_MAX as usize
     {
         failed.push(path.clone());
         result = attempt(result.err());

@@ -58,6 +58,6 @@ pub use request::{ClientRead, Options, Shared};
 pub use select::{Bounds, Effect, Event, Select};
 pub use serve::{Emit, Stop, serve};
 pub use set::Set;
-pub use source::{Asker, ClusterSource};
+pub use source::{Asker, ClusterSource, OWN_FAILURES_MAX};
 pub use summary::{Piece, Summaries};
 pub use wire::{Body, FragmentRequest, Group, LookupKind, Question};

@@ -63,7 +63,7 @@ pub struct ClusterSource<A> {
 
 /// Number of such failures after which the local replica is avoided. One failure is answered by the damage that it
 /// records, so that peers send only that shard. A second one points to the whole disk.
-const OWN_FAILURES_MAX: u32 = 2;
+pub const OWN_FAILURES_MAX: u32 = 2;
 
 /// Timeout for metadata and exemplar requests, which are broadcast to all other nodes.
 const OTHERS_WAIT_MS: u64 = 2000;
