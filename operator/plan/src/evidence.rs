@@ -258,6 +258,11 @@ pub fn trouble(observed: &Observed, instance: &Instance) -> Option<String> {
                 kind.words(),
                 names::HOME
             ),
+            // The node's own advice is for clusters without the operator.
+            kind @ TroubleKind::Wiped => {
+                format!("{name}: {}: {}", kind.words(), refill::advice(observed, name))
+            }
+            kind @ TroubleKind::EmptyDisk => format!("{name}: {}", kind.words()),
             kind => format!("{name}: {}: {message}", kind.words()),
         });
     }

@@ -152,6 +152,8 @@ pub struct Claim {
     pub replace: bool,
     /// Whether the user has requested a refill of the empty volume.
     pub requests_refill: bool,
+    /// The value of that request, if it is neither `true` nor `false`.
+    pub invalid_refill: Option<String>,
     pub refill: Option<Refill>,
     pub drill: Option<DrillMark>,
     /// The machine that last ran the pod.

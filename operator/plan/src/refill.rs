@@ -69,6 +69,16 @@ pub fn advance(draft: &mut Draft) {
         if claim.requests_refill && instance.is_up() {
             draft.note(&instance, Note::DropRefillRequest);
         }
+        if let Some(value) = &claim.invalid_refill
+            && draft.note(&instance, Note::DropRefillRequest)
+        {
+            let message = format!(
+                "removed {}={value} from the PVC of {}: the value must be true",
+                names::REFILL,
+                instance.name
+            );
+            draft.event_on_success(instance.name, true, "RefillIgnored", message);
+        }
         if let Some(id) = instance.node_id() {
             remove_node(draft, &instance, id);
         }

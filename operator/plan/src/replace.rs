@@ -47,7 +47,8 @@ pub fn suspect(draft: &mut Draft) {
             (None, Some(_)) if instance.role != Role::Retired => {
                 let message = match has_left(draft, &instance) {
                     true => format!("{} has left the machine, and its volume follows", instance.name),
-                    false => format!("{} is back", instance.name),
+                    false if instance.is_up() => format!("{} is back", instance.name),
+                    false => format!("{} is not up yet, but shows no sign of a loss now", instance.name),
                 };
                 if draft.note(&instance, Note::Clear) {
                     draft.event_on_success(instance.name, false, "InstanceBack", message);

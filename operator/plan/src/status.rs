@@ -7,7 +7,7 @@ use super::drill;
 use super::evidence::{Kind, Remedy, is_gone_for_good, trouble};
 use super::instances::{Instance, Role, group_of};
 use super::machines::{self, Protection};
-use super::observed::{Database, NodeState, Observed, Restore, Verdict};
+use super::observed::{Database, Ms, NodeState, Observed, Restore, Verdict};
 use super::quantity::format_bytes;
 use super::{backup, factor, refill, restart, rollout, storage};
 use jiff::Timestamp;
@@ -225,13 +225,29 @@ pub fn describe_replacement(one: &ReplacementStatus) -> String {
     }
 }
 
+/// Returns the status of a replacement or refill that has begun.
+fn begun(draft: &Draft, old: &str, new: &Instance, reason: &str, step: &str, since: Ms) -> ReplacementStatus {
+    let (bytes_done, bytes_total) = copied(draft.observed, new);
+    let why = draft.plan.deferrals.iter().find(|it| it.instance == old || it.instance == new.name);
+    ReplacementStatus {
+        old: old.into(),
+        new: new.name.into(),
+        reason: reason.into(),
+        step: step.into(),
+        started_at: rfc3339(since),
+        bytes_done,
+        bytes_total,
+        eta_seconds: new.node.and_then(|(_, node)| node.eta_s),
+        message: why.map(|why| why.message.clone()).unwrap_or_default(),
+    }
+}
+
 fn replacements(draft: &Draft) -> Vec<ReplacementStatus> {
     let observed = draft.observed;
     let mut list = Vec::new();
     for (new, old) in draft.instances.replacements() {
         let Some(replaces) = new.replaces() else { continue };
         let node = observed.database.as_ref().zip(new.node_id());
-        let (bytes_done, bytes_total) = copied(observed, new);
         let step = match (new.role, new.node) {
             (Role::Replacement, None) if new.pod.is_none_or(|pod| pod.machine.is_none()) => PLACING,
             (Role::Replacement, None) => "Starting",
@@ -239,33 +255,10 @@ fn replacements(draft: &Draft) -> Vec<ReplacementStatus> {
             _ if node.is_some_and(|(database, id)| database.initializing(id) > 0) => "Bootstrapping",
             _ => "Verifying",
         };
-        let why = draft.plan.deferrals.iter().find(|it| it.instance == old || it.instance == new.name);
-        list.push(ReplacementStatus {
-            old: old.into(),
-            new: new.name.into(),
-            reason: replaces.why.clone(),
-            step: step.into(),
-            started_at: rfc3339(replaces.since),
-            bytes_done,
-            bytes_total,
-            eta_seconds: new.node.and_then(|(_, node)| node.eta_s),
-            message: why.map(|why| why.message.clone()).unwrap_or_default(),
-        });
+        list.push(begun(draft, old, new, &replaces.why, step, replaces.since));
     }
     for (instance, refill) in refill::in_progress(&draft.instances) {
-        let (bytes_done, bytes_total) = copied(observed, instance);
-        let why = draft.plan.deferrals.iter().find(|it| it.instance == instance.name);
-        list.push(ReplacementStatus {
-            old: instance.name.into(),
-            new: instance.name.into(),
-            reason: Kind::VolumeLost.word().into(),
-            step: "Refilling".into(),
-            started_at: rfc3339(refill.since),
-            bytes_done,
-            bytes_total,
-            eta_seconds: instance.node.and_then(|(_, node)| node.eta_s),
-            message: why.map(|why| why.message.clone()).unwrap_or_default(),
-        });
+        list.push(begun(draft, instance.name, instance, Kind::VolumeLost.word(), "Refilling", refill.since));
     }
     // Also list suspect instances, so that an upcoming replacement does not surprise the user.
     for (name, found) in &draft.evidence {
@@ -532,7 +525,7 @@ impl StatusBuilder<'_, '_> {
                 None => "Creating",
                 Some(_) if !draft.is_founded => "Creating",
                 // The instance count is correct, but some instances are not ready.
-                Some(_) if is_complete => "Recovering",
+                Some(_) if is_complete && draft.observed.status.phase != "Scaling" => "Recovering",
                 Some(_) => "Scaling",
             };
             let message = trouble.unwrap_or_else(|| format!("{} instances are ready", self.status.ready));

@@ -75,6 +75,7 @@ pub fn claim(object: &core::PersistentVolumeClaim) -> Option<(String, Claim)> {
         creates: note(names::CREATES).is_some(),
         replace: note(names::REPLACE).is_some_and(|text| text != "false"),
         requests_refill: note(names::REFILL).is_some_and(|text| text == "true"),
+        invalid_refill: note(names::REFILL).filter(|text| text.parse::<bool>().is_err()),
         refill: note(names::REFILLS).map(|node| Refill {
             node,
             since: note(names::REFILLS_SINCE).and_then(|text| instant(&text)).unwrap_or(0),
@@ -354,6 +355,7 @@ mod tests {
             updating: Some("0123456789ab".into()),
             vacated: Some(0),
             requests_refill: true,
+            invalid_refill: None,
             refill: Some(Refill { node: "ab11".into(), since: at("2026-01-01T00:00:04Z") }),
             released: false,
             home: Some("production".into()),

@@ -43,6 +43,10 @@ pub fn plan(known: &Snapshot) -> Plan {
     let (made, wanted): (Vec<_>, Vec<_>) = reported.replacements.iter().partition(|one| !one.new.is_empty());
     let mut does: Vec<String> =
         made.into_iter().map(replacement).chain(reported.groups.iter().flat_map(group)).collect();
+    // The status then says what is wrong with the old instance, which may be the faster way.
+    if reported.replacements.iter().any(|one| one.step == "Placing") {
+        does.push(reported.message.clone());
+    }
     let progress =
         reported.conditions.iter().find(|known| known.type_ == "Progressing" && known.status == "True");
     if let Some(progress) = progress.filter(|_| does.is_empty()) {
@@ -52,11 +56,13 @@ pub fn plan(known: &Snapshot) -> Plan {
     let is_group = |about: &str| known.cluster.spec.groups.iter().any(|group| group.name == about);
     let waits = reported.waiting.iter().map(|waiting| {
         let about = if waiting.about.is_empty() { name } else { &waiting.about };
+        let suspect = wanted.iter().find(|one| one.old == *about);
+        let with_evidence = suspect.map(|one| &one.message).filter(|text| text.ends_with(&waiting.message));
         Wait {
             about: about.clone(),
-            evidence: wanted.iter().find(|one| one.old == *about).map(|one| one.reason.clone()),
+            evidence: suspect.map(|one| one.reason.clone()),
             reason: waiting.reason.clone(),
-            message: waiting.message.clone(),
+            message: with_evidence.unwrap_or(&waiting.message).clone(),
             // The suggested `why` and `replace` commands do not accept group names.
             way_out: suggested_fix(&waiting.reason, if is_group(about) { name } else { about }),
         }

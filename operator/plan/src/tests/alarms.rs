@@ -72,3 +72,13 @@ fn rollout_that_waits_for_a_lost_instance_reports_no_lost_majority() {
     }
     assert!(story.world.status.waiting.iter().any(|it| it.message.contains("is needed for a majority")));
 }
+
+#[test]
+fn scaling_out_is_not_reported_as_a_recovery() {
+    let mut story = Story::settled(spec(1), 2);
+    story.world.spec.groups[0].nodes = 2;
+    story.until("the new instance", |world, _| {
+        assert_ne!(world.status.phase, "Recovering");
+        world.status.ready == "4/4"
+    });
+}

@@ -116,3 +116,12 @@ fn instance_that_does_not_join_again_is_given_up() {
     story.until_well();
     assert!(story.world.pods.contains_key("db-b-2"));
 }
+
+#[test]
+fn mistyped_request_is_removed_with_a_warning() {
+    let mut story = settled();
+    story.claim(VICTIM).invalid_refill = Some("ture".into());
+    let events = story.step().events;
+    assert!(events.iter().any(|event| event.warning && event.message.contains("refill=ture")), "{events:?}");
+    assert_eq!(story.claim(VICTIM).invalid_refill, None);
+}

@@ -606,7 +606,10 @@ impl World {
                         claim.refill = Some(Refill { node: node.clone(), since: now });
                     }
                     Note::EndRefill => claim.refill = None,
-                    Note::DropRefillRequest => claim.requests_refill = false,
+                    Note::DropRefillRequest => {
+                        claim.requests_refill = false;
+                        claim.invalid_refill = None;
+                    }
                     Note::Release(is_released) => {
                         let is_member = self.db.nodes.values().any(|member| member.instance == *instance);
                         let is_wanted = !is_member || !self.spec.disruption_budget.enabled;

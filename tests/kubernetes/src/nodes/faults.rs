@@ -247,6 +247,18 @@ impl Kubernetes {
         kill_all(&mut self.shared.machines.lock(), namespace, &[pod]);
     }
 
+    /// Kills a pod's processes as the kernel does at their memory limit.
+    pub fn kill_for_memory(&self, namespace: &str, pod: &str) {
+        let mut machines = self.shared.machines.lock();
+        let records = machines.hosts.iter_mut().flat_map(|host| host.records.values_mut());
+        for record in records.filter(|record| is_named(record, namespace, &[pod])) {
+            for process in record.containers.values_mut().filter_map(|container| container.process.as_mut()) {
+                process.is_out_of_memory = true;
+            }
+            kill(record);
+        }
+    }
+
     /// Suspends (SIGSTOP) or resumes (SIGCONT) a pod's processes.
     pub fn freeze(&self, namespace: &str, pod: &str, is_frozen: bool) {
         let signal = if is_frozen { "STOP" } else { "CONT" };

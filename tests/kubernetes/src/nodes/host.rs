@@ -500,6 +500,7 @@ fn start(
     around.logs.lock().push(Log::open(&files.log).expect("the log was just created"));
     container.restarts = start;
     let process = Process {
+        is_out_of_memory: false,
         child,
         started: around.clock,
         since: around.now,

@@ -72,6 +72,8 @@ pub struct Container {
 /// The running process of a container.
 #[derive(Debug)]
 pub struct Process {
+    /// Whether the process was killed for exceeding its memory limit.
+    pub is_out_of_memory: bool,
     pub child: Child,
     /// Wall clock start time, for the pod status.
     pub started: Timestamp,
@@ -232,7 +234,11 @@ impl End {
         if message.is_empty() && falls_back && code != 0 {
             message = tail(&String::from_utf8_lossy(&fs::read(&process.log).unwrap_or_default()));
         }
-        let reason = if code == 0 { "Completed" } else { "Error" };
+        let reason = match code {
+            _ if process.is_out_of_memory => "OOMKilled",
+            0 => "Completed",
+            _ => "Error",
+        };
         End { code, reason: reason.into(), message, started: process.started, finished: clock }
     }
 }

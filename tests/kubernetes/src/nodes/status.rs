@@ -257,6 +257,7 @@ mod tests {
     fn an_evicted_pod_fails_when_its_processes_have_ended_and_a_refused_one_at_once() {
         let mut record = record();
         let process = || Process {
+            is_out_of_memory: false,
             child: Command::new("true").spawn().expect("a child"),
             started: clock(),
             since: Instant::now(),

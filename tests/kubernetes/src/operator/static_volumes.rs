@@ -136,3 +136,18 @@ fn pod_that_is_cut_off_or_dead_leaves_the_service() {
         case.await_ready();
     });
 }
+
+#[test]
+#[ignore = "needs root and kube-apiserver"]
+fn kill_for_memory_is_named_with_its_fix() {
+    if !inside() {
+        return;
+    }
+    let (case, _disks) = install();
+    case.await_ready();
+    case.await_status("the cause", |status| {
+        case.kubernetes.kill_for_memory(NAMESPACE, "db-b-1");
+        ["OOMKilled", "resources.limits.memory"].iter().all(|words| status.to_string().contains(words))
+    });
+    case.await_ready();
+}
