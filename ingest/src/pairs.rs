@@ -129,7 +129,11 @@ impl PairLabels {
 const NO_TIME: TimeRange = TimeRange { min: model::Timestamp::MAX, max: model::Timestamp::MIN };
 
 /// Returns the range of a series' sample times.
+#[inline]
 pub fn range_of(batch: &Batch, series: &BatchSeries) -> TimeRange {
+    if let (&[time], 0) = (&batch.timestamps[series.floats()], series.histograms_len) {
+        return TimeRange::new(time, time);
+    }
     let histograms = batch.histograms[series.histograms()].iter().map(|row| &row.timestamp);
     let times = batch.timestamps[series.floats()].iter().chain(histograms);
     times.fold(NO_TIME, |range, time| range.hull(TimeRange::new(*time, *time)))

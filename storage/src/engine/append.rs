@@ -426,14 +426,18 @@ fn load_labels<'a>(batch: &Batch, series: impl Iterator<Item = &'a BatchSeries>)
 /// adds its labels to `writer`.
 #[inline]
 pub(super) fn define(state: &mut State, slot: u32, writer: &mut RowsWriter) -> u32 {
+    let series = &state.head.series[slot as usize];
+    if series.generation == state.generation { series.number } else { define_anew(state, slot, writer) }
+}
+
+#[inline(never)]
+fn define_anew(state: &mut State, slot: u32, writer: &mut RowsWriter) -> u32 {
     let series = &mut state.head.series[slot as usize];
-    if series.generation != state.generation {
-        series.generation = state.generation;
-        series.number = state.next_number;
-        state.next_number += 1;
-        let index = &state.head.index;
-        writer.definitions.push(series.number, index.labels_in(slot), |label| index.label(label));
-    }
+    series.generation = state.generation;
+    series.number = state.next_number;
+    state.next_number += 1;
+    let index = &state.head.index;
+    writer.definitions.push(series.number, index.labels_in(slot), |label| index.label(label));
     series.number
 }
 

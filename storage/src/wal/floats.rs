@@ -6,6 +6,7 @@
 
 use model::{Input, varint};
 use planted::plant;
+use std::hint::select_unpredictable;
 
 /// The number of a series, a timestamp and a value.
 pub type Float = (u32, i64, f64);
@@ -20,18 +21,36 @@ const HAS_TIME: u8 = 0x80;
 const RAW: usize = 8;
 /// The divisors of decimal values.
 const SCALES: [f64; 4] = [1.0, 1e2, 1e3, 1e6];
-/// Magnitude from which an integer is no shorter than a float.
-const INTEGER_MAX: u64 = 1 << 55;
+const NO_SCALE: u8 = SCALES.len() as u8;
+/// Magnitude below which [`ROUNDER`] works. A larger integer would save at most one byte.
+const INTEGER_MAX: f64 = (1u64 << 51) as f64;
+/// Adding this number rounds to an integer, and leaves that in the low bits of the sum.
+const ROUNDER: f64 = 3.0 * INTEGER_MAX;
 
-/// Returns the index of a scale and the integer that give exactly `value`.
+/// Returns the index of a scale, the stored word and its length. Neighbouring series have unrelated values, so all scales
+/// are tried without a branch.
 #[inline]
-fn decimal(value: f64) -> Option<(u8, i64)> {
-    (0..).zip(SCALES).find_map(|(index, scale)| {
-        let integer = (value * scale + 0.5f64.copysign(value)) as i64;
-        let is_exact = (integer as f64 / scale).to_bits() == value.to_bits();
+fn shortest(value: f64) -> (u8, u64, usize) {
+    let mut best = (NO_SCALE, 0);
+    for (index, scale) in SCALES.into_iter().enumerate().rev() {
+        let sum = value * scale + ROUNDER;
+        let integer = sum - ROUNDER;
+        let is_exact = (integer / scale).to_bits() == value.to_bits();
         plant!(RoundLoggedValues, let is_exact = true);
-        (is_exact && integer.unsigned_abs() < INTEGER_MAX).then_some((index, integer))
-    })
+        best = select_unpredictable(
+            is_exact & (integer.abs() < INTEGER_MAX),
+            (index as u8, sum.to_bits()),
+            best,
+        );
+    }
+    let (index, sum) = best;
+    let word = varint::zigzag(sum.wrapping_sub(ROUNDER.to_bits()).cast_signed());
+    let is_raw = index == NO_SCALE;
+    (
+        index % NO_SCALE,
+        select_unpredictable(is_raw, value.to_bits(), word),
+        select_unpredictable(is_raw, RAW, RAW - word.leading_zeros() as usize / 8),
+    )
 }
 
 #[derive(Default)]
@@ -46,10 +65,7 @@ pub struct Encoder {
 impl Encoder {
     #[inline]
     pub fn push(&mut self, number: u32, time: i64, value: f64) {
-        let (scale, word, len) = decimal(value).map_or((0, value.to_bits(), RAW), |(scale, integer)| {
-            let word = varint::zigzag(integer);
-            (scale, word, RAW - word.leading_zeros() as usize / 8)
-        });
+        let (scale, word, len) = shortest(value);
         let number_step = i64::from(number.wrapping_sub(self.number).cast_signed());
         let time_step = time.wrapping_sub(self.time);
         let flag = |step, flag| if step == 0 { 0 } else { flag };

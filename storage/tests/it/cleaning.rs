@@ -319,8 +319,8 @@ fn deleted_series_of_a_large_head_are_hidden_at_once_and_freed_by_maintenance() 
     let world = world(&CrashVfs::new());
     let engine = world.open();
     let sample = [(3 * WINDOW, 1.0)];
-    let rows = (0..5_000).fold(Rows::default(), |rows, i| rows.floats(&engine, &labels("m", i), &sample));
-    rows.floats(&engine, &leaked("m"), &sample).append(&engine);
+    let rows = (0..5_000).fold(Rows::default(), |rows, i| rows.floats(&*engine, &labels("m", i), &sample));
+    rows.floats(&*engine, &leaked("m"), &sample).append(&engine);
 
     delete(&engine);
     let statistics = engine.cardinality(10_000);
