@@ -521,11 +521,14 @@ impl StatusBuilder<'_, '_> {
             let mut members = draft.instances.all.values().filter(|it| it.role == Role::Member);
             let trouble = members.find_map(|instance| trouble(draft.observed, instance));
             let is_complete = self.status.groups.iter().all(|group| group.instances == group.desired);
+            let has_not_joined = |it: &Instance| it.role == Role::Member && it.node.is_none();
+            let is_growing =
+                draft.observed.status.phase == "Scaling" || draft.instances.all.values().any(has_not_joined);
             let reason = match &draft.observed.database {
                 None => "Creating",
                 Some(_) if !draft.is_founded => "Creating",
                 // The instance count is correct, but some instances are not ready.
-                Some(_) if is_complete && draft.observed.status.phase != "Scaling" => "Recovering",
+                Some(_) if is_complete && !is_growing => "Recovering",
                 Some(_) => "Scaling",
             };
             let message = trouble.unwrap_or_else(|| format!("{} instances are ready", self.status.ready));
