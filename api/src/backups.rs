@@ -26,6 +26,8 @@ words! {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Backups {
+    /// Whether `last` was in a folder of a node that is gone, and no other node finds it.
+    pub last_is_missing: bool,
     /// The last backup that this cluster has completed without problems.
     pub last: Option<Backup>,
     pub schedule: Option<BackupSchedule>,
@@ -227,4 +229,15 @@ pub struct ScheduleBackups {
     pub bytes_per_second: Option<u64>,
     /// Name of the requester, recorded in the schedule.
     pub by: Option<String>,
+}
+
+/// The backups that a node finds in a folder, from least to most useful.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Presence {
+    Nothing,
+    /// The folder has other backups, or cannot be read.
+    Repository,
+    /// The folder has the wanted backup.
+    Backup,
 }

@@ -102,6 +102,23 @@ pub struct ClusterStatus {
     pub gaps: Vec<crate::Gap>,
     #[serde(default)]
     pub backups: crate::Backups,
+    /// The conditions, rejections and suggestions of all nodes that answer.
+    #[serde(default)]
+    pub notices: Vec<Notice>,
+    #[serde(default)]
+    pub senders: crate::Senders,
+}
+
+/// A message from the status of one or more nodes.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Notice {
+    /// The name of a condition, `rejections` or `suggestion`.
+    pub kind: String,
+    pub text: String,
+    /// Ids of the nodes that report it.
+    pub nodes: Vec<String>,
 }
 
 /// Number of shards in each state.

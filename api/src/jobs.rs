@@ -81,6 +81,9 @@ pub struct Throttle {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct JobAnswer {
+    /// The warnings of the job's plan.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     /// Null if the job finished so long ago that it is no longer recorded.
     pub job: Option<Job>,
 }
@@ -167,6 +170,11 @@ pub struct Plan {
     pub stranded_shards: Vec<u16>,
     /// The reason that some shards will remain under-replicated, if any.
     pub shortfall: Option<String>,
+    /// Id of the node that loses its copies, if any.
+    pub leaving: Option<String>,
+    /// Other consequences of the operation.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// One move of a plan.

@@ -22,6 +22,7 @@ mod rollups;
 mod rules;
 #[cfg(test)]
 mod schema;
+mod senders;
 mod usage;
 mod user;
 mod words;
@@ -41,6 +42,7 @@ pub use placement::*;
 pub use queries::*;
 pub use rollups::*;
 pub use rules::*;
+pub use senders::*;
 pub use usage::*;
 pub use user::*;
 

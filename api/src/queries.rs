@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The response of `GET /api/v1/status/queries`. It covers only queries sent to the responding node.
+/// The response of `GET /api/v1/status/queries`. Its lists have the queries sent to the responding node.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -15,6 +15,21 @@ pub struct Queries {
     pub slow_seconds: f64,
     /// The queries that took the most time in total during the last one to two hours, highest first.
     pub costliest: Vec<QueryTotal>,
+    /// Absent on a single node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<ClusterQueries>,
+}
+
+/// The lists of `Queries` for all nodes together.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ClusterQueries {
+    pub running: Vec<QueryRecord>,
+    pub slow: Vec<QueryRecord>,
+    pub costliest: Vec<QueryTotal>,
+    /// Number of nodes that did not answer.
+    pub missing_nodes: usize,
 }
 
 /// The finished runs of one query. Times include the wait in the query queue.
@@ -30,6 +45,8 @@ pub struct QueryTotal {
     pub query: String,
     /// The `User-Agent` of the most recent request.
     pub client: String,
+    /// The client of the most recent request.
+    pub source: crate::Client,
     /// Number of runs, including failed ones.
     pub count: u64,
     /// Total time of all runs.
@@ -43,7 +60,7 @@ pub struct QueryTotal {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct QueryRecord {
-    /// Identifies the query on this node.
+    /// Identifies the query in the cluster.
     pub id: u64,
     /// The namespace, or several separated by `|`.
     pub namespace: String,
@@ -55,6 +72,7 @@ pub struct QueryRecord {
     pub range_seconds: Option<f64>,
     /// The request's `User-Agent`.
     pub client: String,
+    pub source: crate::Client,
     /// Time at which the request was received, in Unix milliseconds.
     pub started_ms: i64,
     /// Elapsed time.

@@ -408,6 +408,9 @@ fn schedule(backups: &Backups) -> String {
 /// Describes the last good backup.
 pub fn last(backups: &Backups) -> String {
     let Some(last) = &backups.last else { return "none".to_owned() };
+    if backups.last_is_missing {
+        return format!("none: {} was only on a node that is gone; make a new one", last.name);
+    }
     let damage =
         if last.problems.is_empty() { "" } else { ", but it has failed its verification; make a new one" };
     format!("{} old ({} at {}){damage}", age(last), last.name, last.location)

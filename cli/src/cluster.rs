@@ -121,10 +121,14 @@ pub fn summary(cluster: &ClusterStatus) -> String {
 
 /// Prints whether the data is safe, followed by the nodes and any work in progress.
 pub fn print_summary(cluster: &ClusterStatus) -> anyhow::Result<()> {
-    println!("{}: {}\n", verdict(cluster), summary(cluster));
+    println!("{}: {}", verdict(cluster), summary(cluster));
+    println!("{}", crate::senders::describe(&cluster.senders));
     print_nodes(cluster)?;
     for (name, why) in reasons(cluster) {
         println!("node {name} {why}");
+    }
+    for (names, notice) in notices_elsewhere(cluster) {
+        println!("{} on {names}: {}", notice.kind, notice.text);
     }
     cluster.advice.iter().for_each(|advice| println!("advice: {advice}"));
     println!();
@@ -133,6 +137,13 @@ pub fn print_summary(cluster: &ClusterStatus) -> anyhow::Result<()> {
         println!("{work}");
     }
     Ok(())
+}
+
+/// Returns the notices that the responding node does not report itself, each after the short names of its nodes.
+fn notices_elsewhere(cluster: &ClusterStatus) -> Vec<(String, &api::Notice)> {
+    let names = short_names(cluster);
+    let elsewhere = cluster.notices.iter().filter(|notice| !notice.nodes.contains(&cluster.me));
+    elsewhere.map(|notice| (shorten_ids(&notice.nodes.join(", "), &names), notice)).collect()
 }
 
 /// Returns the short name and explanation of each node whose state has an explanation.

@@ -24,6 +24,7 @@ pub mod profile;
 pub mod query;
 mod relabel;
 pub mod rules;
+mod senders;
 mod snapshot;
 mod status;
 pub mod table;

@@ -25,7 +25,11 @@ pub fn run(operation: &str, mut body: api::OperationRequest, options: &JobOption
         print!("{}", plan(&read::<api::PlanAnswer>(&data)?.plan, &names));
         return Ok(());
     }
-    let Some(api::Job { id, what, waits_for, .. }) = read::<api::JobAnswer>(&data)?.job else {
+    let answer: api::JobAnswer = read(&data)?;
+    for warning in &answer.warnings {
+        eprintln!("warning: {warning}");
+    }
+    let Some(api::Job { id, what, waits_for, .. }) = answer.job else {
         println!("already done by an earlier job, which is no longer listed");
         return Ok(());
     };
@@ -102,6 +106,9 @@ fn plan(plan: &api::Plan, names: &BTreeMap<String, String>) -> String {
     }
     if let Some(shortfall) = &plan.shortfall {
         line("but", shortfall);
+    }
+    for warning in &plan.warnings {
+        line("warning", warning);
     }
     if !plan.stranded_shards.is_empty() {
         let shards: Vec<String> = plan.stranded_shards.iter().map(ToString::to_string).collect();

@@ -83,9 +83,11 @@ pub fn run(remote: &Remote) -> anyhow::Result<()> {
     rows.extend(node.rejections.map(|text| ("rejections", text)));
     let mut rows: Vec<Vec<String>> =
         rows.into_iter().map(|(key, value)| vec![key.to_string(), value]).collect();
-    // Each damaged location already has its own row, and the summary describes the gaps.
-    let conditions =
-        node.conditions.into_iter().filter(|found| !["damage", "gap"].contains(&found.condition.as_str()));
+    // Each damaged location already has its own row, and the summary describes the gaps and the refusals.
+    let conditions = node
+        .conditions
+        .into_iter()
+        .filter(|found| !["damage", "gap", "writes_refused"].contains(&found.condition.as_str()));
     rows.extend(conditions.map(|found| vec![found.condition, found.text]));
     Ok(table::print(&["NODE", &remote.url], &rows)?)
 }

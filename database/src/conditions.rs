@@ -48,6 +48,12 @@ conditions! {
     BackupOverdue = "backup_overdue",
     /// The latest backup or prune fails.
     BackupFailing = "backup_failing",
+    /// The last good backup was only on a node that is gone.
+    BackupMissing = "backup_missing",
+    /// Any node keeps refusing whole requests, whose data their senders drop.
+    WritesRefused = "writes_refused",
+    /// The node has no room for the metadata of new metrics.
+    MetadataLimit = "metadata_limit",
     /// Rules fail on any node, or another node cannot deliver its alerts.
     RulesFailing = "rules_failing",
     /// The turns of a rule group are postponed on any node.

@@ -105,6 +105,8 @@ impl Database {
             (Condition::WorkRestarted, self.env.resources.supervisor.message()),
             (Condition::BackupOverdue, self.cluster.overdue_backup()),
             (Condition::BackupFailing, self.cluster.failing_backup()),
+            (Condition::BackupMissing, self.cluster.missing_backup()),
+            (Condition::MetadataLimit, self.retention.metadata_limit()),
             (Condition::RollupsFailing, self.retention.failing_rollups()),
             (Condition::SettingsMissing, self.local.missing_settings()),
             (Condition::OpenNode, conditions::open_nodes(&self.env.cluster.view())),

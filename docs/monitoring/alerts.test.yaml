@@ -12,6 +12,54 @@ tests:
           - { labels: '{alertname="SarsenUnreachable", alertstate="firing"}', value: 1 }
   - interval: 1m
     input_series:
+      - { series: 'up{job="sarsen-production"}', values: '0x7' }
+    promql_expr_test:
+      - expr: count by (alertname, alertstate) (ALERTS)
+        eval_time: 7m
+        exp_samples:
+          - { labels: '{alertname="SarsenNeverScraped", alertstate="firing"}', value: 1 }
+  - interval: 1m
+    input_series:
+      - { series: 'sarsen_sender_refusals_lasting{cause="credentials"}', values: '1x7' }
+    promql_expr_test:
+      - expr: count by (alertname, alertstate) (ALERTS)
+        eval_time: 7m
+        exp_samples:
+          - { labels: '{alertname="SarsenWritesRefused", alertstate="firing"}', value: 1 }
+  - interval: 1m
+    input_series:
+      - { series: 'sarsen_sender_refusals_total{cause="credentials"}', values: '0+1x182' }
+    promql_expr_test:
+      - expr: count by (alertname, alertstate) (ALERTS)
+        eval_time: 182m
+        exp_samples:
+          - { labels: '{alertname="SarsenRefusalsRecur", alertstate="firing"}', value: 1 }
+  - interval: 1m
+    input_series:
+      - { series: 'sarsen_sender_refusals_lasting{cause="handshake"}', values: '1x12' }
+    promql_expr_test:
+      - expr: count by (alertname, alertstate) (ALERTS)
+        eval_time: 12m
+        exp_samples:
+          - { labels: '{alertname="SarsenHandshakesFailing", alertstate="firing"}', value: 1 }
+  - interval: 1m
+    input_series:
+      - { series: 'sarsen_sender_silence_seconds{namespace="default"}', values: '61+60x7' }
+    promql_expr_test:
+      - expr: count by (alertname, alertstate) (ALERTS)
+        eval_time: 7m
+        exp_samples:
+          - { labels: '{alertname="SarsenSendersStopped", alertstate="firing"}', value: 1 }
+  - interval: 1m
+    input_series:
+      - { series: 'sarsen_sender_namespaces{state="steady"}', values: '1 0x12' }
+    promql_expr_test:
+      - expr: count by (alertname, alertstate) (ALERTS)
+        eval_time: 12m
+        exp_samples:
+          - { labels: '{alertname="SarsenNoSenders", alertstate="firing"}', value: 1 }
+  - interval: 1m
+    input_series:
       - { series: 'sarsen_ready', values: '0x17' }
     promql_expr_test:
       - expr: count by (alertname, alertstate) (ALERTS)

@@ -164,6 +164,13 @@ pub fn to_yaml(groups: &impl Serialize) -> String {
 }
 
 impl GroupSpec {
+    /// Removes the `query_offset` that parsing has added. Clients compare a listed group with their file.
+    pub fn remove_implied(&mut self) {
+        if self.query_offset == self.evaluation_delay {
+            self.query_offset.clear();
+        }
+    }
+
     /// Returns the file under whose name the state is stored while the group is in `file`.
     pub(crate) fn origin_in<'a>(&'a self, file: &'a str) -> &'a str {
         if self.origin.is_empty() { file } else { &self.origin }

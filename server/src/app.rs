@@ -2,6 +2,7 @@
 
 use crate::config::{Bytes, Config, OtlpDelta};
 use crate::metrics::{Metrics, NodeState};
+use crate::overview::{Overview, Report};
 use crate::pool::Pool;
 use crate::process::cpus;
 use crate::reload::LiveConfig;
@@ -19,6 +20,8 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 const CONDITIONS_INTERVAL: std::time::Duration = std::time::Duration::from_secs(3);
+/// Length of a round of metadata expiry.
+const METADATA_INTERVAL: std::time::Duration = std::time::Duration::from_secs(3600);
 
 /// The startup step until the first report of progress.
 const FIRST_STEP: &str = "opening";
@@ -93,6 +96,7 @@ pub struct App {
     /// Cache from label bytes to series ids, for series that remote write senders repeat.
     pub seen: Seen,
     pub metrics: Metrics,
+    pub overview: Overview,
     pub started: Instant,
     /// Start time in Unix milliseconds.
     pub started_at: i64,
@@ -143,6 +147,7 @@ impl App {
             security: Arc::default(),
             metrics: Metrics::new(&resources),
             resources: Arc::new(resources),
+            overview: Overview::default(),
             started: Instant::now(),
             started_at: crate::time::now().0,
             phase: RwLock::new(Phase::Starting {
@@ -253,9 +258,9 @@ impl App {
                 .get()
                 .and_then(|ruler| Some((Condition::AlertsUndelivered, ruler.delivery_problem()?))),
         );
-        let namespace =
-            self.opened().and_then(|db| node::settings::ignored(&self.config, &db.cluster.view()));
-        let ignored = namespace.into_iter().chain(self.config.unexpanded());
+        all.extend(self.overview.condition().map(|text| (Condition::WritesRefused, text)));
+        let in_cluster = self.opened().map(|db| node::settings::ignored(&self.config, &db.cluster.view()));
+        let ignored = in_cluster.into_iter().flatten().chain(self.config.unexpanded());
         all.extend(
             ignored.reduce(|all, one| all + "; " + &one).map(|text| (Condition::ConfigurationIgnored, text)),
         );
@@ -293,6 +298,34 @@ impl App {
         all
     }
 
+    /// Returns the part of the status that the other nodes show too.
+    pub fn report(&self) -> Report {
+        let mut report = Report { refusals: self.overview.refusals.list(), ..Report::default() };
+        let mut conditions = self.conditions();
+        // Every node derives this one from the reports.
+        conditions.remove(&Condition::WritesRefused);
+        let others = [
+            ("rejections", self.resources.rejections.message(self.clock.running_ms())),
+            ("suggestion", self.opened().and_then(|db| db.writes.detector.suggestion())),
+        ];
+        let all =
+            conditions.into_iter().map(|(condition, text)| (condition.word(), Some(text))).chain(others);
+        report.notices.extend(all.filter_map(|(kind, text)| Some((kind.to_owned(), text?))));
+        report
+    }
+
+    /// Regularly removes the metadata that is no longer used.
+    pub async fn expire_metadata(self: Arc<App>) {
+        while let Some(db) = self.opened() {
+            sleep(METADATA_INTERVAL).await;
+            match db.retention.expire_metadata().await {
+                Ok(0) => {}
+                Ok(families) => tracing::info!(families, "removed the metadata of metrics without series"),
+                Err(error) => tracing::debug!(%error, "cannot expire metadata"),
+            }
+        }
+    }
+
     /// Keeps those conditions current that depend on other nodes or on time.
     pub async fn refresh_conditions(self: Arc<App>) {
         while let Some(ruler) = self.ruler.get() {
@@ -312,6 +345,7 @@ impl App {
             clock: &self.clock,
             resources: &self.resources,
             database: self.opened(),
+            overview: &self.overview,
         })
     }
 }

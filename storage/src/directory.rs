@@ -68,6 +68,14 @@ impl Directory {
     }
 }
 
+/// Formats an amount of disk space for a message.
+pub(crate) fn print_size(bytes: u64) -> String {
+    match [(30, "GiB"), (20, "MiB")].into_iter().find(|(shift, _)| bytes >> shift > 0) {
+        Some((shift, unit)) => format!("{:.1} {unit}", bytes as f64 / f64::from(1 << shift)),
+        None => format!("{bytes} bytes"),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -3,6 +3,7 @@
 use super::Service;
 use crate::repository::{Lock, Mode, Repository};
 use crate::{Error, Result, lineage, location};
+use api::Presence;
 use cluster_node::Subject;
 use futures_util::future::join_all;
 use prost::Message;
@@ -31,6 +32,23 @@ fn resolve(path: &Path) -> PathBuf {
 }
 
 impl Service {
+    /// Returns the location of a request if it is a folder, which the nodes may not share.
+    pub fn folder(&self, given: &Option<String>) -> Option<String> {
+        self.location(given).ok().filter(|location| location.starts_with('/'))
+    }
+
+    /// Looks for a finished backup in a folder of this node. Changes nothing.
+    pub fn look_for(&self, folder: &str, backup: Option<&str>) -> Presence {
+        let has_backup = |found: &Repository| {
+            backup.is_some_and(|name| super::name(name).and_then(|name| found.finished(&name)).is_ok())
+        };
+        match Repository::open(folder, &self.parts.access, self.control(), Mode::Read) {
+            Ok(None) => Presence::Nothing,
+            Ok(Some(found)) if has_backup(&found) => Presence::Backup,
+            _ => Presence::Repository,
+        }
+    }
+
     pub(super) fn answer_probe(&self, question: &[u8]) -> Option<Vec<u8>> {
         let mut probe = Probe { has_key: self.parts.access.key_file.is_some(), ..Probe::default() };
         if let Ok(location) = location::normalize(str::from_utf8(question).ok()?) {

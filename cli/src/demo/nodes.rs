@@ -5,6 +5,7 @@ use parking_lot::Mutex;
 use rustix::process::{Signal, set_parent_process_death_signal};
 use std::collections::BTreeMap;
 use std::fs;
+use std::io::Write;
 use std::net::TcpListener;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
@@ -159,7 +160,10 @@ fn exit_on_signal(running: Arc<Mutex<Running>>) -> Result<()> {
         });
         // The lock is held until the exit, so that the main thread starts no further node.
         let mut running = running.lock();
+        // The load would report the nodes that it no longer reaches.
+        let mut errors = std::io::stderr().lock();
         running.clean_up();
+        let _ = writeln!(errors, "stopped the nodes, and deleted their data");
         std::process::exit(running.exit_code);
     });
     Ok(())

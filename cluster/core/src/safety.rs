@@ -70,7 +70,7 @@ pub fn is_empty(view: &View, id: NodeId) -> bool {
 }
 
 /// Returns the way out if there are too few nodes to rebuild the replicas of a lost one.
-fn lack_of_nodes(view: &View) -> Option<String> {
+pub fn lack_of_nodes(view: &View) -> Option<String> {
     let holders = view.nodes.values().filter(|peer| peer.state.has_share()).count();
     (holders < usize::from(view.replication_factor)).then(|| {
         let address = view.address_of(view.me);
@@ -351,6 +351,9 @@ fn degradation(view: &View, copies: &[Copies]) -> Option<String> {
         ));
     }
     if let Some(nodes) = impaired {
+        if members == 1 {
+            return Some(format!("reads and writes work, but {nodes}"));
+        }
         return Some(format!(
             "reads and writes work, and one more loss can stop writes: {nodes}. `sarsen status` there says why"
         ));
@@ -683,6 +686,8 @@ mod tests {
         let mut view = view(2, 1, 3, &[]);
         let peer = view.nodes.get_mut(&NodeId(2)).unwrap();
         peer.state = NodeState::Joining;
+        assert_eq!(explain(&view, NodeId(2)).unwrap(), "is joining");
+        view.nodes.get_mut(&NodeId(2)).unwrap().is_standby = true;
         let why = explain(&view, NodeId(2)).unwrap();
         assert!(why.contains("`sarsen cluster add 2`"), "{why}");
         assert_eq!(assess(&view).0, Safety::OneNode, "it has no copies");

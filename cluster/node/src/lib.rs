@@ -182,7 +182,7 @@ impl Node {
 
     fn plain_options(&self, consistency: Option<Consistency>) -> SinkOptions {
         let accepted = Accepted::Samples { retention_ms: self.view().retention_ms(), horizon: None };
-        SinkOptions { consistency, accepted, fence: Fence::None, is_provisional: false }
+        SinkOptions { consistency, accepted, fence: Fence::None, is_provisional: false, is_internal: false }
     }
 
     /// Runs the first half of [`Sink::append`]; [`Write::append`] is the second. The split lets the simulator
@@ -241,6 +241,11 @@ impl Node {
     /// Returns the problems that this node finds with itself. They are current even while the view is not.
     pub fn own_problems(&self) -> BTreeSet<Problem> {
         probes::report(&self.shared).problems
+    }
+
+    /// Passes all metadata to the other nodes again, when clients next send it.
+    pub fn resend_metadata(&self) {
+        self.shared.resend_metadata();
     }
 
     pub fn disk_latency(&self) -> disk::timed::Latency {

@@ -23,6 +23,7 @@ pub enum Subject {
     RuleFiles = 0xfb,
     Pages = 0xfa,
     Arrivals = 0xf9,
+    Requests = 0xf8,
 }
 
 /// Callback that answers a question, or returns `None` if it cannot. Blocks.

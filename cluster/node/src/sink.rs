@@ -27,6 +27,8 @@ pub struct SinkOptions {
     pub fence: Fence,
     /// See [`cluster_replication::write::WriteOptions::is_provisional`].
     pub is_provisional: bool,
+    /// Whether the database has produced the rows itself. They do not count towards the rate of clients.
+    pub is_internal: bool,
 }
 
 pub(super) struct ClusterSink {

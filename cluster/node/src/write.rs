@@ -32,6 +32,8 @@ pub struct Write {
     answer: Option<Result<(), Error>>,
     client: Option<oneshot::Sender<Result<(), Error>>>,
     witness: Option<Witness>,
+    /// See [`SinkOptions::is_internal`].
+    is_internal: bool,
     /// This write's contribution to [`Shared::lingering_bytes`].
     lingering_bytes: usize,
     ledger: Ledger,
@@ -85,6 +87,7 @@ impl Write {
             answer: None,
             client: None,
             witness: None,
+            is_internal: sink.is_internal,
             lingering_bytes: 0,
             ledger: data.replica.ledger(),
             _reservation: None,
@@ -102,7 +105,9 @@ impl Write {
             return Err(Error::Busy(Busy::ConcurrentDeletion));
         }
         let AppendSummary { written, unknown, rejected } = self.request.take_summary();
-        self.shared.samples.fetch_add(written.floats + written.histograms, Ordering::Relaxed);
+        if !self.is_internal {
+            self.shared.samples.fetch_add(written.floats + written.histograms, Ordering::Relaxed);
+        }
         let durable: Durable = match &self.answer {
             Some(Err(error)) => return Err(error.clone()),
             Some(Ok(())) if self.request.is_over() => Box::pin(async { Ok(()) }),

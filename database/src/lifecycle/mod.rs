@@ -3,6 +3,7 @@
 mod chores;
 pub(crate) mod expiry;
 mod horizon;
+mod metadata;
 mod purge;
 mod retention;
 mod rollup;

@@ -53,6 +53,9 @@ impl Retention {
         queries: Arc<Queries>,
         writes: Arc<Pipeline>,
     ) -> Arc<Retention> {
+        for namespace in &catalog.snapshot().namespaces {
+            namespace.tenant.predates_start.store(true, std::sync::atomic::Ordering::Relaxed);
+        }
         let retention = Arc::new(Retention { env, catalog, queries, writes, warning: Mutex::default() });
         retention.answer_peers();
         retention

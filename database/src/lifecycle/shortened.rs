@@ -110,7 +110,9 @@ impl Retention {
         let left_ms = round
             .map(|round| grace_ms.saturating_sub(round.ran_ms))
             .or_else(|| Some(lowered?.retention_ms?.left_ms));
-        known.chain(left_ms.filter(|_| former.is_empty()).map(|left_ms| (None, left_ms))).collect()
+        let is_unknown =
+            former.is_empty() && namespace.tenant.predates_start.load(std::sync::atomic::Ordering::Relaxed);
+        known.chain(left_ms.filter(|_| is_unknown).map(|left_ms| (None, left_ms))).collect()
     }
 
     /// Blocks.
@@ -163,7 +165,7 @@ impl Retention {
         let cause = if former.is_some() {
             "the retention was shortened"
         } else {
-            "a retention was changed before the last start"
+            "a retention was set or changed before the last start"
         };
         let undo = former.map_or("A longer retention".to_owned(), |config| {
             format!("`{}`", config.command_from(name, &namespace.config))

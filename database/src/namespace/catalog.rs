@@ -111,6 +111,10 @@ impl Catalog {
         self.find(name).is_some()
     }
 
+    pub fn id(&self, name: &str) -> Option<NamespaceId> {
+        self.find(name).map(|namespace| namespace.id.clone())
+    }
+
     pub fn tenancy(&self) -> Tenancy {
         let view = self.env.cluster.view();
         view.details

@@ -18,6 +18,10 @@ pub(crate) struct Tenant {
     /// The writes of this node, and those of the others as of the time in `arrivals_asked`.
     pub arrivals: Mutex<Arrivals>,
     pub arrivals_asked: tokio::sync::Mutex<Option<std::time::Duration>>,
+    /// The writes of all nodes.
+    pub rhythm: Mutex<super::Rhythm>,
+    /// Whether the namespace is older than this process, so that `former` may be incomplete.
+    pub predates_start: AtomicBool,
     pub scrapers: Mutex<super::Scrapers>,
     /// Whether the namespace has used up its share of this node's disk.
     pub fills_disk: AtomicBool,

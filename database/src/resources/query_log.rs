@@ -128,8 +128,27 @@ impl QueryLog {
             slow: state.slow.iter().filter(|record| is_within(&record.namespace, only)).cloned().collect(),
             slow_seconds: SLOW.as_secs_f64(),
             costliest,
+            cluster: None,
         }
     }
+}
+
+/// Combines the lists of all nodes. `None` stands for a node that did not answer.
+pub fn combine(nodes: Vec<Option<api::Queries>>) -> api::ClusterQueries {
+    let missing_nodes = nodes.iter().filter(|node| node.is_none()).count();
+    let mut all = api::ClusterQueries { missing_nodes, ..Default::default() };
+    for node in nodes.into_iter().flatten() {
+        all.running.extend(node.running);
+        all.slow.extend(node.slow);
+        all.costliest.extend(node.costliest);
+    }
+
+    all.running.sort_by_key(|record| record.started_ms);
+    all.slow.sort_by_key(|record| std::cmp::Reverse(record.started_ms));
+    all.slow.truncate(SLOW_COUNT_MAX);
+    all.costliest = totals::add_up(all.costliest.into_iter());
+    all.costliest.truncate(totals::LISTED_MAX);
+    all
 }
 
 fn is_within(namespaces: &str, only: Option<&[String]>) -> bool {

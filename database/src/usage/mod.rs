@@ -5,7 +5,7 @@ mod suggestion;
 mod wire;
 
 use crate::namespace::reads::Read;
-use crate::namespace::{Catalog, Counters, Namespace, Snapshot};
+use crate::namespace::{Catalog, Counters, Namespace, Sending, Snapshot};
 use crate::resources::Environment;
 use cluster_core::placement::NodeId;
 use cluster_node::Subject;
@@ -140,6 +140,11 @@ impl Usage {
                 answer.bytes_by_metric = metrics.into_iter().take_while(fits).collect();
                 self.add_reads(&question.namespace, &mut answer);
             }
+            Topic::Rhythms => {
+                let all = snapshot.namespaces.iter();
+                answer.rhythms =
+                    all.map(|one| (one.name().to_owned(), one.tenant.rhythm.lock().clone())).collect();
+            }
             Topic::Queries => {
                 answer.queries = self.env.resources.query_log.expressions(&question.namespace);
                 self.add_reads(&question.namespace, &mut answer);
@@ -180,7 +185,7 @@ impl Usage {
         }
         let timeout_ms = match topic {
             Topic::Load => LOAD_INTERVAL.as_millis() as u64,
-            Topic::Queries => QUERIES_TIMEOUT_MS,
+            Topic::Queries | Topic::Rhythms => QUERIES_TIMEOUT_MS,
             Topic::Namespaces | Topic::Metrics => MEASURE_TIMEOUT_MS,
         };
         let asked = questions.into_iter().filter(|(node, _)| view.is_live(*node));
@@ -207,6 +212,31 @@ impl Usage {
         let answer =
             env.cluster.ask_about(Subject::Usage, node, &question.encode_to_vec(), timeout_ms).await?;
         Some((node, Answer::decode(answer).ok()?))
+    }
+
+    /// Returns the state of the senders of each namespace that has any.
+    pub async fn sending(self: &Arc<Self>) -> BTreeMap<String, Sending> {
+        let (mut answers, _) = self.ask_all(Topic::Rhythms, "").await;
+        let view = self.env.cluster.view();
+        let now_s = self.env.clock().now().0 / 1000;
+        // The writes may go to a node of an earlier release, or to the other side of a partition.
+        let knows_all = view.leader.is_some()
+            && view.nodes.keys().all(|node| answers.contains_key(node) || !view.answers(*node));
+
+        let mut states = BTreeMap::new();
+        for namespace in &self.catalog.snapshot().namespaces {
+            let mut rhythm = namespace.tenant.rhythm.lock();
+            for other in answers.values_mut().filter_map(|answer| answer.rhythms.remove(namespace.name())) {
+                rhythm.merge(now_s, other);
+            }
+            let state = match rhythm.judge(now_s) {
+                None => continue,
+                Some(Sending::Silent(_)) if !knows_all => Sending::Occasional,
+                Some(state) => state,
+            };
+            states.insert(namespace.name().to_owned(), state);
+        }
+        states
     }
 
     /// Applies the samples and queries of the other nodes to this node's share of the limits.

@@ -1,6 +1,6 @@
 //! The messages in which nodes tell each other their usage: `docs/format/transport.md`.
 
-use crate::namespace::Counters;
+use crate::namespace::{Counters, Rhythm};
 use prost::Message;
 use std::collections::BTreeMap;
 
@@ -14,6 +14,8 @@ pub(super) enum Topic {
     Metrics = 2,
     /// The reads and the recent queries of one namespace.
     Queries = 3,
+    /// The times of the writes to all namespaces.
+    Rhythms = 4,
 }
 
 #[derive(Clone, Message)]
@@ -39,6 +41,8 @@ pub(super) struct Answer {
     pub reads_since_ms: i64,
     #[prost(string, repeated, tag = "5")]
     pub queries: Vec<String>,
+    #[prost(btree_map = "string, message", tag = "6")]
+    pub rhythms: BTreeMap<String, Rhythm>,
 }
 
 /// An entry of the record of reads.

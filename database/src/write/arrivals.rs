@@ -26,6 +26,7 @@ impl Pipeline {
             _ => tenant.scrapers.lock().delay_ms(now_ms, rows.program, ages),
         };
         tenant.arrivals.lock().record(now_ms, delay_ms);
+        tenant.rhythm.lock().record(now_ms / 1000);
     }
 
     /// Returns the last time in which the cluster could not take writes.

@@ -151,7 +151,11 @@ impl Pipeline {
         let consistency = ticket.scope.consistency.or(Some(namespace.config.write_consistency));
         // More nodes may be about to join, so the nodes' own metrics must not be the cluster's first write.
         let is_provisional = ticket.origin == Origin::Own;
-        self.env.cluster.sink_with(SinkOptions { consistency, accepted, fence, is_provisional })
+        let is_internal = matches!(
+            ticket.origin,
+            Origin::Own | Origin::Rule | Origin::RuleState | Origin::DeltaState | Origin::Rollup
+        );
+        self.env.cluster.sink_with(SinkOptions { consistency, accepted, fence, is_provisional, is_internal })
     }
 
     fn protect_state(

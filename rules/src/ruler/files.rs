@@ -12,6 +12,9 @@ use database::{Error, block_if};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+/// Maximum time for which a listing waits for the leader.
+const LISTING_WAIT: std::time::Duration = std::time::Duration::from_secs(2);
+
 impl Ruler {
     /// Returns the files of a namespace, or only the one with the name `only`.
     pub fn files(&self, namespace: &str, only: Option<&str>) -> BTreeMap<String, Vec<GroupSpec>> {
@@ -19,6 +22,21 @@ impl Ruler {
         let files =
             view.details.of(namespace).rules.iter().filter(|(name, _)| only.is_none_or(|only| only == *name));
         files.map(|(name, file)| (name.clone(), decode(file))).collect()
+    }
+
+    /// Like [`Ruler::files`], as clients have written them. Includes the changes that other nodes have just acknowledged,
+    /// unless no leader answers.
+    pub async fn listed_files(
+        &self,
+        namespace: &str,
+        only: Option<&str>,
+    ) -> BTreeMap<String, Vec<GroupSpec>> {
+        if self.parts.cluster.view().leader.is_some() {
+            let _ = self.parts.database.env.within(LISTING_WAIT, self.parts.cluster.catch_up()).await;
+        }
+        let mut files = database::block_if(true, || self.files(namespace, only));
+        files.values_mut().flatten().for_each(GroupSpec::remove_implied);
+        files
     }
 
     /// Returns a description and the expression of each rule of a namespace.

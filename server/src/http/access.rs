@@ -1,6 +1,7 @@
 //! Per-route authorization, the client's identity, and the error responses for denied requests.
 
 use super::Rejected;
+use super::attempt::Progress;
 use super::audit::Author;
 use super::error::{ApiError, Kind};
 use super::json::answer;
@@ -64,6 +65,11 @@ impl Access {
     /// Fails unless the request is allowed. Otherwise adds its [`Addressed`] namespaces to it.
     pub(super) async fn admit(self, app: &App, request: &mut Parts) -> Result<(), ApiError> {
         let Some(role) = self.role(&request.method) else { return Ok(()) };
+        let progress = request.extensions.get::<Progress>().filter(|_| role == Role::Write).cloned();
+        if let Some(progress) = &progress {
+            progress.routed(request.extensions.get());
+        }
+
         let caller = request.extensions.get().expect("BUG: a request without its caller");
         let header = request.headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes);
         let in_url = (header.is_none() && role == Role::Write).then(|| url_credentials(request)).flatten();
@@ -82,6 +88,11 @@ impl Access {
             matches!(self, Access::Namespaced(_) | Access::NamespacedSetting)
                 || (self, role) == (Access::ListedSetting, Role::Read),
         )?;
+        if let Some(progress) = progress
+            && let Ok(namespace) = addressed.namespace()
+        {
+            progress.admitted(&namespace);
+        }
         request.extensions.insert(addressed);
         Ok(())
     }
@@ -132,9 +143,7 @@ pub fn refusal(denial: Denial, role: Role) -> ApiError {
     let unauthorized = |text: &str| ApiError::new(Kind::Unauthorized, text).by(Rejected("unauthorized"));
     let forbidden = |text: &str| ApiError::new(Kind::Forbidden, text).by(Rejected("forbidden"));
     match denial {
-        Denial::Plain => {
-            ApiError::bad_data("this port requires TLS; use https://").by(Rejected("plain_http"))
-        }
+        Denial::Plain => ApiError::bad_data("this port requires TLS; use https://").by(Rejected::PLAIN_HTTP),
         Denial::Certificate => forbidden("this needs a client certificate that `tls_server_config` allows"),
         Denial::Anonymous => unauthorized(&format!("this needs credentials with the role `{role}`")),
         Denial::Wrong => unauthorized("the user, the password or the token is wrong"),

@@ -1,6 +1,7 @@
 //! Endpoints for administration. They only translate between HTTP and the database's methods.
 
 use super::audit::with_changes;
+use super::backups::folders::warn_of_loss;
 use super::error::{ApiError, Kind};
 use super::json::answer;
 use super::namespace::Addressed;
@@ -44,10 +45,15 @@ pub async fn start_operation(
     Typed(request): Typed<OperationRequest>,
 ) -> Reply {
     let db = app.database()?;
-    Ok(match request.dry_run {
-        true => answer(&api::PlanAnswer { plan: db.cluster.plan_operation(&operation, &request).await? }),
-        false => answer(&db.cluster.start_operation(id.bytes(), &operation, &request).await?),
-    })
+    if request.dry_run {
+        let mut plan = db.cluster.plan_operation(&operation, &request).await?;
+        plan.warnings.extend(warn_of_loss(&app, plan.leaving.as_deref()).await);
+        return Ok(answer(&api::PlanAnswer { plan }));
+    }
+    let mut started = db.cluster.start_operation(id.bytes(), &operation, &request).await?;
+    let leaving = started.job.as_ref().and_then(|job| job.leaving.as_deref());
+    started.warnings.extend(warn_of_loss(&app, leaving).await);
+    Ok(answer(&started))
 }
 
 /// `POST /api/v1/admin/cluster/throttle`

@@ -1,69 +1,134 @@
 //! The endpoints below `/api/v1/admin/backups`.
 
+pub(super) mod folders;
+
 use super::admin::CommandId;
 use super::error::{ApiError, Kind};
-use super::json::answer;
+use super::json::raw_data;
 use super::params::Typed;
+use super::peers::Question;
 use crate::app::App;
 use axum::extract::State;
 use axum::response::Response;
 use backup::{Error, Service};
+use serde::{Deserialize, Serialize};
+use serde_json::to_string;
 use std::sync::Arc;
 
 type Shared = State<Arc<App>>;
 type Reply = Result<Response, ApiError>;
 
-/// Responds with the result of `request`, which blocks.
-async fn respond<T: serde::Serialize + Send + 'static>(
+/// A request that this node runs, or passes to the node that has its folder.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Call {
+    List(api::ListBackups),
+    Create(api::CreateBackup),
+    Verify(api::VerifyBackup),
+    Restore(api::RestoreBackup),
+    Prune(api::PruneBackups),
+    Schedule(api::ScheduleBackups),
+    Cancel(u64),
+}
+
+impl Call {
+    /// Returns the answer as JSON. Blocks.
+    pub fn run(&self, service: &Service, id: Option<&[u8]>) -> Result<String, ApiError> {
+        let json = match self {
+            Call::List(request) => to_string(&service.list(request)?),
+            Call::Create(request) => to_string(&service.create(id, request)?),
+            Call::Verify(request) => to_string(&service.verify(id, request)?),
+            Call::Restore(request) if request.dry_run => to_string(&service.preview_restore(request)?),
+            Call::Restore(request) => to_string(&service.restore(id, request)?),
+            Call::Prune(request) if request.dry_run => to_string(&service.prunable(request)?),
+            Call::Prune(request) => to_string(&service.prune(id, request)?),
+            Call::Schedule(request) => to_string(&service.schedule(id, request)?),
+            Call::Cancel(job) => to_string(&service.cancel(id, *job)?),
+        };
+        Ok(json.expect("BUG: an answer is not JSON"))
+    }
+}
+
+/// The error of a [`Call`] on another node.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Failure {
+    kind: Kind,
+    message: String,
+    retry_after_s: Option<u32>,
+}
+
+impl From<ApiError> for Failure {
+    fn from(ApiError { kind, message, retry_after_s, .. }: ApiError) -> Failure {
+        Failure { kind, message, retry_after_s }
+    }
+}
+
+/// Runs `work`, which blocks.
+async fn with_service<T: Send + 'static>(
     app: &App,
-    request: impl FnOnce(&Service) -> Result<T, Error> + Send + 'static,
-) -> Reply {
+    work: impl FnOnce(&Service) -> T + Send + 'static,
+) -> Result<T, ApiError> {
     app.database()?;
     let service = app.backups.get().expect("BUG: the database is open without backups").clone();
-    let result = tokio::task::spawn_blocking(move || request(&service)).await;
-    Ok(answer(&result.map_err(|_| database::Error::Panicked)??))
+    Ok(tokio::task::spawn_blocking(move || work(&service)).await.map_err(|_| database::Error::Panicked)?)
+}
+
+async fn respond(app: &App, id: Option<&[u8]>, call: Call) -> Reply {
+    let command_id = id.map(<[u8]>::to_vec);
+    let Some(holder) = folders::holder(app, &call).await else {
+        return Ok(raw_data(
+            &with_service(app, move |service| call.run(service, command_id.as_deref())).await??,
+        ));
+    };
+    match (Question::Backup { command_id, call: call.into() })
+        .ask::<Result<String, Failure>>(app, holder)
+        .await
+    {
+        Some(Ok(json)) => Ok(raw_data(&json)),
+        Some(Err(Failure { kind, message, retry_after_s })) => {
+            Err(ApiError { retry_after_s, ..ApiError::new(kind, message) })
+        }
+        None => {
+            let text =
+                format!("node {holder} has the folder, and has not answered; see `sarsen backup status`");
+            Err(ApiError { outcome: Some("unknown"), ..ApiError::busy(text, 5) })
+        }
+    }
 }
 
 pub async fn list(app: Shared, Typed(request): Typed<api::ListBackups>) -> Reply {
-    respond(&app, move |service| service.list(&request)).await
+    respond(&app, None, Call::List(request)).await
 }
 
 pub async fn create(app: Shared, id: CommandId, Typed(request): Typed<api::CreateBackup>) -> Reply {
-    respond(&app, move |service| service.create(id.bytes(), &request)).await
+    respond(&app, id.bytes(), Call::Create(request)).await
 }
 
 pub async fn verify(app: Shared, id: CommandId, Typed(request): Typed<api::VerifyBackup>) -> Reply {
-    respond(&app, move |service| service.verify(id.bytes(), &request)).await
+    respond(&app, id.bytes(), Call::Verify(request)).await
 }
 
 pub async fn restore(app: Shared, id: CommandId, Typed(request): Typed<api::RestoreBackup>) -> Reply {
     let change = (!request.dry_run)
         .then(|| format!("restore of {}", request.namespace.as_deref().unwrap_or("all namespaces")));
-    let response = match request.dry_run {
-        true => respond(&app, move |service| service.preview_restore(&request)).await,
-        false => respond(&app, move |service| service.restore(id.bytes(), &request)).await,
-    };
-    Ok(super::audit::with_changes(response?, change))
+    Ok(super::audit::with_changes(respond(&app, id.bytes(), Call::Restore(request)).await?, change))
 }
 
 pub async fn prune(app: Shared, id: CommandId, Typed(request): Typed<api::PruneBackups>) -> Reply {
-    match request.dry_run {
-        true => respond(&app, move |service| service.prunable(&request)).await,
-        false => respond(&app, move |service| service.prune(id.bytes(), &request)).await,
-    }
+    respond(&app, id.bytes(), Call::Prune(request)).await
 }
 
 pub async fn schedule(app: Shared, id: CommandId, Typed(request): Typed<api::ScheduleBackups>) -> Reply {
-    respond(&app, move |service| service.schedule(id.bytes(), &request)).await
+    respond(&app, id.bytes(), Call::Schedule(request)).await
 }
 
-#[derive(serde::Deserialize)]
+#[derive(Deserialize)]
 pub struct CancelRequest {
     job: u64,
 }
 
 pub async fn cancel(app: Shared, id: CommandId, Typed(request): Typed<CancelRequest>) -> Reply {
-    respond(&app, move |service| service.cancel(id.bytes(), request.job)).await
+    respond(&app, id.bytes(), Call::Cancel(request.job)).await
 }
 
 impl From<Error> for ApiError {

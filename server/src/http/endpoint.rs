@@ -137,7 +137,7 @@ impl Read {
         handler: impl FnOnce(&Context, &Params) -> Result<Answer, ApiError> + Send + 'static,
     ) -> Result<Response, ApiError> {
         let guard = self.request.extensions.get::<Client>().map(Client::abort_on_disconnect);
-        let record = queries::record(&self.request, &self.scope, &self.params, self.now);
+        let record = queries::record(&self.app, &self.request, &self.scope, &self.params, self.now);
         let (db, account) = (self.db.clone(), self.scope.account.clone());
         let (sender, receiver) = mpsc::channel(1);
         // In a task of its own, the request can free its memory while the connection waits for a slow client.
@@ -171,7 +171,7 @@ impl Read {
     ) -> Result<(Scope, T), ApiError> {
         let record = api::QueryRecord {
             query: String::new(),
-            ..queries::record(&self.request, &self.scope, &self.params, self.now)
+            ..queries::record(&self.app, &self.request, &self.scope, &self.params, self.now)
         };
         let (db, account) = (self.db.clone(), self.scope.account.clone());
         db.queries.track(account, record, self.run(work)).await

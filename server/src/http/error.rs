@@ -1,6 +1,7 @@
 //! The API error type, and the single mapping from internal errors to HTTP statuses.
 
 use super::Rejected;
+use super::attempt::ErrorText;
 use super::json::Json;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -8,7 +9,8 @@ use cluster_control::ControlError;
 use cluster_core::state::{Fault, Refusal};
 
 /// `errorType` of Prometheus's API.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum Kind {
     BadData,
     Execution,
@@ -210,6 +212,7 @@ impl IntoResponse for ApiError {
         if let Some(seconds) = self.retry_after_s {
             response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(seconds));
         }
+        response.extensions_mut().insert(ErrorText(self.message));
         response
     }
 }

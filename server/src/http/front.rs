@@ -4,6 +4,7 @@
 //! with stored passwords attached. Only the page's origin distinguishes such a request from a legitimate one. Pages
 //! from an origin that is not in `http_cors_origins` can therefore neither read (no CORS headers) nor write (403).
 
+use super::attempt::Attempt;
 use super::error::{ApiError, Kind};
 use super::namespace::split_path;
 use super::target::{LINE_BYTES_MAX, LongQuery, clean};
@@ -58,7 +59,11 @@ pub async fn run(State(app): State<Arc<App>>, mut request: Request<Body>, next: 
         return ApiError { status: Some(StatusCode::URI_TOO_LONG), ..ApiError::bad_data(text) }
             .into_response();
     }
-    let mut path = clean(request.uri().path(), app.config.http_path_prefix.text());
+    let attempt = Attempt::begin(&mut request);
+    // This prefix is also the beginning of Mimir's own routes, which differ from the others.
+    let prefix = Some(app.config.http_path_prefix.text())
+        .filter(|prefix| *prefix != "prometheus" || !request.uri().path().starts_with("/prometheus/config/"));
+    let mut path = clean(request.uri().path(), prefix.unwrap_or_default());
     let mut namespace = None;
     if let Some((name, route)) = split_path(&path) {
         // The links of the web page are relative.
@@ -102,7 +107,13 @@ pub async fn run(State(app): State<Arc<App>>, mut request: Request<Body>, next: 
                 let forbidden = Some(StatusCode::FORBIDDEN);
                 ApiError { status: forbidden, ..ApiError::bad_data(text) }.into_response()
             }
-            _ => next.run(request).await,
+            _ => {
+                let response = next.run(request).await;
+                if let Some(attempt) = attempt {
+                    attempt.finish(&app, &response);
+                }
+                response
+            }
         },
     };
     if let Cors::Allowed(origin) = cors {

@@ -4,6 +4,7 @@
 //! length and decompresses on the runtime's thread before a codec sees the message, so the ledger could not refuse
 //! either. It also answers an oversized message with `OUT_OF_RANGE`, which OTLP senders retry.
 
+use super::attempt::Attempt;
 use super::error::ApiError;
 use super::params::Params;
 use super::serve::{self, Options};
@@ -91,6 +92,7 @@ pub async fn serve(
 async fn export(State(app): State<Arc<App>>, mut request: Request<Body>) -> Response {
     let warning = Warning::default();
     request.extensions_mut().insert(warning.clone());
+    let attempt = Attempt::begin(&mut request);
     let answer = async {
         match receive(&app, request).await {
             Ok(message) => success(&message),
@@ -102,6 +104,9 @@ async fn export(State(app): State<Arc<App>>, mut request: Request<Body>) -> Resp
     // The metrics count the status that HTTP would have had.
     let mut response = count(&app, EXPORT, answer).await;
     warning.report(&app.metrics, EXPORT, &mut response);
+    if let Some(attempt) = attempt {
+        attempt.finish(&app, &response);
+    }
     *response.status_mut() = StatusCode::OK;
     response
         .headers_mut()

@@ -236,7 +236,11 @@ impl<'a> Upload<'a> {
             };
             match delay_s.map(|seconds| Duration::from_secs(seconds.into())) {
                 Some(delay) if Instant::now() + delay < until => tokio::time::sleep(delay).await,
-                _ => return Ok(outcome?),
+                _ => {
+                    let stored = outcome?;
+                    self.writer.progress.stored(&stored);
+                    return Ok(stored);
+                }
             }
         }
     }

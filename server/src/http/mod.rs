@@ -8,6 +8,7 @@
 
 pub mod access;
 mod admin;
+pub(crate) mod attempt;
 mod audit;
 mod backups;
 pub mod body;
@@ -34,6 +35,7 @@ pub mod namespace;
 mod otlp;
 mod page;
 pub mod params;
+pub(crate) mod peers;
 mod pieces;
 mod push;
 mod queries;
@@ -152,6 +154,7 @@ pub fn routes() -> Vec<(&'static str, Access, MethodRouter<Arc<App>>)> {
         ("/api/v1/status/namespaces", get(usage::namespaces)),
         ("/api/v1/status/usage", read_only(usage::metrics)),
         ("/api/v1/status/queries", get(queries::list)),
+        ("/api/v1/status/senders", get(status::senders)),
         ("/api/v1/status/user", get(access::user)),
         ("/", get(status::index)),
         ("/graph", get(rules::graph)),
@@ -280,6 +283,7 @@ pub struct Rejected(pub &'static str);
 impl Rejected {
     /// Too few replicas have answered. The node cannot know whether the fault is its own.
     const UNAVAILABLE: Rejected = Rejected("unavailable");
+    const PLAIN_HTTP: Rejected = Rejected("plain_http");
 }
 
 /// Awaits `answer` and records the request's metrics under its route.

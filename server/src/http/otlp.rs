@@ -93,6 +93,7 @@ pub(super) async fn export(
     let mut stored = writer.store_body(app, &request.headers, body, None, write::may_expand, decode).await?;
     if !export.deltas.batch.series.is_empty() {
         stored.add(writer.db.writes.write_deltas(&writer.ticket, export.deltas).await?);
+        writer.progress.stored(&stored);
     }
     if let Some(problem) = stored.problems.messages().first() {
         if WARNINGS.admits() {

@@ -87,13 +87,13 @@ fn accepted() -> Response {
 
 /// `GET /config/v1/rules`
 pub async fn list(app: Shared, Tenant(namespace): Tenant, _: NoParams) -> Reply {
-    let ruler = app.ruler()?;
-    Ok(yaml(block_if(true, || to_yaml(&ruler.files(&namespace, None)))))
+    let files = app.ruler()?.listed_files(&namespace, None).await;
+    Ok(yaml(block_if(true, || to_yaml(&files))))
 }
 
 /// `GET /config/v1/rules/{file}` and `GET /config/v1/rules/{file}/{group}`
 pub async fn get(app: Shared, Tenant(namespace): Tenant, Path(names): Path<Names>, _: NoParams) -> Reply {
-    let files = app.ruler()?.files(&namespace, Some(&names.file));
+    let files = app.ruler()?.listed_files(&namespace, Some(&names.file)).await;
     let text = match &names.group {
         None => (!files.is_empty()).then(|| to_yaml(&files)),
         Some(name) => files.values().flatten().find(|group| group.name == *name).map(to_yaml),
@@ -148,8 +148,10 @@ pub async fn delete(
 /// `DELETE /prometheus/config/v1/rules/{file}/{group}`. `mimirtool rules sync` deletes every listed group that it does not
 /// have, and stops at a refusal. So a group that a program manages is kept with a warning.
 pub async fn delete_unless_managed(app: Shared, tenant: Tenant, names: Path<Names>, params: Params) -> Reply {
+    // The command line says whether it wants to force the deletion.
+    let is_explicit = params.has("force");
     match delete(app, tenant, names, params).await {
-        Err(error) if error.kind == Kind::Conflict => {
+        Err(error) if error.kind == Kind::Conflict && !is_explicit => {
             super::deletion::accepted(format!("the group is kept: {}", error.message))
         }
         reply => reply,

@@ -9,6 +9,7 @@ use super::socket::Socket;
 use super::target::{Framing, Targets};
 use crate::config::Config;
 use crate::environment;
+use crate::refusals::{Refusals, Refused};
 use crate::security::Security;
 use crate::security::https::Caller;
 use axum::Router;
@@ -39,6 +40,8 @@ const EVICTION_INTERVAL: Duration = Duration::from_millis(100);
 pub struct Options {
     /// Provides the TLS configuration, if TLS is enabled.
     pub security: Arc<Security>,
+    /// Records failed handshakes.
+    pub refusals: Arc<Refusals>,
     /// Counts the memory of long request heads.
     pub ledger: Ledger,
     /// Maximum number of open connections. Further clients wait in the listen backlog until one closes.
@@ -58,6 +61,7 @@ impl Options {
     pub fn of(config: &Config) -> Options {
         Options {
             security: Arc::default(),
+            refusals: Arc::default(),
             ledger: Ledger::unlimited(),
             connections_max: environment::connections_max(config),
             header_timeout: config.limits.header_timeout,
@@ -196,7 +200,15 @@ pub async fn open(
     let mut first = [0];
     stream.peek(&mut first).await?;
     let (socket, web) = (Socket::new(stream, client, options.response_rate_min), options.security.web());
-    let Some(https) = web.https.as_ref().filter(|_| first == [tls::FIRST_BYTE]) else {
+    let is_tls = first == [tls::FIRST_BYTE];
+    let Some(https) = web.https.as_ref().filter(|_| is_tls) else {
+        if is_tls {
+            report_handshake(
+                options,
+                address,
+                "the client uses TLS, but this node has no `tls_server_config`",
+            );
+        }
         return Ok((Box::new(socket), Caller { address, is_encrypted: false, names: None }));
     };
     let mut config = https.config.clone();
@@ -204,9 +216,19 @@ pub async fn open(
         Arc::make_mut(&mut config).alpn_protocols = vec![protocol.to_vec()];
     }
     let accepted = TlsAcceptor::from(config).accept(socket).await;
-    let stream = accepted.inspect_err(|error| options.security.log_failed_handshake(address, error))?;
+    if let Some(cause) = accepted.as_ref().err().and_then(common::trust::explain_io) {
+        report_handshake(options, address, cause);
+    }
+    let stream = accepted?;
     let names = https.verified_names(stream.get_ref().1);
     Ok((Box::new(stream), Caller { address, is_encrypted: true, names }))
+}
+
+fn report_handshake(options: &Options, address: IpAddr, error: &'static str) {
+    options.security.log_failed_handshake(address, error);
+    let sender = api::Client { address: address.to_canonical().to_string(), ..Default::default() };
+    let cause = api::RefusalCause::Handshake;
+    options.refusals.record(Refused { cause, namespace: None, id: None, sender, route: "TLS", error });
 }
 
 struct SlotPool {

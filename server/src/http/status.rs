@@ -228,7 +228,14 @@ pub async fn node(State(app): State<Arc<App>>, params: Params) -> Result<Respons
 
 /// `/api/v1/status/cluster`
 pub async fn cluster(State(app): State<Arc<App>>) -> Result<Response, ApiError> {
-    Ok(answer(&app.database()?.cluster.status()))
+    let status = app.database()?.cluster.status();
+    let notices = app.overview.notices(&status.me, &app.report());
+    Ok(answer(&api::ClusterStatus { notices, senders: app.overview.senders(None), ..status }))
+}
+
+/// `/api/v1/status/senders`
+pub async fn senders(State(app): State<Arc<App>>, addressed: super::namespace::Addressed) -> Response {
+    answer(&app.overview.senders(addressed.visible().as_deref()))
 }
 
 /// `/api/v1/status/events`

@@ -1,6 +1,7 @@
 //! Remote write, and the handling that all write routes share.
 
 use super::Rejected;
+use super::attempt::{ErrorText, Progress};
 use super::body::{self, Bounds};
 use super::error::ApiError;
 use super::params::Params;
@@ -53,7 +54,7 @@ pub async fn remote_write(State(app): State<Arc<App>>, request: Request<Body>) -
         .filter(|one| matches!(one, Compression::Gzip | Compression::Deflate));
     let protocol = match remote_write::negotiate(kind, encoding.filter(|_| other.is_none())) {
         Ok(protocol) => protocol,
-        Err(refusal) => return respond(Reply::refused(None, &refusal)),
+        Err(refusal) => return answer(None, Err(refusal.into())),
     };
     // Older versions of vmagent ask whether they may send zstd.
     if request
@@ -85,6 +86,7 @@ pub(super) fn answer_with(
     outcome: Result<Stored, Failure>,
     note: &str,
 ) -> Response {
+    let has_failed = outcome.is_err();
     let (mut reply, rejected) = match outcome {
         Ok(stored) => (Reply::stored(protocol, &stored), None),
         Err(failure) => failure.into_reply(protocol),
@@ -92,7 +94,11 @@ pub(super) fn answer_with(
     if !reply.body.is_empty() {
         reply.body.push_str(note);
     }
+    let error = has_failed.then(|| ErrorText(reply.body.clone()));
     let mut response = respond(reply);
+    if let Some(error) = error {
+        response.extensions_mut().insert(error);
+    }
     if let Some(rejected) = rejected {
         response.extensions_mut().insert(rejected);
     }
@@ -132,6 +138,7 @@ impl Failure {
         let mut response = format(&reply);
         *response.status_mut() = StatusCode::from_u16(reply.status).expect("BUG: not a status");
         insert_headers(&mut response, reply.headers);
+        response.extensions_mut().insert(ErrorText(reply.body));
         if let Some(rejected) = rejected {
             response.extensions_mut().insert(rejected);
         }
@@ -162,7 +169,7 @@ impl From<Refusal> for Failure {
 }
 
 /// Returns whether a remote write comes from `sarsen import`.
-fn is_import(headers: &HeaderMap) -> bool {
+pub(super) fn is_import(headers: &HeaderMap) -> bool {
     // Up to 0.2.0, it had only the agent of its HTTP library. Unlike other senders, it named no protocol version.
     let is_released = text(headers, header::USER_AGENT) == Some("ureq/3.5.2")
         && !headers.contains_key("x-prometheus-remote-write-version");
@@ -204,6 +211,7 @@ pub(super) struct RequestWriter<'a> {
     pub db: &'a Arc<Database>,
     pub ticket: Ticket,
     pub body_bytes_max: u64,
+    pub progress: Progress,
 }
 
 impl RequestWriter<'_> {
@@ -227,6 +235,7 @@ impl RequestWriter<'_> {
             db,
             ticket: db.writes.ticket(Origin::Client, Scope { consistency, account, ..scope }),
             body_bytes_max: app.config.limits.write_body_bytes_max.0,
+            progress: Progress::of(&request.extensions),
         })
     }
 
@@ -240,7 +249,7 @@ impl RequestWriter<'_> {
         is_large: fn(&[u8]) -> bool,
         mut decode: impl FnMut(&[u8], &mut Batch, SeriesKey, &ingest::Limits) -> Result<Decoded, Refusal> + Send,
     ) -> Result<Stored, Failure> {
-        let RequestWriter { db, ticket, body_bytes_max } = self;
+        let RequestWriter { db, ticket, body_bytes_max, progress } = self;
         let mut buffers = app.buffers.take();
         let limits = &app.config.limits;
         let bounds = Bounds {
@@ -265,7 +274,9 @@ impl RequestWriter<'_> {
         let stored = db.writes.write(ticket, rows).await;
         app.buffers.give(buffers);
         drop(memory);
-        Ok(stored?)
+        let stored = stored?;
+        progress.stored(&stored);
+        Ok(stored)
     }
 }
 

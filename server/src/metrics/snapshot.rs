@@ -1,5 +1,7 @@
 //! The metrics that are read on each scrape. The doc comments inside `collect!` are their help texts.
 
+use crate::overview::Overview;
+use crate::refusals::CAUSES;
 use crate::{VERSION, process, stderr};
 use cluster_core::health::Problem;
 use cluster_core::placement::NodeId;
@@ -8,6 +10,7 @@ use cluster_node::Status;
 use cluster_transport::{Kind, Refusal};
 use common::credentials::Expiry;
 use database::conditions::{Condition, Conditions};
+use database::namespace::{DEFAULT, Sending};
 use database::{Database, Resources};
 use model::Share;
 use model::clock::{Clock, Doubt};
@@ -29,6 +32,7 @@ pub struct NodeState<'a> {
     pub clock: &'a Clock,
     pub resources: &'a Resources,
     pub database: Option<&'a Arc<Database>>,
+    pub overview: &'a Overview,
 }
 
 #[derive(Debug)]
@@ -78,6 +82,7 @@ impl Snapshot {
             snapshot.process(usage);
         }
         snapshot.requests(&node);
+        snapshot.senders(node.overview);
         if let Some(db) = node.database {
             let status = db.cluster.node_status();
             snapshot.storage(db);
@@ -144,6 +149,29 @@ impl Snapshot {
                 /// Earliest expiry time of this node's certificate files, in Unix seconds
                 Gauge sarsen_certificate_expiry_timestamp_seconds = expiry.at_s;
             }
+        }
+    }
+
+    fn senders(&mut self, overview: &Overview) {
+        let api::Senders { refused, silent } = overview.senders(None);
+        let lasting = |cause| refused.iter().filter(|one| one.lasting && one.cause == cause).count();
+        let mut silences = BTreeMap::from([([DEFAULT], 0)]);
+        silences.extend(silent.iter().take(100).map(|one| ([&*one.namespace], one.seconds)));
+        let count = |state| overview.sending.lock().values().filter(|one| **one == state).count();
+        let states = [
+            (["steady"], count(Sending::Steady)),
+            (["occasional"], count(Sending::Occasional)),
+            (["silent"], silent.len()),
+        ];
+        collect! { self;
+            /// Writes to this node that have lost samples, and failed TLS handshakes
+            Counter sarsen_sender_refusals{cause} = CAUSES.map(|cause| ([cause.word()], overview.refusals.total(cause)));
+            /// Namespaces in which such refusals keep recurring, on any node
+            Gauge sarsen_sender_refusals_lasting{cause} = CAUSES.map(|cause| ([cause.word()], lasting(cause)));
+            /// Time since the last write to any node if writes are overdue, or else 0, for up to 100 namespaces
+            Gauge sarsen_sender_silence_seconds{namespace} = silences;
+            /// Namespaces that clients have written to, by the state of their senders
+            Gauge sarsen_sender_namespaces{state} = states;
         }
     }
 
@@ -355,11 +383,12 @@ impl Snapshot {
             let ended = backups.jobs.iter().rfind(|job| job.task == task && !job.state.is_active());
             u8::from(ended.is_some_and(|job| job.state == api::JobState::Failed))
         };
+        let last = backups.last.as_ref().filter(|_| !backups.last_is_missing);
         collect! { self;
             /// Start of the last good backup in Unix seconds, or 0 if there is none
-            Gauge sarsen_backup_last_success_timestamp_seconds = backups.last.as_ref().map_or(0, |last| last.started_ms / 1000);
+            Gauge sarsen_backup_last_success_timestamp_seconds = last.map_or(0, |last| last.started_ms / 1000);
             /// Size of the last good backup
-            Gauge sarsen_backup_bytes = backups.last.as_ref().map_or(0, |last| last.bytes);
+            Gauge sarsen_backup_bytes = last.map_or(0, |last| last.bytes);
             /// Whether the last backup job that ended has failed, by task
             Gauge sarsen_backup_failed{task} = [Create, Restore, Verify, Prune].map(|task| ([task.word()], has_failed(task)));
         }

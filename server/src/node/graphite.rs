@@ -4,6 +4,7 @@
 //! a TCP sender back. Rejected lines are counted and logged.
 
 use crate::app::App;
+use crate::http::attempt::Progress;
 use crate::http::error::{ApiError, Kind};
 use crate::http::namespace::Addressed;
 use crate::http::serve::{self, Client, Leave, Options};
@@ -13,6 +14,7 @@ use crate::memory::reserve_body;
 use crate::security::accounts::Role;
 use crate::security::https::Caller;
 use crate::security::web::Denial;
+use axum::response::IntoResponse;
 use database::{Origin, Rows, Scope};
 use ingest::{Stored, graphite};
 use model::{Batch, Share, Timestamp};
@@ -22,6 +24,9 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::time::{Instant, sleep, timeout_at};
+
+/// The name of this protocol in metrics and in the status.
+const ROUTE: &str = "graphite";
 
 /// Size of the buffer with which a connection waits for lines.
 const IDLE_BYTES: usize = 2 << 10;
@@ -45,14 +50,21 @@ pub async fn serve_tcp(
     options: Options,
     stop: impl Future<Output = ()>,
 ) -> usize {
-    let connection = |stream, from, leave| {
+    let connection = |stream, from: SocketAddr, leave| {
         let (app, options) = (app.clone(), options.clone());
         async move {
             let received = receive(&app, stream, from, leave, &options).await;
             // A reset is how health checks and many senders end a connection.
             received.inspect_err(|error| {
-                if !error.is::<std::io::Error>() {
-                    warn(from, error)
+                if error.is::<std::io::Error>() {
+                    return;
+                }
+                warn(from, error);
+                // `store` has recorded its own errors.
+                if !error.is::<ApiError>() {
+                    let caller = Caller { address: from.ip(), is_encrypted: false, names: None };
+                    let response = ApiError::bad_data(error.to_string()).into_response();
+                    Progress::default().finish(&app, &caller, ROUTE, Some(&response));
                 }
             })
         }
@@ -169,21 +181,33 @@ pub async fn serve_udp(socket: Arc<UdpSocket>, app: Arc<App>, stop: impl Future<
 /// Stores complete lines. Fails if the caller may not write, or if all lines were lost.
 async fn store(app: &App, caller: &Caller, from: SocketAddr, lines: &[u8]) -> Result<(), ApiError> {
     let now = crate::time::now();
+    let progress = Progress::default();
     let stored = loop {
-        match attempt(app, caller, lines, now).await {
+        let error = match attempt(app, caller, lines, now, &progress).await {
             Ok(stored) => break stored,
-            Err(error) => pause_if_temporary(error).await.inspect_err(|error| {
-                error.rejected.iter().for_each(|rejected| app.metrics.rejected("graphite", rejected.0));
-            })?,
+            Err(error) => error,
+        };
+        if let Err(error) = pause_if_temporary(error).await {
+            error.rejected.iter().for_each(|rejected| app.metrics.rejected(ROUTE, rejected.0));
+            progress.finish(app, caller, ROUTE, Some(&error.clone().into_response()));
+            return Err(error);
         }
     };
+    progress.stored(&stored);
+    progress.finish(app, caller, ROUTE, None);
     if let Some(problem) = stored.problems.messages().first() {
         warn(from, &problem.message);
     }
     Ok(())
 }
 
-async fn attempt(app: &App, caller: &Caller, lines: &[u8], now: Timestamp) -> Result<Stored, ApiError> {
+async fn attempt(
+    app: &App,
+    caller: &Caller,
+    lines: &[u8],
+    now: Timestamp,
+    progress: &Progress,
+) -> Result<Stored, ApiError> {
     let bound = match app.security.web().admit(caller, None, Role::Write).await {
         Ok(bound) => bound,
         Err(denial) if app.config.graphite_anonymous && denial != Denial::Rate => None,
@@ -194,6 +218,7 @@ async fn attempt(app: &App, caller: &Caller, lines: &[u8], now: Timestamp) -> Re
         }
     };
     let (db, namespace) = (app.database()?, Addressed::bound_to(bound).namespace()?);
+    progress.admitted(&namespace);
     let scope =
         Scope { account: db.catalog.account(&namespace, Share::Writes), namespace, ..Scope::default() };
     let fill = &mut |batch: &mut Batch, key, limits: &ingest::Limits| {

@@ -45,6 +45,7 @@ impl Listeners {
     pub async fn serve(self, app: Arc<App>, stopped: watch::Receiver<bool>) -> usize {
         let options = serve::Options {
             security: app.security.clone(),
+            refusals: app.overview.refusals.clone(),
             ledger: app.resources.ledger.clone(),
             ..serve::Options::of(&app.config)
         };

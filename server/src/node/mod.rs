@@ -128,6 +128,8 @@ pub async fn run(config: Config, sources: Sources, credentials: security::Loaded
         self_scrape::run(app, http_address.clone(), until(stopped.clone()))
     });
     app.supervise("conditions", App::refresh_conditions);
+    app.supervise("metadata", App::expire_metadata);
+    crate::http::peers::start(&app, &cluster);
     app.supervise("clock", |app| clock::watch(app.clock.clone()));
 
     let failure = tokio::select! {

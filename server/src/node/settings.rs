@@ -33,7 +33,16 @@ fn differences(wanted: &Namespace, now: &Namespace) -> String {
 }
 
 /// Describes the configured values that a cluster of several nodes does not use.
-pub fn ignored(config: &Config, view: &View) -> Option<String> {
+pub fn ignored(config: &Config, view: &View) -> Vec<String> {
+    let mut all = Vec::from_iter(overridden(config, view));
+    if config.retention_bytes.0 > 0 && view.nodes.len() > 1 && !config.retention_bytes_in_cluster {
+        all.push("`retention_bytes` has no effect in a cluster of several nodes; set `retention_bytes_in_cluster`, or a retention with `sarsen ns apply`".to_owned());
+    }
+    all
+}
+
+/// Describes the configured values that differ from the namespace's.
+fn overridden(config: &Config, view: &View) -> Option<String> {
     let now = view.namespace();
     let wanted = configured(config, &now).filter(|_| view.nodes.len() > 1)?;
     Some(format!(
@@ -46,13 +55,10 @@ pub fn ignored(config: &Config, view: &View) -> Option<String> {
 /// Copies the configured values to the namespace on a single node. In a larger cluster, warns if they differ.
 pub async fn reconcile(config: &Config, cluster: &Node) {
     let view = cluster.view();
-    if config.retention_bytes.0 > 0 && view.nodes.len() > 1 && !config.retention_bytes_in_cluster {
-        tracing::warn!(
-            "`retention_bytes` has no effect in a cluster of several nodes; set `retention_bytes_in_cluster`, or a retention with `sarsen ns apply`"
-        );
-    }
-    if let Some(text) = ignored(config, &view) {
-        tracing::warn!("{text}");
+    if view.nodes.len() > 1 {
+        for text in ignored(config, &view) {
+            tracing::warn!("{text}");
+        }
         return;
     }
     let now = view.namespace();

@@ -66,6 +66,11 @@ impl Logins {
         account.ok_or(Failure::Wrong)
     }
 
+    /// Returns the account that [`Logins::check`] has cached.
+    pub fn known(&self, from: IpAddr, header: &[u8]) -> Option<Account> {
+        self.known.get(&(network(from), fingerprint(header)))?
+    }
+
     async fn verify(&self, key: (IpAddr, Fingerprint), header: &[u8]) -> Result<Option<Account>, Failure> {
         let queue = &self.queues[self.spread.hash_one(key.0) as usize % QUEUES];
         let mut next = timeout(WAIT_MAX, queue.lock()).await.map_err(|_| Failure::TooManyFailures)?;

@@ -14,7 +14,6 @@ use crate::reload::LiveConfig;
 use anyhow::ensure;
 use cluster_transport::tls::{Provided, Tls};
 use common::credentials::{Expiry, Files};
-use common::trust;
 use database::conditions::{Condition, Conditions};
 use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
@@ -97,8 +96,7 @@ impl Security {
     }
 
     /// Logs why a TLS handshake with a client failed, unless the same cause was logged recently.
-    pub fn log_failed_handshake(&self, from: IpAddr, error: &std::io::Error) {
-        let Some(cause) = trust::explain_io(error) else { return };
+    pub fn log_failed_handshake(&self, from: IpAddr, cause: &'static str) {
         let mut warned = self.handshake_warnings.lock();
         if warned.get(cause).is_none_or(|at| at.elapsed() >= HANDSHAKE_WARNING_INTERVAL) {
             warned.insert(cause, Instant::now());

@@ -178,6 +178,12 @@ impl Web {
         if self.rate.as_deref().is_none_or(Rate::admits) { Ok(bound) } else { Err(Denial::Rate) }
     }
 
+    /// Returns the name of a client whose credentials were recently accepted. Checks nothing.
+    pub fn known_name(&self, caller: &Caller, authorization: Option<&[u8]>) -> Option<String> {
+        let account = || self.authentication.as_ref()?.logins.known(caller.address, authorization?);
+        account().map(|account| account.name.to_string()).or_else(|| caller.names.as_ref()?.first().cloned())
+    }
+
     /// Returns the name and all roles of a client. Unlike [`Web::admit`], it checks credentials that are not needed.
     pub async fn identify(
         &self,

@@ -74,3 +74,19 @@ fn dashboards_and_alerts_work_on_the_metrics_of_a_real_cluster() {
     drop(third);
     of_a_loss.iter().for_each(|expr| await_result(expr, true));
 }
+
+#[test]
+fn every_condition_is_covered_by_an_alert() {
+    let node = Node::with(&[("SARSEN_SELF_SCRAPE_INTERVAL", "0")]);
+    // A node has this condition whenever it reports such refusals.
+    let mut lines = "sarsen_sender_refusals_lasting{job=\"writes_refused\",cause=\"route\"} 1\n".to_owned();
+    let words = Vec::from_iter(database::conditions::Condition::ALL.iter().map(|one| one.word()));
+    lines.extend(words.iter().map(|word| format!("sarsen_condition{{job={word:?},condition={word:?}}} 1\n")));
+    assert_eq!(node.post("/api/v1/import/prometheus", &[], lines.as_bytes()).status, 204);
+
+    let any = Vec::from_iter(alerts().iter().map(|(_, expr)| format!("({expr})"))).join(" or ");
+    for word in words {
+        let alerted = format!("sarsen_condition{{job={word:?}}} and on (job) ({any})");
+        assert_eq!(has_result(&node, &alerted), Some(true), "no alert covers {word}");
+    }
+}

@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 /// Flags of other programs that the texts mention, by program.
-const OTHERS: [(&str, &[&str]); 13] = [
+const OTHERS: [(&str, &[&str]); 14] = [
+    ("Prometheus", &["enable-feature"]),
     ("az", &["control-plane-only"]),
     ("prometheus, whose flags have dots", &["web", "storage", "log", "query"]),
     ("vmctl", &["prom-snapshot", "vm-addr", "vm-extra-label"]),

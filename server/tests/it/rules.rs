@@ -433,3 +433,15 @@ fn load_warns_only_of_a_new_rule_whose_metric_has_another_writer() {
     await_value(&node, "job:own:sum", "1");
     assert_eq!(load("job:own:sum"), Value::Null);
 }
+
+#[test]
+fn mimirtool_gets_past_a_managed_group_under_the_prefix_of_mimir() {
+    let node = Node::with(&[("SARSEN_HTTP_PATH_PREFIX", "/prometheus")]);
+    let files = br#"{"owner": "operator", "files": {"f": "groups: [{name: g}]"}}"#;
+    assert_eq!(node.post("/api/v1/admin/rules", &[("Content-Type", "application/json")], files).status, 200);
+    let base = node.url.trim_end_matches("/prometheus");
+    for (params, status) in [("", 202), ("?force=false", 409)] {
+        let target = format!("/prometheus/config/v1/rules/f/g{params}");
+        assert_eq!(crate::node::request(base, "DELETE", &target, &[], &[]).status, status);
+    }
+}

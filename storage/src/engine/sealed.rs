@@ -48,9 +48,10 @@ impl Engine {
         let free = self.dir.free_bytes()?;
         let reserve = self.options.disk_reserve_bytes;
         if free < bytes.saturating_add(reserve) {
+            let [bytes, free, reserve] = [bytes, free, reserve].map(crate::directory::print_size);
             return Err(Error::ReadOnly {
                 reason: format!(
-                    "no room to copy a block of {bytes} bytes: the disk of {} has {free} bytes free, and {reserve} are kept in reserve (`limits.disk_free_min`); free some space",
+                    "no room to copy a block of {bytes}: the disk of {} has {free} free, and {reserve} are kept in reserve (`limits.disk_free_min`); free some space",
                     self.dir.path.display()
                 ),
             });

@@ -42,8 +42,9 @@ impl Engine {
             false => "that is more than the whole disk, so lower the setting and restart the node",
         };
         Ok((free < reserve).then(|| {
+            let [free, reserve] = [free, reserve].map(crate::directory::print_size);
             format!(
-                "the disk of {} has {free} bytes free, less than the reserve of {reserve} (`limits.disk_free_min`); {remedy}",
+                "the disk of {} has {free} free, less than the reserve of {reserve} (`limits.disk_free_min`); {remedy}",
                 self.dir.path.display()
             )
         }))

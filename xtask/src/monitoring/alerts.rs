@@ -13,6 +13,8 @@ struct Alert {
 }
 
 const HEADER: &str = "# Written by `cargo xtask monitoring`.";
+/// The page of the manual that has a section for each alert.
+const RUNBOOK: &str = concat!(env!("CARGO_PKG_REPOSITORY"), "/docs/operate/alerts.md");
 
 const ALERTS: &[Alert] = &[
     Alert {
@@ -22,6 +24,54 @@ const ALERTS: &[Alert] = &[
         expr: "up == 0 and on (job, instance) last_over_time(sarsen_ready[1d])",
         summary: "The node cannot be scraped. Check its process and the network.",
         example: &[("up", "0"), ("sarsen_ready", "1")],
+    },
+    Alert {
+        name: "SarsenNeverScraped",
+        severity: "warning",
+        minutes: 5,
+        expr: r#"up{job=~".*sarsen.*"} == 0 unless on (job, instance) last_over_time(sarsen_ready[1d])"#,
+        summary: "No scrape of this target has succeeded, so its other alerts cannot fire. Check the job's scheme, CA certificate and token.",
+        example: &[(r#"up{job="sarsen-production"}"#, "0")],
+    },
+    Alert {
+        name: "SarsenWritesRefused",
+        severity: "critical",
+        minutes: 5,
+        expr: r#"max by (job, cause) (sarsen_sender_refusals_lasting{cause!~"handshake|samples"}) > 0"#,
+        summary: "Senders drop their data, because their writes are refused: {{ $labels.cause }}. `sarsen status` names them and the fix.",
+        example: &[(r#"sarsen_sender_refusals_lasting{cause="credentials"}"#, "1")],
+    },
+    Alert {
+        name: "SarsenRefusalsRecur",
+        severity: "warning",
+        minutes: 180,
+        expr: r#"sum by (job, cause) (increase(sarsen_sender_refusals_total{cause!="handshake"}[70m])) > 0 unless max by (job, cause) (max_over_time(sarsen_sender_refusals_lasting[70m])) > 0"#,
+        summary: "A sender that writes rarely keeps losing data: {{ $labels.cause }}. The nodes' logs name it.",
+        example: &[(r#"sarsen_sender_refusals_total{cause="credentials"}"#, "0+1")],
+    },
+    Alert {
+        name: "SarsenHandshakesFailing",
+        severity: "warning",
+        minutes: 10,
+        expr: r#"max by (job) (sarsen_sender_refusals_lasting{cause="handshake"}) > 0"#,
+        summary: "Clients keep failing to connect with TLS. `sarsen status` names them and the cause.",
+        example: &[(r#"sarsen_sender_refusals_lasting{cause="handshake"}"#, "1")],
+    },
+    Alert {
+        name: "SarsenSendersStopped",
+        severity: "warning",
+        minutes: 5,
+        expr: "max by (job, namespace, exported_namespace) (sarsen_sender_silence_seconds) > 0",
+        summary: "No samples arrive in {{ or $labels.exported_namespace $labels.namespace }} any more. Check its senders and the load balancer.",
+        example: &[(r#"sarsen_sender_silence_seconds{namespace="default"}"#, "61+60")],
+    },
+    Alert {
+        name: "SarsenNoSenders",
+        severity: "warning",
+        minutes: 10,
+        expr: r#"sum by (job) (sarsen_sender_namespaces) == 0 and max by (job) (max_over_time(sarsen_sender_namespaces{state="steady"}[6h])) > 0"#,
+        summary: "No samples have arrived since all nodes restarted. Check the senders and the load balancer.",
+        example: &[(r#"sarsen_sender_namespaces{state="steady"}"#, "1 0")],
     },
     Alert {
         name: "SarsenNotReady",
@@ -59,7 +109,7 @@ const ALERTS: &[Alert] = &[
         name: "SarsenNodeSick",
         severity: "warning",
         minutes: 5,
-        expr: r#"max by (job, problem) (sarsen_cluster_nodes_impaired{problem=~"unreachable|not_connected|partly_unreachable|isolated|behind|stalled|slow_disk|slow|overloaded"}) > 0"#,
+        expr: r#"max by (job, problem) (sarsen_cluster_nodes_impaired{problem=~"unreachable|not_connected|partly_unreachable|isolated|behind|stalled|slow_disk|slow|overloaded"}) > 0 or on (job) label_replace(max by (job) (sarsen_condition{condition="sick"}) > 0, "problem", "sick", "", "")"#,
         summary: "A node runs, but has the problem {{ $labels.problem }}. `sarsen status` names it.",
         example: &[(r#"sarsen_cluster_nodes_impaired{problem="stalled"}"#, "1")],
     },
@@ -83,7 +133,7 @@ const ALERTS: &[Alert] = &[
         name: "SarsenCondition",
         severity: "warning",
         minutes: 5,
-        expr: r#"sarsen_condition{condition!~"read_only|sick|damage|gap|retention_shortened|backup_overdue|alerts_undelivered|rules_failing|backup_failing"} > 0"#,
+        expr: r#"sarsen_condition{condition!~"read_only|sick|damage|gap|writes_refused|backup_overdue|alerts_undelivered|rules_failing|backup_failing"} > 0"#,
         summary: "The node reports {{ $labels.condition }}. `sarsen status` shows how to resolve it.",
         example: &[(r#"sarsen_condition{condition="clock_doubted"}"#, "1")],
     },
@@ -91,7 +141,7 @@ const ALERTS: &[Alert] = &[
         name: "SarsenDamage",
         severity: "critical",
         minutes: 60,
-        expr: "sarsen_storage_damage > 0",
+        expr: r#"sarsen_storage_damage > 0 or on (job, instance) sarsen_condition{condition="damage"} > 0"#,
         summary: "Damaged samples could not be fetched from other copies. Check the disk.",
         example: &[("sarsen_storage_damage", "1")],
     },
@@ -187,15 +237,15 @@ const ALERTS: &[Alert] = &[
         name: "SarsenAlertsUndelivered",
         severity: "critical",
         minutes: 10,
-        expr: "rate(sarsen_alertmanager_errors_total[5m]) > 0",
-        summary: "The Alertmanager {{ $labels.alertmanager }} does not take this node's alerts. The node's log has the cause.",
+        expr: r#"rate(sarsen_alertmanager_errors_total[5m]) > 0 or on (job, instance) sarsen_condition{condition="alerts_undelivered"} > 0"#,
+        summary: "No Alertmanager is configured, or one does not take this node's alerts. `sarsen status` has the cause.",
         example: &[("sarsen_alertmanager_errors_total", "0+9")],
     },
     Alert {
         name: "SarsenRulesFailing",
         severity: "warning",
         minutes: 15,
-        expr: "rate(sarsen_rule_evaluation_failures_total[5m]) > 0",
+        expr: r#"rate(sarsen_rule_evaluation_failures_total[5m]) > 0 or on (job) max by (job) (sarsen_condition{condition="rules_failing"}) > 0"#,
         summary: "Rules fail. `sarsen rules list` and the node's log have the errors.",
         example: &[("sarsen_rule_evaluation_failures_total", "0+9")],
     },
@@ -211,8 +261,8 @@ const ALERTS: &[Alert] = &[
         name: "SarsenBackupFailed",
         severity: "warning",
         minutes: 15,
-        expr: r#"max by (job, task) (sarsen_backup_failed{task!="restore"}) > 0"#,
-        summary: "The last backup job to {{ $labels.task }} failed. `sarsen backup status` names the objects.",
+        expr: r#"max by (job, task) (sarsen_backup_failed{task!="restore"}) > 0 or on (job) max by (job) (sarsen_condition{condition="backup_failing"}) > 0"#,
+        summary: "The last backup job has failed, or cannot continue. `sarsen backup status` says why.",
         example: &[(r#"sarsen_backup_failed{task="verify"}"#, "1")],
     },
     Alert {
@@ -237,7 +287,9 @@ pub fn rules() -> String {
         labels:
           severity: {severity}
         annotations:
-          summary: {summary:?}"
+          summary: {summary:?}
+          runbook_url: {RUNBOOK}#{}",
+            name.to_lowercase()
         );
     }
     text + "\n"
@@ -262,4 +314,16 @@ pub fn examples() -> String {
         );
     }
     text + "\n"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_alert_has_its_steps_in_the_manual() {
+        let page = std::fs::read_to_string(crate::workspace::root().join("docs/operate/alerts.md")).unwrap();
+        let sections = Vec::from_iter(page.lines().filter_map(|line| line.strip_prefix("## ")));
+        assert_eq!(sections, Vec::from_iter(ALERTS.iter().map(|alert| alert.name)));
+    }
 }

@@ -6,7 +6,19 @@ use cluster_core::view::View;
 
 impl Cluster {
     pub fn backups(&self) -> api::Backups {
-        describe(&self.env.cluster.view())
+        describe(&self.env.cluster.view(), self.missing_backup.lock().as_deref())
+    }
+
+    /// Records the name of a backup that no node finds any more, if any.
+    pub fn set_missing_backup(&self, name: Option<String>) {
+        *self.missing_backup.lock() = name;
+    }
+
+    /// Warns if the last good backup has left the cluster with its node.
+    pub(crate) fn missing_backup(&self) -> Option<String> {
+        self.backups().last_is_missing.then(|| {
+            "the last good backup was only in a folder of a node that is gone; run `sarsen backup create` with a shared folder or a bucket".to_owned()
+        })
     }
 
     /// Warns if backups fail. Clients without credentials can read the warning, so it names no location.
@@ -30,9 +42,10 @@ impl Cluster {
     }
 }
 
-pub(super) fn describe(view: &View) -> api::Backups {
+fn describe(view: &View, missing: Option<&str>) -> api::Backups {
     let Some(backups) = &view.details.backups else { return api::Backups::default() };
     api::Backups {
+        last_is_missing: backups.last.as_ref().is_some_and(|last| missing == Some(&last.backup)),
         last: backups.last.as_ref().map(|job| api::Backup {
             name: job.backup.clone(),
             location: job.location.clone(),

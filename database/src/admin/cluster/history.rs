@@ -187,8 +187,9 @@ impl History {
                 }
             }
             if peer.state == NodeState::Lost && earlier.state != NodeState::Lost {
-                let text = "was declared lost; its copies are rebuilt on other nodes";
-                record(EventKind::Lost, EventLevel::Warn, text);
+                let effect = safety::lack_of_nodes(view);
+                let effect = effect.as_deref().unwrap_or("its copies are rebuilt on other nodes");
+                record(EventKind::Lost, EventLevel::Warn, &format!("was declared lost; {effect}"));
             }
         }
         for (&id, departed) in view.gone.iter().filter(|(id, _)| !before.gone.contains_key(id)) {

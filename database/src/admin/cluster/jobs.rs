@@ -129,12 +129,15 @@ impl Cluster {
         command: Command,
     ) -> Result<api::JobAnswer, Error> {
         let Outcome::Record { id, .. } = self.env.cluster.propose_once(command_id, command).await? else {
-            return Ok(api::JobAnswer { job: None });
+            return Ok(api::JobAnswer::default());
         };
         let status = self.env.cluster.status();
         // If many jobs have finished, this job may already have been pruned.
         let job = status.view.jobs.get(&id).map(|job| describe_job(id, job, &status.view, &status.outlook));
-        Ok(api::JobAnswer { job: Some(job.unwrap_or(api::Job { id, ..api::Job::default() })) })
+        Ok(api::JobAnswer {
+            job: Some(job.unwrap_or(api::Job { id, ..api::Job::default() })),
+            warnings: Vec::new(),
+        })
     }
 
     /// Returns the cluster status after trying to catch up. Does not wait if no leader is known.
@@ -387,6 +390,8 @@ fn plan(status: &Status, epoch: u64, limit: u64, kind: &Operation, preview: &Pre
         other_moves: preview.others,
         stranded_shards: preview.stranded.iter().map(|shard| shard.0).collect(),
         shortfall: preview.shortfall.clone(),
+        leaving: node(kind.leaving()),
+        warnings: Vec::new(),
     }
 }
 

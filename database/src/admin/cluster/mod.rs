@@ -11,10 +11,11 @@ mod status;
 
 use crate::resources::Environment;
 use cluster_core::health::Problem;
+use cluster_core::placement::NodeId;
 use cluster_core::probe::REPORTED;
 use cluster_core::safety;
 use cluster_core::view::View;
-use cluster_node::Status;
+use cluster_node::{Status, Subject};
 use history::History;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -22,11 +23,17 @@ use std::sync::Arc;
 pub struct Cluster {
     env: Arc<Environment>,
     history: Mutex<History>,
+    /// The name of a backup that no node finds any more.
+    missing_backup: Mutex<Option<String>>,
 }
 
 impl Cluster {
     pub(crate) fn new(env: Arc<Environment>) -> Arc<Cluster> {
-        Arc::new(Cluster { history: Mutex::new(History::new(env.cluster.view())), env })
+        Arc::new(Cluster {
+            history: Mutex::new(History::new(env.cluster.view())),
+            missing_backup: Mutex::default(),
+            env,
+        })
     }
 
     /// Returns the cluster view, updated with this node's current findings about itself.
@@ -37,6 +44,20 @@ impl Cluster {
             own.verdict.problems.extend(self.env.cluster.own_problems());
         }
         view
+    }
+
+    /// Like [`cluster_node::Node::ask_about`], but does not wait for a node that is known not to answer.
+    pub async fn ask(
+        &self,
+        subject: Subject,
+        node: NodeId,
+        question: &[u8],
+        timeout_ms: u64,
+    ) -> Option<Vec<u8>> {
+        if !self.env.cluster.view().answers(node) {
+            return None;
+        }
+        self.env.cluster.ask_about(subject, node, question, timeout_ms).await.map(Vec::from)
     }
 
     /// Returns why this node cannot serve requests although other nodes can, if so.

@@ -19,7 +19,8 @@ impl Cluster {
         let down_since_ms = |id, heartbeat_age_ms| {
             down_since_ms(self.now_ms(), self.history.lock().silent_since_ms(id), heartbeat_age_ms)
         };
-        cluster(&self.env.cluster.status(), &self.view(), &down_since_ms)
+        let status = cluster(&self.env.cluster.status(), &self.view(), &down_since_ms);
+        api::ClusterStatus { backups: self.backups(), ..status }
     }
 
     pub fn placement(&self) -> api::Placement {
@@ -85,7 +86,7 @@ fn cluster(
         hints: hints(status),
         damage: damage.collect(),
         gaps: super::gaps::describe(view, u64::MAX),
-        backups: super::backups::describe(view),
+        ..Default::default()
     }
 }
 

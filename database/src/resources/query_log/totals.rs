@@ -16,7 +16,7 @@ const PERIOD: Duration = Duration::from_secs(3600);
 /// Maximum number of distinct queries per period.
 const QUERIES_MAX: usize = 200;
 /// Maximum number of queries that are listed.
-const LISTED_MAX: usize = 50;
+pub const LISTED_MAX: usize = 50;
 
 /// The entries of one period, by namespace, path and query.
 type Period = HashMap<(String, String, String), Entry>;
@@ -29,6 +29,24 @@ struct Entry {
     seconds: f64,
     seconds_max: f64,
     client: String,
+    source: api::Client,
+}
+
+/// Adds up the parts of each query, and sorts the results by their time, highest first. The last part names the client.
+pub fn add_up(parts: impl Iterator<Item = QueryTotal>) -> Vec<QueryTotal> {
+    let mut totals: HashMap<_, QueryTotal> = HashMap::new();
+    for part in parts {
+        let total = totals.entry([&part.namespace, &part.path, &part.query].map(String::clone)).or_default();
+        *total = QueryTotal {
+            count: total.count + part.count,
+            seconds: total.seconds + part.seconds,
+            seconds_max: total.seconds_max.max(part.seconds_max),
+            ..part
+        };
+    }
+    let mut totals = Vec::from_iter(totals.into_values());
+    totals.sort_by(|a, b| b.seconds.total_cmp(&a.seconds));
+    totals
 }
 
 pub(super) struct Totals {
@@ -47,7 +65,7 @@ impl Totals {
     pub fn add(
         &mut self,
         now: Instant,
-        QueryRecord { namespace, path, query, client, seconds, .. }: QueryRecord,
+        QueryRecord { namespace, path, query, client, source, seconds, .. }: QueryRecord,
     ) {
         self.advance(now);
         let (key, mut rank) = ((namespace, path, query), 0.0);
@@ -65,6 +83,7 @@ impl Totals {
         entry.seconds += seconds;
         entry.seconds_max = entry.seconds_max.max(seconds);
         entry.client = client;
+        entry.source = source;
     }
 
     /// Returns the queries with the most total time, highest first.
@@ -77,25 +96,18 @@ impl Totals {
     /// Like [`Totals::list`], without a limit.
     pub fn all(&mut self, now: Instant, only: Option<&[String]>) -> Vec<QueryTotal> {
         self.advance(now);
-        let mut totals: HashMap<_, QueryTotal> = HashMap::new();
         let entries =
             self.previous.iter().chain(&self.current).filter(|(key, _)| super::is_within(&key.0, only));
-        for (key @ (namespace, path, query), entry) in entries {
-            let empty = || QueryTotal {
-                namespace: namespace.clone(),
-                path: path.clone(),
-                query: query.clone(),
-                ..Default::default()
-            };
-            let total = totals.entry(key).or_insert_with(empty);
-            total.count += entry.count;
-            total.seconds += entry.seconds;
-            total.seconds_max = total.seconds_max.max(entry.seconds_max);
-            total.client.clone_from(&entry.client);
-        }
-        let mut totals: Vec<_> = totals.into_values().collect();
-        totals.sort_by(|a, b| b.seconds.total_cmp(&a.seconds));
-        totals
+        add_up(entries.map(|((namespace, path, query), entry)| QueryTotal {
+            namespace: namespace.clone(),
+            path: path.clone(),
+            query: query.clone(),
+            client: entry.client.clone(),
+            source: entry.source.clone(),
+            count: entry.count,
+            seconds: entry.seconds,
+            seconds_max: entry.seconds_max,
+        }))
     }
 
     /// Keeps only the queries whose namespaces satisfy `is_kept`.

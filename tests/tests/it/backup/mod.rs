@@ -5,6 +5,7 @@ mod history;
 mod mishaps;
 mod s3;
 mod snapshots;
+mod unshared;
 
 use serde_json::Value;
 use std::path::Path;

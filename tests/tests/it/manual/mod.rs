@@ -5,8 +5,9 @@
 mod api;
 mod backup;
 mod cluster;
-mod deployments;
+mod compose;
 mod guard;
+mod machines;
 mod migrate;
 mod node;
 mod reference;

@@ -83,3 +83,30 @@ fn data_arrives_from_prometheus_and_from_files() {
     terminal.run(page.rest());
     terminal.check("sarsen query instant rain", "rain{site=\"berlin\"} 3 …");
 }
+
+#[test]
+#[ignore = "needs prometheus"]
+fn native_histograms_and_exemplars_arrive_with_the_snippet_of_the_readme() {
+    let mut terminal = Terminal::new();
+    let _node = terminal.spawn("sarsen server");
+    let remote_write = yaml_block("README.md").replace("127.0.0.1:7420", &terminal.address("127.0.0.1:7420"));
+    let config =
+        tests::peers::scrape_config(&[("native", crate::prometheus::native::start())]) + &remote_write;
+    let features = ["--enable-feature=native-histograms,exemplar-storage"];
+    let _sender = tests::peers::prometheus_with(
+        &terminal.path("sender"),
+        tests::process::free_port(),
+        &config,
+        &features,
+    );
+
+    let client = terminal.client("127.0.0.1:7420");
+    for (route, query, word) in
+        [("query", "latency_seconds", "buckets"), ("query_exemplars", "requests_total", "trace_id")]
+    {
+        until(word, BOUND, || {
+            let answer = client.data(&format!("/api/v1/{route}"), &[("query", query)])?.to_string();
+            if answer.contains(word) { Ok(()) } else { Err(answer) }
+        });
+    }
+}

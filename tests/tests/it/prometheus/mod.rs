@@ -7,7 +7,7 @@
 //! Debian's Prometheus predates 3.0, which made ranges exclude their left boundary. Query times are therefore chosen
 //! so that no range begins at the timestamp of a sample.
 
-mod native;
+pub mod native;
 mod queries;
 mod random;
 mod remote_read;

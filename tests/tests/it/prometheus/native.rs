@@ -50,7 +50,10 @@ fn exposition(scrape: u64) -> Vec<u8> {
     let family = |name: &str, kind: i64, metrics: Vec<Message>| {
         Message::new().bytes(1, name).bytes(2, "Help.").int(3, kind).each(4, metrics)
     };
-    let requests = Message::new().bytes(1, label("/")).bytes(3, Message::new().double(1, n as f64 * 1.1));
+    let exemplar =
+        Message::new().bytes(1, Message::new().bytes(1, "trace_id").bytes(2, "abc")).double(2, n as f64);
+    let counter = Message::new().double(1, n as f64 * 1.1).bytes(2, exemplar);
+    let requests = Message::new().bytes(1, label("/")).bytes(3, counter);
     let latency =
         |path: &str, factor: u64| Message::new().bytes(1, label(path)).bytes(7, histogram(n * factor));
     let families = [

@@ -1,0 +1,189 @@
+//! Follows a request that may carry samples through all layers, and records it if its sender will drop any.
+
+use super::Rejected;
+use super::namespace::{self, InPath};
+use crate::app::App;
+use crate::refusals::{Refused, printable};
+use crate::security::https::Caller;
+use api::RefusalCause as Cause;
+use axum::body::Body;
+use axum::http::{Extensions, HeaderMap, HeaderValue, Method, Request, StatusCode, Uri, header};
+use axum::response::Response;
+use database::{NamespaceId, Tenancy};
+use ingest::{Reason, Stored};
+use parking_lot::Mutex;
+use std::sync::Arc;
+
+const WRITE_VERSION: &str = "x-prometheus-remote-write-version";
+
+/// Response extension with the text of an error, whatever the format of the body.
+#[derive(Clone)]
+pub struct ErrorText(pub String);
+
+/// Request extension in which the layers note how far a write has come.
+#[derive(Clone, Default)]
+pub struct Progress(Arc<Mutex<Facts>>);
+
+#[derive(Default)]
+struct Facts {
+    is_write_route: bool,
+    namespace: Option<String>,
+    has_stored: bool,
+    /// The first problem that has lost samples.
+    problem: Option<(Reason, String)>,
+}
+
+impl Progress {
+    pub fn of(extensions: &Extensions) -> Progress {
+        extensions.get().cloned().unwrap_or_default()
+    }
+
+    /// Notes that the request has reached a write route, and the namespace in its path.
+    pub(super) fn routed(&self, in_path: Option<&InPath>) {
+        let mut facts = self.0.lock();
+        facts.is_write_route = true;
+        facts.namespace = in_path.map(|InPath(name)| name.clone());
+    }
+
+    /// Notes the namespace to which the request may write.
+    pub fn admitted(&self, namespace: &str) {
+        self.0.lock().namespace = Some(namespace.to_owned());
+    }
+
+    /// Notes the result for the request, or for a part of it.
+    pub fn stored(&self, stored: &Stored) {
+        let mut facts = self.0.lock();
+        facts.has_stored |= stored.written.samples + stored.written.histograms > 0;
+        if facts.problem.is_none() {
+            let mut problems = stored.problems.messages().iter();
+            let first = problems.find(|one| !matches!(one.reason, Reason::Exemplar | Reason::NoSamples));
+            facts.problem = first.map(|one| (one.reason, one.message.clone()));
+        }
+    }
+
+    /// Records a write of a protocol without routes and headers. `error` has the status that HTTP would give.
+    pub fn finish(self, app: &App, caller: &Caller, protocol: &str, error: Option<&Response>) {
+        let mut facts = self.0.lock();
+        facts.is_write_route = true;
+        if let Some((cause, error)) = facts.loss(error) {
+            let sender = describe_client(app, caller, &HeaderMap::new());
+            let namespace = facts.namespace.as_deref();
+            app.overview.refusals.record(Refused {
+                cause,
+                namespace,
+                id: find(app, namespace),
+                sender,
+                route: protocol,
+                error,
+            });
+        }
+    }
+}
+
+impl Facts {
+    /// Returns the cause and the error if the sender loses samples. It retries after a status of 500 or above.
+    fn loss<'a>(&'a self, response: Option<&'a Response>) -> Option<(Cause, &'a str)> {
+        let status = response.map_or(StatusCode::OK, Response::status);
+        if let Some((reason, message)) = self.problem.as_ref().filter(|_| !status.is_server_error()) {
+            let cause = match reason {
+                _ if self.has_stored => Cause::Samples,
+                Reason::Limit | Reason::Rejected(_) => Cause::Limit,
+                _ => Cause::Format,
+            };
+            return Some((cause, message));
+        }
+
+        let extensions = response.filter(|_| status.is_client_error())?.extensions();
+        if !self.is_write_route || status == StatusCode::METHOD_NOT_ALLOWED {
+            return Some((Cause::Route, "this route takes no samples"));
+        }
+        let ErrorText(error) = extensions.get()?;
+        let cause = match (status, extensions.get()) {
+            (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, _) => Cause::Credentials,
+            (StatusCode::NOT_FOUND, _) => Cause::Namespace,
+            (_, Some(&Rejected::PLAIN_HTTP)) => Cause::Tls,
+            (StatusCode::PAYLOAD_TOO_LARGE | StatusCode::REQUEST_TIMEOUT, _) | (_, Some(_)) => Cause::Limit,
+            _ => Cause::Format,
+        };
+        Some((cause, error))
+    }
+}
+
+pub(super) struct Attempt {
+    progress: Progress,
+    caller: Caller,
+    uri: Uri,
+    headers: HeaderMap,
+}
+
+impl Attempt {
+    /// Returns `None` for a request that carries no samples, or whose sender reports its failures to a person.
+    pub fn begin(request: &mut Request<Body>) -> Option<Attempt> {
+        // Clients of InfluxDB send their queries to a write route.
+        let is_query =
+            request.uri().path().ends_with("/query") && !request.headers().contains_key(WRITE_VERSION);
+        if !matches!(*request.method(), Method::POST | Method::PUT)
+            || is_query
+            || super::write::is_import(request.headers())
+        {
+            return None;
+        }
+        let progress = Progress::default();
+        request.extensions_mut().insert(progress.clone());
+        let caller = request.extensions().get::<Caller>()?.clone();
+        Some(Attempt { progress, caller, uri: request.uri().clone(), headers: request.headers().clone() })
+    }
+
+    pub fn finish(self, app: &App, response: &Response) {
+        let facts = self.progress.0.lock();
+        let Some((cause, error)) = facts.loss(Some(response)) else { return };
+        if facts.is_write_route || self.resembles_write() {
+            let namespace = facts.namespace.as_deref().or_else(|| self.tenant(app));
+            app.overview.refusals.record(Refused {
+                cause,
+                namespace,
+                id: find(app, namespace),
+                sender: describe_client(app, &self.caller, &self.headers),
+                // Parameters may have secrets.
+                route: self.uri.path(),
+                error,
+            });
+        }
+    }
+
+    /// Returns whether a request that has reached no write route is that of a sender.
+    fn resembles_write(&self) -> bool {
+        let path = self.uri.path().trim_end_matches('/');
+        let is_protobuf = super::write::text(&self.headers, header::CONTENT_TYPE)
+            .is_some_and(|kind| kind.starts_with("application/x-protobuf"));
+        let is_other_signal = ["/read", "/traces", "/logs"].iter().any(|end| path.ends_with(end));
+        self.headers.contains_key(WRITE_VERSION)
+            || is_protobuf && !is_other_signal
+            || ["/write", "/push", "/v1/metrics"].iter().any(|end| path.ends_with(end))
+            || ["/metrics/job", "/v1/import"].iter().any(|part| path.contains(part))
+    }
+
+    /// Returns the namespace in the request's header, if that has an effect.
+    fn tenant(&self, app: &App) -> Option<&str> {
+        let name = self.headers.get(namespace::HEADER)?.to_str().ok()?;
+        (app.opened()?.catalog.tenancy() != Tenancy::Off).then_some(name)
+    }
+}
+
+fn find(app: &App, namespace: Option<&str>) -> Option<NamespaceId> {
+    app.opened()?.catalog.id(namespace?)
+}
+
+/// Describes the client of a request, after its credentials were checked.
+pub(super) fn describe_client(app: &App, caller: &Caller, headers: &HeaderMap) -> api::Client {
+    let text =
+        |name: &str| headers.get(name).map(|value| printable(&String::from_utf8_lossy(value.as_bytes())));
+    let authorization = headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes);
+    api::Client {
+        address: caller.address.to_canonical().to_string(),
+        forwarded_for: text("x-forwarded-for"),
+        user: app.security.web().known_name(caller, authorization),
+        agent: text("user-agent"),
+        dashboard: text("x-dashboard-uid"),
+    }
+}
