@@ -72,7 +72,7 @@ pub enum Command {
     /// Back up the cluster to a folder or an object store, and restore it.
     #[command(subcommand)]
     Backup(backup::Command),
-    /// Copy history from a server with remote read, or from VictoriaMetrics, and compare the counts. See docs/start/migrate.md.
+    /// Copy history from a server or from Prometheus's files to any remote write server, and compare it. See docs/start/migrate.md.
     Import(Box<import::Options>),
     /// Write generated metrics to any remote write server, measure it, and check the values. See docs/benchmarks.md.
     Bench(Box<bench::Options>),
@@ -104,7 +104,7 @@ pub enum Command {
     },
 }
 
-pub fn run(command: Command) -> anyhow::Result<ExitCode> {
+pub fn run(command: Command, services: &import::Services) -> anyhow::Result<ExitCode> {
     let outcome = match command {
         Command::Demo { keep } => demo::run(keep),
         Command::Query(command) => query::run(command),
@@ -113,7 +113,7 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Events(remote) => events::run(&remote),
         Command::Cluster(command) => cluster::run(command),
         Command::Jobs(command) => jobs::run(command),
-        Command::Import(options) => import::run(&options),
+        Command::Import(options) => import::run(&options, services),
         Command::Bench(options) => bench::run(&options),
         Command::Ns(command) => ns::run(command),
         Command::Backup(command) => backup::run(command),

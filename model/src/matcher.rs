@@ -120,15 +120,22 @@ impl PartialEq for Matcher {
 
 impl Eq for Matcher {}
 
-/// Formats the matcher as in a PromQL selector: `name=~"a.*"`.
-impl fmt::Display for Matcher {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let op = match self.op {
+impl MatchOp {
+    /// Returns the operator in PromQL.
+    pub fn as_str(self) -> &'static str {
+        match self {
             MatchOp::Equal => "=",
             MatchOp::NotEqual => "!=",
             MatchOp::Matches => "=~",
             MatchOp::NotMatches => "!~",
-        };
+        }
+    }
+}
+
+/// Formats the matcher as in a PromQL selector: `name=~"a.*"`.
+impl fmt::Display for Matcher {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let op = self.op.as_str();
         if crate::labels::is_legacy_name(&self.name, false) {
             write!(f, "{}{op}{}", self.name, crate::labels::Quoted(&self.value))
         } else {

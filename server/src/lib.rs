@@ -11,6 +11,7 @@ pub mod exit;
 pub mod generate;
 pub mod help;
 pub mod http;
+pub mod import;
 pub mod log;
 mod memory;
 pub mod metrics;

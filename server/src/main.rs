@@ -40,7 +40,9 @@ fn main() -> ExitCode {
     }
     let outcome = match command {
         Command::Server(args) => return serve(&args),
-        Command::Client(command) => return cli::run(command).unwrap_or_else(|error| fail(&error, 1)),
+        Command::Client(command) => {
+            return cli::run(command, &server::import::SERVICES).unwrap_or_else(|error| fail(&error, 1));
+        }
         Command::Rules(RulesCommand::Client(command)) => cli::rules::run(command),
         Command::Rules(RulesCommand::Check { files }) => ruler::configured::check_files(&files),
         Command::Tsdb(command) => tsdb::run(command),
@@ -129,6 +131,9 @@ fn serve(args: &ServerArgs) -> ExitCode {
     if args.print_config {
         print!("{}", config.to_yaml());
         return ExitCode::SUCCESS;
+    }
+    if let Err(error) = server::import::refuse_foreign_directory(&config.data_dir) {
+        return fail(&error, exit::USAGE);
     }
     let credentials = match node::check::files(&config) {
         Ok(credentials) => credentials,

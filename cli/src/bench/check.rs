@@ -4,6 +4,7 @@ use super::servers::Servers;
 use super::{Options, Plan, in_parallel};
 use crate::import::progress::StatusLine;
 use crate::import::prompb::{Label, Matcher, TimeSeries, series_name};
+use crate::import::source::History;
 use anyhow::Result;
 use common::time::print_rfc3339;
 use fleet::{Fleet, HOST_SERIES, MARK, Sample};

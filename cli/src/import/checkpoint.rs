@@ -4,13 +4,14 @@
 
 use super::copier::Counts;
 use super::{Options, progress};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::PathBuf;
 use std::sync::Once;
 use std::{env, fmt, fs};
 
-/// The progress of an import. Times are Unix milliseconds.
+/// The progress of an import from a server. Times are Unix milliseconds.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct State {
     /// Start of the first window that may have samples.
@@ -33,6 +34,7 @@ impl Checkpoint {
         let mut hasher = DefaultHasher::new();
         (from, from_config, from_header, selector, &between.start, &between.end, labels).hash(&mut hasher);
         (&options.remote.url, &options.namespace.namespace, options.no_compare).hash(&mut hasher);
+        Hash::hash_slice(&options.headers, &mut hasher);
         let dir = env::var_os("XDG_STATE_HOME").filter(|dir| !dir.is_empty()).map(PathBuf::from);
         let dir = dir.unwrap_or_else(|| env::home_dir().unwrap_or_default().join(".local/state"));
         Checkpoint(
@@ -40,13 +42,13 @@ impl Checkpoint {
         )
     }
 
-    pub fn load(&self) -> Option<State> {
+    pub fn load<T: DeserializeOwned>(&self) -> Option<T> {
         serde_json::from_slice(&fs::read(self.0.as_ref()?).ok()?).ok()
     }
 
     /// Replaces the file, or warns once that it cannot.
     #[expect(clippy::disallowed_methods, reason = "the file is not part of a database")]
-    pub fn save(&self, state: &State) {
+    pub fn save(&self, state: &impl Serialize) {
         static WARNING: Once = Once::new();
         let Some(path) = &self.0 else { return };
         let write = || {

@@ -12,7 +12,7 @@ const INTEGER_WIDTHS: [u32; 8] = [3, 6, 9, 12, 18, 25, 56, 64];
 /// The bit widths for the delta of deltas of timestamps in float chunks.
 const TIME_WIDTHS: [u32; 4] = [14, 17, 20, 64];
 
-const CUSTOM_BUCKETS_SCHEMA: i32 = -53;
+pub const CUSTOM_BUCKETS_SCHEMA: i32 = -53;
 
 /// Maximum total number of buckets, spans and bounds in the histograms of a chunk. Each takes 8 bytes.
 const ITEMS_MAX: usize = 1 << 24;
@@ -25,8 +25,7 @@ pub fn floats(data: &[u8]) -> Option<Vec<Sample>> {
     let (mut time, mut value) = (Column::default(), Column::default());
     for index in 0..count {
         if index == 0 {
-            let zigzag = bits.varint()?;
-            time.raw = zigzag >> 1 ^ (zigzag & 1).wrapping_neg();
+            time.raw = bits.zigzag()?;
             value.raw = bits.take(64)?;
         } else {
             time.add(if index == 1 { bits.varint()? } else { bits.signed(&TIME_WIDTHS)? });
@@ -35,6 +34,63 @@ pub fn floats(data: &[u8]) -> Option<Vec<Sample>> {
         samples.push(Sample { value: value.float(), timestamp: time.integer() });
     }
     Some(samples)
+}
+
+/// Decodes a chunk of the type XOR2, and drops its start timestamps.
+pub fn xor2(data: &[u8]) -> Option<Vec<Sample>> {
+    let mut bits = Bits { data, at: 0 };
+    let count = bits.take(16)?;
+    let has_first_start = bits.take(1)? == 1;
+    // The index of the first sample that is followed by a start timestamp, or 0.
+    let starts_from = bits.take(7)?;
+
+    let mut samples = Vec::with_capacity(count as usize);
+    let mut time = Column::default();
+    // The last value that was not a stale marker.
+    let mut value = Column::default();
+    for index in 0..count {
+        let raw = match index {
+            0 => {
+                time.raw = bits.zigzag()?;
+                let raw = bits.take(64)?;
+                value.raw = if raw == STALE_NAN { 0 } else { raw };
+                if has_first_start {
+                    bits.varint()?;
+                }
+                raw
+            }
+            1 => {
+                time.add(bits.varint()?);
+                value.read_xor2(&mut bits)?
+            }
+            _ => read_joint(&mut bits, &mut time, &mut value)?,
+        };
+        if (1..=index).contains(&starts_from) {
+            bits.signed(&INTEGER_WIDTHS)?;
+        }
+        samples.push(Sample { value: f64::from_bits(raw), timestamp: time.integer() });
+    }
+    Some(samples)
+}
+
+/// Reads a sample of an XOR2 chunk whose prefix describes both columns, and returns the bits of its value.
+fn read_joint(bits: &mut Bits, time: &mut Column, value: &mut Column) -> Option<u64> {
+    let width = match bits.ones(5)? {
+        2 => 13,
+        3 => 20,
+        4 => 64,
+        prefix => {
+            time.add(0);
+            if prefix == 1 {
+                let is_new = bits.take(1)? == 1;
+                value.read_window(bits, is_new)?;
+            }
+            return Some(if prefix == 5 { STALE_NAN } else { value.raw });
+        }
+    };
+    let unused = 64 - width;
+    time.add(((bits.take(width)? << unused).cast_signed() >> unused).cast_unsigned());
+    value.read_xor2(bits)
 }
 
 /// Decodes a chunk of the type HISTOGRAM or FLOAT_HISTOGRAM.
@@ -164,6 +220,20 @@ impl Bits<'_> {
         None
     }
 
+    /// Reads a signed varint, and returns its two's complement.
+    fn zigzag(&mut self) -> Option<u64> {
+        self.varint().map(|zigzag| zigzag >> 1 ^ (zigzag & 1).wrapping_neg())
+    }
+
+    /// Reads one bits until a zero bit or until there are `max`, and returns their number.
+    fn ones(&mut self, max: u32) -> Option<u32> {
+        let mut count = 0;
+        while count < max && self.take(1)? == 1 {
+            count += 1;
+        }
+        Some(count)
+    }
+
     /// Reads an integer and returns it with its width. A prefix of n one bits selects the n-th of `widths`.
     fn sized(&mut self, widths: &[u32]) -> Option<(u64, u32)> {
         let mut width = 0;
@@ -227,10 +297,25 @@ impl Column {
     }
 
     fn read_xor(&mut self, bits: &mut Bits) -> Option<()> {
-        if bits.take(1)? == 0 {
-            return Some(());
+        match bits.ones(2)? {
+            0 => Some(()),
+            prefix => self.read_window(bits, prefix == 2),
         }
-        if bits.take(1)? == 1 {
+    }
+
+    /// Like [`Column::read_xor`], with a code for a stale marker. Returns the bits of the sample.
+    fn read_xor2(&mut self, bits: &mut Bits) -> Option<u64> {
+        match bits.ones(3)? {
+            0 => {}
+            3 => return Some(STALE_NAN),
+            prefix => self.read_window(bits, prefix == 2)?,
+        }
+        Some(self.raw)
+    }
+
+    /// Reads the changed bits of a float, in a new window or in the last one.
+    fn read_window(&mut self, bits: &mut Bits, is_new: bool) -> Option<()> {
+        if is_new {
             self.leading = bits.take(5)? as u32;
             // A length of 64 is written as 0.
             let length = (bits.take(6)? as u32 + 63) % 64 + 1;

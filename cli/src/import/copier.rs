@@ -1,11 +1,12 @@
 //! Copies windows of time, and compares the samples of each series.
 
 use super::Options;
+use super::batch::Batch;
 use super::part::Part;
 use super::progress::{self, Progress};
-use super::prompb::{Label, Matcher, series_name};
+use super::prompb::{Label, Matcher, STALE_NAN, series_name};
 use super::server::{Backoff, Failure, Kind};
-use super::source::{Consumer, Source};
+use super::source::{Consumer, History, Source};
 use super::target::Target;
 use super::values::{Seams, digest, hash, is_close, points};
 use anyhow::{Context, Result};
@@ -14,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use std::cell::Cell;
 use std::collections::HashMap;
 use std::ops::{AddAssign, Range};
+use std::time::{Duration, Instant};
 
 /// Length of a window. Windows are aligned like the blocks of Prometheus and Sarsen.
 pub const WINDOW_MS: i64 = 2 * 3_600_000;
@@ -32,6 +34,10 @@ const SERIES_MAX: usize = 3_500_000;
 
 /// Consecutive temporary failures before a read is split. Servers also report their limits as timeouts and cut streams.
 const FAILURES_BEFORE_SPLIT: u32 = 3;
+
+/// Time within which VictoriaMetrics exports the samples that it has acknowledged, and the interval between attempts.
+const VISIBILITY_DELAY: Duration = Duration::from_secs(30);
+const VISIBILITY_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Counts {
@@ -52,7 +58,6 @@ impl AddAssign for Counts {
 
 pub struct Copier<'a> {
     options: &'a Options,
-    source: &'a Source<'a>,
     target: &'a Target<'a>,
     selector: Vec<Matcher>,
     /// The selector for the same series in the target, where they have the labels of `--label`.
@@ -66,55 +71,56 @@ pub struct Copier<'a> {
 }
 
 impl<'a> Copier<'a> {
-    pub fn new(
-        options: &'a Options,
-        source: &'a Source<'a>,
-        target: &'a Target<'a>,
-        selector: Vec<Matcher>,
-    ) -> Copier<'a> {
-        let mut target_selector = selector.clone();
-        for Label { name, value } in &options.labels {
-            let [name, value] = [name, value].map(|text| String::from_utf8_lossy(text));
-            target_selector.retain(|matcher| matcher.name != name);
-            target_selector.push(Matcher::new(&name, "=", &value));
-        }
-        let (parts, writes) = (vec![Part::WHOLE], !options.dry_run);
+    pub fn new(options: &'a Options, target: &'a Target<'a>, selector: Vec<Matcher>) -> Copier<'a> {
         Copier {
             options,
-            source,
             target,
+            target_selector: in_target(&selector, &options.labels),
             selector,
-            target_selector,
-            parts,
+            parts: vec![Part::whole(WINDOW_MS)],
             seams: Seams::default(),
             has_shown_missing: false,
             has_shown_merge: Cell::new(false),
-            writes,
+            writes: !options.dry_run,
         }
     }
 
     /// Returns whether the target still has the source's samples in the last copied window. Since then, the target may
     /// have been recreated, or either URL may lead to another server.
-    pub fn can_resume(&self, last_copied: Option<(i64, i64)>) -> Result<bool> {
-        let Some((start, end)) = last_copied else { return Ok(true) };
+    pub fn has_window(&self, source: &dyn History, window: Range<i64>) -> Result<bool> {
         if !self.options.compares() {
-            return Ok(self.target.reader.may_have(&self.target_selector, start..end));
+            return Ok(self.target.reader.may_have(&self.target_selector, window));
         }
-        let copier = Copier::new(self.options, self.source, self.target, self.selector.clone());
-        let counts = Copier { writes: false, has_shown_missing: true, ..copier }
-            .copy(start..end, &mut Progress::new(start..end, start, 0))
+        let copier = Copier::new(self.options, self.target, self.selector.clone());
+        let parts = vec![Part::whole(window.end - window.start)];
+        let counts = Copier { parts, writes: false, has_shown_missing: true, ..copier }
+            .copy(source, window.clone(), &mut Progress::new(0.0, window.start, 0))
             .context("cannot compare the last samples that were copied before the interruption")?;
         Ok(counts.samples > 0 && counts.missing == 0)
     }
 
+    /// Like [`Copier::has_window`].
+    pub fn has_batch(&self, batch: &Batch) -> Result<bool> {
+        Copier::new(self.options, self.target, batch.selector())
+            .has_window(batch, batch.range.clone().unwrap_or_default())
+    }
+
+    /// Like [`Copier::copy`].
+    pub fn copy_batch(&mut self, batch: &Batch, progress: &mut Progress) -> Result<Counts> {
+        let range = batch.range.clone().unwrap_or_default();
+        self.target_selector = in_target(&batch.selector(), &self.options.labels);
+        self.parts = vec![Part::whole(range.end - range.start)];
+        self.copy(batch, range, progress)
+    }
+
     /// Returns the start of the first window in `range` that may have samples, or the end of the range.
-    pub fn skip_gap(&self, range: Range<i64>) -> i64 {
-        first_window(range, |range| self.source.may_have(&self.selector, range))
+    pub fn skip_gap(&self, source: &Source, range: Range<i64>) -> i64 {
+        first_window(range, |range| source.may_have(&self.selector, range))
     }
 
     /// Reads the target's own samples at both ends of their time within `range`, if the source rounds values.
-    pub fn find_seams(&mut self, range: Range<i64>) {
-        if !self.source.is_export() || !self.options.compares() {
+    pub fn find_seams(&mut self, source: &Source, range: Range<i64>) {
+        if !source.is_export() || !self.options.compares() {
             return;
         }
         let reader = &self.target.reader;
@@ -135,7 +141,12 @@ impl<'a> Copier<'a> {
     }
 
     /// Copies one window, in as many reads as the limits of both servers require.
-    pub fn copy(&mut self, window: Range<i64>, progress: &mut Progress) -> Result<Counts> {
+    pub fn copy(
+        &mut self,
+        source: &dyn History,
+        window: Range<i64>,
+        progress: &mut Progress,
+    ) -> Result<Counts> {
         let mut pending: Vec<(Part, i64)> = self.parts.drain(..).map(|part| (part, window.start)).collect();
         let (mut total, mut backoff) = (Counts::default(), Backoff::new(self.options.retry_for));
         while let Some((part, start)) = pending.pop() {
@@ -144,7 +155,7 @@ impl<'a> Copier<'a> {
                 continue;
             }
             let range = start..window.end.min(start + part.span_ms);
-            let Failure { kind, error } = match self.copy_part(&part, range.clone(), progress) {
+            let Failure { kind, error } = match self.copy_part(source, &part, range.clone(), progress) {
                 Ok(counts) => {
                     total += counts;
                     backoff = Backoff::new(self.options.retry_for);
@@ -153,7 +164,7 @@ impl<'a> Copier<'a> {
                 }
                 Err(failure) => failure,
             };
-            let split = || part.split(self.source.metric_names(&self.selector, range).unwrap_or_default());
+            let split = || part.split(source.metric_names(&self.selector, range).unwrap_or_default());
             let parts = match kind {
                 Kind::Refused => split().ok_or_else(|| {
                     part.locate(error)
@@ -175,20 +186,28 @@ impl<'a> Copier<'a> {
     /// Copies the result of one read, and reads it back.
     fn copy_part(
         &mut self,
+        source: &dyn History,
         part: &Part,
         range: Range<i64>,
         progress: &mut Progress,
     ) -> Result<Counts, Failure> {
         let [selector, target_selector] = [&self.selector, &self.target_selector]
             .map(|selector| selector.iter().cloned().chain(part.matchers()).collect::<Vec<_>>());
-        let (mut counts, mut request) = (Counts::default(), Vec::new());
+        let mut counts = Counts::default();
+        let mut request = Vec::new();
+        let mut nans = 0;
         // The digest of the source's samples minus that of the target's, by the hash of their labels.
         let mut balances = HashMap::<u64, u64>::new();
-        self.read_source(&selector, range.clone(), &mut |series| {
+        self.read_source(source, &selector, range.clone(), &mut |series| {
             self.target.admit(&series)?;
             let points = points(&series);
             counts.samples += points.len() as u64;
             counts.histograms += series.histograms.len() as u64;
+            nans += series
+                .samples
+                .iter()
+                .filter(|one| one.value.is_nan() && one.value.to_bits() != STALE_NAN)
+                .count() as u64;
             progress.add(points.len() as u64);
             if self.options.compares() {
                 if balances.len() == SERIES_MAX {
@@ -215,24 +234,40 @@ impl<'a> Copier<'a> {
             Ok(())
         })?;
         balances.retain(|_, balance| *balance != 0);
-        if !balances.is_empty() {
-            counts.missing = self
-                .count_missing([&selector, &target_selector], range, |key| balances.contains_key(&key))?
-                .min(counts.samples);
+        if balances.is_empty() {
+            return Ok(counts);
         }
-        Ok(counts)
+
+        let written = Instant::now();
+        let (missing, example) = loop {
+            let differs = |key| balances.contains_key(&key);
+            let (missing, example) =
+                self.count_missing(source, [&selector, &target_selector], range.clone(), differs)?;
+            // An export never has histograms or NaN.
+            let may_appear = self.target.reader.is_export() && missing > counts.histograms + nans;
+            if !may_appear || written.elapsed() > VISIBILITY_DELAY {
+                break (missing, example);
+            }
+            std::thread::park_timeout(VISIBILITY_INTERVAL);
+        };
+        if let Some(example) = example.filter(|_| !self.has_shown_missing) {
+            progress::warn(format_args!("{example}"));
+            self.has_shown_missing = true;
+        }
+        Ok(Counts { missing: missing.min(counts.samples), ..counts })
     }
 
     /// Reads series in the form in which they are written.
     fn read_source(
         &self,
+        source: &dyn History,
         selector: &[Matcher],
         range: Range<i64>,
         consume: &mut Consumer,
     ) -> Result<(), Failure> {
         // The hash of the labels in the source, by the hash of those in the target.
         let mut origins = HashMap::new();
-        self.source.read(selector, range, &mut |mut series| {
+        source.read(selector, range, &mut |mut series| {
             let is_checked = !self.options.labels.is_empty() && !self.has_shown_merge.get();
             let origin = (is_checked && origins.len() < SERIES_MAX).then(|| hash(&series.labels));
             relabel(&mut series.labels, &self.options.labels);
@@ -248,13 +283,15 @@ impl<'a> Copier<'a> {
         })
     }
 
-    /// Reads the series that differ again, and counts the samples that the target lacks or has with another value.
+    /// Reads the series that differ again, and counts the samples that the target lacks or has with another value. Also
+    /// describes the first.
     fn count_missing(
-        &mut self,
+        &self,
+        source: &dyn History,
         [selector, target_selector]: [&[Matcher]; 2],
         range: Range<i64>,
         differs: impl Fn(u64) -> bool,
-    ) -> Result<u64, Failure> {
+    ) -> Result<(u64, Option<String>), Failure> {
         let mut stored = HashMap::new();
         self.target.reader.read(target_selector, range.clone(), &mut |series| {
             let key = hash(&series.labels);
@@ -269,7 +306,7 @@ impl<'a> Copier<'a> {
         })?;
         let mut total = 0;
         let mut example = None;
-        self.read_source(selector, range.clone(), &mut |series| {
+        self.read_source(source, selector, range.clone(), &mut |series| {
             let key = hash(&series.labels);
             let found = |time: i64| stored.get(&hash((key, time)));
             let mut missing = if differs(key) { points(&series) } else { Vec::new() };
@@ -287,16 +324,23 @@ impl<'a> Copier<'a> {
             example = Some(text);
             Ok(())
         })?;
-        if let Some(example) = example.filter(|_| !self.has_shown_missing) {
-            progress::warn(format_args!("{example}"));
-            self.has_shown_missing = true;
-        }
-        Ok(total)
+        Ok((total, example))
     }
 }
 
+/// Returns the selector for the same series after the `changes` of `--label`.
+fn in_target(selector: &[Matcher], changes: &[Label]) -> Vec<Matcher> {
+    let mut selector = selector.to_vec();
+    for Label { name, value } in changes {
+        let [name, value] = [name, value].map(|text| String::from_utf8_lossy(text));
+        selector.retain(|matcher| matcher.name != name);
+        selector.push(Matcher::new(&name, "=", &value));
+    }
+    selector
+}
+
 /// Applies `--label`, and brings the labels into the form in which the target returns them.
-fn relabel(labels: &mut Vec<Label>, changes: &[Label]) {
+pub fn relabel(labels: &mut Vec<Label>, changes: &[Label]) {
     for change in changes {
         labels.retain(|label| label.name != change.name);
         labels.push(change.clone());

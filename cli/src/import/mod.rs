@@ -1,41 +1,44 @@
-//! `sarsen import`: copies history from another server. clap prints the doc comments of the arguments as help text.
+//! `sarsen import`: copies history from a server or its files. clap prints the doc comments of the arguments as help text.
 //!
 //! ```text
-//! Source ─ remote read or export ─► Copier ─ remote write ─► Target
-//!                                      ▲───── remote read ──────┘     to compare the samples of each series
+//! Source ─ remote read or export ─┬─► Copier ─ remote write ─► Target
+//! files ────────── Batch ─────────┘      ▲───── remote read ──────┘     to compare the samples of each series
 //! ```
 //!
-//! The history is copied oldest first, one window of time after the other. Writes are idempotent, so a retry or a resumed
-//! import repeats part of a window.
+//! Writes are idempotent, so a retry or a resumed import repeats some of them.
 
+mod batch;
 mod checkpoint;
 pub mod chunks;
 mod copier;
 pub mod export;
+pub mod files;
 mod part;
 pub(crate) mod progress;
-pub(crate) mod prompb;
+pub mod prompb;
 pub mod remote_read;
 pub(crate) mod server;
 pub(crate) mod source;
 mod target;
 mod values;
+mod windows;
 
 use crate::args::{InNamespace, Remote, TimeRangeArgs};
 use crate::output::{Output, print_json};
 use crate::profile::Profile;
 use crate::query;
 use anyhow::{Context, Result, bail, ensure};
-use checkpoint::{Checkpoint, State};
 use clap::Args;
 use common::time::{now_ms, parse_duration_ms, print_rfc3339};
-use copier::{Copier, Counts, WINDOW_MS};
-use progress::Progress;
+use copier::Counts;
+use object_store::ObjectStore;
 use prompb::{Label, Matcher};
 use serde_json::json;
 use source::Source;
 use std::io::{self, Write};
+use std::ops::Range;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 use target::Target;
 use ureq::http::{HeaderName, HeaderValue};
@@ -45,8 +48,8 @@ const TIME_MS_MAX: i64 = 1 << 43;
 
 #[derive(Debug, Args)]
 pub struct Options {
-    /// The source: its base URL, or the URL of its remote read or export route
-    #[arg(long, value_name = "URL")]
+    /// The source: a folder or s3://BUCKET/PATH with Prometheus's blocks, a server's base URL, or that of its remote read or export
+    #[arg(long, value_name = "FOLDER|URL")]
     from: String,
     /// YAML file with the source's credentials and certificates, in the keys of a profile
     #[arg(long, value_name = "FILE")]
@@ -71,6 +74,12 @@ pub struct Options {
     /// Do not read the samples back from the target to compare them
     #[arg(long)]
     no_compare: bool,
+    /// A header for the target. Can be repeated
+    #[arg(long = "header", value_name = "NAME: VALUE", value_parser = parse_header)]
+    headers: Vec<(HeaderName, HeaderValue)>,
+    /// The URL at which the target is read for the comparison, if --url only takes writes
+    #[arg(long, value_name = "URL")]
+    query_url: Option<String>,
     /// Time for which a failing request is retried
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = parse_duration)]
     retry_for: Duration,
@@ -102,92 +111,76 @@ pub(crate) fn parse_duration(text: &str) -> Result<Duration> {
     Ok(Duration::from_millis(ms.unsigned_abs()))
 }
 
-pub(crate) fn run(options: &Options) -> Result<()> {
+/// The parts of the program that an import uses, and that this crate cannot import.
+pub struct Services {
+    pub parse_selector: fn(&str) -> Result<Vec<Matcher>, String>,
+    /// Returns the client for the scheme and the name of a bucket.
+    pub connect: fn(&str, &str) -> object_store::Result<Arc<dyn ObjectStore>>,
+}
+
+pub(crate) struct Outcome {
+    range: Range<i64>,
+    counts: Counts,
+    /// The parts of the source that could not be read, each with its cause.
+    omissions: Vec<String>,
+}
+
+pub(crate) fn run(options: &Options, services: &Services) -> Result<()> {
     let now = now_ms();
+    let is_server = ["http://", "https://"].iter().any(|scheme| options.from.starts_with(scheme));
     let (start, end) = query::range(&options.between, now)?;
-    let [start, last] = [start.unwrap_or(0), end.unwrap_or(now)].map(|t| t.clamp(-TIME_MS_MAX, TIME_MS_MAX));
+    let [earliest, latest] = if is_server { [0, now] } else { [i64::MIN, i64::MAX] };
+    let [start, last] =
+        [start.unwrap_or(earliest), end.unwrap_or(latest)].map(|t| t.clamp(-TIME_MS_MAX, TIME_MS_MAX));
     ensure!(start <= last, "--start is after --end");
-    let end = last + 1;
+    let selector = options.selector.as_deref().map(services.parse_selector).transpose();
+    let selector = selector
+        .map_err(anyhow::Error::msg)
+        .context("parse error in --match, which must be a plain selector")?;
 
-    let profile = options.from_config.as_deref().map(Profile::read).transpose()?.unwrap_or_default();
-    let source = Source::discover(&options.from, &profile, options.from_header.clone())?;
-    let target = Target::open(options, now)?;
-    let selector = target.parse_selector(options.selector.as_deref())?;
-    ensure!(
-        source.url() != target.reader.url()
-            || !options.labels.is_empty()
-            || !options.from_header.is_empty()
-            || options.from_config.is_some()
-            || options.dry_run,
-        "--from is the target itself; name the target with --url or --namespace"
-    );
-    let mut copier = Copier::new(options, &source, &target, selector);
-
-    let checkpoint = Checkpoint::of(options);
-    let mut state = match checkpoint.load() {
-        Some(state) if copier.can_resume(state.last_copied)? => {
-            let at = print_rfc3339(state.next);
-            progress::note(format_args!("resuming at {at}; to start over, delete {checkpoint}"));
-            state
-        }
-        _ => {
-            progress::note(format_args!("looking for the oldest sample in {}", source.url()));
-            let start = copier.skip_gap(start..end);
-            State { start, next: start, last_copied: None, counts: Counts::default() }
-        }
-    };
-
-    // An interrupted import has written rounded values to its next window.
-    copier.find_seams(if state.next > state.start { state.next + WINDOW_MS } else { state.next }..end);
-    if source.is_m3()
-        && options.selector.is_none()
-        && source.may_have(&[Matcher::new("__g0__", "!=", "")], state.start.min(end - WINDOW_MS)..end)
-    {
-        progress::warn(format_args!(
-            "M3 may have Graphite series, with `__g0__` and without a metric name, which are not copied; read them through its Graphite API, and send them as Graphite lines"
-        ));
+    if is_server {
+        let profile = options.from_config.as_deref().map(Profile::read).transpose()?.unwrap_or_default();
+        let source = Source::discover(&options.from, &profile, options.from_header.clone())?;
+        let target = Target::open(options, now)?;
+        let selector = selector.unwrap_or_else(|| vec![Matcher::new("__name__", "!=", "")]);
+        report(options, &windows::import(&source, &target, options, selector, start..last + 1)?, &target)
+    } else {
+        let store =
+            files::store::Store::open(&options.from, services, options.retry_for).context("--from")?;
+        ensure!(
+            options.from_config.is_none() && options.from_header.is_empty(),
+            "--from-config and --from-header are for servers; a bucket takes its keys from the environment, and a tenant from its path"
+        );
+        let target = Target::open(options, now)?;
+        report(
+            options,
+            &files::import(&store, &target, options, selector.unwrap_or_default(), start..last + 1)?,
+            &target,
+        )
     }
-    let mut progress = Progress::new(state.start..end, state.next, state.counts.samples);
-    while state.next < end {
-        let window = state.next..end.min(state.next - state.next.rem_euclid(WINDOW_MS) + WINDOW_MS);
-        let counts = copier.copy(window.clone(), &mut progress).with_context(|| {
-            let at = print_rfc3339(window.start);
-            let advice = if state.counts.samples == 0 && options.between.start.is_none() {
-                " (if the source refuses times outside its retention, give --start)"
-            } else {
-                ""
-            };
-            format!("stopped at {at}, where the same command will resume{advice}")
-        })?;
-        state.counts += counts;
-        state.next = window.end;
-        if counts.samples == 0 {
-            state.next = copier.skip_gap(window.end..end);
-        } else if counts.missing == 0 {
-            state.last_copied = Some((window.start, window.end));
-        }
-        checkpoint.save(&state);
-        progress.advance(state.next, state.counts.samples);
-    }
-    drop(progress);
-    checkpoint.remove();
-    report(options, &state, last, &target)
 }
 
 /// Prints the counts, and fails if there was nothing to copy or samples are missing.
-fn report(options: &Options, state: &State, last: i64, target: &Target) -> Result<()> {
-    let Counts { samples, histograms, missing } = state.counts;
+fn report(options: &Options, outcome: &Outcome, target: &Target) -> Result<()> {
+    let Counts { samples, histograms, missing } = outcome.counts;
+    for omission in &outcome.omissions {
+        progress::note(format_args!("left out, wholly or in part: {omission}"));
+    }
+    let is_whole = outcome.omissions.is_empty();
+    ensure!(samples > 0 || is_whole, "no sample could be read");
     ensure!(
         samples > 0,
         "the source has no such samples; check --match, --start and --end, and the tenant in --from or --from-header"
     );
-    let [start, end] = [state.start, last].map(print_rfc3339);
+    let [start, end] = [outcome.range.start, outcome.range.end - 1].map(print_rfc3339);
     // Missing samples take precedence over a closed output, which ends the program with exit code 0.
     let printed = if options.remote.output == Output::Json {
         let missing = options.compares().then_some(missing);
-        print_json(
-            &json!({ "start": start, "end": end, "samples": samples, "histograms": histograms, "missing": missing }),
-        )
+        let mut counts = json!({ "start": start, "end": end, "samples": samples, "histograms": histograms, "missing": missing });
+        if !is_whole {
+            counts["omissions"] = json!(outcome.omissions);
+        }
+        print_json(&counts)
     } else {
         let outcome = if options.dry_run {
             "nothing was stored (--dry-run)".to_owned()
@@ -200,6 +193,12 @@ fn report(options: &Options, state: &State, last: i64, target: &Target) -> Resul
         writeln!(io::stdout(), "period     {start} to {end}\n{source}\n{outcome}")
             .map_err(anyhow::Error::from)
     };
+    if target.is_foreign && histograms > 0 && (missing > 0 || options.no_compare) {
+        progress::warn(format_args!(
+            "some servers, such as VictoriaMetrics, accept native histograms without storing them as such"
+        ));
+    }
+    ensure!(is_whole, "the parts of the source that are named above could not be read");
     if missing > 0 {
         let cause = match target.lossy_settings() {
             Some(settings) => format!("if {settings} of the namespace explains that, use --no-compare"),

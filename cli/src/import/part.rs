@@ -19,7 +19,10 @@ pub struct Part {
 }
 
 impl Part {
-    pub const WHOLE: Part = Part { from: None, until: None, span_ms: WINDOW_MS };
+    /// Returns the part with all metrics.
+    pub fn whole(span_ms: i64) -> Part {
+        Part { from: None, until: None, span_ms }
+    }
 
     pub fn matchers(&self) -> impl Iterator<Item = Matcher> {
         let matcher = |boundary: &Option<String>, operator| {
@@ -93,7 +96,7 @@ mod tests {
     #[test]
     fn repeated_splits_put_every_name_into_exactly_one_part_and_then_end() {
         let listed = ["a", "a.b", "a_b", "ab", "node_cpu", "node_cpu_total", "up", "é", "ü"];
-        let (mut pending, mut smallest) = (vec![Part::WHOLE], Vec::new());
+        let (mut pending, mut smallest) = (vec![Part::whole(WINDOW_MS)], Vec::new());
         while let Some(part) = pending.pop() {
             match part.split(listed.map(str::to_owned).into()) {
                 Some(parts) => pending.extend(parts),

@@ -5,7 +5,6 @@ use common::terminal::escaped;
 use common::time::print_rfc3339;
 use std::fmt::Arguments;
 use std::io::{IsTerminal, Write, stderr};
-use std::ops::Range;
 use std::time::{Duration, Instant};
 
 /// Minimum time between updates on a terminal, and between lines elsewhere.
@@ -59,57 +58,56 @@ impl Drop for StatusLine {
 
 /// The progress of an import.
 pub struct Progress {
-    /// The time that the import covers.
-    range: Range<i64>,
-    /// The time up to which samples are copied, and their number.
-    next: i64,
+    /// The part of the work that is done, from 0 to 1.
+    share: f64,
+    /// The time of the samples that are being copied.
+    at: i64,
     samples: u64,
-    /// The values of `next` and `samples` when this process began to copy.
-    initial: (i64, u64),
+    /// The values of `share` and `samples` when this process began to copy.
+    initial: (f64, u64),
     began: Instant,
-    /// The estimated remaining time, as of the last complete window.
+    /// The estimated remaining time, as of the last [`Progress::advance`].
     seconds_left: Option<u64>,
     status: StatusLine,
 }
 
 impl Progress {
-    pub fn new(range: Range<i64>, next: i64, samples: u64) -> Progress {
+    pub fn new(share: f64, at: i64, samples: u64) -> Progress {
+        let initial = (share, samples);
         Progress {
-            range,
-            next,
+            share,
+            at,
             samples,
-            initial: (next, samples),
+            initial,
             began: Instant::now(),
             seconds_left: None,
             status: StatusLine::default(),
         }
     }
 
-    /// Adds samples of the current window. Retries count them again, until the window is done.
+    /// Adds samples of the current step. Retries count them again, until the step is done.
     pub fn add(&mut self, samples: u64) {
         self.samples += samples;
         self.show();
     }
 
-    /// Records that everything before `next` is copied, with `samples` in total.
-    pub fn advance(&mut self, next: i64, samples: u64) {
-        let ratio = (self.range.end - next) as f64 / (next - self.initial.0) as f64;
-        (self.next, self.samples) = (next, samples);
-        self.seconds_left = Some((self.began.elapsed().as_secs_f64() * ratio) as u64);
+    /// Records the end of a step, with `samples` in total.
+    pub fn advance(&mut self, share: f64, at: i64, samples: u64) {
+        let ratio = (1.0 - share) / (share - self.initial.0);
+        self.seconds_left = ratio.is_finite().then(|| (self.began.elapsed().as_secs_f64() * ratio) as u64);
+        self.share = share;
+        self.at = at;
+        self.samples = samples;
         self.show();
     }
 
     fn show(&mut self) {
         self.status.show(|| {
-            let percent = 100 * (self.next - self.range.start) / (self.range.end - self.range.start);
+            let percent = ((100.0 * self.share) as u64).min(100);
             let rate = (self.samples - self.initial.1) as f64 / self.began.elapsed().as_secs_f64();
             let left =
                 self.seconds_left.map(|left| format!(", {} left", table::seconds(left))).unwrap_or_default();
-            format!(
-                "{percent} %, at {}, {} samples, {rate:.0}/s{left}",
-                print_rfc3339(self.next),
-                self.samples
-            )
+            format!("{percent} %, at {}, {} samples, {rate:.0}/s{left}", print_rfc3339(self.at), self.samples)
         });
     }
 }

@@ -5,6 +5,7 @@
 use crate::names;
 use prost::Message;
 use prost::bytes::Bytes;
+use std::ops::Range;
 
 /// The bits of a stale marker.
 pub const STALE_NAN: u64 = 0x7ff0_0000_0000_0002;
@@ -97,6 +98,52 @@ impl TimeSeries {
         let floats = self.samples.iter().map(|sample| sample.timestamp);
         floats.chain(self.histograms.iter().map(|histogram| histogram.timestamp))
     }
+
+    /// Returns the number of floats and histograms.
+    pub fn count(&self) -> usize {
+        self.samples.len() + self.histograms.len()
+    }
+
+    /// Returns the time that the samples span, if there are any.
+    pub fn range(&self) -> Option<Range<i64>> {
+        Some(self.timestamps().min()?..self.timestamps().max()?.saturating_add(1))
+    }
+
+    /// Keeps the samples whose timestamp satisfies `is_kept`.
+    pub fn retain(&mut self, is_kept: impl Fn(i64) -> bool) {
+        self.samples.retain(|sample| is_kept(sample.timestamp));
+        self.histograms.retain(|histogram| is_kept(histogram.timestamp));
+    }
+
+    /// Adds the samples of `more`.
+    pub fn append(&mut self, more: TimeSeries) {
+        self.samples.extend(more.samples);
+        self.histograms.extend(more.histograms);
+    }
+
+    /// Sorts the samples, and keeps one for each timestamp: the first histogram, or else the first float.
+    pub fn deduplicate(&mut self) {
+        let TimeSeries { samples, histograms, .. } = self;
+        samples.sort_by_key(|one| one.timestamp);
+        samples.dedup_by_key(|one| one.timestamp);
+        histograms.sort_by_key(|one| one.timestamp);
+        histograms.dedup_by_key(|one| one.timestamp);
+        if !histograms.is_empty() {
+            samples.retain(|float| {
+                histograms.binary_search_by_key(&float.timestamp, |one| one.timestamp).is_err()
+            });
+        }
+    }
+
+    /// Removes and returns the samples from `time` on. They must be sorted.
+    pub fn split_off(&mut self, time: i64) -> TimeSeries {
+        let TimeSeries { labels, samples, histograms } = self;
+        TimeSeries {
+            labels: labels.clone(),
+            samples: samples.split_off(samples.partition_point(|one| one.timestamp < time)),
+            histograms: histograms.split_off(histograms.partition_point(|one| one.timestamp < time)),
+        }
+    }
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -125,10 +172,8 @@ impl Matcher {
         Matcher { operator, name: name.to_owned(), value: value.to_owned() }
     }
 
-    /// Converts a matcher in the response of `parse_query`.
-    pub fn from_json(json: &serde_json::Value) -> Option<Matcher> {
-        let operator = json["type"].as_str().filter(|operator| Matcher::OPERATORS.contains(operator))?;
-        Some(Matcher::new(json["name"].as_str()?, operator, json["value"].as_str()?))
+    pub fn operator(&self) -> &'static str {
+        Matcher::OPERATORS[self.operator as usize]
     }
 
     /// Formats matchers as a selector.

@@ -34,6 +34,15 @@ pub fn too_large() -> Failure {
     Kind::Refused.because(format_args!("a message in the response exceeds {} MiB", MESSAGE_BYTES_MAX >> 20))
 }
 
+/// Samples that can be read repeatedly.
+pub trait History {
+    /// Passes all matching samples in `range` to `consume`.
+    fn read(&self, matchers: &[Matcher], range: Range<i64>, consume: &mut Consumer) -> Result<(), Failure>;
+
+    /// Returns the names of the matching metrics, as far as they are known.
+    fn metric_names(&self, matchers: &[Matcher], range: Range<i64>) -> Option<Vec<String>>;
+}
+
 pub struct Source<'a> {
     pub server: Server<'a>,
     route: String,
@@ -105,21 +114,16 @@ impl<'a> Source<'a> {
     pub fn may_have(&self, matchers: &[Matcher], range: Range<i64>) -> bool {
         self.read(matchers, range, &mut |_| Err(Kind::Fatal.because("found a sample"))).is_err()
     }
+}
 
-    /// Passes all matching samples in `range` to `consume`.
-    pub fn read(
-        &self,
-        matchers: &[Matcher],
-        range: Range<i64>,
-        consume: &mut Consumer,
-    ) -> Result<(), Failure> {
+impl History for Source<'_> {
+    fn read(&self, matchers: &[Matcher], range: Range<i64>, consume: &mut Consumer) -> Result<(), Failure> {
         // Servers differ in whether they include the ends of a range, and may send whole chunks. So ask for one more
         // millisecond on each side, and drop the excess. VictoriaMetrics takes a negative time as relative to now.
         let (start_ms, end_ms) = (range.start - i64::from(range.start != 0), range.end);
         let consume = &mut |mut series: TimeSeries| {
-            series.samples.retain(|sample| range.contains(&sample.timestamp));
-            series.histograms.retain(|histogram| range.contains(&histogram.timestamp));
-            if series.samples.is_empty() && series.histograms.is_empty() { Ok(()) } else { consume(series) }
+            series.retain(|time| range.contains(&time));
+            if series.count() == 0 { Ok(()) } else { consume(series) }
         };
         let is_export = self.is_export();
         let response = if is_export {
@@ -162,8 +166,7 @@ impl<'a> Source<'a> {
         })
     }
 
-    /// Returns the names of the matching metrics, as far as the server tells them.
-    pub fn metric_names(&self, matchers: &[Matcher], range: Range<i64>) -> Option<Vec<String>> {
+    fn metric_names(&self, matchers: &[Matcher], range: Range<i64>) -> Option<Vec<String>> {
         let path = format!("{}{API}label/__name__/values", self.route.split(API).next()?);
         let response = self.server.send(&path, &lookup(matchers, range), &[], &[]).ok()?;
         let body = response.into_body().into_with_config().limit(MESSAGE_BYTES_MAX).read_to_vec().ok()?;

@@ -1,6 +1,7 @@
-//! The namespace that receives an import.
+//! The namespace or other server that receives an import.
 
-use super::prompb::{Matcher, TimeSeries, WriteRequest, series_name};
+use super::copier::WINDOW_MS;
+use super::prompb::{TimeSeries, WriteRequest, series_name};
 use super::server::{Backoff, Failure, Kind, PROTOBUF, Server};
 use super::source::{Source, compress};
 use super::{Options, progress};
@@ -20,14 +21,26 @@ const FLOATS_MAX: usize = 2000;
 const HISTOGRAMS_MAX: usize = 120;
 
 /// The headers of a write. Nodes up to 0.2.0 recognize an import by the start of its agent.
-const HEADERS: [(&str, &str); 4] =
-    [PROTOBUF[0], PROTOBUF[1], (api::IMPORT_HEADER, "1"), ("User-Agent", "ureq/3 sarsen-import")];
+const HEADERS: [(&str, &str); 5] = [
+    PROTOBUF[0],
+    PROTOBUF[1],
+    (api::IMPORT_HEADER, "1"),
+    ("User-Agent", "ureq/3 sarsen-import"),
+    ("X-Prometheus-Remote-Write-Version", "0.1.0"),
+];
 
 /// Distance between a suggested `--start` and the end of the retention, which moves on.
 const MARGIN_MS: i64 = 3_600_000;
 
+/// Length of a window for other servers. Prometheus and Mimir refuse samples that are an hour older than their newest.
+const FOREIGN_WINDOW_MS: i64 = WINDOW_MS / 4;
+
 pub struct Target<'a> {
     pub reader: Source<'a>,
+    /// The route of remote write.
+    writer: Server<'a>,
+    /// Whether the server is not Sarsen.
+    pub is_foreign: bool,
     options: &'a Options,
     /// The namespace's settings, or the defaults if the credentials may not read them.
     settings: api::Namespace,
@@ -39,17 +52,30 @@ impl<'a> Target<'a> {
     pub fn open(options: &'a Options, now: i64) -> Result<Target<'a>> {
         let Options { remote, namespace, .. } = options;
         let credentials = "--profile, or in variables such as SARSEN_BEARER_TOKEN";
-        let server =
-            Server::new(&remote.url, Profile::current(), Vec::new(), credentials).context("--url")?;
-        let reader = Source::new(server, namespace.path("/api/v1/read"));
-        match reader.check() {
+        let connect = |url| Server::new(url, Profile::current(), options.headers.clone(), credentials);
+        let mut server = connect(&remote.url).context("--url")?;
+        let route = split_write_route(&mut server.base).unwrap_or_else(|| "/api/v1/write".to_owned());
+        let mut writer = server.clone();
+        writer.base += &namespace.path(&route);
+
+        let is_foreign = namespace.path("").is_empty() && !is_sarsen(&server);
+        let mut reader = Source::new(server.clone(), namespace.path("/api/v1/read"));
+        let checked = match &options.query_url {
+            Some(url) => Source::find(connect(url).context("--query-url")?).map(|found| reader = found),
+            None if is_foreign => Source::find(server.clone()).map(|found| reader = found),
+            None => reader.check(),
+        };
+        match checked {
+            Ok(()) => {}
             // Without a comparison, the role `write` is enough.
-            Err(Failure { kind: Kind::Fatal, .. }) if options.no_compare => {}
-            outcome => {
-                outcome.map_err(|failure| failure.error).context("cannot read from the target (--url)")?
-            }
+            Err(Failure { kind, .. }) if options.no_compare && (kind == Kind::Fatal || is_foreign) => {}
+            Err(Failure { error, .. }) if is_foreign => bail!(
+                "cannot read from the target (--url) to compare the samples; check the URL, or give --query-url or --no-compare: {error}"
+            ),
+            Err(Failure { error, .. }) => return Err(error.context("cannot read from the target (--url)")),
         }
-        let settings = match http::get(&remote.url, "/api/v1/admin/namespaces", &[]) {
+
+        let settings = match http::get(&server.base, "/api/v1/admin/namespaces", &[]) {
             Ok(data) => {
                 let all: Vec<api::Namespace> = read(&data)?;
                 // A namespace that the first write creates has the settings of `default`.
@@ -67,7 +93,7 @@ impl<'a> Target<'a> {
             Some(_) => settings.downsampled_until.as_deref().and_then(parse_time),
             None => parse_duration_ms(&settings.retention).map(|retention| now - retention),
         };
-        let target = Target { reader, options, settings, oldest };
+        let target = Target { reader, writer, is_foreign, options, settings, oldest };
         if let Some(settings) = target.lossy_settings() {
             progress::warn(format_args!("{settings} of the namespace also applies to the imported samples"));
         }
@@ -88,20 +114,9 @@ impl<'a> Target<'a> {
         (!set.is_empty()).then(|| set.join(" or "))
     }
 
-    /// Has the node parse `--match`.
-    pub fn parse_selector(&self, text: Option<&str>) -> Result<Vec<Matcher>> {
-        let Some(text) = text else { return Ok(vec![Matcher::new("__name__", "!=", "")]) };
-        let Options { remote, namespace, .. } = self.options;
-        let tree =
-            http::get(&remote.url, &namespace.path("/api/v1/parse_query"), &[("query", text.to_owned())]);
-        let tree = tree.context("--match")?;
-        let is_plain = tree["type"] == "vectorSelector"
-            && tree["offset"] == 0
-            && ["timestamp", "startOrEnd", "offsetExpr"].iter().all(|key| tree[key].is_null());
-        let matchers = tree["matchers"].as_array().filter(|_| is_plain);
-        matchers
-            .and_then(|matchers| matchers.iter().map(Matcher::from_json).collect())
-            .context("--match must be a plain selector, such as '{job=\"node\"}'")
+    /// Returns the time that is copied at once from another server.
+    pub fn window_ms(&self) -> i64 {
+        if self.is_foreign && !self.reader.is_export() { FOREIGN_WINDOW_MS } else { WINDOW_MS }
     }
 
     /// Fails if the namespace's settings would drop samples of `series`.
@@ -163,15 +178,22 @@ impl<'a> Target<'a> {
         if request.is_empty() {
             return Ok(());
         }
-        let (path, body) = (self.options.namespace.path("/api/v1/write"), compress(request));
+        let body = compress(request);
         request.clear();
         let mut backoff = Backoff::new(self.options.retry_for);
-        while let Err(Failure { kind, error }) = self.reader.server.send(&path, &[], &HEADERS, &body) {
+        while let Err(Failure { kind, error }) = self.writer.send("", &[], &HEADERS, &body) {
             match kind {
                 Kind::Temporary => backoff.wait(error)?,
                 Kind::Refused if self.options.skip_rejected => {
                     progress::warn(format_args!("{error}"));
                     break;
+                }
+                Kind::Refused if self.is_foreign => bail!(
+                    "the target rejects samples: {error}. Prometheus and Mimir need an `out_of_order_time_window` that covers them, \
+                     and native histograms may have to be enabled; --skip-rejected continues without the rejected requests"
+                ),
+                Kind::NotFound if self.is_foreign => {
+                    bail!("{error}; give the whole URL of remote write with --url")
                 }
                 Kind::Refused => bail!(
                     "the target rejects samples: {error}. Change its settings, leave the samples out with --start or --match, \
@@ -181,5 +203,39 @@ impl<'a> Target<'a> {
             }
         }
         Ok(())
+    }
+}
+
+/// Removes and returns the end of a URL that names a route of remote write.
+fn split_write_route(url: &mut String) -> Option<String> {
+    let (start, last) = url.rsplit_once('/')?;
+    let is_route = ["write", "push", "receive"].iter().any(|word| last.ends_with(word));
+    // The last segment can also be a host or a namespace.
+    let at = (is_route && !start.ends_with('/') && !start.ends_with("/ns")).then_some(start.len())?;
+    Some(url.split_off(url.rfind("/api/").filter(|api| !url[..*api].ends_with('/')).unwrap_or(at)))
+}
+
+/// Returns false if the server lacks a route that only Sarsen has.
+fn is_sarsen(server: &Server) -> bool {
+    match server.send("/api/v1/status/user", &[], &[], &[]) {
+        Ok(response) => response.body().mime_type() == Some("application/json"),
+        Err(failure) => !matches!(failure.kind, Kind::NotFound | Kind::Refused),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn url_may_end_with_the_route_of_remote_write() {
+        for (base, route) in [
+            ("http://thanos-receive", ""),
+            ("http://node/ns/push", ""),
+            ("http://api", "/write"),
+            ("http://mimir", "/api/v1/push"),
+            ("https://cloud/workspaces/1", "/api/v1/remote_write"),
+        ] {
+            let mut url = format!("{base}{route}");
+            assert_eq!((&*super::split_write_route(&mut url).unwrap_or_default(), &*url), (route, base));
+        }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::prompb::{Matcher, TimeSeries};
 use super::server::Failure;
-use super::source::Source;
+use super::source::{History, Source};
 use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use std::ops::Range;

@@ -19,14 +19,16 @@ const ROW_BYTES_MAX: usize = 48;
 /// Streams the series that match any `match[]`, between `start` and `end`.
 pub async fn export(read: Read) -> Result<Response, ApiError> {
     read.respond(|context, params| {
-        let lines = Content::Pieces(Box::new(Lines::new(params, context.account())?));
+        let mut lines = Lines::new(params, context.account())?;
+        let omission = lines.read_ahead(context.reader)?;
+        let lines = Content::Pieces(Box::new(lines));
         let gzip_bytes_min = gzip::accepted(&context.request.headers).then_some(0);
         let warning = context.reader.approximation(params.lookup_range()?.min);
         let warning = warning
             .map(|text| format!("{text}; the field `summaries` has the rest, for an import into Sarsen"));
         let rolled_up = context.reader.rollup_warning(&params.selectors(context.account())?, params.lookup_range()?);
         let rolled_up = rolled_up.map(|text| format!("{text}; the series with the label __sarsen_rollup__ have their groups, for an import into Sarsen"));
-        let warnings = warning.into_iter().chain(rolled_up);
+        let warnings = warning.into_iter().chain(rolled_up).chain(omission);
         let answer = Answer::new("application/stream+json; charset=utf-8", lines).with_warnings(warnings);
         Ok(Answer { gzip_bytes_min, ..answer })
     })
@@ -40,11 +42,17 @@ struct Lines {
     samples: Samples,
     /// Number of native histogram samples skipped because the format cannot represent them.
     histograms_skipped: u64,
+    /// The first piece, until it is sent.
+    first: Option<(Vec<u8>, bool)>,
 }
 
 impl Pieces for Lines {
     fn next(&mut self, reader: &Reader) -> Result<(Vec<u8>, bool), Error> {
-        let (mut json, mut memory) = (Json::default(), reader.account().charge(0));
+        if let Some(first) = self.first.take() {
+            return Ok(first);
+        }
+        let mut json = Json::default();
+        let mut memory = reader.account().charge(0);
         while json.0.len() < PIECE_BYTES {
             let Some(labels) = self.export.next(reader, &mut self.samples)? else {
                 if let histograms @ 1.. = self.histograms_skipped {
@@ -92,7 +100,23 @@ impl Lines {
             rows_per_line: rows.unwrap_or(ROWS).min(ROWS),
             samples: Samples::default(),
             histograms_skipped: 0,
+            first: None,
         })
+    }
+
+    /// Formats the first piece, and returns a warning unless the export is known to omit nothing. Headers cannot follow later.
+    fn read_ahead(&mut self, reader: &Reader) -> Result<Option<String>, Error> {
+        let (piece, is_last) = self.next(reader)?;
+        self.first = Some((piece, is_last));
+        let count = match (self.histograms_skipped, is_last) {
+            (0, true) => return Ok(None),
+            (0, false) => "any".to_owned(),
+            (count, true) => count.to_string(),
+            (count, false) => format!("at least {count}"),
+        };
+        Ok(Some(format!(
+            "this format leaves out {count} native histograms; `sarsen import` copies them to another server"
+        )))
     }
 
     fn write(&self, labels: &Labels, json: &mut Json) {

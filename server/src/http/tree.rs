@@ -135,15 +135,10 @@ fn when(at: &Option<At>, offset: &Option<Duration>) -> Value {
 }
 
 fn selected(kind: &str, selector: &VectorSelector) -> Value {
-    let matchers = selector.matchers.iter().map(|matcher| {
-        let op = match matcher.op {
-            model::MatchOp::Equal => "=",
-            model::MatchOp::NotEqual => "!=",
-            model::MatchOp::Matches => "=~",
-            model::MatchOp::NotMatches => "!~",
-        };
-        json!({"name": matcher.name, "value": matcher.value, "type": op})
-    });
+    let matchers = selector
+        .matchers
+        .iter()
+        .map(|matcher| json!({"name": matcher.name, "value": matcher.value, "type": matcher.op.as_str()}));
     let own = json!({
         "type": kind,
         "name": selector.name.as_deref().unwrap_or_default(),

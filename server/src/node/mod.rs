@@ -15,7 +15,7 @@
 //! commits and closes the WAL.
 
 mod banner;
-mod buckets;
+pub(crate) mod buckets;
 pub mod check;
 mod graphite;
 mod listeners;

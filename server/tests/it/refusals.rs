@@ -16,6 +16,7 @@ fn start() -> (Node, tempfile::NamedTempFile) {
     let node = Node::with(&[
         ("SARSEN_WEB_CONFIG_FILE", file.path().to_str().unwrap()),
         ("SARSEN_LIMITS_WRITE_BODY_BYTES_MAX", "1KiB"),
+        ("SARSEN_LIMITS_LABELS_PER_SERIES_MAX", "2"),
     ]);
     assert_eq!(post(&node, "root", "/api/v1/admin/namespaces?a.retention=1d&b.retention=1d", ""), 200);
     (node, file)
@@ -44,8 +45,8 @@ fn each_layer_names_the_cause_the_sender_and_the_fix() {
         ("format", "root", "/api/v1/write", "not snappy", "snappy"),
         ("format", "root", "/v1/metrics", "{}", "protobuf"),
         ("limit", "root", "/api/v1/write", &"x".repeat(2_000), "limits.write_body_bytes_max"),
-        ("limit", "a", TEXT, "m 1 1000\n", "m"),
-        ("samples", "a", TEXT, "m 1\nm 1 1000\n", "m"),
+        ("limit", "a", TEXT, "m{a=\"1\",b=\"2\"} 1\n", "labels_per_series_max"),
+        ("samples", "a", TEXT, "m 1\nm{a=\"1\",b=\"2\"} 1\n", "labels_per_series_max"),
     ];
     for (cause, user, target, body, error) in cases {
         assert!((400..500).contains(&post(&node, user, target, body)), "{target}");

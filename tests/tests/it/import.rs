@@ -1,5 +1,8 @@
 //! Tests of `sarsen import`. `prometheus::random` compares the answers to queries over imported history.
 
+mod files;
+mod leaving;
+
 use serde_json::{Value, json};
 use std::path::Path;
 use std::process::Command;

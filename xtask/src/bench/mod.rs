@@ -8,6 +8,7 @@ mod churned;
 mod cluster;
 mod endurance;
 mod head;
+mod import;
 mod ingest;
 mod instance;
 mod load;
@@ -91,6 +92,8 @@ enum Part {
     Endurance,
     /// Size, query time and CPU cost of a rollup of 100 pods over 30 days
     Rollups,
+    /// CPU time and memory of an import from Prometheus's files, with up to a million series
+    Import,
 }
 
 /// State shared by all parts of a benchmark run.
@@ -211,6 +214,9 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     }
     if wants(Part::Rollups) {
         rollups::measure(&bench, &mut table)?;
+    }
+    if wants(Part::Import) {
+        import::measure(&bench, &mut table)?;
     }
     let queries = wants(Part::Queries).then(|| queries::measure(&bench)).transpose()?;
     for table in (!table.is_empty()).then(|| table.to_string()).into_iter().chain(queries) {

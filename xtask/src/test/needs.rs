@@ -59,6 +59,7 @@ fn parse(reason: &str) -> Result<Vec<Need>> {
             "test data `promqltest`" => &[Need::TestData("promqltest")],
             "test data `promqltest-found`" => &[Need::TestData("promqltest-found")],
             "test data `rules`" => &[Need::TestData("rules")],
+            "test data `data`" => &[Need::TestData("data")],
             "test data `otlp`" => &[Need::TestData("otlp")],
             "the previous release" => &[Need::Release(full::PREVIOUS_RELEASE, "SARSEN_OLD_BIN")],
             "release 0.2" => &[Need::Release(full::RELEASE_0_2, "SARSEN_0_2_BIN")],

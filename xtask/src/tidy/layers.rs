@@ -27,7 +27,7 @@ const LAYERS: [&[&str]; 15] = [
 ];
 
 /// The only crates that the command line may import, because it is a client of the HTTP API.
-const CLI_IMPORTS: [&str; 3] = ["api", "common", "fleet"];
+const CLI_IMPORTS: [&str; 4] = ["api", "common", "fleet", "go-regex"];
 
 /// Crates whose code is deterministic and synchronous: no runtime, no sockets, no wall clock.
 const PURE: [&str; 10] = [

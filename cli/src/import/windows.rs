@@ -1,0 +1,88 @@
+//! Copies the history of a server oldest first, one window of time after the other.
+
+use super::checkpoint::{Checkpoint, State};
+use super::copier::{Copier, Counts, WINDOW_MS};
+use super::progress::{self, Progress};
+use super::prompb::Matcher;
+use super::source::Source;
+use super::target::Target;
+use super::{Options, Outcome};
+use anyhow::{Context, Result, ensure};
+use common::time::print_rfc3339;
+use std::ops::Range;
+
+pub fn import(
+    source: &Source,
+    target: &Target,
+    options: &Options,
+    selector: Vec<Matcher>,
+    Range { start, end }: Range<i64>,
+) -> Result<Outcome> {
+    ensure!(
+        source.url() != target.reader.url()
+            || !options.labels.is_empty()
+            || !options.from_header.is_empty()
+            || options.from_config.is_some()
+            || !options.headers.is_empty()
+            || options.dry_run,
+        "--from is the target itself; name the target with --url or --namespace"
+    );
+    let mut copier = Copier::new(options, target, selector);
+
+    let checkpoint = Checkpoint::of(options);
+    let mut state = match checkpoint.load::<State>() {
+        Some(state)
+            if state
+                .last_copied
+                .map_or(Ok(true), |(start, end)| copier.has_window(source, start..end))? =>
+        {
+            let at = print_rfc3339(state.next);
+            progress::note(format_args!("resuming at {at}; to start over, delete {checkpoint}"));
+            state
+        }
+        _ => {
+            progress::note(format_args!("looking for the oldest sample in {}", source.url()));
+            let start = copier.skip_gap(source, start..end);
+            State { start, next: start, last_copied: None, counts: Counts::default() }
+        }
+    };
+
+    // An interrupted import has written rounded values to its next window.
+    copier
+        .find_seams(source, if state.next > state.start { state.next + WINDOW_MS } else { state.next }..end);
+    if source.is_m3()
+        && options.selector.is_none()
+        && source.may_have(&[Matcher::new("__g0__", "!=", "")], state.start.min(end - WINDOW_MS)..end)
+    {
+        progress::warn(format_args!(
+            "M3 may have Graphite series, with `__g0__` and without a metric name, which are not copied; read them through its Graphite API, and send them as Graphite lines"
+        ));
+    }
+
+    let window_ms = target.window_ms();
+    let share = |state: &State| (state.next - state.start) as f64 / (end - state.start) as f64;
+    let mut progress = Progress::new(share(&state), state.next, state.counts.samples);
+    while state.next < end {
+        let window = state.next..end.min(state.next - state.next.rem_euclid(window_ms) + window_ms);
+        let counts = copier.copy(source, window.clone(), &mut progress).with_context(|| {
+            let at = print_rfc3339(window.start);
+            let advice = if state.counts.samples == 0 && options.between.start.is_none() {
+                " (if the source refuses times outside its retention, give --start)"
+            } else {
+                ""
+            };
+            format!("stopped at {at}, where the same command will resume{advice}")
+        })?;
+        state.counts += counts;
+        state.next = window.end;
+        if counts.samples == 0 {
+            state.next = copier.skip_gap(source, window.end..end);
+        } else if counts.missing == 0 {
+            state.last_copied = Some((window.start, window.end));
+        }
+        checkpoint.save(&state);
+        progress.advance(share(&state), state.next, state.counts.samples);
+    }
+    checkpoint.remove();
+    Ok(Outcome { range: state.start..end, counts: state.counts, omissions: Vec::new() })
+}
