@@ -1,6 +1,6 @@
 // Tests with real clusters.
 
-import { range, shop } from "./support/data";
+import { range, shop, SLOW_QUERY } from "./support/data";
 import type { Flags, Node } from "./support/node";
 import { button, expect, go, inspect, open, region, rows, test } from "./support/test";
 
@@ -58,6 +58,52 @@ test("a killed node shows within 10 s, and partial answers warn", async ({ page,
   await open(page, a, "query", { expr: "count(spread)", view: "table" });
   await expect(page.getByText("This answer may be incomplete.").first()).toBeVisible();
   await expect(rows(page, "Result")).toHaveCount(1);
+});
+
+test("any node shows the notices, queries and lost backup of another node", async ({ page, newNode }) => {
+  const [a, , c] = await threeNodes(newNode, 3);
+  const name = await c.name();
+  await open(page, a, "activity");
+  const write = { method: "POST", body: `long{label="${"x".repeat(70_000)}"} 1\n` };
+  await expect.poll(async () => (await fetch(`${c.url}/api/v1/import/prometheus`, write)).status).toBe(400);
+  await expect(page.getByRole("status").filter({ hasText: "Rejections:" })).toContainText(
+    `reported by node ${name} (${c.address})`,
+  );
+
+  const headers = { "User-Agent": "Grafana/12", "X-Dashboard-Uid": "shop" };
+  const answer = fetch(`${c.url}/api/v1/query_range`, { method: "POST", headers, body: SLOW_QUERY });
+  await expect(rows(page, "Running queries")).toContainText([
+    "Grafana/12 at 127.0.0.1 · Grafana dashboard shop",
+  ]);
+  await button(page, "Stop").click();
+  expect((await answer).status).toBe(499);
+  await expect(rows(page, "Slow queries")).toContainText(["stopped by an administrator"]);
+  await inspect(page, "activity-cluster");
+
+  // Each node resolves this path in its own working directory.
+  const body = JSON.stringify({ location: "/proc/self/cwd/backups" });
+  const created = await fetch(`${c.url}/api/v1/admin/backups/create`, { method: "POST", body });
+  expect((await created.json()).error).toBeUndefined();
+  await expect.poll(async () => (await a.cluster()).backups.last).toBeTruthy();
+  await c.kill();
+  await expect(page.getByRole("main")).toContainText("These lists are incomplete: 1 node did not answer.");
+
+  await go(page, "Cluster");
+  const tile = page.getByRole("article", { name });
+  await expect(tile.getByRole("button", { name: "Heal" })).toBeVisible();
+  await tile.getByRole("button", { name: "Remove" }).click();
+  await page.getByLabel("The node will never return").check();
+  await expect(page.getByRole("dialog")).toContainText(/no other node has the last good backup/i);
+  await inspect(page, "plan-warning");
+  // The page asks for confirmation again if the plan has become stale.
+  await expect(async () => {
+    const confirm = button(page, `Remove ${name} permanently`);
+    if (await confirm.isVisible()) await confirm.click({ timeout: 5000 });
+    await expect(page).toHaveURL(/jobs/, { timeout: 5000 });
+  }).toPass();
+  await go(page, "Cluster");
+  await expect(region(page, "Backups")).toContainText("Last good backupmissing");
+  await inspect(page, "backup-missing");
 });
 
 test("a drain shows its plan and progress, and is cancelled, paused and throttled", async ({

@@ -21,6 +21,8 @@ test("the graph fills the window, and its legend is readable in a narrow one", a
   const before = await height();
   await page.setViewportSize({ width: 1360, height: 1260 });
   await expect.poll(height).toBeCloseTo(before + 400, -1);
+  await page.setViewportSize({ width: 1366, height: 768 });
+  await expect.poll(height).toBe(460);
 
   await page.setViewportSize({ width: 390, height: 400 });
   await expect.poll(height).toBe(280);

@@ -13,6 +13,11 @@ test("an empty node shows how to send data, and turns green at the first sample"
   await page.goto(node.url);
   const snippet = region(page, "Send data").locator("pre");
   await expect(snippet).toContainText(`url: ${node.url}/api/v1/write`);
+  await expect(snippet).toContainText("send_native_histograms: true\n    send_exemplars: true");
+  await expect(page.getByRole("link", { name: "Manual" })).toHaveAttribute(
+    "href",
+    "https://sarsen.dev/docs/",
+  );
   await inspect(page, "start");
   await button(page, "OpenTelemetry").click();
   await expect(snippet).toContainText(`otlphttp:\n    endpoint: ${node.url}\n`);
@@ -111,6 +116,22 @@ test("the conditions of the node are on every page", async ({ page, newNode }) =
   await open(page, await (await newNode({ "limits-disk-free-min": "1000000GiB" })).start(), "query");
   await expect(page.getByRole("status")).toContainText(/Read only: .*limits.disk_free_min/);
   await expect(page).toHaveTitle(/^Read-only/);
+});
+
+test("a phone folds the menu into a header of one row", async ({ page, node }) => {
+  await open(page, node, "query");
+  await expect(page.getByRole("navigation")).toBeVisible();
+  await expect(button(page, "Menu")).toBeHidden();
+  await page.setViewportSize({ width: 390, height: 740 });
+  await expect(page.getByRole("link", { name: "One node" })).toBeVisible();
+  expect((await page.getByRole("banner").boundingBox())!.height).toBeLessThan(60);
+
+  await button(page, "Menu").click();
+  await expect(button(page, "Dark")).toBeVisible();
+  await inspect(page, "menu");
+  await go(page, "Activity");
+  await expect(region(page, "Running queries")).toBeVisible();
+  await expect(page.getByRole("navigation")).toBeHidden();
 });
 
 test("the footer leads to the configuration, which hides secrets", async ({ page, node }) => {

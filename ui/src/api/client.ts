@@ -74,6 +74,7 @@ export const api = {
   node: () => status<Api.NodeStatus>("status/node?brief=true"),
   storage: async () => (await status<Api.NodeStatus>("status/node")).storage,
   cluster: () => status<Api.ClusterStatus>("status/cluster"),
+  senders: () => status<Api.Senders>("status/senders"),
   events: () => status<Api.Events>("status/events"),
   placement: () => status<Api.Placement>("status/placement"),
   queries: () => status<Api.Queries>("status/queries"),

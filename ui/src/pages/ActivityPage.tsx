@@ -2,10 +2,11 @@ import { useContext } from "preact/hooks";
 import { api } from "../api/client";
 import { useAction, useLoad } from "../api/hooks";
 import type { QueryRecord, QueryTotal } from "../api/types";
-import { count, elapsed, localTime } from "../lib/format";
+import { describeClient } from "../lib/clients";
+import { count, elapsed, localTime, plural } from "../lib/format";
 import { printDuration } from "../lib/promql";
 import { Bar, Card } from "../parts/Card";
-import { Failure, Pending } from "../parts/Notice";
+import { Failure, Notice, Pending } from "../parts/Notice";
 import { QueryText } from "../parts/QueryText";
 import { type Column, Table } from "../parts/Table";
 import { POLL_MS } from "../shell/status";
@@ -13,11 +14,11 @@ import { IsAdmin } from "../shell/user";
 
 const QUERY: Column<QueryRecord | QueryTotal> = {
   title: "Query",
-  cell: ({ namespace, query, path, client }) => (
+  cell: ({ namespace, query, path, client, source }) => (
     <>
       <QueryText query={query} />
       <small>
-        {path} · {client}
+        {path} · {source?.address ? describeClient(source) : client}
         {namespace && namespace !== "default" && ` · ${namespace}`}
       </small>
     </>
@@ -40,7 +41,7 @@ const COLUMNS: Column<QueryRecord>[] = [
   { title: "Time", numeric: true, order: (row) => row.seconds, cell: (row) => elapsed(row.seconds) },
 ];
 
-function Costliest({ totals }: { totals: QueryTotal[] }) {
+function Costliest({ totals, scope }: { totals: QueryTotal[]; scope: string }) {
   const time = (title: string, of: (total: QueryTotal) => number): Column<QueryTotal> => ({
     title,
     numeric: true,
@@ -50,7 +51,7 @@ function Costliest({ totals }: { totals: QueryTotal[] }) {
   return (
     <Card
       title="Costliest queries"
-      aside={<small>By total time on this node, in the last one to two hours</small>}
+      aside={<small>By total time on {scope}, in the last one to two hours</small>}
     >
       <Table
         label="Costliest queries"
@@ -89,8 +90,10 @@ export function ActivityPage() {
   const queries = useLoad(api.queries, [], POLL_MS);
   const action = useAction(queries.reload);
   if (!queries.data) return <Pending of={queries} />;
+  const { cluster, slow_seconds } = queries.data;
+  const scope = cluster ? "all nodes" : "this node";
   // An older node does not report `costliest`.
-  const { running, slow, slow_seconds, costliest = [] } = queries.data;
+  const { running, slow, costliest = [] } = cluster ?? queries.data;
   const stop = ({ id }: QueryRecord) => (
     <button class="danger" onClick={() => action.run(() => api.stopQuery(id))}>
       Stop
@@ -99,7 +102,12 @@ export function ActivityPage() {
   return (
     <>
       <Failure error={action.error ?? queries.error} />
-      <Card title="Running queries" aside={<small>Sent to this node</small>}>
+      {cluster && cluster.missing_nodes > 0 && (
+        <Notice tone="warn" title="These lists are incomplete:">
+          {plural(cluster.missing_nodes, "node")} did not answer.
+        </Notice>
+      )}
+      <Card title="Running queries" aside={<small>On {scope}</small>}>
         <Table
           label="Running queries"
           rows={running}
@@ -108,13 +116,13 @@ export function ActivityPage() {
           columns={isAdmin ? [...COLUMNS, { title: "Action", numeric: true, cell: stop }] : COLUMNS}
         />
       </Card>
-      <Costliest totals={costliest} />
+      <Costliest totals={costliest} scope={scope} />
       <Card title="Slow queries" aside={<small>Took {elapsed(slow_seconds)} or more, or were stopped</small>}>
         <Table
           label="Slow queries"
           rows={slow}
           pageSize={20}
-          empty="No query was slow since this node started."
+          empty={`No query was slow since ${cluster ? "the nodes" : "this node"} started.`}
           columns={[
             ...COLUMNS,
             {

@@ -1,12 +1,15 @@
 import { useState } from "preact/hooks";
 import { api, DATA_BASE } from "../api/client";
 import { useLoad } from "../api/hooks";
+import type { Refusal } from "../api/types";
+import { capitalize, elapsed, plural } from "../lib/format";
 import { link } from "../lib/route";
 import { shellWord } from "../lib/shell";
-import { Card } from "../parts/Card";
+import { Badge, Card } from "../parts/Card";
 import { CopyButton, Tabs } from "../parts/controls";
 import { Failure } from "../parts/Notice";
-import { POLL_MS } from "../shell/status";
+import { causeOf, dropsRequests, RefusalDetails } from "../parts/Refusal";
+import { type PageProps, POLL_MS } from "../shell/status";
 
 const SENDERS = {
   prometheus: "Prometheus",
@@ -19,7 +22,10 @@ const SENDERS = {
 const RECIPES = {
   prometheus: {
     hint: "Add this to prometheus.yml, and reload Prometheus.",
-    code: `remote_write:\n  - url: ${DATA_BASE}/api/v1/write`,
+    code: `remote_write:
+  - url: ${DATA_BASE}/api/v1/write
+    send_native_histograms: true
+    send_exemplars: true`,
   },
   otel: {
     hint: "Add this exporter to your OpenTelemetry Collector. An SDK takes the same endpoint, over HTTP.",
@@ -64,6 +70,50 @@ function Snippet({ code }: { code: string }) {
   );
 }
 
+/** Returns the most severe problem with the writes to a namespace, if there is any. */
+function problemOf({ senders, namespace }: PageProps) {
+  // A request without a known or existing namespace may have been meant for this one.
+  const refused = senders?.refused.filter(
+    (refusal) => refusal.cause === "namespace" || (refusal.namespace ?? namespace) === namespace,
+  );
+  if (refused?.some(dropsRequests)) {
+    return {
+      tone: "bad",
+      title: "Writes are refused",
+      text: "Their samples are lost. The cause and the fix are below.",
+    };
+  }
+  if (senders?.silent.some((silence) => silence.namespace === namespace)) {
+    return { tone: "warn", title: "Your data has stopped arriving", text: "New samples are overdue." };
+  }
+  if (refused?.some(({ lasting, cause }) => lasting && cause === "samples")) {
+    return { tone: "warn", title: "Some samples are rejected", text: "The cause and the fix are below." };
+  }
+  return undefined;
+}
+
+function Refusals({ refused }: { refused: Refusal[] }) {
+  return (
+    <Card
+      title="Refused writes"
+      aside={<small>At any node, until five minutes after the last request</small>}
+    >
+      {refused.map((refusal) => (
+        <article class="tile">
+          <div class="row">
+            <strong>{capitalize(causeOf(refusal))}</strong>
+            {refusal.lasting && <Badge tone={dropsRequests(refusal) ? "bad" : "warn"}>recurring</Badge>}
+            <small>
+              {plural(refusal.requests, "request")}, last seen {elapsed(refusal.last_seconds_ago || 1)} ago
+            </small>
+          </div>
+          <RefusalDetails refusal={refusal} />
+        </article>
+      ))}
+    </Card>
+  );
+}
+
 function FirstSample() {
   const [metric, setMetric] = useState<string>();
   async function look(signal: AbortSignal) {
@@ -88,11 +138,21 @@ function FirstSample() {
   );
 }
 
-export function StartPage() {
+export function StartPage(props: PageProps) {
   const [sender, setSender] = useState<keyof typeof SENDERS>("prometheus");
+  const problem = problemOf(props);
+  const refused = props.senders?.refused ?? [];
   return (
     <div class="stack narrow">
-      <FirstSample />
+      {problem ? (
+        <div class={`verdict ${problem.tone}`} role="status">
+          <h2 class="dot">{problem.title}</h2>
+          <p>{problem.text}</p>
+        </div>
+      ) : (
+        <FirstSample />
+      )}
+      {refused.length > 0 && <Refusals refused={refused} />}
       <Card
         title="Send data"
         aside={<Tabs label="Sender" value={sender} options={SENDERS} onChange={setSender} />}

@@ -1,14 +1,16 @@
-import { useEffect, useErrorBoundary, useLayoutEffect, useRef } from "preact/hooks";
+import { useEffect, useErrorBoundary, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { BASE, NAMESPACE } from "../api/client";
 import { elapsed, shortIds } from "../lib/format";
+import { MANUAL } from "../lib/manual";
 import { link, useRoute } from "../lib/route";
 import { Dark, useTheme } from "../lib/theme";
 import { Failure } from "../parts/Notice";
-import { NamespacePicker } from "./NamespacePicker";
+import { currentNamespace, NamespacePicker } from "./NamespacePicker";
 import { NodeNotices, StartupCard } from "./NodeNotices";
 import { PAGES } from "./pages";
+import { RefusalNotices, SilenceNotice } from "./SenderNotices";
 import { Shortcuts } from "./Shortcuts";
-import { verdictOf, useStatus } from "./status";
+import { verdictOf, useSenders, useStatus } from "./status";
 import { IsAdmin, UserButton, useUser } from "./user";
 
 export function App() {
@@ -17,12 +19,16 @@ export function App() {
   const { user, isAdmin, isKnown } = useUser();
   const isBound = !!user?.namespaces;
   const status = useStatus(isBound);
+  const senders = useSenders(isBound, status);
+  // Folding hides the menu, but only in a narrow window.
+  const [isFolded, setFolded] = useState(true);
   const [crash, clearCrash] = useErrorBoundary();
   const { node, cluster } = status.data ?? {};
   const verdict = verdictOf(status);
   const pages = PAGES.filter(({ Page }) => Page || !isBound);
   const current = pages.find(({ path }) => path === page);
   const isOpen = isBound || !!cluster;
+  const pageProps = { params, senders, namespace: currentNamespace(user?.namespaces) };
 
   // Menu links restore each page's last URL, so that visiting another page does not discard a query.
   const visited = useRef(new Map<string, string>()).current;
@@ -42,27 +48,34 @@ export function App() {
 
   return (
     <Dark.Provider value={theme.dark}>
-      <header class="top">
+      <header class={isFolded ? "top folded" : "top"}>
         <a class="brand" href="#/">
           <img src={`${BASE}/ui/icon.svg`} alt="" width="24" height="24" />
           Sarsen
         </a>
+        <button class="fold" aria-expanded={!isFolded} onClick={() => setFolded(!isFolded)}>
+          Menu
+        </button>
         <nav aria-label="Pages">
           {pages
             .filter(({ isInFooter }) => !isInFooter)
             .map(({ path, title }) => (
-              <a href={addressOf(path)} aria-current={path === page ? "page" : undefined}>
+              <a
+                href={addressOf(path)}
+                aria-current={path === page ? "page" : undefined}
+                onClick={() => setFolded(true)}
+              >
                 {title}
               </a>
             ))}
         </nav>
+        {!isBound && (
+          <a class={`badge dot ${verdict.tone}`} href={link("cluster")} aria-live="polite">
+            {verdict.title}
+          </a>
+        )}
         <div class="row">
           {user && <NamespacePicker bound={user.namespaces} />}
-          {!isBound && (
-            <a class={`badge dot ${verdict.tone}`} href={link("cluster")} aria-live="polite">
-              {verdict.title}
-            </a>
-          )}
           {user && <UserButton user={user} />}
           <button class="quiet" onClick={theme.toggle}>
             {theme.dark ? "Light" : "Dark"}
@@ -73,24 +86,32 @@ export function App() {
       <main class={status.error ? "stack stale" : "stack"}>
         <h1 class="unseen">{current?.title ?? "Sarsen"}</h1>
         {isKnown && <NodeNotices status={status} />}
+        {/* The Send data page lists all refusals itself. */}
+        {senders && page !== "start" && <RefusalNotices refused={senders.refused} />}
+        {senders && <SilenceNotice silent={senders.silent} />}
         <Failure error={crash} />
         {node && !cluster && <StartupCard node={node} />}
         {isOpen && current && !crash && (
           <IsAdmin.Provider value={isAdmin}>
-            {current.Page && <current.Page node={node} params={params} />}
+            {current.Page && <current.Page node={node} {...pageProps} />}
             {current.ClusterPage && node && cluster && (
-              <current.ClusterPage node={node} cluster={cluster} verdict={verdict} params={params} />
+              <current.ClusterPage node={node} cluster={cluster} verdict={verdict} {...pageProps} />
             )}
           </IsAdmin.Provider>
         )}
       </main>
-      {node && (
-        <footer>
-          Sarsen {node.version} · node {shortIds(node.node ?? "–")} · up for{" "}
-          {elapsed(node.uptimeSeconds || 1)} · <a href={link("configuration")}>Configuration</a> ·{" "}
-          <a href={`${BASE}/ui/licenses.txt`}>Licences</a>
-        </footer>
-      )}
+      <footer>
+        {node && (
+          <>
+            Sarsen {node.version} · node {shortIds(node.node ?? "–")} · up for{" "}
+            {elapsed(node.uptimeSeconds || 1)} · <a href={link("configuration")}>Configuration</a> ·{" "}
+          </>
+        )}
+        <a href={MANUAL} rel="noreferrer">
+          Manual
+        </a>{" "}
+        · <a href={`${BASE}/ui/licenses.txt`}>Licences</a>
+      </footer>
     </Dark.Provider>
   );
 }

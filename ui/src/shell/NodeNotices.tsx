@@ -1,9 +1,9 @@
-// Notices about the serving node's state, shown on every page.
+// Notices about the state of the nodes, shown on every page.
 
 import { BASE, baseOf } from "../api/client";
 import type { Loaded } from "../api/hooks";
-import type { Explosion, NodeStatus } from "../api/types";
-import { bytes, capitalize, count, localTime } from "../lib/format";
+import type { Explosion, Member, NodeStatus, Notice as Report } from "../api/types";
+import { bytes, capitalize, count, localTime, plural, shortIds } from "../lib/format";
 import { selector } from "../lib/promql";
 import { link } from "../lib/route";
 import { shellWord } from "../lib/shell";
@@ -18,10 +18,58 @@ function titleOf(condition: string) {
   return capitalize(condition.replaceAll("_", " "));
 }
 
+/** Returns the reports of all nodes, or only the serving node's if it is starting or has an older version. */
+function reportsOf({ node, cluster }: Status): Report[] {
+  if (cluster?.notices) return cluster.notices;
+  const reports = node.conditions.map(({ condition, text }): Report => ({
+    kind: condition,
+    text,
+    nodes: [],
+  }));
+  for (const kind of ["rejections", "suggestion"] as const) {
+    if (node[kind]) reports.push({ kind, text: node[kind], nodes: [] });
+  }
+  return reports;
+}
+
+function nameNodes(ids: string[], members: Member[]) {
+  if (ids.length === members.length) return "all nodes";
+  const names = ids.map((id) => {
+    const member = members.find((member) => member.id === id);
+    return shortIds(member ? `${id} (${member.address})` : id);
+  });
+  return `${ids.length > 1 ? "nodes" : "node"} ${names.join(", ")}`;
+}
+
+/** Shows the reports of one kind. All but the first are folded, because each node may have its own text. */
+function ReportsNotice({ kind, reports, members }: { kind: string; reports: Report[]; members: Member[] }) {
+  const [first, ...others] = reports.map(({ text, nodes }) => (
+    <>
+      {members.length > 1 && nodes.length > 0 && `reported by ${nameNodes(nodes, members)}: `}
+      <Prose text={text} />.
+    </>
+  ));
+  return (
+    <Notice tone="warn" title={`${titleOf(kind)}:`}>
+      {first}
+      {others.length > 0 && (
+        <details>
+          <summary>{plural(reports.slice(1).flatMap(({ nodes }) => nodes).length, "more node")}</summary>
+          {others.map((report) => (
+            <p>{report}</p>
+          ))}
+        </details>
+      )}
+    </Notice>
+  );
+}
+
 export function NodeNotices({ status: { data, error } }: { status: Loaded<Status> }) {
   if (error) return isAuthError(error) ? <Failure error={error} /> : <Unreachable last={data} />;
   if (!data) return null;
-  const { state, reason, conditions, explosion, suggestion, rejections } = data.node;
+  const { state, reason, explosion } = data.node;
+  const reports = reportsOf(data);
+  const kinds = [...new Set(reports.map(({ kind }) => kind))];
   return (
     <>
       {data.cluster && state !== "ready" && (
@@ -29,22 +77,15 @@ export function NodeNotices({ status: { data, error } }: { status: Loaded<Status
           <Prose text={capitalize(reason)} />
         </Notice>
       )}
-      {conditions.map(({ condition, text }) => (
-        <Notice tone="warn" title={`${titleOf(condition)}:`}>
-          <Prose text={text} />.
-        </Notice>
+      {kinds.map((kind) => (
+        <ReportsNotice
+          key={kind}
+          kind={kind}
+          reports={reports.filter((report) => report.kind === kind)}
+          members={data.cluster?.nodes ?? []}
+        />
       ))}
-      {rejections && (
-        <Notice tone="warn" title="Rejections:">
-          <Prose text={rejections} />.
-        </Notice>
-      )}
       {explosion && <ExplosionNotice {...explosion} />}
-      {suggestion && (
-        <Notice tone="warn" title="Suggestion:">
-          <Prose text={suggestion} />.
-        </Notice>
-      )}
     </>
   );
 }

@@ -1,4 +1,5 @@
 import { useLayoutEffect, useState } from "preact/hooks";
+import { MANUAL } from "../lib/manual";
 import { Dialog } from "../parts/Dialog";
 import { PAGES } from "./pages";
 
@@ -41,8 +42,12 @@ export function Shortcuts({ addressOf }: { addressOf: (path: string) => string }
       {open && (
         <Dialog title="Help" onClose={() => setOpen(false)}>
           <p>
-            Packages install the manual in <code>/usr/share/doc/sarsen</code>. The command{" "}
-            <code>sarsen help KEY</code> explains a configuration key.
+            Packages install the{" "}
+            <a href={MANUAL} rel="noreferrer">
+              manual
+            </a>{" "}
+            in <code>/usr/share/doc/sarsen</code>. The command <code>sarsen help KEY</code> explains a
+            configuration key.
           </p>
           <h3>Keyboard shortcuts</h3>
           <dl class="keys">

@@ -2,7 +2,7 @@
 
 import { api, ApiError } from "../api/client";
 import { type Loaded, useLoad } from "../api/hooks";
-import type { ClusterStatus, NodeStatus } from "../api/types";
+import type { ClusterStatus, NodeStatus, Senders } from "../api/types";
 import { capitalize } from "../lib/format";
 import type { Tone } from "../parts/Notice";
 
@@ -25,6 +25,10 @@ export interface PageProps {
   params: URLSearchParams;
   /** Absent for a user who is bound to namespaces. */
   node?: NodeStatus;
+  /** The namespace whose series are shown. */
+  namespace: string;
+  /** Absent while unknown. */
+  senders?: Senders;
 }
 
 export interface ClusterPageProps extends PageProps {
@@ -42,6 +46,17 @@ export function useStatus(isBound: boolean) {
     return { node, cluster: isOpen ? await api.cluster() : undefined, receivedMs: Date.now() };
   }
   return useLoad(load, [isBound], POLL_MS) as Loaded<Status>;
+}
+
+/** Returns the refused and silent senders, unless the last request failed or an older node responded. */
+export function useSenders(isBound: boolean, status: Loaded<Status>) {
+  const bound = useLoad(
+    async () => (isBound ? api.senders() : undefined),
+    [isBound],
+    isBound ? POLL_MS : undefined,
+  );
+  if (status.error || bound.error) return undefined;
+  return bound.data ?? status.data?.cluster?.senders;
 }
 
 export const isAuthError = (error: Error) => error instanceof ApiError && [401, 403].includes(error.status);

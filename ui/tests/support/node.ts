@@ -5,7 +5,7 @@ import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { join, resolve } from "node:path";
 import type { ClusterStatus } from "../../src/api/types";
 
 export type Flags = Record<string, string>;
@@ -50,7 +50,9 @@ export class Node {
       ...this.flags,
     };
     const words = Object.entries(flags).map(([name, value]) => `--${name}=${value}`);
-    this.child = spawn(process.env.SARSEN_BIN ?? "../target/debug/sarsen", ["server", ...words], {
+    const binary = resolve(process.env.SARSEN_BIN ?? "../target/debug/sarsen");
+    this.child = spawn(binary, ["server", ...words], {
+      cwd: this.dir,
       env: {},
       stdio: ["ignore", "ignore", "pipe"],
     });

@@ -1,23 +1,29 @@
 import type { ClusterStatus } from "../../api/types";
 import { bytes, elapsed, localTime } from "../../lib/format";
 import { Badge, Card, Figures } from "../../parts/Card";
-import { Prose } from "../../parts/Notice";
+import { Notice, Prose } from "../../parts/Notice";
 import { Table } from "../../parts/Table";
 
 /** Shows the last good backup, the schedule and the recent backup jobs. */
-export function Backups({ backups: { last, schedule, jobs } }: { backups: ClusterStatus["backups"] }) {
+export function Backups({ backups }: { backups: ClusterStatus["backups"] }) {
+  const { last, last_is_missing, schedule, jobs } = backups;
+  const age = last ? `${elapsed(Math.max(Date.now() - last.started_ms, 1000) / 1000)} ago` : "none";
   return (
     <Card title="Backups" aside={<small>{schedule?.location ?? last?.location}</small>}>
       <Figures
         of={{
-          "Last good backup": last
-            ? `${elapsed(Math.max(Date.now() - last.started_ms, 1000) / 1000)} ago`
-            : "none",
-          Size: last && bytes(last.bytes),
+          "Last good backup": last_is_missing ? <span class="toned bad">missing</span> : age,
+          Size: last && !last_is_missing ? bytes(last.bytes) : null,
           Schedule: schedule ? `every ${elapsed(schedule.interval_s)}` : "off",
           Kept: schedule && (schedule.keep ? `at most ${schedule.keep}` : "all"),
         }}
       />
+      {last_is_missing && (
+        <Notice tone="bad">
+          The backup from {age} was in a folder of a node that is gone. Make a new one with{" "}
+          <code>sarsen backup create</code>.
+        </Notice>
+      )}
       {jobs.length === 0 ? (
         <small>
           <Prose text="Make one with `sarsen backup create`, or regularly with `sarsen backup schedule`." />

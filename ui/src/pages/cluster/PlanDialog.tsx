@@ -130,6 +130,11 @@ function PlanDetails({ plan }: { plan: Plan }) {
           <Prose text={capitalize(plan.shortfall)} />
         </Notice>
       )}
+      {plan.warnings?.map((text) => (
+        <Notice tone="warn">
+          <Prose text={capitalize(text)} />.
+        </Notice>
+      ))}
       {plan.stranded_shards.length > 0 && (
         <Notice tone="bad">
           Shards {plan.stranded_shards.join(", ")} have no live copy to rebuild from.

@@ -94,7 +94,7 @@ export function QueryPage({ params, node }: PageProps) {
   const card = isFolded ? "card folded" : "card";
   return (
     <>
-      <section class={card} aria-label="Expressions">
+      <section class={`${card} expressions`} aria-label="Expressions">
         {drafts.map(expression)}
         <div class="row">
           <button class="primary" onClick={() => run()}>

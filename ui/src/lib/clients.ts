@@ -1,0 +1,12 @@
+import type { Client } from "../api/types";
+
+/** Describes a sender, or the source of a query. */
+export function describeClient({ agent, forwarded_for, address, user, dashboard }: Client) {
+  const parts = [
+    agent ?? "a client",
+    address && `at ${forwarded_for ? `${forwarded_for} via ${address}` : address}`,
+    user && `as ${user}`,
+    dashboard && `· Grafana dashboard ${dashboard}`,
+  ];
+  return parts.filter(Boolean).join(" ");
+}
