@@ -23,11 +23,10 @@ fn start_empty(terminal: &mut Terminal, dir: &str) -> Client {
 }
 
 #[test]
-#[ignore = "needs prometheus, victoria-metrics, vmctl and jq"]
-fn history_is_copied_by_an_import_from_a_snapshot_and_through_the_query_api() {
+#[ignore = "needs prometheus, victoria-metrics and jq"]
+fn history_is_copied_by_an_import_and_through_the_query_api() {
     let (mut terminal, mut page) = (Terminal::new(), Page::open("docs/start/migrate.md"));
-    let flags = ["--web.enable-admin-api"];
-    let prometheus = prometheus_with(&terminal.path("old"), free_port(), &scrape_config(&[]), &flags);
+    let prometheus = prometheus_with(&terminal.path("old"), free_port(), &scrape_config(&[]), &[]);
     let victoria = victoria_metrics(&terminal.path("old"));
     // A sample for every second of two hours, so that one lies on each boundary between the script's requests.
     let start = now_ms() / 1000 * 1000 - 7_300_000;
@@ -51,13 +50,6 @@ fn history_is_copied_by_an_import_from_a_snapshot_and_through_the_query_api() {
     terminal.run(page.through("--dry-run"));
     terminal.run(page.through("sarsen import"));
     assert!(samples(&new, "level") == expected);
-
-    let new = start_empty(&mut terminal, "from-snapshot");
-    // The progress bar of vmctl needs a terminal device.
-    terminal.fill("vmctl", r#"on_tty() { script -qec "$*" /dev/null; }; on_tty vmctl"#);
-    terminal.fill("DIR", "$(echo old/prometheus/snapshots/*)");
-    terminal.run(page.through("vmctl"));
-    assert!(samples(&new, r#"level{site="berlin"}"#)[0]["values"] == *values);
 
     let new = start_empty(&mut terminal, "from-export");
     terminal.fill("http://victoria:8428", victoria.client.url());
