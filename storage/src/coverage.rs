@@ -9,7 +9,7 @@
 //! The inference misses a shard that the node has given away, but whose files it still has.
 
 use crate::directory::Directory;
-use crate::engine::damage::{Ledger, SNAPSHOT};
+use crate::engine::damage::{DamageList, SNAPSHOT};
 use crate::{Identity, Result, block};
 use disk::{OpenMode, Vfs};
 use model::{Matcher, Shard, ShardSet};
@@ -51,9 +51,9 @@ pub fn check(vfs: Arc<dyn Vfs>, path: &Path) -> Result<Option<String>> {
          instead, stop the node and remove the file `damage`",
         shards as usize - missing.len()
     );
-    let mut ledger = Ledger::open(&dir)?;
-    ledger.add_shards(missing, SNAPSHOT, what.clone());
-    ledger.save(&dir)?;
+    let mut damage = DamageList::open(&dir)?;
+    damage.add_shards(missing, SNAPSHOT, what.clone());
+    damage.save(&dir)?;
     Ok(Some(what))
 }
 

@@ -18,7 +18,7 @@
 //! The WAL itself tracks the segments after the first ([`disk::log::Options::reach`]).
 
 use super::Engine;
-use super::damage::{Finding, Ledger, parse_digest, render_digest};
+use super::damage::{DamageList, Finding, parse_digest, render_digest};
 use crate::directory::Directory;
 use crate::note::Note;
 use crate::{Result, block, wal};
@@ -76,7 +76,7 @@ pub(super) struct Found<'a> {
     pub blocks: &'a [Vec<Arc<block::Reader>>],
     /// Block files that exist but cannot be opened.
     pub unreadable: &'a [(Shard, PathBuf)],
-    pub ledger: &'a Ledger,
+    pub damage: &'a DamageList,
     /// Blocks that end before this timestamp may have expired. On a full disk they are deleted but stay in the
     /// manifest.
     pub removable: i64,
@@ -148,7 +148,7 @@ impl List {
     }
 
     /// Returns a damage report if the first WAL segments are missing. Its wording must not change, because it is
-    /// compared with the saved report ([`Ledger::remove_if_changed`]).
+    /// compared with the saved report ([`DamageList::remove_if_changed`]).
     fn missing_log(&self, log: &Log) -> Option<Finding> {
         let segments = log.segments();
         let first = segments.first().map(|info| info.segment);
@@ -182,7 +182,7 @@ impl List {
         let missing =
             self.blocks.iter().filter(|block| !there.contains(&(block.shard, block.name.as_str().into())));
         let is_news =
-            |one: &Finding| one.range.max.0 >= found.removable && !found.ledger.has_entry(&one.source);
+            |one: &Finding| one.range.max.0 >= found.removable && !found.damage.has_entry(&one.source);
         missing.map(finding).filter(is_news).collect()
     }
 }

@@ -1,4 +1,4 @@
-//! The damage ledger: records where samples may be missing, until they are verified to be back.
+//! The damage list: records where samples may be missing, until they are verified to be back.
 //!
 //! ```text
 //! a read of a block fails ─▶ pending: the block stays, and is retried
@@ -17,7 +17,7 @@
 //!   digests, which predate the corruption, could close the entry.
 //! * A torn WAL tail is not damage.
 //!
-//! Lock order: shard ▸ ledger.
+//! Lock order: shard ▸ list.
 
 use super::quarantine::{self, Quarantined};
 use crate::Result;
@@ -65,14 +65,14 @@ pub(super) struct Entry {
 
 /// All unrepaired damage, plus repaired holes that are still in the WAL.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Ledger {
+pub(crate) struct DamageList {
     entries: Vec<Entry>,
     next: u64,
     /// Whether there are unsaved changes.
     dirty: bool,
 }
 
-/// Newly detected damage, to be added to the ledger.
+/// Newly detected damage, to be added to the list.
 pub(crate) struct Finding {
     /// The affected shard, or `None` if any shard may be affected.
     pub shard: Option<model::Shard>,
@@ -108,7 +108,7 @@ impl Finding {
     }
 }
 
-/// Returns the ledger key of a damaged block.
+/// Returns the key of a damaged block.
 pub(super) fn block_source(shard: model::Shard, file: &str) -> String {
     format!("block/{}/{file}", shard.0)
 }
@@ -181,7 +181,7 @@ impl Entry {
     }
 }
 
-impl Ledger {
+impl DamageList {
     fn render(&self) -> String {
         let mut body = format!("next = {}\n", self.next);
         for Entry { number, shards, range, source, what, digest, .. } in &self.entries {
@@ -192,7 +192,7 @@ impl Ledger {
         body
     }
 
-    fn parse(body: &str) -> Option<Ledger> {
+    fn parse(body: &str) -> Option<DamageList> {
         let (first, rest) = body.split_once('\n')?;
         let next = first.strip_prefix("next = ")?.parse().ok()?;
         let mut entries: Vec<Entry> = Vec::new();
@@ -206,35 +206,35 @@ impl Ledger {
         let numbered = entries.is_sorted_by(|a, b| a.number < b.number)
             && entries.last().is_none_or(|last| last.number < next)
             && next < NUMBERS_MAX;
-        let ledger = Ledger { entries, next, dirty: false };
-        (numbered && ledger.render() == body).then_some(ledger)
+        let list = DamageList { entries, next, dirty: false };
+        (numbered && list.render() == body).then_some(list)
     }
 
-    /// Loads the ledger of `dir`. If the file and its copy are corrupt, all data is reported as possibly damaged.
-    pub fn open(dir: &Directory) -> Result<Ledger> {
-        let mut ledger = Ledger::default();
-        match dir.read_mirrored(FILE, Ledger::parse)? {
-            Note::Valid(found) => ledger = found,
+    /// Loads the list of `dir`. If the file and its copy are corrupt, all data is reported as possibly damaged.
+    pub fn open(dir: &Directory) -> Result<DamageList> {
+        let mut list = DamageList::default();
+        match dir.read_mirrored(FILE, DamageList::parse)? {
+            Note::Valid(found) => list = found,
             Note::Missing => {}
             Note::Corrupt => {
                 let what = format!("{} (the list of known damage) is corrupt", dir.path.join(FILE).display());
-                ledger.add(Finding::anywhere(
+                list.add(Finding::anywhere(
                     FILE.to_owned(),
                     format!("{what}, so any data may be incomplete"),
                 ));
                 for (file, _) in quarantine::list(dir)? {
-                    ledger.add(Finding::of_block(file.shard, &file.name, &what, None));
+                    list.add(Finding::of_block(file.shard, &file.name, &what, None));
                 }
             }
         }
         if !dir.has(FILE)? {
             // The warning about a partial snapshot says that removing the file accepts it.
-            ledger.remove(SNAPSHOT);
+            list.remove(SNAPSHOT);
         }
-        Ok(ledger)
+        Ok(list)
     }
 
-    /// Writes the ledger if it has unsaved changes.
+    /// Writes the list if it has unsaved changes.
     pub fn save(&mut self, dir: &Directory) -> Result<()> {
         if self.dirty {
             dir.write_mirrored(FILE, &self.render())?;
@@ -344,7 +344,7 @@ impl Ledger {
     }
 
     /// Deletes the quarantined files that have no entry. A crash during repair can leave them behind, and so does an
-    /// administrator who removes the ledger and its copy to accept the loss.
+    /// administrator who removes the list and its copy to accept the loss.
     pub fn sweep_quarantine(&self, dir: &Directory) -> Result<()> {
         let wanted = self.files();
         for (file, _) in quarantine::list(dir)?.iter().filter(|(file, _)| !wanted.contains(file)) {
@@ -383,23 +383,23 @@ fn quarantined(source: &str) -> Option<Quarantined> {
     Quarantined::parse(shard, name)
 }
 
-/// The ledger of an open engine, together with the pending damage of its blocks.
+/// The list of an open engine, together with the pending damage of its blocks.
 pub(super) struct DamageLog {
     dir: Directory,
     shards: u32,
-    ledger: Mutex<Ledger>,
-    /// Held while the file is written. Readers of `ledger` must not wait for the disk.
+    list: Mutex<DamageList>,
+    /// Held while the file is written. Readers of `list` must not wait for the disk.
     saving: Mutex<()>,
     /// Value of [`block::failed_reads`] at the last scan that found no block with a problem.
     clean_at: AtomicU64,
 }
 
 impl DamageLog {
-    pub fn new(dir: &Directory, shards: u32, ledger: Ledger) -> DamageLog {
+    pub fn new(dir: &Directory, shards: u32, list: DamageList) -> DamageLog {
         DamageLog {
             dir: dir.clone(),
             shards,
-            ledger: Mutex::new(ledger),
+            list: Mutex::new(list),
             saving: Mutex::new(()),
             clean_at: u64::MAX.into(),
         }
@@ -409,7 +409,7 @@ impl DamageLog {
     pub fn list(&self, shards: &[ShardStore]) -> Vec<Damage> {
         // Pending damage becomes an entry, so reading them in that order cannot miss any.
         let mut all = self.pending(shards);
-        all.extend(self.ledger.lock().damages(self.shards));
+        all.extend(self.list.lock().damages(self.shards));
         all
     }
 
@@ -441,40 +441,40 @@ impl DamageLog {
     /// Returns the description of all pending damage, and of each unrepaired entry.
     pub fn descriptions(&self, shards: &[ShardStore]) -> Vec<String> {
         let mut all: Vec<String> = self.pending(shards).into_iter().map(|damage| damage.what).collect();
-        all.extend(self.ledger.lock().entries.iter().filter(|e| e.is_open()).map(|e| e.what.clone()));
+        all.extend(self.list.lock().entries.iter().filter(|e| e.is_open()).map(|e| e.what.clone()));
         all
     }
 
-    /// See [`Ledger::warnings`].
+    /// See [`DamageList::warnings`].
     pub fn warnings(&self, visible: TimeRange, asked: Option<&ShardSet>) -> Vec<String> {
-        self.ledger.lock().warnings(visible, asked)
+        self.list.lock().warnings(visible, asked)
     }
 
-    /// See [`Ledger::files`].
+    /// See [`DamageList::files`].
     pub fn files(&self) -> Vec<Quarantined> {
-        self.ledger.lock().files()
+        self.list.lock().files()
     }
 
     /// Returns the open entry of a [`Damage::number`], and its quarantined file if it has one.
     pub fn get(&self, number: u64) -> Option<(Entry, Option<Quarantined>)> {
-        let ledger = self.ledger.lock();
-        let entry = &ledger.entries[ledger.position(number)?];
+        let list = self.list.lock();
+        let entry = &list.entries[list.position(number)?];
         Some((entry.clone(), quarantined(&entry.source)))
     }
 
     /// Adds the entry of a block under a new number, in place of any earlier one. For `salvaged`, see [`Entry`].
     pub fn replace(&self, finding: Finding, salvaged: Digest) {
-        let mut ledger = self.ledger.lock();
-        ledger.remove(&finding.source);
-        ledger.add(finding);
-        ledger.entries.last_mut().expect("BUG: an entry was not added").salvaged = salvaged;
+        let mut list = self.list.lock();
+        list.remove(&finding.source);
+        list.add(finding);
+        list.entries.last_mut().expect("BUG: an entry was not added").salvaged = salvaged;
     }
 
     /// Sets [`Entry::salvaged`].
     pub fn note_salvaged(&self, number: u64, salvaged: Digest) {
-        let mut ledger = self.ledger.lock();
-        if let Some(at) = ledger.position(number) {
-            ledger.entries[at].salvaged = salvaged;
+        let mut list = self.list.lock();
+        if let Some(at) = list.position(number) {
+            list.entries[at].salvaged = salvaged;
         }
     }
 
@@ -485,38 +485,38 @@ impl DamageLog {
     /// Like [`DamageLog::save`], through another handle of the same directory.
     pub fn save_through(&self, dir: &Directory) -> Result<()> {
         let _saving = self.saving.lock();
-        let mut ledger = self.ledger.lock();
-        if std::mem::take(&mut ledger.dirty) {
-            let text = ledger.render();
-            drop(ledger);
-            dir.write_mirrored(FILE, &text).inspect_err(|_| self.ledger.lock().dirty = true)?;
+        let mut list = self.list.lock();
+        if std::mem::take(&mut list.dirty) {
+            let text = list.render();
+            drop(list);
+            dir.write_mirrored(FILE, &text).inspect_err(|_| self.list.lock().dirty = true)?;
         }
         Ok(())
     }
 
-    /// Writes the ledger into a snapshot.
+    /// Writes the list into a snapshot.
     pub fn copy_to(&self, dir: &Directory) -> Result<()> {
-        let ledger = self.ledger.lock();
-        let text = (!ledger.entries.is_empty()).then(|| ledger.render());
-        drop(ledger);
+        let list = self.list.lock();
+        let text = (!list.entries.is_empty()).then(|| list.render());
+        drop(list);
         text.map_or(Ok(()), |text| dir.write_mirrored(FILE, &text))
     }
 
     /// See [`model::Replica::mark_repaired`].
     pub fn mark_repaired(&self, number: u64) -> Result<()> {
-        let file = self.ledger.lock().mark_repaired(number, self.shards);
+        let file = self.list.lock().mark_repaired(number, self.shards);
         self.save()?;
         file.map_or(Ok(()), |file| quarantine::remove(&self.dir, &file.path(&self.dir)))
     }
 
     /// Treats the entries whose time range ends before the retention `cut_off` as repaired.
     pub fn expire(&self, cut_off: i64) -> Result<()> {
-        let ledger = self.ledger.lock();
-        if !ledger.entries.iter().any(|entry| entry.is_open() && entry.range.max.0 < cut_off) {
+        let list = self.list.lock();
+        if !list.entries.iter().any(|entry| entry.is_open() && entry.range.max.0 < cut_off) {
             return Ok(());
         }
-        let all = ledger.damages(self.shards);
-        drop(ledger);
+        let all = list.damages(self.shards);
+        drop(list);
         all.iter().filter(|one| one.range.max.0 < cut_off).try_for_each(|one| self.mark_repaired(one.number))
     }
 }
@@ -552,13 +552,13 @@ mod tests {
     #[test]
     fn what_is_written_down_is_found_again_and_each_place_once() {
         let dir = Directory::in_memory();
-        let mut ledger = Ledger::open(&dir).unwrap();
-        ledger.add(finding(Some(3), "block/3/a.block"));
-        ledger.add(finding(None, "log/1/20"));
-        ledger.add(finding(Some(3), "block/3/a.block"));
-        ledger.save(&dir).unwrap();
-        let mut again = Ledger::open(&dir).unwrap();
-        assert_eq!(again, ledger);
+        let mut list = DamageList::open(&dir).unwrap();
+        list.add(finding(Some(3), "block/3/a.block"));
+        list.add(finding(None, "log/1/20"));
+        list.add(finding(Some(3), "block/3/a.block"));
+        list.save(&dir).unwrap();
+        let mut again = DamageList::open(&dir).unwrap();
+        assert_eq!(again, list);
         let damages = again.damages(2);
         assert_eq!(
             damages.iter().map(|d| (d.number, d.shard.0)).collect::<Vec<_>>(),
@@ -587,21 +587,21 @@ mod tests {
         let dir = Directory::in_memory();
         let file = dir.vfs.open(&dir.path.join(FILE), OpenMode::Create).unwrap();
         file.write_all_at(b"sarsen damage\nnext = 1\n", 0).unwrap();
-        let ledger = Ledger::open(&dir).unwrap();
-        assert_eq!(ledger.damages(8).len(), 8);
-        assert_eq!(ledger.warnings(TimeRange::new(5, 5), None).len(), 1);
+        let list = DamageList::open(&dir).unwrap();
+        assert_eq!(list.damages(8).len(), 8);
+        assert_eq!(list.warnings(TimeRange::new(5, 5), None).len(), 1);
 
         // A quarantined file gets its entry back.
         let file = Quarantined::parse("3", "a.block").unwrap();
         dir.vfs.create_dir_all(&dir.path.join(quarantine::FOLDER)).unwrap();
         dir.vfs.open(&file.path(&dir), OpenMode::Create).unwrap();
-        assert_eq!(Ledger::open(&dir).unwrap().files(), [file]);
+        assert_eq!(DamageList::open(&dir).unwrap().files(), [file]);
     }
 
     #[test]
     fn a_list_that_no_engine_has_written_is_damaged_itself() {
         let whole = "next = 4\n1 0,1 -5 5 log/1/20-30 a hole\n3 - 0 9 log/2/0-9 mended\n";
-        assert!(Ledger::parse(whole).is_some());
+        assert!(DamageList::parse(whole).is_some());
         for (from, to) in [
             ("3 -", "1 -"),
             ("next = 4", "next = 3"),
@@ -613,19 +613,19 @@ mod tests {
         ] {
             let spoilt = whole.replace(from, to);
             assert_ne!(spoilt, whole);
-            assert_eq!(Ledger::parse(&spoilt), None, "{from} becomes {to}");
+            assert_eq!(DamageList::parse(&spoilt), None, "{from} becomes {to}");
         }
     }
 
     #[test]
     fn too_many_entries_collapse_except_those_of_quarantined_files() {
-        let mut ledger = Ledger::default();
-        ledger.add(finding(Some(1), "block/1/a.block"));
+        let mut list = DamageList::default();
+        list.add(finding(Some(1), "block/1/a.block"));
         for i in 0..=ENTRIES_MAX {
-            ledger.add(finding(Some(1), &format!("log/1/{i}")));
+            list.add(finding(Some(1), &format!("log/1/{i}")));
         }
         assert_eq!(
-            ledger.damages(2).iter().map(|d| (d.shard.0, d.range)).collect::<Vec<_>>(),
+            list.damages(2).iter().map(|d| (d.shard.0, d.range)).collect::<Vec<_>>(),
             [(1, TimeRange::new(-1_000, 999)), (0, TimeRange::ALL), (1, TimeRange::ALL)]
         );
     }
@@ -655,17 +655,17 @@ mod tests {
     #[test]
     fn the_format_page_shows_the_text_that_is_written() {
         let dir = Directory::in_memory();
-        let mut ledger = Ledger::default();
+        let mut list = DamageList::default();
         let page_3 = "-1000-999-0-00000000000000000000000000000007.block";
         let mut block = finding(Some(3), &block_source(model::Shard(3), page_3));
         block.what = "the page fails its checksum".to_owned();
         block.digest = Some((TimeRange::new(-990, 985), Digest(0x5f0c)));
-        ledger.add(block);
+        list.add(block);
         let mut log = finding(None, "log/12/4096-8192");
         log.range = TimeRange::ALL;
         log.what = "log segment 12, bytes 4096 to 8192: damaged".to_owned();
-        ledger.add(log);
-        ledger.save(&dir).unwrap();
+        list.add(log);
+        list.save(&dir).unwrap();
         let text = dir.text_of(FILE);
         let page = include_str!("../../../docs/format/damage.md");
         assert!(page.contains(&text), "docs/format/damage.md does not show:\n{text}");

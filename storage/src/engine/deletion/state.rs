@@ -7,6 +7,7 @@
 //! Invariant: a block that is not in this file contains no samples that an applied deletion removed.
 
 use crate::directory::Directory;
+use crate::engine::damage::Finding;
 use crate::engine::{Engine, Options, PastDeletions, contents};
 use crate::note::Note;
 use crate::{Result, block};
@@ -88,7 +89,7 @@ impl DeletionState {
         options: &Options,
         list: Option<&contents::List>,
         blocks: &mut [Vec<Arc<block::Reader>>],
-        lost: &mut Vec<(String, String)>,
+        lost: &mut Vec<Finding>,
     ) -> Result<DeletionState> {
         // The list of an older release does not mention the file.
         let is_required = list.is_some_and(|list| list.has_deletions)
@@ -101,7 +102,7 @@ impl DeletionState {
             _ => {
                 // The cluster reapplies the deletions that it still knows about.
                 let what = "the file `deletions` is damaged: recently deleted samples may have reappeared; delete them again, and then run `sarsen cluster accept-gaps`";
-                lost.push((FILE.to_owned(), what.to_owned()));
+                lost.push(Finding::anywhere(FILE.to_owned(), what.to_owned()));
                 DeletionState::default()
             }
         };
