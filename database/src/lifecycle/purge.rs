@@ -1,13 +1,13 @@
-//! Removes hidden data without waiting for the grace period: plan, measure, run.
+//! Removes hidden data without waiting for the grace period: measure, take the steps, reclaim.
 
 use super::Retention;
 use super::steps::{Mode, Order, Wait};
 use crate::Error;
-use crate::namespace::Namespace;
+use crate::namespace::{Namespace, Snapshot};
 use crate::read::survey::{self, Question, Reclaim, Survey};
 use cluster_core::placement::NodeId;
 use cluster_node::Subject;
-use model::{Deletion, Lane, Replica, TimeRange};
+use model::{Lane, Replica, TimeRange};
 use prost::Message;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +17,53 @@ use storage::Removal;
 const CONTROL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for another node to free the space.
 const RECLAIM_TIMEOUT_MS: u64 = 60_000;
+
+/// The namespaces that a purge applies to, as they were when it began.
+struct Scope {
+    request: api::PurgeRequest,
+    snapshot: Arc<Snapshot>,
+    /// Whether a leader has confirmed that the snapshot is current.
+    is_current: bool,
+    now_ms: i64,
+}
+
+impl Scope {
+    fn contains(&self, namespace: &Namespace) -> bool {
+        self.request.namespace.as_ref().is_none_or(|chosen| chosen == namespace.name())
+    }
+
+    fn namespaces(&self) -> impl Iterator<Item = &Arc<Namespace>> {
+        self.snapshot.namespaces.iter().filter(|one| self.contains(one))
+    }
+
+    /// Returns whether the purge applies to every namespace.
+    fn is_whole(&self) -> bool {
+        self.snapshot.namespaces.iter().all(|one| self.contains(one))
+    }
+
+    fn has_rollups(&self) -> bool {
+        self.namespaces().any(|one| one.config.rollup_rules().next().is_some())
+    }
+
+    fn require_leader(&self) -> Result<(), Error> {
+        if self.is_current {
+            return Ok(());
+        }
+        let message = "this purge needs a leader, and none answers".into();
+        Err(Error::Overloaded { message, key: "busy", retry_after_s: 5 })
+    }
+}
+
+/// The state of a purge between its stages.
+struct Purge {
+    /// The removal of each namespace, by name, in the order of the survey's losses.
+    plan: Vec<(String, Removal)>,
+    survey: Survey,
+    /// The other nodes that answered the first survey.
+    peers: Vec<NodeId>,
+    /// Messages about data that stays.
+    kept: Vec<String>,
+}
 
 impl Retention {
     pub(super) fn answer_peers(self: &Arc<Self>) {
@@ -33,103 +80,141 @@ impl Retention {
 
     /// Removes the hidden data of one namespace or of all, unless it is a dry run.
     pub async fn purge(self: &Arc<Self>, request: api::PurgeRequest) -> Result<api::Purged, Error> {
-        let api::PurgeRequest { dry_run, trust_clock, namespace, cluster } = request;
+        let scope = self.scope_of(request).await?;
+        let mut purge = self.measure_purge(&scope).await?;
+        if scope.request.dry_run {
+            return Ok(self.report(purge));
+        }
+
+        if scope.request.trust_clock {
+            self.env.clock().confirm();
+        }
+        self.prepare_purge(&scope, &mut purge).await?;
+        self.free_space(&scope, &mut purge).await?;
+
+        let api::Amount { samples, bytes, .. } = purge.survey.local;
+        tracing::info!(
+            namespace = scope.request.namespace,
+            samples,
+            bytes,
+            "purged expired samples on request"
+        );
+        Ok(self.report(purge))
+    }
+
+    async fn scope_of(&self, request: api::PurgeRequest) -> Result<Scope, Error> {
         // A retention may just have been raised again.
         let caught_up = self.env.within(CONTROL_TIMEOUT, self.env.cluster.catch_up()).await;
         let is_current = matches!(caught_up, Some(Ok(_)));
-        if let Some(name) = &namespace {
+
+        if let Some(name) = &request.namespace {
             self.catalog.resolve(name).await?;
         }
-        let is_chosen = |one: &Namespace| namespace.as_ref().is_none_or(|chosen| chosen == one.name());
-        let snapshot = self.catalog.snapshot();
-        let chosen = Vec::from_iter(snapshot.namespaces.iter().filter(|one| is_chosen(one)));
-        let is_whole = chosen.len() == snapshot.namespaces.len();
-        let order = Order { mode: Mode::Preview, now_ms: self.env.clock().now().0 };
+        Ok(Scope { request, snapshot: self.catalog.snapshot(), is_current, now_ms: self.env.clock().now().0 })
+    }
+
+    /// Finds out what the purge would remove. Fails if that depends on a clock in doubt.
+    async fn measure_purge(&self, scope: &Scope) -> Result<Purge, Error> {
         // The clock may be right again by the end of the measurement.
-        let doubt = self.env.clock().doubt();
-        let mut plan = Vec::from_iter(
-            chosen.iter().map(|one| (one.name().to_owned(), order.preview(&snapshot.view, one))),
-        );
-        let mut survey = self.env.measure(&plan, is_whole).await;
-        let doubt = doubt
-            .or_else(|| self.env.clock().doubt())
-            .map(|doubt| doubt.to_string())
-            .or(survey.doubt.take().filter(|_| cluster));
-        if let Some(doubt) = doubt.filter(|_| !trust_clock) {
+        let doubt_before = self.env.clock().doubt();
+
+        let view = &scope.snapshot.view;
+        let order = Order { mode: Mode::Preview, now_ms: scope.now_ms };
+        let plan =
+            Vec::from_iter(scope.namespaces().map(|one| (one.name().to_owned(), order.preview(view, one))));
+        let mut survey = self.env.measure(&plan, scope.is_whole()).await;
+
+        let doubt = match doubt_before.or_else(|| self.env.clock().doubt()) {
+            Some(own) => Some(own.to_string()),
+            None if scope.request.cluster => survey.doubt.take(),
+            None => None,
+        };
+        if let Some(doubt) = doubt
+            && !scope.request.trust_clock
+        {
             return Err(Error::Conflict(format!(
                 "{doubt}, so it is uncertain which samples have expired; correct the clock, or confirm it with `--trust-clock`"
             )));
         }
-        if dry_run {
-            return Ok(self.report(&plan, survey));
+
+        let peers = survey.nodes.keys().copied().filter(|node| *node != view.me).collect();
+        Ok(Purge { plan, survey, peers, kept: Vec::new() })
+    }
+
+    /// Takes the steps that must precede the removal, such as rollups, and reduces the plan to what they allow.
+    async fn prepare_purge(self: &Arc<Self>, scope: &Scope, purge: &mut Purge) -> Result<(), Error> {
+        if scope.has_rollups() || scope.namespaces().any(|one| one.horizon.is_some()) {
+            scope.require_leader()?;
         }
-        if trust_clock {
-            self.env.clock().confirm();
-        }
-        let require_leader = || match is_current {
-            true => Ok(()),
-            false => Err(Error::Overloaded {
-                message: "this purge needs a leader, and none answers".into(),
-                key: "busy",
-                retry_after_s: 5,
-            }),
-        };
-        let has_rollups = chosen.iter().any(|one| one.config.rollup_rules().next().is_some());
-        if has_rollups || chosen.iter().any(|one| one.horizon.is_some()) {
-            require_leader()?;
-        }
-        let mut nodes = Vec::from_iter(survey.nodes.keys().copied().filter(|node| *node != snapshot.view.me));
-        let order = Order { mode: Mode::Purge, ..order };
-        let mut pass = self.take_steps(order, is_chosen, &nodes).await?;
-        nodes.retain(|_| cluster);
-        let mut kept = pass.problems;
-        for ((name, removal), loss) in plan.iter_mut().zip(&survey.losses) {
+        let order = Order { mode: Mode::Purge, now_ms: scope.now_ms };
+        let mut pass = self.take_steps(order, |one| scope.contains(one), &purge.peers).await?;
+        purge.kept = pass.problems;
+
+        for ((name, removal), loss) in purge.plan.iter_mut().zip(&purge.survey.losses) {
             let after = pass.deletions.remove(name).unwrap_or_default();
             *removal = Removal { after, horizon: i64::MAX, ..Removal::default() };
+
             // The preview leaves out the steps that wait for a restore.
             let is_relevant = |wait| loss.series > 0 || wait == Wait::Restore;
-            let wait = pass.waits.iter().find(|(own, _, wait)| own == name && is_relevant(*wait));
-            kept.extend(wait.map(|(.., wait)| {
-                format!("some old data of `{name}` is kept, because {wait}; purge again later")
-            }));
-        }
-        if !kept.is_empty() {
-            survey = self.env.measure(&plan, is_whole).await;
+            if let Some((.., wait)) =
+                pass.waits.iter().find(|(own, _, wait)| own == name && is_relevant(*wait))
+            {
+                purge
+                    .kept
+                    .push(format!("some old data of `{name}` is kept, because {wait}; purge again later"));
+            }
         }
 
-        self.catalog.apply_to_engine();
-        // Each storage removes the samples before its own cut-off, but only a deletion reaches a node that is away.
-        let is_direct = is_whole && (!cluster || survey.warnings.is_empty());
-        let cut_off = self.env.engine.visible(TimeRange::ALL).min;
-        let is_needed = |deletion: &&Deletion| !is_direct || deletion.range.max >= cut_off;
-        let cleans =
-            has_rollups || plan.iter().flat_map(|(_, removal)| &removal.after).any(|one| is_needed(&one));
-        let affected =
-            plan.iter().zip(&survey.losses).filter(|(_, loss)| loss.series > 0 || loss.is_estimate);
-        let deletions: Vec<_> =
-            affected.flat_map(|((_, removal), _)| &removal.after).filter(is_needed).cloned().collect();
-        let retention_ms = is_whole.then(|| snapshot.view.shared_settings().retention_ms);
-        let reclaim = Reclaim { retention_ms, trusts_clock: trust_clock, ..Reclaim::default() };
-        // Whole blocks go first, because that needs no free space.
-        self.reclaim_on(&nodes, reclaim, &mut kept).await?;
-        let by_size = self.size_expiry().filter(|_| is_whole);
-        if cleans || by_size.is_some() {
-            deletions.first().map_or(Ok(()), |_| require_leader())?;
-            self.expire(deletions.into_iter().chain(by_size).collect()).await?;
-            self.reclaim_on(&nodes, Reclaim { cleans: true, ..Reclaim::default() }, &mut kept).await?;
+        if !purge.kept.is_empty() {
+            purge.survey = self.env.measure(&purge.plan, scope.is_whole()).await;
         }
-        for (name, removal) in &plan {
+        Ok(())
+    }
+
+    /// Removes the data of the plan from the disks.
+    async fn free_space(self: &Arc<Self>, scope: &Scope, purge: &mut Purge) -> Result<(), Error> {
+        let Purge { plan, survey, peers, kept } = purge;
+        let peers: &[NodeId] = if scope.request.cluster { peers } else { &[] };
+        self.catalog.apply_to_engine();
+
+        // Each storage removes the samples before its own cut-off, but only a deletion reaches a node that is away.
+        let is_direct = scope.is_whole() && (!scope.request.cluster || survey.warnings.is_empty());
+        let cut_off = self.env.engine.visible(TimeRange::ALL).min;
+        let mut rewrites_blocks = scope.has_rollups();
+        let mut deletions = Vec::new();
+        for ((_, removal), loss) in plan.iter().zip(&survey.losses) {
+            for deletion in removal.after.iter().filter(|one| !is_direct || one.range.max >= cut_off) {
+                rewrites_blocks = true;
+                if loss.series > 0 || loss.is_estimate {
+                    deletions.push(deletion.clone());
+                }
+            }
+        }
+
+        // Whole blocks go first, because that needs no free space.
+        let retention_ms = scope.is_whole().then(|| scope.snapshot.view.shared_settings().retention_ms);
+        let reclaim = Reclaim { retention_ms, trusts_clock: scope.request.trust_clock, ..Reclaim::default() };
+        self.reclaim_on(peers, reclaim, kept).await?;
+
+        let by_size = if scope.is_whole() { self.size_expiry() } else { None };
+        if rewrites_blocks || by_size.is_some() {
+            if !deletions.is_empty() {
+                scope.require_leader()?;
+            }
+            deletions.extend(by_size);
+            self.expire(deletions).await?;
+            self.reclaim_on(peers, Reclaim { cleans: true, ..Reclaim::default() }, kept).await?;
+        }
+
+        for (name, removal) in plan {
             if removal.after.iter().any(|one| one.range == Lane::Summaries.rows()) {
                 self.env.cluster.clear_horizon(name).await?;
             }
         }
-        let api::Amount { samples, bytes, .. } = survey.local;
-
-        tracing::info!(namespace, samples, bytes, "purged expired samples on request");
-        Ok(api::Purged { kept, ..self.report(&plan, survey) })
+        Ok(())
     }
 
-    fn report(&self, plan: &[(String, Removal)], survey: Survey) -> api::Purged {
+    fn report(&self, Purge { plan, survey, kept, .. }: Purge) -> api::Purged {
         let view = self.env.cluster.view();
         let affected = plan.iter().zip(&survey.losses).filter(|(_, loss)| loss.series > 0);
         let of_node = |(node, loss)| Some((view.nodes.get(node)?.http_address.clone(), survey::amount(loss)));
@@ -138,7 +223,7 @@ impl Retention {
             nodes: survey.nodes.iter().filter_map(of_node).collect(),
             amount: survey.local,
             warnings: survey.warnings,
-            kept: Vec::new(),
+            kept,
         }
     }
 
