@@ -140,10 +140,60 @@ impl Collected {
 struct Fetch {
     node: NodeId,
     incoming: Incoming,
-    /// For each requested series: whether its labels are needed, and whether it has arrived.
-    wanted: HashMap<SeriesId, (bool, bool), ById>,
+    wanted: HashMap<SeriesId, Requested, ById>,
     rows: Received,
     heard_ms: u64,
+}
+
+/// A series that a fetch asks for.
+#[derive(Clone, Copy)]
+struct Requested {
+    needs_labels: bool,
+    has_arrived: bool,
+}
+
+impl Fetch {
+    /// Checks and stores a chunk of the response.
+    fn take(
+        &mut self,
+        bytes: &[u8],
+        selection: &Selection,
+        unpacker: &mut Unpacker,
+    ) -> Result<(), FailureReason> {
+        match self.incoming.take(bytes) {
+            ChunkOutcome::Begun => {}
+            ChunkOutcome::Content(Chunk::Sections(_)) => {
+                let expected = |id: SeriesId, labels: bool| {
+                    self.wanted.get(&id).is_some_and(|series| series.needs_labels == labels)
+                };
+                let rules =
+                    Rules { matchers: &selection.matchers, range: selection.range, expected: &expected };
+                let known = self.rows.sections.len();
+                let count = self.rows.take(bytes, unpacker, &rules).map_err(FailureReason::Malformed)?;
+                self.incoming.add(count);
+
+                for packed in &self.rows.sections[known..] {
+                    if let Some(series) = self.wanted.get_mut(&packed.id) {
+                        series.has_arrived = true;
+                    }
+                }
+            }
+            ChunkOutcome::Complete { refused, .. } => {
+                if let Some((_, why)) = refused.into_iter().next() {
+                    return Err(why);
+                }
+                if self.wanted.values().any(|series| !series.has_arrived) {
+                    return Err(FailureReason::Failed("it lost series while it was read".into()));
+                }
+                self.incoming.open = false;
+            }
+            ChunkOutcome::Content(_) | ChunkOutcome::Limit { .. } => {
+                return Err(FailureReason::Malformed("unexpected chunk type".into()));
+            }
+            ChunkOutcome::Failed(why) => return Err(why),
+        }
+        Ok(())
+    }
 }
 
 impl Select {
@@ -176,40 +226,72 @@ impl Select {
 
     /// Handles an event and returns the effects to perform.
     pub fn step(&mut self, now_ms: u64, event: Event) -> Vec<Effect> {
-        self.end = self.end.take().or_else(|| self.account().check().err().map(|denied| Err(denied.into())));
-        if self.end.is_some() {
-            return Vec::new();
+        let mut effects = Vec::new();
+        if self.end.is_none() {
+            self.end = match self.advance(now_ms, event, &mut effects) {
+                Ok(true) => Some(Ok(())),
+                Ok(false) => None,
+                Err(error) => Some(Err(error)),
+            };
         }
-        let is_first = !std::mem::replace(&mut self.begun, true);
+        effects
+    }
+
+    /// Handles an event, and returns whether the result is complete. An error ends the select.
+    fn advance(&mut self, now_ms: u64, event: Event, effects: &mut Vec<Effect>) -> Result<bool, Error> {
+        self.account().check()?;
+        let is_first = !self.begun;
         if is_first {
+            self.begun = true;
             self.share_time(now_ms);
         }
+
         let asks = match event {
-            Event::Own { number, answer } => self.own(now_ms, number, answer),
-            Event::Chunk { number, bytes } if number < FETCHES => self.chunk(now_ms, number, bytes),
-            Event::Chunk { number, bytes } => self.fetched(now_ms, number, bytes),
-            Event::Failed { number, why } => self.failed(now_ms, number, FailureReason::Failed(why)),
-            Event::Tick => {
-                let late = |fetch: &Fetch| fetch.incoming.open && now_ms >= self.fetch_until_ms(fetch);
-                let late: Vec<u32> = self.fetches.iter().filter(|(_, f)| late(f)).map(|(n, _)| *n).collect();
-                let mut asks = Vec::new();
-                for number in late {
-                    asks.extend(self.failed(now_ms, number, FailureReason::TimedOut));
+            Event::Own { number, answer } => self.own(now_ms, number, answer)?,
+            Event::Chunk { number, bytes } => {
+                count_received(&mut self.received, bytes.len(), &self.bounds, &mut self.memory)?;
+                if number < FETCHES {
+                    self.chunk(now_ms, number, bytes)?
+                } else {
+                    self.fetched(now_ms, number, &bytes)
                 }
-                asks.extend(self.coordinator.step(now_ms, coordinator::Event::Tick));
-                asks
             }
+            Event::Failed { number, why } => self.failed(now_ms, number, FailureReason::Failed(why)),
+            Event::Tick => self.tick(now_ms),
         };
-        let mut effects = Vec::new();
         match self.summarize(is_first, &asks) {
             Some(effect) => {
                 self.summary = Summary::Awaited(asks);
                 effects.push(effect);
             }
-            None => self.begin(now_ms, asks, &mut effects),
+            None => self.begin(now_ms, asks, effects),
         }
-        self.settle(now_ms, &mut effects);
-        effects
+
+        if self.union.is_none() {
+            self.settle(now_ms, effects)?;
+        }
+        let is_complete = self.union.is_some() && self.fetches.values().all(|fetch| !fetch.incoming.open);
+        if is_complete {
+            self.take_labels();
+        }
+        Ok(is_complete)
+    }
+
+    /// Handles the timeouts of fetches and of the coordinator.
+    fn tick(&mut self, now_ms: u64) -> Vec<ReplicaRead> {
+        let mut late = Vec::new();
+        for (number, fetch) in &self.fetches {
+            if fetch.incoming.open && now_ms >= self.fetch_until_ms(fetch) {
+                late.push(*number);
+            }
+        }
+
+        let mut asks = Vec::new();
+        for number in late {
+            asks.extend(self.failed(now_ms, number, FailureReason::TimedOut));
+        }
+        asks.extend(self.coordinator.step(now_ms, coordinator::Event::Tick));
+        asks
     }
 
     /// On the first step, returns the effect that gets the local shard digests, if peers will be compared with them.
@@ -347,12 +429,12 @@ impl Select {
         Effect::Send { number, to, request, timeout_ms }
     }
 
-    fn own(&mut self, now_ms: u64, number: u32, answer: OwnAnswer) -> Vec<ReplicaRead> {
+    fn own(&mut self, now_ms: u64, number: u32, answer: OwnAnswer) -> Result<Vec<ReplicaRead>, Error> {
         let event = match answer {
             OwnAnswer::Summary(known) => {
                 return match std::mem::replace(&mut self.summary, Summary::Known(known)) {
-                    Summary::Awaited(waiting) => waiting,
-                    Summary::Known(_) => Vec::new(),
+                    Summary::Awaited(waiting) => Ok(waiting),
+                    Summary::Known(_) => Ok(Vec::new()),
                 };
             }
             OwnAnswer::Select(Ok(own)) => {
@@ -365,14 +447,11 @@ impl Select {
                 if let Some(stretch) = self.stretches.get_mut(number as usize) {
                     stretch.digests = Some(digests);
                 }
-                return Vec::new();
+                return Ok(Vec::new());
             }
             OwnAnswer::Select(Err(
                 error @ (Error::Limit { .. } | Error::Busy(Busy::Memory) | Error::Canceled),
-            )) => {
-                self.end = Some(Err(error));
-                return Vec::new();
-            }
+            )) => return Err(error),
             OwnAnswer::Select(Err(error)) => {
                 coordinator::Event::Failed { number, why: FailureReason::Failed(error.to_string()) }
             }
@@ -389,28 +468,15 @@ impl Select {
                 coordinator::Event::Withdrawn { node: self.view.me, why }
             }
         };
-        self.coordinator.step(now_ms, event)
+        Ok(self.coordinator.step(now_ms, event))
     }
 
-    /// Counts received bytes. If they exceed the limit, fails the read and returns false.
-    fn count(&mut self, bytes: usize) -> bool {
-        let counted = count_received(&mut self.received, bytes, &self.bounds, &mut self.memory);
-        counted.map_err(|error| self.end = Some(Err(error))).is_ok()
-    }
-
-    fn over_series(&mut self, max: u64, got: u64) {
-        let (what, key) = ("series selected by one query", "limits.query_series_max");
-        self.end = Some(Err(Error::Limit { what, key, max, got }));
-    }
-
-    fn chunk(&mut self, now_ms: u64, number: u32, bytes: Vec<u8>) -> Vec<ReplicaRead> {
-        if !self.count(bytes.len()) {
-            return Vec::new();
-        }
+    fn chunk(&mut self, now_ms: u64, number: u32, bytes: Vec<u8>) -> Result<Vec<ReplicaRead>, Error> {
         let Some((incoming, got)) = self.incoming.get_mut(&number).filter(|(incoming, _)| incoming.open)
         else {
-            return Vec::new();
+            return Ok(Vec::new());
         };
+
         let shards = self.view.shards();
         let event = match incoming.take(&bytes) {
             ChunkOutcome::Begun => Ok(coordinator::Event::Heard { number }),
@@ -447,8 +513,11 @@ impl Select {
             }
             ChunkOutcome::Content(Chunk::Sections(_)) => {
                 let expected = |id: SeriesId, labels: bool| labels && incoming.covers(id.shard(shards));
-                let (matchers, range) = (&self.selection.matchers[..], self.selection.range);
-                let rules = Rules { matchers, range, expected: &expected };
+                let rules = Rules {
+                    matchers: &self.selection.matchers,
+                    range: self.selection.range,
+                    expected: &expected,
+                };
                 match got.rows.take(&bytes, &mut self.unpacker, &rules) {
                     Ok(count) => {
                         incoming.add(count);
@@ -468,16 +537,14 @@ impl Select {
                     Err(FailureReason::Malformed("it contains a series twice".into()))
                 }
             }
-            ChunkOutcome::Limit { max, got } => {
-                self.over_series(max, got);
-                return Vec::new();
-            }
+            ChunkOutcome::Limit { max, got } => return Err(too_many_series(max, got)),
             ChunkOutcome::Failed(why) => Err(why),
         };
-        match event {
+
+        Ok(match event {
             Ok(event) => self.coordinator.step(now_ms, event),
             Err(why) => self.failed(now_ms, number, why),
-        }
+        })
     }
 
     /// Handles the end of a response stream, which is a failure unless the response was complete.
@@ -505,95 +572,47 @@ impl Select {
         }
     }
 
-    fn fetched(&mut self, now_ms: u64, number: u32, bytes: Vec<u8>) -> Vec<ReplicaRead> {
-        if !self.count(bytes.len()) {
-            return Vec::new();
-        }
+    fn fetched(&mut self, now_ms: u64, number: u32, bytes: &[u8]) -> Vec<ReplicaRead> {
         let Some(fetch) = self.fetches.get_mut(&number).filter(|fetch| fetch.incoming.open) else {
             return Vec::new();
         };
+
         fetch.heard_ms = now_ms;
-        let failed = match fetch.incoming.take(&bytes) {
-            ChunkOutcome::Begun => None,
-            ChunkOutcome::Content(Chunk::Sections(_)) => {
-                let wanted = &fetch.wanted;
-                let expected =
-                    |id: SeriesId, labels: bool| wanted.get(&id).is_some_and(|(need, _)| *need == labels);
-                let (matchers, range) = (&self.selection.matchers[..], self.selection.range);
-                let rules = Rules { matchers, range, expected: &expected };
-                let known = fetch.rows.sections.len();
-                match fetch.rows.take(&bytes, &mut self.unpacker, &rules) {
-                    Ok(count) => {
-                        fetch.incoming.add(count);
-                        for packed in &fetch.rows.sections[known..] {
-                            if let Some((_, came)) = fetch.wanted.get_mut(&packed.id) {
-                                *came = true;
-                            }
-                        }
-                        None
-                    }
-                    Err(what) => Some(FailureReason::Malformed(what)),
-                }
-            }
-            ChunkOutcome::Content(_) => Some(FailureReason::Malformed("unexpected chunk type".into())),
-            ChunkOutcome::Complete { refused, .. } => {
-                let missing = fetch.wanted.values().any(|(_, came)| !came);
-                match refused.into_iter().next() {
-                    Some((_, why)) => Some(why),
-                    None if missing => Some(FailureReason::Failed("it lost series while it was read".into())),
-                    None => {
-                        fetch.incoming.open = false;
-                        None
-                    }
-                }
-            }
-            ChunkOutcome::Limit { .. } => Some(FailureReason::Malformed("unexpected chunk type".into())),
-            ChunkOutcome::Failed(why) => Some(why),
-        };
-        failed.map_or(Vec::new(), |why| self.failed(now_ms, number, why))
+        match fetch.take(bytes, &self.selection, &mut self.unpacker) {
+            Ok(()) => Vec::new(),
+            Err(why) => self.failed(now_ms, number, why),
+        }
     }
 
-    /// Compares the responses once there is a quorum, and finishes once all fetches are complete.
-    fn settle(&mut self, now_ms: u64, effects: &mut Vec<Effect>) {
-        if self.end.is_some() {
-            return;
+    /// Once there is a quorum and the local digests are ready, compares the responses and fetches the differences.
+    fn settle(&mut self, now_ms: u64, effects: &mut Vec<Effect>) -> Result<(), Error> {
+        let (answers, mut warnings) = match self.coordinator.outcome() {
+            None => return Ok(()),
+            Some(Outcome::Unavailable(error)) => return Err(error),
+            Some(Outcome::Done { answers, warnings }) => (answers, warnings),
+        };
+        if let Some(error) = self.void(&answers) {
+            self.is_void = true;
+            return Err(error);
         }
-        if self.union.is_none() {
-            match self.coordinator.outcome() {
-                None => return,
-                Some(Outcome::Unavailable(error)) => {
-                    self.end = Some(Err(error));
-                    return;
-                }
-                Some(Outcome::Done { answers, mut warnings }) => {
-                    warnings.extend(
-                        self.view.gap_warning(&answers.keys().copied().collect(), self.selection.range),
-                    );
-                    let used = Used::new(&answers);
-                    if let Some(error) = self.void(&answers) {
-                        (self.is_void, self.end) = (true, Some(Err(error)));
-                        return;
-                    }
-                    if !self.hash_own(&used, effects) {
-                        return;
-                    }
-                    let mut union = self.compare(&answers, &used, warnings);
-                    union.own_sets = self.own.len();
-                    let (max, got) = (self.selection.series_max, union.count());
-                    let wanted = union.wanted();
-                    self.union = Some(union);
-                    if got > max {
-                        return self.over_series(max as u64, got as u64);
-                    }
-                    plant!(SkipFetch, let wanted = Default::default());
-                    self.fetch(now_ms, wanted, effects);
-                }
-            }
+
+        let used = Used::new(&answers);
+        if !self.hash_own(&used, effects) {
+            return Ok(());
         }
-        if self.fetches.values().all(|fetch| !fetch.incoming.open) {
-            self.take_labels();
-            self.end = Some(Ok(()));
+
+        warnings.extend(self.view.gap_warning(&answers.keys().copied().collect(), self.selection.range));
+        let mut union = self.compare(&answers, &used, warnings);
+        union.own_sets = self.own.len();
+        if union.count() > self.selection.series_max {
+            return Err(too_many_series(self.selection.series_max as u64, union.count() as u64));
         }
+
+        let wanted = union.wanted();
+        plant!(SkipFetch, let wanted = Default::default());
+        self.union = Some(union);
+        self.fetch(now_ms, wanted, effects);
+        Ok(())
     }
 
     /// Returns an error if a peer responded relative to the local digests but the local copy could not be read. Such a
@@ -674,8 +693,12 @@ impl Select {
                 let number = self.fetch_number;
                 self.fetch_number += 1;
                 let shards: ShardSet = groups.iter().map(|group| group.shard).collect();
-                let wanted = groups.iter().flat_map(|g| g.series.iter().map(|id| (*id, (g.labels, false))));
-                let wanted = wanted.collect();
+                let mut wanted = HashMap::default();
+                for group in &groups {
+                    let requested = Requested { needs_labels: group.labels, has_arrived: false };
+                    wanted.extend(group.series.iter().map(|id| (*id, requested)));
+                }
+
                 let incoming = Incoming::new(shards);
                 let fetch = Fetch { node, incoming, wanted, rows: Received::default(), heard_ms: now_ms };
                 self.fetches.insert(number, fetch);
@@ -757,6 +780,10 @@ impl Used {
         }
         Used(used)
     }
+}
+
+fn too_many_series(max: u64, got: u64) -> Error {
+    Error::Limit { what: "series selected by one query", key: "limits.query_series_max", max, got }
 }
 
 /// Splits groups into requests of at most [`FETCH_SERIES_MAX`] series.
