@@ -258,7 +258,7 @@ impl Node {
         let (transport, queues) = self.shared.performer.traffic();
         let health = self.shared.health.lock().clone();
         let mut repair = *self.data().repaired.lock();
-        repair.mended += self.data().recovered.load(Ordering::Relaxed);
+        repair.repaired += self.data().recovered.load(Ordering::Relaxed);
         let samples_per_s = self.shared.findings.lock().samples_per_s.clone();
         Status {
             disk: self.disk_latency(),

@@ -434,7 +434,7 @@ impl Snapshot {
             /// Time windows that differed when last compared
             Gauge sarsen_cluster_repair_divergent = repair.divergent_now;
             /// Damaged locations restored from other copies
-            Counter sarsen_cluster_damage_mended = repair.mended;
+            Counter sarsen_cluster_damage_mended = repair.repaired;
             /// Damaged locations not yet repaired
             Gauge sarsen_storage_damage = status.damage.len();
         }

@@ -103,11 +103,11 @@ pub struct Progress {
     /// Number of responses rejected as malformed or not matching the request.
     pub refused: u64,
     /// Number of pulls in which a peer's rows did not match its digests.
-    pub unlike: u64,
+    pub mismatches: u64,
     /// Number of damaged ranges not yet repaired.
     pub damages: u64,
     /// Number of damaged ranges repaired.
-    pub mended: u64,
+    pub repaired: u64,
     /// Number of moving shards that this node is copying.
     pub copying: u64,
     /// Number of those copies that are complete.

@@ -1,13 +1,13 @@
 //! The repair scheduler: decides which ranges to pull from which peer, and when.
 
 use super::copying::Copying;
+use super::damaged_range::DamagedRange;
 use super::event::{Effect, Event, Notice, Options, Progress, Report};
 use super::message::{RepairQuery, RepairRequest, Reply};
 use super::pair::{Pair, back_off};
 use super::pull::{Cause, Fault, Next, Pull, Pulled, Rank, Tally};
 use super::windows;
 use super::work::{Done, RepairWork};
-use super::wound::Wound;
 use crate::Refusal;
 use crate::bootstrap::Period;
 use cluster_core::loss::Compared;
@@ -87,6 +87,21 @@ struct PausedPull {
     since_ms: u64,
 }
 
+/// A range in which a peer's copy of a shard was reported to differ from this node's.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Difference {
+    shard: Shard,
+    peer: NodeId,
+    range: TimeRange,
+}
+
+/// A reported difference that waits for its pull.
+struct Suspect {
+    difference: Difference,
+    /// Number of failed pulls.
+    tries: u32,
+}
+
 /// A candidate for the next pull.
 enum PullCandidate {
     Damage(Shard, NodeId),
@@ -117,21 +132,21 @@ pub struct Repair {
     pairs: BTreeMap<(Shard, NodeId), Pair>,
     running: BTreeMap<Shard, Running>,
     /// Suspended pulls, at most one per shard, peer and priority.
-    resting: BTreeMap<(Shard, NodeId, Rank), PausedPull>,
+    paused: BTreeMap<(Shard, NodeId, Rank), PausedPull>,
     pulled: Pulled,
     pulled_since_ms: u64,
     copying: BTreeMap<Shard, Copying>,
     copied: Vec<(Shard, u64)>,
     /// Per shard, the epoch of the latest move for which bootstrap has finished.
     filled: BTreeMap<Shard, u64>,
-    wounds: BTreeMap<u64, Wound>,
+    damaged_ranges: BTreeMap<u64, DamagedRange>,
     /// The shards that have damage, even if it is only pending.
     damaged: BTreeSet<Shard>,
-    /// Maps the token of each pending [`RepairWork::Mend`] to its damage number.
-    mending: BTreeMap<u64, u64>,
+    /// Maps the token of each pending [`RepairWork::CloseDamage`] to its damage number.
+    closing: BTreeMap<u64, u64>,
     damage_asked: Option<u64>,
     damage_due_ms: u64,
-    suspects: VecDeque<(Shard, NodeId, TimeRange, u32)>,
+    suspects: VecDeque<Suspect>,
     /// Token bucket for the rate limit, in bytes. It is negative after a large response.
     allowance: i64,
     allowed_ms: u64,
@@ -177,15 +192,15 @@ impl Repair {
             view: None,
             pairs: BTreeMap::new(),
             running: BTreeMap::new(),
-            resting: BTreeMap::new(),
+            paused: BTreeMap::new(),
             pulled: Pulled::default(),
             pulled_since_ms: 0,
             copying: BTreeMap::new(),
             copied: Vec::new(),
             filled: BTreeMap::new(),
-            wounds: BTreeMap::new(),
+            damaged_ranges: BTreeMap::new(),
             damaged: BTreeSet::new(),
-            mending: BTreeMap::new(),
+            closing: BTreeMap::new(),
             damage_asked: None,
             damage_due_ms: 0,
             suspects: VecDeque::new(),
@@ -210,10 +225,8 @@ impl Repair {
         let waiting = self.pairs.values().filter(due).count() as u64;
         let each_ms = self.finished_ms.checked_div(self.finished).unwrap_or(0);
         let running = self.running.values().map(|running| &running.pull);
-        let begun: Vec<Tally> = running
-            .chain(self.resting.values().map(|resting| &resting.pull))
-            .map(|pull| pull.tally)
-            .collect();
+        let begun: Vec<Tally> =
+            running.chain(self.paused.values().map(|paused| &paused.pull)).map(|pull| pull.tally).collect();
         let all = |before: u64, of: fn(&Tally) -> u64| before + begun.iter().map(of).sum::<u64>();
         Progress {
             is_catching_up: self.progress.is_catching_up && self.copying.is_empty(),
@@ -223,7 +236,7 @@ impl Repair {
             appended: all(self.progress.appended, |tally| tally.appended),
             bytes: all(self.progress.bytes, |tally| tally.bytes),
             divergent_now: self.pairs.values().map(|pair| pair.divergent).sum(),
-            damages: self.wounds.len() as u64,
+            damages: self.damaged_ranges.len() as u64,
             copying: self.copying.len() as u64,
             copied: self.copied.len() as u64,
             running: self.running.len() as u64,
@@ -250,7 +263,7 @@ impl Repair {
 
     /// Returns the [`Damage::number`]s of the damage that the other replicas cannot repair.
     pub fn exhausted(&self) -> impl Iterator<Item = u64> {
-        self.wounds.iter().filter(|(_, wound)| wound.is_exhausted()).map(|(number, _)| *number)
+        self.damaged_ranges.iter().filter(|(_, damaged)| damaged.is_exhausted()).map(|(number, _)| *number)
     }
 
     /// Returns whether repair of a moving shard may start, because no more block files are expected.
@@ -353,8 +366,9 @@ impl Repair {
         if has_summaries(&view) && !self.view.as_deref().is_some_and(has_summaries) {
             self.pairs.values_mut().for_each(|pair| pair.old_due_ms = now.ms);
             self.running.retain(|_, running| running.pull.cause != Cause::Old);
-            self.resting.retain(|_, resting| resting.pull.cause != Cause::Old);
+            self.paused.retain(|_, paused| paused.pull.cause != Cause::Old);
         }
+
         let came_back = |peer: NodeId| {
             let health = |view: &View| view.nodes.get(&peer).map(|peer| peer.health);
             let before = self.view.as_deref().and_then(health);
@@ -378,6 +392,7 @@ impl Repair {
                 pairs.insert((shard, peer), pair);
             }
         }
+
         let known = std::mem::take(&mut self.copying);
         for (shard, copying) in Copying::of(&view, known.clone()) {
             if known.get(&shard) != Some(&copying) {
@@ -386,6 +401,7 @@ impl Repair {
             }
             self.copying.insert(shard, copying);
         }
+
         let copying =
             |shard: &Shard, since: u64| self.copying.get(shard).is_some_and(|copying| copying.since == since);
         self.running.retain(|shard, running| match running.pull.cause {
@@ -393,8 +409,9 @@ impl Repair {
             Cause::Damage(_) => holds(&view, *shard),
             _ => pairs.contains_key(&(*shard, running.pull.peer)),
         });
-        self.resting.retain(|(shard, peer, _), _| pairs.contains_key(&(*shard, *peer)));
-        self.suspects.retain(|(shard, peer, ..)| pairs.contains_key(&(*shard, *peer)));
+        self.paused.retain(|(shard, peer, _), _| pairs.contains_key(&(*shard, *peer)));
+        self.suspects
+            .retain(|Suspect { difference, .. }| pairs.contains_key(&(difference.shard, difference.peer)));
         self.filled.retain(|shard, since| view.placement.changed(*shard) <= *since);
         self.pairs = pairs;
         self.view = Some(view);
@@ -403,9 +420,10 @@ impl Repair {
     fn suspect(&mut self, shard: Shard, range: TimeRange, whose: Option<NodeId>) {
         let Some(view) = &self.view else { return };
         for peer in others(view, shard).into_iter().filter(|peer| whose.is_none_or(|whose| whose == *peer)) {
-            let known = self.suspects.iter().any(|s| (s.0, s.1, s.2) == (shard, peer, range));
-            if !known && self.suspects.len() < self.options.suspects_max {
-                self.suspects.push_back((shard, peer, range, 0));
+            let difference = Difference { shard, peer, range };
+            let is_known = self.suspects.iter().any(|suspect| suspect.difference == difference);
+            if !is_known && self.suspects.len() < self.options.suspects_max {
+                self.suspects.push_back(Suspect { difference, tries: 0 });
             }
         }
     }
@@ -427,6 +445,7 @@ impl Repair {
             self.pulled_since_ms = now.ms;
             self.pulled.clear();
         }
+
         let patience_ms = u64::from(self.options.timeout_ms) + GRACE_MS;
         let late = self.running.values().filter_map(|running| match running.waiting {
             Waiting::Peer { token, sent_ms, .. } if sent_ms + patience_ms < now.ms => Some(token),
@@ -435,6 +454,7 @@ impl Repair {
         for token in Vec::from_iter(late) {
             self.answered(now, token, Err("no answer in time".to_owned()), effects);
         }
+
         let due = |waiting: &Waiting| matches!(waiting, Waiting::Retry { at_ms, .. } if *at_ms <= now.ms);
         while let Some(Running { pull, waiting: Waiting::Retry { request, .. } }) = self.take(due) {
             self.send(now, pull, request, effects);
@@ -447,13 +467,14 @@ impl Repair {
             };
             self.proceed(now, pull, Next::Ask(ask), effects);
         }
+
         if self.damage_asked.is_none() && self.damage_due_ms <= now.ms && self.view.is_some() {
             self.damage_due_ms = now.ms + DAMAGE_MS;
             let token = self.next_token();
             self.damage_asked = Some(token);
             effects.push(Effect::Work { token, local: RepairWork::Damage });
         }
-        self.mend(now, effects);
+        self.close_repaired(now, effects);
     }
 
     /// Performs a pull's next action.
@@ -469,7 +490,7 @@ impl Repair {
             }
             Next::Ask(ask) if Pull::may_rest(&ask) && self.is_outranked(now, &pull) => {
                 let key = (shard, pull.peer, pull.cause.rank());
-                self.resting.insert(key, PausedPull { pull, ask, since_ms: now.ms });
+                self.paused.insert(key, PausedPull { pull, ask, since_ms: now.ms });
                 return;
             }
             Next::Ask(ask @ RepairQuery::Export { .. }) if self.allowance <= 0 => Waiting::Budget(ask),
@@ -528,26 +549,28 @@ impl Repair {
         if self.damage_asked == Some(token) {
             self.damage_asked = None;
             if let Done::Damage(damages) = done {
-                self.wounded(damages);
+                self.update_damage(damages);
             }
-            return self.mend(now, effects);
+            return self.close_repaired(now, effects);
         }
+
         if self.copying.values().any(|copying| copying.syncing.values().any(|work| *work == token)) {
-            let well = done == Done::Synced;
-            self.copying.values_mut().for_each(|copying| copying.synced(now.ms, token, well));
+            let is_synced = done == Done::Synced;
+            self.copying.values_mut().for_each(|copying| copying.synced(now.ms, token, is_synced));
             return;
         }
-        if let Some(number) = self.mending.remove(&token) {
+
+        if let Some(number) = self.closing.remove(&token) {
             match done {
-                Done::Mended { was_open } => {
-                    self.wounds.remove(&number);
-                    self.progress.mended += u64::from(was_open);
+                Done::DamageClosed { was_open } => {
+                    self.damaged_ranges.remove(&number);
+                    self.progress.repaired += u64::from(was_open);
                     self.damage_due_ms = now.ms;
                 }
                 other => {
-                    if let Some(wound) = self.wounds.get_mut(&number) {
-                        wound.mending = false;
-                        wound.not_before_ms = now.ms + RETRY_MS;
+                    if let Some(damaged) = self.damaged_ranges.get_mut(&number) {
+                        damaged.is_closing = false;
+                        damaged.not_before_ms = now.ms + RETRY_MS;
                     }
                     let why = if let Done::Failed(why) = &other { why } else { "unexpected result" };
                     let text =
@@ -566,11 +589,12 @@ impl Repair {
     }
 
     /// Updates the tracked damage from the replica's current list.
-    fn wounded(&mut self, damages: Vec<Damage>) {
-        self.wounds.retain(|_, wound| wound.mending || damages.contains(&wound.damage));
+    fn update_damage(&mut self, damages: Vec<Damage>) {
+        self.damaged_ranges.retain(|_, damaged| damaged.is_closing || damages.contains(&damaged.damage));
         self.damaged = damages.iter().map(|damage| damage.shard).collect();
         for damage in damages.into_iter().filter(|damage| !damage.is_pending()) {
-            let known = self.wounds.get(&damage.number).is_some_and(|wound| wound.damage == damage);
+            let known =
+                self.damaged_ranges.get(&damage.number).is_some_and(|damaged| damaged.damage == damage);
             if !known {
                 self.pulled.forget(damage.shard);
                 let pairs = self.pairs.iter_mut().filter(|((shard, _), _)| *shard == damage.shard);
@@ -578,34 +602,37 @@ impl Repair {
                 if let Some(copying) = self.copying.get_mut(&damage.shard) {
                     copying.restart();
                 }
-                self.wounds.insert(damage.number, Wound::new(damage));
+                self.damaged_ranges.insert(damage.number, DamagedRange::new(damage));
             }
         }
     }
 
     /// Marks each damaged range as repaired if enough undamaged peers have been pulled.
-    fn mend(&mut self, now: Now, effects: &mut Vec<Effect>) {
+    fn close_repaired(&mut self, now: Now, effects: &mut Vec<Effect>) {
         let Some(view) = &self.view else { return };
-        for wound in self.wounds.values_mut().filter(|wound| !wound.mending && wound.not_before_ms <= now.ms)
+        for damaged in self
+            .damaged_ranges
+            .values_mut()
+            .filter(|damaged| !damaged.is_closing && damaged.not_before_ms <= now.ms)
         {
-            let Damage { number, shard, range, .. } = wound.damage;
+            let Damage { number, shard, range, .. } = damaged.damage;
             let others = others(view, shard);
             let outcome = if !holds(view, shard) {
                 "in a shard that this node does not hold any more"
-            } else if wound.is_repaired(&others) {
+            } else if damaged.is_repaired(&others) {
                 "repaired from other replicas"
             } else {
-                wound.end_round(view, &others, now.ms);
+                damaged.end_round(view, &others, now.ms);
                 continue;
             };
-            let what = &wound.damage.what;
+            let what = &damaged.damage.what;
             let text =
                 format!("damage {outcome} (shard {}, {} to {}: {what})", shard.0, range.min, range.max);
             effects.push(Effect::Log { level: Level::Info, text });
             self.token = self.token.wrapping_add(1);
-            self.mending.insert(self.token, number);
-            wound.mending = true;
-            effects.push(Effect::Work { token: self.token, local: RepairWork::Mend { number } });
+            self.closing.insert(self.token, number);
+            damaged.is_closing = true;
+            effects.push(Effect::Work { token: self.token, local: RepairWork::CloseDamage { number } });
         }
     }
 
@@ -622,22 +649,24 @@ impl Repair {
                 false => copying.ended(now.ms, pull.peer, false),
             }
         }
+
         let Some(pair) = self.pairs.get_mut(&(pull.shard, pull.peer)) else {
             return self.note_pulled(&pull, false);
         };
         pair.failures = 0;
-        pair.unlike = if pull.unlike > 0 { pair.unlike + 1 } else { 0 };
-        if pair.unlike > 0 {
-            self.progress.unlike += 1;
+        pair.mismatches = if pull.mismatches > 0 { pair.mismatches + 1 } else { 0 };
+        if pair.mismatches > 0 {
+            self.progress.mismatches += 1;
             let first =
                 if self.damaged.contains(&pull.shard) { RETRY_MS } else { options.recent_interval_ms };
-            pair.not_before_ms = now.ms + back_off(first, pair.unlike, options.old_interval_ms);
+            pair.not_before_ms = now.ms + back_off(first, pair.mismatches, options.old_interval_ms);
         }
+
         if matches!(pull.cause, Cause::Recent | Cause::Old) && pull.is_whole() {
             let recent = (windows::recent_start(pull.settled, options.recent_ms), pull.settled);
             pair.note_compared(pull.cause == Cause::Recent, recent);
         }
-        let told = pair.unlike == MISMATCHES_BEFORE_WARNING;
+        let warns = pair.mismatches == MISMATCHES_BEFORE_WARNING;
         match pull.cause {
             Cause::Recent => {
                 pair.recent_due_ms = now.ms + options.recent_interval_ms;
@@ -645,10 +674,11 @@ impl Repair {
                 pair.is_caught_up = true;
             }
             Cause::Old => pair.old_due_ms = now.ms + options.old_interval_ms,
-            Cause::Damage(_) if pull.unlike == 0 => self.note_pulled(&pull, true),
+            Cause::Damage(_) if pull.mismatches == 0 => self.note_pulled(&pull, true),
             Cause::Damage(_) | Cause::Copy(_) | Cause::Suspect(..) => {}
         }
-        if told {
+
+        if warns {
             let text = format!(
                 "{} sends rows of shard {} that do not match its digests, {MISMATCHES_BEFORE_WARNING} times in a row; repairing \
                  from it less often",
@@ -657,7 +687,7 @@ impl Repair {
             );
             effects.push(Effect::Log { level: Level::Warn, text });
         }
-        self.mend(now, effects);
+        self.close_repaired(now, effects);
     }
 
     /// Records a pull for its damage, if any. Only a finished pull from a replica can be part of a proof.
@@ -666,8 +696,10 @@ impl Repair {
         for damage in damages {
             let is_undamaged =
                 is_from_replica && !pull.damaged.iter().any(|range| range.overlaps(&damage.range));
-            if let Some(wound) = self.wounds.get_mut(&damage.number).filter(|wound| wound.damage == *damage) {
-                wound.pulled.insert(pull.peer, is_undamaged);
+            if let Some(damaged) =
+                self.damaged_ranges.get_mut(&damage.number).filter(|damaged| damaged.damage == *damage)
+            {
+                damaged.pulled.insert(pull.peer, is_undamaged);
             }
         }
     }
@@ -686,6 +718,7 @@ impl Repair {
                 copying.failure = Some(format!("cannot copy shard {} from {name}: {why}", pull.shard.0));
             }
         }
+
         let Some(pair) = self.pairs.get_mut(&(pull.shard, pull.peer)) else {
             return self.note_pulled(&pull, false);
         };
@@ -696,8 +729,9 @@ impl Repair {
             pair.not_before_ms = now.ms + back_off(RETRY_MS, pair.failures, longest);
             self.progress.failed += 1;
         }
+
         let shard = pull.shard.0;
-        let told = match fault {
+        let warning = match fault {
             Fault::Lie(why) => {
                 self.progress.refused += 1;
                 pair.not_before_ms = now.ms + longest;
@@ -712,12 +746,14 @@ impl Repair {
             }
             _ => None,
         };
-        effects.extend(told.map(|text| Effect::Log { level: Level::Warn, text }));
+        effects.extend(warning.map(|text| Effect::Log { level: Level::Warn, text }));
+
         if let Cause::Suspect(range, tries) = pull.cause
             && tries + 1 < SUSPECT_TRIES
             && self.suspects.len() < self.options.suspects_max
         {
-            self.suspects.push_back((pull.shard, pull.peer, range, tries + 1));
+            let difference = Difference { shard: pull.shard, peer: pull.peer, range };
+            self.suspects.push_back(Suspect { difference, tries: tries + 1 });
         }
     }
 
@@ -742,7 +778,9 @@ impl Repair {
     /// Starts pulls until the concurrency limit is reached or nothing is due.
     fn begin(&mut self, now: Now, effects: &mut Vec<Effect>) {
         while self.running.len() < self.options.pulls_max {
-            let Some((pull, next)) = self.most_urgent(now).and_then(|wish| self.take_up(now, wish)) else {
+            let Some((pull, next)) =
+                self.most_urgent(now).and_then(|candidate| self.start_pull(now, candidate))
+            else {
                 return;
             };
             self.proceed(now, pull, next, effects);
@@ -753,7 +791,7 @@ impl Repair {
     fn is_outranked(&self, now: Now, pull: &Pull) -> bool {
         // Only scheduled rounds are suspended, because only they are resumed automatically.
         let rank = pull.cause.rank();
-        rank >= Rank::Recent && self.most_urgent(now).is_some_and(|wish| wish.rank() < rank)
+        rank >= Rank::Recent && self.most_urgent(now).is_some_and(|candidate| candidate.rank() < rank)
     }
 
     /// Returns whether a pull of `shard` from `peer` can start now. A moving shard waits for its block files, since
@@ -774,13 +812,14 @@ impl Repair {
     /// is a whole interval overdue comes before reported differences, and one such old round runs beside both.
     fn most_urgent(&self, now: Now) -> Option<PullCandidate> {
         let view = self.view.as_deref()?;
-        for wound in self.wounds.values() {
-            let shard = wound.damage.shard;
-            let wanted = |peer: &NodeId| wound.wants(*peer, now.ms) && self.is_ready(now, shard, *peer);
-            if let Some(peer) = wound.sources(view, &others(view, shard)).find(wanted) {
+        for damaged in self.damaged_ranges.values() {
+            let shard = damaged.damage.shard;
+            let wanted = |peer: &NodeId| damaged.wants(*peer, now.ms) && self.is_ready(now, shard, *peer);
+            if let Some(peer) = damaged.sources(view, &others(view, shard)).find(wanted) {
                 return Some(PullCandidate::Damage(shard, peer));
             }
         }
+
         let may = |shard: Shard, copying: &Copying| {
             self.is_filled(shard, copying) && !copying.is_complete(view, shard)
         };
@@ -791,6 +830,7 @@ impl Repair {
                 return Some(PullCandidate::Copy(*shard, peer, copying.since));
             }
         }
+
         let is_ready = |shard, peer| self.is_ready(now, shard, peer) && !self.is_premature(now, shard, peer);
         let due_by = |ms: u64, of: fn(&Pair) -> u64| {
             let due = self.pairs.iter().filter(|(_, pair)| of(pair) <= ms);
@@ -803,6 +843,7 @@ impl Repair {
         };
         let old =
             |ms| due_by(ms, |pair| pair.old_due_ms).map(|(shard, peer)| PullCandidate::Old(shard, peer));
+
         let overdue_ms = now.ms.checked_sub(self.options.recent_interval_ms);
         // On a busy node, some recent round or reported difference is always waiting.
         let lowest_priority = self.running.values().map(|running| running.pull.cause.rank()).max();
@@ -811,9 +852,14 @@ impl Repair {
         {
             return Some(overdue);
         }
-        let ready = self.suspects.iter().enumerate().filter(|(_, s)| is_ready(s.0, s.1));
+
+        let suspects = self.suspects.iter().enumerate();
+        let ready =
+            suspects.filter(|(_, suspect)| is_ready(suspect.difference.shard, suspect.difference.peer));
         // Reports with fewer failed attempts come first.
-        if let Some((at, _)) = ready.min_by_key(|(_, (_, _, range, tries))| (*tries, Reverse(range.max))) {
+        if let Some((at, _)) =
+            ready.min_by_key(|(_, suspect)| (suspect.tries, Reverse(suspect.difference.range.max)))
+        {
             // Under constant writes, reads keep reporting differences, but only in the ranges that they read. Do not
             // let them starve the scheduled comparison.
             return overdue_ms.and_then(recent).or(Some(PullCandidate::Suspect(at)));
@@ -821,15 +867,16 @@ impl Repair {
         recent(now.ms).or_else(|| old(now.ms))
     }
 
-    /// Creates or resumes the pull for `wish`, and returns it with its first action.
-    fn take_up(&mut self, now: Now, wish: PullCandidate) -> Option<(Pull, Next)> {
-        if let PullCandidate::Recent(shard, peer) | PullCandidate::Old(shard, peer) = wish
-            && let Some(mut resting) = self.resting.remove(&(shard, peer, wish.rank()))
+    /// Creates or resumes the pull for `candidate`, and returns it with its first action.
+    fn start_pull(&mut self, now: Now, candidate: PullCandidate) -> Option<(Pull, Next)> {
+        if let PullCandidate::Recent(shard, peer) | PullCandidate::Old(shard, peer) = candidate
+            && let Some(mut paused) = self.paused.remove(&(shard, peer, candidate.rank()))
         {
             // Exclude the suspension from the pull's duration.
-            resting.pull.started_ms += now.ms.saturating_sub(resting.since_ms);
-            return Some((resting.pull, Next::Ask(resting.ask)));
+            paused.pull.started_ms += now.ms.saturating_sub(paused.since_ms);
+            return Some((paused.pull, Next::Ask(paused.ask)));
         }
+
         let view = self.view.as_deref()?;
         let retention_ms = view.retention_ms().map_or(self.options.retention_ms, i64::unsigned_abs);
         // Ranges of whole minutes are compared without reading their rows.
@@ -847,14 +894,15 @@ impl Repair {
             let range = range.intersection(bounds);
             (range.min <= range.max).then_some(range)
         };
-        let (shard, peer, cause, ranges) = match wish {
+
+        let (shard, peer, cause, ranges) = match candidate {
             PullCandidate::Damage(shard, peer) => {
                 // One pull covers all damaged ranges of the shard.
                 let damages: Vec<Damage> = self
-                    .wounds
+                    .damaged_ranges
                     .values()
-                    .filter(|w| w.damage.shard == shard && w.wants(peer, now.ms))
-                    .map(|w| w.damage.clone())
+                    .filter(|damaged| damaged.damage.shard == shard && damaged.wants(peer, now.ms))
+                    .map(|damaged| damaged.damage.clone())
                     .collect();
                 // Do not clip to the retention: a wrong clock could mark damage as repaired with nothing fetched.
                 let parts = damages.iter().flat_map(|damage| windows::split(damage.range));
@@ -869,7 +917,8 @@ impl Repair {
                 (shard, peer, Cause::Copy(since), windows::all_time(settled))
             }
             PullCandidate::Suspect(at) => {
-                let (shard, peer, range, tries) = self.suspects.remove(at)?;
+                let Suspect { difference: Difference { shard, peer, range }, tries } =
+                    self.suspects.remove(at)?;
                 let ranges = kept(range, settled).map_or(Vec::new(), windows::split);
                 (shard, peer, Cause::Suspect(range, tries), ranges)
             }
@@ -886,6 +935,7 @@ impl Repair {
                 (shard, peer, Cause::Old, old.flat_map(windows::split).collect())
             }
         };
+
         let settled = if cause.rank() == Rank::Copy { i64::MIN } else { settled };
         let mut pull = Pull::new(shard, peer, cause, ranges, settled, now.ms);
         pull.has_sums = self.upgraded.contains(&peer);

@@ -30,13 +30,14 @@
 //!   therefore costs one comparison per round until it has pulled them.
 //! * A peer whose rows do not match its digests is retried with increasing backoff, and a warning is logged.
 //! * Damage is marked as repaired once its range has been pulled, after it was detected, from a majority of the other
-//!   replicas that are undamaged there ([`wound`]). An unreachable peer never counts as pulled.
+//!   replicas that are undamaged there ([`damaged_range`]). An unreachable peer never counts as pulled.
 //! * The copy of a shard that moves to this node is complete only after full passes over enough of the old replicas
 //!   ([`copying`]). The passes start after [`crate::bootstrap`], which copies whole files instead of single rows.
 //! * At most one pull runs per shard and few run in total, each with one request in flight. A chunk of rows is limited
 //!   to about [`EXPORT_BYTES_MAX`].
 
 mod copying;
+mod damaged_range;
 mod event;
 mod machine;
 mod message;
@@ -49,7 +50,6 @@ mod server;
 mod tests;
 mod windows;
 mod work;
-mod wound;
 
 pub use event::{Effect, Event, Notice, Options, Progress, Report};
 pub use machine::Repair;

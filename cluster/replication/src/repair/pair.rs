@@ -12,7 +12,7 @@ pub(super) struct Pair {
     /// Number of consecutive failed pulls.
     pub failures: u32,
     /// Number of consecutive pulls in which the peer's rows did not match its digests.
-    pub unlike: u32,
+    pub mismatches: u32,
     /// Number of windows that differed in the last comparison of the recent windows.
     pub divergent: u64,
     /// Whether the recent windows were compared since this process started and since the peer came back.

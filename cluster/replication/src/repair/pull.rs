@@ -24,7 +24,7 @@ const PAGES_MAX: u32 = 1 << 10;
 /// stops a faulty peer. Narrowing all time down to one window takes ten levels of 32 ranges.
 const BARREN_MAX: u32 = 2048;
 /// Maximum number of windows that do not match their digests before a pull stops.
-const UNLIKE_MAX: u32 = 64;
+const MISMATCHES_MAX: u32 = 64;
 /// Maximum number of window digests in the [`Pulled`] cache.
 const PULLED_MAX: usize = 1 << 17;
 
@@ -121,7 +121,7 @@ struct Leaf {
     /// Number of pages requested so far. `sum` adds up their series digests and should finally equal `theirs`.
     pages: u32,
     sum: Digest,
-    unlike: bool,
+    has_mismatch: bool,
     ours: Option<Listing>,
 }
 
@@ -160,7 +160,7 @@ pub(super) struct Pull {
     /// Ranges in which the peer reports its own copy as damaged.
     pub damaged: Vec<TimeRange>,
     /// Number of windows whose rows did not match the peer's digests, excluding those that may have writes in flight.
-    pub unlike: u32,
+    pub mismatches: u32,
     /// Number of series that the peer listed but sent no rows for.
     pub missing: u64,
     /// The number of the latest deletion at the time of the last request to the peer.
@@ -194,7 +194,7 @@ impl Cause {
 impl Pull {
     /// Returns whether the pull has so far fetched everything that the peer should have.
     pub fn is_whole(&self) -> bool {
-        self.damaged.is_empty() && self.unlike == 0 && self.missing == 0
+        self.damaged.is_empty() && self.mismatches == 0 && self.missing == 0
     }
 
     /// Creates a pull. It compares the newest ranges first, because they are queried most.
@@ -216,7 +216,7 @@ impl Pull {
             started_ms: now_ms,
             tally: Tally::default(),
             damaged: Vec::new(),
-            unlike: 0,
+            mismatches: 0,
             missing: 0,
             deleted: 0,
             barren: 0,
@@ -239,8 +239,8 @@ impl Pull {
 
     /// Starts on the next differing window or the next batch of ranges, or finishes the pull.
     pub fn onward(&mut self) -> Next {
-        if self.barren > BARREN_MAX || self.unlike > UNLIKE_MAX {
-            self.unlike = self.unlike.max(1);
+        if self.barren > BARREN_MAX || self.mismatches > MISMATCHES_MAX {
+            self.mismatches = self.mismatches.max(1);
             return Next::Finished;
         }
         if let Some(leaf) = self.leaves.pop_front() {
@@ -364,12 +364,12 @@ impl Pull {
             }
             (
                 State::Apply { mut leaf, mut wanted, done, page },
-                Done::Applied { fetched, appended, unlike, missing },
+                Done::Applied { fetched, appended, mismatches, missing },
             ) => {
                 self.tally.rows += fetched;
                 self.tally.appended += appended;
                 self.missing += u64::from(missing);
-                leaf.unlike |= unlike > 0;
+                leaf.has_mismatch |= mismatches > 0;
                 wanted.drain(..done);
                 if wanted.is_empty() {
                     self.next_page(leaf, page, pulled)
@@ -408,7 +408,7 @@ impl Pull {
             theirs,
             pages: 0,
             sum: Digest::default(),
-            unlike: false,
+            has_mismatch: false,
             ours: None,
         });
     }
@@ -425,12 +425,12 @@ impl Pull {
         if let Some(from) = page {
             return self.page(leaf, from);
         }
-        leaf.unlike |= leaf.sum != leaf.theirs;
-        if !leaf.unlike {
+        leaf.has_mismatch |= leaf.sum != leaf.theirs;
+        if !leaf.has_mismatch {
             self.barren = 0;
             pulled.insert(self.shard, self.peer, leaf.range, leaf.theirs);
         } else if leaf.range.max.0 <= self.settled {
-            self.unlike += 1;
+            self.mismatches += 1;
         } else if matches!(self.cause, Cause::Damage(_) | Cause::Copy(_)) {
             self.state = State::Recheck(leaf.range);
             return Next::Ask(RepairQuery::Digests(vec![leaf.range]));

@@ -48,7 +48,7 @@ pub enum RepairWork {
     /// List the damaged ranges.
     Damage,
     /// Mark a damaged range as repaired.
-    Mend {
+    CloseDamage {
         /// The [`Damage::number`].
         number: u64,
     },
@@ -70,8 +70,8 @@ pub enum Done {
         /// Number of received rows that were missing locally and were appended.
         appended: u64,
         /// Number of series that were not received or did not match the peer's digest.
-        unlike: u32,
-        /// Number of series that were not received. They are included in `unlike`.
+        mismatches: u32,
+        /// Number of series that were not received. They are included in `mismatches`.
         missing: u32,
     },
     /// For [`RepairWork::Apply`]: the rows were malformed or not requested. Nothing was appended.
@@ -80,8 +80,8 @@ pub enum Done {
     Synced,
     /// For [`RepairWork::Damage`].
     Damage(Vec<Damage>),
-    /// For [`RepairWork::Mend`].
-    Mended {
+    /// For [`RepairWork::CloseDamage`].
+    DamageClosed {
         /// False if the damage was closed meanwhile in another way.
         was_open: bool,
     },
@@ -118,12 +118,12 @@ fn try_perform(replica: &dyn Replica, local: RepairWork) -> Result<Done, Error> 
             Done::Synced
         }
         RepairWork::Damage => Done::Damage(replica.damage()),
-        RepairWork::Mend { number } => {
+        RepairWork::CloseDamage { number } => {
             // Commit first: the compared digests include rows that are only in memory, for example after a failed sync.
             replica.commit()?;
             let was_open = replica.damage().iter().any(|damage| damage.number == number);
             replica.mark_repaired(number)?;
-            Done::Mended { was_open }
+            Done::DamageClosed { was_open }
         }
     })
 }
@@ -183,8 +183,8 @@ fn apply(
         append(replica, lacking, deleted)?;
     }
     // A series that was not received counts as a mismatch.
-    let unlike = wanted.len().saturating_sub(alike) as u32;
-    Ok(Done::Applied { fetched, appended, unlike, missing })
+    let mismatches = wanted.len().saturating_sub(alike) as u32;
+    Ok(Done::Applied { fetched, appended, mismatches, missing })
 }
 
 /// Removes the rows that exist locally from the batch `came`, so that they are not logged and stored twice. `theirs`

@@ -27,7 +27,7 @@ fn damage_is_mended_when_a_majority_of_the_others_has_been_pulled_and_not_before
     assert_eq!(net.nodes[0].replica.damage(), []);
     assert!(net.converged(&all));
     let progress = net.nodes[0].repair.progress(net.now());
-    assert_eq!((progress.damages, progress.mended), (0, 1));
+    assert_eq!((progress.damages, progress.repaired), (0, 1));
     assert_eq!(net.errors(), [""; 0]);
 }
 
@@ -141,6 +141,9 @@ fn rows_are_durable_before_their_damage_is_crossed_out() {
         (Memory::new(SHARDS), testing::batch(&[(testing::labels("m", &[]), vec![(1, 1.0)])]));
     replica.damage_at(damage(5, 1, TimeRange::ALL));
     replica.append_replicated(&batch, None, i64::MAX).unwrap();
-    assert_eq!(perform(&replica, RepairWork::Mend { number: 5 }), Done::Mended { was_open: true });
+    assert_eq!(
+        perform(&replica, RepairWork::CloseDamage { number: 5 }),
+        Done::DamageClosed { was_open: true }
+    );
     assert!(replica.has_durably(batch.series[0].id, 1, 1.0));
 }

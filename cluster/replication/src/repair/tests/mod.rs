@@ -333,7 +333,7 @@ proptest! {
         prop_assert_eq!(net.errors(), [""; 0]);
         for node in &net.nodes {
             let progress = node.repair.progress(net.now());
-            // `unlike` may be nonzero: a peer under repair can change between sending its digests and its rows.
+            // `mismatches` may be nonzero: a peer under repair can change between sending its digests and its rows.
             prop_assert_eq!((progress.refused, progress.damages), (0, 0));
         }
         prop_assert_eq!(idle(&net), idle_before, "repair writes nothing that is there");
@@ -483,7 +483,7 @@ fn a_peer_whose_digests_are_invented_is_asked_less_and_less_often_and_reported()
     });
     assert!(net.converged(&all));
     let progress = net.nodes[0].repair.progress(net.now());
-    assert!(progress.unlike >= 3 && progress.refused == 0, "{progress:?}");
+    assert!(progress.mismatches >= 3 && progress.refused == 0, "{progress:?}");
     let told = net
         .logs
         .iter()
@@ -601,7 +601,7 @@ fn rows_that_are_here_and_not_yet_durable_are_waited_for() {
     assert!(matches!(perform(own, apply()), Done::Failed(_)));
     assert!(matches!(perform(own, apply()), Done::Failed(_)), "the row is here, and not durable");
     own.lag(false);
-    assert_eq!(perform(own, apply()), Done::Applied { fetched: 1, appended: 0, unlike: 0, missing: 0 });
+    assert_eq!(perform(own, apply()), Done::Applied { fetched: 1, appended: 0, mismatches: 0, missing: 0 });
     assert!(own.has_durably(id(1), 5, 1.0) && own.idle_rows() == 0);
 }
 
@@ -713,7 +713,7 @@ fn a_long_round_stands_aside_for_what_is_more_urgent_and_goes_on_where_it_was() 
         "each once, the newest first, none left out"
     );
     let progress = alone.repair.progress(Alone::NOW);
-    assert_eq!((progress.running, progress.waiting, progress.unlike), (0, 0, 0));
+    assert_eq!((progress.running, progress.waiting, progress.mismatches), (0, 0, 0));
 }
 
 #[test]

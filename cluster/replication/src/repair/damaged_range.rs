@@ -21,26 +21,26 @@ const AGAIN_MAX_MS: u64 = 60_000;
 const ROUNDS: u32 = 2;
 
 /// The repair state of one damaged range.
-pub(super) struct Wound {
+pub(super) struct DamagedRange {
     pub damage: Damage,
     /// The peers pulled from in this round, and whether each was undamaged in the range. Undamaged ones stay.
     pub pulled: BTreeMap<NodeId, bool>,
-    /// Whether a [`super::RepairWork::Mend`] is in progress.
-    pub mending: bool,
-    /// Earliest time of the next round, or of another attempt to mend.
+    /// Whether a [`super::RepairWork::CloseDamage`] is in progress.
+    pub is_closing: bool,
+    /// Earliest time of the next round, or of another attempt to close the damage.
     pub not_before_ms: u64,
     /// Number of times that all obtainable peers were pulled without a proof.
     rounds: u32,
 }
 
-impl Wound {
-    pub fn new(damage: Damage) -> Wound {
-        Wound { damage, pulled: BTreeMap::new(), mending: false, not_before_ms: 0, rounds: 0 }
+impl DamagedRange {
+    pub fn new(damage: Damage) -> DamagedRange {
+        DamagedRange { damage, pulled: BTreeMap::new(), is_closing: false, not_before_ms: 0, rounds: 0 }
     }
 
     /// Returns whether the range should be pulled from `peer` now.
     pub fn wants(&self, peer: NodeId, now_ms: u64) -> bool {
-        !self.mending && self.not_before_ms <= now_ms && !self.pulled.contains_key(&peer)
+        !self.is_closing && self.not_before_ms <= now_ms && !self.pulled.contains_key(&peer)
     }
 
     /// Returns whether every acknowledged row is back, given the `others` that have a complete copy.
@@ -72,6 +72,6 @@ impl Wound {
 
     /// Returns whether the other replicas have given what they have, and that may not be everything.
     pub fn is_exhausted(&self) -> bool {
-        self.rounds >= ROUNDS && !self.mending
+        self.rounds >= ROUNDS && !self.is_closing
     }
 }
