@@ -53,48 +53,56 @@ fn shortest(value: f64) -> (u8, u64, usize) {
     )
 }
 
-#[derive(Default)]
-pub struct Encoder {
-    bytes: Vec<u8>,
-    count: u64,
-    /// The series number and timestamp that the next row need not state.
+/// A row whose value has been shortened.
+struct Row {
     number: u32,
     time: i64,
+    word: u64,
+    scale: u8,
+    len: u8,
 }
+
+/// Collects rows, and writes them at the end. The position of a row depends on the divisions for the previous one, so
+/// writing it at once would make each append wait for them.
+#[derive(Default)]
+pub struct Encoder(Vec<Row>);
 
 impl Encoder {
     #[inline]
     pub fn push(&mut self, number: u32, time: i64, value: f64) {
         let (scale, word, len) = shortest(value);
-        let number_step = i64::from(number.wrapping_sub(self.number).cast_signed());
-        let time_step = time.wrapping_sub(self.time);
-        let flag = |step, flag| if step == 0 { 0 } else { flag };
-        self.bytes.push(
-            flag(time_step, HAS_TIME) | flag(number_step, HAS_NUMBER) | scale << SCALE_SHIFT | len as u8,
-        );
-        for step in [number_step, time_step] {
-            if step != 0 {
-                varint::put(&mut self.bytes, varint::zigzag(step));
-            }
-        }
-        // A copy of a fixed size needs no call.
-        self.bytes.extend_from_slice(&word.to_le_bytes());
-        self.bytes.truncate(self.bytes.len() - RAW + len);
-
-        self.count += 1;
-        self.number = number.wrapping_add(1);
-        self.time = time;
+        self.0.push(Row { number, time, word, scale, len: len as u8 });
     }
 
+    /// Returns the memory of the rows in bytes. Their encoding is no larger.
     pub fn len(&self) -> usize {
-        self.bytes.len()
+        size_of_val(&self.0[..])
     }
 
     /// Appends the rows to `into`, and resets the encoder.
     pub fn finish(&mut self, into: &mut Vec<u8>) {
-        varint::put(into, self.count);
-        into.append(&mut self.bytes);
-        *self = Encoder { bytes: std::mem::take(&mut self.bytes), ..Encoder::default() };
+        varint::put(into, self.0.len() as u64);
+
+        // The series number and timestamp that the next row need not state.
+        let mut next_number = 0;
+        let mut next_time = 0;
+        for Row { number, time, word, scale, len } in self.0.drain(..) {
+            let number_step = i64::from(number.wrapping_sub(next_number).cast_signed());
+            let time_step = time.wrapping_sub(next_time);
+            let flag = |step, flag| if step == 0 { 0 } else { flag };
+            into.push(flag(time_step, HAS_TIME) | flag(number_step, HAS_NUMBER) | scale << SCALE_SHIFT | len);
+            for step in [number_step, time_step] {
+                if step != 0 {
+                    varint::put(into, varint::zigzag(step));
+                }
+            }
+
+            // A copy of a fixed size needs no call.
+            into.extend_from_slice(&word.to_le_bytes());
+            into.truncate(into.len() - RAW + usize::from(len));
+            next_number = number.wrapping_add(1);
+            next_time = time;
+        }
     }
 }
 
