@@ -13,7 +13,7 @@ const BYTES_MAX: usize = 16 << 20;
 const SERIES_MAX: usize = 2000;
 /// Maximum total length of the patterns in a selector, and their maximum number.
 const SELECTOR_BYTES_MAX: usize = 64 << 10;
-const MATCHERS_MAX: usize = 8;
+const PATTERNS_MAX: usize = 8;
 
 #[derive(Default)]
 pub struct Batch {
@@ -48,10 +48,17 @@ impl Batch {
         }
 
         let mut matchers = Vec::new();
+        let mut patterns = 0;
         let mut room = SELECTOR_BYTES_MAX;
         for (name, values) in values.into_iter().filter(|(_, values)| values.len() == self.series.len()) {
+            if values.iter().all(|value| *value == values[0]) {
+                matchers.push(Matcher::new(name, "=", values[0]));
+                continue;
+            }
+
             let pattern = Vec::from_iter(BTreeSet::from_iter(values).into_iter().map(escape)).join("|");
-            if pattern.len() <= room && matchers.len() < MATCHERS_MAX {
+            if pattern.len() <= room && patterns < PATTERNS_MAX {
+                patterns += 1;
                 room -= pattern.len();
                 matchers.push(Matcher::new(name, "=~", &pattern));
             }

@@ -12,7 +12,7 @@ use super::values::{Seams, digest, hash, is_close, points};
 use anyhow::{Context, Result};
 use common::time::print_rfc3339;
 use serde::{Deserialize, Serialize};
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::ops::{AddAssign, Range};
 use std::time::{Duration, Instant};
@@ -66,6 +66,8 @@ pub struct Copier<'a> {
     seams: Seams,
     has_shown_missing: bool,
     has_shown_merge: Cell<bool>,
+    /// For the series of the current period, the hash of the labels in the source, by the hash of those in the target.
+    origins: RefCell<HashMap<u64, u64>>,
     /// Whether samples are written to the target, or only counted and compared.
     writes: bool,
 }
@@ -81,6 +83,7 @@ impl<'a> Copier<'a> {
             seams: Seams::default(),
             has_shown_missing: false,
             has_shown_merge: Cell::new(false),
+            origins: RefCell::default(),
             writes: !options.dry_run,
         }
     }
@@ -111,6 +114,11 @@ impl<'a> Copier<'a> {
         self.target_selector = in_target(&batch.selector(), &self.options.labels);
         self.parts = vec![Part::whole(range.end - range.start)];
         self.copy(batch, range, progress)
+    }
+
+    /// Forgets the series so far. Those of another period may get the same labels without a warning.
+    pub fn end_period(&mut self) {
+        self.origins.take();
     }
 
     /// Returns the start of the first window in `range` that may have samples, or the end of the range.
@@ -265,8 +273,7 @@ impl<'a> Copier<'a> {
         range: Range<i64>,
         consume: &mut Consumer,
     ) -> Result<(), Failure> {
-        // The hash of the labels in the source, by the hash of those in the target.
-        let mut origins = HashMap::new();
+        let mut origins = self.origins.borrow_mut();
         source.read(selector, range, &mut |mut series| {
             let is_checked = !self.options.labels.is_empty() && !self.has_shown_merge.get();
             let origin = (is_checked && origins.len() < SERIES_MAX).then(|| hash(&series.labels));

@@ -37,6 +37,8 @@ const FOREIGN_WINDOW_MS: i64 = WINDOW_MS / 4;
 
 pub struct Target<'a> {
     pub reader: Source<'a>,
+    /// The route of remote read below `--url`.
+    own_url: String,
     /// The route of remote write.
     writer: Server<'a>,
     /// Whether the server is not Sarsen.
@@ -54,13 +56,25 @@ impl<'a> Target<'a> {
         let credentials = "--profile, or in variables such as SARSEN_BEARER_TOKEN";
         let connect = |url| Server::new(url, Profile::current(), options.headers.clone(), credentials);
         let mut server = connect(&remote.url).context("--url")?;
-        let route = split_write_route(&mut server.base).unwrap_or_else(|| "/api/v1/write".to_owned());
+        // The path prefix of a node may look like a route.
+        let mut identified = is_sarsen(&server);
+        let route = if identified == Some(true) { None } else { split_write_route(&mut server.base) };
+        if route.is_some() {
+            // The gateway of another server may refuse all other routes.
+            identified = is_sarsen(&server).or(Some(false));
+        }
         let mut writer = server.clone();
-        writer.base += &namespace.path(&route);
+        writer.base += &namespace.path(route.as_deref().unwrap_or("/api/v1/write"));
 
-        let is_foreign = namespace.path("").is_empty() && !is_sarsen(&server);
+        let has_namespace = !namespace.path("").is_empty();
+        let is_foreign = !has_namespace && identified == Some(false);
         let mut reader = Source::new(server.clone(), namespace.path("/api/v1/read"));
+        let own_url = reader.url();
         let checked = match &options.query_url {
+            Some(url) if has_namespace => {
+                reader.server = connect(url).context("--query-url")?;
+                reader.check()
+            }
             Some(url) => Source::find(connect(url).context("--query-url")?).map(|found| reader = found),
             None if is_foreign => Source::find(server.clone()).map(|found| reader = found),
             None => reader.check(),
@@ -93,11 +107,16 @@ impl<'a> Target<'a> {
             Some(_) => settings.downsampled_until.as_deref().and_then(parse_time),
             None => parse_duration_ms(&settings.retention).map(|retention| now - retention),
         };
-        let target = Target { reader, writer, is_foreign, options, settings, oldest };
+        let target = Target { reader, own_url, writer, is_foreign, options, settings, oldest };
         if let Some(settings) = target.lossy_settings() {
             progress::warn(format_args!("{settings} of the namespace also applies to the imported samples"));
         }
         Ok(target)
+    }
+
+    /// Returns whether `source` has one of the target's URLs.
+    pub fn is(&self, source: &Source) -> bool {
+        source.url() == self.own_url || source.url() == self.reader.url()
     }
 
     /// Names the namespace's settings that can change or hide samples after their write has succeeded.
@@ -157,14 +176,7 @@ impl<'a> Target<'a> {
 
     /// Appends `series` to the encoded `request`, and sends that whenever it is full.
     pub fn write(&self, series: &TimeSeries, request: &mut Vec<u8>) -> Result<()> {
-        let empty = || TimeSeries { labels: series.labels.clone(), ..TimeSeries::default() };
-        let floats =
-            series.samples.chunks(FLOATS_MAX).map(|some| TimeSeries { samples: some.to_vec(), ..empty() });
-        let histograms = series
-            .histograms
-            .chunks(HISTOGRAMS_MAX)
-            .map(|some| TimeSeries { histograms: some.to_vec(), ..empty() });
-        for piece in floats.chain(histograms) {
+        for piece in pieces(series) {
             WriteRequest { timeseries: vec![piece] }.encode(request)?;
             if request.len() >= REQUEST_BYTES {
                 self.flush(request)?;
@@ -215,16 +227,51 @@ fn split_write_route(url: &mut String) -> Option<String> {
     Some(url.split_off(url.rfind("/api/").filter(|api| !url[..*api].ends_with('/')).unwrap_or(at)))
 }
 
-/// Returns false if the server lacks a route that only Sarsen has.
-fn is_sarsen(server: &Server) -> bool {
+/// Returns whether the server has a route that only Sarsen has, or `None` if it does not tell.
+fn is_sarsen(server: &Server) -> Option<bool> {
     match server.send("/api/v1/status/user", &[], &[], &[]) {
-        Ok(response) => response.body().mime_type() == Some("application/json"),
-        Err(failure) => !matches!(failure.kind, Kind::NotFound | Kind::Refused),
+        Ok(response) => Some(response.body().mime_type() == Some("application/json")),
+        Err(Failure { kind: Kind::NotFound | Kind::Refused, .. }) => Some(false),
+        Err(_) => None,
     }
+}
+
+/// Splits a series into short runs of floats or of histograms. Other servers need them in the order of time.
+fn pieces(series: &TimeSeries) -> impl Iterator<Item = TimeSeries> {
+    let mut floats = &series.samples[..];
+    let mut histograms = &series.histograms[..];
+    std::iter::from_fn(move || {
+        let mut piece = TimeSeries { labels: series.labels.clone(), ..TimeSeries::default() };
+        let next_histogram = histograms.first().map_or(i64::MAX, |one| one.timestamp);
+        let earlier =
+            floats.iter().take(FLOATS_MAX).take_while(|one| one.timestamp <= next_histogram).count();
+        piece.samples = floats.split_off(..earlier)?.to_vec();
+
+        if earlier == 0 {
+            let next_float = floats.first().map_or(i64::MAX, |one| one.timestamp);
+            let earlier =
+                histograms.iter().take(HISTOGRAMS_MAX).take_while(|one| one.timestamp <= next_float).count();
+            piece.histograms = histograms.split_off(..earlier)?.to_vec();
+        }
+        (piece.count() > 0).then_some(piece)
+    })
 }
 
 #[cfg(test)]
 mod tests {
+    use crate::import::prompb::{Histogram, Sample, TimeSeries};
+
+    #[test]
+    fn floats_and_histograms_are_sent_in_the_order_of_time() {
+        let series = TimeSeries {
+            labels: Vec::new(),
+            samples: [3, 4, 6].map(|timestamp| Sample { timestamp, value: 1.0 }).into(),
+            histograms: [1, 2, 5].map(|timestamp| Histogram { timestamp, ..Histogram::default() }).into(),
+        };
+        let times = super::pieces(&series).map(|piece| Vec::from_iter(piece.timestamps()));
+        assert_eq!(Vec::from_iter(times), [&[1, 2][..], &[3, 4], &[5], &[6]]);
+    }
+
     #[test]
     fn url_may_end_with_the_route_of_remote_write() {
         for (base, route) in [

@@ -19,7 +19,7 @@ pub fn import(
     Range { start, end }: Range<i64>,
 ) -> Result<Outcome> {
     ensure!(
-        source.url() != target.reader.url()
+        !target.is(source)
             || !options.labels.is_empty()
             || !options.from_header.is_empty()
             || options.from_config.is_some()
@@ -64,6 +64,7 @@ pub fn import(
     let mut progress = Progress::new(share(&state), state.next, state.counts.samples);
     while state.next < end {
         let window = state.next..end.min(state.next - state.next.rem_euclid(window_ms) + window_ms);
+        copier.end_period();
         let counts = copier.copy(source, window.clone(), &mut progress).with_context(|| {
             let at = print_rfc3339(window.start);
             let advice = if state.counts.samples == 0 && options.between.start.is_none() {

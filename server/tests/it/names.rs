@@ -7,10 +7,9 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 /// Flags of other programs that the texts mention, by program.
-const OTHERS: [(&str, &[&str]); 13] = [
+const OTHERS: [(&str, &[&str]); 12] = [
     ("az", &["control-plane-only"]),
     ("prometheus, whose flags have dots", &["web", "storage", "log", "query", "enable-feature"]),
-    ("vmctl", &["prom-snapshot", "vm-addr", "vm-extra-label"]),
     ("cargo", &["release", "bin", "bins", "workspace", "examples", "example", "features", "locked", "path"]),
     (
         "cargo xtask",

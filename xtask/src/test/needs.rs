@@ -81,7 +81,6 @@ fn parse(reason: &str) -> Result<Vec<Need>> {
             | "prometheus-node-exporter"
             | "victoria-metrics"
             | "vmagent"
-            | "vmctl"
             | "faketime" => &[Need::DebianPeers],
             _ => bail!("unknown need {word:?}; add it to {}", file!()),
         });
@@ -192,7 +191,7 @@ mod tests {
 
     #[test]
     fn a_list_of_needs_is_parsed_and_a_typo_is_an_error() {
-        let needs = parse("needs root, vmctl and kube-apiserver").unwrap();
+        let needs = parse("needs root, vmagent and kube-apiserver").unwrap();
         assert_eq!(needs, [Need::Root, Need::DebianPeers, Need::Kubernetes]);
         assert!(parse("needs promteheus").is_err() && parse("slow").is_err() && parse("").is_err());
     }

@@ -105,11 +105,15 @@ fn next_batch(cursor: &mut Cursor, omissions: &mut Omissions) -> Result<Option<(
 impl Job<'_> {
     /// Adopts the state of an interrupted import, if the target still has its last batch.
     fn resume(&mut self, survey: &Survey) -> Result<()> {
-        let Some(mut saved) = self.checkpoint.load::<State>() else { return Ok(()) };
+        let Some(saved) = self.checkpoint.load::<State>() else { return Ok(()) };
         let Some((id, position)) = saved.last else { return Ok(()) };
         let Some(group) = survey.groups.iter().find(|group| group.id() == id) else { return Ok(()) };
-        let mut cursor = Cursor::open(self.store, group, self.selection, position, &mut saved.omissions)?;
-        if let Some((_, batch)) = next_batch(&mut cursor, &mut saved.omissions)?
+
+        // New damage can change the numbers of the series.
+        let mut omissions = saved.omissions.clone();
+        let mut cursor = Cursor::open(self.store, group, self.selection, position, &mut omissions)?;
+        if let Some((_, batch)) = next_batch(&mut cursor, &mut omissions)?
+            && omissions == saved.omissions
             && self.copier.has_batch(&batch)?
         {
             let at = print_rfc3339(position.time);
@@ -142,6 +146,7 @@ impl Job<'_> {
 
         for group in open {
             self.copy_group(group)?;
+            self.copier.end_period();
             let is_gone =
                 |block: &&Block| self.state.omissions.has(&block.title) && block.is_gone(self.store);
             let gone = Vec::from_iter(group.blocks.iter().filter(is_gone));

@@ -49,6 +49,12 @@ impl Segments {
             // Without a checkpoint, only the log of out-of-order samples may have been truncated.
             let first = (name == "wal/").then(|| checkpoint.map_or(0, |(number, _)| number + 1));
             all.add(store, &folder, first, omissions)?;
+            if checkpoint.is_some() && (complete == 0 || complete == all.0.len()) {
+                omissions.add(
+                    &folder,
+                    "the segments in its checkpoint, or those after it, are missing".to_owned(),
+                );
+            }
             // A start of Prometheus adds an empty segment before it repairs the previous one.
             if let Some(last) = all.0[complete..].iter_mut().rfind(|file| file.reader.len > 0) {
                 last.is_last = true;
@@ -90,8 +96,9 @@ impl Segments {
         self.0.is_empty()
     }
 
-    /// Passes all rows to `visitor`, except for the in-order samples before `cut_off`.
-    fn scan(&self, cut_off: i64, omissions: &mut Omissions, visitor: &mut impl Visitor) -> Result<()> {
+    /// Passes all rows to `visitor`, except for the in-order samples before `cut_off`. Returns the number of those.
+    fn scan(&self, cut_off: i64, omissions: &mut Omissions, visitor: &mut impl Visitor) -> Result<u64> {
+        let mut skipped = 0;
         let mut status = StatusLine::default();
         for (index, SegmentFile { reader, is_last, is_out_of_order }) in self.0.iter().enumerate() {
             status.show(|| format!("reading the log: {index} of {} segments", self.0.len()));
@@ -101,6 +108,8 @@ impl Segments {
                 let decoded = record::decode(&record, &mut |id, row| {
                     if *is_out_of_order || timestamp(&row).is_none_or(|time| time >= cut_off) {
                         visitor.row(id, row);
+                    } else {
+                        skipped += 1;
                     }
                 });
                 if let Err(cause) = decoded {
@@ -109,7 +118,7 @@ impl Segments {
                 visitor.end_record(record.len())?;
             }
         }
-        Ok(())
+        Ok(skipped)
     }
 }
 
@@ -212,7 +221,12 @@ pub struct Log {
 impl Log {
     pub fn new(segments: Segments, cut_off: i64, omissions: &mut Omissions) -> Result<Log> {
         let mut catalog = Catalog::default();
-        segments.scan(cut_off, omissions, &mut catalog)?;
+        if let skipped @ 1.. = segments.scan(cut_off, omissions, &mut catalog)? {
+            let end = common::time::print_rfc3339(cut_off);
+            progress::note(format_args!(
+                "skipping {skipped} samples of the log from before {end}, where the blocks end"
+            ));
+        }
         Ok(Log { segments, cut_off, catalog })
     }
 

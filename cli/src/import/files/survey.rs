@@ -106,7 +106,11 @@ fn choose_root(store: &Store, options: &Options, omissions: &mut Omissions) -> R
         .filter(|name| name.ends_with('/') && !is_block(name) && !RESERVED.contains(&name.as_str()))
     {
         match store.list(name) {
-            Ok(inner) if has_data(&inner) && !name.contains(".tmp") => tenants.push(name),
+            Ok(_) if name.contains(".tmp") => {}
+            Ok(inner) if has_data(&inner) => tenants.push(name),
+            Ok(inner) if inner.iter().any(|one| one.ends_with('/')) => warn(format_args!(
+                "the folders in {name} are not searched; if they have blocks, import them with --from {from}/{name}"
+            )),
             Ok(_) => {}
             Err(Error::Damage(cause)) => warn(format_args!("cannot look for blocks in {cause}")),
             Err(Error::Fatal(error)) => return Err(error),
@@ -142,25 +146,46 @@ fn choose_root(store: &Store, options: &Options, omissions: &mut Omissions) -> R
     }
 }
 
+/// Returns the folders of the blocks in `root`, which may be a block itself.
+fn block_folders(store: &Store, root: &str) -> Result<Vec<String>> {
+    let mut folders = Vec::new();
+    for name in store.list(root)? {
+        if is_block(&name) {
+            folders.push(format!("{root}{name}"));
+        } else if name == meta::FILE {
+            folders.push(root.to_owned());
+        }
+    }
+    Ok(folders)
+}
+
 /// Returns the blocks in `root`, except for those that are deleted or replaced.
 fn list_blocks(store: &Store, root: &str, omissions: &mut Omissions) -> Result<Vec<Block>> {
-    let names = store.list(root)?;
-    let has = |name: &str| names.iter().any(|one| one == name);
-    let mut folders =
-        Vec::from_iter(names.iter().filter(|name| is_block(name)).map(|name| format!("{root}{name}")));
-    folders.extend(has(meta::FILE).then(|| root.to_owned()));
+    // A compactor completes a block before it marks the parents. So marks are read first, and blocks from old to new,
+    // until no more appear.
+    let has_markers = store.list(root)?.iter().any(|name| name == "markers/");
+    let markers = if has_markers { store.list(&format!("{root}markers/"))? } else { Vec::new() };
 
     let mut blocks = Vec::new();
     let mut partial = Vec::new();
     let mut status = StatusLine::default();
-    for (index, folder) in folders.iter().enumerate() {
-        status.show(|| format!("listing the blocks: {index} of {}", folders.len()));
-        match omissions.tolerate(&format!("the block {folder}"), Block::read(store, folder))? {
-            Some(Some(block)) => blocks.push(block),
-            Some(None) => partial.push(folder),
-            None => {}
+    let mut seen = BTreeSet::new();
+    loop {
+        let mut folders = block_folders(store, root)?;
+        folders.retain(|folder| seen.insert(folder.clone()));
+        if folders.is_empty() {
+            break;
+        }
+        for (index, folder) in folders.iter().enumerate() {
+            status.show(|| format!("listing the blocks: {index} of {}", folders.len()));
+            match omissions.tolerate(&format!("the block {folder}"), Block::read(store, folder))? {
+                Some(Some(block)) => blocks.push(block),
+                Some(None) => partial.push(folder.clone()),
+                None => {}
+            }
         }
     }
+
     // Prometheus renames a complete folder, but a bucket gets the description last and loses it first.
     let is_bucket = blocks.iter().any(|block| block.is_uploaded);
     for folder in partial {
@@ -174,7 +199,6 @@ fn list_blocks(store: &Store, root: &str, omissions: &mut Omissions) -> Result<V
         }
     }
 
-    let markers = if has("markers/") { store.list(&format!("{root}markers/"))? } else { Vec::new() };
     let mut obsolete = BTreeSet::from_iter(blocks.iter().flat_map(|block| block.replaces.clone()));
     obsolete.extend(
         markers.iter().filter_map(|name| name.strip_suffix("-deletion-mark.json")).map(str::to_owned),

@@ -185,6 +185,24 @@ fn damage_to_any_file_is_named_and_the_rest_is_read() {
 
 #[test]
 #[ignore = "needs test data `data`"]
+fn log_without_its_first_or_last_segments_is_named() {
+    for removal in ["rm wal/0*", "rm wal/checkpoint.*/*"] {
+        let fixture = Fixture::unpack("prometheus-folder");
+        ends_with(0, Command::new("sh").args(["-c", removal]).current_dir(&fixture.folder));
+        assert_contains(&fixture.import(1, &["--dry-run"]), &["wal/", "are missing"]);
+    }
+}
+
+#[test]
+#[ignore = "needs test data `data`"]
+fn path_prefix_of_a_node_is_not_taken_for_a_route() {
+    let fixture = Fixture::unpack("prometheus-xor2");
+    let target = start(&fixture.dir, "prefixed", &["--http-path-prefix=/sarsen-write"]);
+    assert!(copied(&fixture.import_to(&format!("{}/sarsen-write", target.client.url()), 0, &[])) > 0);
+}
+
+#[test]
+#[ignore = "needs test data `data`"]
 fn downsampled_period_and_unknown_encoding_are_named() {
     let fixture = Fixture::unpack("thanos-bucket");
     fs::remove_dir_all(fixture.folder.join(MERGED)).unwrap();
@@ -226,7 +244,10 @@ fn tenants_are_listed_and_never_mixed() {
     assert_contains(&fixture.import(1, &[]), &["1 block in team-a/", "(team-a, team-b)", "--namespace NAME"]);
 
     fixture.folder = root.join("team-a");
-    let of_tenant = copied(&fixture.import(0, &[]));
+    fs::create_dir_all(fixture.folder.join("old/2024")).unwrap();
+    let text = fixture.import(0, &[]);
+    assert_contains(&text, &["the folders in old/ are not searched"]);
+    let of_tenant = copied(&text);
     fixture.folder.push(MERGED);
     assert_eq!(copied(&fixture.import(0, &[])), of_tenant);
 }
