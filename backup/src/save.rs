@@ -220,7 +220,7 @@ impl Saver<'_> {
         let account = shards.ledger().account(Share::Maintenance);
         let set = shards.select(self.shard, range, &account)?;
         if !set.warnings().is_empty() && shards.damage(self.shard).is_empty() {
-            let (shards, missing) = (vec![self.shard.0], set.warnings().to_vec());
+            let (shards, missing) = (vec![self.shard.0], model::Warning::texts(set.warnings()));
             return Err(model::Error::Unavailable { shards, have: 0, need: 1, missing }.into());
         }
         let mut order: Vec<_> = (0..set.len()).map(|index| (set.labels(index), index)).collect();

@@ -35,6 +35,7 @@ mod table;
 pub mod time;
 pub mod value;
 pub mod varint;
+mod warning;
 
 pub use batch::{Batch, BatchSeries, HistogramRow};
 pub use clock::Clock;
@@ -58,3 +59,4 @@ pub use sink::{Appended, Durable, RejectReason, Rejection, Sink, Written, combin
 pub use source::{LabelQuery, Limited, Samples, Selection, SeriesSet, Source};
 pub use table::Table;
 pub use time::{TimeRange, Timestamp};
+pub use warning::Warning;

@@ -3,7 +3,9 @@
 use crate::downsample::{Resolution, Summary, Tiers};
 use crate::fragment::{Division, EachPart, Fragment, Part};
 use crate::rollup::Replacement;
-use crate::{Account, Error, Exemplar, Histogram, Labels, Matcher, Metadata, SeriesId, ShardSet, TimeRange};
+use crate::{
+    Account, Error, Exemplar, Histogram, Labels, Matcher, Metadata, SeriesId, ShardSet, TimeRange, Warning,
+};
 use std::sync::Arc;
 
 /// Provides series and their samples. Methods block, so they must be called from threads that may block.
@@ -91,7 +93,7 @@ pub struct Limited<T> {
     /// Whether items were omitted because of the limit.
     pub truncated: bool,
     /// Warnings for the client, such as replicas that did not respond.
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Warning>,
 }
 
 /// The series that a selector matched. Samples are decoded on demand, on the caller's thread and into the caller's
@@ -130,7 +132,7 @@ pub trait SeriesSet: Send + Sync {
     }
 
     /// Returns warnings for the client, such as replicas that did not respond.
-    fn warnings(&self) -> &[String] {
+    fn warnings(&self) -> &[Warning] {
         &[]
     }
 }

@@ -1,10 +1,10 @@
 //! Annotations: the warnings and infos attached to a query result, worded as in Prometheus.
 
+use crate::approximation::Approximation;
 use crate::ast::Span;
 use crate::eval::fragment::wire::{Annotation, EncodedAnnotations};
 use crate::number;
-use model::TimeRange;
-use model::downsample::Resolution;
+use model::{TimeRange, Warning};
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -12,14 +12,20 @@ use std::fmt::Display;
 /// Maximum number of [`Corrections`] that are kept apart, which bounds their memory to about 2 MiB.
 const CORRECTIONS_MAX: usize = 16_384;
 
-/// The start of the info about estimated samples.
-pub const APPROXIMATE: &str = "the result is approximate";
+/// The annotations of a query in the form of an [`crate::Answer`].
+pub struct Texts {
+    pub warnings: Vec<String>,
+    pub infos: Vec<String>,
+    pub approximations: Vec<String>,
+    pub corrections: Corrections,
+}
 
 /// The deduplicated annotations of one query.
 #[derive(Debug, Default)]
 pub struct Annotations {
     warnings: BTreeSet<(String, Span)>,
     infos: BTreeSet<(String, Span)>,
+    approximations: BTreeSet<(Approximation, Span)>,
     corrections: Corrections,
     /// Whether some of the `corrections` do not belong to one step of the query.
     are_corrections_merged: bool,
@@ -155,20 +161,20 @@ impl Annotations {
         self.infos.insert((text.into(), span));
     }
 
-    /// Records that the selector at `span` has used estimated samples.
-    pub fn approximate(&mut self, span: Span, resolution: Resolution, horizon: i64) {
-        let horizon = rfc3339(horizon);
-        self.info(span, format!("{APPROXIMATE}: it uses summaries of {resolution}, because the samples up to {horizon} have expired"));
+    /// Records that the result of the expression at `span` is approximate.
+    pub fn approximate(&mut self, span: Span, approximation: Approximation) {
+        self.approximations.insert((approximation, span));
     }
 
     /// Returns whether the expression at `span` has used estimated samples, and `time` is one of theirs.
     pub fn is_approximate(&self, span: Span, time: i64) -> bool {
-        let time = rfc3339(time);
-        // Fragments send only the text, whose times sort like strings.
-        let horizon = |text: &str| Some(text.strip_prefix(APPROXIMATE)?.split_once(" up to ")?.1 >= &*time);
-        self.infos
+        self.approximations
             .iter()
-            .any(|(text, at)| span.start <= at.start && at.end <= span.end && horizon(text) == Some(true))
+            .any(|(one, at)| span.start <= at.start && at.end <= span.end && one.estimates(time))
+    }
+
+    fn approximation_infos(&self) -> BTreeSet<(String, Span)> {
+        self.approximations.iter().map(|(one, span)| (one.to_string(), *span)).collect()
     }
 
     /// Adds a warning or info for each condition found in the samples of `metric`, in the expression at `span`.
@@ -224,7 +230,7 @@ impl Annotations {
     }
 
     /// Adds a warning reported by the data source.
-    pub fn add_source_warning(&mut self, warning: &str) {
+    pub fn add_source_warning(&mut self, warning: &Warning) {
         self.from_source.insert(warning.to_string());
     }
 
@@ -243,7 +249,8 @@ impl Annotations {
     }
 
     /// Returns the annotations of a fragment, which never makes buckets monotonic.
-    pub fn encode(self) -> EncodedAnnotations {
+    pub fn encode(mut self) -> EncodedAnnotations {
+        self.infos.extend(self.approximation_infos());
         let encode = |(text, Span { start, end })| Annotation { text, start, end };
         EncodedAnnotations {
             warnings: self.warnings.into_iter().map(encode).collect(),
@@ -256,24 +263,36 @@ impl Annotations {
     pub fn merge(&mut self, encoded: EncodedAnnotations) {
         let decode = |Annotation { text, start, end }| (text, Span { start, end });
         self.warnings.extend(encoded.warnings.into_iter().map(decode));
-        self.infos.extend(encoded.infos.into_iter().map(decode));
+        for (text, span) in encoded.infos.into_iter().map(decode) {
+            match Approximation::parse(&text) {
+                Some(approximation) => self.approximate(span, approximation),
+                None => self.info(span, text),
+            }
+        }
         self.from_source.extend(encoded.from_source);
     }
 
     /// Returns the formatted warnings and infos, each sorted, and the corrections if their steps are known.
-    pub fn into_texts(self, query: &str) -> (Vec<String>, Vec<String>, Corrections) {
+    pub fn into_texts(self, query: &str) -> Texts {
         let finish = |kind: &str, texts: BTreeSet<(String, Span)>| -> BTreeSet<String> {
             texts
                 .into_iter()
                 .map(|(text, span)| format!("PromQL {kind}: {text} ({})", position(query, span)))
                 .collect()
         };
+        let approximations = Vec::from_iter(finish("info", self.approximation_infos()));
         let mut warnings = finish("warning", self.warnings);
         warnings.extend(self.from_source);
         let mut infos = finish("info", self.infos);
+        infos.extend(approximations.iter().cloned());
         infos.extend(self.corrections.infos(query));
         let corrections = if self.are_corrections_merged { Corrections::default() } else { self.corrections };
-        (warnings.into_iter().collect(), infos.into_iter().collect(), corrections)
+        Texts {
+            warnings: Vec::from_iter(warnings),
+            infos: Vec::from_iter(infos),
+            approximations,
+            corrections,
+        }
     }
 }
 
@@ -306,7 +325,7 @@ mod tests {
         annotations.warn(span, "b");
         annotations.warn(span, "b");
         annotations.warn(Span::default(), "a");
-        let (warnings, infos, _) = annotations.into_texts("a\nb c");
+        let Texts { warnings, infos, .. } = annotations.into_texts("a\nb c");
         assert_eq!(warnings, ["PromQL warning: a (1:1)", "PromQL warning: b (2:3)"]);
         assert!(infos.is_empty());
     }

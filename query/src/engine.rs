@@ -1,6 +1,6 @@
 //! The query engine: the entry points for instant and range queries, and their result types.
 
-use crate::annotations::{Annotations, Corrections};
+use crate::annotations::{Annotations, Corrections, Texts};
 use crate::ast::{Expr, Kind, ValueType};
 use crate::eval::budget::Budget;
 use crate::eval::rollup::RollupInput;
@@ -99,6 +99,8 @@ pub struct Answer {
     pub warnings: Vec<String>,
     /// Hints about possible mistakes in the query.
     pub infos: Vec<String>,
+    /// Those `infos` that say why the result is approximate.
+    pub approximations: Vec<String>,
     /// The causes of those `infos` that count steps. Empty if they cannot be told apart by step.
     pub corrections: Corrections,
     pub samples_read: u64,
@@ -259,7 +261,7 @@ impl Engine {
         let nothing = Expr { kind: Kind::String(Vec::new()), span: Default::default() };
         let evaluator = self.evaluator(source, "", &nothing, params, Steps::once(input.times.max.0), 0);
         let series = evaluator.roll_up(input)?;
-        let (warnings, ..) = evaluator.annotations.into_inner().into_texts("");
+        let Texts { warnings, .. } = evaluator.annotations.into_inner().into_texts("");
         warnings.into_iter().next().map_or(Ok(series), |warning| Err(Error::Execution(warning)))
     }
 
@@ -328,13 +330,24 @@ fn plan_rollups(evaluator: &mut Evaluator, expr: &mut Expr) -> Result<Vec<Range<
 }
 
 fn finish(evaluator: Evaluator, value: Value) -> Result<Answer, Error> {
-    let (warnings, infos, corrections) = evaluator.annotations.into_inner().into_texts(evaluator.text);
+    let Texts { warnings, infos, approximations, corrections } =
+        evaluator.annotations.into_inner().into_texts(evaluator.text);
     let (samples_read, samples_peak) = (evaluator.budget.read().samples, evaluator.budget.peak());
     let explained = evaluator.trace.and_then(Trace::finish);
     let by_step = evaluator.by_step.map(ByStep::finish).unwrap_or_default();
     drop((evaluator.operands, evaluator.budget, evaluator.selected));
     evaluator.params.account.keep((value.memory() + corrections.memory()) as u64)?;
-    Ok(Answer { value, warnings, infos, corrections, samples_read, samples_peak, explained, by_step })
+    Ok(Answer {
+        value,
+        warnings,
+        infos,
+        approximations,
+        corrections,
+        samples_read,
+        samples_peak,
+        explained,
+        by_step,
+    })
 }
 
 fn instant_value(evaluator: &Evaluator, expr: &Expr, at: i64) -> Result<Value, Error> {

@@ -6,6 +6,7 @@
 //! * [`run_fragment`] evaluates a part of another node's aggregation.
 
 mod annotations;
+mod approximation;
 pub mod ast;
 pub mod engine;
 mod eval;
@@ -16,7 +17,8 @@ mod points;
 mod pretty;
 mod print;
 
-pub use annotations::{APPROXIMATE, Corrections};
+pub use annotations::Corrections;
+pub use approximation::APPROXIMATE;
 pub use engine::{Answer, Engine, Error, Options, Pacer, Params, Point, Value};
 pub use eval::PlanNode;
 pub use eval::fragment::run_fragment;

@@ -7,7 +7,7 @@ use crate::jobs::Job;
 use crate::placement::{Domain, Node, NodeId, NodeState, Placement, Replica};
 use crate::quorum::{Consistency, readers};
 use model::namespace::DEFAULT;
-use model::{Damage, TimeRange, namespace};
+use model::{Damage, TimeRange, Warning, namespace};
 use model::{Deletion, SeriesKey, Shard, ShardSet};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -422,9 +422,9 @@ impl View {
     }
 
     /// Returns the warning for a read of `rows` from `shards`, if it meets an open gap.
-    pub fn gap_warning(&self, shards: &ShardSet, rows: TimeRange) -> Option<String> {
+    pub fn gap_warning(&self, shards: &ShardSet, rows: TimeRange) -> Option<Warning> {
         let met = self.open_gaps().filter(|gap| shards.contains(gap.shard()) && gap.rows().overlaps(&rows));
-        Some(format!("samples may be missing: damaged disks have left a gap {}", describe(met)?))
+        Some(Warning::missing(format_args!("damaged disks have left a gap {}", describe(met)?)))
     }
 }
 

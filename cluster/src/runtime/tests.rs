@@ -191,7 +191,7 @@ async fn read(node: &Arc<Node>, options: ReadOptions) -> Result<(usize, Vec<Stri
             set.read(index, selection.range, &mut samples)?;
             rows += samples.timestamps.len();
         }
-        Ok((rows, set.warnings().to_vec()))
+        Ok((rows, model::Warning::texts(set.warnings())))
     })
     .await
     .unwrap()

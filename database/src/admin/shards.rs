@@ -102,7 +102,7 @@ impl Shards {
         let mut own = self.engine.damage();
         own.retain(|damage| is_alone && damage.shard == shard && !damage.is_pending());
         let gap = view.and_then(|view| view.gap_warning(&ShardSet::from_iter([shard]), TimeRange::ALL));
-        let gap = gap.filter(|_| own.is_empty());
+        let gap = gap.filter(|_| own.is_empty()).map(|warning| warning.to_string());
         own.into_iter().map(|damage| damage.what).chain(gap).collect()
     }
 

@@ -3,7 +3,7 @@
 use super::Reader;
 use crate::Error;
 use model::labels::METRIC_NAME;
-use model::{Labels, Matcher, Source, TimeRange, Timestamp};
+use model::{Labels, Matcher, Source, TimeRange, Timestamp, Warning};
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -44,7 +44,7 @@ pub(crate) fn count_hour(
     let range = TimeRange::new(end.saturating_sub(HOUR_MS), end);
     let lookup = |selectors, limit| reader.lookup(selectors, range, limit);
     let names = reader.label_values(METRIC_NAME, &lookup(selectors.to_vec(), limits.lookup_names_max))?;
-    warnings.extend(names.warnings);
+    warnings.extend(Warning::texts(&names.warnings));
     if names.truncated {
         warnings.push(format!("only {} metrics are counted (`limits.lookup_names_max`)", names.items.len()));
     }
@@ -60,7 +60,7 @@ pub(crate) fn count_hour(
             let (count, metric) = (found.items.len(), &group[0]);
             warnings.push(format!("only {count} series of {metric} are counted (`limits.query_series_max`)"));
         }
-        warnings.extend(found.warnings);
+        warnings.extend(Warning::texts(&found.warnings));
         // The labels, the tables that borrow from them, and the values that the census copies.
         let bytes =
             found.items.iter().map(|labels| 2 * labels.memory() + ENTRY_BYTES * labels.iter().count());

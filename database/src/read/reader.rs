@@ -9,6 +9,7 @@ use crate::resources::{Environment, Purpose, Scope, Settings};
 use cluster_node::ReadOptions;
 use model::{
     Account, Exemplar, LabelQuery, Labels, Lane, Limited, Matcher, Metadata, Source, TimeRange, Timestamp,
+    Warning,
 };
 use query::{Answer, Params};
 use std::sync::Arc;
@@ -96,9 +97,9 @@ impl Reader {
         self.missing.get()
     }
 
-    pub(super) fn note_missing(&self, warnings: &[String]) {
-        if let Some(warning) = warnings.iter().find(|warning| warning.contains("samples may be missing")) {
-            self.missing.get_or_init(|| warning.clone());
+    pub(super) fn note_missing(&self, warnings: &[Warning]) {
+        if let Some(warning) = warnings.iter().find(|warning| matches!(warning, Warning::Missing { .. })) {
+            self.missing.get_or_init(|| warning.to_string());
         }
     }
 

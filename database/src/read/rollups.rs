@@ -6,7 +6,7 @@ use crate::Error;
 use crate::namespace::description::Description;
 use common::time::print_rfc3339;
 use model::rollup::{self, Replacement, Rollup, Rule};
-use model::{LabelQuery, Labels, Limited, Matcher, Samples, ShardSet, Source, TimeRange};
+use model::{LabelQuery, Labels, Limited, Matcher, Samples, ShardSet, Source, TimeRange, Warning};
 use query::{Params, RollupInput};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,8 +18,8 @@ const SAMPLES_MAX: u64 = 4_000_000;
 const RECENT_DESCRIPTIONS: usize = 3;
 
 /// Fails if a read warns that data may be missing.
-pub(crate) fn require_complete(warnings: &[String]) -> Result<(), Error> {
-    warnings.first().map_or(Ok(()), |warning| Err(Error::Conflict(warning.clone())))
+pub(crate) fn require_complete(warnings: &[Warning]) -> Result<(), Error> {
+    warnings.first().map_or(Ok(()), |warning| Err(Error::Conflict(warning.to_string())))
 }
 
 impl Reader {
@@ -60,7 +60,9 @@ impl Reader {
                     print_rfc3339(horizon),
                     one.rollup.rule
                 );
-                found.warnings.extend(Some(warning).filter(|warning| !found.warnings.contains(warning)));
+                found.warnings.extend(
+                    Some(Warning::Other(warning)).filter(|warning| !found.warnings.contains(warning)),
+                );
             }
         }
         Ok(found)

@@ -6,7 +6,7 @@ use super::reader::retry_after_damage;
 use crate::Error;
 use model::{
     Account, Labels, Matcher, Reservation, Samples, Selection, SeriesId, SeriesSet, ShardSet, Source,
-    TimeRange,
+    TimeRange, Warning,
 };
 use std::collections::HashSet;
 
@@ -92,7 +92,7 @@ impl Scan {
         next
     }
 
-    pub fn warnings(&self) -> &[String] {
+    pub fn warnings(&self) -> &[Warning] {
         self.set.as_ref().map_or(&[], |set| set.warnings())
     }
 
@@ -165,7 +165,7 @@ mod tests {
     use parking_lot::Mutex;
 
     /// Series named by single letters. Reading an upper-case one finds corrupt data.
-    struct Set(&'static str, Vec<String>);
+    struct Set(&'static str, Vec<Warning>);
 
     impl SeriesSet for Set {
         fn len(&self) -> usize {
@@ -188,7 +188,7 @@ mod tests {
             Ok(())
         }
 
-        fn warnings(&self) -> &[String] {
+        fn warnings(&self) -> &[Warning] {
             &self.1
         }
     }
@@ -221,7 +221,7 @@ mod tests {
     /// Returns the scanned names, followed by `!` after corruption. A set that ends in `?` has a warning.
     fn scanned(sets: &[&'static str], configure: fn(&mut Scan)) -> String {
         let set = |text: &&'static str| {
-            Set(text.trim_end_matches('?'), text.matches('?').map(Into::into).collect())
+            Set(text.trim_end_matches('?'), text.matches('?').map(Warning::missing).collect())
         };
         let source = Sets(Mutex::new(sets.iter().map(set).collect()));
         let (mut scan, mut names) = (Scan::new(&[Vec::new()], TimeRange::ALL, 10, None), String::new());

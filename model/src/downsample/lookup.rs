@@ -4,7 +4,7 @@
 //! the answer, their rows decide.
 
 use super::{Downsampled, Resolution};
-use crate::{Error, LabelQuery, Labels, Limited, Samples, Selection, TimeRange};
+use crate::{Error, LabelQuery, Labels, Limited, Samples, Selection, TimeRange, Warning};
 use std::collections::BTreeSet;
 
 /// Maximum number of series whose rows are read for one end of a range. Above it, the whole group counts.
@@ -47,7 +47,7 @@ impl Downsampled {
                         found.truncated = false;
                     }
                     Err(Error::Limit { .. }) => found.warnings.extend(Resolution::of_row(rows.min.0).map(|one| {
-                        format!("the list is approximate: it may have series from up to 480 intervals of {one} outside of the range")
+                        Warning::Other(format!("the list is approximate: it may have series from up to 480 intervals of {one} outside of the range"))
                     })),
                     Err(error) => return Err(error),
                 }

@@ -4,7 +4,7 @@ use super::{DAY_MS, Resolution, SAMPLES, Summary, TIMES};
 use crate::fragment::{Division, EachPart, Fragment, Part};
 use crate::{
     Error, Exemplar, LabelQuery, Labels, Limited, Matcher, Metadata, Reservation, Samples, Selection,
-    SeriesId, SeriesSet, Source, Table, TimeRange, merge, value,
+    SeriesId, SeriesSet, Source, Table, TimeRange, Warning, merge, value,
 };
 use std::sync::Arc;
 
@@ -193,7 +193,7 @@ struct Joined {
     indexes: Vec<u32>,
     len: usize,
     tiers: Tiers,
-    warnings: Vec<String>,
+    warnings: Vec<Warning>,
     _memory: Reservation,
 }
 
@@ -205,7 +205,7 @@ impl Joined {
         tiers: Tiers,
         selection: &Selection,
     ) -> Result<Joined, Error> {
-        let mut warnings: Vec<String> =
+        let mut warnings: Vec<Warning> =
             levels.iter().flatten().flat_map(|set| set.warnings()).cloned().collect();
         warnings.sort();
         warnings.dedup();
@@ -339,7 +339,7 @@ impl SeriesSet for Joined {
         }
     }
 
-    fn warnings(&self) -> &[String] {
+    fn warnings(&self) -> &[Warning] {
         &self.warnings
     }
 }

@@ -14,6 +14,7 @@
 use super::budget::Held;
 use super::outline::Outline;
 use super::{Evaluator, PlanNode, Steps};
+use crate::approximation::Approximation;
 use crate::ast::Span;
 use crate::engine::Error;
 use model::downsample::{Resolution, Summary, Tiers};
@@ -216,7 +217,8 @@ impl Evaluator<'_> {
         for &(resolution_ms, count, is_approximate) in &used.0 {
             let resolution = Resolution::from_ms(resolution_ms).expect("BUG: a summary without a resolution");
             if is_approximate {
-                self.annotations.lock().approximate(span, resolution, horizon);
+                let horizon_s = horizon.div_euclid(1000);
+                self.annotations.lock().approximate(span, Approximation::Summaries { resolution, horizon_s });
             }
             if self.trace.is_some() {
                 let text = format!("summaries of {resolution}");

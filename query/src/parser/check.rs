@@ -170,7 +170,7 @@ fn selector(node: &VectorSelector, start: u32) -> Result<()> {
             }
         }
         None if node.matchers.iter().all(|m| m.matches_missing()) => {
-            Err(Fault::new(start, "vector selector must contain at least one non-empty matcher"))
+            Err(Fault::new(start, super::MATCHES_ALL))
         }
         None => Ok(()),
     }

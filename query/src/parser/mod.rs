@@ -26,6 +26,16 @@ pub struct Error {
     pub message: String,
 }
 
+/// The message for a selector that would match every series.
+const MATCHES_ALL: &str = "vector selector must contain at least one non-empty matcher";
+
+impl Error {
+    /// Returns whether a selector was refused because it would match every series.
+    pub fn is_unrestricted_selector(&self) -> bool {
+        self.message == MATCHES_ALL
+    }
+}
+
 impl std::error::Error for Error {}
 
 impl fmt::Display for Error {

@@ -85,7 +85,7 @@ fn names(context: &Context, found: Limited<String>, asked: usize, ours: usize) -
 
 /// Returns the frame of a response, which warns if the client's limit or ours has truncated it.
 fn frame<T>(context: &Context, found: &Limited<T>, asked: usize, ours: usize, key: &'static str) -> Frame {
-    let mut notes = Notes { warnings: found.warnings.clone(), ..Notes::default() };
+    let mut notes = Notes { warnings: model::Warning::texts(&found.warnings), ..Notes::default() };
     if found.truncated && asked <= ours {
         notes.warnings.push(TRUNCATED.to_string());
     } else if found.truncated {

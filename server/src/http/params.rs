@@ -307,7 +307,7 @@ pub fn selector(text: &str, account: &Account) -> Result<Vec<Matcher>, ApiError>
     let empty = || ApiError::bad_data("match[] must contain at least one non-empty matcher");
     let expr = query::parser::parse_within(text, account)?.map_err(|e| {
         // Prometheus words these errors differently for `match[]` than for a query.
-        if e.message.ends_with("at least one non-empty matcher") {
+        if e.is_unrestricted_selector() {
             empty()
         } else {
             let text = e.to_string().replace("no expression found in input", "unexpected end of input");

@@ -80,7 +80,7 @@ pub fn exemplars(context: &Context, params: &Params) -> Result<Vec<u8>, ApiError
     };
     let series = found.items.chunk_by(|a, b| a.series == b.series).map(|all| all[0].series.memory());
     context.reserve_answer(series.chain(found.items.iter().map(|one| 2 * one.labels.memory())).sum())?;
-    json::success(&Notes { warnings: found.warnings, ..Notes::default() }, |json| {
+    json::success(&Notes { warnings: model::Warning::texts(&found.warnings), ..Notes::default() }, |json| {
         json::exemplars(json, &found.items);
         Ok(context.check_answer(json.0.len())?)
     })

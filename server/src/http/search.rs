@@ -188,7 +188,7 @@ impl Search {
         }
         json.raw("{\"status\":\"success\"");
         if !names.warnings.is_empty() {
-            json.raw(",\"warnings\":").list(&names.warnings, |json, warning| {
+            json.raw(",\"warnings\":").list(&model::Warning::texts(&names.warnings), |json, warning| {
                 json.string(warning);
             });
         }

@@ -25,7 +25,7 @@ use crate::block::{self, Problem};
 use crate::directory::Directory;
 use crate::note::Note;
 use crate::shard::ShardStore;
-use model::{Damage, Digest, ShardSet, TimeRange};
+use model::{Damage, Digest, ShardSet, TimeRange, Warning};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
@@ -311,7 +311,7 @@ impl DamageList {
     }
 
     /// Returns a query warning for each unrepaired entry that affects the range `visible` in the shards `asked`.
-    fn warnings(&self, visible: TimeRange, asked: Option<&ShardSet>) -> Vec<String> {
+    fn warnings(&self, visible: TimeRange, asked: Option<&ShardSet>) -> Vec<Warning> {
         let concerns = |entry: &&Entry| {
             let shard = match (&entry.shards, asked) {
                 (Shards::Only(set), Some(asked)) => set.iter().any(|shard| asked.contains(shard)),
@@ -319,7 +319,7 @@ impl DamageList {
             };
             entry.is_open() && shard && entry.range.overlaps(&visible)
         };
-        self.entries.iter().filter(concerns).map(|e| format!("samples may be missing: {}", e.what)).collect()
+        self.entries.iter().filter(concerns).map(|entry| Warning::missing(&entry.what)).collect()
     }
 
     /// Returns one [`Damage`] per unrepaired entry and affected shard.
@@ -446,7 +446,7 @@ impl DamageLog {
     }
 
     /// See [`DamageList::warnings`].
-    pub fn warnings(&self, visible: TimeRange, asked: Option<&ShardSet>) -> Vec<String> {
+    pub fn warnings(&self, visible: TimeRange, asked: Option<&ShardSet>) -> Vec<Warning> {
         self.list.lock().warnings(visible, asked)
     }
 

@@ -24,7 +24,7 @@ use crate::Result;
 use crate::directory::{Directory, if_room};
 use disk::log::{self, Log};
 use latest::Latest;
-use model::{Deletion, Exemplar, Limited, Matcher, Reservation, Share, TimeRange, exemplar, varint};
+use model::{Deletion, Exemplar, Limited, Matcher, Reservation, Share, TimeRange, Warning, exemplar, varint};
 use parking_lot::Mutex;
 use std::sync::Arc;
 
@@ -145,8 +145,9 @@ impl Exemplars {
         let items = self.state.lock().latest.select(selectors, range);
         let mut warnings = Vec::new();
         if self.damaged_at.is_some_and(|at| range.min.0 <= at) {
-            warnings
-                .push(format!("exemplars may be missing: `{FOLDER}/` was damaged when this node started"));
+            warnings.push(Warning::Other(format!(
+                "exemplars may be missing: `{FOLDER}/` was damaged when this node started"
+            )));
         }
         Limited { items, truncated: false, warnings }
     }

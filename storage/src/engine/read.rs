@@ -10,7 +10,7 @@ use model::downsample::{DAY_MS, Resolution, Summary};
 use model::fragment::Division;
 use model::{
     Account, Digest, Error, Exemplar, LabelQuery, Labels, Lane, Limited, Matcher, Metadata, Reservation,
-    Samples, Selection, SeriesId, SeriesSet, Shard, ShardSet, Source, Table, TimeRange, Timestamp,
+    Samples, Selection, SeriesId, SeriesSet, Shard, ShardSet, Source, Table, TimeRange, Timestamp, Warning,
 };
 use parking_lot::MutexGuard;
 use std::cell::RefCell;
@@ -132,7 +132,7 @@ struct Set {
     /// For each shard that has any, the times at which summaries can stand in for the samples.
     summarized: BTreeMap<Shard, Vec<TimeRange>>,
     shards: u32,
-    warnings: Vec<String>,
+    warnings: Vec<Warning>,
     /// Block cursors of each reading thread.
     places: ThreadLocal<RefCell<Cursors>>,
     account: Account,
@@ -239,7 +239,7 @@ impl SeriesSet for Set {
         Ok(())
     }
 
-    fn warnings(&self) -> &[String] {
+    fn warnings(&self) -> &[Warning] {
         &self.warnings
     }
 }

@@ -356,7 +356,7 @@ fn warnings(engine: &storage::Engine, range: model::TimeRange) -> Vec<String> {
         shards: None,
         account: Default::default(),
     };
-    model::Source::select(engine, &selection).unwrap().warnings().to_vec()
+    model::Warning::texts(model::Source::select(engine, &selection).unwrap().warnings())
 }
 
 #[test]

@@ -4,7 +4,7 @@ use super::coordinator::FailureReason;
 use super::packed::Unpacker;
 use super::wire::Chunk;
 use crate::rows;
-use model::{Digest, Labels, Matcher, Samples, SeriesId, Shard, ShardSet, TimeRange};
+use model::{Digest, Labels, Matcher, Samples, SeriesId, Shard, ShardSet, TimeRange, Warning};
 
 /// The result of processing one chunk.
 pub(super) enum ChunkOutcome<'a> {
@@ -16,7 +16,7 @@ pub(super) enum ChunkOutcome<'a> {
         shards: ShardSet,
         refused: Vec<(Shard, FailureReason)>,
         truncated: bool,
-        warnings: Vec<String>,
+        warnings: Vec<Warning>,
     },
     /// The request's series limit was exceeded.
     Limit { max: u64, got: u64 },

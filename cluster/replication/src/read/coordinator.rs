@@ -21,7 +21,7 @@ use cluster_core::health::Problem;
 use cluster_core::placement::NodeId;
 use cluster_core::quorum::{Consistency, readers};
 use cluster_core::view::{Health, Peer, View};
-use model::{Error, Shard, ShardSet};
+use model::{Error, Shard, ShardSet, Warning};
 use planted::plant;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -171,7 +171,7 @@ pub enum Outcome {
         /// The responses for each shard, in order of arrival.
         answers: BTreeMap<Shard, Vec<Answer>>,
         /// Warnings about data that may be missing.
-        warnings: Vec<String>,
+        warnings: Vec<Warning>,
     },
     /// A shard has no quorum, and partial results are not allowed.
     Unavailable(Error),
@@ -365,7 +365,10 @@ impl Coordinator {
         for (shard, reading) in &self.shards {
             for tried in reading.tried.iter().filter(|tried| tried.damaged && tried.is_answered()) {
                 let node = self.name_of(tried.node);
-                warnings.push(format!("shard {}: samples may be missing: {node} has damaged data", shard.0));
+                warnings.push(Warning::Missing {
+                    shard: Some(*shard),
+                    cause: format!("{node} has damaged data"),
+                });
             }
         }
         Some(Outcome::Done { answers, warnings })
@@ -447,7 +450,7 @@ impl Coordinator {
     }
 
     /// Returns the warnings for a partial result. Shards that failed in the same way share one warning.
-    fn partial(&self, lost: &[(Shard, &Reading)]) -> Vec<String> {
+    fn partial(&self, lost: &[(Shard, &Reading)]) -> Vec<Warning> {
         let mut alike: BTreeMap<(usize, usize, BTreeSet<String>), Vec<u16>> = BTreeMap::new();
         for (shard, reading) in lost {
             let (have, need) = reading.lack();
@@ -457,7 +460,7 @@ impl Coordinator {
         let warning = |((have, need, missing), shards): ((usize, usize, BTreeSet<String>), Vec<u16>)| {
             let missing = missing.into_iter().collect();
             let lack = Error::Unavailable { shards, have: have as u8, need: need as u8, missing };
-            format!("samples may be missing: {lack}")
+            Warning::missing(lack)
         };
         alike.into_iter().map(warning).collect()
     }

@@ -6,7 +6,7 @@ use super::range_digests::Item;
 use super::select::{Bounds, Effect, Event, count_received};
 use super::wire::{Body, Chunk, LookupKind, Question};
 use cluster_core::view::View;
-use model::{Account, Error, LabelQuery, Labels, Limited, Reservation, ShardSet, labels};
+use model::{Account, Error, LabelQuery, Labels, Limited, Reservation, ShardSet, Warning, labels};
 use planted::plant;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,7 +30,7 @@ pub struct Lookup {
 struct Collected {
     items: Vec<Vec<u8>>,
     truncated: bool,
-    warnings: Vec<String>,
+    warnings: Vec<Warning>,
 }
 
 impl Lookup {
@@ -192,7 +192,7 @@ impl Lookup {
         Some(self.failed(number, why))
     }
 
-    fn union(&mut self, used: &BTreeSet<u32>, mut warnings: Vec<String>) -> Limited<Vec<u8>> {
+    fn union(&mut self, used: &BTreeSet<u32>, mut warnings: Vec<Warning>) -> Limited<Vec<u8>> {
         let (mut items, mut truncated) = (BTreeSet::new(), false);
         for (_, (_, got)) in self.incoming.iter_mut().filter(|(number, _)| used.contains(number)) {
             plant!(LookUpOne if !items.is_empty(), break);

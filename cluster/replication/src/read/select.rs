@@ -19,7 +19,7 @@ use super::wire::{Body, Chunk, Group, Question};
 use cluster_core::placement::NodeId;
 use cluster_core::quorum::Consistency;
 use cluster_core::view::View;
-use model::{Account, Busy, Error, Reservation, Selection, SeriesId, Shard, ShardSet, TimeRange};
+use model::{Account, Busy, Error, Reservation, Selection, SeriesId, Shard, ShardSet, TimeRange, Warning};
 use planted::plant;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -708,7 +708,7 @@ impl Select {
     }
 
     /// Joins the responses by series, and determines which series to fetch from which replica.
-    fn compare(&self, answers: &BTreeMap<Shard, Vec<Answer>>, used: &Used, warnings: Vec<String>) -> Union {
+    fn compare(&self, answers: &BTreeMap<Shard, Vec<Answer>>, used: &Used, warnings: Vec<Warning>) -> Union {
         let shards = self.view.shards();
         let mut union = Union::default();
         union.warnings = warnings;

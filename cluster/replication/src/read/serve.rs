@@ -10,7 +10,7 @@ use crate::rows::Encoder;
 use cluster_core::view::View;
 use model::{
     Account, Batch, Digest, Error, Replica, Samples, Selection, SeriesId, SeriesSet, Shard, ShardSet,
-    TimeRange, exemplar,
+    TimeRange, Warning, exemplar,
 };
 use planted::plant;
 use prost::Message;
@@ -259,7 +259,7 @@ impl Answer<'_> {
         Ok(shards)
     }
 
-    fn end(&mut self, truncated: bool, warnings: Vec<String>, count: u64) -> Result<(), End> {
+    fn end(&mut self, truncated: bool, warnings: Vec<Warning>, count: u64) -> Result<(), End> {
         self.send(&Chunk::End { truncated, warnings, count })
     }
 

@@ -5,7 +5,8 @@ use super::packed::{ROWS_MAX, Unpacker};
 use crate::rows;
 use model::downsample::{Resolution, Summary};
 use model::{
-    Account, Error, Labels, Reservation, Samples, SeriesId, SeriesKey, SeriesSet, ShardSet, TimeRange, merge,
+    Account, Error, Labels, Reservation, Samples, SeriesId, SeriesKey, SeriesSet, ShardSet, TimeRange,
+    Warning, merge,
 };
 use parking_lot::Mutex;
 use planted::plant;
@@ -29,7 +30,7 @@ pub struct Set {
     pub(super) chunks: Vec<Vec<u8>>,
     pub(super) key: SeriesKey,
     pub(super) shards: u32,
-    pub(super) warnings: Vec<String>,
+    pub(super) warnings: Vec<Warning>,
     pub(super) differing: ShardSet,
     pub(super) differing_range: Option<TimeRange>,
     pub(super) account: Account,
@@ -185,7 +186,7 @@ impl SeriesSet for Set {
         }
     }
 
-    fn warnings(&self) -> &[String] {
+    fn warnings(&self) -> &[Warning] {
         &self.warnings
     }
 }

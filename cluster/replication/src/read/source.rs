@@ -20,7 +20,7 @@ use cluster_core::view::{Health, View};
 use model::fragment::{Division, EachPart, Fragment, Part, Reply};
 use model::{
     Error, Exemplar, LabelQuery, Labels, Limited, Matcher, Metadata, Replica, Selection, SeriesSet, ShardSet,
-    Source, TimeRange, Timestamp,
+    Source, TimeRange, Timestamp, Warning,
 };
 use parking_lot::Mutex;
 use std::any::Any;
@@ -178,9 +178,12 @@ impl<A: Asker> ClusterSource<A> {
         let found = lookups.pop().expect("BUG: a lookup has no reader").items()?;
         match found.warnings.is_empty() {
             true => Ok(range_digests::agreed(&found.items)),
-            false => {
-                Err(Error::Unavailable { shards: vec![shard.0], have: 0, need: 1, missing: found.warnings })
-            }
+            false => Err(Error::Unavailable {
+                shards: vec![shard.0],
+                have: 0,
+                need: 1,
+                missing: Warning::texts(&found.warnings),
+            }),
         }
     }
 
@@ -406,7 +409,7 @@ impl<A: Asker> Source for ClusterSource<A> {
             }
             why => format!("exemplars that only {address} has may be missing: {why}"),
         };
-        let warnings = silent.into_iter().map(warning).chain(own.warnings).collect();
+        let warnings = silent.into_iter().map(warning).map(Warning::Other).chain(own.warnings).collect();
         Ok(Limited { items: found.into_iter().collect(), truncated: false, warnings })
     }
 }

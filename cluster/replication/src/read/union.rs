@@ -5,7 +5,7 @@ use super::digests::half;
 use super::set::FetchedRows;
 use super::wire::Group;
 use cluster_core::placement::NodeId;
-use model::{Digest, Labels, SeriesId, Shard, ShardSet, TimeRange, Timestamp};
+use model::{Digest, Labels, SeriesId, Shard, ShardSet, TimeRange, Timestamp, Warning};
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::{BuildHasherDefault, Hasher};
@@ -25,7 +25,7 @@ pub(super) struct Union {
     pub parts: Vec<FetchedRows>,
     /// For each full-data request number, the (series index, section index) pairs to keep.
     pub whole: BTreeMap<u32, Vec<(u32, u32)>>,
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Warning>,
     pub differing: ShardSet,
     /// A range that covers all differences.
     pub differing_range: Option<TimeRange>,

@@ -13,7 +13,7 @@ use cluster_core::wire::{Malformed, Reader, Writer};
 use model::fragment::Fragment;
 use model::{
     Account, Arrival, Exemplar, LabelQuery, MatchOp, Matcher, Metadata, MetricType, Selection, SeriesId,
-    Shard, ShardSet, TimeRange, exemplar, varint,
+    Shard, ShardSet, TimeRange, Warning, exemplar, varint,
 };
 use prost::Message;
 
@@ -184,7 +184,7 @@ pub(super) enum Chunk<'a> {
     /// `L`: the request's series limit was exceeded.
     Limit { max: u64, got: u64 },
     /// `E`: the response is complete.
-    End { truncated: bool, warnings: Vec<String>, count: u64 },
+    End { truncated: bool, warnings: Vec<Warning>, count: u64 },
 }
 
 /// Pairs of series id and digest, still in wire encoding.
@@ -448,7 +448,7 @@ impl Chunk<'_> {
                 out.u8(u8::from(*truncated));
                 out.varint(*count);
                 out.count(warnings.len());
-                warnings.iter().for_each(|warning| out.bytes(warning.as_bytes()));
+                warnings.iter().for_each(|warning| out.bytes(warning.to_string().as_bytes()));
             }
         }
         out.0
@@ -500,9 +500,11 @@ impl<'a> Chunk<'a> {
             }
             b'X' => Chunk::Exemplars(exemplar::decode(r.rest()).ok_or(bad)?),
             b'L' => Chunk::Limit { max: r.varint()?, got: r.varint()? },
-            b'E' => {
-                Chunk::End { truncated: r.bool()?, count: r.varint()?, warnings: r.list(Reader::string)? }
-            }
+            b'E' => Chunk::End {
+                truncated: r.bool()?,
+                count: r.varint()?,
+                warnings: r.list(|r| Ok(Warning::parse(&r.string()?)))?,
+            },
             _ => return Err(bad),
         };
         r.end()?;

@@ -10,7 +10,7 @@ use model::rollup::{self, Replacement, Rollup};
 use model::time::without;
 use model::{
     Account, Deletion, Error, Exemplar, LabelQuery, Labels, Limited, Matcher, Metadata, Samples, Selection,
-    SeriesId, SeriesSet, Source, TimeRange, Timestamp,
+    SeriesId, SeriesSet, Source, TimeRange, Timestamp, Warning,
 };
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
@@ -338,7 +338,7 @@ impl SeriesSet for ConfinedSet {
         if kept.min > kept.max { Ok(()) } else { self.set.read_summaries(index, resolution, kept, into) }
     }
 
-    fn warnings(&self) -> &[String] {
+    fn warnings(&self) -> &[Warning] {
         self.set.warnings()
     }
 }

@@ -7,7 +7,7 @@ use model::fragment::{Division, EachPart, Fragment, Part};
 use model::rollup::{self, Replacement};
 use model::{
     Error, Exemplar, LabelQuery, Labels, Limited, Matcher, Metadata, Samples, Selection, SeriesId, SeriesSet,
-    Source, TimeRange,
+    Source, TimeRange, Warning,
 };
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -137,7 +137,7 @@ impl SeriesSet for Thinned {
         self.inner.read_summaries(index, resolution, range, into)
     }
 
-    fn warnings(&self) -> &[String] {
+    fn warnings(&self) -> &[Warning] {
         self.inner.warnings()
     }
 }

@@ -5,7 +5,7 @@ use model::downsample::{Resolution, Summary, Tiers};
 use model::rollup::Replacement;
 use model::{
     Error, Exemplar, LabelQuery, Labels, Limited, Matcher, Metadata, Samples, Selection, SeriesId, SeriesSet,
-    Source, TimeRange,
+    Source, TimeRange, Warning,
 };
 use std::sync::Arc;
 
@@ -165,7 +165,7 @@ impl SeriesSet for Tagged {
         self.set.read_summaries(index, resolution, range, into)
     }
 
-    fn warnings(&self) -> &[String] {
+    fn warnings(&self) -> &[Warning] {
         self.set.warnings()
     }
 }

@@ -11,7 +11,7 @@ use model::namespace::FAMILY_SUFFIXES;
 use model::rollup::Replacement;
 use model::{
     Error, Exemplar, LabelQuery, Labels, Limited, Matcher, Metadata, Samples, Selection, SeriesId, SeriesSet,
-    Source, TimeRange, Timestamp,
+    Source, TimeRange, Timestamp, Warning,
 };
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -151,7 +151,7 @@ struct Union {
     sets: Vec<Box<dyn SeriesSet>>,
     /// The index of each series' set, and its index in that set.
     positions: Vec<(usize, usize)>,
-    warnings: Vec<String>,
+    warnings: Vec<Warning>,
 }
 
 /// Combines `sets`. Fails if several sets together have more than `series_max` distinct series.
@@ -170,7 +170,7 @@ pub(crate) fn union(
             return Err(Error::Limit { what, key, max: series_max as u64, got: positions.len() as u64 });
         }
     }
-    let mut warnings: Vec<String> = sets.iter().flat_map(|set| set.warnings()).cloned().collect();
+    let mut warnings: Vec<Warning> = sets.iter().flat_map(|set| set.warnings()).cloned().collect();
     warnings.sort_unstable();
     warnings.dedup();
     Ok(Box::new(Union { sets, positions, warnings }))
@@ -212,7 +212,7 @@ impl SeriesSet for Union {
         self.sets[set].read_summaries(index, resolution, range, into)
     }
 
-    fn warnings(&self) -> &[String] {
+    fn warnings(&self) -> &[Warning] {
         &self.warnings
     }
 }

@@ -93,8 +93,9 @@ struct Entry {
     /// In time order.
     cells: Vec<Cell>,
     matrix: Matrix,
-    /// Without those of the `corrections`.
+    /// Without those of the `corrections` and the `approximations`.
     infos: Vec<String>,
+    approximations: Vec<String>,
     corrections: Corrections,
     memory: Reservation,
 }
@@ -169,14 +170,19 @@ impl ResultCache {
         steps: TimeRange,
         content: Option<(Vec<Cell>, &Answer)>,
     ) {
-        let (cells, matrix, infos, corrections) = match content {
-            Some((cells, answer)) => {
-                (cells, matrix_of(answer), request.constant_infos(answer), answer.corrections.clone())
-            }
+        let (cells, matrix, infos, approximations, corrections) = match content {
+            Some((cells, answer)) => (
+                cells,
+                matrix_of(answer),
+                request.constant_infos(answer),
+                answer.approximations.clone(),
+                answer.corrections.clone(),
+            ),
             None => Default::default(),
         };
         let points: usize = matrix.iter().map(|(labels, points)| labels.memory() + points.memory()).sum();
-        let texts = key.plan.memory() + infos.iter().chain([&key.text]).map(String::capacity).sum::<usize>();
+        let texts = key.plan.memory()
+            + infos.iter().chain(&approximations).chain([&key.text]).map(String::capacity).sum::<usize>();
         let bytes =
             (size_of::<Entry>() + size_of_val(&cells[..]) + points + texts + corrections.memory()) as u64;
         // One answer may take a quarter of the cache.
@@ -185,7 +191,17 @@ impl ResultCache {
             return;
         }
         let Ok(memory) = self.ledger.reserve(Share::Caches, bytes) else { return };
-        let entry = Entry { key, reach, steps, cells, matrix: matrix.to_vec(), infos, corrections, memory };
+        let entry = Entry {
+            key,
+            reach,
+            steps,
+            cells,
+            matrix: matrix.to_vec(),
+            infos,
+            approximations,
+            corrections,
+            memory,
+        };
         let mut entries = self.entries.lock();
         entries.retain(|other| other.key != entry.key);
         let mut total = bytes + entries.iter().map(|other| other.memory.bytes()).sum::<u64>();
@@ -229,10 +245,15 @@ impl Request<'_> {
         Reach::of(&expr, self.text, self.params.lookback_ms.unwrap_or(self.options.lookback_ms))
     }
 
-    /// Returns the infos whose text does not depend on the steps.
+    /// Returns the infos that do not depend on the steps.
     fn constant_infos(&self, answer: &Answer) -> Vec<String> {
         let counting = answer.corrections.infos(self.text);
-        answer.infos.iter().filter(|info| !counting.contains(info)).cloned().collect()
+        answer
+            .infos
+            .iter()
+            .filter(|info| !counting.contains(info) && !answer.approximations.contains(info))
+            .cloned()
+            .collect()
     }
 
     /// Returns those of `ranges` that have a digest now.
@@ -266,19 +287,11 @@ impl Request<'_> {
     /// annotations or the error of the whole query cannot be derived from the parts.
     fn join(&self, entry: &Entry, reused: TimeRange, steps: TimeRange) -> Result<Option<Answer>, Error> {
         let params = Params { account: self.params.account.nested(), ..self.params.clone() };
-        let is_exact = |info: &&String| !info.contains(query::APPROXIMATE);
         let mut parts = Vec::new();
         for range in [TimeRange { max: reused.min, ..steps }, TimeRange { min: reused.max, ..steps }] {
             match (range.min < range.max).then(|| (self.evaluate)(range, &params)) {
                 None => {}
-                Some(Ok(part))
-                    if part.warnings.is_empty()
-                        && self
-                            .constant_infos(&part)
-                            .iter()
-                            .filter(is_exact)
-                            .eq(entry.infos.iter().filter(is_exact)) =>
-                {
+                Some(Ok(part)) if part.warnings.is_empty() && self.constant_infos(&part) == entry.infos => {
                     parts.push((part, range))
                 }
                 Some(Ok(_) | Err(Error::Execution(_))) => return Ok(None),
@@ -304,14 +317,25 @@ impl Request<'_> {
         let mut corrections = Corrections::default();
         corrections.copy_from(&entry.corrections, inner);
         parts.iter().for_each(|(part, range)| corrections.copy_from(&part.corrections, *range));
-        let reads_summaries = entry.reach.samples(reused).min.0 <= self.plan.horizon();
+
+        let mut approximations =
+            Vec::from_iter(parts.iter().flat_map(|(part, _)| part.approximations.clone()));
+        if entry.reach.samples(reused).min.0 <= self.plan.horizon() {
+            approximations.extend_from_slice(&entry.approximations);
+        }
         let mut infos = corrections.infos(self.text);
-        infos.extend(entry.infos.iter().filter(|info| reads_summaries || is_exact(info)).cloned());
-        infos.extend(parts.iter().flat_map(|(part, _)| self.constant_infos(part)));
+        infos.extend(entry.infos.iter().chain(&approximations).cloned());
         infos.sort();
         infos.dedup();
         let value = Value::Matrix(matrix);
-        Ok(parts.pop().map(|(last, _)| Answer { value, infos, corrections, samples_read, ..last }))
+        Ok(parts.pop().map(|(last, _)| Answer {
+            value,
+            infos,
+            approximations,
+            corrections,
+            samples_read,
+            ..last
+        }))
     }
 }
 

@@ -4,7 +4,7 @@ use super::amount::Amount;
 use super::plan::{Answered, Function, Shape};
 use super::seams::Seams;
 use super::{Request, Totals};
-use crate::annotations::APPROXIMATE;
+use crate::approximation::Approximation;
 use crate::ast::{Aggregate, AggregateOp};
 use crate::engine::{Error, Point};
 use crate::eval::column::is_metadata;
@@ -101,8 +101,7 @@ impl Evaluator<'_> {
                 annotations.warn(span, format!("{text}, in the rollup {rules}"));
             }
             if totals.is_approximate || shape.is_approximate() {
-                annotations
-                    .info(span, format!("{APPROXIMATE}: it uses whole intervals of the rollup {rules}"));
+                annotations.approximate(span, Approximation::Rollup { rules: rules.to_string() });
             }
         }
         Ok(output.finish())

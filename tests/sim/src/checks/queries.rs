@@ -2,7 +2,7 @@
 
 use crate::random::Random;
 use crate::values::SELECTORS;
-use model::{Error, Labels, Samples, SeriesId, SeriesSet, ShardSet, Source, TimeRange, Timestamp};
+use model::{Error, Labels, Samples, SeriesId, SeriesSet, ShardSet, Source, TimeRange, Timestamp, Warning};
 use query::{Engine, Options, Params, Point, Value};
 
 /// A range query with one selector and one aggregation.
@@ -91,7 +91,7 @@ pub fn compare(answer: &Seen, whole: &Seen, local: &Seen) -> Option<String> {
 #[derive(Clone, Default)]
 pub struct Rows {
     series: Vec<(SeriesId, Labels, Samples)>,
-    warnings: Vec<String>,
+    warnings: Vec<Warning>,
 }
 
 impl Rows {
@@ -143,7 +143,7 @@ impl SeriesSet for Rows {
         Ok(())
     }
 
-    fn warnings(&self) -> &[String] {
+    fn warnings(&self) -> &[Warning] {
         &self.warnings
     }
 }

@@ -157,20 +157,21 @@ fn check(
             return Err(Wrong::Violation(format!("series {number} twice")));
         }
     }
-    let mut named = named_in(set.warnings());
+    let warnings = model::Warning::texts(set.warnings());
+    let mut named = named_in(&warnings);
     // A shard's only readable replica may answer despite damage, even if no partial response was requested. So may all replicas
     // of a shard with a gap.
     let is_partial =
         |warning: &&String| !(out.env.swarm.exceeds_tolerance && warning.contains("have left a gap"));
-    let partial = named_in(&Vec::from_iter(set.warnings().iter().filter(is_partial).cloned()));
+    let partial = named_in(&Vec::from_iter(warnings.iter().filter(is_partial).cloned()));
     // A single node names files, and a long list of shards is cut.
     let is_vague = |warning: &String| view.is_alone() || warning.contains(" more ") && !is_partial(&warning);
-    if out.env.swarm.exceeds_tolerance && set.warnings().iter().any(is_vague) {
+    if out.env.swarm.exceeds_tolerance && warnings.iter().any(is_vague) {
         named = ShardSet::all(view.shards());
     }
     let has_others = |shard: Shard| readable(view.placement.replicas(shard)).len() > 1;
     if partial.iter().any(has_others) && !wanted.partial {
-        return Err(Wrong::Violation(format!("a partial result that was not allowed: {:?}", set.warnings())));
+        return Err(Wrong::Violation(format!("a partial result that was not allowed: {warnings:?}")));
     }
     let none = Samples::default();
     for number in (0..values.len()).filter(|number| values.matches(wanted.which, *number)) {

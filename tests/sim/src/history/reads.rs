@@ -32,7 +32,7 @@ fn scan(reader: &Reader) -> Result<Found, database::Error> {
             samples.timestamps.iter().zip(&samples.values).map(|(time, value)| ((series, *time), *value)),
         );
     }
-    complete(found, scan.warnings())
+    complete(found, &model::Warning::texts(scan.warnings()))
 }
 
 /// Treats an answer that warns of missing data as a failure.

@@ -102,7 +102,7 @@ proptest! {
             }
         }
         let mut named: Vec<u16> = Vec::new();
-        for warning in set.warnings() {
+        for warning in model::Warning::texts(set.warnings()) {
             let shards = warning.strip_prefix("samples may be missing: shard").and_then(|rest| rest.split_once(" ha"));
             let (shards, _) = shards.unwrap_or_else(|| panic!("{warning}"));
             named.extend(shards.split(|c: char| !c.is_ascii_digit()).filter_map(|number| number.parse::<u16>().ok()));

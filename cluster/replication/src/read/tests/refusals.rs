@@ -164,7 +164,7 @@ fn a_damaged_copy_counts_only_where_there_is_no_other() {
     let plan = Plan { partial: true, ..world.plan() };
     let set = world.select(plan, &mut order(1)).unwrap();
     assert!(
-        set.warnings().iter().any(|w| w.starts_with("samples may be missing: shard 0 ")),
+        set.warnings().iter().any(|w| w.to_string().starts_with("samples may be missing: shard 0 ")),
         "{:?}",
         set.warnings()
     );
@@ -177,7 +177,10 @@ fn a_damaged_copy_counts_only_where_there_is_no_other() {
     alone.nodes[&ME].damage_at(damage(RANGE));
     let set = alone.select(alone.plan(), &mut order(1)).unwrap();
     assert_eq!(content(&set).len(), 1);
-    assert_eq!(set.warnings(), ["shard 0: samples may be missing: node-1:7421 has damaged data"]);
+    assert_eq!(
+        model::Warning::texts(set.warnings()),
+        ["shard 0: samples may be missing: node-1:7421 has damaged data"]
+    );
 }
 
 #[test]

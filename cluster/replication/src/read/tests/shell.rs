@@ -199,7 +199,7 @@ fn exemplars_of_all_nodes_are_joined_and_who_is_silent_is_named() {
     let selectors = [vec![Matcher::equal("s", series(7).get("s").unwrap())]];
     let found = source.exemplars(&selectors, TimeRange::new(0, 100)).unwrap();
     assert_eq!(found.items, [1, 2, 3, 4].map(|timestamp| exemplar(7, timestamp)));
-    let [warning] = &found.warnings[..] else { panic!("{:?}", found.warnings) };
+    let [warning] = &model::Warning::texts(&found.warnings)[..] else { panic!("{:?}", found.warnings) };
     assert!(warning.contains("node-4:7421") && warning.contains("connection refused"), "{warning}");
 }
 
