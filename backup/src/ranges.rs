@@ -1,10 +1,8 @@
 //! Arithmetic on time ranges. No I/O.
 
 use model::TimeRange;
+pub(crate) use model::time::WINDOW_MS;
 pub(crate) use model::time::{gaps, union, without};
-
-/// The time for which blocks store a digest. A range of whole windows needs no scan.
-pub(crate) const WINDOW_MS: i64 = 2 * 3_600_000;
 
 pub(crate) fn floor(t: i64, step_ms: i64) -> i64 {
     t.saturating_sub(t.rem_euclid(step_ms))

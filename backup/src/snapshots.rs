@@ -186,7 +186,7 @@ fn read(
         let labels = set.labels(index);
         if writer.selects(&labels) {
             set.read(index, range, &mut samples)?;
-            control.throttle(samples.timestamps.len() + samples.histograms.len())?;
+            control.throttle(samples.len())?;
             writer.series(&labels, range, &mut samples)?;
         }
     }

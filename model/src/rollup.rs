@@ -12,6 +12,7 @@
 
 use crate::downsample::{DAY_MS, Resolution, TIMES, floor_day};
 use crate::labels::{self, METRIC_NAME};
+use crate::time::WINDOW_MS;
 use crate::{Labels, MatchOp, Matcher, SeriesKey, TimeRange};
 use std::sync::Arc;
 
@@ -25,8 +26,6 @@ pub const PLACEHOLDER: &str = "<aggregated>";
 pub const ALWAYS_KEPT: [&str; 5] = [METRIC_NAME, "__type__", "__unit__", "le", "quantile"];
 /// Time behind a horizon in which raw samples stay as predecessors. A [`Seam::Carry`] stands for older ones.
 pub const PREDECESSOR_MS: i64 = 3_600_000;
-/// Minimum step of a horizon.
-const WINDOW_MS: i64 = 2 * 3_600_000;
 
 /// An aggregate of a group in one interval.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

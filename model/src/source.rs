@@ -160,6 +160,11 @@ impl Samples {
         self.histograms.clear();
     }
 
+    /// Returns the number of floats and histograms.
+    pub fn len(&self) -> usize {
+        self.timestamps.len() + self.histograms.len()
+    }
+
     pub fn is_empty(&self) -> bool {
         self.timestamps.is_empty() && self.histograms.is_empty()
     }

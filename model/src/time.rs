@@ -1,5 +1,9 @@
 //! Timestamps and time ranges.
 
+/// Length of a *window*, the unit in which blocks are written and digests are stored. Windows are aligned to the Unix
+/// epoch, and are part of the formats.
+pub const WINDOW_MS: i64 = 2 * 3_600_000;
+
 /// Milliseconds since the Unix epoch, negative before it. Columns of timestamps are plain `i64` in the same unit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timestamp(pub i64);

@@ -86,6 +86,7 @@ pub(super) struct FailureDetector {
     ticks: u64,
     /// Times of the last periodic pings.
     measured_ms: [u64; OUTLIERS],
+    laggard: Option<NodeId>,
 }
 
 /// Liveness information about one node.
@@ -240,8 +241,8 @@ impl FailureDetector {
         self.seen(now_ms, node);
     }
 
-    /// Returns the [`health::laggard`]. Pings do not queue behind writes, so a backlog of those does not count.
-    pub fn laggard(&self, last: Option<NodeId>) -> Option<NodeId> {
+    /// Updates and returns the [`health::laggard`]. Pings do not queue behind writes, so a backlog of those does not count.
+    pub fn laggard(&mut self) -> Option<NodeId> {
         let delays_ms = self.nodes.iter().filter_map(|(node, signs)| {
             let mut all = Vec::from(signs.measurements.clone());
             let distance_ms = *all.iter().min()?;
@@ -249,7 +250,8 @@ impl FailureDetector {
             recent.sort_unstable();
             Some((*node, recent[LATENCY_SAMPLES - 1 - OUTLIERS] - distance_ms))
         });
-        health::laggard(last, delays_ms)
+        self.laggard = health::laggard(self.laggard, delays_ms);
+        self.laggard
     }
 
     /// Returns the shorter of the last two round trips to a node, so that a single pause has no effect.
@@ -415,7 +417,7 @@ mod tests {
                 detector.pinged(sent_ms + 1, NodeId(1), sent_ms);
                 detector.pinged(sent_ms + ms, NodeId(2), sent_ms);
             }
-            detector.laggard(None)
+            detector.laggard()
         };
         assert_eq!(laggard(&[1, 800, 2, 500, 300, 1, 600, 400]), Some(NodeId(2)));
         assert_eq!(laggard(&[1, 1, 1, 1, 1, 1_900, 1_500, 1]), None, "a pause");

@@ -102,8 +102,8 @@ impl Controller {
     }
 
     /// Returns the peer that responds far more slowly than all others, if any. `last` is the previous result.
-    pub fn laggard(&self, last: Option<NodeId>) -> Option<NodeId> {
-        self.detector.laggard(last)
+    pub fn laggard(&mut self) -> Option<NodeId> {
+        self.detector.laggard()
     }
 
     /// Sends the heartbeat if it is due. A leader that is stopping, draining or slow also transfers its leadership.

@@ -174,8 +174,7 @@ impl Control {
         let now_ms = self.shared.performer.now_ms();
         if now_ms >= self.looked_ms + LOOK_MS {
             self.shared.count_under_replication(now_ms - std::mem::replace(&mut self.looked_ms, now_ms));
-            let laggard = self.shared.findings.lock().laggard;
-            self.shared.findings.lock().laggard = self.controller.laggard(laggard);
+            self.shared.findings.lock().laggard = self.controller.laggard();
             self.requests.retain(|_, (until_ms, _)| *until_ms > now_ms);
             if let Some(view) = self.unaccepted.clone() {
                 self.accept(view).await;

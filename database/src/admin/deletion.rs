@@ -30,7 +30,7 @@ impl Reader {
         let mut samples = Samples::default();
         while scan.next(self, &mut samples)?.is_some() {
             found.series += 1;
-            found.samples += (samples.timestamps.len() + samples.histograms.len()) as u64;
+            found.samples += samples.len() as u64;
         }
         self.forget_reads();
         found.warnings.extend(

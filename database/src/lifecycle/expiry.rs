@@ -4,11 +4,10 @@ use crate::namespace::{Lifetimes, Namespace};
 use cluster_core::expiry::Round;
 use cluster_core::state::RECORD_BYTES_MAX;
 use model::downsample::{TIMES, Tier};
+use model::time::WINDOW_MS;
 use model::{Deletion, Lane, Matcher, TimeRange};
 use std::collections::BTreeMap;
 
-/// The time range of a flushed block.
-const WINDOW_MS: i64 = 2 * 3_600_000;
 /// Number of deletions per retention period. Each rewrites some blocks, and expired samples take space in between.
 const STEPS: i64 = 8;
 

@@ -55,8 +55,7 @@ pub(crate) fn compare(
     let mut scan =
         Scan::new(&[vec![Matcher::equal(METRIC_NAME, metric), rule.groups()]], times, usize::MAX, None);
     let mut stored = Samples::default();
-    let count = |rows: &Samples| rows.timestamps.len() + rows.histograms.len();
-    let mut missing: usize = computed.values().map(count).sum();
+    let mut missing: usize = computed.values().map(Samples::len).sum();
     while let Some(labels) = scan.next(reader, &mut stored)? {
         // An earlier pass may have divided the day elsewhere. Nothing reads the seams that it has left.
         if Seam::of(&labels).is_some() {
@@ -68,7 +67,7 @@ pub(crate) fn compare(
         if !computed.get(&labels).is_some_and(|rows| is_subset(&stored, rows)) {
             return Ok(Comparison { has_others: true, ..Comparison::default() });
         }
-        missing -= count(&stored);
+        missing -= stored.len();
     }
     require_complete(scan.warnings())?;
     let mut rows = Vec::<Batch>::new();

@@ -9,6 +9,7 @@
 //! A group takes one two-hour window, the unit of digests and repair, so a summary is never copied in part. A field of
 //! a group is a regular column of similar numbers, which compresses like samples.
 
+use crate::time::WINDOW_MS;
 use crate::{TimeRange, Timestamp};
 use std::fmt;
 
@@ -22,8 +23,6 @@ const MINUTES: [i64; 10] = [1, 5, 10, 15, 30, 60, 120, 360, 720, 1440];
 pub(super) const GROUP: i64 = 480;
 /// Number of fields that a group has room for.
 const FIELDS_MAX: i64 = 24;
-/// Distance between the rows of adjacent groups.
-const WINDOW_MS: i64 = 120 * MINUTE_MS;
 /// Number of groups of one resolution. Half of them are before the epoch.
 const GROUPS: i64 = 1 << 24;
 /// Maximum number of groups in a block, which bounds the cost of adding a day to it.

@@ -112,7 +112,7 @@ impl Evaluator<'_> {
     pub fn count_read(&self, read: &model::Samples, range: TimeRange) -> Result<super::budget::Held, Error> {
         let histograms: usize = read.histograms.iter().map(|(_, _, histogram)| histogram.memory()).sum();
         let bytes = read.timestamps.len() * SAMPLE_BYTES + histograms;
-        self.budget.count_read(read.timestamps.len() + read.histograms.len(), bytes);
+        self.budget.count_read(read.len(), bytes);
         if let Some(by_step) = &self.by_step {
             let histograms = read.histograms.iter().map(|(timestamp, ..)| *timestamp);
             by_step.count(read.timestamps.iter().copied().chain(histograms), range.max.0);

@@ -107,7 +107,7 @@ impl Options {
             retention_grace_ms: 86_400_000,
             downsampling: BTreeMap::new(),
             future_max_ms: 10 * 60_000,
-            block_window_ms: 2 * 3_600_000,
+            block_window_ms: model::time::WINDOW_MS,
             flushes_per_window: 4,
             block_bytes_max: 4 << 30,
             block_series_max: 4 << 20,

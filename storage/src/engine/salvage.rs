@@ -68,7 +68,7 @@ impl Engine {
                     continue;
                 }
                 digest += Digest::of(id, &samples);
-                count += (samples.timestamps.len() + samples.histograms.len()) as u64;
+                count += samples.len() as u64;
                 for (_, ranges) in deletions.iter().filter(|(deletion, _)| deletion.concerns(&labels)) {
                     ranges.iter().for_each(|range| samples.cut_out(0, 0, *range));
                 }

@@ -362,10 +362,9 @@ impl Snapshot {
         self.open.unpack(range, timestamps, values);
         let runs = self.runs.iter().filter(|run| run.overlaps(range)).map(|run| run.unpack());
         for mut run in runs.chain((!self.loose.is_empty()).then(|| self.loose.clone())) {
-            let rows = |run: &Samples| run.timestamps.len() + run.histograms.len();
-            let before = rows(&run);
+            let before = run.len();
             run.restrict(range);
-            match rows(&run) {
+            match run.len() {
                 0 => {}
                 // A clone has no spare capacity.
                 left if left < before => side.push(run.clone()),

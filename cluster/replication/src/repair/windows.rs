@@ -2,9 +2,8 @@
 //! replicas can cache their digests.
 
 use model::TimeRange;
+pub(super) use model::time::WINDOW_MS;
 
-/// Width of the smallest cell, a *window*: 2 h, aligned to the Unix epoch like the blocks flushed from the head.
-pub(super) const WINDOW_MS: i64 = 2 * 3_600_000;
 /// Width of the parts of a window for which replicas may know a sum.
 const MINUTE_MS: i128 = 60_000;
 /// Minimum time without a difference that is worth another pass over the series of a window.

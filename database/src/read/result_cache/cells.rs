@@ -6,12 +6,11 @@
 //!
 //! Changes are most likely in recent data, so cells grow with their age. That also bounds their number.
 
+use model::time::WINDOW_MS;
 use model::{TimeRange, Timestamp};
 
+/// Replicas know the digests of minutes only for the last four hours.
 const MINUTE_MS: i64 = 60_000;
-
-/// The unit in which blocks store digests. Replicas know the digests of minutes only for the last four hours.
-const WINDOW_MS: i64 = 120 * MINUTE_MS;
 
 /// A time range and the digest of all samples in it.
 pub type Cell = (TimeRange, u64);

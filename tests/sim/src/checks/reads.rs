@@ -152,7 +152,7 @@ fn check(
             .ok_or_else(|| Wrong::Violation(format!("a series that the reader did not ask for: {labels}")))?;
         let mut samples = Samples::default();
         set.read(index, range, &mut samples).map_err(|e| Wrong::Unreadable(e.to_string()))?;
-        count += samples.timestamps.len() + samples.histograms.len();
+        count += samples.len();
         if read.insert(number, samples).is_some() {
             return Err(Wrong::Violation(format!("series {number} twice")));
         }
