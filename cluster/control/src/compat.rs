@@ -5,7 +5,7 @@ use cluster_core::probe::Evidence;
 use cluster_core::state::CommandRequest;
 
 impl Controller {
-    /// Replaces `PatchNamespace` by the complete settings for a leader up to 5c43fb3, which replies to probes without a
+    /// Replaces `PatchNamespace` by the complete settings for a leader up to 0.1.0 B, which replies to probes without a
     /// report. Concurrent changes may then overwrite each other.
     pub(super) fn adapt_request(&self, request: CommandRequest, target: &Target) -> CommandRequest {
         match (target, &self.state) {

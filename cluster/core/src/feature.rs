@@ -30,11 +30,11 @@ impl Feature {
 
     pub fn version(self) -> u32 {
         match self {
-            // Released in 5c43fb3.
+            // Released in 0.1.0 B.
             Feature::Deletions => 2,
-            // Released in 553c19ac.
+            // Released in 0.1.0 C.
             Feature::Details => 3,
-            // Released in 8211c75c.
+            // Released in 0.2.0.
             Feature::AtomicChanges => 4,
             Feature::Arrivals | Feature::AnyNumber => 5,
             Feature::Rollups => 6,

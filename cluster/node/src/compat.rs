@@ -4,13 +4,13 @@ use super::shared::Shared;
 use cluster_core::Feature;
 use cluster_core::state::{Command, State};
 
-/// Returns the limit for series numbers in a write. Receivers up to 553c19ac accept 2^22 across all shards.
+/// Returns the limit for series numbers in a write. Receivers up to 0.1.0 C accept 2^22 across all shards.
 pub(super) fn numbers_max(shared: &Shared, shards: u32) -> u32 {
     if shared.peers_support(Feature::AnyNumber) { u32::MAX } else { ((1 << 22) / shards.max(1)).max(64) }
 }
 
-/// Removes the steps of a namespace change that nodes up to 5c43fb3 do not know. Returns whether one command should
-/// replace the steps. That prevents a return to 553c19ac, so the first such command needs a reason.
+/// Removes the steps of a namespace change that nodes up to 0.1.0 B do not know. Returns whether one command should
+/// replace the steps. That prevents a return to 0.1.0 C, so the first such command needs a reason.
 pub(super) fn adapt_steps(state: &State, steps: &mut Vec<Command>) -> bool {
     if !state.has(Feature::Details) {
         steps.retain(|step| matches!(step, Command::PatchNamespace { .. }));

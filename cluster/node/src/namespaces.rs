@@ -10,7 +10,7 @@ use cluster_core::wire::Writer;
 const ATOMIC_BYTES_MAX: usize = 4_000_000;
 
 impl Node {
-    /// Applies all changes or none. See [`Node::propose_once`] for `id`. Nodes up to 553c19ac apply them step by step.
+    /// Applies all changes or none. See [`Node::propose_once`] for `id`. Nodes up to 0.1.0 C apply them step by step.
     ///
     /// # Errors
     /// Fails like [`Node::propose`].

@@ -11,7 +11,7 @@
 //!
 //! The first total of a run has a start timestamp, from which `increase` counts it.
 //!
-//! Step 3 also writes the sum of the sources to the points without a source, which are all that 553c19ac knows.
+//! Step 3 also writes the sum of the sources to the points without a source, which are all that 0.1.0 C knows.
 //!
 //! A retry stores the same point again, so it is counted once. Steps 1 and 2 use majorities, so of two concurrent requests
 //! at least one sees the other's points. A total that includes more points is greater, so the conflict rule keeps it. A

@@ -1,4 +1,4 @@
-//! Encoders for both remote write versions, used by tests, benchmarks and the command line.
+//! Encoders for both remote write versions, used by tests and benchmarks.
 
 use model::histogram::{Counts, Span};
 use model::{Histogram, HistogramRow, Metadata, varint};
