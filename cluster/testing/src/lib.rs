@@ -45,6 +45,7 @@ struct State {
     lost: u64,
     wakers: Vec<Waker>,
     failure: Option<Error>,
+    select_failure: Option<Error>,
     lagging: bool,
     series_max: Option<usize>,
     damage: Vec<Damage>,
@@ -77,6 +78,11 @@ impl Memory {
     /// Makes all later operations fail with `failure`. `None` restores normal operation.
     pub fn fail(&self, failure: Option<Error>) {
         self.state.lock().failure = failure;
+    }
+
+    /// Makes all later selects fail, while digests are still known.
+    pub fn fail_selects(&self, failure: Error) {
+        self.state.lock().select_failure = Some(failure);
     }
 
     /// While `lagging` is set, [`Memory::commit`] makes nothing durable.
@@ -307,6 +313,9 @@ impl Sink for Memory {
 
 impl Source for Memory {
     fn select(&self, selection: &Selection) -> Result<Box<dyn SeriesSet>, Error> {
+        if let Some(failure) = &self.state.lock().select_failure {
+            return Err(failure.clone());
+        }
         let selectors = [selection.matchers.clone()];
         let series = self.matching(&selectors, selection.range, selection.shards.as_ref())?;
         if series.len() > selection.series_max {

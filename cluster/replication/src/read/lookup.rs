@@ -99,6 +99,11 @@ impl Lookup {
         matches!(self.end, Some(Err(Error::Unavailable { .. }))) && self.coordinator.is_behind()
     }
 
+    /// Returns false, because no response to a lookup depends on the local copy.
+    pub(super) fn is_void(&self) -> bool {
+        false
+    }
+
     /// Returns the result of a series lookup.
     pub fn series(self) -> Result<Limited<Labels>, Error> {
         self.finish(Labels::from_canonical)

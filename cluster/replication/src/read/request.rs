@@ -13,6 +13,7 @@ use super::lookup::Lookup;
 use super::own::{OwnAnswer, OwnAsk};
 use super::select::{self, Bounds, Select};
 use super::serve::{Stop, serve};
+use super::source::OWN_FAILURES_MAX;
 use cluster_core::machine::{Machine, Now};
 use cluster_core::placement::NodeId;
 use cluster_core::quorum::Consistency;
@@ -60,6 +61,8 @@ pub trait Reader {
     fn is_done(&self) -> bool;
     /// Returns whether the attempt failed because a replica has a different placement.
     fn is_behind(&self) -> bool;
+    /// Returns whether the attempt failed because the local copy could not be read.
+    fn is_void(&self) -> bool;
     /// Returns the account of the request.
     fn account(&self) -> &Account;
 }
@@ -78,6 +81,9 @@ macro_rules! reader {
             }
             fn is_behind(&self) -> bool {
                 <$name>::is_behind(self)
+            }
+            fn is_void(&self) -> bool {
+                <$name>::is_void(self)
             }
             fn account(&self) -> &Account {
                 <$name>::account(self)
@@ -171,6 +177,8 @@ pub struct ClientRead<R> {
     /// See [`Plan::arrivals`].
     arrivals: bool,
     attempts: Attempts,
+    /// Number of attempts that the local copy has made fail.
+    own_failures: u32,
     stage: Stage,
     ticked_ms: u64,
     readers: Vec<R>,
@@ -235,6 +243,7 @@ impl<R: Reader> ClientRead<R> {
             shared,
             arrivals,
             attempts,
+            own_failures: 0,
             stage,
             ticked_ms: now_ms,
             readers: Vec::new(),
@@ -286,7 +295,7 @@ impl<R: Reader> ClientRead<R> {
             partial: self.options.partial,
             digests: true,
             arrivals: self.arrivals,
-            avoids_own: false,
+            avoids_own: self.own_failures >= OWN_FAILURES_MAX,
             hedge_after_ms: latencies.hedge_after_ms(),
             deadline_ms: self.attempts.deadline_ms(),
             load: latencies.loads(now_ms),
@@ -326,6 +335,7 @@ impl<R: Reader> ClientRead<R> {
         for Asked { node, heard_ms, silence_ms } in std::mem::take(&mut self.asked).into_values() {
             latencies.end(now_ms, node, silence_ms.unwrap_or(now_ms - heard_ms), silence_ms.is_some());
         }
+        self.own_failures += u32::from(self.readers.iter().any(R::is_void));
         let again = self.attempts.again_after_ms(self.readers.iter().any(R::is_behind), view.epoch(), now_ms);
         self.stage = again.map_or(Stage::Over, |after_ms| Stage::Waiting(now_ms + after_ms));
         effects.push(Effect::Cancel);

@@ -345,6 +345,10 @@ impl Select {
             && (self.is_void || self.coordinator.is_behind())
     }
 
+    pub(super) fn is_void(&self) -> bool {
+        self.is_void
+    }
+
     /// Returns the selected series, or the error that ended the select.
     pub fn finish(self) -> Result<Set, Error> {
         self.end.expect("BUG: the read is not done")?;

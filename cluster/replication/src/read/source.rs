@@ -95,7 +95,7 @@ impl<A: Asker> ClusterSource<A> {
         let clipped: Vec<Selection> = selections.iter().map(clip).collect();
         let avoids_own = self.own_failures.load(Ordering::Relaxed) >= OWN_FAILURES_MAX;
         let begin: Begin<Select> = Box::new(move |view, plan, bounds| {
-            let plan = Plan { avoids_own, ..plan.clone() };
+            let plan = Plan { avoids_own: avoids_own || plan.avoids_own, ..plan.clone() };
             let select =
                 |one: &Selection| Select::new(view.clone(), one.clone(), plan.clone(), bounds.clone());
             clipped.iter().map(select).collect()

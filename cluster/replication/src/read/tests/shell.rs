@@ -129,6 +129,18 @@ fn nobody_is_asked_for_what_is_past_its_retention_and_there_is_nothing() {
 }
 
 #[test]
+fn peers_answer_when_the_local_copy_fails_in_every_attempt() {
+    let world = world();
+    world.nodes[&ME].fail_selects(model::Error::Corrupt {
+        path: "block".into(),
+        offset: 0,
+        what: "EIO".into(),
+    });
+    let (source, _) = source(world);
+    assert_eq!(content(&*source.select(&selection()).unwrap()).len(), 2001);
+}
+
+#[test]
 fn one_node_gone_or_silent_is_not_noticed() {
     for fate in [Fate::Gone, Fate::Silent, Fate::CutOff] {
         let mut world = world();
