@@ -104,7 +104,8 @@ impl fmt::Display for Client {
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
         let senders = Vec::from_iter(self.senders.iter().map(Client::to_string));
-        write!(f, "{} to {}", senders.join(", "), self.route)?;
+        let to = if senders.len() > 1 { ", most recently to" } else { " to" };
+        write!(f, "{}{to} {}", senders.join(", "), self.route)?;
         if let Some(namespace) = &self.namespace {
             write!(f, " in `{namespace}`")?;
         }

@@ -4,15 +4,17 @@ use crate::table;
 use api::{Refusal, RefusalCause, Senders, Silence};
 
 /// Maximum number of lines for refusals, and for silent namespaces.
-const LINES_MAX: usize = 5;
+const LINES_MAX: usize = 10;
 
 /// Returns a line for each problem.
 pub fn describe(senders: &Senders) -> String {
     let mut text = String::new();
     text.extend(senders.refused.iter().take(LINES_MAX).map(refusal));
     text.extend(senders.silent.iter().take(LINES_MAX).map(silence));
-    if senders.refused.len().max(senders.silent.len()) > LINES_MAX {
-        text += "`sarsen status -o json` lists more senders\n";
+    let more =
+        senders.refused.len().saturating_sub(LINES_MAX) + senders.silent.len().saturating_sub(LINES_MAX);
+    if more > 0 {
+        text += &format!("`sarsen status -o json` lists {more} more\n");
     }
     text
 }

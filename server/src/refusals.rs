@@ -57,6 +57,16 @@ struct Entry {
     refusal: Refusal,
 }
 
+impl Entry {
+    fn report(&self) -> Refusal {
+        Refusal {
+            first_seconds_ago: self.first.elapsed().as_secs(),
+            last_seconds_ago: self.last.elapsed().as_secs(),
+            ..self.refusal.clone()
+        }
+    }
+}
+
 impl Refusals {
     pub fn record(&self, Refused { cause, namespace, mut id, sender, route, error }: Refused) {
         *self.totals.lock().entry(cause.word()).or_default() += 1;
@@ -81,6 +91,9 @@ impl Refusals {
             fix: fix(cause).to_owned(),
             ..Refusal::default()
         };
+        if entries.get(&key).is_some_and(|entry| has_ended(&entry.report(), 0)) {
+            entries.remove(&key);
+        }
         let entry = entries.entry(key).or_insert(Entry {
             id: None,
             first: now,
@@ -99,11 +112,7 @@ impl Refusals {
     pub fn list(&self) -> Vec<Refusal> {
         let entries = self.entries.lock();
         let recent = entries.values().filter(|entry| entry.last.elapsed() < LIFETIME);
-        Vec::from_iter(recent.map(|entry| Refusal {
-            first_seconds_ago: entry.first.elapsed().as_secs(),
-            last_seconds_ago: entry.last.elapsed().as_secs(),
-            ..entry.refusal.clone()
-        }))
+        Vec::from_iter(recent.map(Entry::report))
     }
 
     /// Forgets the entries of the namespaces that have been deleted.
@@ -145,9 +154,12 @@ pub fn drops_requests(refusal: &Refusal) -> bool {
     refusal.lasting && !matches!(refusal.cause, Cause::Handshake | Cause::Samples)
 }
 
-/// Adds requests that are `later` than those in `all`.
+/// Adds requests that are `later` than those in `all`. If those had ended, the count starts again.
 fn add(all: &mut Refusal, later: Refusal) {
     let earlier = std::mem::replace(all, later);
+    if has_ended(&earlier, all.first_seconds_ago) {
+        return;
+    }
     all.requests += earlier.requests;
     all.first_seconds_ago = all.first_seconds_ago.max(earlier.first_seconds_ago);
     for sender in earlier.senders {
@@ -157,12 +169,20 @@ fn add(all: &mut Refusal, later: Refusal) {
     }
 }
 
-/// Returns whether the refusals have recurred for a while, and have not missed two of their usual turns since.
-fn is_lasting(refusal: &Refusal) -> bool {
+/// Returns the longest pause of refusals that have recurred for a while: two of their usual turns.
+fn pause_max_s(refusal: &Refusal) -> Option<u64> {
     let span_s = refusal.first_seconds_ago.saturating_sub(refusal.last_seconds_ago);
-    refusal.requests >= LASTING_REQUESTS
-        && span_s >= LASTING_S
-        && refusal.last_seconds_ago <= ENDED_S.max(2 * span_s / (refusal.requests - 1))
+    let has_recurred = refusal.requests >= LASTING_REQUESTS && span_s >= LASTING_S;
+    has_recurred.then(|| ENDED_S.max(2 * span_s / (refusal.requests - 1)))
+}
+
+fn is_lasting(refusal: &Refusal) -> bool {
+    pause_max_s(refusal).is_some_and(|pause_s| refusal.last_seconds_ago <= pause_s)
+}
+
+/// Returns whether lasting refusals had already ended `seconds_ago`.
+fn has_ended(refusal: &Refusal, seconds_ago: u64) -> bool {
+    pause_max_s(refusal).is_some_and(|pause_s| refusal.last_seconds_ago.saturating_sub(seconds_ago) > pause_s)
 }
 
 fn fix(cause: Cause) -> &'static str {
@@ -174,7 +194,7 @@ fn fix(cause: Cause) -> &'static str {
         Cause::Namespace => "if the name is wrong, correct the sender's URL or `X-Scope-OrgID`",
         Cause::Format | Cause::Unknown => "check the sender's protocol and its data",
         Cause::Limit => "raise the limit, or correct the sender's requests or its clock",
-        Cause::Samples => "correct or drop these series at the sender",
+        Cause::Samples => "correct or drop these series at the sender, or raise the limit that they exceed",
     }
 }
 
@@ -204,6 +224,27 @@ mod tests {
         assert!(is_lasting(&[[2, 25, 10], [2, 20, 5], [2, 15, 0]]), "a sender behind a load balancer");
         assert!(is_lasting(&[[5, 600, 120]]), "a sender with an interval of two minutes");
         assert!(!is_lasting(&[[500, 600, 61]]), "a sender that was corrected");
+        assert!(!is_lasting(&[[500, 600, 90], [1, 0, 0]]), "a stray request after that");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn stray_request_does_not_continue_refusals_that_have_ended() {
+        let refusals = Refusals::default();
+        let mut lasting = Vec::new();
+        for pause_s in [0, 5, 5, 5, 5, 90] {
+            tokio::time::advance(Duration::from_secs(pause_s)).await;
+            let sender = Client::default();
+            refusals.record(Refused {
+                cause: Cause::Limit,
+                namespace: None,
+                id: None,
+                sender,
+                route: "",
+                error: "",
+            });
+            lasting.push(combine(refusals.list())[0].lasting);
+        }
+        assert_eq!(lasting, [false, false, false, false, true, false]);
     }
 
     #[test]

@@ -137,7 +137,7 @@ impl Attempt {
     pub fn finish(self, app: &App, response: &Response) {
         let facts = self.progress.0.lock();
         let Some((cause, error)) = facts.loss(Some(response)) else { return };
-        if facts.is_write_route || self.resembles_write() {
+        if facts.is_write_route || self.resembles_write(response.status()) {
             let namespace = facts.namespace.as_deref().or_else(|| self.tenant(app));
             app.overview.refusals.record(Refused {
                 cause,
@@ -152,19 +152,27 @@ impl Attempt {
     }
 
     /// Returns whether a request that has reached no write route is that of a sender.
-    fn resembles_write(&self) -> bool {
+    fn resembles_write(&self, status: StatusCode) -> bool {
         let path = self.uri.path().trim_end_matches('/');
         let is_protobuf = super::write::text(&self.headers, header::CONTENT_TYPE)
             .is_some_and(|kind| kind.starts_with("application/x-protobuf"));
         let is_other_signal = ["/read", "/traces", "/logs"].iter().any(|end| path.ends_with(end));
+        let last = path.rsplit('/').next().unwrap_or_default();
+        let is_near = |word: &str| last.len() <= word.len() + 1 && strsim::osa_distance(last, word) <= 1;
+        let is_mistyped =
+            status == StatusCode::NOT_FOUND && ["write", "push", "metrics"].into_iter().any(is_near);
         self.headers.contains_key(WRITE_VERSION)
+            || is_mistyped
             || is_protobuf && !is_other_signal
             || ["/write", "/push", "/v1/metrics"].iter().any(|end| path.ends_with(end))
             || ["/metrics/job", "/v1/import"].iter().any(|part| path.contains(part))
     }
 
-    /// Returns the namespace in the request's header, if that has an effect.
+    /// Returns the namespace in the request's path, or in its header if that has an effect.
     fn tenant(&self, app: &App) -> Option<&str> {
+        if let Some((name, _)) = self.uri.path().strip_prefix("/ns/").and_then(|rest| rest.split_once('/')) {
+            return Some(name);
+        }
         let name = self.headers.get(namespace::HEADER)?.to_str().ok()?;
         (app.opened()?.catalog.tenancy() != Tenancy::Off).then_some(name)
     }

@@ -41,11 +41,13 @@ fn each_layer_names_the_cause_the_sender_and_the_fix() {
         ("credentials", "wrong", "/api/v1/write", "", "token is wrong"),
         ("credentials", "wrong", "/write?p=secret-password", "m v=1", "token is wrong"),
         ("route", "root", "/api/prom/push", "", "takes no samples"),
+        ("route", "root", "/ns/a/api/v1/wirte", "", "takes no samples"),
         ("namespace", "root", "/ns/c/api/v1/import/prometheus", "m 1\n", "no namespace `c`"),
         ("format", "root", "/api/v1/write", "not snappy", "snappy"),
         ("format", "root", "/v1/metrics", "{}", "protobuf"),
         ("limit", "root", "/api/v1/write", &"x".repeat(2_000), "limits.write_body_bytes_max"),
-        ("limit", "a", TEXT, "m{a=\"1\",b=\"2\"} 1\n", "labels_per_series_max"),
+        ("limit", "a", TEXT, "m 1 9999999999999\n", "future"),
+        ("format", "a", TEXT, "m{a=\"1\",b=\"2\"} 1\n", "labels_per_series_max"),
         ("samples", "a", TEXT, "m 1\nm{a=\"1\",b=\"2\"} 1\n", "labels_per_series_max"),
     ];
     for (cause, user, target, body, error) in cases {

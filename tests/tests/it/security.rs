@@ -140,7 +140,9 @@ fn every_route_needs_the_role_that_the_manual_names() {
         for (route, [get, other]) in &documented {
             for (method, needs) in [("GET", *get), ("POST", other), ("PUT", other), ("DELETE", other)] {
                 let answer = client.send(method, &route.replace(['{', '*', '}'], ""), &[], &[]).unwrap();
-                let refusal = answer.body.contains("the role").then_some(answer.status);
+                // The status also names a role, in its advice for the refused writes.
+                let refusal =
+                    (answer.status != 200 && answer.body.contains("the role")).then_some(answer.status);
                 let expected = match has {
                     _ if needs == "none" || needs == has || has == "admin" => None,
                     "none" => Some(401),

@@ -219,7 +219,7 @@ fn a_folder_that_only_one_node_has_gets_every_shard() {
     backup(client, "create /proc/self/cwd/backups").unwrap();
     assert_eq!(cluster.nodes.iter().filter(|node| node.dir.join("backups").exists()).count(), 1);
     assert_eq!(backup(client, "verify").unwrap()["samples"], 101 * 40 * 60);
-    refuses(&cluster.nodes[0].client, "list", &["finds no backups"]);
+    assert_eq!(backup(&cluster.nodes[0].client, "list").unwrap()[0]["samples"], 101 * 40 * 60);
 }
 
 #[test]
