@@ -55,6 +55,13 @@ impl Group {
         &self.blocks[0].labels
     }
 
+    /// Returns whether the group has the external labels and the whole period of `block`.
+    pub fn covers(&self, block: &Block) -> bool {
+        self.labels() == block.labels
+            && self.range.start <= block.range.start
+            && block.range.end <= self.range.end
+    }
+
     /// Returns a hash of the blocks' names.
     pub fn id(&self) -> u64 {
         hash(Vec::from_iter(self.blocks.iter().map(|block| (&block.folder, &block.ulid))))

@@ -66,12 +66,16 @@ pub fn import(
     job.resume(&survey)?;
 
     let stopped = "stopped; the same command will resume";
-    while let Some(block) = job.copy_blocks(&survey).context(stopped)? {
+    while let gone @ [first, ..] = &job.copy_blocks(&survey).context(stopped)?[..] {
         progress::warn(format_args!(
             "the source has merged or expired {} meanwhile; listing its blocks again",
-            block.title
+            first.title
         ));
-        survey = Survey::take(store, options, selection, &mut omissions)?;
+        let again = Survey::take(store, options, selection, &mut omissions)?;
+        for block in gone.iter().filter(|block| !again.groups.iter().any(|group| group.covers(block))) {
+            job.state.omissions.add(&block.title, "it was removed, and no block has replaced it".to_owned());
+        }
+        survey = again;
     }
     job.copy_log(&survey, &mut omissions).context(stopped)?;
 
@@ -130,8 +134,8 @@ impl Job<'_> {
         self.state.last.filter(|(id, _)| *id == group.id()).map_or(Position::START, |(_, position)| position)
     }
 
-    /// Copies the groups that are not done. Returns early with a block that the source has removed since the survey.
-    fn copy_blocks<'a>(&mut self, survey: &'a Survey) -> Result<Option<&'a Block>> {
+    /// Copies the groups that are not done. Returns early with the blocks that the source has removed since the survey.
+    fn copy_blocks<'a>(&mut self, survey: &'a Survey) -> Result<Vec<&'a Block>> {
         let (done, open): (Vec<_>, Vec<_>) =
             survey.groups.iter().partition(|group| self.state.done.contains(&group.id()));
         let whole = |group: &Group| work(group.series_count(), &group.range);
@@ -153,13 +157,13 @@ impl Job<'_> {
             for block in &gone {
                 self.state.omissions.remove(&block.title);
             }
-            if let Some(block) = gone.first() {
-                return Ok(Some(block));
+            if !gone.is_empty() {
+                return Ok(gone);
             }
             self.state.done.insert(group.id());
             self.work_done += whole(group);
         }
-        Ok(None)
+        Ok(Vec::new())
     }
 
     fn copy_group(&mut self, group: &Group) -> Result<()> {

@@ -34,6 +34,11 @@ pub struct Segments(Vec<SegmentFile>);
 impl Segments {
     /// Opens the logs in the folder `root`, which has the entries `names`.
     pub fn open(store: &Store, root: &str, names: &[String], omissions: &mut Omissions) -> Result<Segments> {
+        let has = |folder: &str| names.iter().any(|name| name == folder);
+        if has("wbl/") && !has("wal/") {
+            omissions.add(&format!("{root}wal/"), "its segments are missing".to_owned());
+        }
+
         let mut all = Segments::default();
         for name in names.iter().filter(|name| ["wal/", "wbl/"].contains(&name.as_str())) {
             let folder = format!("{root}{name}");
@@ -73,6 +78,9 @@ impl Segments {
     ) -> Result<()> {
         let mut expected = first;
         for name in omissions.tolerate(folder, store.list(folder))?.unwrap_or_default() {
+            if name.starts_with('0') && name.parse::<u32>().is_err() {
+                omissions.add(folder, format!("{name} is not a plain segment, so its samples are missing"));
+            }
             let Some(number) =
                 name.parse::<u32>().ok().map(u64::from).filter(|number| Some(*number) >= first)
             else {
@@ -224,7 +232,7 @@ impl Log {
         if let skipped @ 1.. = segments.scan(cut_off, omissions, &mut catalog)? {
             let end = common::time::print_rfc3339(cut_off);
             progress::note(format_args!(
-                "skipping {skipped} samples of the log from before {end}, where the blocks end"
+                "skipping {skipped} samples of the log from before {end}, where the blocks of in-order samples end"
             ));
         }
         Ok(Log { segments, cut_off, catalog })

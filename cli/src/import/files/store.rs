@@ -86,9 +86,11 @@ impl Store {
         let location = location.strip_prefix("file://").unwrap_or(location);
         let Some((scheme, rest)) = location.split_once("://") else {
             let is_found = fs::exists(location).unwrap_or(true);
+            // A URL without a scheme may have credentials.
+            let shown = if location.contains(['@', '?']) { "…" } else { location };
             ensure!(
                 is_found,
-                "there is no such folder; for a server, write the URL with its scheme, http:// or https://"
+                "there is no folder {shown:?}; for a server, write the URL with its scheme, http:// or https://, and for a bucket s3://"
             );
             fs::read_dir(location).with_context(|| format!("cannot list {location}"))?;
             return Ok(Store::Folder(location.into()));
@@ -99,8 +101,10 @@ impl Store {
             ["s3", "gs", "az"].contains(&scheme) && !name.contains([':', '@']) && !rest.contains('?'),
             "expected a folder, http://, https://, s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH; a bucket's endpoint and keys belong in the environment"
         );
-        let client =
-            PrefixStore::new((services.connect)(scheme, name)?, object_store::path::Path::parse(prefix)?);
+        let client = PrefixStore::new(
+            (services.connect)(scheme, name).map_err(|error| anyhow!("{error}"))?,
+            object_store::path::Path::parse(prefix)?,
+        );
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         // A mistake in the command must not be retried.
         runtime.block_on(client.list_with_delimiter(None)).map_err(|error| {

@@ -186,7 +186,7 @@ fn damage_to_any_file_is_named_and_the_rest_is_read() {
 #[test]
 #[ignore = "needs test data `data`"]
 fn log_without_its_first_or_last_segments_is_named() {
-    for removal in ["rm wal/0*", "rm wal/checkpoint.*/*"] {
+    for removal in ["rm wal/0*", "rm wal/checkpoint.*/*", "rm -r wal", "ln -sf gone wal/00000006"] {
         let fixture = Fixture::unpack("prometheus-folder");
         ends_with(0, Command::new("sh").args(["-c", removal]).current_dir(&fixture.folder));
         assert_contains(&fixture.import(1, &["--dry-run"]), &["wal/", "are missing"]);
@@ -270,19 +270,32 @@ fn interrupted_import_resumes_and_counts_each_sample_once() {
     fixture.assert_recorded_answers();
 }
 
+/// Returns the URL of a proxy that runs `script` in the source before the first write.
+fn change_during_import(fixture: &Fixture, script: &str) -> String {
+    let mut change = Command::new("sh");
+    change.args(["-c", script]).current_dir(&fixture.folder);
+    let change = std::sync::Mutex::new(Some(change));
+    proxy::tamper(&fixture.target.client, move |line, _| {
+        if let Some(mut change) = change.lock().unwrap().take_if(|_| line.contains("/write")) {
+            ends_with(0, &mut change);
+        }
+        u64::MAX
+    })
+}
+
 #[test]
 #[ignore = "needs test data `data`"]
 fn block_that_is_replaced_during_the_import_is_read_from_its_successor() {
     let fixture = Fixture::unpack("thanos-bucket");
-    let mut replace = Command::new("mv");
-    replace.args(["01MBBQERBYPBQW9A96W557A55K", "01MBBQERBYPBQW9A96W557A55Z"]).current_dir(&fixture.folder);
-    let replace = std::sync::Mutex::new(Some(replace));
-    let url = proxy::tamper(&fixture.target.client, move |line, _| {
-        if let Some(mut replace) = replace.lock().unwrap().take_if(|_| line.contains("/write")) {
-            ends_with(0, &mut replace);
-        }
-        u64::MAX
-    });
+    let url = change_during_import(&fixture, "mv 01MBBQERBYPBQW9A96W557A55K 01MBBQERBYPBQW9A96W557A55Z");
     assert_contains(&fixture.import_to(&url, 0, &[]), &["listing its blocks again"]);
     fixture.assert_recorded_answers();
+}
+
+#[test]
+#[ignore = "needs test data `data`"]
+fn block_that_expires_during_the_import_is_named() {
+    let fixture = Fixture::unpack("thanos-bucket");
+    let url = change_during_import(&fixture, "rm -r 01MBBQERBYPBQW9A96W557A55K");
+    assert_contains(&fixture.import_to(&url, 1, &[]), &["no block has replaced it"]);
 }
