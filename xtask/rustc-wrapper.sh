@@ -1,5 +1,5 @@
 #!/bin/sh
-# Runs the compiler for `cargo xtask test`, and leaves test programs unoptimised.
+# Runs the compiler, and leaves test programs unoptimised.
 #
 # Cargo compiles the tests of a crate like its library. Optimising them takes five times as long, which only `sim`
 # earns back. The tests of `query` measure the stack frames of optimised code.

@@ -29,7 +29,7 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 #[unsafe(export_name = "_rjem_malloc_conf")]
 static ALLOCATOR_OPTIONS: &[u8; 54] = b"cache_oblivious:false,narenas_ratio:1,tcache_max:1024\0";
 
-fn main() -> ExitCode {
+pub(crate) fn main() -> ExitCode {
     resolver::use_built_in_sources();
     let command = match parse() {
         Ok(command) => command,

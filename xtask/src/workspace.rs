@@ -44,6 +44,17 @@ pub fn packages() -> Result<Vec<String>> {
     Ok(packages.iter().filter_map(|package| package["name"].as_str().map(str::to_owned)).collect())
 }
 
+/// Returns the names of the packages that plain `cargo test` tests.
+pub fn default_members() -> Result<Vec<String>> {
+    let metadata = metadata()?;
+    let ids = metadata["workspace_default_members"]
+        .as_array()
+        .context("cargo metadata lists no default members")?;
+    let members =
+        metadata["packages"].as_array().into_iter().flatten().filter(|package| ids.contains(&package["id"]));
+    Ok(members.filter_map(|package| package["name"].as_str().map(str::to_owned)).collect())
+}
+
 /// Returns a field of `rustc -vV`, such as `host`.
 pub fn compiler(fact: &str) -> Result<String> {
     let facts = output(Command::new("rustc").arg("-vV"))?;

@@ -205,6 +205,7 @@ fn appends_and_commits_survive_every_crash() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn batches_that_span_segments_survive_every_crash() {
     let steps =
         [Append(40, 100), Commit, Append(30, 100), Append(1, 3000), Append(5, 10), Commit, Append(20, 100)];

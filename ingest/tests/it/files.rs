@@ -206,6 +206,7 @@ fn each_bad_line_of_a_file_with_cr_is_named() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn odd_line_ends_and_marks_cost_linear_time() {
     let cpu_seconds = || clock_gettime(ClockId::ThreadCPUTime).tv_sec;
     for unit in

@@ -211,13 +211,19 @@ fn random_request(random: &mut Random, now: i64) -> (String, Vec<u8>) {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn a_random_mix_of_requests_stays_within_the_budget_and_is_counted() {
     const CHILD: &str = "TEST_MEMORY_CHILD";
     if std::env::var_os(CHILD).is_none() {
         let name = "memory::a_random_mix_of_requests_stays_within_the_budget_and_is_counted";
         let mut child = std::process::Command::new(std::env::current_exe().unwrap());
         return assert!(
-            child.args(["--exact", name, "--nocapture"]).env(CHILD, "1").status().unwrap().success()
+            child
+                .args(["--exact", name, "--include-ignored", "--nocapture"])
+                .env(CHILD, "1")
+                .status()
+                .unwrap()
+                .success()
         );
     }
     IS_CLIENT.set(true);

@@ -227,6 +227,7 @@ fn a_crash_leaves_the_merged_blocks_or_the_one_that_came_of_them() {
 
 /// Simulates five years of 2-hour windows in one shard. The `years` benchmark uses all 64 shards.
 #[test]
+#[ignore = "needs time"]
 fn five_years_are_a_few_thousand_files_and_every_sample_is_written_three_times() {
     let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
     let vfs = FaultVfs::new(RealVfs);

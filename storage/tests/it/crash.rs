@@ -245,9 +245,9 @@ fn leftovers(vfs: &CrashVfs) -> Vec<String> {
     all
 }
 
-/// Returns `K` and `N` of `CRASH_SHARE=K/N`, which selects every Nth state from the Kth on. The default is all states.
+/// Returns `K` and `N` of `CRASH_SHARE=K/N`, which selects every Nth state from the Kth on. `0/1` selects all states.
 pub fn share() -> (usize, usize) {
-    let text = std::env::var("CRASH_SHARE").unwrap_or("0/1".into());
+    let text = std::env::var("CRASH_SHARE").unwrap_or("0/32".into());
     println!("CRASH_SHARE={text}");
     let (share, shares) = text.split_once('/').expect("CRASH_SHARE is K/N");
     (share.parse().unwrap(), shares.parse().unwrap())

@@ -334,6 +334,7 @@ fn scrub_goes_through_every_byte_in_steps_and_goes_on_after_a_restart() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn no_crash_while_a_block_is_set_aside_or_mended_forgets_damage_or_loses_what_was_whole() {
     let vfs = CrashVfs::new();
     let world = small(Arc::new(vfs.clone()));

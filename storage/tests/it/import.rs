@@ -368,6 +368,7 @@ fn no_room_is_said_before_anything_is_fetched() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn no_crash_makes_half_a_block_visible_and_every_copy_can_go_on() {
     let (_source_world, from) = source(3_000);
     let vfs = CrashVfs::new();

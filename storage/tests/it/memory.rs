@@ -75,6 +75,7 @@ fn deletion(metric: &str, range: TimeRange) -> [Arc<Deletion>; 1] {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn the_counted_bytes_are_within_a_fifth_of_the_allocated_bytes() {
     fn counter(i: u32, times: Range<i64>) -> Vec<(i64, f64)> {
         times
@@ -126,6 +127,7 @@ fn the_counted_bytes_are_within_a_fifth_of_the_allocated_bytes() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn long_labels_are_refused_by_their_size_and_a_restart_needs_only_half_the_memory() {
     let mut world = world(64 * MIB, 16);
     let stored = within(48 * MIB, "the explosion", || {
@@ -308,6 +310,7 @@ fn under_pressure_caches_shrink_then_the_head_flushes_then_new_series_wait() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn a_backfill_waits_for_a_flush_while_live_series_go_on() {
     let world = world(32 * MIB, 4);
     let engine = world.open();
@@ -322,6 +325,7 @@ fn a_backfill_waits_for_a_flush_while_live_series_go_on() {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn a_selector_does_not_hold_the_series_outside_its_range() {
     let world = world(1 << 40, 64);
     let engine = world.open();

@@ -25,9 +25,8 @@ fn promql_answers_as_prometheus_expects() {
 }
 
 #[test]
-#[ignore = "needs test data `promqltest-found`"]
 fn native_histograms_answer_as_in_a_running_prometheus() {
-    let Report { all, .. } = all_pass(&(std::env::var("SARSEN_TEST_DATA").unwrap() + "/promqltest-found"));
+    let Report { all, .. } = all_pass("recorded");
     assert!(all.total > 20, "too few cases: {all}");
 }
 

@@ -11,7 +11,7 @@ pub use terminal::{HTTP, Terminal};
 /// Prefixes of the commands that the test suite cannot run, each with the reason.
 pub const EXEMPT: &[(&str, &str)] = &[
     ("cargo install ", "a release build takes many minutes"),
-    ("cargo xtask test", "it is this suite"),
+    ("cargo test", "it is this suite"),
     ("cargo xtask sim", "it builds with other features; the tests in `sim` run the simulator"),
     ("cargo run -p sim ", "the same"),
     ("cargo xtask bench ", "a long benchmark"),

@@ -27,7 +27,10 @@ fn assert_nothing_is_left(dir: &Path, client: &Client) {
 
 #[test]
 fn commands_of_the_readme_print_what_it_shows() {
-    Terminal::new().run(Page::open("README.md").rest());
+    let mut terminal = Terminal::new();
+    // The alias builds the same program.
+    terminal.fill("cargo demo", "sarsen demo");
+    terminal.run(Page::open("README.md").rest());
     let lines = read("README.md").split("```").find(|block| block.starts_with("yaml")).unwrap().to_owned();
     assert!(read("docs/use/sending.md").contains(&lines), "a real Prometheus is tested with that page");
 }

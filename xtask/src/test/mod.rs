@@ -52,7 +52,7 @@ the operator and the web page. `cargo xtask test --rest` runs the rest of the de
 #[derive(Clone, Copy, PartialEq)]
 enum Packages<'a> {
     All,
-    /// All but [`tiers::OTHER_PACKAGES`].
+    /// The default members of the workspace.
     Database,
     One(&'a str),
 }
@@ -98,10 +98,12 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         tiers::sim_share(turn).for_each(|(name, value)| environment.set(name, value.to_string()));
     } else {
         environment.set("NEXTEST_PROFILE", "full");
+        environment.set("CRASH_SHARE", std::env::var_os("CRASH_SHARE").unwrap_or("0/1".into()));
     }
     let left_out = listed - tests.len();
     if options.rest || packages == Packages::Database {
-        tests.retain(|test| tiers::is_own(test) != options.rest);
+        let members = workspace::default_members()?;
+        tests.retain(|test| tiers::is_own(test, &members) != options.rest);
     }
     if options.release {
         environment.set("SARSEN_BIN", full::build_release()?);
@@ -125,7 +127,9 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         println!("{left_out} slow tests were left out; `--full` runs them");
     }
     let is_ci = std::env::var("CI").is_ok_and(|value| value == "true");
-    Ok(if tally.report(is_ci) { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    // A clone without the outside data sets cannot run every test.
+    let has_test_data = std::env::var_os("SARSEN_TEST_DATA").is_some_and(|dir| PathBuf::from(dir).is_dir());
+    Ok(if tally.report(is_ci && has_test_data) { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// Builds the database and the operator with the features of the tests.
@@ -134,14 +138,6 @@ pub fn build_programs() -> Result<()> {
     let packages =
         ["sarsen", "operator", "xtask", FEATURES_PACKAGE].into_iter().flat_map(|name| ["-p", name]);
     must(workspace::cargo().args(["build", "--bins", "--example", "xtask"]).args(packages))
-}
-
-/// Makes a command build test programs unoptimised, unless the user has a wrapper such as `sccache`.
-fn wrap_compiler(mut command: Command) -> Command {
-    if std::env::var_os("RUSTC_WRAPPER").is_none() {
-        command.env("RUSTC_WRAPPER", workspace::root().join("xtask/rustc-wrapper.sh"));
-    }
-    command
 }
 
 /// Builds, lists and runs tests.
@@ -156,7 +152,7 @@ impl<'a> Runner<'a> {
     fn new(nextest: PathBuf, packages: Packages<'a>, is_verbose: bool) -> Result<Runner<'a>> {
         match packages {
             Packages::All => {
-                must(wrap_compiler(workspace::cargo()).args(["build", "--workspace", "--bins", "--tests"]))?;
+                must(workspace::cargo().args(["build", "--workspace", "--bins", "--tests"]))?;
             }
             Packages::Database => {}
             Packages::One(package) => {
@@ -177,14 +173,11 @@ impl<'a> Runner<'a> {
     }
 
     fn nextest(&self, subcommand: &str) -> Command {
-        let mut command = wrap_compiler(workspace::at_root(Command::new(&self.nextest)));
+        let mut command = workspace::at_root(Command::new(&self.nextest));
         command.args(["nextest", subcommand, "--tests", "--run-ignored=all"]);
         match self.packages {
             Packages::All => command.arg("--workspace"),
-            Packages::Database => {
-                let others = tiers::OTHER_PACKAGES.into_iter().filter(|name| *name != ui::PACKAGE);
-                command.arg("--workspace").args(others.flat_map(|name| ["--exclude", name]))
-            }
+            Packages::Database => &mut command,
             Packages::One(package) => command.args(["-p", package, "-p", FEATURES_PACKAGE]),
         };
         command

@@ -138,7 +138,7 @@ impl Tally {
     pub fn report(mut self, is_ci: bool) -> bool {
         if is_ci {
             for test in std::mem::take(&mut self.skipped) {
-                self.fail(format!("{test} (with CI=true, a skipped test fails)"));
+                self.fail(format!("{test} (with CI=true and the test data, a skipped test fails)"));
             }
         }
         self.skipped.iter().for_each(|test| println!("SKIPPED  {test}"));

@@ -12,15 +12,11 @@ use std::process::Command;
 
 /// Number of consecutive commits that together run every slow test.
 const SHARES: usize = 16;
-/// Number of consecutive commits that together try every crash point of `storage`.
+/// Number of consecutive commits that together try every crash point of `storage`. `.ci/run` has it too.
 const CRASH_SHARES: usize = 32;
 /// Number of consecutive commits that together run the simulator's fixed seeds, and the number of seeds of each.
 const SIM_SHARES: usize = 4;
 const SIM_SHARE_SEEDS: usize = 100;
-
-/// The packages that the database's own tests neither build nor run.
-pub const OTHER_PACKAGES: [&str; 8] =
-    ["kubernetes", "operator", "operator-plan", "operator-resources", "sim", "tests", "ui", "xtask"];
 
 /// Name prefixes of the slow tests.
 const SLOW: &[&str] = &[
@@ -172,9 +168,9 @@ const RELEASE_ONLY: &[&str] = &[
     "tests::namespaces::five_thousand",
 ];
 
-/// Returns whether a test is one of the database's own, which are fast and need only the compiler.
-pub fn is_own(test: &Test) -> bool {
-    !OTHER_PACKAGES.contains(&test.package()) && test.ignore_reason.is_none() && !is_in(SLOW, test)
+/// Returns whether a test is one of the database's own, which plain `cargo test` runs.
+pub fn is_own(test: &Test, default_members: &[String]) -> bool {
+    default_members.iter().any(|name| name == test.package()) && test.ignore_reason.is_none()
 }
 
 pub fn is_release_only(test: &Test) -> bool {
@@ -247,10 +243,10 @@ mod tests {
     }
 
     #[test]
-    fn own_tests_are_fast_and_need_nothing() {
+    fn own_tests_are_in_default_members_and_need_nothing() {
         let with_need = Test { ignore_reason: Some("needs root".into()), ..test("model::fast") };
-        let all = [test("model::fast"), with_need, test("storage::compact::five_years"), test("sim::fast")];
-        assert_eq!(all.map(|test| is_own(&test)), [true, false, false, false]);
+        let all = [test("model::fast"), with_need, test("sim::fast")];
+        assert_eq!(all.map(|test| is_own(&test, &["model".into()])), [true, false, false]);
     }
 
     #[test]

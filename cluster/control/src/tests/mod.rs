@@ -68,6 +68,7 @@ fn seeds(count: u64) -> impl Iterator<Item = u64> {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn storms_end_in_agreement() {
     for seed in seeds(300) {
         eprintln!("CONTROL_SEED={seed}");

@@ -230,6 +230,7 @@ fn run(plan: &Plan, rng: &mut Rng) -> (Database, u64, bool) {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn no_history_has_a_gap_a_false_reset_or_a_doubled_scrape() {
     let seed = std::env::var("SEED").ok().map(|seed| seed.parse().expect("SEED is a number"));
     let mut failovers = 0;

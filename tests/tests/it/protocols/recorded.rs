@@ -1,4 +1,4 @@
-//! Sends the recorded OTLP requests in `$SARSEN_TEST_DATA/otlp`, and compares the stored data with their outcomes.
+//! Sends the recorded OTLP requests in `tests/otlp`, and compares the stored data with their outcomes.
 
 use super::{Node, gzip};
 use serde_json::{Value, json};
@@ -25,9 +25,8 @@ fn items(list: &Value) -> impl Iterator<Item = &Value> {
 }
 
 #[test]
-#[ignore = "needs test data `otlp`"]
 fn every_recorded_case_has_its_best_outcome() {
-    let root = Path::new(&std::env::var("SARSEN_TEST_DATA").unwrap()).join("otlp");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("otlp");
     let dirs = fs::read_dir(root).unwrap().map(|entry| entry.unwrap().path()).filter(|path| path.is_dir());
     let read =
         |dir: &Path| serde_json::from_slice::<Value>(&fs::read(dir.join("case.json")).unwrap()).unwrap();

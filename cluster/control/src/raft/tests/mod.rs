@@ -14,6 +14,7 @@ fn three() -> Network {
 }
 
 #[test]
+#[ignore = "needs time"]
 fn what_is_acknowledged_survives_every_storm() {
     let (first, count) = match std::env::var("SARSEN_RAFT_SEED") {
         Ok(seed) => (seed.parse().unwrap(), 1),
