@@ -274,6 +274,7 @@ impl Coordinator {
 
     /// Handles an event and returns the requests to send. The first event must be [`Event::Tick`].
     pub fn step(&mut self, now_ms: u64, event: Event) -> Vec<ReplicaRead> {
+        let is_chunk = matches!(event, Event::Heard { .. });
         match event {
             Event::Heard { number } => {
                 if let Some(ask) = self.asks.get_mut(number as usize) {
@@ -298,7 +299,13 @@ impl Coordinator {
                 ask.slow = true;
             }
         }
-        self.give_up_for_retry();
+
+        // Both passes below visit all shards, which is too slow for every chunk of every peer.
+        if self.asks.iter().any(|ask| ask.slow) {
+            self.give_up_for_retry();
+        } else if is_chunk {
+            return Vec::new();
+        }
         self.ask(now_ms)
     }
 
