@@ -45,6 +45,8 @@ const COPY_WAIT_MAX: Duration = Duration::from_secs(5);
 const LATE_ROWS_PER_SERIES: u64 = 160;
 /// Late rows are not flushed early while there are fewer than one per this many bytes of the WAL's limit.
 const WAL_BYTES_PER_LATE_ROW: u64 = 128;
+/// Maximum of that allowance. The WAL's limit grows with the memory, but a start must replay every late row.
+const LATE_ROWS_ALLOWED_MAX: u64 = 32 << 20;
 
 /// A flush boundary, in both sample time and WAL position.
 #[derive(Clone, Copy, Debug)]
@@ -156,8 +158,8 @@ impl View {
     fn decide(&self) -> Step {
         let long_log = self.wal_bytes > self.wal_bytes_max;
         let old_log = self.now.saturating_sub(self.log_since) > self.interval.saturating_mul(2);
-        let late_rows_max =
-            (LATE_ROWS_PER_SERIES * self.series).max(self.wal_bytes_max / WAL_BYTES_PER_LATE_ROW);
+        let late_rows_allowed = (self.wal_bytes_max / WAL_BYTES_PER_LATE_ROW).min(LATE_ROWS_ALLOWED_MAX);
+        let late_rows_max = (LATE_ROWS_PER_SERIES * self.series).max(late_rows_allowed);
         let Some((oldest, newest)) = self.head else {
             // Even with empty heads, the WAL can contain samples that have since been removed.
             return if long_log || (old_log && self.has_deletion) {
@@ -548,6 +550,10 @@ mod tests {
         assert_eq!(backfill.decide(), Step::FlushAll);
         assert_eq!(View { series: 11, ..backfill }.decide(), Step::Nothing);
         assert_eq!(View { wal_bytes_max: 256_000, ..backfill }.decide(), Step::Nothing);
+        assert_eq!(
+            View { wal_bytes_max: 64 << 30, late_rows: 40_000_000, ..backfill }.decide(),
+            Step::FlushAll
+        );
     }
 
     #[test]
