@@ -16,7 +16,7 @@ const CORRECTIONS_MAX: usize = 16_384;
 pub struct Texts {
     pub warnings: Vec<String>,
     pub infos: Vec<String>,
-    pub approximations: Vec<String>,
+    pub approximations: BTreeSet<String>,
     pub corrections: Corrections,
 }
 
@@ -280,7 +280,7 @@ impl Annotations {
                 .map(|(text, span)| format!("PromQL {kind}: {text} ({})", position(query, span)))
                 .collect()
         };
-        let approximations = Vec::from_iter(finish("info", self.approximation_infos()));
+        let approximations = finish("info", self.approximation_infos());
         let mut warnings = finish("warning", self.warnings);
         warnings.extend(self.from_source);
         let mut infos = finish("info", self.infos);

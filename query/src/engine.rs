@@ -10,7 +10,7 @@ use crate::{Points, parser};
 use model::histogram::FloatHistogram;
 use model::{Account, Labels, Source, Timestamp};
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -100,7 +100,7 @@ pub struct Answer {
     /// Hints about possible mistakes in the query.
     pub infos: Vec<String>,
     /// Those `infos` that say why the result is approximate.
-    pub approximations: Vec<String>,
+    pub approximations: BTreeSet<String>,
     /// The causes of those `infos` that count steps. Empty if they cannot be told apart by step.
     pub corrections: Corrections,
     pub samples_read: u64,

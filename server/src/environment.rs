@@ -84,6 +84,13 @@ fn volatility_warning(dir: &Path) -> Option<&'static str> {
     }
 }
 
+/// Returns the environment variables whose names and values are valid UTF-8.
+pub fn variables() -> Vec<(String, String)> {
+    std::env::vars_os()
+        .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()))
+        .collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

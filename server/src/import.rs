@@ -13,10 +13,8 @@ pub const SERVICES: Services = Services {
         Ok(matchers.iter().map(|one| Matcher::new(&one.name, one.op.as_str(), &one.value)).collect())
     },
     connect: |scheme, name| {
-        let environment = std::env::vars_os()
-            .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
         buckets::connect(
-            &Vec::from_iter(environment),
+            &crate::environment::variables(),
             backup::Bucket { scheme, name, needs_checksums: false },
         )
     },

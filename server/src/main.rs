@@ -120,10 +120,8 @@ fn fail(error: &anyhow::Error, code: u8) -> ExitCode {
 }
 
 fn serve(args: &ServerArgs) -> ExitCode {
-    let variables: Vec<(String, String)> = std::env::vars_os()
-        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
-        .collect();
-    let sources = Sources { file: args.config.clone(), environment: variables, flags: args.flags() };
+    let sources =
+        Sources { file: args.config.clone(), environment: environment::variables(), flags: args.flags() };
     let (config, ambiguity) = match Config::load_with_ambiguity(&sources) {
         Ok(loaded) => loaded,
         Err(error) => return fail(&error.into(), exit::USAGE),

@@ -26,8 +26,7 @@ pub struct Batch {
 impl Batch {
     pub fn push(&mut self, series: TimeSeries) {
         let Some(own) = series.range() else { return };
-        let all = self.range.get_or_insert(own.clone());
-        *all = all.start.min(own.start)..all.end.max(own.end);
+        widen(&mut self.range, own);
         // An encoded bucket takes at least one byte.
         let histograms = series.histograms.iter().map(|one| size_of::<Histogram>() + 8 * one.encoded_len());
         self.bytes += series.samples.len() * size_of::<Sample>() + histograms.sum::<usize>();
@@ -68,6 +67,12 @@ impl Batch {
         }
         matchers
     }
+}
+
+/// Extends `span` so that it covers `range`.
+pub fn widen(span: &mut Option<Range<i64>>, range: Range<i64>) {
+    let span = span.get_or_insert(range.clone());
+    *span = span.start.min(range.start)..span.end.max(range.end);
 }
 
 impl History for Batch {

@@ -101,7 +101,7 @@ impl Controller {
         self.status.stays_under = epoch;
     }
 
-    /// Returns the peer that responds far more slowly than all others, if any. `last` is the previous result.
+    /// Returns the peer that responds far more slowly than all others, if any.
     pub fn laggard(&mut self) -> Option<NodeId> {
         self.detector.laggard()
     }

@@ -330,7 +330,7 @@ settings! {
         connections_max: u64 = "10000",
         /// How long a new connection may take to send its first bytes.
         header_timeout: Duration = "10s",
-        /// How long a connection may be idle between requests, or take to send a request's headers. Keep it above the idle timeout of a proxy.
+        /// Timeout for an idle connection between requests, and for a request's headers. Keep it above the idle timeout of a proxy.
         idle_timeout: Duration = "5m",
         /// Minimum average upload rate of a request body after the first 10 s, in bytes per second.
         body_rate_min: Bytes = "1KiB",

@@ -366,7 +366,7 @@ mod tests {
     fn answer(warnings: &[&str]) -> Answer {
         Answer {
             value: Value::Scalar(0, 1.0),
-            approximations: Vec::new(),
+            approximations: Default::default(),
             warnings: warnings.iter().map(|w| w.to_string()).collect(),
             infos: Vec::new(),
             samples_read: 0,

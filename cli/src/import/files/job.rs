@@ -6,7 +6,7 @@ use super::omissions::Omissions;
 use super::selection::Selection;
 use super::store::Store;
 use super::survey::Survey;
-use crate::import::batch::Batch;
+use crate::import::batch::{Batch, widen};
 use crate::import::checkpoint::Checkpoint;
 use crate::import::copier::{Copier, Counts};
 use crate::import::progress::{self, Progress};
@@ -196,8 +196,7 @@ impl Job<'_> {
     fn copy(&mut self, batch: &Batch, work: f64) -> Result<()> {
         let Some(range) = &batch.range else { return Ok(()) };
         self.state.counts += self.copier.copy_batch(batch, &mut self.progress)?;
-        let all = self.state.range.get_or_insert(range.clone());
-        *all = all.start.min(range.start)..all.end.max(range.end);
+        widen(&mut self.state.range, range.clone());
         self.progress.advance(
             (self.work_done + work) / self.work_total,
             range.start,

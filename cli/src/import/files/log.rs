@@ -10,6 +10,7 @@ use super::segment::Segment;
 use super::selection::Selection;
 use super::sorter::Sorter;
 use super::store::{Reader, Store};
+use crate::import::batch::widen;
 use crate::import::progress::{self, StatusLine};
 use crate::import::prompb::{Label, TimeSeries};
 use anyhow::Result;
@@ -160,8 +161,7 @@ struct Catalog {
 impl Visitor for Catalog {
     fn row(&mut self, id: u64, row: Row) {
         if let Some(time) = timestamp(&row) {
-            let range = self.range.get_or_insert(time..time);
-            *range = range.start.min(time)..range.end.max(time.saturating_add(1));
+            widen(&mut self.range, time..time.saturating_add(1));
         }
         match row {
             Row::Series(labels) => {

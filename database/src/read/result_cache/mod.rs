@@ -30,7 +30,7 @@ use planted::plant;
 use prometheus_client::metrics::counter::Counter;
 use query::{Answer, Corrections, Error, Params, Points, Value};
 use reach::{MILLIS_MAX, Reach};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 /// Default number of samples that a query must read to be cached. Fewer are read faster than an entry is validated.
@@ -95,7 +95,7 @@ struct Entry {
     matrix: Matrix,
     /// Without those of the `corrections` and the `approximations`.
     infos: Vec<String>,
-    approximations: Vec<String>,
+    approximations: BTreeSet<String>,
     corrections: Corrections,
     memory: Reservation,
 }
@@ -251,7 +251,7 @@ impl Request<'_> {
         answer
             .infos
             .iter()
-            .filter(|info| !counting.contains(info) && !answer.approximations.contains(info))
+            .filter(|info| !counting.contains(info) && !answer.approximations.contains(*info))
             .cloned()
             .collect()
     }
@@ -319,9 +319,9 @@ impl Request<'_> {
         parts.iter().for_each(|(part, range)| corrections.copy_from(&part.corrections, *range));
 
         let mut approximations =
-            Vec::from_iter(parts.iter().flat_map(|(part, _)| part.approximations.clone()));
+            BTreeSet::from_iter(parts.iter().flat_map(|(part, _)| part.approximations.clone()));
         if entry.reach.samples(reused).min.0 <= self.plan.horizon() {
-            approximations.extend_from_slice(&entry.approximations);
+            approximations.extend(entry.approximations.iter().cloned());
         }
         let mut infos = corrections.infos(self.text);
         infos.extend(entry.infos.iter().chain(&approximations).cloned());
