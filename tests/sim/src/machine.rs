@@ -83,6 +83,11 @@ impl Disk {
         Arc::new(vfs)
     }
 
+    /// Returns the file system without any read errors, to check what was written.
+    pub fn written(&self) -> Arc<dyn Vfs> {
+        Arc::new(self.vfs.inner().clone())
+    }
+
     fn lasting_errors(&self) -> impl Iterator<Item = Rule> {
         self.bad_sectors
             .iter()

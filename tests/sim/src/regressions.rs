@@ -111,4 +111,6 @@ pub const ALL: &[Regression] = &[
     ("a merge may end in several files", 269),
     // The simulator expected answers before the only other copy could be rebuilt.
     ("clients of a large shard with two copies wait for its rebuild", 28_000_000_103),
+    // The simulator took the complete copy for an incomplete one.
+    ("a block is copied again onto a bad sector", 24_000_000_009),
 ];

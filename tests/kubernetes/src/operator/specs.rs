@@ -53,7 +53,7 @@ fn invalid_spec_touches_no_pod_until_it_is_corrected() {
         (
             with(fast.clone()),
             none(fast),
-            r#"group d: there is no storage class "fast"; there are local, local-retain, network"#,
+            r#"group d: there is no storage class "fast"; there are local, local-retain, network, static"#,
         ),
         (json!({"resources": {"requests": {"memory": "1Ti"}}}), vec![json!({"resources": null})], &too_large),
         (

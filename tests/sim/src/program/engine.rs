@@ -42,13 +42,13 @@ fn owed(out: &Out<'_>, key: SeriesKey) -> impl Fn(SeriesId, i64, Option<&Value>,
     }
 }
 
-/// Verifies the block at `path` and returns its rows. Only the lasting errors of the disk apply.
+/// Verifies the block at `path` and returns its rows.
 fn read_block(
-    out: &Out<'_>,
+    vfs: Arc<dyn Vfs>,
     key: SeriesKey,
     path: &Path,
 ) -> Result<Vec<(SeriesId, i64, Value)>, storage::Error> {
-    let block = Reader::open(&Files::new(out.disk.contents(), 0), path)?;
+    let block = Reader::open(&Files::new(vfs, 0), path)?;
     block.verify(key)?;
     let mut samples = Samples::default();
     let mut all = Vec::new();
@@ -175,7 +175,9 @@ impl Process {
         ));
         let on_disk = || {
             let blocks = replica.blocks();
-            let in_blocks = blocks.iter().filter_map(|meta| read_block(out, replica.key(), &meta.path).ok());
+            let in_blocks = blocks
+                .iter()
+                .filter_map(|meta| read_block(out.disk.contents(), replica.key(), &meta.path).ok());
             in_blocks.chain(read_log(out, &blocks)).flatten().collect()
         };
         let check = || ghosted.check_start(&out.env.values, &owed(out, replica.key()), on_disk);
@@ -260,7 +262,8 @@ impl Process {
         for meta in engine.replica.blocks().into_iter().filter(|block| !known.contains(&block.id)) {
             out.env.imported += 1;
             out.note(format_args!("imports {}", meta.path.display()));
-            match read_block(out, engine.replica.key(), &meta.path) {
+            // A new copy inherits the bad sector of an earlier file with its name, which does not make it incomplete.
+            match read_block(out.disk.written(), engine.replica.key(), &meta.path) {
                 Ok(rows) => engine.ghosted.came(rows),
                 Err(e) => {
                     let me = out.me;
