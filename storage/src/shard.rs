@@ -3,19 +3,23 @@
 //! Lock order: maintenance ▸ deletions ▸ an import's lock ▸ obsolete block files ▸ shard ▸ the WAL handle
 //! and its health ▸ the log's internal lock. No thread holds two shard locks, or waits for the disk while it holds
 //! a shard lock.
+//!
+//! Work that visits the series of a head runs in steps ([`in_steps`], [`fold_head`], [`Pace`]), so that a write waits
+//! for a fixed number of them. `docs/decisions/0020-compact-log.md` lists the exceptions.
 
 use crate::block;
 use crate::engine::additions::Additions;
 use crate::engine::{Counted, Digests, Summarized};
-use crate::head::Head;
+use crate::head::{Head, Leftover};
 use disk::log::{Log, Position};
 use model::{Lane, TimeRange};
 use parking_lot::{Mutex, MutexGuard};
+use std::convert::Infallible;
 use std::ops::{Deref, Range};
 use std::sync::Arc;
 
-/// Number of series that background work handles before it lets writes have the shard's lock.
-const SLOTS_PER_LOCK: u32 = 256;
+/// Number of series that a read or background work handles before it lets writes have the shard's lock.
+pub(crate) const SLOTS_PER_LOCK: u32 = 256;
 
 /// Splits `slots` into ranges of at most `len`.
 pub(crate) fn steps(slots: Range<u32>, len: u32) -> impl Iterator<Item = Range<u32>> {
@@ -34,40 +38,104 @@ impl ShardStore {
         self.state.lock().blocks.to_vec()
     }
 
-    /// Counts the samples in the head. The count starts again if the head is rebuilt meanwhile.
+    /// Counts the samples in the head.
     pub fn head_samples(&self) -> u64 {
-        loop {
-            let mut samples = 0;
-            let finished = self.in_steps(|head, slots| {
-                samples += slots.map(|slot| head.series[slot as usize].samples() as u64).sum::<u64>();
-            });
-            if finished.is_some() {
-                return samples;
-            }
-        }
+        fold_range(&mut self.state.lock(), Head::slots, |samples: &mut u64, head, slot| {
+            *samples += head.series[slot as usize].samples() as u64;
+        })
     }
 
-    /// Calls `step` for consecutive ranges of the head's slots, and lets other threads have the lock in between. Later
-    /// series are left out. Returns the lock, or `None` if the slots have changed their meaning.
-    pub fn in_steps(&self, mut step: impl FnMut(&mut Head, Range<u32>)) -> Option<MutexGuard<'_, State>> {
+    /// Runs [`in_steps`] over the head's slots. Later series are left out. Returns the lock, unless the head was rebuilt.
+    pub fn in_steps(&self, step: impl FnMut(&mut Head, Range<u32>)) -> Option<MutexGuard<'_, State>> {
         let mut state = self.state.lock();
-        let layout = state.head.layout.clone();
-        for slots in steps(state.head.slots(), SLOTS_PER_LOCK) {
-            step(&mut state.head, slots);
-            MutexGuard::bump(&mut state);
-            if !Arc::ptr_eq(&layout, &state.head.layout) {
-                return None;
-            }
-        }
+        let slots = state.head.slots();
+        in_steps(&mut state, slots, step)?;
         Some(state)
     }
+}
+
+/// Lets waiting threads have the lock. Returns `None` if one has rebuilt the head, which renumbers its slots and labels.
+fn yield_lock(state: &mut MutexGuard<'_, State>) -> Option<()> {
+    let layout = state.head.layout.clone();
+    MutexGuard::bump(state);
+    Arc::ptr_eq(&layout, &state.head.layout).then_some(())
+}
+
+/// Counts the series or labels that a pass over a head has visited.
+#[derive(Default)]
+pub(crate) struct Pace(u32);
+
+impl Pace {
+    /// Lets waiting threads have the lock if a step is complete. Call it before each visit, and stop at `None`, which
+    /// means that the head was rebuilt.
+    #[inline]
+    pub fn visit(&mut self, state: &mut MutexGuard<'_, State>) -> Option<()> {
+        if self.0 == SLOTS_PER_LOCK {
+            self.0 = 0;
+            yield_lock(state)?;
+        }
+        self.0 += 1;
+        Some(())
+    }
+}
+
+/// Calls `step` for consecutive parts of `numbers`, and lets waiting threads have the lock in between. Stops with `None`
+/// if the head is rebuilt meanwhile.
+pub(crate) fn in_steps(
+    state: &mut MutexGuard<'_, State>,
+    numbers: Range<u32>,
+    mut step: impl FnMut(&mut Head, Range<u32>),
+) -> Option<()> {
+    for part in steps(numbers.clone(), SLOTS_PER_LOCK) {
+        if part.start > numbers.start {
+            yield_lock(state)?;
+        }
+        step(&mut state.head, part);
+    }
+    Some(())
+}
+
+/// Adds each slot or label number that `select` returns to a sum, and lets waiting threads have the lock in between.
+/// Starts again with a new sum if the head is rebuilt meanwhile.
+///
+/// A flush may move samples during the call, so a reader must list the blocks afterwards.
+pub(crate) fn fold_head<T: Default, N: IntoIterator<Item = u32>, E>(
+    state: &mut MutexGuard<'_, State>,
+    mut select: impl FnMut(&Head) -> Result<N, E>,
+    mut add: impl FnMut(&mut T, &Head, u32) -> Result<(), E>,
+) -> Result<T, E> {
+    'again: loop {
+        let mut sum = T::default();
+        let mut pace = Pace::default();
+        for number in select(&state.head)? {
+            if pace.visit(state).is_none() {
+                continue 'again;
+            }
+            add(&mut sum, &state.head, number)?;
+        }
+        return Ok(sum);
+    }
+}
+
+/// Like [`fold_head`], for all numbers of a range.
+pub(crate) fn fold_range<T: Default>(
+    state: &mut MutexGuard<'_, State>,
+    range: impl Fn(&Head) -> Range<u32>,
+    mut add: impl FnMut(&mut T, &Head, u32),
+) -> T {
+    let add = |sum: &mut T, head: &Head, number| {
+        add(sum, head, number);
+        Ok::<(), Infallible>(())
+    };
+    let Ok(sum) = fold_head(state, |head| Ok(range(head)), add);
+    sum
 }
 
 /// The state protected by a shard's lock.
 pub(crate) struct State {
     pub head: Head,
-    /// Whether a deletion has left series without samples in `head`.
-    pub has_deleted_series: bool,
+    /// The work that deletions have left in `head` for maintenance.
+    pub leftover: Leftover,
     /// The part of the node's totals that `head` accounts for.
     pub counted: Counted,
     /// The WAL that this shard's records are appended to.

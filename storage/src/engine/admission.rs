@@ -16,11 +16,11 @@ use super::budget::{Budget, Counted, Level};
 use super::namespaces::{NamespaceRefusal, Namespaces, is_helper};
 use super::{Engine, Options};
 use crate::head::{self, Rebuild, Tick};
-use crate::shard::ShardStore;
+use crate::shard::{SLOTS_PER_LOCK, ShardStore};
 use foldhash::quality::FixedState;
 use model::labels::{METRIC_NAME, Pairs};
 use model::{Busy, Clock, Shard, Share, namespace};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashMap;
 use std::hash::BuildHasher;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
@@ -280,15 +280,6 @@ impl Engine {
         self.recount_namespaces();
     }
 
-    /// Frees the series that deletions have emptied.
-    pub(super) fn release_deleted(&self, _only_maintenance: &super::flush::Maintenance) {
-        for shard in &self.shards {
-            if std::mem::take(&mut shard.state.lock().has_deleted_series) {
-                self.drop_unused(shard, f64::MIN_POSITIVE);
-            }
-        }
-    }
-
     /// Rebuilds a head if its unused series take at least `share` of the series' memory, and updates the totals.
     pub(super) fn drop_unused(&self, shard: &ShardStore, share: f64) {
         let mut unused = 0.0;
@@ -299,10 +290,12 @@ impl Engine {
         {
             let (dropped, _old) = rebuild.finish(&mut state.head);
             self.count_head(&mut state, dropped);
+            while !state.head.series.compact(SLOTS_PER_LOCK) {
+                MutexGuard::bump(&mut state);
+            }
             drop(state);
-        } else {
-            self.count_head(&mut shard.state.lock(), 0);
         }
+        self.count_head(&mut shard.state.lock(), 0);
     }
 }
 

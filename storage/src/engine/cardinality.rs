@@ -3,6 +3,8 @@
 //! Labels are counted by their hashes, and only the texts of the largest are copied, in a second pass.
 
 use super::{Cardinality, Engine};
+use crate::head::{Head, Index, Translation};
+use crate::shard::fold_range;
 use model::Share;
 use model::labels::METRIC_NAME;
 use model::namespace;
@@ -31,6 +33,43 @@ impl Top {
     }
 }
 
+/// One label of one shard.
+struct LabelCount {
+    name_hash: u64,
+    pair_hash: u64,
+    value_bytes: u64,
+    series: u64,
+}
+
+/// The series and labels that a namespace has in one shard.
+#[derive(Default)]
+struct ShardCounts {
+    series: u64,
+    labels: Vec<LabelCount>,
+    /// Maps the head's label numbers to positions in `labels`.
+    positions: Translation,
+}
+
+impl ShardCounts {
+    fn add(&mut self, index: &Index, slot: u32, hasher: &RandomState) {
+        self.series += 1;
+        let prefix_labels = usize::from(index.namespace(slot) != namespace::DEFAULT);
+        for label in index.labels_in(slot).skip(prefix_labels) {
+            let position = self.positions.get(label as usize, || {
+                let (name, value) = index.pair(label);
+                self.labels.push(LabelCount {
+                    name_hash: hasher.hash_one(name),
+                    pair_hash: hasher.hash_one((name, value)),
+                    value_bytes: value.len() as u64,
+                    series: 0,
+                });
+                self.labels.len() as u32 - 1
+            });
+            self.labels[position as usize].series += 1;
+        }
+    }
+}
+
 impl Engine {
     /// Returns [`Engine::cardinality_of`] the namespace `default`.
     pub fn cardinality(&self, limit: usize) -> Cardinality {
@@ -42,47 +81,46 @@ impl Engine {
     pub fn cardinality_of(&self, namespace: &str, limit: usize) -> Cardinality {
         let hasher = RandomState::new();
         // The number of distinct values and their bytes by label name, and the number of series by label.
-        let (mut names, mut pairs) = (HashMap::<u64, (u64, u64)>::new(), HashMap::<u64, u64>::new());
-        let (mut series, mut label_pairs) = (0, 0);
+        let mut names = HashMap::<u64, (u64, u64)>::new();
+        let mut pairs = HashMap::<u64, u64>::new();
+        let mut series = 0;
         let mut memory = self.budget.ledger.charge(Share::Queries, 0);
         for shard in &self.shards {
-            let state = shard.state.lock();
-            let index = &state.head.index;
-            let counts = |slot| index.namespace(slot) == namespace && !state.head.is_unused(slot);
-            let is_own: Vec<bool> = state.head.slots().map(counts).collect();
-            series += is_own.iter().filter(|is_own| **is_own).count() as u64;
-            for (name, values) in index.names().filter(|(name, _)| *name != namespace::LABEL) {
-                for (value, slots) in values {
-                    let own = slots.iter().filter(|&&slot| is_own[slot as usize]).count();
-                    if own == 0 {
-                        continue;
+            let counts =
+                fold_range(&mut shard.state.lock(), Head::slots, |counts: &mut ShardCounts, head, slot| {
+                    if head.index.namespace(slot) == namespace && !head.is_unused(slot) {
+                        counts.add(&head.index, slot, &hasher);
                     }
-                    let (distinct, bytes) = names.entry(hasher.hash_one(name)).or_default();
-                    let count = pairs.entry(hasher.hash_one((name, value))).or_default();
-                    *distinct += u64::from(*count == 0);
-                    *count += own as u64;
-                    *bytes += (value.len() * own) as u64;
-                    label_pairs += 1;
-                }
+                });
+
+            series += counts.series;
+            for label in counts.labels {
+                let (distinct, bytes) = names.entry(label.name_hash).or_default();
+                let count = pairs.entry(label.pair_hash).or_default();
+                *distinct += u64::from(*count == 0);
+                *count += label.series;
+                *bytes += label.value_bytes * label.series;
             }
             memory.set(((names.capacity() + pairs.capacity()) * size_of::<(u64, (u64, u64))>()) as u64);
         }
+
+        let label_pairs = pairs.len() as u64;
         let [mut metrics, mut by_values, mut by_bytes, mut by_pair] =
             [(); 4].map(|()| Top { entries: BTreeSet::new(), limit });
         for shard in &self.shards {
-            for (name, values) in shard.state.lock().head.index.names() {
+            let all_labels = |head: &Head| 0..head.index.label_count() as u32;
+            fold_range(&mut shard.state.lock(), all_labels, |(), head, label| {
+                let (name, value) = head.index.pair(label);
+                let Some(count) = pairs.remove(&hasher.hash_one((name, value))) else { return };
+                by_pair.add(count, || format!("{name}={value}"));
+                if name == METRIC_NAME {
+                    metrics.add(count, || value.to_owned());
+                }
                 if let Some((distinct, bytes)) = names.remove(&hasher.hash_one(name)) {
                     by_values.add(distinct, || name.to_owned());
                     by_bytes.add(bytes, || name.to_owned());
                 }
-                for (value, _) in values {
-                    let Some(count) = pairs.remove(&hasher.hash_one((name, value))) else { continue };
-                    by_pair.add(count, || format!("{name}={value}"));
-                    if name == METRIC_NAME {
-                        metrics.add(count, || value.to_owned());
-                    }
-                }
-            }
+            });
         }
         Cardinality {
             series,

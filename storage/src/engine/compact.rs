@@ -303,7 +303,7 @@ impl Engine {
         }
         drop((inputs, cursors));
         // Hold off series deletions, so that a deletion sees either the input blocks or the merged block.
-        let _deleted = self.deleted.read();
+        let _no_deletion = self.deleted.hold_off();
         if !shard.state.lock().has_blocks(blocks) {
             return Ok(Some(Vec::new()));
         }

@@ -10,16 +10,19 @@
 //!   earlier than the deletion.
 //! * A deletion whose WAL record finds the disk full, or is lost, is *unlogged*, and a replay applies it after the last
 //!   record. So the engine accepts no rows until a flush has emptied the WAL.
-//! * Appends, flushes, compactions, imports and salvaging hold a read lock on [`Engine::deleted`] while they move rows
+//! * Appends, flushes, compactions, imports and salvaging hold off deletions ([`DeletionLock`]) while they move rows
 //!   that a deletion could not see.
 
+mod lock;
 mod metadata;
 mod state;
 
+pub(super) use lock::DeletionLock;
 pub(super) use state::{DeletionState, FILE, UNLOGGED};
 
 use super::Engine;
 use crate::directory::if_room;
+use crate::head::{Forgetting, Leftover};
 use crate::shard::{Change, ShardStore};
 use crate::{Result, block, wal};
 use disk::log::SegmentNumber;
@@ -27,8 +30,8 @@ use model::{Deletion, Lane, TimeRange};
 use planted::plant;
 use std::sync::Arc;
 
-/// Maximum number of series of a head that is rebuilt while appends are blocked. Maintenance rebuilds a larger one in steps.
-const REBUILT_AT_ONCE: usize = 4096;
+/// Maximum number of series of a head that is tidied while appends are blocked. Maintenance tidies a larger one in steps.
+const TIDIED_AT_ONCE: usize = 4096;
 
 impl Engine {
     /// See [`model::Replica::delete`].
@@ -106,20 +109,22 @@ impl Engine {
         self.discard_imports(shard, None)?;
         let now = self.clock.now().0;
         let mut state = shard.state.lock();
-        let mut has_empty = false;
         for deletion in new {
             state.changed(now, deletion.range);
             state.changed(now, Lane::Summaries.rows());
             state.summarized.job = None;
             plant!(DeleteBlocksOnly, continue);
-            has_empty |= state.head.delete(deletion, now)?;
+            state.leftover = state.head.delete(deletion, now)?.max(state.leftover);
         }
         for times in outdated {
             state.summarized.changed(*times);
         }
-        let is_small = state.head.series.len() <= REBUILT_AT_ONCE;
-        state.has_deleted_series |= has_empty && !is_small;
-        let dropped = if has_empty && is_small { state.head.drop_idle() } else { 0 };
+        let is_small = state.head.series.len() <= TIDIED_AT_ONCE;
+        let leftover = if is_small { std::mem::take(&mut state.leftover) } else { Leftover::Nothing };
+        if leftover >= Leftover::Totals {
+            state.head.recount();
+        }
+        let dropped = if leftover == Leftover::Series { state.head.drop_idle() } else { 0 };
         self.count_head(&mut state, dropped);
         plant!(DeleteHeadOnly, return Ok(()));
         let concerns =
@@ -134,6 +139,21 @@ impl Engine {
         // Running queries that use the replaced block readers must keep working even after the files are deleted.
         remove.iter().for_each(block::Reader::detach);
         Ok(())
+    }
+
+    /// Does the work that deletions have left in large heads.
+    pub(super) fn release_deleted(&self, _only_maintenance: &super::flush::Maintenance) {
+        for shard in &self.shards {
+            let leftover = std::mem::take(&mut shard.state.lock().leftover);
+            if leftover >= Leftover::Totals {
+                let _no_deletion = self.deleted.hold_off();
+                let mut state = super::flush::forget(shard, &mut Forgetting::default());
+                self.count_head(&mut state, 0);
+            }
+            if leftover == Leftover::Series {
+                self.drop_unused(shard, f64::MIN_POSITIVE);
+            }
+        }
     }
 
     /// Clears a block's pending deletions if none of them affects it, and returns whether that was the case.

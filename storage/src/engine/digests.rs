@@ -449,7 +449,7 @@ impl Engine {
         let mut collector = self.collector(range, false, &mut series);
         let mut blocks = {
             let mut state = shard.state.lock();
-            collector.head_yielding(&mut state, |head| Ok(head.slots().collect()))?;
+            collector.head_yielding(&mut state, |head| Ok(head.slots()))?;
             state.blocks.to_vec()
         };
         change(&mut blocks);
@@ -515,8 +515,9 @@ impl Engine {
     ) -> Result<Vec<(SeriesId, Digest)>, Error> {
         let (mut all, mut digests) = (Vec::new(), Vec::new());
         let mut collector = self.collector(range, false, &mut all);
-        collector.head_yielding(&mut shard.state.lock(), |head| Ok(head.slots().collect()))?;
-        let ((), blocks) = self.view_shard(shard, range, |_| ());
+        let (head, blocks) =
+            self.view_shard(shard, range, |state| collector.head_yielding(state, |head| Ok(head.slots())));
+        head?;
         blocks.iter().try_for_each(|block| collector.block(block, |_| true))?;
         let (mut places, mut samples) = (Cursors::default(), Samples::default());
         all.sort_by_cached_key(Selected::place);

@@ -5,7 +5,8 @@ use super::blocks::Disposal;
 use super::flush::{Maintained, Maintenance};
 use super::size::time_span;
 use crate::Result;
-use crate::shard::{Change, ShardStore};
+use crate::head::Head;
+use crate::shard::{Change, ShardStore, fold_range};
 use model::{Lane, Samples, TimeRange, Timestamp};
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -115,8 +116,10 @@ impl Engine {
         };
         let (mut samples, mut bytes) = (0, 0);
         for shard in &self.shards {
-            let (head, blocks) = self.view_shard(shard, range, |head| {
-                head.series.iter().filter_map(|series| series.snapshot(range)).collect::<Vec<_>>()
+            let (head, blocks) = self.view_shard(shard, range, |state| {
+                fold_range(state, Head::slots, |snapshots: &mut Vec<_>, head, slot| {
+                    snapshots.extend(head.series[slot as usize].snapshot(range));
+                })
             });
             for snapshot in head {
                 let (mut straight, mut side) = (Samples::default(), Vec::new());

@@ -297,7 +297,7 @@ impl Engine {
     /// that older segments can be deleted after the flush.
     fn cut(&self, maintenance: &mut Maintenance, before: i64) -> Result<Cut> {
         // Hold off series deletions. Otherwise deleted samples could be logged again after the deletion's WAL record.
-        let _deleted = self.deleted.read();
+        let _no_deletion = self.deleted.hold_off();
         let log = self.wal.log();
         let segment = self.wal.rotate(&log)?;
         let label_bytes = self.counters.logged_label_bytes.load(Relaxed);
@@ -393,7 +393,7 @@ impl Engine {
     /// Writes a shard's samples before `before` to blocks, and then removes them from the head.
     fn flush_shard(&self, shard: &ShardStore, before: i64) -> Result<u64> {
         // Hold off series deletions, which cannot remove samples that are being flushed.
-        let _deleted = self.deleted.read();
+        let _no_deletion = self.deleted.hold_off();
         let _critical = Critical::begin("a flush");
         let mut flushing = Flushing::with_capacity(shard.state.lock().head.series.len());
         drop(shard.in_steps(|head, slots| head.freeze(slots, before, &mut flushing)).expect(STABLE_SLOTS));
@@ -410,18 +410,22 @@ impl Engine {
         let changed = self.blocks.change(shard, change, Disposal::Delete, |_| ());
         changed.expect("BUG: a change that only adds blocks cannot fail");
 
-        forget(shard, flushing.forgetting);
+        let mut state = forget(shard, &mut flushing.forgetting);
+        let State { head, blocks, .. } = &mut *state;
+        head.restore_minutes(blocks);
+        drop(state);
+        drop(flushing.forgetting);
         self.drop_unused(shard, if before == i64::MAX { f64::MIN_POSITIVE } else { UNUSED_SHARE_MAX });
         Ok(written)
     }
 }
 
-/// Removes the samples that are now in blocks from a shard's head.
-fn forget(shard: &ShardStore, mut progress: Forgetting) {
-    let mut state = shard.in_steps(|head, slots| head.forget(slots, &mut progress)).expect(STABLE_SLOTS);
-    let State { head, blocks, .. } = &mut *state;
-    head.finish_forgetting(&progress);
-    head.restore_minutes(blocks);
+/// Removes the frozen samples from a shard's head, recomputes its size and spans, and returns the lock. The caller holds
+/// off deletions.
+pub(super) fn forget<'a>(shard: &'a ShardStore, progress: &mut Forgetting) -> MutexGuard<'a, State> {
+    let mut state = shard.in_steps(|head, slots| head.forget(slots, progress)).expect(STABLE_SLOTS);
+    state.head.finish_forgetting(progress);
+    state
 }
 
 impl BlockStore {

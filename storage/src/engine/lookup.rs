@@ -20,10 +20,12 @@ use super::Engine;
 use super::lru::{self, Cached};
 use crate::head::Head;
 use crate::postings::{self, union};
+use crate::shard::{Pace, State, fold_head, in_steps};
 use crate::{Result, block};
 use foldhash::HashMap;
 use hashbrown::HashTable;
 use model::{Error, LabelQuery, Labels, Limited, Matcher, SeriesId, TimeRange};
+use parking_lot::MutexGuard;
 use std::borrow::Cow;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Weak};
@@ -64,6 +66,34 @@ fn matching_visible_series(selectors: &[Vec<Matcher>], block: &block::Reader) ->
     let mut series = asked.unwrap_or_else(|| (0..block.series_count()).collect());
     block.retain_visible(&mut series)?;
     Ok(Some(series))
+}
+
+/// Returns for each label number whether one of `series` has the label and may have samples in `range`. Returns `None` if
+/// the head was rebuilt meanwhile.
+fn labels_among(state: &mut MutexGuard<'_, State>, series: &[u32], range: TimeRange) -> Option<Vec<bool>> {
+    let mut found = vec![false; state.head.index.label_count()];
+    in_steps(state, 0..series.len() as u32, |head, positions| {
+        for slot in positions.map(|at| series[at as usize]).filter(|&slot| head.overlaps(slot, range)) {
+            head.index.labels_in(slot).for_each(|label| found[label as usize] = true);
+        }
+    })?;
+    Some(found)
+}
+
+/// Returns whether a series with this label may have samples in `range`, or `None` if the head was rebuilt meanwhile.
+fn has_samples(
+    state: &mut MutexGuard<'_, State>,
+    pace: &mut Pace,
+    label: u32,
+    range: TimeRange,
+) -> Option<bool> {
+    for position in 0..state.head.index.slots(label).len() {
+        pace.visit(state)?;
+        if state.head.overlaps(state.head.index.slots(label)[position], range) {
+            return Some(true);
+        }
+    }
+    Some(false)
 }
 
 /// A string interner that numbers strings in order of first appearance.
@@ -159,22 +189,66 @@ pub(super) struct CachedTexts {
 }
 
 impl CachedTexts {
-    /// Flags the label names or values that a shard's in-memory series have in the query's time range.
+    /// Flags the label names or values that a shard's in-memory series have in the query's time range. Returns `None` if
+    /// the head was rebuilt meanwhile, so that the call must be repeated.
     fn mark_head(
         &mut self,
         key: &LookupKey,
         shard: model::Shard,
-        head: &Head,
+        state: &mut MutexGuard<'_, State>,
         range: TimeRange,
         marks: &mut Vec<bool>,
-    ) -> Result<()> {
-        if !head.may_overlap(range) {
-            return Ok(());
+    ) -> Option<Result<()>> {
+        if !state.head.may_overlap(range) {
+            return Some(Ok(()));
         }
-        let index = &head.index;
-        let values = key.name.as_deref().map(|name| index.labels_of(name));
-        let count = values.map_or(index.name_count(), <[u32]>::len);
-        let at = shard.0 as usize;
+
+        self.number_head_texts(key, shard, state)?;
+        let texts = &self.heads[usize::from(shard.0)].texts;
+        marks.resize(self.texts.ends.len(), false);
+        if texts.iter().all(|&text| marks[text as usize]) {
+            return Some(Ok(()));
+        }
+
+        let selected = match matching_series(&key.selectors, &state.head.index) {
+            Ok(Some(series)) if series.is_empty() => return Some(Ok(())),
+            Ok(Some(series)) => Some(labels_among(state, &series, range)?),
+            Ok(None) => None,
+            Err(error) => return Some(Err(error)),
+        };
+        let asked = key.name.as_deref().and_then(|name| state.head.index.name_position(name));
+        let mut pace = Pace::default();
+        for (at, &text) in texts.iter().enumerate() {
+            // A value has one label, and a name those of all its values.
+            let (name, positions) = match asked {
+                Some(name) => (name, at..at + 1),
+                None => (at, 0..state.head.index.name(at).1.len()),
+            };
+            let mark = &mut marks[text as usize];
+            for position in positions {
+                if *mark {
+                    break;
+                }
+                pace.visit(state)?;
+                let label = state.head.index.name(name).1[position];
+                *mark = match &selected {
+                    Some(selected) => selected.get(label as usize) == Some(&true),
+                    None => has_samples(state, &mut pace, label, range)?,
+                };
+            }
+        }
+        Some(Ok(()))
+    }
+
+    /// Interns the texts that a head has gained since the last query. Returns `None` if it was rebuilt meanwhile.
+    fn number_head_texts(
+        &mut self,
+        key: &LookupKey,
+        shard: model::Shard,
+        state: &mut MutexGuard<'_, State>,
+    ) -> Option<()> {
+        let index = &state.head.index;
+        let at = usize::from(shard.0);
         if self.heads.len() <= at {
             self.heads.resize_with(at + 1, HeadTexts::default);
         }
@@ -182,26 +256,16 @@ impl CachedTexts {
         if known.index != index.number() {
             *known = HeadTexts { index: index.number(), texts: Vec::new() };
         }
-        for new in known.texts.len()..count {
-            let text = values.map_or_else(|| index.name(new).0, |labels| index.value(labels[new]));
-            known.texts.push(self.texts.number(text));
+
+        let count = key.name.as_deref().map_or(index.name_count(), |name| index.labels_of(name).len());
+        in_steps(state, known.texts.len() as u32..count as u32, |Head { index, .. }, positions| {
+            let values = key.name.as_deref().map(|name| index.labels_of(name));
+            for at in positions.map(|at| at as usize) {
+                let text = values.map_or_else(|| index.name(at).0, |labels| index.value(labels[at]));
+                known.texts.push(self.texts.number(text));
+            }
             self.has_grown = true;
-        }
-        marks.resize(self.texts.ends.len(), false);
-        if known.texts.iter().all(|&text| marks[text as usize]) {
-            return Ok(());
-        }
-        let series = matching_series(&key.selectors, index)?;
-        if series.as_ref().is_some_and(Vec::is_empty) {
-            return Ok(());
-        }
-        let is_wanted = head.labels_among(series.as_deref(), range);
-        for (at, &text) in known.texts.iter().enumerate() {
-            let labels = values.map_or_else(|| index.name(at).1, |labels| &labels[at..=at]);
-            let mark = &mut marks[text as usize];
-            *mark = *mark || labels.iter().any(|&label| is_wanted(label));
-        }
-        Ok(())
+        })
     }
 
     /// Flags the label names or values that a block has in the query's time range.
@@ -356,8 +420,12 @@ impl Engine {
         let (range, mut marks) = (self.visible(query.range), Vec::new());
         if range.min <= range.max {
             for shard in self.wanted(query.shards.as_ref()) {
-                let (head, blocks) = self.view_shard(shard, range, |head| {
-                    found.mark_head(key, shard.number, head, range, &mut marks)
+                let (head, blocks) = self.view_shard(shard, range, |state| {
+                    loop {
+                        if let Some(marked) = found.mark_head(key, shard.number, state, range, &mut marks) {
+                            return marked;
+                        }
+                    }
                 });
                 head?;
                 for block in blocks.iter() {
@@ -391,14 +459,15 @@ impl Engine {
                         bytes += 2 * size_of::<(SeriesId, Labels)>() + labels.memory();
                         labels
                     };
-                    let (head, blocks) = self.view_shard(shard, range, |head| {
-                        for slot in postings::resolve_next(&head.index, &mut matchers)? {
+                    let (head, blocks) = self.view_shard(shard, range, |state| {
+                        let select = |head: &Head| postings::resolve_next(&head.index, &mut matchers);
+                        fold_head(state, select, |(), head, slot| {
                             if head.overlaps(slot, range) {
                                 let id = head.series[slot as usize].id;
                                 seen.entry(id).or_insert_with(|| counted(head.labels(slot)));
                             }
-                        }
-                        Result::<()>::Ok(())
+                            Ok(())
+                        })
                     });
                     head?;
                     for block in blocks.iter() {

@@ -81,7 +81,7 @@ use crate::shard::{ShardStore, State};
 use crate::wal::Wal;
 use crate::{Result, block};
 use model::{Clock, SeriesKey};
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -103,8 +103,7 @@ pub struct Engine {
     retention: retention::Retention,
     summaries: summarize::Summaries,
     damage: damage::DamageLog,
-    /// Appends, flushes and other operations that move rows hold the read lock; a deletion holds the write lock.
-    deleted: RwLock<deletion::DeletionState>,
+    deleted: deletion::DeletionLock,
     metadata: metadata::MetadataStore,
     exemplars: exemplars::Exemplars,
     caches: Caches,

@@ -75,7 +75,12 @@ pub(super) fn is_helper(metric: &str) -> bool {
     [Reserved::DeltaPoints, Reserved::DeltaTotals].map(Reserved::name).contains(&metric)
 }
 
-fn add<T: Default + Copy + std::ops::AddAssign>(map: &mut HashMap<String, T>, name: &str, more: T) -> T {
+/// Adds `more` to the entry of `name`, and returns the sum.
+pub(super) fn add<T: Default + Copy + std::ops::AddAssign>(
+    map: &mut HashMap<String, T>,
+    name: &str,
+    more: T,
+) -> T {
     let count = match map.get_mut(name) {
         Some(count) => count,
         None => map.entry(name.to_owned()).or_default(),
@@ -134,15 +139,24 @@ impl Namespaces {
     }
 }
 
-/// Calls `each` with every namespace of a head and its number of active series.
-pub(super) fn each_active(head: &Head, mut each: impl FnMut(&str, u64)) {
-    let mut default = head.active_count();
-    for &label in head.index.labels_of(LABEL) {
-        let active = head.index.slots(label).iter().filter(|&&slot| head.is_active(slot)).count();
-        each(head.index.value(label), active as u64);
-        default -= active;
+/// Returns the active series of each namespace of a head.
+fn count_active(head: &Head) -> HashMap<String, Active> {
+    let mut active = HashMap::new();
+    let active_with = |label: &u32| head.index.slots(*label).iter().filter(|&&slot| head.is_active(slot));
+
+    let mut default = head.active_count() as u64;
+    for label in head.index.labels_of(LABEL) {
+        let all = active_with(label).count() as u64;
+        add(&mut active, head.index.value(*label), Active { all, helpers: 0 });
+        default -= all;
     }
-    each(DEFAULT, default as u64);
+    add(&mut active, DEFAULT, Active { all: default, helpers: 0 });
+
+    let metrics = head.index.labels_of(METRIC_NAME).iter();
+    for &slot in metrics.filter(|label| is_helper(head.index.value(**label))).flat_map(active_with) {
+        add(&mut active, head.index.namespace(slot), Active { all: 0, helpers: 1 });
+    }
+    active
 }
 
 impl Engine {
@@ -174,21 +188,11 @@ impl Engine {
         }
         for shard in &self.shards {
             let state = shard.state.lock();
+            let in_head = count_active(&state.head);
+            // The shard stays locked, so that each of its admissions is counted either here or by `Counts::admit`.
             if let Some((next, active)) = &mut counts.lock().recount {
-                let head = &state.head;
-                each_active(head, |namespace, all| _ = add(active, namespace, Active { all, helpers: 0 }));
-                let metrics = head
-                    .index
-                    .labels_of(METRIC_NAME)
-                    .iter()
-                    .filter(|label| is_helper(head.index.value(**label)));
-                let mut labels = Vec::new();
-                for &slot in
-                    metrics.flat_map(|label| head.index.slots(*label)).filter(|slot| head.is_active(**slot))
-                {
-                    labels.clear();
-                    head.labels_bytes(slot, &mut labels);
-                    add(active, model::namespace::of(&labels), Active { all: 0, helpers: 1 });
+                for (namespace, more) in in_head {
+                    add(active, &namespace, more);
                 }
                 *next += 1;
             }

@@ -179,7 +179,7 @@ impl Engine {
     ) -> Result<()> {
         let meta = block.meta();
         // Hold off series deletions, so that each finds either the damaged block or its replacement.
-        let _deleted = self.deleted.read();
+        let _no_deletion = self.deleted.hold_off();
         let add = writer.finish()?;
         let replace = |blocks: &mut Vec<_>| {
             blocks.retain(|other| !Arc::ptr_eq(other, block));
@@ -250,8 +250,8 @@ impl Engine {
         if found.digest != stored && found.digest != Digest::default() {
             let writer;
             (found, writer) = self.salvage(&block, &deletions, &mut || true)?;
-            let deleted = self.deleted.read();
-            deleted.admit(applied)?;
+            let _no_deletion = self.deleted.hold_off();
+            self.deleted.read().admit(applied)?;
             let change = Change { add: writer.finish()?, differs: Some(meta.span), ..Change::default() };
             self.blocks.change(shard, change, Disposal::Delete, |_| ());
             self.damage.note_salvaged(number, found.digest);

@@ -4,7 +4,7 @@ use super::Engine;
 use super::lru;
 use super::summarized::times_of;
 use crate::head::{Head, Snapshot};
-use crate::shard::State;
+use crate::shard::{State, fold_head};
 use crate::{block, merge, postings};
 use model::downsample::{DAY_MS, Resolution, Summary};
 use model::fragment::Division;
@@ -244,9 +244,6 @@ impl SeriesSet for Set {
     }
 }
 
-/// Maximum number of series that are collected while a write waits for the shard.
-const SERIES_PER_LOCK: usize = 256;
-
 /// Collects the selected series of one shard, joining head and block entries by id.
 pub(super) struct Collector<'a> {
     key: model::SeriesKey,
@@ -272,23 +269,12 @@ impl Collector<'_> {
 
     /// Like [`Collector::head`], but lets waiting writes go first. The caller must list the blocks afterwards, because a
     /// flush may move samples there meanwhile.
-    pub fn head_yielding(
+    pub fn head_yielding<N: IntoIterator<Item = u32>>(
         &mut self,
         state: &mut MutexGuard<'_, State>,
-        mut select: impl FnMut(&Head) -> crate::Result<Vec<u32>>,
+        select: impl FnMut(&Head) -> crate::Result<N>,
     ) -> crate::Result<()> {
-        let slots = select(&state.head)?;
-        let mut groups = slots.chunks(SERIES_PER_LOCK);
-        self.head(&state.head, groups.next().into_iter().flatten().copied())?;
-        for group in groups {
-            let layout = state.head.layout.clone();
-            MutexGuard::bump(state);
-            if !Arc::ptr_eq(&layout, &state.head.layout) {
-                return self.head(&state.head, select(&state.head)?);
-            }
-            self.head(&state.head, group.iter().copied())?;
-        }
-        Ok(())
+        fold_head(state, select, |(), head, slot| self.head(head, [slot]))
     }
 
     pub fn ids(&self) -> impl Iterator<Item = SeriesId> {
@@ -363,15 +349,16 @@ impl Collector<'_> {
 }
 
 impl Engine {
-    /// Calls `head` with the shard's head and lists the blocks that overlap `range`, under one lock for consistency.
+    /// Calls `read` with the shard's lock, and then lists the blocks that overlap `range`. In this order no sample is
+    /// missed, even if `read` lets a flush have the lock.
     pub(super) fn view_shard<T>(
         &self,
         shard: &crate::shard::ShardStore,
         range: TimeRange,
-        head: impl FnOnce(&Head) -> T,
+        read: impl FnOnce(&mut MutexGuard<'_, State>) -> T,
     ) -> (T, BlocksIn) {
-        let state = shard.state.lock();
-        (head(&state.head), BlocksIn { all: state.blocks.shared().clone(), range })
+        let mut state = shard.state.lock();
+        (read(&mut state), BlocksIn { all: state.blocks.shared().clone(), range })
     }
 
     fn collect_all(

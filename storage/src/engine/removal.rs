@@ -130,7 +130,7 @@ impl Engine {
         let mut selectors = Vec::from_iter(removal.causes().flat_map(|one| &one.selectors));
         selectors.dedup();
         let (mut spans, blocks) =
-            self.view_shard(shard, TimeRange::ALL, |head| Vec::from_iter(head.spans().iter()));
+            self.view_shard(shard, TimeRange::ALL, |state| Vec::from_iter(state.head.spans().iter()));
         spans.extend(blocks.iter().map(|block| block.meta().span));
         let ranges = removal.rows(&spans);
         let mut all = self.select_stored(shard, &selectors, &ranges, &mut meter.rows)?;
@@ -226,9 +226,13 @@ impl Engine {
         let is_needed = |span: TimeRange| ranges.iter().any(|range| range.overlaps(&span));
         let mut all = Vec::new();
         let mut collector = self.collector(TimeRange::ALL, true, &mut all);
-        let (head, blocks) = self.view_shard(shard, TimeRange::ALL, |head| {
-            let mut selectors = selectors.iter().filter(|_| head.spans().iter().any(is_needed));
-            selectors.try_for_each(|selector| collector.head(head, postings::resolve(&head.index, selector)?))
+        let (head, blocks) = self.view_shard(shard, TimeRange::ALL, |state| {
+            if state.head.spans().iter().any(is_needed) {
+                for selector in selectors {
+                    collector.head_yielding(state, |head| postings::resolve(&head.index, selector))?;
+                }
+            }
+            Result::<()>::Ok(())
         });
         head?;
         for block in blocks.iter().filter(|block| is_needed(block.meta().span)) {

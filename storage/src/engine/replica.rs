@@ -206,8 +206,8 @@ impl Engine {
     ) -> crate::Result<Vec<Selected>> {
         let mut found = Vec::new();
         let mut collector = self.collector(range, true, &mut found);
-        let (head, blocks) = self.view_shard(shard, range, |head| {
-            collector.head(head, ids.iter().filter_map(|&id| head.find(id)))
+        let (head, blocks) = self.view_shard(shard, range, |state| {
+            collector.head(&state.head, ids.iter().filter_map(|&id| state.head.find(id)))
         });
         head?;
         let fingerprints = Vec::from_iter(ids.iter().copied().map(block::fingerprint));

@@ -135,8 +135,8 @@ impl SealedBlocks for Engine {
         tail: &[u8],
         deleted: i64,
     ) -> Result<Import, Error> {
-        let deletion_state = self.deleted.read();
-        deletion_state.admit(deleted)?;
+        let _no_deletion = self.deleted.hold_off();
+        self.deleted.read().admit(deleted)?;
         self.wal.health.check_writable()?;
         if self.find_block(shard, block.id)?.is_some() {
             return Ok(Import::Here);
@@ -168,7 +168,7 @@ impl SealedBlocks for Engine {
 
     fn finish_import(&self, shard: Shard, id: u128) -> Result<(), Error> {
         // Hold off series deletions. They cannot filter an incomplete file, so they would abort this import.
-        let _deleted = self.deleted.read();
+        let _no_deletion = self.deleted.hold_off();
         if self.find_block(shard, id)?.is_some() {
             return Ok(());
         }

@@ -301,7 +301,7 @@ impl Engine {
         }
 
         // Hold off series deletions, which must know every block file that has samples from before them.
-        let _deleted = self.deleted.read();
+        let _no_deletion = self.deleted.hold_off();
         if shard.state.lock().summarized.job != Some(days) {
             return Ok(Merge::Finished);
         }

@@ -1,14 +1,16 @@
 //! Estimates how much of the stored data belongs to a namespace or a metric.
 
-use super::namespaces::each_active;
+use super::namespaces::add;
 use super::{Amount, Engine};
 use crate::head::Head;
 use crate::postings;
+use crate::shard::{fold_head, fold_range};
 use crate::{Result, block};
 use model::labels::METRIC_NAME;
 use model::namespace::{self, DEFAULT, LABEL};
 use model::{Samples, ShardSet, TimeRange, Timestamp};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
+use std::ops::AddAssign;
 
 /// The state file with the times at which metrics were last read: `docs/format/reads.md`.
 const READS: &str = "reads";
@@ -19,13 +21,21 @@ const SAMPLED_MAX: usize = 16;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
     pub active_series: u64,
-    /// Size of the samples and labels in blocks, and of the samples in memory.
+    /// Size of the samples and labels in blocks, and of the samples in memory. Deleted series do not count.
     pub bytes: u64,
 }
 
-fn head_bytes(head: &Head, slots: &[u32]) -> u64 {
-    let series = slots.iter().map(|&slot| &head.series[slot as usize]);
-    series.filter(|one| !one.is_empty()).map(|one| (one.bytes() + block::FLOAT_BYTES) as u64).sum()
+impl AddAssign for Usage {
+    fn add_assign(&mut self, more: Usage) {
+        self.active_series += more.active_series;
+        self.bytes += more.bytes;
+    }
+}
+
+/// Returns the size of the samples of a series in memory.
+fn head_bytes(head: &Head, slot: u32) -> u64 {
+    let series = &head.series[slot as usize];
+    if series.is_empty() { 0 } else { (series.bytes() + block::FLOAT_BYTES) as u64 }
 }
 
 /// Returns the number of `samples` in `range`, and lowers `oldest` to the first of them.
@@ -64,61 +74,74 @@ pub(super) fn add_sampled(
 impl Engine {
     /// Returns the usage of each namespace in `shards`. Reads the index of every block.
     pub fn usage(&self, shards: &ShardSet) -> Result<BTreeMap<String, Usage>> {
-        let mut all = BTreeMap::<String, Usage>::new();
-        let mut add = |namespace: &str, active_series: u64, bytes: u64| {
-            let usage = all.entry(namespace.to_owned()).or_default();
-            *usage = Usage { active_series: usage.active_series + active_series, bytes: usage.bytes + bytes };
-        };
+        let mut all = HashMap::new();
         for shard in self.wanted(Some(shards)) {
-            let (default, blocks) = self.view_shard(shard, TimeRange::ALL, |head| {
-                each_active(head, |namespace, active| add(namespace, active, 0));
-                for &label in head.index.labels_of(LABEL) {
-                    add(head.index.value(label), 0, head_bytes(head, head.index.slots(label)));
-                }
-                postings::resolve(&head.index, &[]).map(|slots| head_bytes(head, &slots))
+            let (in_head, blocks) = self.view_shard(shard, TimeRange::ALL, |state| {
+                fold_range(state, Head::slots, |sums: &mut HashMap<String, Usage>, head, slot| {
+                    let active_series = head.is_active(slot).into();
+                    add(
+                        sums,
+                        head.index.namespace(slot),
+                        Usage { active_series, bytes: head_bytes(head, slot) },
+                    );
+                })
             });
-            add(DEFAULT, 0, default?);
+            add(&mut all, DEFAULT, Usage::default());
+            for (namespace, usage) in in_head {
+                add(&mut all, &namespace, usage);
+            }
+
             for block in blocks.iter() {
                 // A block that cannot be read is reported as damage, and then replaced.
+                let of = |mut series: Vec<u32>| {
+                    let bytes = block.retain_visible(&mut series).and_then(|()| block.bytes_of(&series));
+                    Usage { active_series: 0, bytes: bytes.unwrap_or(0) }
+                };
                 let _ = block.visit_lists(Some(LABEL), &mut |namespace, series| {
-                    add(namespace, 0, block.bytes_of(series).unwrap_or(0));
+                    add(&mut all, namespace, of(series.to_vec()));
                 });
-                add(DEFAULT, 0, block.select(&[]).and_then(|series| block.bytes_of(&series)).unwrap_or(0));
+                if let Ok(series) = block.select(&[]) {
+                    add(&mut all, DEFAULT, of(series));
+                }
             }
         }
-        Ok(all)
+        Ok(BTreeMap::from_iter(all))
     }
 
     /// Returns [`Usage::bytes`] for each metric of `namespace` in `shards`.
     pub fn bytes_by_metric(&self, namespace: &str, shards: &ShardSet) -> Result<BTreeMap<String, u64>> {
-        let (selector, mut all) = (namespace::confine(namespace, &[]), BTreeMap::new());
-        let mut add = |metric: &str, mut series: Vec<u32>, own: &[u32], bytes: &dyn Fn(&[u32]) -> u64| {
-            postings::intersect(&mut series, own);
-            if !series.is_empty() {
-                *all.entry(metric.to_owned()).or_default() += bytes(&series);
-            }
-        };
+        let selector = namespace::confine(namespace, &[]);
+        let mut all = HashMap::new();
         for shard in self.wanted(Some(shards)) {
-            let (outcome, blocks) = self.view_shard(shard, TimeRange::ALL, |head| {
-                let (index, own) = (&head.index, postings::resolve(&head.index, &selector)?);
-                for &label in index.labels_of(METRIC_NAME) {
-                    add(index.value(label), index.slots(label).to_vec(), &own, &|slots| {
-                        head_bytes(head, slots)
-                    });
-                }
-                Result::<()>::Ok(())
+            let (in_head, blocks) = self.view_shard(shard, TimeRange::ALL, |state| {
+                let select = |head: &Head| postings::resolve(&head.index, &selector);
+                fold_head(state, select, |sums: &mut HashMap<String, u64>, head, slot| {
+                    let mut pairs = head.index.labels_in(slot).map(|label| head.index.pair(label));
+                    if let Some((_, metric)) = pairs.find(|(name, _)| *name == METRIC_NAME) {
+                        add(sums, metric, head_bytes(head, slot));
+                    }
+                    Ok(())
+                })
             });
-            outcome?;
+            for (metric, bytes) in in_head? {
+                add(&mut all, &metric, bytes);
+            }
+
             for block in blocks.iter() {
-                let own = block.select(&selector)?;
+                let mut own = block.select(&selector)?;
+                block.retain_visible(&mut own)?;
                 if !own.is_empty() {
                     block.visit_lists(Some(METRIC_NAME), &mut |metric, series| {
-                        add(metric, series.to_vec(), &own, &|series| block.bytes_of(series).unwrap_or(0));
+                        let mut series = series.to_vec();
+                        postings::intersect(&mut series, &own);
+                        if !series.is_empty() {
+                            add(&mut all, metric, block.bytes_of(&series).unwrap_or(0));
+                        }
                     })?;
                 }
             }
         }
-        Ok(all)
+        Ok(BTreeMap::from_iter(all))
     }
 
     /// Returns the text that [`Engine::save_reads`] has stored, unless it is missing or damaged.

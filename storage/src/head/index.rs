@@ -250,17 +250,14 @@ impl Index {
         self.labels.get(number)
     }
 
+    /// Returns the name and the value of a label.
+    pub fn pair(&self, number: u32) -> (&str, &str) {
+        labels::Iter::new(self.label(number)).next().expect("BUG: a label without a value")
+    }
+
     pub fn value(&self, number: u32) -> &str {
         let (_, value) = labels::Pairs::new(self.label(number)).next().expect("BUG: a label without a value");
         std::str::from_utf8(value).expect("BUG: a label is not UTF-8")
-    }
-
-    /// Returns every label name with its values, and each value with its posting list.
-    pub fn names(&self) -> impl Iterator<Item = (&str, impl Iterator<Item = (&str, &[u32])>)> {
-        self.names.iter().map(|name| {
-            let values = name.labels.iter().map(|&n| (self.value(n), self.slots(n)));
-            (&*name.name, values)
-        })
     }
 
     /// Returns the process-unique id of this index. Slots and label numbers are stable for the lifetime of the index.
@@ -270,6 +267,11 @@ impl Index {
 
     pub fn name_count(&self) -> usize {
         self.names.len()
+    }
+
+    /// Returns the position of a label name for [`Index::name`].
+    pub fn name_position(&self, name: &str) -> Option<usize> {
+        self.find_name(name.as_bytes()).map(|at| at as usize)
     }
 
     /// Returns the label name at position `at` in insertion order, and the numbers of its labels.

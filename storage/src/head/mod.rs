@@ -49,6 +49,17 @@ use std::sync::Arc;
 /// labels of each series.
 const SHARING_MAX: usize = 8;
 
+/// The work that a deletion has left in a head. Each variant includes the earlier ones.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Leftover {
+    #[default]
+    Nothing,
+    /// The size and the spans still include the removed samples.
+    Totals,
+    /// The index still has the labels of removed series.
+    Series,
+}
+
 /// The recently written series of one shard.
 #[derive(Default)]
 pub struct Head {
@@ -252,25 +263,6 @@ impl Head {
         !series.is_empty() && (all_in || series.overlaps(range))
     }
 
-    /// Returns a predicate on label numbers: whether any of `series` has the label and may have samples in `range`.
-    /// `None` means all series. Does not read label text.
-    pub fn labels_among<'a>(
-        &'a self,
-        series: Option<&[u32]>,
-        range: TimeRange,
-    ) -> Box<dyn Fn(u32) -> bool + 'a> {
-        let Some(series) = series else {
-            return Box::new(move |label| {
-                self.index.slots(label).iter().any(|&slot| self.overlaps(slot, range))
-            });
-        };
-        let mut had = vec![false; self.index.label_count()];
-        for &slot in series.iter().filter(|&&slot| self.overlaps(slot, range)) {
-            self.index.labels_in(slot).for_each(|label| had[label as usize] = true);
-        }
-        Box::new(move |label| had[label as usize])
-    }
-
     /// Records that samples in `range` were appended.
     #[inline]
     pub fn record_range(&mut self, range: TimeRange) {
@@ -281,13 +273,20 @@ impl Head {
         }
     }
 
-    /// Removes the samples that match `deletion`, and returns whether a matching series is now empty. Such a series
-    /// becomes idle, and its labels stay in the index until [`Head::drop_idle`]. No samples may be frozen.
-    pub fn delete(&mut self, deletion: &Deletion, now: i64) -> Result<bool> {
+    /// Removes the samples that match `deletion`, and visits no other series. A matching series without samples becomes
+    /// idle. No samples may be frozen.
+    pub fn delete(&mut self, deletion: &Deletion, now: i64) -> Result<Leftover> {
         let mut ranges = deletion.rows();
         ranges.retain(|range| self.may_overlap(*range));
-        let (is_touched, mut has_empty) = (!ranges.is_empty(), false);
-        for selector in deletion.selectors.iter().filter(|_| is_touched || !deletion.is_expiry()) {
+        let mut leftover = Leftover::Nothing;
+        if !ranges.is_empty() {
+            self.minutes.mark_mixed(now, deletion.range);
+            leftover = Leftover::Totals;
+        } else if deletion.is_expiry() {
+            return Ok(leftover);
+        }
+
+        for selector in &deletion.selectors {
             for slot in postings::resolve(&self.index, selector)? {
                 for &range in &ranges {
                     if self.overlaps(slot, range) {
@@ -296,24 +295,18 @@ impl Head {
                 }
                 if self.series[slot as usize].is_empty() && !deletion.is_expiry() {
                     self.set_active(slot, 0);
-                    has_empty = true;
+                    leftover = Leftover::Series;
                 }
             }
         }
-        if is_touched {
-            self.minutes.mark_mixed(now, deletion.range);
-            self.recount();
-        }
-        Ok(has_empty)
+        Ok(leftover)
     }
 
-    /// Recomputes `sample_bytes` and `spans`.
-    fn recount(&mut self) {
-        self.sample_bytes = self.series.iter().map(Series::bytes).sum();
-        self.spans = Spans::default();
-        for (first, last) in self.series.iter().filter_map(Series::bounds) {
-            self.spans.add(TimeRange::new(first, last));
-        }
+    /// Recomputes `sample_bytes` and the spans in one step.
+    pub fn recount(&mut self) {
+        let mut progress = Forgetting::default();
+        self.forget(self.slots(), &mut progress);
+        self.finish_forgetting(&progress);
     }
 
     /// Returns the approximate bytes used by samples, counting the inline rows of each series as one row.

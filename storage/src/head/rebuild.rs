@@ -1,6 +1,7 @@
 //! Rebuilds a head without its *unused* series, which are idle and have no samples.
 //!
-//! The new index is built in steps, between which appends continue. The last step only moves the samples over.
+//! The new index is built in steps, between which appends continue. The series get their new slots at once, but stay
+//! where they are, and move in further steps.
 
 use super::{Head, Translation, weight};
 use std::mem::{replace, swap, take};
@@ -32,16 +33,20 @@ impl Rebuild {
         self.kept.push(slot);
     }
 
-    /// Replaces `head`. Returns the number of dropped series, and the old index to free outside of the shard's lock.
+    /// Replaces `head`, whose series must then be [compacted](super::SeriesList::compact). Returns the number of dropped
+    /// series, and the old index to free outside of the shard's lock.
     pub fn finish(mut self, head: &mut Head) -> (usize, Head) {
-        let unseen = (self.kept.len() + self.skipped.len()) as u32..head.slots().end;
-        for slot in take(&mut self.skipped).into_iter().chain(unseen) {
+        let skipped = take(&mut self.skipped);
+        self.step(head, (self.kept.len() + skipped.len()) as u32..head.slots().end);
+        for slot in skipped {
             self.add(head, slot);
         }
-        for (new, old) in (0..).zip(self.kept) {
+
+        for (new, &old) in (0..).zip(&self.kept) {
             self.new.set_active(new, head.activity.until(old));
-            swap(&mut self.new.series[new as usize], &mut head.series[old as usize]);
         }
+        swap(&mut self.new.series, &mut head.series);
+        self.new.series.renumber(self.kept);
         let new = Head {
             newest: head.newest,
             sample_bytes: head.sample_bytes,
@@ -67,7 +72,12 @@ impl Head {
 
     /// Drops the unused series in one step, and returns their number.
     pub fn drop_idle(&mut self) -> usize {
-        if self.slots().any(|slot| self.is_unused(slot)) { Rebuild::default().finish(self).0 } else { 0 }
+        if !self.slots().any(|slot| self.is_unused(slot)) {
+            return 0;
+        }
+        let (dropped, _) = Rebuild::default().finish(self);
+        self.series.compact(u32::MAX);
+        dropped
     }
 }
 

@@ -270,6 +270,12 @@ impl Series {
 
     /// Removes the samples in `range`, one chunk at a time. No samples may be frozen.
     pub fn delete(&mut self, range: TimeRange, scratch: &mut Scratch) {
+        if self.bounds().is_some_and(|(first, last)| range.contains(first) && range.contains(last)) {
+            self.rest = None;
+            self.open = Open::default();
+            return;
+        }
+
         if self.open.backwards_in(range).next().is_some() {
             self.seal(scratch, &mut 0);
         }

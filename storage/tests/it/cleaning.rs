@@ -331,3 +331,40 @@ fn deleted_series_of_a_large_head_are_hidden_at_once_and_freed_by_maintenance() 
     engine.maintain().unwrap();
     assert_eq!(engine.series_count(), 5_000);
 }
+
+#[test]
+fn size_of_a_large_head_follows_a_deletion_in_maintenance() {
+    let world = world(&CrashVfs::new());
+    let engine = world.open();
+    let now = 3 * WINDOW;
+    let rows =
+        (0..5_000).fold(Rows::default(), |rows, i| rows.floats(&*engine, &labels("m", i), &[(now, 1.0)]));
+    rows.append(&engine);
+    engine.maintain().unwrap();
+    let before = engine.stats();
+    write(&engine, &labels("m", 0), &Vec::from_iter((0..1_000).map(|t| (t, t as f64))));
+
+    let selectors = vec![vec![Matcher::equal("__name__", "m")]];
+    engine.delete(1, &[Arc::new(Deletion { number: 1, selectors, range: TimeRange::new(0, 999) })]).unwrap();
+    assert_eq!(floats(&engine, &labels("m", 0)), [(now, 1.0)]);
+    assert!(engine.stats().head_bytes > before.head_bytes, "appends must not wait for a pass over the head");
+
+    engine.maintain().unwrap();
+    let after = engine.stats();
+    assert_eq!((after.head_bytes, after.flushes), (before.head_bytes, before.flushes));
+}
+
+#[test]
+fn deleted_series_of_a_block_do_not_count_as_usage() {
+    let world = world(&CrashVfs::new());
+    let engine = world.open();
+    let all = model::ShardSet::all(1);
+    write(&engine, &labels("m", 0), &[(5, 1.0)]);
+    write(&engine, &leaked("secret"), &[(5, 1.0)]);
+    engine.flush_all().unwrap();
+    let before = engine.usage(&all).unwrap()["default"].bytes;
+
+    delete(&engine);
+    assert_eq!(Vec::from_iter(engine.bytes_by_metric("default", &all).unwrap().into_keys()), ["m"]);
+    assert!((1..before).contains(&engine.usage(&all).unwrap()["default"].bytes));
+}

@@ -375,3 +375,51 @@ proptest! {
         same_answers(&steps, cache_bytes)?;
     }
 }
+
+#[test]
+fn passes_over_a_head_are_exact_while_it_is_rebuilt() {
+    const SERIES: u32 = 3_000;
+    let mut world = World::on(Arc::new(CrashVfs::new()));
+    world.options.shards = 1;
+    let engine = world.open();
+    let kept = |i: u32| labels("kept", i);
+    // Each deletion removes an early series, and so changes the slots of the later ones.
+    let doomed = |i: u32| Labels::from_pairs([("__name__", format!("doomed_{i}").as_str())]).unwrap();
+    for series in (0..100).map(doomed).chain((0..SERIES).map(kept)) {
+        drop(Rows::default().floats(&*engine, &series, &[(100, 1.0)]).append(&engine));
+    }
+    let query = LabelQuery {
+        selectors: vec![vec![Matcher::equal("__name__", "kept")]],
+        range: TimeRange::ALL,
+        limit: None,
+        shards: None,
+        account: Default::default(),
+    };
+    let bytes = || engine.bytes_by_metric("default", &ShardSet::all(1)).unwrap()["kept"];
+    let expected_bytes = bytes();
+
+    std::thread::scope(|scope| {
+        let deleter = scope.spawn(|| {
+            for i in 0..100 {
+                delete_metric(&engine, i + 1, &format!("doomed_{i}")).unwrap();
+            }
+        });
+        while !deleter.is_finished() {
+            assert_eq!(engine.cardinality(1).series_by_metric, [("kept".to_owned(), SERIES.into())]);
+            assert_eq!(engine.series(&query).unwrap().items.len(), SERIES as usize);
+            assert_eq!(engine.label_values("i", &query).unwrap().items.len(), SERIES as usize);
+            assert_eq!(read(&engine, &query.selectors[0], TimeRange::ALL).len(), SERIES as usize);
+            assert_eq!(bytes(), expected_bytes);
+        }
+    });
+    assert_eq!(engine.series_count(), u64::from(SERIES));
+}
+
+#[test]
+fn label_pair_of_several_shards_counts_once() {
+    let world = World::real();
+    let engine = world.open();
+    (0..100).for_each(|i| write(&engine, &labels("m", i), &[(1, 1.0)]));
+    assert!(engine.shards() > 1);
+    assert_eq!(engine.cardinality(1).label_pairs, 102);
+}

@@ -51,6 +51,10 @@ impl Engine {
     pub(in crate::engine) fn delete_metadata(&self, new: &[Arc<Deletion>]) -> Result<()> {
         let new: Vec<_> = new.iter().filter(|one| !one.is_expiry()).collect();
         let mut families = self.metadata.families(|family| new.iter().any(|one| may_match(one, family)));
+        if families.is_empty() {
+            return Ok(());
+        }
+
         let namespaces: BTreeSet<String> =
             families.iter().map(|one| namespace::unqualify(one).0.to_owned()).collect();
         let mut blocks = Vec::new();

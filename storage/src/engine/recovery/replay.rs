@@ -18,7 +18,7 @@
 //! Invariant: the resulting data does not depend on the number of threads or on their scheduling.
 
 use crate::engine::deletion::UNLOGGED;
-use crate::head::{self, Head, Translation};
+use crate::head::{self, Head, Leftover, Translation};
 use crate::wal::{self, Definitions, Other, Record, Rows};
 use disk::log::SegmentNumber;
 use model::{Deletion, Ledger, Metadata, Reservation, SeriesKey, Share, TimeRange};
@@ -409,10 +409,12 @@ impl ShardGroup {
                 self.orphans = self.orphans.split_off(&generation);
             }
             Ok(Record::Deletion(deletion)) => {
-                let heads = self.shards.iter_mut().map(|shard| &mut shard.head);
-                let deleted = heads.map(|head| head.delete(&deletion, self.setup.now));
-                if deleted.collect::<crate::Result<Vec<bool>>>().is_err() {
-                    self.malformed.insert(place);
+                for ReplayShard { head, .. } in &mut self.shards {
+                    match head.delete(&deletion, self.setup.now) {
+                        Ok(Leftover::Nothing) => {}
+                        Ok(Leftover::Totals | Leftover::Series) => head.recount(),
+                        Err(_) => drop(self.malformed.insert(place)),
+                    }
                 }
             }
             Ok(Record::Rows(_)) | Err(_) => drop(self.malformed.insert(place)),
@@ -511,7 +513,7 @@ mod tests {
         for (shard, head) in heads.iter().enumerate() {
             let digest = head.minutes.digest(TimeRange::new(0, 59_999));
             text += &format!("\n{shard}: {:?} {:?} {digest:?}", head.oldest(), head.newest);
-            for (slot, series) in (0..).zip(head.series.iter()) {
+            for (slot, series) in head.slots().map(|slot| (slot, &head.series[slot as usize])) {
                 text += &format!(" {} {:?} {}", head.labels(slot), series.bounds(), series.samples());
             }
         }

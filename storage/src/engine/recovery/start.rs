@@ -10,7 +10,7 @@ use crate::engine::admission::Admission;
 use crate::engine::blocks::{BlockStore, Disposal};
 use crate::engine::budget::{Budget, Level};
 use crate::engine::damage::DamageLog;
-use crate::engine::deletion::DeletionState;
+use crate::engine::deletion::{DeletionLock, DeletionState};
 use crate::engine::digests::Digests;
 use crate::engine::exemplars::Exemplars;
 use crate::engine::lru::Lru;
@@ -19,14 +19,14 @@ use crate::engine::retention::Retention;
 use crate::engine::scrub::Scrub;
 use crate::engine::summarize::Summaries;
 use crate::engine::{Caches, Counters, Engine, Options, Progress, Tasks, contents, flush};
-use crate::head::{Head, MINUTE_MS};
+use crate::head::{Head, Leftover, MINUTE_MS};
 use crate::identity::Identity;
 use crate::shard::{Blocks, ShardStore, State};
 use crate::wal::{Health, Wal};
 use crate::{Result, block};
 use disk::log::{Log, Record, Recovered};
 use model::{Clock, Lane, Shard};
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 use std::sync::Arc;
 
 /// Number of replayed bytes between two progress reports.
@@ -215,7 +215,7 @@ impl<'a> Start<'a> {
             retention,
             summaries: Summaries::new(options),
             damage: DamageLog::new(dir, options.shards, audit.damage),
-            deleted: RwLock::new(deleted),
+            deleted: DeletionLock::new(deleted),
             metadata: MetadataStore::new(replayed.metadata, options.metadata_max, budget),
             exemplars,
             caches: self.caches,
@@ -245,7 +245,7 @@ impl<'a> Start<'a> {
             let state = State {
                 counted: self.budget.add(&head),
                 head,
-                has_deleted_series: false,
+                leftover: Leftover::Nothing,
                 log: log.clone(),
                 generation,
                 next_number: 0,

@@ -1,7 +1,8 @@
 //! Starts a second task at each file operation of a first one, and tests the crash points from there on.
 
 use super::*;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Mutex, mpsc};
 use std::thread::JoinHandle;
 
@@ -109,4 +110,40 @@ fn no_crash_between_two_tasks_loses_a_sample_or_undoes_a_deletion() {
     }
     println!("{interleavings} interleavings with {states} crash states");
     assert!(interleavings > 500, "only {interleavings} interleavings");
+}
+
+#[test]
+fn writes_continue_while_a_deletion_waits_for_the_block_of_a_flush() {
+    let disk = prepare();
+    let vfs = FaultVfs::new(disk.clone());
+    let engine = world(&vfs).open();
+    let (tell, told) = mpsc::channel();
+    let is_first = AtomicBool::new(true);
+    let observer = {
+        let engine = engine.clone();
+        move |operation, path: &Path| {
+            if operation == Operation::Sync
+                && path.iter().any(|part| part == "blocks")
+                && is_first.swap(false, Relaxed)
+            {
+                let [deletion, write] = [Task::Deletion, Task::Write].map(|task| {
+                    let running = Running::start(task, engine.clone(), disk.clone());
+                    running.await_standstill();
+                    running.thread
+                });
+                tell.send([deletion, write].map(|thread| (thread.is_finished(), thread))).unwrap();
+            }
+        }
+    };
+    vfs.observe(Some(Arc::new(observer)));
+
+    Task::Flush.run(&engine).unwrap();
+    vfs.observe(None);
+    let [has_deleted, has_written] = told.try_recv().unwrap().map(|(is_finished, thread)| {
+        thread.join().unwrap();
+        is_finished
+    });
+    assert!(has_written && !has_deleted);
+    let tasks = [Task::Flush, Task::Deletion, Task::Write];
+    check(&engine, &tasks, &tasks, "a deletion and a write during a flush");
 }
