@@ -21,13 +21,14 @@ use std::time::Duration;
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// Overrides three jemalloc defaults: an extra page per large allocation, four arenas per CPU, and per-thread caching
-/// of freed buffers up to 32 KiB. With 100,000 series they cost 1.5, 0.7 and 0.9 MiB respectively.
+/// of freed buffers up to 32 KiB. With 100,000 series the first two cost 1.5 and 0.7 MiB. A cache for at most 1 KiB
+/// would save up to 0.9 MiB, but cost 2 % of the CPU time of small writes.
 #[expect(
     unsafe_code,
     reason = "jemalloc reads its options from this symbol, a pointer to text that ends in NUL"
 )]
 #[unsafe(export_name = "_rjem_malloc_conf")]
-static ALLOCATOR_OPTIONS: &[u8; 54] = b"cache_oblivious:false,narenas_ratio:1,tcache_max:1024\0";
+static ALLOCATOR_OPTIONS: &[u8; 55] = b"cache_oblivious:false,narenas_ratio:1,tcache_max:16384\0";
 
 pub(crate) fn main() -> ExitCode {
     resolver::use_built_in_sources();

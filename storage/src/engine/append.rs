@@ -216,8 +216,14 @@ impl Engine {
             state.head.locate(rows.iter().map(|&index| batch.series[index as usize].id), slots);
             let new = rows.iter().zip(&*slots).filter(|(_, slot)| slot.is_none());
             load_labels(batch, new.map(|(&index, _)| &batch.series[index as usize]));
+            let mut recorded = None;
             for (&index, &slot) in rows.iter().zip(&*slots) {
-                self.append_series(&mut state, batch, index, slot, writer, outcomes);
+                match (slot, outcomes.scraped_row(batch, &batch.series[index as usize])) {
+                    (Some(slot), Some(row)) if state.head.is_active(slot) => {
+                        append_scraped(&mut state, slot, row, &mut recorded, writer, outcomes);
+                    }
+                    _ => self.append_series(&mut state, batch, index, slot, writer, outcomes),
+                }
                 if writer.len() >= RECORD_BYTES {
                     self.log_rows(shard.number, &mut state, writer, record)?;
                 }
@@ -253,6 +259,7 @@ impl Engine {
         Ok(())
     }
 
+    #[inline(never)]
     fn append_series(
         &self,
         state: &mut State,
@@ -404,6 +411,34 @@ impl Engine {
     }
 }
 
+/// Has the effect of [`Engine::append_series`] for a [scraped row](AppendResults::scraped_row) of an active series, which
+/// nearly all entries of a remote write are. `recorded` is the last timestamp that such a row has added to this shard.
+#[inline(always)]
+fn append_scraped(
+    state: &mut State,
+    slot: u32,
+    (t, v): (i64, f64),
+    recorded: &mut Option<i64>,
+    writer: &mut RowsWriter,
+    outcomes: &mut AppendResults,
+) {
+    state.head.set_active(slot, outcomes.active_until);
+    let number = define(state, slot, writer);
+    let outcome = state.head.append_float(outcomes.now, slot, t, 0, v);
+    outcomes.written.floats += 1;
+    outcomes.out_of_order += u64::from(outcome != Outcome::Newest);
+    if outcome == Outcome::Known {
+        return;
+    }
+
+    writer.float(number, t, v);
+    outcomes.late_rows += u64::from(t < outcomes.timely_since);
+    if recorded.replace(t) != Some(t) {
+        state.head.record_range(TimeRange::new(t, t));
+        state.digests.changed(TimeRange::new(t, t));
+    }
+}
+
 /// Returns whether the last row of a series is a stale marker.
 #[inline]
 fn has_ended(batch: &Batch, series: &BatchSeries) -> bool {
@@ -467,6 +502,20 @@ fn group(batch: &Batch, only: Option<&[u32]>, shards: u32, starts: &mut Vec<u32>
 impl AppendResults {
     fn is_repair(&self) -> bool {
         matches!(self.origin, Origin::Replica { is_repair: true, .. })
+    }
+
+    /// Returns the only row of an entry if it needs no further check: it is an accepted float without a start timestamp,
+    /// neither ends its series nor repairs it, and comes without labels to compare.
+    #[inline(always)]
+    fn scraped_row(&self, batch: &Batch, series: &BatchSeries) -> Option<(i64, f64)> {
+        if series.floats_len != 1 || series.histograms_len != 0 || series.checked || self.is_repair() {
+            return None;
+        }
+        let row = series.floats_at as usize;
+        let t = batch.timestamps[row];
+        let bits = batch.values[row];
+        let is_plain = self.accept.contains(&t) && bits != value::STALE_NAN_BITS && batch.start(row) == 0;
+        is_plain.then(|| (t, f64::from_bits(bits)))
     }
 
     /// Returns whether the rows of a series make it active.

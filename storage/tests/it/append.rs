@@ -280,3 +280,41 @@ fn samples_from_all_of_time_are_kept_through_flush_and_restart() {
     drop(engine);
     check(&world.open());
 }
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
+    #[test]
+    fn single_rows_have_the_same_effect_with_and_without_their_labels(
+        batches in prop::collection::vec(prop::collection::vec((0u32..5, 0i64..12, 0u8..8), 1..12), 1..8)
+    ) {
+        const NOW: i64 = 10 * WINDOW;
+        let outcomes = [true, false].map(|has_labels| {
+            let mut world = World::on(Arc::new(disk::CrashVfs::new()));
+            world.options.shards = 2;
+            world.options.retention_ms = Some(5 * WINDOW);
+            world.set_now(NOW);
+            let engine = world.open();
+            (0..5).for_each(|i| write(&engine, &labels("m", i), &[(NOW - 8, 0.0)]));
+
+            let mut answers = Vec::new();
+            for entries in &batches {
+                let mut rows = Rows::default();
+                for &(i, step, kind) in entries {
+                    // Some rows are expired, late, duplicates, out of order, stale markers or have a start.
+                    let t = [NOW - 6 * WINDOW, NOW - WINDOW].get(step as usize).copied().unwrap_or(NOW - step);
+                    let v = if kind == 0 { f64::from_bits(model::value::STALE_NAN_BITS) } else { kind.into() };
+                    rows = rows.with_starts(&*engine, &labels("m", i), &[(t, i64::from(kind == 1), v)]);
+                }
+                let appended = if has_labels { rows } else { rows.unchecked() }.append(&engine);
+                let digest = |shard| model::Replica::digest(&*engine, model::Shard(shard), model::TimeRange::new(0, NOW));
+                answers.push(format!("{:?} {:?} {:?}", appended.written, appended.rejected, [0, 1].map(digest)));
+            }
+            engine.commit().unwrap();
+            let before = (answers, format!("{:?}", engine.stats()), engine.active_series(), read_all(&engine));
+            drop(engine);
+            (before, read_all(&world.open()))
+        });
+        prop_assert_eq!(format!("{:?}", outcomes[0]), format!("{:?}", outcomes[1]));
+    }
+}

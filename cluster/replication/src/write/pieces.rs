@@ -88,6 +88,20 @@ impl Size {
         Size { bytes, series: 1, rows }
     }
 
+    /// Returns an upper bound for a whole batch without histograms. It is much faster than adding up its series.
+    fn bound(batch: &Batch) -> Size {
+        let mut label_bytes = 0;
+        let mut rows = 0;
+        for series in &batch.series {
+            label_bytes += series.labels_len as usize;
+            rows += series.floats_len as usize;
+        }
+        let series = batch.series.len();
+        let bytes =
+            series * (SERIES_BYTES + ID_BYTES + batch.prefix.len()) + label_bytes + rows * row_bytes(batch);
+        Size { bytes, series, rows }
+    }
+
     fn and(self, other: Size) -> Size {
         Size {
             bytes: self.bytes + other.bytes,
@@ -106,6 +120,9 @@ impl Size {
 /// Splits the series of `batch` whose indices are in `only` (or all series) into pieces within the limits of `frame_limits`.
 /// Returns `None` if they fit without splitting. A piece exceeds the limits only if a single histogram does.
 pub fn pieces(batch: &Batch, only: Option<&[u32]>, frame_limits: &FrameLimits) -> Option<Vec<Piece>> {
+    if batch.histograms.is_empty() && Size::bound(batch).fits(frame_limits) {
+        return None;
+    }
     let wanted = || indices(batch, only);
     let sizes = wanted().map(|index| Size::of(batch, &batch.series[index as usize]));
     if sizes.fold(Size::default(), Size::and).fits(frame_limits) {
