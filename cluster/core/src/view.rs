@@ -358,9 +358,13 @@ impl View {
 
     /// Returns the shards for which `node` serves reads.
     pub fn readable_at(&self, node: NodeId) -> ShardSet {
-        let reads = |shard: &Shard| readers(self.placement.replicas(*shard), Consistency::Majority).0;
-        let holds = |shard: &Shard| reads(shard).contains(&node);
-        (0..self.shards()).map(|shard| Shard(shard as u16)).filter(holds).collect()
+        let all = (0..self.shards()).map(|shard| Shard(shard as u16));
+        all.filter(|shard| self.is_readable_at(node, *shard)).collect()
+    }
+
+    /// Returns whether `node` serves reads of `shard`.
+    pub fn is_readable_at(&self, node: NodeId, shard: Shard) -> bool {
+        readers(self.placement.replicas(shard), Consistency::Majority).0.contains(&node)
     }
 
     /// Returns whether a node is believed to be up. A suspect node is not.

@@ -41,6 +41,9 @@ const STREAMS_MAX: u32 = 256;
 const PLACE_BYTES: usize = 64 << 10;
 /// Maximum number of chunks of a streamed response that are queued for the network.
 const CHUNKS_MAX: usize = 4;
+/// Maximum time for which the beginning of a streamed response waits for its end. A quick response then takes one write,
+/// and wakes its caller once. This is far below the delay after which a read is hedged.
+const GATHER_MAX: Duration = Duration::from_millis(2);
 /// Maximum number of (address, reason) pairs that are remembered so that each refusal is logged once.
 const TOLD_MAX: usize = 1024;
 /// Delay after a failed accept, for example when the process is out of file descriptors.
@@ -446,7 +449,7 @@ struct Call(Caller);
 impl tower_service::Service<tonic::Request<RequestFrame>> for Call {
     type Response = tonic::Response<Emitting>;
     type Error = GrpcStatus;
-    type Future = Ready<Result<tonic::Response<Emitting>, GrpcStatus>>;
+    type Future = Pin<Box<dyn Future<Output = Result<tonic::Response<Emitting>, GrpcStatus>> + Send>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), GrpcStatus>> {
         Poll::Ready(Ok(()))
@@ -459,10 +462,20 @@ impl tower_service::Service<tonic::Request<RequestFrame>> for Call {
         counters.received(frame.kind, frame.wire_bytes());
         let (chunks, emitting) = mpsc::channel(CHUNKS_MAX);
         let timeout = Duration::from_millis(u64::from(frame.timeout_ms));
-        let (deadline, runtime) = (Instant::now() + timeout, Handle::current());
-        let emit = Emitter { kind: frame.kind, counters: counters.clone(), chunks, deadline, runtime };
+        let (gathered, mut gathering) = mpsc::channel(1);
+        let emit = Emitter {
+            kind: frame.kind,
+            counters: counters.clone(),
+            chunks,
+            gathered,
+            deadline: Instant::now() + timeout,
+            runtime: Handle::current(),
+        };
         handler.stream(*node, frame.kind, frame.body, timeout, emit);
-        ready(Ok(tonic::Response::new(Emitting(emitting))))
+        Box::pin(async move {
+            let _ = tokio::time::timeout(GATHER_MAX, gathering.recv()).await;
+            Ok(tonic::Response::new(Emitting(emitting)))
+        })
     }
 }
 
@@ -487,6 +500,8 @@ pub struct Emitter {
     kind: Kind,
     counters: Arc<Counters>,
     chunks: mpsc::Sender<ResponseFrame>,
+    /// Ends the wait of [`GATHER_MAX`] when the queue is full, or by being dropped after `chunks`.
+    gathered: mpsc::Sender<()>,
     /// The time at which the caller's timeout expires.
     deadline: Instant,
     runtime: Handle,
@@ -523,6 +538,7 @@ impl Emitter {
             Err(mpsc::error::TrySendError::Closed(_)) => return Err(Stopped),
             Err(mpsc::error::TrySendError::Full(answer)) => answer,
         };
+        let _ = self.gathered.try_send(());
         let sent = self.runtime.block_on(async { timeout_at(self.deadline, self.chunks.send(answer)).await });
         sent.ok().and_then(Result::ok).ok_or(Stopped)
     }

@@ -302,8 +302,7 @@ impl Bootstrap {
         let Period { shard, token, .. } = period;
         let number = self.token();
         let is_free = self.is_swept && !self.fills.contains_key(&shard);
-        let Some(view) =
-            self.view.as_ref().filter(|view| is_free && view.readable_at(view.me).contains(shard))
+        let Some(view) = self.view.as_ref().filter(|view| is_free && view.is_readable_at(view.me, shard))
         else {
             return effects.push(Effect::Report(Report::Fetched { token, samples: 0 }));
         };

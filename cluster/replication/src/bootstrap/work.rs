@@ -153,7 +153,7 @@ pub fn serve(view: &View, replica: &dyn Replica, from: NodeId, request: &[u8]) -
         Refusal::Stale { epoch: known }
     } else if epoch > known {
         Refusal::Behind { epoch: known }
-    } else if !view.readable_at(view.me).contains(shard) {
+    } else if !view.is_readable_at(view.me, shard) {
         Refusal::NotHeld { shard }
     } else {
         return Ok(match look(view, replica, from, shard, ask) {

@@ -226,6 +226,8 @@ pub struct Coordinator {
     last_resort: Option<NodeId>,
     shards: BTreeMap<Shard, Reading>,
     asks: Vec<Pending>,
+    /// Whether the read has an outcome. It is kept, because finding that out visits all shards.
+    is_decided: bool,
 }
 
 impl Coordinator {
@@ -264,7 +266,16 @@ impl Coordinator {
         let shards = shards.iter().filter(|shard| u32::from(shard.0) < view.shards());
         let shards = shards.map(|shard| (shard, reading(shard))).collect();
         let last_resort = (plan.avoids_own || view.has(view.me, Problem::SlowDisk)).then_some(view.me);
-        Coordinator { me: view.me, plan, names, well, last_resort, shards, asks: Vec::new() }
+        Coordinator {
+            me: view.me,
+            plan,
+            names,
+            well,
+            last_resort,
+            shards,
+            asks: Vec::new(),
+            is_decided: false,
+        }
     }
 
     /// Sets the time at which pending requests count as failed.
@@ -300,13 +311,17 @@ impl Coordinator {
             }
         }
 
-        // Both passes below visit all shards, which is too slow for every chunk of every peer.
+        // The passes below visit all shards, which is too slow for every chunk of every peer.
         if self.asks.iter().any(|ask| ask.slow) {
             self.give_up_for_retry();
-        } else if is_chunk {
+        } else if is_chunk && now_ms < self.plan.deadline_ms {
             return Vec::new();
         }
-        self.ask(now_ms)
+        let asks = self.ask(now_ms);
+        let mut readings = self.shards.values();
+        self.is_decided = readings.clone().all(|reading| reading.is_met() || reading.is_lost())
+            || !self.plan.partial && readings.any(Reading::is_lost);
+        asks
     }
 
     /// Stops waiting for a slow peer where a healthy one has only had another placement, since a retry is faster.
@@ -358,13 +373,13 @@ impl Coordinator {
 
     /// Returns the outcome, or `None` while it is undecided.
     pub fn outcome(&self) -> Option<Outcome> {
+        if !self.is_decided {
+            return None;
+        }
         let lost: Vec<(Shard, &Reading)> =
             self.shards.iter().filter(|(_, r)| r.is_lost()).map(|(s, r)| (*s, r)).collect();
         if !self.plan.partial && !lost.is_empty() {
             return Some(Outcome::Unavailable(self.unavailable(&lost)));
-        }
-        if !self.shards.values().all(|reading| reading.is_met() || reading.is_lost()) {
-            return None;
         }
         let answers = self.shards.iter().map(|(shard, reading)| (*shard, reading.answers())).collect();
         let mut warnings = self.partial(&lost);

@@ -78,7 +78,6 @@ pub(super) fn readable(
     range: TimeRange,
     damaged: bool,
 ) -> (ShardSet, Vec<(Shard, FailureReason)>) {
-    let held = view.readable_at(view.me);
     let mut bad: BTreeMap<Shard, String> = BTreeMap::new();
     plant!(ReadDamaged, let damaged = true);
     if !damaged {
@@ -90,7 +89,7 @@ pub(super) fn readable(
     let mut answered = ShardSet::default();
     for shard in shards.iter() {
         match bad.remove(&shard) {
-            _ if !held.contains(shard) => refused.push((shard, FailureReason::NotHeld)),
+            _ if !view.is_readable_at(view.me, shard) => refused.push((shard, FailureReason::NotHeld)),
             Some(what) => refused.push((shard, FailureReason::Damaged(what))),
             None => drop(answered.insert(shard)),
         }
