@@ -334,6 +334,8 @@ pub fn storage_options(
     // The log has two buffers: one is being written while the other fills.
     options.wal.pending_bytes_max = memory::queue_bytes_max(&ledger) / 2;
     options.wal_bytes_max = limits.wal_bytes_max.or(|| default_wal_bytes(ledger.budget(), total)).0;
+    // A limit that was chosen applies to backfills too. The default grows with the memory only for the sake of many series.
+    options.backfill_bytes_max = limits.wal_bytes_max.or(|| Bytes(options.backfill_bytes_max)).0;
     // The threads share the memory for blocks, and with too little of it they would write several for each shard.
     options.block_threads = (crate::process::cpus() / 4).min(ledger.budget() / (8 << 30)).max(1) as usize;
     options.block_cache_bytes = limits.block_cache_bytes_max.or(|| Bytes(ledger.limit(Share::Caches) / 3)).0;

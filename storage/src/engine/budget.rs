@@ -6,7 +6,7 @@
 //!             11/16                  backfills are slowed down
 //!             13/16                  backfills and repair of series that are not in memory wait
 //!             14/16                  all backfills and repair wait
-//!             15/16                  new active series wait
+//!             15/16                  new active series wait, and a start replays the log into blocks
 //!             16/16                  all writes wait, which happens only if flushes fail or cannot keep up
 //! ```
 

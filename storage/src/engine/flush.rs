@@ -45,8 +45,6 @@ const COPY_WAIT_MAX: Duration = Duration::from_secs(5);
 const LATE_ROWS_PER_SERIES: u64 = 160;
 /// Late rows are not flushed early while there are fewer than one per this many bytes of the WAL's limit.
 const WAL_BYTES_PER_LATE_ROW: u64 = 128;
-/// Maximum of that allowance. The WAL's limit grows with the memory, but a start must replay every late row.
-const LATE_ROWS_ALLOWED_MAX: u64 = 32 << 20;
 
 /// A flush boundary, in both sample time and WAL position.
 #[derive(Clone, Copy, Debug)]
@@ -122,6 +120,7 @@ struct View {
     /// Size of the WAL without the labels that this process has logged. A flush would only log them again.
     wal_bytes: u64,
     wal_bytes_max: u64,
+    backfill_bytes_max: u64,
     series: u64,
     /// Number of rows since the last cut that arrived later than [`delay_ms`].
     late_rows: u64,
@@ -158,7 +157,7 @@ impl View {
     fn decide(&self) -> Step {
         let long_log = self.wal_bytes > self.wal_bytes_max;
         let old_log = self.now.saturating_sub(self.log_since) > self.interval.saturating_mul(2);
-        let late_rows_allowed = (self.wal_bytes_max / WAL_BYTES_PER_LATE_ROW).min(LATE_ROWS_ALLOWED_MAX);
+        let late_rows_allowed = self.wal_bytes_max.min(self.backfill_bytes_max) / WAL_BYTES_PER_LATE_ROW;
         let late_rows_max = (LATE_ROWS_PER_SERIES * self.series).max(late_rows_allowed);
         let Some((oldest, newest)) = self.head else {
             // Even with empty heads, the WAL can contain samples that have since been removed.
@@ -221,8 +220,9 @@ impl Engine {
         if self.wal.health.check_writable().is_err() {
             return Ok(());
         }
-        let deleted = self.deleted.read();
-        self.exemplars.save(deleted.applied())
+        let _no_deletion = self.deleted.hold_off();
+        let applied = self.deleted.read().applied();
+        self.exemplars.save(applied)
     }
 
     fn flush_due(&self, maintenance: &mut Maintenance, done: &mut Maintained) -> Result<()> {
@@ -284,6 +284,7 @@ impl Engine {
             is_full: self.is_head_full(),
             wal_bytes: wal_bytes.saturating_sub(head.map_or(0, |_| label_bytes)),
             wal_bytes_max: self.options.wal_bytes_max,
+            backfill_bytes_max: self.options.backfill_bytes_max,
             series: self.series_count(),
             late_rows: self.counters.late_rows.load(Relaxed),
             flushed: maintenance.flushed,
@@ -500,6 +501,7 @@ mod tests {
         is_full: false,
         wal_bytes: 20,
         wal_bytes_max: 20,
+        backfill_bytes_max: 4 << 30,
         series: 1,
         late_rows: 0,
         flushed: i64::MIN,
@@ -554,10 +556,9 @@ mod tests {
         assert_eq!(backfill.decide(), Step::FlushAll);
         assert_eq!(View { series: 11, ..backfill }.decide(), Step::Nothing);
         assert_eq!(View { wal_bytes_max: 256_000, ..backfill }.decide(), Step::Nothing);
-        assert_eq!(
-            View { wal_bytes_max: 64 << 30, late_rows: 40_000_000, ..backfill }.decide(),
-            Step::FlushAll
-        );
+        let large = View { wal_bytes_max: 64 << 30, late_rows: 40_000_000, ..backfill };
+        assert_eq!(large.decide(), Step::FlushAll);
+        assert_eq!(View { backfill_bytes_max: 64 << 30, ..large }.decide(), Step::Nothing);
     }
 
     #[test]

@@ -53,6 +53,8 @@ pub struct Options {
     pub block_cache_bytes: u64,
     /// WAL size above which the heads are flushed early, which bounds the replay time.
     pub wal_bytes_max: u64,
+    /// Replaces a larger `wal_bytes_max` in deciding when a backfill is flushed. A start must replay every late row.
+    pub backfill_bytes_max: u64,
     /// Number of WAL replay threads; `None` means one per CPU.
     pub replay_threads: Option<usize>,
     /// Number of shards that are flushed at once, and of those that are merged at once. At least 1.
@@ -119,6 +121,7 @@ impl Options {
             head_bytes_max: 4 << 30,
             block_cache_bytes: 256 << 20,
             wal_bytes_max: 4 << 30,
+            backfill_bytes_max: 4 << 30,
             replay_threads: None,
             block_threads: 1,
             metadata_max: 100_000,
@@ -205,7 +208,7 @@ pub struct Stats {
 pub struct Cardinality {
     /// Series in memory.
     pub series: u64,
-    /// Distinct name-value pairs, summed over shards.
+    /// Number of distinct name-value pairs.
     pub label_pairs: u64,
     /// Metric names with the most series.
     pub series_by_metric: Vec<(String, u64)>,

@@ -27,7 +27,8 @@ enum OpenFor {
 /// The size of the heads above which a replay writes blocks.
 #[derive(Clone, Copy)]
 enum SpillAbove {
-    FlushLevel,
+    /// The size up to which a running engine takes new series.
+    HeadShare,
     /// The node's whole memory budget, for a disk that has no room for blocks.
     Budget,
 }
@@ -47,7 +48,7 @@ impl Engine {
         let clock = clock.into();
         let open =
             |spill| Engine::lock_and_load(dir.clone(), options.clone(), clock.clone(), progress, spill);
-        let engine = match if_room(open(SpillAbove::FlushLevel))? {
+        let engine = match if_room(open(SpillAbove::HeadShare))? {
             Some(engine) => engine,
             None => open(SpillAbove::Budget)?,
         };
@@ -57,7 +58,7 @@ impl Engine {
             engine.flush_all()?;
             engine.deletions_for_snapshot().write(&dir)?;
             drop(engine);
-            return open(SpillAbove::FlushLevel);
+            return open(SpillAbove::HeadShare);
         }
         Ok(engine)
     }

@@ -248,6 +248,29 @@ fn a_log_with_more_samples_than_fit_is_replayed_into_blocks() {
 }
 
 #[test]
+fn log_of_a_crash_before_a_due_flush_is_replayed_into_memory() {
+    const BUDGET: u64 = 16 * MIB;
+    let world = world(BUDGET, 4);
+    let engine = world.open();
+    // A flush is due from five sixteenths of the budget.
+    let mut round = 0;
+    while world.options.ledger.used(Share::Head) < BUDGET / 16 * 6 {
+        let sample =
+            |k: u64| (NOW - 600_000 + (round * 100 + k) as i64, f64::from_bits(noise(round << 10 | k) >> 2));
+        let samples = Vec::from_iter((0..100).map(sample));
+        let rows = (0..40).fold(Rows::default(), |rows, i| rows.floats(&*engine, &labels("m", i), &samples));
+        drop(rows.append(&engine));
+        engine.commit().unwrap();
+        round += 1;
+    }
+    drop(engine);
+
+    let engine = within(BUDGET, "the replay", || world.open());
+    assert_eq!((engine.stats().head_samples, engine.stats().blocks), (round * 4_000, 0));
+    assert!(engine.relieve().unwrap().flushed > 0);
+}
+
+#[test]
 fn a_crash_during_a_replay_into_blocks_loses_nothing_and_restores_no_deleted_sample() {
     let world = |vfs: &CrashVfs| {
         let mut world = World::on(Arc::new(vfs.clone()));

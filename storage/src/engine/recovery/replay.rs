@@ -59,6 +59,8 @@ pub(super) struct Setup {
     pub ledger: Ledger,
     /// Memory of the heads above which they are dropped.
     pub bytes_max: u64,
+    /// The same for the part that their series take, which no flush would release.
+    pub series_bytes_max: u64,
 }
 
 /// The result of a replay.
@@ -154,7 +156,7 @@ impl Replay {
             for thread in threads {
                 groups.push(thread.join().unwrap_or_else(|panic| resume_unwind(panic)));
             }
-            (outcome, Replayed::of(groups, shards))
+            (outcome, Replayed::of(groups, shards, setup.series_bytes_max))
         })
     }
 
@@ -236,10 +238,12 @@ impl Replay {
 }
 
 impl Replayed {
-    fn of(mut parts: Vec<ShardGroup>, shards: usize) -> Replayed {
+    fn of(mut parts: Vec<ShardGroup>, shards: usize, series_bytes_max: u64) -> Replayed {
+        let heads = parts.iter().flat_map(|part| &part.shards).map(|shard| &shard.head);
+        let series_bytes: u64 = heads.map(|head| head.series_bytes() as u64).sum();
         let mut all = Replayed {
             heads: Vec::with_capacity(shards),
-            is_too_large: parts.iter().any(|part| part.is_too_large),
+            is_too_large: parts.iter().any(|part| part.is_too_large) || series_bytes > series_bytes_max,
             weights: Vec::with_capacity(shards),
             // Every worker saw all records other than rows, so the first worker's copy is complete.
             metadata: std::mem::take(&mut parts[0].metadata),
@@ -500,8 +504,13 @@ mod tests {
     /// Replays `records` and renders the result as text.
     fn outcome(records: &[Vec<u8>], threads: usize, piece_bytes: usize) -> String {
         let heads = (0..SHARDS).map(|_| Head::default()).collect();
-        let setup =
-            Setup { key: SeriesKey([1, 2, 3, 4]), now: 0, ledger: Ledger::unlimited(), bytes_max: u64::MAX };
+        let setup = Setup {
+            key: SeriesKey([1, 2, 3, 4]),
+            now: 0,
+            ledger: Ledger::unlimited(),
+            bytes_max: u64::MAX,
+            series_bytes_max: u64::MAX,
+        };
         let ((), replayed) =
             Replay::run_on((threads, piece_bytes), &setup, heads, VecDeque::new(), |replay| {
                 for (offset, payload) in (0..).zip(records) {

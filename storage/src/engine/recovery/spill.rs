@@ -49,10 +49,10 @@ fn groups(weights: &[usize], weight_max: usize) -> Vec<Range<usize>> {
 impl Spill<'_> {
     /// Writes all samples of the WAL to blocks. For `weights`, see [`super::replay::Replayed`].
     pub fn run(&self, weights: &[usize], log_bytes: u64, progress: &dyn Fn(Progress)) -> Result<()> {
-        let half = (self.setup.bytes_max / 2) as usize;
+        let half = (self.setup.series_bytes_max / 2) as usize;
         let (groups, dir) = (groups(weights, half), &self.store.dir);
         let (mut done_bytes, total_bytes) = (0, log_bytes * groups.len() as u64);
-        let setup = Setup { bytes_max: u64::MAX, ..self.setup.clone() };
+        let setup = Setup { bytes_max: u64::MAX, series_bytes_max: u64::MAX, ..self.setup.clone() };
         for group in groups {
             let heads = self.shards.iter().map(|_| Head::default()).collect();
             let (mut written, mut unchecked) = (Ok(()), 0);

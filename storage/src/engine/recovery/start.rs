@@ -101,12 +101,19 @@ impl<'a> Start<'a> {
         let total_bytes = self.dir.list(&self.dir.wal())?.iter().map(|entry| entry.len).sum();
         let now = self.clock.now().0;
         let heads = blocks.iter().map(|blocks| head_after(blocks, now)).collect();
-        let bytes_max = match self.usage {
+        let bytes_at = |level| match self.usage {
             OpenFor::Inspect(_) => u64::MAX,
-            OpenFor::Serve(_, SpillAbove::FlushLevel) => self.budget.bytes_at(Level::Flush),
+            OpenFor::Serve(_, SpillAbove::HeadShare) => self.budget.bytes_at(level),
             OpenFor::Serve(_, SpillAbove::Budget) => self.budget.ledger.budget(),
         };
-        let setup = Setup { key: self.identity.key(), now, ledger: self.options.ledger.clone(), bytes_max };
+        let setup = Setup {
+            key: self.identity.key(),
+            now,
+            ledger: self.options.ledger.clone(),
+            // The log keeps growing during a flush, so a crash can leave more than the size that starts one.
+            bytes_max: bytes_at(Level::NewSeries),
+            series_bytes_max: bytes_at(Level::Flush),
+        };
 
         let threads = self.options.replay_threads;
         let (opened, replayed) = Replay::run(threads, &setup, heads, deleted.logged(), |replay| {
