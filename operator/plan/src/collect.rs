@@ -82,6 +82,11 @@ fn leave(draft: &mut Draft, instance: &Instance, why: Leaving) {
 
 /// Cleans up an instance that has permanently left the placement.
 fn retire(draft: &mut Draft, instance: &Instance) {
+    if instance.node.is_some() {
+        // The pod has joined again with an empty volume, as a standby.
+        pod_is_gone(draft, instance, "its node was removed");
+        return leave(draft, instance, Leaving::Abandoned);
+    }
     let claim = instance.claim;
     if let Some(Claim { leaving: Some(why), .. }) = claim {
         match why {

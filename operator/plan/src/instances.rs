@@ -53,8 +53,14 @@ impl<'a> Instances<'a> {
         let retired = |name: &str| {
             let claim = observed.claims.get(name);
             let is_noted = claim.is_some_and(|claim| claim.retired.is_some());
-            let is_removed = is_gone(name) && !claim.is_some_and(Claim::awaits_node);
-            !members.contains_key(name) && (is_noted || is_removed)
+            match members.get(name) {
+                None => is_noted || (is_gone(name) && !claim.is_some_and(Claim::awaits_node)),
+                // A pod with an empty volume joins as a new node once the old one is removed. Only a refill wants that.
+                Some((_, node)) => {
+                    let is_refilled = claim.is_some_and(|claim| claim.refill.is_some());
+                    is_gone(name) && node.state == NodeState::Standby && !is_refilled
+                }
+            }
         };
         let names: BTreeSet<&str> = observed
             .claims

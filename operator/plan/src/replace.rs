@@ -216,13 +216,6 @@ fn before_commit(draft: &mut Draft, new: &Instance, old: &Instance) {
         || removal::is_marked(draft.observed, &draft.instances, old);
     let evidence = draft.evidence.get(old.name).cloned();
     let is_committed = new.is_placed();
-    // The old node is gone, but its pod has found an empty volume and joined as a new one.
-    if is_committed && old.node.is_some_and(|(_, node)| node.state == NodeState::Standby) {
-        if old.role == Role::Member {
-            draft.note(old, Note::Leave(Leaving::ScaleIn));
-        }
-        return;
-    }
     if new.node.is_some_and(|(_, node)| node.state == NodeState::Draining) {
         abandon(draft, new, "the replacement job was cancelled");
         return;

@@ -625,3 +625,25 @@ fn where_a_pod_was_is_not_written_over_while_it_tells_of_a_loss() {
     story.until("a newcomer", |_, done| !newcomers(done).is_empty());
     assert_eq!(story.claim(VICTIM).host, before);
 }
+
+#[test]
+fn replaced_instance_whose_pod_joins_again_is_cleaned_up_like_any_other() {
+    for is_noted in [false, true] {
+        let mut story = settled();
+        story.world.disks.get_mut("pv-db-b-1").unwrap().data = None;
+        let mut done = story.until("the commit", |world, _| world.db.gone.contains(VICTIM));
+        if is_noted {
+            story.claim(VICTIM).retired = Some(story.world.now);
+        }
+        // The address is free now, and the kubelet starts the container before the operator deletes the pod.
+        story.world.paused = true;
+        story.until("a new node", |world, _| world.db.nodes.values().any(|node| node.instance == VICTIM));
+        story.world.paused = false;
+
+        done.extend(story.until("the deletion of the claim", |world, _| !world.claims.contains_key(VICTIM)));
+        done.extend(story.until_well());
+        assert_eq!(deleted(&done), [VICTIM]);
+        assert_eq!(Vec::from_iter(story.world.claims.keys()), ["db-a-1", HEIR, "db-c-1"]);
+        assert_eq!(story.world.db.nodes.len(), 3);
+    }
+}

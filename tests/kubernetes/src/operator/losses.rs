@@ -25,10 +25,7 @@ impl Case {
             gone && !begun && condition(status, "Ready") == "True" && self.is_whole().is_ok()
         });
         let took = began.elapsed();
-        until(&format!("the claim of {old} to go"), HEALED, || match self.claims().contains_key(old) {
-            false => Ok(()),
-            true => Err("it is there".into()),
-        });
+        self.await_status(&format!("the claim of {old} to go"), |_| !self.claims().contains_key(old));
         took
     }
 
