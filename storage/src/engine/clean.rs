@@ -143,10 +143,10 @@ impl Engine {
     /// Marks a quarantined file as clean if its time range or its intact index shows that no deletion affects it. Returns
     /// the deletions of the other files, which cannot be rewritten and stay until they are replaced.
     fn check_quarantine(&self) -> Result<Vec<Arc<Deletion>>> {
-        let mut deletion_state = self.deleted.write();
+        let exclusive = self.deleted.exclusive();
         let mut remaining = Vec::new();
         for file in self.damage.files() {
-            let mut pending = deletion_state.pending(file.id);
+            let mut pending = self.deleted.read().pending(file.id);
             pending.retain(|deletion| deletion.overlaps(&file.range));
             let is_unaffected = pending.is_empty() || {
                 let opened = block::Reader::open_as(&self.blocks.files, &file.path(&self.dir));
@@ -159,7 +159,7 @@ impl Engine {
                 }
             };
             if is_unaffected {
-                deletion_state.release(file.id);
+                exclusive.write().release(file.id);
             } else {
                 remaining.extend(pending);
             }

@@ -33,15 +33,24 @@ use std::sync::Arc;
 /// Maximum number of series of a head that is tidied while appends are blocked. Maintenance tidies a larger one in steps.
 const TIDIED_AT_ONCE: usize = 4096;
 
+/// Returns a reader of `block` that also hides the samples of `new`, or `None` if none of them overlaps the block.
+fn hiding(block: &block::Reader, new: &[Arc<Deletion>]) -> Option<Arc<block::Reader>> {
+    let overlaps = new.iter().any(|deletion| deletion.overlaps(&block.meta().span));
+    overlaps.then(|| Arc::new(block.with_deletions(block.deletions().iter().chain(new).cloned().collect())))
+}
+
 impl Engine {
     /// See [`model::Replica::delete`].
     pub(super) fn apply_deletions(&self, upto: i64, deletions: &[Arc<Deletion>]) -> Result<()> {
-        let mut deletion_state = self.deleted.write();
-        if upto <= deletion_state.applied() {
+        let exclusive = self.deleted.exclusive();
+        let applied = self.deleted.read().applied();
+        if upto <= applied {
             return Ok(());
         }
-        let new: Vec<_> =
-            deletions.iter().filter(|deletion| deletion.number > deletion_state.applied()).cloned().collect();
+        let new: Vec<_> = deletions.iter().filter(|deletion| deletion.number > applied).cloned().collect();
+        let families = self.families_leaving_blocks(&new);
+
+        let mut deletion_state = exclusive.write();
         let mut logged = Vec::new();
         if !new.is_empty() {
             let segment = if_room(self.log_deletions(&new))?;
@@ -49,7 +58,7 @@ impl Engine {
             for shard in &self.shards {
                 self.delete_in(shard, &new, &outdated)?;
             }
-            let segment = if_room(self.delete_metadata(&new))?.and(segment).unwrap_or(UNLOGGED);
+            let segment = if_room(self.delete_metadata(families))?.and(segment).unwrap_or(UNLOGGED);
             logged.extend(new.iter().map(|deletion| (segment, deletion.clone())));
         }
         self.exemplars.delete(upto, &new)?;
@@ -99,7 +108,8 @@ impl Engine {
         if self.deleted.read().is_settled() {
             return Ok(());
         }
-        let mut deletion_state = self.deleted.write();
+        let exclusive = self.deleted.exclusive();
+        let mut deletion_state = exclusive.write();
         let after = deletion_state.after(deletion_state.applied(), &[], self);
         self.advance_deletions(&mut deletion_state, after)
     }
@@ -127,13 +137,8 @@ impl Engine {
         let dropped = if leftover == Leftover::Series { state.head.drop_idle() } else { 0 };
         self.count_head(&mut state, dropped);
         plant!(DeleteHeadOnly, return Ok(()));
-        let concerns =
-            |block: &&Arc<block::Reader>| new.iter().any(|deletion| deletion.overlaps(&block.meta().span));
-        let remove: Vec<_> = state.blocks.iter().filter(concerns).cloned().collect();
-        let with_deletions = |block: &Arc<block::Reader>| {
-            Arc::new(block.with_deletions(block.deletions().iter().chain(new).cloned().collect()))
-        };
-        let add = remove.iter().map(with_deletions).collect();
+        let replacements = state.blocks.iter().filter_map(|block| Some((block.clone(), hiding(block, new)?)));
+        let (remove, add): (Vec<_>, Vec<_>) = replacements.unzip();
         state.change_blocks(now, Change { remove: remove.clone(), add, differs: None });
         drop(state);
         // Running queries that use the replaced block readers must keep working even after the files are deleted.

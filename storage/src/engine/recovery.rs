@@ -146,12 +146,9 @@ impl Engine {
     /// Brings the files up to date with what the start has found, as far as the disk has room.
     fn prepare_for_writes(&self, is_flush_listed: bool) -> Result<()> {
         let mut maintenance = self.tasks.maintenance.lock();
-        let deleted = self.deleted.write();
-        let unlogged = deleted.unlogged();
-        if !unlogged.is_empty() {
-            if_room(self.delete_metadata(&unlogged))?;
-        }
-        drop(deleted);
+        // Nothing else uses the engine yet, so no rows move.
+        let unlogged = self.deleted.read().unlogged();
+        if_room(self.delete_metadata(self.families_leaving_blocks(&unlogged)))?;
 
         if_room(self.create_list(is_flush_listed))?;
         if_room(self.sweep(&maintenance))?;

@@ -77,7 +77,8 @@ impl Engine {
         self.flush_everything(maintenance, &mut flush::Maintained::default())?;
 
         // A replay would apply an unlogged deletion to new rows too, so it must be settled before writes resume.
-        let mut deletion_state = self.deleted.write();
+        let exclusive = self.deleted.exclusive();
+        let mut deletion_state = exclusive.write();
         self.settle_unlogged(&mut deletion_state, deleted_before)?;
         if deletion_state.unlogged().is_empty() {
             self.wal.health.resume(self.shortage()?);

@@ -2,8 +2,8 @@
 //!
 //! ```text
 //! a flush, a merge or an import   ──── holds off deletions ────┐
-//! a deletion                            ····· waits ···········└─ changes the state ─┐
-//! appends                         ─────────────────────────────┘······ wait ·········└───
+//! a deletion                            ····· waits ···········└─ reads blocks ─┬─ changes the state ─┐
+//! appends                         ──────────────────────────────────────────────┘······ wait ·········└───
 //! ```
 //!
 //! A waiting writer of a lock blocks its new readers. Long work therefore has a lock of its own, so that appends
@@ -13,16 +13,15 @@
 
 use super::DeletionState;
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
-use std::ops::{Deref, DerefMut};
 
 pub(in crate::engine) struct DeletionLock {
     long_work: RwLock<()>,
     state: RwLock<DeletionState>,
 }
 
-/// Exclusive access to the state. No rows move while it exists.
-pub(in crate::engine) struct WriteGuard<'a> {
-    state: RwLockWriteGuard<'a, DeletionState>,
+/// The exclusive right to change the state. No rows move into or between blocks while it exists, but appends continue.
+pub(in crate::engine) struct Exclusive<'a> {
+    state: &'a RwLock<DeletionState>,
     _long_work: RwLockWriteGuard<'a, ()>,
 }
 
@@ -41,22 +40,15 @@ impl DeletionLock {
         self.long_work.read()
     }
 
-    pub fn write(&self) -> WriteGuard<'_> {
-        let long_work = self.long_work.write();
-        WriteGuard { state: self.state.write(), _long_work: long_work }
+    /// Waits for long work and for other deletions. The caller may also [read](DeletionLock::read).
+    pub fn exclusive(&self) -> Exclusive<'_> {
+        Exclusive { state: &self.state, _long_work: self.long_work.write() }
     }
 }
 
-impl Deref for WriteGuard<'_> {
-    type Target = DeletionState;
-
-    fn deref(&self) -> &DeletionState {
-        &self.state
-    }
-}
-
-impl DerefMut for WriteGuard<'_> {
-    fn deref_mut(&mut self) -> &mut DeletionState {
-        &mut self.state
+impl Exclusive<'_> {
+    /// Blocks appends, and returns the state.
+    pub fn write(&self) -> RwLockWriteGuard<'_, DeletionState> {
+        self.state.write()
     }
 }

@@ -1,6 +1,7 @@
 //! Starts a second task at each file operation of a first one, and tests the crash points from there on.
 
 use super::*;
+use model::Metadata;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Mutex, mpsc};
@@ -146,4 +147,37 @@ fn writes_continue_while_a_deletion_waits_for_the_block_of_a_flush() {
     assert!(has_written && !has_deleted);
     let tasks = [Task::Flush, Task::Deletion, Task::Write];
     check(&engine, &tasks, &tasks, "a deletion and a write during a flush");
+}
+
+#[test]
+fn writes_continue_while_a_deletion_searches_the_blocks() {
+    let disk = prepare();
+    let vfs = FaultVfs::new(disk.clone());
+    let engine = world(&vfs).open();
+    engine.describe(&[Metadata { family: "doomed".into(), ..Metadata::default() }]).unwrap();
+    let writes = Arc::new(Mutex::new(Vec::new()));
+    let observer = {
+        let engine = engine.clone();
+        let writes = writes.clone();
+        move |operation, path: &Path| {
+            if operation == Operation::Read && path.iter().any(|part| part == "blocks") {
+                let mut writes = writes.lock().unwrap();
+                if writes.is_empty() {
+                    let write = Running::start(Task::Write, engine.clone(), disk.clone());
+                    write.await_standstill();
+                    writes.push((write.thread.is_finished(), write.thread));
+                }
+            }
+        }
+    };
+    vfs.observe(Some(Arc::new(observer)));
+
+    Task::Deletion.run(&engine).unwrap();
+    vfs.observe(None);
+    let (has_written, write) = writes.lock().unwrap().pop().expect("the deletion reads a block");
+    write.join().unwrap();
+    assert!(has_written);
+    assert_eq!(engine.metadata(None).unwrap(), []);
+    let tasks = [Task::Deletion, Task::Write];
+    check(&engine, &tasks, &tasks, "a write during the search of a deletion");
 }
